@@ -7,20 +7,26 @@
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 mod changing;
+mod channels;
 mod collections;
 mod databases;
 mod http;
+mod long_answers;
 mod long_keys;
 mod membership;
+mod moves;
 mod operator;
 mod partition;
 #[path = "../random/mod.rs"]
 mod random;
+mod releases;
 mod ring;
+mod settling;
 #[path = "../skip/mod.rs"]
 mod skip;
 mod stories;
 mod strangers;
+mod waiting;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};

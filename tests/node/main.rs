@@ -15,6 +15,7 @@ mod exporter;
 mod http;
 mod items;
 mod life;
+mod long_answers;
 mod memcached;
 mod memory;
 #[path = "../original/mod.rs"]
@@ -22,9 +23,12 @@ mod original;
 mod others;
 mod process;
 mod prometheus;
+mod queues;
 #[path = "../random/mod.rs"]
 mod random;
+mod redis;
 mod restart;
+mod room;
 mod sandbox;
 mod server;
 #[path = "../skip/mod.rs"]

@@ -18,6 +18,8 @@ mod histories;
 mod laws;
 mod moved;
 mod moves;
+mod queues;
+mod releases;
 mod ring;
 mod several;
 mod stop;
