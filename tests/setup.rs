@@ -32,10 +32,12 @@ const TOOLS: &[(&str, &str)] = &[
     ("node", "nodejs"),
     ("npm", "npm"),
     ("chromium", "chromium"),
+    ("shellcheck", "shellcheck"),
     ("wrk", "wrk"),
     ("h2load", "nghttp2-client"),
 ];
-const STEPS: &[&str] = &["format", "lint", "test", "torture", "debugtime", "miri", "loom", "docs", "page", "clients"];
+const STEPS: &[&str] =
+    &["format", "scripts", "lint", "test", "torture", "debugtime", "miri", "loom", "docs", "page", "clients"];
 
 /// A machine in a folder of its own.
 struct Machine {

@@ -28,12 +28,15 @@ from packages import TARGET, install, require
 from servers import PORT, REDIS_PORT, Server
 
 ORIGINAL = os.environ.get("MEMCACHED", "memcached")
+PROGRAM = os.environ.get("PBCACHE_BIN", f"{TARGET}/release/pbcache")
 COMMANDS = ["cargo", "curl", "h2load", ORIGINAL, "memccapable", "node", "npm", "redis-server", "wrk"]
 # Some suites have it save what it has: among what is built.
 REDIS = f"redis-server --bind 127.0.0.1 --port {{port}} --save '' --dir {TARGET}"
 SUITES = [*memcached_suites.SUITES, *redis_suites.SUITES]
-# Some cases of the suites depend on time: what is worse is asked again before it counts.
-TRIES = 3
+# Some cases of the suites depend on time. A suite with a failure is run twice more and must pass both times; the failure is printed, and a
+# run in which more suites than this needed that fails.
+REPEATED_MAX = 2
+REPEATED = "failed once, then passed twice"
 NAMESPACE = ["unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
 AT_A_TIME = 4
 
@@ -71,23 +74,22 @@ def verdict(name, options):
     worse = [case for case in worse if case not in lacking]
     if not passed(theirs):
         worse.append("(no case passes on the original: the suite did not run)")
+    # Where the original fails much that passes here, something was wrong with its run.
+    elif 10 * len(passed(theirs)) < 9 * len([case for case in passed(ours) if case in theirs]):
+        worse.append("(most of what passes here fails on the original: nothing was compared)")
     return theirs, ours, worse, list(lacking.values())
 
 
 def compare(options):
-    passed_count = failed = 0
+    passed_count = failed = repeated = 0
     regressions = []
     for name in options.only or SUITES:
         begin = time.monotonic()
-        for _ in range(TRIES):
-            theirs, ours, worse, lacking = verdict(name, options)
-            # Where the original fails much that passes here, something was wrong with its run, and nothing was compared.
-            both = [case for case in passed(ours) if case in theirs]
-            compared = name in ALONE or 10 * len(passed(theirs)) >= 9 * len(both)
-            if not worse and compared:
-                break
-        if not worse and not compared:
-            worse.append("(most of what passes here fails on the original: nothing was compared)")
+        theirs, ours, worse, lacking = verdict(name, options)
+        if worse and not any(verdict(name, options)[2] for _ in range(2)):
+            say(f"{name}: {REPEATED}: {', '.join(worse)}")
+            repeated += 1
+            worse = []
         for case in worse:
             regressions.append(f"{name}: {case}")
             if options.why:
@@ -101,8 +103,7 @@ def compare(options):
         passed_count += len(passed(ours))
     for line in regressions:
         say(f"worse than the original, or wrong: {line}")
-    say(f"{passed_count} passed, {failed} failed")
-    return 1 if failed else 0
+    return conclude(passed_count, failed, repeated)
 
 
 def apart(names):
@@ -111,7 +112,7 @@ def apart(names):
         words = [sys.executable, str(Path(__file__).resolve()), "--inside", *sys.argv[1:], "--only", name]
         return subprocess.run(NAMESPACE + words, stdout=subprocess.PIPE, text=True).stdout
 
-    passed_count = failed = 0
+    passed_count = failed = repeated = 0
     with concurrent.futures.ThreadPoolExecutor(AT_A_TIME) as pool:
         for name, text in zip(names, pool.map(run, names)):
             body, _, sums = text.rstrip("\n").rpartition("\n")
@@ -119,6 +120,15 @@ def apart(names):
             say(body if counts else f"{name}: was not run to its end\n{text}")
             passed_count += int(counts[1]) if counts else 0
             failed += int(counts[2]) if counts else 1
+            repeated += body.count(REPEATED)
+    return conclude(passed_count, failed, repeated)
+
+
+def conclude(passed_count, failed, repeated):
+    """Prints the closing line and gives the exit code."""
+    if repeated > REPEATED_MAX:
+        say(f"{repeated} suites failed once: more than {REPEATED_MAX} are no accident")
+        failed += repeated
     say(f"{passed_count} passed, {failed} failed")
     return 1 if failed else 0
 
@@ -131,7 +141,7 @@ def told(lacking):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", default=f"{TARGET}/release/pbcache --cores {{cores}} --memory_size 64 --ip 127.0.0.1 --port {{port}} "
+    parser.add_argument("--server", default=f"{PROGRAM} --cores {{cores}} --memory_size 64 --ip 127.0.0.1 --port {{port}} "
                         "--unix_socket {socket}")
     parser.add_argument("--against", default=f"{ORIGINAL} -u nobody -m 64 -l 127.0.0.1 -U 0 -p {{port}} -a 777 -s {{socket}}")
     parser.add_argument("--only", nargs="*", choices=SUITES)

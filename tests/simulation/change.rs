@@ -77,7 +77,7 @@ pub fn change(world: &mut World, clients: &mut Clients) {
 
 #[test]
 fn the_laws_hold_while_the_ring_changes() {
-    hold(&seeds().take(SEEDS_COUNT).collect::<Vec<_>>(), changing);
+    hold(&seeds::sample(SEEDS_COUNT), changing);
 }
 
 #[test]

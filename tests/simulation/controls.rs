@@ -9,8 +9,8 @@ use pbcache::cluster::{Ack, Mistake};
 use super::world::Plan;
 use super::{run, run_with_evil};
 
-/// Seeds that are tried for a mistake, at most.
-const TRIES: u64 = 3000;
+/// Seeds that are tried for a mistake, unless `SIMULATION_TRIES` says otherwise: a seed that is out of date would cost minutes in silence.
+const TRIES: u64 = 50;
 
 /// A planted mistake must be caught by the law that is there for it, on a seed that breaks no law without it. `base` changes both runs, in
 /// which owners do not compare what they have if it does not say so: that would mend what the mistake breaks.
@@ -26,7 +26,12 @@ pub fn is_caught(law: &str, seed: u64, base: impl Fn(&mut Plan), mistake: impl F
         });
         broken.iter().any(|sentence| sentence.starts_with(law))
     };
-    let seed = (seed..seed + TRIES).find(|&seed| breaks(seed)).unwrap_or_else(|| panic!("no seed breaks the law {law}"));
+    let tries = super::seeds::number("SIMULATION_TRIES").unwrap_or(TRIES);
+    let Some(seed) = (seed..seed + tries).find(|&seed| breaks(seed)) else {
+        panic!(
+            "none of {tries} seeds breaks the law {law}: search with SIMULATION_TRIES=3000 and --nocapture, and note the new seed"
+        );
+    };
     println!("the law {law} is broken by seed {seed}");
     let without = run(seed, base);
     assert!(without.is_empty(), "seed {seed} breaks a law without the mistake, too: {without:?}");

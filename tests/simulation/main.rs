@@ -4,7 +4,7 @@
 //!   calm -> fault (partition, pause, crash, breaks, ..) -> heal -> settle -> calm -> .. -> stop clients -> drain -> laws
 //! ```
 //!
-//! `SIMULATION_SEED=n` replays one seed; `SIMULATION_SEEDS=n` tries as many. A failing seed names itself.
+//! `SIMULATION_SEED=n` replays one seed; `seeds` tells how to try more. A failing seed names itself.
 //!
 //! Lives here: which faults come when. Not here: machinery (`world`), clients (`clients`, `typed`, `several`), laws (`laws`, `histories`), whether they see
 //! anything (`controls`), rings that change (`ring`, and at once: `change`).
@@ -21,6 +21,7 @@ mod moves;
 mod queues;
 mod releases;
 mod ring;
+mod seeds;
 mod several;
 mod stop;
 mod stories;
@@ -33,9 +34,6 @@ use pbcache::cluster::Ack;
 use clients::Clients;
 use evil::Evil;
 use world::{Plan, World};
-
-/// Seeds of a normal run.
-const SEEDS_COUNT: u64 = 1000;
 
 /// SplitMix64.
 pub struct Random(u64);
@@ -310,23 +308,9 @@ fn crash(world: &mut World, clients: &mut Clients, victim: usize, length: u64) {
     advance(world, clients, end + 500);
 }
 
-fn seeds() -> Box<dyn Iterator<Item = u64>> {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    match (number("SIMULATION_SEED"), number("SIMULATION_SEEDS")) {
-        (Some(seed), _) => Box::new(std::iter::once(seed)),
-        (None, count) => Box::new(0..count.unwrap_or(SEEDS_COUNT)),
-    }
-}
-
-/// So many of them, without those that are open. One that is asked for is run.
-fn seeds_but(open: &[u64], count: usize) -> Vec<u64> {
-    let is_asked_for = std::env::var_os("SIMULATION_SEED").is_some();
-    seeds().take(count).filter(|seed| is_asked_for || !open.contains(seed)).collect()
-}
-
 #[test]
 fn the_laws_hold_for_every_seed() {
-    hold(&seeds().collect::<Vec<_>>(), |_| {});
+    hold(&seeds::sample(seeds::WHOLE_COUNT), |_| {});
 }
 
 /// Every law must hold for these seeds, with this change of their plans.

@@ -246,7 +246,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
 #[test]
 fn no_more_is_sent_than_must_move() {
     let mut failures = Vec::new();
-    for seed in seeds().take(SEEDS_COUNT) {
+    for seed in seeds::sample(SEEDS_COUNT) {
         failures.extend(run(seed, None).into_iter().map(|sentence| format!("SIMULATION_SEED={seed}: {sentence}")));
     }
     assert!(failures.is_empty(), "{}\n{}", failures.len(), failures.join("\n"));

@@ -23,7 +23,7 @@ use pbcache::placement::NodeId;
 
 use super::clients::Clients;
 use super::world::{EPOCH_MS, Plan, World, id, number_of};
-use super::{Random, advance, conclude, plan, seeds_but, settle};
+use super::{Random, advance, conclude, plan, seeds, settle};
 
 /// Seeds of a normal run.
 const SEEDS_COUNT: usize = 300;
@@ -512,13 +512,13 @@ fn hold(seeds: &[u64], run: impl Fn(u64) -> Vec<String> + Sync) {
 
 #[test]
 fn nobody_feels_a_change_without_faults() {
-    hold(&seeds_but(&[], SEEDS_COUNT), |seed| run_calm(seed, |_| {}));
+    hold(&seeds::sample(SEEDS_COUNT), |seed| run_calm(seed, |_| {}));
 }
 
 #[test]
 fn the_laws_hold_after_a_fault_in_every_change() {
     // Longer ones: half as many.
-    hold(&seeds_but(&[], SEEDS_COUNT / 2), |seed| run_faulty(seed, |_| {}));
+    hold(&seeds::sample(SEEDS_COUNT / 2), |seed| run_faulty(seed, |_| {}));
 }
 
 /// A planted mistake must be caught by the law that is there for it, on a seed that breaks none without it.

@@ -104,7 +104,8 @@ fn run(seed: u64, is_planned: bool) -> Vec<String> {
 
 #[test]
 fn a_planned_stop_leaves_nobody_in_doubt() {
-    let broken = seeds().take(SEEDS_COUNT).map(|seed| (seed, run(seed, true))).find(|(_, broken)| !broken.is_empty());
+    let broken =
+        seeds::sample(SEEDS_COUNT).into_iter().map(|seed| (seed, run(seed, true))).find(|(_, broken)| !broken.is_empty());
     assert_eq!(broken, None);
 }
 

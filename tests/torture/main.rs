@@ -42,6 +42,8 @@ use plan::Plan;
 
 /// How long episodes are played unless the environment says otherwise.
 const SECONDS_DEFAULT: u64 = 120;
+/// How often one episode is played while the machine stalls.
+const PLAYS_MAX: u32 = 3;
 /// Reports of one episode that are printed; the others are in its folder.
 const REPORTS_MAX: usize = 3;
 
@@ -62,13 +64,9 @@ fn episodes() {
     while played < most && (played == 0 || Instant::now() < end) {
         let plan = plans.next().expect("seeds without end");
         let seed = plan.seed;
-        let outcome = play(&plan);
+        let outcome = play_until_judged(&plan);
         played += 1;
-        if outcome.is_disturbed() {
-            // What was found may be the machine's fault: told, not counted.
-            disturbed += 1;
-            continue;
-        }
+        disturbed += u64::from(outcome.is_disturbed());
         for violation in &outcome.judgement.violations {
             let seeds = broken.entry(violation.law).or_default();
             if seeds.last() != Some(&seed) {
@@ -77,11 +75,13 @@ fn episodes() {
         }
     }
     println!("{played} episodes, {disturbed} of them disturbed by the machine");
-    assert!(
-        disturbed * 2 <= played,
-        "the machine is too busy to judge anything: {disturbed} of {played} episodes were disturbed"
-    );
     assert!(broken.is_empty(), "laws that were broken, and the seeds: {broken:?}");
+}
+
+/// A law that breaks while the machine stalls may be the machine's fault: such an episode is played again, and the last play counts.
+fn play_until_judged(plan: &Plan) -> Outcome {
+    let is_judged = |outcome: &Outcome| outcome.judgement.violations.is_empty() || !outcome.is_disturbed();
+    (1..PLAYS_MAX).map(|_| play(plan)).find(is_judged).unwrap_or_else(|| play(plan))
 }
 
 /// Judges the story of a file again, as it is in `story.txt` of an episode, or what is left of it: `TORTURE_STORY=file`.

@@ -1,0 +1,30 @@
+//! Which seeds a run tries.
+//!
+//! | environment | seeds |
+//! |---|---|
+//! | none | a quarter of each test's seeds, and all that ever broke a law |
+//! | `SIMULATION_FIRST=n` | the same, from `n` on: `tests/run` makes `n` from the commit, so that new code meets new seeds |
+//! | `SIMULATION_SEEDS=n` | `n` for the largest test, the others in proportion |
+//! | `SIMULATION_SEED=n` | this one alone |
+//!
+//! Lives here: the sample. Not here: what a seed stands for (`main`).
+
+/// Seeds that once broke a law. A seed that fails is added here with its cure.
+const FAILED_ONCE: &[u64] = &[970, 1863, 2837];
+/// Seeds of the largest test in a whole run.
+pub const WHOLE_COUNT: usize = 1000;
+
+/// The seeds of a test that tries `count` of them in a whole run.
+pub fn sample(count: usize) -> Vec<u64> {
+    if let Some(seed) = number("SIMULATION_SEED") {
+        return vec![seed];
+    }
+    let (first, whole) = (number("SIMULATION_FIRST").unwrap_or(0), WHOLE_COUNT as u64);
+    let count = (count as u64 * number("SIMULATION_SEEDS").unwrap_or(whole / 4)).div_ceil(whole);
+    (first..first + count).chain(FAILED_ONCE.iter().copied()).collect()
+}
+
+/// A number of the environment.
+pub fn number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
+}
