@@ -10,8 +10,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::arena::Body;
+use crate::arena::deferred::{Gaps, Spliced};
+use crate::arena::{Arena, Body};
 use crate::command::Value;
+use crate::limits;
 
 /// Output bytes with large values in between.
 #[derive(Default)]
@@ -98,8 +100,9 @@ impl Buffer {
     /// Moves another buffer's content behind this one's.
     pub fn append(&mut self, other: &mut Buffer) {
         let start = self.bytes.len();
-        self.bytes.append(&mut other.bytes);
+        self.put(&other.bytes);
         self.bodies.extend(other.bodies.drain(..).map(|inset| Inset { offset: start + inset.offset, ..inset }));
+        other.clear();
     }
 
     /// Appends a number in decimal. About 3 ns.
@@ -124,14 +127,31 @@ impl Buffer {
         self.bytes.extend_from_slice(&digits[at..]);
     }
 
+    /// The deferred answer that is all its content, if that is so.
+    pub(crate) fn deferred(&self) -> Option<&Body> {
+        let [Inset { body, .. }] = &self.bodies[..] else { return None };
+        (self.bytes.is_empty() && body.is_deferred()).then_some(body)
+    }
+
+    /// Turns one long answer into a deferred one, so that it is counted and never copied whole.
+    pub(crate) fn defer_if_long(&mut self, arena: &Arc<Arena>) {
+        if self.bytes.len() > limits::ANSWER_COPIED_BYTES_MAX && self.bodies.is_empty() {
+            let source = Spliced::new(std::mem::take(&mut self.bytes), Gaps::new());
+            self.put_body(Body::defer(arena, source));
+        }
+    }
+
     /// Total length with the bodies, in bytes.
     pub fn total_bytes(&self) -> usize {
         self.bytes.len() + self.bodies.iter().map(Inset::len).sum::<usize>()
     }
 
-    /// Empties the buffer and keeps its capacity. Unpins the bodies.
+    /// Empties the buffer and keeps its capacity, unless a long answer has blown that up. Unpins the bodies.
     pub fn clear(&mut self) {
         self.bytes.clear();
+        if self.bytes.capacity() > limits::ANSWER_COPIED_BYTES_MAX {
+            self.bytes.shrink_to(limits::OUTPUT_BYTES_PER_CORE);
+        }
         self.bodies.clear();
     }
 
@@ -143,6 +163,9 @@ impl Buffer {
             flat.extend_from_slice(&self.bytes[from..inset.offset]);
             from = inset.offset;
             inset.slices().for_each(|slice| flat.extend_from_slice(slice));
+            if let Some(mut deferred) = inset.body.take_deferred() {
+                deferred.write_available(&mut flat);
+            }
         }
         flat.extend_from_slice(&self.bytes[from..]);
         flat

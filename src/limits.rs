@@ -132,6 +132,15 @@ pub const BATCH_COMMANDS_MAX: usize = 16;
 /// reply. 64 KiB is 500 replies of 100-byte values.
 pub const OUTPUT_TURN_BYTES_MAX: usize = 64 << 10;
 
+/// Elements of a collection are answered from a snapshot, piece by piece, if they are longer than this together, in bytes.
+pub(crate) const ANSWER_AT_ONCE_BYTES_MAX: usize = 256 << 10;
+/// A longer answer is never copied whole, and another node gets it only as fast as its client reads, in bytes.
+pub(crate) const ANSWER_COPIED_BYTES_MAX: usize = 1 << 20;
+/// One piece of a long answer, in bytes: with the element that ends it, it mostly stays below `OUTPUT_TURN_BYTES_MAX`.
+pub(crate) const ANSWER_PIECE_BYTES: usize = 56 << 10;
+/// Long answers may hold half of a node's memory, and on a small node this much, in bytes.
+pub(crate) const ANSWERS_HELD_BYTES_MIN: usize = 64 << 20;
+
 /// Replies of one connection that may wait for their turn at once, because one before them comes from another core. At worst, all
 /// are of `INLINE_VALUE_BYTES_MAX`; their recent length bounds them to `OUTPUT_TURN_BYTES_MAX` otherwise.
 pub const REPLIES_WAITING_MAX: usize = 256;

@@ -13,9 +13,10 @@
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::ptr::NonNull;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Arena;
+use super::deferred::{Deferred, Source};
 
 /// A large value in memory of its own: received straight into it, sent straight from it.
 ///
@@ -25,6 +26,8 @@ pub struct Body {
     pages: Vec<u32>,
     arena: Arc<Arena>,
     length: usize,
+    /// In the place of units: a long answer, until its one reader takes it. `length` is an estimate then.
+    deferred: Option<Box<Mutex<Option<Deferred>>>>,
 }
 
 impl Body {
@@ -38,8 +41,13 @@ impl Body {
             return None;
         }
         // From here on, dropping the value gives all of it back.
-        let mut body =
-            Self { chunks: Vec::with_capacity(chunks), pages: Vec::with_capacity(pages), arena: arena.clone(), length };
+        let mut body = Self {
+            chunks: Vec::with_capacity(chunks),
+            pages: Vec::with_capacity(pages),
+            arena: arena.clone(),
+            length,
+            deferred: None,
+        };
         let whole = (0..chunks).all(|_| arena.take(&arena.chunks).map(|index| body.chunks.push(index)).is_some())
             && (0..pages).all(|_| arena.take(&arena.pages).map(|index| body.pages.push(index)).is_some());
         if !whole {
@@ -47,6 +55,24 @@ impl Body {
             return None;
         }
         Some(body)
+    }
+
+    /// Stands for an answer that is still to be written.
+    pub(crate) fn defer(arena: &Arc<Arena>, source: Box<dyn Source>) -> Arc<Self> {
+        let length = source.expected_bytes();
+        let deferred = Some(Box::new(Mutex::new(Some(Deferred::new(arena, Some(source))))));
+        Arc::new(Self { chunks: Vec::new(), pages: Vec::new(), arena: arena.clone(), length, deferred })
+    }
+
+    /// Whether it stands for such an answer, and has no slices.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.deferred.is_some()
+    }
+
+    /// The answer that it stands for, if it does. A second reader gets a broken one.
+    pub(crate) fn take_deferred(&self) -> Option<Deferred> {
+        let deferred = self.deferred.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).take();
+        Some(deferred.unwrap_or_else(|| Deferred::new(&self.arena, None)))
     }
 
     /// Length of the value in bytes.
@@ -71,7 +97,7 @@ impl Body {
             true => (&self.arena.chunks, &self.chunks, offset, CHUNK_BYTES),
             false => (&self.arena.pages, &self.pages, offset - chunked, PAGE_BYTES),
         };
-        if offset >= self.length {
+        if offset >= self.length || self.is_deferred() {
             return None;
         }
         let start = within % unit_bytes;
@@ -123,7 +149,11 @@ impl Body {
 
     /// All bytes as one vector, for tests and rare paths.
     pub fn to_vec(&self) -> Vec<u8> {
-        self.slices(0).collect::<Vec<_>>().concat()
+        let mut bytes = self.slices(0).collect::<Vec<_>>().concat();
+        if let Some(mut deferred) = self.take_deferred() {
+            deferred.write_available(&mut bytes);
+        }
+        bytes
     }
 }
 

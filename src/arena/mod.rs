@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::limits;
 
 mod body;
+pub mod deferred;
 mod lines;
 mod pool;
 mod system;
@@ -45,6 +46,7 @@ pub struct Arena {
     limit_bytes: AtomicUsize,
     wanted_bytes: AtomicUsize,
     kept_bytes: AtomicUsize,
+    answers_bytes: AtomicUsize,
 }
 
 // SAFETY: the mappings are plain memory; a unit's bytes are reached only through the one value that owns it, or shared and
@@ -71,6 +73,7 @@ impl Arena {
             limit_bytes: AtomicUsize::new(limit_bytes),
             wanted_bytes: AtomicUsize::new(0),
             kept_bytes: AtomicUsize::new(0),
+            answers_bytes: AtomicUsize::new(0),
         }))
     }
 
@@ -166,6 +169,11 @@ impl Arena {
     pub fn discharge(&self, bytes: usize) {
         self.charged_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.uncount(bytes);
+    }
+
+    /// Memory that deferred answers keep alive, in bytes; 0 only while there are none.
+    pub(crate) fn answers_bytes(&self) -> usize {
+        self.answers_bytes.load(Ordering::Relaxed)
     }
 
     fn count(&self, bytes: usize) -> bool {

@@ -40,6 +40,10 @@ impl<'w> Answer<'w> {
         self.protocol
     }
 
+    pub(super) fn output(&mut self) -> &mut Vec<u8> {
+        self.output
+    }
+
     fn is_resp3(&self) -> bool {
         self.protocol == Protocol::Resp3
     }

@@ -30,6 +30,7 @@ pub use answer::{Answer, Protocol, parse_double, parse_integer, print_double, pr
 pub use long_double::LongDouble;
 pub use registry::{Keys as KeyWords, Registry, Spec, Type, flag};
 
+use crate::arena::deferred::{Progress, Source};
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -282,6 +283,12 @@ pub trait Keys {
         false
     }
 
+    /// Takes a long part of the answer, which belongs at this offset, to write it while the client reads. Gives it back where answers are
+    /// wanted whole.
+    fn defer(&mut self, _offset: usize, source: Box<dyn Source>) -> Option<Box<dyn Source>> {
+        Some(source)
+    }
+
     /// The number by which clients know the database in which the keys lie.
     fn database(&self) -> u8 {
         0
@@ -316,6 +323,16 @@ pub struct Work<'w> {
 }
 
 impl Work<'_> {
+    /// Ends the answer with its long part, if it has one.
+    #[inline]
+    pub(crate) fn finish(&mut self, rest: Option<Box<dyn Source>>) -> Done {
+        let output = self.answer.output();
+        if let Some(mut rest) = rest.and_then(|rest| self.keys.defer(output.len(), rest)) {
+            while rest.write(output) == Progress::More {}
+        }
+        Done::Answered
+    }
+
     /// Tells who listens that a key has changed (*Redis keyspace notifications*). `class` is the letter of `notify-keyspace-events`.
     pub fn event(&mut self, class: u8, name: &'static str, key: &[u8]) {
         let database = self.keys.database();

@@ -110,6 +110,8 @@ pub struct Link {
     outgoing: Outgoing,
     /// It stands in `LinkOutputs::ready`.
     is_ready: bool,
+    /// See `Links::set_relaying`.
+    is_relaying: bool,
     /// When something was last heard, or expected from.
     heard_at: Monotonic,
     /// What the other core's clock said when it was last heard, and when that was; 0 before.
@@ -142,6 +144,7 @@ impl Link {
             outstanding: 0,
             outgoing: Outgoing::default(),
             is_ready: false,
+            is_relaying: false,
             heard_at: Monotonic::LONG_AGO,
             their_ms: 0,
             their_ms_at: Monotonic::LONG_AGO,
@@ -521,8 +524,13 @@ impl Links {
     }
 
     /// An answer comes over a link that is not whole yet.
-    pub(super) fn goes_on(&mut self, link: LinkId, at: Monotonic) {
+    pub(crate) fn goes_on(&mut self, link: LinkId, at: Monotonic) {
         self.links[link.0 as usize].heard_at = at;
+    }
+
+    /// Whether long answers still come over a link: it is not drained before they have.
+    pub(crate) fn set_relaying(&mut self, link: LinkId, is_relaying: bool) {
+        self.links[link.0 as usize].is_relaying = is_relaying;
     }
 
     /// Takes the output of a link that is up.
@@ -558,6 +566,7 @@ impl Links {
 
     /// A handshake has succeeded.
     pub(super) fn up(&mut self, link: LinkId, at: Monotonic) {
+        self.set_relaying(link, false);
         let target = &mut self.links[link.0 as usize];
         target.state = State::Up;
         (target.heard_at, target.pinged_at, target.up_at) = (at, at, at);
@@ -634,7 +643,7 @@ impl Links {
         let is_timed_out = |link: &Link| match link.state {
             State::Connecting(since) | State::Probing(since) => at - since > limits::PEER_CONNECT_MS_MAX,
             State::Up => link.outstanding > 0 && at - link.heard_at > limits::PEER_SILENCE_MS_MAX,
-            State::Draining(until) => link.outstanding == 0 || at >= until,
+            State::Draining(until) => (link.outstanding == 0 && !link.is_relaying) || at >= until,
             State::Idle | State::Down(_) | State::Removed => false,
         };
         self.ids().filter(|&link| is_timed_out(self.link(link))).take(16).collect()

@@ -14,6 +14,7 @@ use super::Engine;
 use super::execute::{Found, Refusal, TRIES_MAX};
 use super::item;
 use super::write::{Source, Write};
+use crate::arena::deferred;
 use crate::call::batch::{self, Runner};
 use crate::call::flag;
 use crate::call::{
@@ -74,7 +75,7 @@ impl Engine {
         };
         self.answer = answer;
         match done {
-            Ok(Done::Answered) => Reply::Encoded(&self.answer),
+            Ok(Done::Answered) => self.answered(call),
             Ok(Done::Wait { patience_ms, null_array }) => Reply::Wait(Wait { patience_ms, null_array }),
             Err(Fault::Busy) => Reply::Busy,
             Err(Fault::WrongType) => Reply::Error(Error::WrongType),
@@ -447,6 +448,10 @@ const NAME: Fault = Fault::Line(NAME_REFUSED);
 impl Keys for Here<'_> {
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         self.show(key, true)
+    }
+
+    fn defer(&mut self, offset: usize, source: Box<dyn deferred::Source>) -> Option<Box<dyn deferred::Source>> {
+        self.engine.long_answer.add(offset, source)
     }
 
     fn peek(&mut self, key: &[u8]) -> Option<Stored<'_>> {

@@ -64,6 +64,7 @@ mod execute;
 mod index;
 mod item;
 mod kept;
+mod long_answers;
 mod news;
 mod number;
 mod queue_size;
@@ -156,6 +157,7 @@ pub struct Engine {
     kept_bytes_noted: usize,
     /// The answer to the last of them.
     answer: Vec<u8>,
+    long_answer: long_answers::LongAnswer,
     /// A value in one piece that lies in several.
     joined: Vec<u8>,
     random: Random,
@@ -308,6 +310,7 @@ impl Engine {
             keeps: false,
             kept_bytes_noted: 0,
             answer: Vec::new(),
+            long_answer: Default::default(),
             joined: Vec::new(),
             random: Random(secret[0] ^ secret[1].rotate_left(32)),
             lent: Vec::new(),

@@ -32,6 +32,7 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
+        self.long_answer.forget();
         self.feed_index();
         self.note_kept();
         let shrinks = self.shrink_index(now) | self.log.shed() | (self.reaping.is_some() && self.reap_ended(now));

@@ -10,4 +10,5 @@
 
 pub mod frame;
 pub mod handshake;
+pub(crate) mod relay;
 pub mod stream;

@@ -14,7 +14,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::arena::Body;
+use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
+use crate::limits;
 
 /// Parts of one sendmsg: a megabyte in chunks of 64 KiB, or a value with 15 pages and what is around it.
 const PARTS_MAX: usize = 32;
@@ -35,6 +37,8 @@ pub struct Backlog {
 enum Piece {
     Bytes(Vec<u8>),
     Body(Arc<Body>, Range<usize>),
+    /// Becomes bytes, piece by piece, when it is in front.
+    Deferred(Deferred),
 }
 
 impl Piece {
@@ -42,6 +46,7 @@ impl Piece {
         match self {
             Piece::Bytes(bytes) => bytes.len(),
             Piece::Body(_, range) => range.len(),
+            Piece::Deferred(_) => usize::MAX,
         }
     }
 }
@@ -82,7 +87,9 @@ impl Backlog {
         for inset in output.bodies.drain(bodies_start..) {
             self.put(&output.bytes[from..inset.offset]);
             from = inset.offset;
-            if !inset.is_empty() {
+            if let Some(deferred) = inset.body.take_deferred() {
+                self.pieces.push_back(Piece::Deferred(deferred));
+            } else if !inset.is_empty() {
                 self.pieces.push_back(Piece::Body(inset.body, inset.range));
             }
         }
@@ -95,6 +102,30 @@ impl Backlog {
         self.pieces.is_empty()
     }
 
+    /// Writes the next piece of a deferred answer, if one is in front: how far that has come, and by how many bytes.
+    pub(super) fn write_piece(&mut self) -> Option<(Progress, usize)> {
+        let Piece::Deferred(deferred) = self.pieces.front_mut()? else { return None };
+        let mut bytes = Vec::with_capacity(limits::OUTPUT_TURN_BYTES_MAX);
+        let (progress, length) = (deferred.write(&mut bytes), bytes.len());
+        if progress == Progress::Done {
+            self.pieces.pop_front();
+        }
+        if length > 0 {
+            self.held.update(|held| held + length);
+            self.pieces.push_front(Piece::Bytes(bytes));
+        }
+        Some((progress, length))
+    }
+
+    /// See `Deferred::review`.
+    pub(super) fn review(&mut self) {
+        for piece in &mut self.pieces {
+            if let Piece::Deferred(deferred) = piece {
+                deferred.review();
+            }
+        }
+    }
+
     /// The message to send next. Valid until `advance`; the backlog must not be dropped before the send has ended.
     pub fn message(&mut self) -> *const libc::msghdr {
         let mut count = 0;
@@ -103,6 +134,7 @@ impl Backlog {
             let slices: &mut dyn Iterator<Item = &[u8]> = match piece {
                 Piece::Bytes(bytes) => &mut std::iter::once(&bytes[skip..]),
                 Piece::Body(body, range) => &mut body.slices_of(range.start + skip..range.end),
+                Piece::Deferred(_) => break,
             };
             for slice in slices {
                 if count == PARTS_MAX {

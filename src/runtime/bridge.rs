@@ -17,6 +17,7 @@ use super::connection::Connection;
 use super::core::Core;
 use super::mesh::record::ReplyBytes;
 use super::peer_socket::{Peer, lose_link};
+use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
 use crate::cluster::{Answer, Moved, OperationId, Origin, Output, Outputs};
@@ -38,6 +39,10 @@ pub struct Resolve {
 
 /// A core's knowledge of sockets to other nodes.
 pub struct Bridge {
+    /// Connections with other nodes over which a long answer is on its way.
+    pub(super) relaying: Vec<u32>,
+    /// Long answers for the control plane, which wants them whole.
+    collecting: Vec<(Deferred, Vec<u8>, Sender<Vec<u8>>)>,
     /// Connection of each link, with its generation.
     sockets: Vec<Option<(u32, u32)>>,
     /// Links whose address is known and that are to be connected.
@@ -61,6 +66,8 @@ impl Bridge {
     /// Of a core that has no link yet.
     pub fn new(resolver: Option<Sender<Resolve>>) -> Self {
         Self {
+            relaying: Vec::new(),
+            collecting: Vec::new(),
             sockets: Vec::new(),
             dial: Vec::new(),
             hang_up: Vec::new(),
@@ -84,6 +91,17 @@ impl Bridge {
     /// Nobody will answer a question that was expected to be.
     pub fn forget(&mut self, origin: Origin) {
         self.waiters.retain(|(number, _)| !matches!(origin, Origin::Control(forgotten) if forgotten == *number));
+    }
+
+    /// Gives the control plane the long answers that have become whole. A broken one is no answer.
+    fn collect(&mut self) {
+        self.collecting.retain_mut(|(deferred, bytes, sender)| {
+            let progress = deferred.write_available(bytes);
+            if progress == Progress::Done {
+                let _ = sender.send(std::mem::take(bytes));
+            }
+            progress == Progress::More
+        });
     }
 
     fn socket_of(&mut self, link: LinkId) -> &mut Option<(u32, u32)> {
@@ -129,6 +147,7 @@ impl Core {
             }
         }
         self.bridge.outputs = outputs;
+        self.bridge.collect();
     }
 
     /// Whether something for another node waits for this turn's end.
@@ -140,6 +159,7 @@ impl Core {
     /// Whether the clock matters: the core may wait, but not sleep.
     pub fn has_deadlines(&self) -> bool {
         !self.bridge.late.is_empty()
+            || !self.bridge.collecting.is_empty()
             || self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.is_busy(self.context.at))
     }
 
@@ -260,11 +280,12 @@ impl Core {
             }
             Origin::Control(number) => {
                 if let Some(index) = self.bridge.waiters.iter().position(|(waiter, _)| *waiter == number) {
-                    let bytes = match answer.into_parts() {
-                        (_, Some(buffer)) => buffer.flatten(),
-                        (bytes, None) => bytes.to_vec(),
-                    };
-                    let _ = self.bridge.waiters.swap_remove(index).1.send(bytes);
+                    let (_, sender) = self.bridge.waiters.swap_remove(index);
+                    let (bytes, carried) = answer.into_parts();
+                    match carried.as_ref().and_then(|buffer| buffer.deferred()?.take_deferred()) {
+                        Some(deferred) => self.bridge.collecting.push((deferred, Vec::new(), sender)),
+                        None => _ = sender.send(carried.map_or_else(|| bytes.to_vec(), |buffer| buffer.flatten())),
+                    }
                 }
             }
         }
@@ -280,7 +301,7 @@ impl Core {
 
     /// Whether requests are under way that other nodes have a part in.
     pub fn needs_nodes(&self) -> bool {
-        self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.operations() > 0)
+        self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.operations() > 0) || !self.bridge.relaying.is_empty()
     }
 
     /// The answer to a question about the ring.

@@ -878,6 +878,7 @@ impl Connection {
     /// Moves the replies whose turn has come to the output.
     pub fn flush(&mut self, context: &mut Context, output: &mut Buffer) {
         if let Some(peer) = &mut self.peer {
+            self.closing |= !peer.relay_long_answers(!self.unsent, context);
             return peer.flush(context, output);
         }
         match self.control_pending {

@@ -297,6 +297,9 @@ impl Core {
     pub fn flush(&mut self, id: u32, output: &mut Buffer) {
         if let Some(connection) = self.connections.get_mut(id as usize) {
             connection.flush(&mut self.context, output);
+            if connection.peer().is_some_and(|peer| peer.relay.is_active()) && !self.bridge.relaying.contains(&id) {
+                self.bridge.relaying.push(id);
+            }
         }
     }
 
@@ -401,7 +404,10 @@ impl Core {
     }
 
     /// Puts a reply into the slot that waits for it, unless its connection has gone.
-    pub(super) fn place(&mut self, ticket: Ticket, bytes: ReplyBytes<'_>) {
+    pub(super) fn place(&mut self, ticket: Ticket, mut bytes: ReplyBytes<'_>) {
+        if let ReplyBytes::Carried(buffer) = &mut bytes {
+            buffer.defer_if_long(&self.context.arena);
+        }
         if let Some(id) = OperationId::of_ticket(ticket) {
             return self.moved_answered(id, bytes);
         }

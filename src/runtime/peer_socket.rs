@@ -17,6 +17,7 @@ use crossbeam_channel::Sender;
 
 use super::connection::Flow;
 use super::context::{Context, MembersRequest};
+use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
 use crate::cluster::view::PeerId;
@@ -25,6 +26,7 @@ use crate::command::Value;
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, MemberVerb, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
+use crate::peer::relay::{self, Relay};
 use crate::peer::stream::Stream;
 use crate::routing::ShardId;
 
@@ -85,6 +87,7 @@ impl PeerSetup {
 pub struct Peer {
     side: Side,
     stream: Stream,
+    pub(super) relay: Relay,
     /// The other side was told that this node ends: it closes when it has its answers.
     is_ending: bool,
 }
@@ -116,12 +119,22 @@ impl Peer {
         let is_here = |caller: IpAddr| setup.trusts_loopback && caller.to_canonical().is_loopback();
         let is_known = caller.is_some_and(|caller| setup.known.has(caller) || is_here(caller));
         let local = setup.local(context, context.shard.id.0, is_known)?;
-        Ok(Self { side: Side::Called, stream: Stream::called(local, setup.value_bytes_max), is_ending: false })
+        Ok(Self {
+            side: Side::Called,
+            stream: Stream::called(local, setup.value_bytes_max),
+            relay: Relay::default(),
+            is_ending: false,
+        })
     }
 
     /// The conversation of a link that is being made.
     pub fn connecting(link: LinkId, setup: &PeerSetup) -> Self {
-        Self { side: Side::Calling(link), stream: Stream::silent(setup.value_bytes_max), is_ending: false }
+        Self {
+            side: Side::Calling(link),
+            stream: Stream::silent(setup.value_bytes_max),
+            relay: Relay::default(),
+            is_ending: false,
+        }
     }
 
     /// The socket is connected: says hello.
@@ -236,7 +249,7 @@ impl Peer {
     }
 
     fn frames(&mut self, connection: (u32, u32), fresh: &[u8], context: &mut Context) -> Result<bool, String> {
-        let Self { side, stream, .. } = self;
+        let Self { side, stream, relay, .. } = self;
         let Context { shard, arena, now, at, mesh, members, facts, .. } = context;
         let core = shard.id;
         let Some(mut turn) = shard.turn(*now, *at) else {
@@ -258,6 +271,9 @@ impl Peer {
                 Side::Inbound { identity, .. } if frame.head.kind == Kind::Members => {
                     ask_members(frame, (core, connection), identity, (members.as_ref(), facts.as_ref()), output).map(|()| true)
                 }
+                Side::Inbound { .. } if relay::is_step(frame) => {
+                    relay.handle_request(frame, turn.stamp(), output).map(|()| true)
+                }
                 Side::Inbound { identity, node, .. } => {
                     if node.is_none() {
                         // A later view may have it.
@@ -273,6 +289,9 @@ impl Peer {
                         deadline,
                     };
                     turn.handle_request(from, frame, output).map(|()| true)
+                }
+                Side::Outbound(link) if relay::is_step(frame) => {
+                    on_relayed(&mut turn, *link, relay, frame, arena).map(|()| true)
                 }
                 Side::Outbound(link) => turn.handle_response(*link, frame).map(|()| true),
                 _ => Err(FrameError("a frame before the handshake")),
@@ -307,6 +326,23 @@ impl Peer {
         }
     }
 
+    /// Lets long answers go on, ahead of `flush`. `is_taken`: the socket has taken all earlier output. False if the connection must end.
+    pub(super) fn relay_long_answers(&mut self, is_taken: bool, context: &mut Context) -> bool {
+        if !self.relay.is_active() && self.stream.output.bodies.is_empty() {
+            return true;
+        }
+        let Some(turn) = context.turn() else { return true };
+        let can_pull = true;
+        let output = &mut self.stream.output;
+        if let Side::Outbound(link) = self.side {
+            self.relay.pull(turn.stamp(), output);
+            turn.cluster.links.set_relaying(link, self.relay.is_active());
+            return true;
+        }
+        self.relay.adopt(can_pull, turn.stamp(), output);
+        !is_taken || self.relay.push(turn.stamp(), output).is_ok()
+    }
+
     /// Moves what is to be sent to `output`.
     pub fn flush(&mut self, context: &mut Context, output: &mut Buffer) {
         output.append(&mut self.stream.output);
@@ -324,6 +360,20 @@ impl Peer {
     pub fn answer(&mut self, write: impl FnOnce(&mut Buffer)) {
         write(&mut self.stream.output);
     }
+}
+
+/// A step of a long answer has come over a link. For the cluster, its offer is the whole reply.
+fn on_relayed(
+    turn: &mut Turn<'_>,
+    link: LinkId,
+    relay: &mut Relay,
+    frame: &Frame<'_>,
+    arena: &Arc<Arena>,
+) -> Result<(), FrameError> {
+    turn.cluster.links.goes_on(link, turn.at);
+    let Some(body) = relay.handle_response(frame, arena)? else { return Ok(()) };
+    turn.cluster.links.set_relaying(link, true);
+    turn.handle_response(link, &Frame { head: frame.head, meta: b"", value: Value::Body(&body) })
 }
 
 /// Gives a question about the ring to the control plane, which answers later.

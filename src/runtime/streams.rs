@@ -35,6 +35,7 @@ use super::mesh::record::Handover;
 use super::park::Doorbell;
 use super::service::ServiceId;
 use super::sys;
+use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::observe::events::{CloseReason, What};
@@ -73,7 +74,8 @@ impl Streams {
     ///
     /// # Errors
     /// When the doorbell cannot be had.
-    pub fn new(core: Core, idle_timeout_s: u32) -> io::Result<Rc<Self>> {
+    pub fn new(mut core: Core, idle_timeout_s: u32) -> io::Result<Rc<Self>> {
+        core.context.shard.engine.defer_long_answers();
         let doorbell = Doorbell::new()?;
         // Without a ring of our own, others ring the eventfd that glommio reads.
         core.context.mesh.own_state().doorbell.store(doorbell.signal_fd() as u32 + 1, Release);
@@ -418,11 +420,31 @@ fn publish(core: &mut Core) {
     }
 }
 
+async fn write_deferred(stream: &mut TcpStream, mut deferred: Deferred) -> io::Result<()> {
+    let (mut piece, mut progress) = (Vec::new(), Progress::More);
+    while progress == Progress::More {
+        piece.clear();
+        progress = deferred.write(&mut piece);
+        let reviews = async {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                deferred.review();
+            }
+        };
+        futures_lite::future::or(stream.write_all(&piece), reviews).await?;
+        glommio::executor().yield_if_needed().await;
+    }
+    if progress == Progress::Done { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+}
+
 async fn write(stream: &mut TcpStream, output: &mut Buffer) -> io::Result<()> {
     let mut from = 0;
     for inset in &output.bodies {
         stream.write_all(&output.bytes[from..inset.offset]).await?;
         from = inset.offset;
+        if let Some(deferred) = inset.body.take_deferred() {
+            write_deferred(stream, deferred).await?;
+        }
         for slice in inset.slices() {
             stream.write_all(slice).await?;
         }

@@ -3,7 +3,7 @@
 use super::ring::{Client, Ring};
 
 /// A command of a Redis client.
-fn request(words: &[&str]) -> Vec<u8> {
+pub fn request(words: &[&str]) -> Vec<u8> {
     let mut request = format!("*{}\r\n", words.len());
     words.iter().for_each(|word| request += &format!("${}\r\n{word}\r\n", word.len()));
     request.into_bytes()
@@ -12,6 +12,11 @@ fn request(words: &[&str]) -> Vec<u8> {
 /// Its answer; of an array all elements.
 pub fn ask(client: &mut Client, words: &[&str]) -> Vec<String> {
     client.send(&request(words));
+    answer(client, words)
+}
+
+/// The same of a command that was sent before.
+pub fn answer(client: &mut Client, words: &[&str]) -> Vec<String> {
     let mut answer = Vec::new();
     let mut left = 1;
     while left > 0 {

@@ -1,3 +1,147 @@
-//! Tests of long answers.
+//! Long answers, of a lone node and through other nodes.
 //!
-//! Lives here: their stories. Not here: how nodes are started.
+//! Symptom: each HGETALL of 50 MB took 100 MB and more, part of it for good; eight at once made the core count as away, and clients were told
+//! an empty hash. Cause: the answer was written whole in one turn, and copied at every stage. Cure: snapshots, written as the client reads.
+//!
+//! Lives here: what clients and the resident memory show. Not here: copies of long collections (`collections`).
+
+use std::time::Duration;
+
+use super::collections::{answer, ask, request};
+use super::ring::{Client, Ring};
+
+const BIG_COUNT: usize = 6000;
+const BIG_BYTES: usize = 5000;
+
+fn element(number: usize, bytes: usize) -> String {
+    format!("{number:08}{}", "x".repeat(bytes - 8))
+}
+
+/// Sends a command with so many elements, some at a time; `is_numbered` puts its number in front of each.
+fn fill(client: &mut Client, command: [&str; 2], (count, bytes): (usize, usize), is_numbered: bool) {
+    for first in (0..count).step_by(100) {
+        let words = |number: usize| is_numbered.then(|| number.to_string()).into_iter().chain([element(number, bytes)]);
+        let words: Vec<String> = (first..first + 100).flat_map(words).collect();
+        ask(client, &command.into_iter().chain(words.iter().map(String::as_str)).collect::<Vec<_>>());
+    }
+}
+
+/// A client that has asked for the hash of 30 MB, and has read the first line only.
+fn begin(ring: &Ring, node: usize) -> Client {
+    let mut client = ring.connect(node);
+    client.send(&request(&["HGETALL", "big"]));
+    assert_eq!(client.read_line(), format!("*{}", 2 * BIG_COUNT));
+    client
+}
+
+fn expect_rest(client: &mut Client) {
+    let mut seen = vec![false; BIG_COUNT];
+    for _ in 0..BIG_COUNT {
+        let number: usize = answer(client, &[])[0].parse().unwrap();
+        assert!(
+            answer(client, &[])[0] == element(number, BIG_BYTES) && !std::mem::replace(&mut seen[number], true),
+            "{number}"
+        );
+    }
+}
+
+/// Two nodes with that hash: the ring, the hash's owner and the other node.
+fn ring_with_hash() -> (Ring, usize, usize) {
+    let ring = Ring::start(2, &["--cores", "2", "--memory_size", "400"]);
+    assert_eq!(ring.connect(0).settled(30), "yes");
+    let owner = usize::from(ring.connect(0).stat("where big", "served_by") != ring.id(0));
+    fill(&mut ring.connect(owner), ["HSET", "big"], (BIG_COUNT, BIG_BYTES), true);
+    (ring, owner, 1 - owner)
+}
+
+#[test]
+fn slow_readers_take_no_memory_hold_up_nobody_and_get_the_hash_as_it_was() {
+    let (ring, owner, other) = ring_with_hash();
+    let before = [0, 1].map(|node| ring.resident_mib(node));
+    let mut readers: Vec<Client> = (0..16).map(|reader| begin(&ring, reader % 2)).collect();
+    let mut client = ring.connect(other);
+    (0..100).for_each(|_| assert_eq!(ask(&mut client, &["HLEN", "big"]), [BIG_COUNT.to_string()]));
+    for node in [owner, other] {
+        assert!(ring.resident_mib(node) < before[node] + 20, "{before:?}, then {} at {node}", ring.resident_mib(node));
+    }
+    (0..BIG_COUNT).step_by(500).for_each(|field| _ = ask(&mut client, &["HSET", "big", &field.to_string(), "new"]));
+    assert_eq!(ask(&mut client, &["DEL", "big"]), ["1"]);
+    // The others go away in the middle.
+    readers.truncate(4);
+    for reader in readers.iter_mut().rev() {
+        expect_rest(reader);
+        assert_eq!(ask(reader, &["HLEN", "big"]), ["0"]);
+    }
+}
+
+#[test]
+fn an_owner_that_stops_finishes_its_answer_and_one_that_dies_ends_the_connection() {
+    let (ring, owner, other) = ring_with_hash();
+    let mut reader = begin(&ring, other);
+    ring.signal(owner, libc::SIGTERM);
+    std::thread::sleep(Duration::from_millis(100));
+    expect_rest(&mut reader);
+
+    let (ring, owner, other) = ring_with_hash();
+    let mut reader = begin(&ring, other);
+    reader.send(&request(&["PING"]));
+    ring.kill(owner);
+    let rest = reader.read_to_end();
+    assert!(rest.len() < BIG_COUNT * BIG_BYTES && !rest.ends_with(b"+PONG\r\n"));
+}
+
+#[test]
+fn readers_that_have_stopped_cannot_keep_old_hashes_alive_without_bound() {
+    let ring = Ring::found(&["--cores", "1", "--memory_size", "256"]);
+    let mut writer = ring.connect(0);
+    let mut leave_behind = |_| {
+        fill(&mut writer, ["HSET", "big"], (BIG_COUNT, BIG_BYTES), true);
+        let mut reader = begin(&ring, 0);
+        reader.send(&request(&["QUIT"]));
+        ask(&mut writer, &["DEL", "big"]);
+        reader
+    };
+    let mut readers: Vec<Client> = (0..6).map(&mut leave_behind).collect();
+    std::thread::sleep(Duration::from_secs(4));
+    let whole = readers.iter_mut().map(Client::read_to_end).filter(|rest| rest.ends_with(b"+OK\r\n")).count();
+    assert!((3..6).contains(&whole), "{whole} of 6 answers were kept");
+}
+
+fn expect_every_kind(client: &mut Client, count: usize) {
+    let all: Vec<String> = (0..count).map(|number| element(number, 300)).collect();
+    let sorted = |mut elements: Vec<String>| {
+        elements.sort();
+        elements
+    };
+    assert!(ask(client, &["LRANGE", "list", "0", "-1"]) == all);
+    assert!(ask(client, &["LRANGE", "list", "17", "-24"]) == all[17..count - 23]);
+    assert!(ask(client, &["ZREVRANGE", "zset", "11", "-6"]).iter().eq(all[5..count - 11].iter().rev()));
+    let scored = ask(client, &["ZRANGEBYSCORE", "zset", "(7", "+inf", "WITHSCORES"]);
+    assert!(scored.into_iter().eq((8..count).flat_map(|number| [all[number].clone(), number.to_string()])));
+    for words in [&["SMEMBERS", "set"][..], &["HVALS", "hash"], &["SRANDMEMBER", "set", "99999"]] {
+        assert!(sorted(ask(client, words)) == all, "{words:?}");
+    }
+    let range = &["LRANGE", "list", "0", "-1"][..];
+    for words in [&["MULTI"], range, &["RPUSH", "list", "last"], range, &["RPOP", "list"]] {
+        ask(client, words);
+    }
+    let between = [(count + 1).to_string()];
+    assert!(ask(client, &["EXEC"]) == [&all[..], &between, &all, &["last".into(), "last".into()]].concat());
+}
+
+/// Below and above the length from which on an answer is pulled.
+#[test]
+fn every_kind_of_long_answer_is_whole_and_in_order() {
+    let lone = |io| (Ring::found(&["--cores", "2", "--io", io]), 1);
+    let ring = (Ring::start(3, &["--cores", "2", "--redundancy", "2", "--max_item_size", "4m"]), 3);
+    for (ring, nodes) in [lone("pump"), lone("streams"), ring] {
+        for count in [1500, 5000] {
+            let mut client = ring.connect(0);
+            for (command, key) in [("RPUSH", "list"), ("SADD", "set"), ("ZADD", "zset"), ("HSET", "hash")] {
+                ask(&mut client, &["DEL", key]);
+                fill(&mut client, [command, key], (count, 300), matches!(key, "zset" | "hash"));
+            }
+            (0..nodes).for_each(|node| expect_every_kind(&mut ring.connect(node), count));
+        }
+    }
+}

@@ -167,6 +167,12 @@ impl Ring {
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
     }
 
+    /// Resident memory of a node, in MiB.
+    pub fn resident_mib(&self, node: usize) -> usize {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.children[node].lock().unwrap().id())).unwrap();
+        status.split_once("VmRSS:").unwrap().1.split_whitespace().next().unwrap().parse::<usize>().unwrap() >> 10
+    }
+
     /// kill -9.
     pub fn kill(&self, node: usize) {
         let mut child = self.children[node].lock().unwrap();

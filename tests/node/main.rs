@@ -11,11 +11,11 @@ mod admin_abuse;
 mod api;
 mod asking;
 mod databases;
+mod descriptors;
 mod exporter;
 mod http;
 mod items;
 mod life;
-mod long_answers;
 mod memcached;
 mod memory;
 #[path = "../original/mod.rs"]

@@ -128,6 +128,7 @@ impl Sample {
             let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&framed) };
             match core.context.shard.engine.execute(&command, now) {
                 Reply::Encoded(bytes) => Some(bytes.to_vec()),
+                Reply::Item(long_answer) => Some(long_answer.value.to_vec()),
                 Reply::Error(crate::command::Error::Line(line)) => Some(format!("-{line}\r\n").into_bytes()),
                 Reply::Error(_) => Some(WRONG_TYPE.to_vec()),
                 _ => None,

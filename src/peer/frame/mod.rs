@@ -406,6 +406,11 @@ pub fn read_history(flags: u8, meta: &[u8], horizon: Horizon) -> Result<(Version
 /// Appends a `Reply` whose value is what `encode` wrote, which is moved there. A long one goes in several frames, so that the length of a
 /// collection is no matter; a value with memory of its own is as long as an item may be.
 pub fn write_reply(output: &mut Buffer, id: u32, stamp: Stamp, reply: &mut Buffer) {
+    if reply.deferred().is_some() {
+        // An empty first part. `relay` takes the answer out of the output again, and finds its request by `id_of_last`.
+        write(output, (Kind::Reply, FLAG_MORE, 0, id), stamp, Value::EMPTY, |_| {});
+        return output.append(reply);
+    }
     if reply.bodies.is_empty() && reply.bytes.len() > INLINE_VALUE_BYTES_MAX {
         let mut pieces = reply.bytes.chunks(INLINE_VALUE_BYTES_MAX).peekable();
         while let Some(piece) = pieces.next() {
@@ -420,6 +425,11 @@ pub fn write_reply(output: &mut Buffer, id: u32, stamp: Stamp, reply: &mut Buffe
     let head = Head { meta_bytes: 0, value_bytes, kind, flags: 0, hops: 0, life, id, sent_ms, clock, fence, heard_ms, view };
     head.write(&mut output.bytes);
     output.append(reply);
+}
+
+/// The id in the head with which these bytes end.
+pub(super) fn id_of_last(bytes: &[u8]) -> Option<u32> {
+    Reader(&bytes.last_chunk::<HEAD_BYTES>()?[12..]).u32().ok()
 }
 
 /// Writes the meta of a `Put`, or of a `Found` that found something.

@@ -251,6 +251,7 @@ fn encode_other(head: Head, words: &[u8], reply: &Reply<'_>, output: &mut Buffer
             output.put(b"*2\r\n$4\r\npong\r\n");
             put_bulk(text, output);
         }
+        (Form::Raw, Reply::Item(long_answer)) => output.put_value(long_answer.value),
         (Form::Raw, Reply::Text(text)) => output.put(text),
         (_, Reply::Text(_)) => fault(head, words, output),
         // Another node may ask for what no client can.

@@ -16,6 +16,7 @@
 mod dial;
 mod drain;
 mod linger;
+mod long_answers;
 mod moves;
 
 use std::io;
@@ -30,6 +31,7 @@ use socket2::SockAddr;
 
 use self::drain::Drain;
 use self::linger::Lingering;
+use crate::arena::deferred::Progress;
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::observe::events::{CloseReason, What};
@@ -137,6 +139,10 @@ pub struct Pump {
     senders: Vec<u32>,
     /// Connections that could not go on.
     blocked: Vec<u32>,
+    /// Connections whose long answer waits for its next piece from another node.
+    starved: Vec<u32>,
+    /// Listeners whose accept has failed for want of descriptors or memory; armed again by the next sweep.
+    resting: Vec<usize>,
     /// Connections to be closed when their output is out.
     closers: Vec<u32>,
     /// Backlogs of closed connections whose last send has not ended.
@@ -159,7 +165,8 @@ impl Pump {
     ///
     /// # Errors
     /// When the io_uring or the doorbell cannot be had.
-    pub fn new(core: Core, listeners: Vec<Listener>, idle_timeout_s: u32) -> io::Result<Self> {
+    pub fn new(mut core: Core, listeners: Vec<Listener>, idle_timeout_s: u32) -> io::Result<Self> {
+        core.context.shard.engine.defer_long_answers();
         let mut uring = Uring::new()?;
         let doorbell = Doorbell::new()?;
         uring.register_eventfd(doorbell.signal_fd())?;
@@ -178,6 +185,8 @@ impl Pump {
             output: Buffer::with_capacity(4 * limits::OUTPUT_TURN_BYTES_MAX),
             senders: Vec::new(),
             blocked: Vec::new(),
+            starved: Vec::new(),
+            resting: Vec::new(),
             closers: Vec::new(),
             dying_sends: Vec::new(),
             connecting: Vec::new(),
@@ -232,6 +241,7 @@ impl Pump {
         self.retry_blocked();
         self.attend_nodes();
         self.flush_connections();
+        let more_pieces = self.attend_long_answers();
         let now = self.core.context.now;
         let more_upkeep = self.core.context.shard.engine.tick(now, UPKEEP_BUDGET);
         self.core.context.tell_news();
@@ -245,7 +255,7 @@ impl Pump {
         self.push_sends();
         self.wake_others();
         self.uring.publish_buffers();
-        more_upkeep
+        more_upkeep || more_pieces
     }
 
     /// Lets the engine fetch what single requests of several connections will need. Longer pieces are foreseen as they are parsed.
@@ -286,7 +296,7 @@ impl Pump {
                 self.uring.enter(0, None)?;
             } else if self.core.draining {
                 self.uring.enter(1, Some(WAIT_DRAINING))?;
-            } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() {
+            } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() || self.has_long_answers() {
                 self.arm_tick();
                 self.uring.enter(1, None)?;
             } else {
@@ -500,7 +510,7 @@ impl Pump {
             return;
         }
         self.core.context.shard.counters.bytes_written += (end - start) as u64;
-        if socket.backlog.is_none() && !has_bodies {
+        if socket.backlog.is_none() && !has_bodies && u32::try_from(end).is_ok() {
             match &mut socket.output {
                 None => {
                     socket.output = Some((start as u32, end as u32));
@@ -518,7 +528,7 @@ impl Pump {
         if let Some((start, end)) = socket.output.take() {
             backlog.put(&self.output.bytes[start as usize..end as usize]);
         }
-        for inset in &self.output.bodies[bodies_start..] {
+        for inset in self.output.bodies[bodies_start..].iter().filter(|inset| !inset.body.is_deferred()) {
             self.core.context.shard.counters.bytes_written += inset.len() as u64;
         }
         backlog.take_from(&mut self.output, start, bodies_start);
@@ -550,6 +560,13 @@ impl Pump {
         let Some(backlog) = &mut socket.backlog else { return };
         if backlog.sending || backlog.is_empty() {
             return;
+        }
+        match backlog.write_piece() {
+            None => {}
+            Some((Progress::More, 0)) => return self.starved.push(id),
+            // The send fails then, and its completion closes the connection.
+            Some((Progress::Broken, _)) => sys::shutdown(socket.fd.as_raw_fd()),
+            Some((_, bytes)) => self.core.context.shard.counters.bytes_written += bytes as u64,
         }
         backlog.sending = true;
         let mark = Mark::new(Kind::Backlog, socket.generation, id);
@@ -659,7 +676,9 @@ impl Pump {
         let index = completion.mark.index() as usize;
         if !completion.more() {
             self.accepting -= 1;
-            if self.drain.as_ref().is_none_or(Drain::accepts) {
+            if matches!(-completion.result, libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::ENOBUFS) {
+                self.resting.push(index);
+            } else if self.drain.as_ref().is_none_or(Drain::accepts) {
                 self.arm_accept(index);
             }
         }
@@ -801,6 +820,10 @@ impl Pump {
     fn sweep(&mut self) {
         let second = self.core.context.second();
         self.swept_s = second;
+        self.review_long_answers();
+        if self.drain.as_ref().is_none_or(Drain::accepts) {
+            std::mem::take(&mut self.resting).into_iter().for_each(|index| self.arm_accept(index));
+        }
         let serves_http = std::mem::take(&mut self.core.context.serves_http);
         if self.idle_timeout_s == 0 && self.core.context.shard.cluster.is_none() && !serves_http {
             return;

@@ -13,9 +13,11 @@ use std::any::Any;
 use super::changes::{self, Change, Deed};
 use super::page::Page;
 use super::run::{Layout, Run};
+use super::snapshot::Show;
 use super::table::Table;
 use super::{Form, Packed, Structure, View, entry, head_bytes};
-use crate::call::{Large, Random};
+use crate::arena::deferred::Source;
+use crate::call::{Answer, Large, Random};
 
 /// Reading elements.
 pub trait Keyed<'a> {
@@ -81,6 +83,24 @@ where
             Self::Large(table) => table.scan(cursor, count, visit),
         }
     }
+}
+
+/// Answers with all elements. If they are long, gives their source instead, for `Work::finish`.
+pub(crate) fn answer_all<L: Layout>(
+    view: View<'_, Table<L>>,
+    answer: &mut Answer<'_>,
+    show: impl Show,
+) -> Option<Box<dyn Source>>
+where
+    Table<L>: Structure<Layout = L>,
+{
+    if let View::Large(table) = view
+        && let Some(snapshot) = table.snapshot()
+    {
+        return Some(snapshot.answer(answer.protocol(), show));
+    }
+    view.each(&mut |element| show(answer, element));
+    None
 }
 
 /// The place of an element in a page, and its length.

@@ -29,6 +29,7 @@ pub mod run;
 pub mod sample;
 pub mod scan;
 pub mod sequence;
+pub(crate) mod snapshot;
 pub mod table;
 pub mod words;
 

@@ -9,6 +9,10 @@
 //! the end where something was added, so that a byte is copied a few times only while a page fills.
 //!
 //! Lives here: bytes of a page, pages by number, what both take. Not here: what an element is (`run`), which page has it (`table`, `sequence`).
+//! Unsafe lives here: a chunk that no snapshot shares is changed without the locked instruction that `Arc::make_mut` costs.
+
+use std::sync::atomic::{Ordering, fence};
+use std::sync::{Arc, Weak};
 
 /// Pages whose places are allocated together.
 const CHUNK_PAGES: usize = 128;
@@ -25,7 +29,7 @@ pub const fn heap_bytes(size: usize) -> usize {
 }
 
 /// Elements in memory of their own.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Page {
     space: Box<[u8]>,
     start: u32,
@@ -164,7 +168,7 @@ impl Page {
 /// Pages by number. Growing moves few of their places at a time, however many there are.
 #[derive(Default)]
 pub struct Pages {
-    chunks: Vec<Vec<Page>>,
+    chunks: Vec<Chunk>,
     count: usize,
     heap_bytes: usize,
 }
@@ -178,7 +182,7 @@ impl Pages {
 
     /// What all of them take.
     pub fn heap_bytes(&self) -> usize {
-        self.heap_bytes + heap_bytes(self.chunks.capacity() * size_of::<Vec<Page>>())
+        self.heap_bytes + heap_bytes(self.chunks.capacity() * size_of::<Chunk>())
     }
 
     /// The page with this number, which is there.
@@ -190,7 +194,7 @@ impl Pages {
     /// Changes a page.
     #[inline]
     pub fn change<R>(&mut self, number: usize, change: impl FnOnce(&mut Page) -> R) -> R {
-        let page = &mut self.chunks[number / CHUNK_PAGES][number % CHUNK_PAGES];
+        let page = &mut unshare(&mut self.chunks[number / CHUNK_PAGES])[number % CHUNK_PAGES];
         let before = page.heap_bytes();
         let result = change(page);
         self.heap_bytes = self.heap_bytes + page.heap_bytes() - before;
@@ -199,31 +203,35 @@ impl Pages {
 
     /// Adds a page behind all others. Its number is what was the count.
     pub fn push(&mut self, page: Page) {
-        if self.count.is_multiple_of(CHUNK_PAGES) {
-            self.chunks.push(Vec::new());
+        let place = self.count % CHUNK_PAGES;
+        if place == 0 {
+            self.chunks.push(Arc::new([Page::default(), Page::default()]));
+            self.heap_bytes += chunk_bytes(2);
         }
         let chunk = &mut self.chunks[self.count / CHUNK_PAGES];
-        let before = chunk.capacity();
-        if before == chunk.len() {
-            chunk.reserve_exact((before / 2).clamp(2, CHUNK_PAGES - before));
+        if place == chunk.len() {
+            let more = (0..(place / 2).clamp(2, CHUNK_PAGES - place)).map(|_| Page::default());
+            *chunk = unshare(chunk).iter_mut().map(std::mem::take).chain(more).collect();
+            self.heap_bytes += chunk_bytes(chunk.len()) - chunk_bytes(place);
         }
-        self.heap_bytes += page.heap_bytes() + heap_bytes(chunk.capacity() * size_of::<Page>());
-        self.heap_bytes -= heap_bytes(before * size_of::<Page>());
-        chunk.push(page);
+        self.change(self.count, |empty| *empty = page);
         self.count += 1;
     }
 
     /// Takes the last page away.
     pub fn pop(&mut self) -> Option<Page> {
-        let chunk = self.chunks.last_mut()?;
-        let page = chunk.pop()?;
-        self.heap_bytes -= page.heap_bytes();
-        if chunk.is_empty() {
-            self.heap_bytes -= heap_bytes(chunk.capacity() * size_of::<Page>());
-            self.chunks.pop();
+        self.count = self.count.checked_sub(1)?;
+        let page = self.change(self.count, std::mem::take);
+        if self.count.is_multiple_of(CHUNK_PAGES) {
+            self.heap_bytes -= chunk_bytes(self.chunks.pop()?.len());
         }
-        self.count -= 1;
         Some(page)
+    }
+
+    /// The pages as they are now, whatever changes later. Copies none of them.
+    pub(super) fn freeze(&self) -> Frozen {
+        let chunks = self.chunks.iter().map(|chunk| (chunk.clone(), Arc::downgrade(chunk))).collect();
+        Frozen { chunks, chunk_bytes: self.heap_bytes / self.chunks.len().max(1) }
     }
 
     /// Frees some pages, without regard to what is in them. False if there are none. Between calls it is good for nothing else.
@@ -234,10 +242,53 @@ impl Pages {
     /// What `heap_bytes` must be, counted anew.
     #[cfg(test)]
     pub fn counted_heap_bytes(&self) -> usize {
-        let chunk_bytes = |chunk: &Vec<Page>| {
-            heap_bytes(chunk.capacity() * size_of::<Page>()) + chunk.iter().map(Page::heap_bytes).sum::<usize>()
-        };
-        heap_bytes(self.chunks.capacity() * size_of::<Vec<Page>>()) + self.chunks.iter().map(chunk_bytes).sum::<usize>()
+        let chunk_bytes = |chunk: &Chunk| chunk_bytes(chunk.len()) + chunk.iter().map(Page::heap_bytes).sum::<usize>();
+        heap_bytes(self.chunks.capacity() * size_of::<Chunk>()) + self.chunks.iter().map(chunk_bytes).sum::<usize>()
+    }
+}
+
+/// Places of pages; those behind the last page are empty. Shared with snapshots, and copied when it changes meanwhile.
+type Chunk = Arc<[Page]>;
+
+/// What a chunk takes with its two counts, without the elements.
+const fn chunk_bytes(places: usize) -> usize {
+    heap_bytes(2 * size_of::<usize>() + places * size_of::<Page>())
+}
+
+#[inline]
+fn unshare(chunk: &mut Chunk) -> &mut [Page] {
+    if Arc::strong_count(chunk) > 1 {
+        copy(chunk);
+    }
+    fence(Ordering::Acquire);
+    // SAFETY: this is the only strong reference, borrowed mutably, and no weak one is ever upgraded. The fence pairs with the release by
+    // which the last snapshot let go, so its reads are over.
+    unsafe { &mut *Arc::as_ptr(chunk).cast_mut() }
+}
+
+#[cold]
+fn copy(chunk: &mut Chunk) {
+    *chunk = chunk.iter().cloned().collect();
+}
+
+/// Pages as they were at one moment.
+pub(super) struct Frozen {
+    /// The weak references count the snapshots: one strong reference more means that the collection still has the chunk.
+    chunks: Vec<(Chunk, Weak<[Page]>)>,
+    /// What a chunk takes with its elements, on average.
+    chunk_bytes: usize,
+}
+
+impl Frozen {
+    /// The page with this number, which was there.
+    pub(super) fn get(&self, number: usize) -> &Page {
+        &self.chunks[number / CHUNK_PAGES].0[number % CHUNK_PAGES]
+    }
+
+    /// Its share of the chunks that only snapshots keep alive, and its list of them.
+    pub(super) fn held_bytes(&self) -> usize {
+        let left_behind = self.chunks.iter().filter(|(chunk, _)| Arc::strong_count(chunk) <= Arc::weak_count(chunk));
+        size_of_val(&self.chunks[..]) + left_behind.map(|(chunk, _)| self.chunk_bytes / Arc::strong_count(chunk)).sum::<usize>()
     }
 }
 
@@ -245,6 +296,19 @@ impl Pages {
 mod tests {
     use super::*;
     use crate::call::Random;
+
+    #[test]
+    fn frozen_pages_stay_while_another_thread_changes_and_drops_the_live_ones() {
+        let (mut pages, count) = (Pages::default(), CHUNK_PAGES + 3);
+        (0..count).for_each(|number| pages.push(Page::new(&[number as u8], 1)));
+        let (read, kept) = (pages.freeze(), pages.freeze());
+        let (shared_bytes, all_bytes) = (kept.held_bytes(), pages.heap_bytes);
+        let reader = std::thread::spawn(move || (0..count).all(|number| read.get(number).bytes() == [number as u8]));
+        (0..count).for_each(|number| pages.change(number, |page| page.splice(0, 1, &[b"new"])));
+        while pages.pop().is_some() {}
+        assert!(reader.join().unwrap());
+        assert_eq!((kept.get(7).bytes(), kept.held_bytes() - shared_bytes), (&[7][..], all_bytes));
+    }
 
     #[test]
     fn pages_are_what_a_vector_would_be() {

@@ -18,6 +18,7 @@ use std::marker::PhantomData;
 
 use super::page::{Page, Pages, heap_bytes};
 use super::run::{Layout, Run};
+use super::snapshot::{self, Snapshot};
 
 /// Most slots of a group.
 const GROUP_SLOTS_MAX: usize = 64;
@@ -261,6 +262,25 @@ impl<L: Layout> Sequence<L> {
                 }
             }
         }
+    }
+
+    /// So many elements from this number on, in either direction, if they are too long to be answered at once.
+    pub(crate) fn snapshot(&self, first: usize, count: usize, is_reversed: bool) -> Option<Snapshot<L>> {
+        let expected_bytes = snapshot::long_bytes(count, self.count, self.bytes)?;
+        let mut slots = self.groups.iter().flat_map(|group| &group.slots);
+        let mut skipped = if is_reversed { self.count - 1 - first } else { first };
+        let (mut order, mut covered) = (Vec::new(), 0);
+        while covered < skipped + count {
+            let slot = if is_reversed { slots.next_back() } else { slots.next() }?;
+            if order.is_empty() && skipped >= slot.count as usize {
+                skipped -= slot.count as usize;
+            } else {
+                order.push(slot.page);
+                covered += slot.count as usize;
+            }
+        }
+        let order = Box::new(order.into_iter().map(|page| page as usize));
+        Some(Snapshot { pages: self.pages.freeze(), order, skipped, count, is_reversed, expected_bytes, layout: PhantomData })
     }
 
     /// Adds an element at a place, and gives the number of its page.

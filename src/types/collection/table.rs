@@ -18,6 +18,7 @@ use std::marker::PhantomData;
 
 use super::page::{Page, Pages};
 use super::run::{Layout, Run};
+use super::snapshot::{self, Snapshot};
 use crate::call::Random;
 
 /// Long elements have pages of a few.
@@ -194,6 +195,13 @@ impl<L: Layout> Table<L> {
         for page in 0..self.pages.count() {
             Run::<L>::new(self.pages.get(page).bytes()).for_each(&mut visit);
         }
+    }
+
+    /// All elements, if they are too long to be answered at once.
+    pub(super) fn snapshot(&self) -> Option<Snapshot<L>> {
+        let expected_bytes = snapshot::long_bytes(self.count, self.count, self.bytes)?;
+        let (pages, order) = (self.pages.freeze(), Box::new(0..self.pages.count()));
+        Some(Snapshot { pages, order, skipped: 0, count: self.count, is_reversed: false, expected_bytes, layout: PhantomData })
     }
 
     /// Shows the elements page by page.

@@ -173,36 +173,30 @@ fn hmget(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn hgetall(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    see(work, words[1], |hash, answer| {
+    let rest = see(work, words[1], |hash, answer| {
         answer.map(hash.as_ref().map_or(0, |hash| hash.count()));
-        each(hash, &mut |element| {
+        keyed::answer_all(hash?, answer, |answer, element| {
             Entry::read(element).answer(answer);
             Entry::read(second(element)).answer(answer);
-        });
+        })
     })?;
-    Ok(Done::Answered)
-}
-
-fn each(hash: Option<View<'_, Fields>>, visit: &mut dyn FnMut(&[u8])) {
-    if let Some(hash) = hash {
-        hash.each(visit);
-    }
+    Ok(work.finish(rest))
 }
 
 fn hkeys(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    see(work, words[1], |hash, answer| {
+    let rest = see(work, words[1], |hash, answer| {
         answer.array(hash.as_ref().map_or(0, |hash| hash.count()));
-        each(hash, &mut |element| Entry::read(element).answer(answer));
+        keyed::answer_all(hash?, answer, |answer, element| Entry::read(element).answer(answer))
     })?;
-    Ok(Done::Answered)
+    Ok(work.finish(rest))
 }
 
 fn hvals(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    see(work, words[1], |hash, answer| {
+    let rest = see(work, words[1], |hash, answer| {
         answer.array(hash.as_ref().map_or(0, |hash| hash.count()));
-        each(hash, &mut |element| Entry::read(second(element)).answer(answer));
+        keyed::answer_all(hash?, answer, |answer, element| Entry::read(second(element)).answer(answer))
     })?;
-    Ok(Done::Answered)
+    Ok(work.finish(rest))
 }
 
 fn hlen(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

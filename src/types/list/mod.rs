@@ -252,14 +252,20 @@ fn answer_elements(answer: &mut Answer<'_>, list: &View<'_, Elements>, first: us
 fn lrange(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let bounds = bounds(words[2], words[3])?;
     let Work { keys, answer, .. } = work;
-    collection::read(*keys, words[1], |list| match list {
-        None => answer.array(0),
-        Some(list) => {
-            let range = range(bounds, list.count());
+    let mut rest = None;
+    collection::read::<Elements, _>(*keys, words[1], |list| {
+        let Some(list) = list else { return answer.array(0) };
+        let range = range(bounds, list.count());
+        if let View::Large(elements) = list
+            && let Some(snapshot) = elements.snapshot(range.start, range.len(), false)
+        {
+            answer.array(range.len());
+            rest = Some(snapshot.answer(answer.protocol(), |answer, element| Entry::read(element).answer(answer)));
+        } else {
             answer_elements(answer, &list, range.start, range.len(), Side::Left);
         }
     })?;
-    Ok(Done::Answered)
+    Ok(work.finish(rest))
 }
 
 /// What `LPOS` is asked for.

@@ -201,13 +201,11 @@ fn smismember(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn smembers(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    see(work, words[1], |set, answer| {
+    let rest = see(work, words[1], |set, answer| {
         answer.set(set.as_ref().map_or(0, |set| set.count()));
-        if let Some(set) = set {
-            set.each(&mut |element| Entry::read(element).answer(answer));
-        }
+        keyed::answer_all(set?, answer, |answer, element| Entry::read(element).answer(answer))
     })?;
-    Ok(Done::Answered)
+    Ok(work.finish(rest))
 }
 
 fn spop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

@@ -12,7 +12,7 @@
 
 use std::ops::Range;
 
-use crate::call::{Done, Fault, Work, parse_double, parse_integer};
+use crate::call::{Answer, Done, Fault, Work, parse_double, parse_integer};
 use crate::types::collection::keyed::Keyed as _;
 use crate::types::collection::run::Run;
 use crate::types::collection::words::{bounds, range};
@@ -155,13 +155,21 @@ impl<'a> Query<'a> {
 
 fn show(work: &mut Work<'_>, words: &[&[u8]], by: Option<By>, order: Option<bool>) -> Result<Done, Fault> {
     let query = Query::parse(&words[1..], by, order, false)?;
+    let mut rest = None;
     see(work, query.key, |zset, answer| {
         let Some(zset) = zset else { return answer_head(answer, 0, query.has_scores) };
         let place = query.place(&zset);
         answer_head(answer, place.1, query.has_scores);
-        query.each(&zset, place, |element| answer_element(answer, element, query.has_scores));
+        let show = move |answer: &mut Answer<'_>, element: &[u8]| answer_element(answer, element, query.has_scores);
+        if let View::Large(ranking) = zset
+            && let Some(snapshot) = ranking.order.snapshot(place.0, place.1, query.is_reversed)
+        {
+            rest = Some(snapshot.answer(answer.protocol(), show));
+        } else {
+            query.each(&zset, place, |element| show(answer, element));
+        }
     })?;
-    Ok(Done::Answered)
+    Ok(work.finish(rest))
 }
 
 pub(super) fn zrange(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

@@ -29,7 +29,7 @@ use crate::types::collection::{Form, Packed, Structure, View, head_bytes};
 /// The large form of a sorted set.
 #[derive(Default)]
 pub struct Ranking {
-    order: Sequence<Scored>,
+    pub(super) order: Sequence<Scored>,
     index: Table<Links>,
 }
 
