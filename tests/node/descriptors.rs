@@ -18,7 +18,7 @@ fn a_failed_accept_rests_and_clients_get_in_later() {
     let (started, server) = (Instant::now(), Server::spawn(crowded, port));
     let mut clients: Vec<_> = (0..150).map(|_| server.connect()).collect();
     std::thread::sleep(Duration::from_millis(500));
-    let failed: u64 = clients[0].stat("pbcache", "accept_errors").parse().unwrap();
+    let failed: u64 = clients[0].stat("shards", "0:accept_errors").parse().unwrap();
     assert!((1..=started.elapsed().as_secs() + 2).contains(&failed), "{failed} accepts failed");
     clients.drain(..100);
     clients.iter_mut().for_each(|client| client.ask("mn\r\n", "MN\r\n"));
