@@ -18,12 +18,18 @@ use crate::arena::deferred;
 use crate::call::batch::{self, Runner};
 use crate::call::flag;
 use crate::call::{
-    Answer, Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Protocol, Put, Splice, Stored, images,
+    Answer, Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Protocol, Put, Splice, Stored,
 };
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::key::{Key, KeyBuffer, NAME_REFUSED};
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
+
+mod arrivals;
+mod lending;
+
+pub(super) use arrivals::Awaited;
+pub(super) use lending::Lent;
 
 /// The keys of this engine, in one database.
 pub(super) struct Here<'e> {
@@ -74,6 +80,7 @@ impl Engine {
             value => self.call_with(key, call, &value.to_vec(), &mut answer, now),
         };
         self.answer = answer;
+        self.trim_joined();
         match done {
             Ok(Done::Answered) => self.answered(call),
             Ok(Done::Wait { patience_ms, null_array }) => Reply::Wait(Wait { patience_ms, null_array }),
@@ -98,9 +105,6 @@ impl Engine {
         answer: &mut Vec<u8>,
         now: Timestamp,
     ) -> Result<Done, Fault> {
-        if call.has_more_keys && !self.lent.is_empty() {
-            return Err(Fault::Busy);
-        }
         if !self.has_listeners && call.number != Call::EXEC {
             return self.call_one(key, call, words, answer, None, now);
         }
@@ -163,87 +167,6 @@ impl Engine {
         (!self.events.is_empty()).then(|| std::mem::take(&mut self.events))
     }
 
-    /// Gives what a key has to a command that works on several cores. Until `take_back`, every other command on it waits.
-    pub fn lend(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<images::Value> {
-        let mut buffer = KeyBuffer::new();
-        let key = Key::in_database(name, database, &mut buffer)?;
-        self.lent.push(key.whole_hash());
-        let mut here = Here::new(self, database, now);
-        let Stored { kind, value, deadline, client_flags, version } = here.get(name)?;
-        let form = match value {
-            Content::Packed(bytes) => images::Form::Packed(bytes.to_vec()),
-            // Moved, whatever its length; `take_back` brings it back.
-            Content::Large(_) => images::Form::Large(here.take(name)?),
-        };
-        Some(images::Value { kind, form, deadline, client_flags, version })
-    }
-
-    /// Takes a key back that was lent, with what has become of it.
-    ///
-    /// # Errors
-    /// There is no memory for it, and it is as it was.
-    pub fn take_back(&mut self, name: &[u8], database: u8, image: images::Image, now: Timestamp) -> Result<(), Fault> {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
-        let hash = key.whole_hash();
-        if let Some(index) = self.lent.iter().position(|&lent| lent == hash) {
-            self.lent.swap_remove(index);
-        }
-        let mut here = Here::new(self, database, now);
-        match image {
-            images::Image { is_changed: false, value: Some(images::Value { form: images::Form::Large(large), .. }) } => {
-                if let Some((_, found)) = here.find(&key) {
-                    here.engine.log.return_large(found.location, large);
-                }
-                Ok(())
-            }
-            images::Image { is_changed: false, .. } => Ok(()),
-            images::Image { value: None, .. } => {
-                here.remove(name);
-                Ok(())
-            }
-            images::Image { value: Some(value), .. } => {
-                let images::Value { kind, form, deadline, client_flags, .. } = value;
-                let bytes = match form {
-                    images::Form::Packed(bytes) => bytes,
-                    images::Form::Large(large) => {
-                        while here.prepare(large.footprint_bytes()) == Err(Fault::Busy) && here.relieve() {}
-                        return here.put(name, Put { kind, value: New::Large(large), deadline, client_flags });
-                    }
-                };
-                loop {
-                    let value = here.engine.registry.value(kind, &bytes);
-                    match here.put(name, Put { kind, value, deadline, client_flags }) {
-                        Err(Fault::Busy) if here.relieve() => {}
-                        result => return result,
-                    }
-                }
-            }
-        }
-    }
-
-    /// Somebody waits for a key: it is told when it comes to be, once.
-    pub fn await_key(&mut self, hash: u64) {
-        if !self.awaited.contains(&hash) {
-            self.awaited.push(hash);
-        }
-    }
-
-    /// A key that was not there is written while some are waited for.
-    #[cold]
-    pub(super) fn note_arrival(&mut self, key: &[u8]) {
-        let hash = Key::new(key).whole_hash();
-        if let Some(index) = self.awaited.iter().position(|&awaited| awaited == hash) {
-            self.arrived.push(self.awaited.swap_remove(index));
-        }
-    }
-
-    /// The awaited keys that have come to be since this was last asked.
-    #[inline]
-    pub fn take_arrived(&mut self) -> Option<Vec<u64>> {
-        (!self.arrived.is_empty()).then(|| std::mem::take(&mut self.arrived))
-    }
-
     /// Most that the structure of one key may take, in bytes: an eighth of the memory. In a ring, what goes to another node in one piece, where
     /// its type knows no parts.
     pub(super) fn collection_bytes_max(&self, kind: Kind) -> usize {
@@ -268,13 +191,27 @@ impl Engine {
 
     /// The version of what a key has; 0 where it has nothing.
     pub fn version_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> u64 {
-        Here::new(self, database, now).peek(name).map_or(0, |stored| stored.version)
+        self.record_of_name(name, database, now).map_or(0, |record| record.version().bits())
     }
 
-    /// Whether another command may not come to a key now.
-    #[cold]
-    pub(super) fn is_lent(&self, key: &Key<'_>) -> bool {
-        self.lent.contains(&key.whole_hash())
+    /// The type of a key, if it is there.
+    pub(crate) fn kind_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<Kind> {
+        self.record_of_name(name, database, now).map(|record| record.typing().kind)
+    }
+
+    fn record_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<item::Record<'_>> {
+        self.advance(now);
+        let mut buffer = KeyBuffer::new();
+        let (_, found) = Here::new(self, database, now).find(&Key::in_database(name, database, &mut buffer)?)?;
+        Some(self.log.record(found.location))
+    }
+
+    /// Frees the copy of a long value that a command has looked at: it lies outside `--memory_size`.
+    #[inline]
+    fn trim_joined(&mut self) {
+        if self.joined.capacity() > JOINED_KEPT_BYTES_MAX {
+            self.joined = Vec::new();
+        }
     }
 }
 
@@ -324,6 +261,14 @@ impl Here<'_> {
         })
     }
 
+    /// A value that replaces one of another type (`RENAME`, `ZUNIONSTORE`) is an arrival too, though the key was there.
+    #[inline]
+    fn note_written(&mut self, key: Key<'_>) {
+        if self.engine.awaits_any() {
+            self.engine.note_arrival(key.bytes);
+        }
+    }
+
     /// Notes a use of an item.
     fn note_use(&mut self, found: Found) {
         self.engine.index.touch(found.place, true);
@@ -362,6 +307,7 @@ impl Here<'_> {
         let taken = self.find(&key).map(|(_, found)| found).filter(|found| self.engine.log.lacks_large(found.location));
         if let Some(found) = taken {
             self.engine.log.return_large(found.location, large);
+            self.note_written(key);
             let record = self.engine.log.record(found.location);
             if (record.expiry(), record.typing(), record.client_flags()) == (expiry, typing, client_flags) {
                 self.engine.renew(found.location, self.now);
@@ -432,7 +378,10 @@ impl Here<'_> {
             let mut write = Write::new(key.bytes, hash, found, Source::New(Value::EMPTY));
             prepare(&mut write, self.engine);
             match self.engine.put(&write, self.now) {
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    self.note_written(key);
+                    return Ok(());
+                }
                 Err(Refusal::Again) => {}
                 Err(Refusal::Busy) => return Err(Fault::Busy),
                 Err(Refusal::Final(_)) => return Err(Fault::Full),
@@ -655,5 +604,7 @@ impl Keys for Here<'_> {
     }
 }
 
+/// Longest buffer for joining the pieces of a value that is kept for the next command, in bytes.
+const JOINED_KEPT_BYTES_MAX: usize = 256 << 10;
 /// What the index takes for an item, on average: see the head of `engine`.
 const SLOT_BYTES: usize = 11;

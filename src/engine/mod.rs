@@ -161,8 +161,8 @@ pub struct Engine {
     /// A value in one piece that lies in several.
     joined: Vec<u8>,
     random: Random,
-    /// Hashes of keys that a command on several cores has.
-    lent: Vec<u64>,
+    /// Keys that a command on several cores has, or that are held for their waiters.
+    lent: calls::Lent,
     /// A structure on its way into the log.
     given: Option<Box<dyn Large>>,
     /// What the last command has changed in one.
@@ -182,7 +182,7 @@ pub struct Engine {
     /// A structure is longer than half of what one may be.
     has_long: bool,
     /// Hashes of keys that clients wait for, and of those that have come to be since.
-    awaited: Vec<u64>,
+    awaited: calls::Awaited,
     arrived: Vec<u64>,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
@@ -313,7 +313,7 @@ impl Engine {
             long_answer: Default::default(),
             joined: Vec::new(),
             random: Random(secret[0] ^ secret[1].rotate_left(32)),
-            lent: Vec::new(),
+            lent: calls::Lent::default(),
             given: None,
             noted: changes::Noted::default(),
             events: Vec::new(),
@@ -324,7 +324,7 @@ impl Engine {
             writer: -1,
             reaping: None,
             has_long: false,
-            awaited: Vec::new(),
+            awaited: calls::Awaited::default(),
             arrived: Vec::new(),
             statistics: Statistics::default(),
         }

@@ -204,6 +204,10 @@ impl Engine {
 
     /// Deletes a key without a word to those who listen: all of its database go. False if that must wait.
     pub fn delete_unheard(&mut self, command: &Command<'_>, now: Timestamp) -> bool {
+        // The thread that serves waiters may itself wait for this flush, in a transaction.
+        if !self.lent.is_empty() {
+            self.release_key(command.key.whole_hash());
+        }
         let is_told = std::mem::take(&mut self.is_told);
         let is_done = !matches!(self.execute(command, now), Reply::Busy);
         self.is_told = is_told;
@@ -213,7 +217,7 @@ impl Engine {
     /// As `run`, where others are told, or keys are lent.
     #[cold]
     pub(super) fn run_told<'e>(&'e mut self, command: &Command<'_>, now: Timestamp) -> Reply<'e> {
-        if !self.lent.is_empty() && self.is_lent(&command.key) {
+        if !self.lent.is_empty() && self.is_lent(command) {
             return Reply::Busy;
         }
         match &command.verb {

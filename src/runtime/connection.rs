@@ -24,7 +24,6 @@ use super::mesh::record::ReplyBytes;
 use super::peer_socket::Peer;
 use super::receiving::Receiving;
 use super::replies::{Replies, Sent};
-use super::sys;
 use super::transaction::Transaction;
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
@@ -44,8 +43,11 @@ use crate::time::{Monotonic, Timestamp};
 use crate::version::Version;
 
 mod bodies;
+mod crowding;
+mod nodes;
 pub mod redis;
 mod state;
+pub(crate) mod waiting;
 
 pub use state::State;
 
@@ -75,8 +77,10 @@ pub struct Connection {
     /// What the client still sends is to be read and dropped before the socket is closed.
     lingers: bool,
     control_pending: bool,
-    /// The number of the command that waits for a key, which may never come.
-    waits_for_key: Option<u16>,
+    /// The command that may wait for a key, which may never come.
+    key_wait: Option<waiting::KeyWait>,
+    /// The waiters for the keys of the next command have had their turn.
+    has_given_way: bool,
     /// It waits for the end of `CLIENT PAUSE`.
     paused: bool,
     /// Bytes that it was told unasked since its reader last took everything.
@@ -176,7 +180,8 @@ impl Connection {
             swallowed_bytes: 0,
             lingers: false,
             control_pending: false,
-            waits_for_key: None,
+            key_wait: None,
+            has_given_way: false,
             paused: false,
             unread_bytes: 0,
             watching: false,
@@ -201,6 +206,11 @@ impl Connection {
     /// Bytes that wait to be parsed.
     pub fn input_bytes(&self) -> usize {
         self.input.len()
+    }
+
+    /// Whether the socket of this blocked conversation is to be read on. A client that waits for a key is read, or its end would not be seen.
+    pub(crate) fn takes_input(&self) -> bool {
+        self.input.len() <= limits::INPUT_PAUSE_BYTES || (self.key_waiter().is_some() && !self.unsent)
     }
 
     /// Whether the conversation cannot go on by itself.
@@ -228,11 +238,13 @@ impl Connection {
         self.closing
     }
 
-    /// No more requests will come: the client closed its side. What is complete is still answered.
+    /// No more requests will come: the client closed its side. What is complete is still answered, up to a command that may wait for a key.
     pub fn end_of_input(&mut self) {
         self.ended = true;
         if self.watching {
             self.stop_watching();
+        } else if self.key_wait.is_some() {
+            waiting::abandon(self);
         }
         self.closing |= !self.blocked;
     }
@@ -257,7 +269,7 @@ impl Connection {
 
     /// The number of the command with which it waits for a key, if it does.
     pub fn key_waiter(&self) -> Option<u16> {
-        self.waits_for_key.filter(|_| self.control_pending)
+        self.key_wait.filter(|wait| wait.is_parked && self.control_pending).map(|wait| wait.number)
     }
 
     /// Lines that it has not been sent are dropped, and it waits for nobody.
@@ -337,7 +349,7 @@ impl Connection {
     /// After how many silent seconds it is closed, where clients are after `client_s`; 0 for never.
     pub fn patience_s(&self, client_s: u32) -> u32 {
         match &self.peer {
-            None if self.watching || self.listening.is_some() => 0,
+            None if self.watching || self.listening.is_some() || (self.key_wait.is_some() && !self.closing) => 0,
             None if self.only_peers => limits::PEER_STALL_S_MAX,
             None => client_s,
             Some(peer) if peer.is_midway() && !self.blocked => limits::PEER_STALL_S_MAX,
@@ -413,6 +425,7 @@ impl Connection {
         let held = if bytes > limits::INPUT_KEPT_BYTES_MAX { bytes } else { 0 };
         if held != self.held {
             context.held_bytes.update(|total| total + held - self.held);
+            context.input_bytes.update(|total| total + held - self.held);
             self.held = held;
         }
     }
@@ -420,7 +433,9 @@ impl Connection {
     /// Takes what this connection holds out of the count, because it ends or moves.
     pub fn release(&mut self, id: u32, context: &Context) {
         self.forget_others(id, context);
+        waiting::withdraw(self, context);
         context.held_bytes.update(|total| total - self.held);
+        context.input_bytes.update(|total| total - self.held);
         self.held = 0;
     }
 
@@ -434,32 +449,6 @@ impl Connection {
             context.tell_channels(ticket, ChannelRequest::Untrack);
         }
         self.listening.iter_mut().for_each(|listening| listening.end(|request| context.tell_channels(ticket, request)));
-    }
-
-    /// A request that is long and not complete, on a core that holds too much already: it ends here, as on memcached.
-    fn refuse_long_request(&mut self, context: &Context, output: &mut Buffer) {
-        self.count_held(context);
-        if context.held_bytes.get() <= limits::HELD_BYTES_MAX {
-            return;
-        }
-        // A head that is long and not whole carries no value: it is not waited for while others are.
-        let is_head = self.session.is_http() && self.receiving.is_none() && !self.session.awaits_value(&self.input);
-        let short_bytes = if is_head { limits::LINE_BYTES_MAX } else { limits::INPUT_SHORT_BYTES };
-        if self.held > short_bytes {
-            if self.session.is_http() && self.replies.is_empty() {
-                self.session.give_up(GivenUp::Crowded, output);
-                self.lingers = true;
-                // Others wait for this room, not for the end of this connection.
-                (self.receiving, self.input) = (None, Vec::new());
-                self.count_held(context);
-            } else if self.session.is_resp() {
-                let has_turn = self.replies.is_empty() && !self.replies.are_gathering();
-                output.put(if has_turn { b"-ERR out of memory reading request\r\n" } else { b"" });
-            } else if !self.session.is_binary() && self.replies.is_empty() {
-                output.put(b"SERVER_ERROR out of memory reading request\r\n");
-            }
-            self.closing = true;
-        }
     }
 
     /// Key of the request that `fresh` begins with, if it begins one that is all there. Changes nothing.
@@ -481,7 +470,7 @@ impl Connection {
         }
         let is_of_node = |fresh: &[u8]| context.peer_setup.is_some() || fresh.starts_with(&MAGIC);
         if self.peer.is_some() || (self.unread && fresh.first() == Some(&MAGIC[0]) && is_of_node(fresh)) {
-            return self.receive_peer(id, fresh, context);
+            return nodes::receive(self, id, fresh, context);
         }
         let first = self.unread && !(fresh.is_empty() && self.input.is_empty());
         self.unread &= !first;
@@ -495,8 +484,7 @@ impl Connection {
             return Flow::Blocked;
         }
         if self.control_pending {
-            self.buffer(fresh, context);
-            return Flow::Blocked;
+            return self.receive_pending(fresh, context, output);
         }
         self.blocked = false;
         let undecided = self.session.is_fresh();
@@ -540,45 +528,18 @@ impl Connection {
             return Flow::Blocked;
         }
         if !self.closing {
-            self.refuse_long_request(context, output);
+            crowding::refuse_long_request(self, context, output);
         }
         self.closing |= self.ended;
         if self.closing { Flow::Closing } else { Flow::Read }
     }
 
-    /// As `receive`, for a node. What is to be sent goes out with `flush`.
+    /// As `receive`, while the control plane has not answered.
     #[cold]
-    fn receive_peer(&mut self, id: u32, fresh: &[u8], context: &mut Context) -> Flow {
-        let Some(setup) = context.peer_setup.clone() else { return Flow::Closing };
-        if self.peer.is_none() {
-            let caller = sys::peer_ip(self.descriptor);
-            self.is_stranger = caller.is_none_or(|caller| !setup.known.has(caller));
-            match Peer::accepted(&setup, context, caller) {
-                Ok(peer) => self.peer = Some(Box::new(peer)),
-                Err(_) => {
-                    self.closing = true;
-                    return Flow::Closing;
-                }
-            }
-        }
-        let Some(peer) = &mut self.peer else { return Flow::Closing };
-        let mut input = std::mem::take(&mut self.input);
-        let flow = if input.is_empty() {
-            peer.receive((id, self.generation), fresh, &setup, context)
-        } else {
-            input.extend_from_slice(fresh);
-            peer.receive((id, self.generation), &input, &setup, context)
-        };
-        self.blocked = flow == Flow::Blocked;
-        self.count_held(context);
-        match flow {
-            Flow::Blocked if self.starved_too_long(context.at) => self.closing = true,
-            Flow::Blocked => {}
-            Flow::Read => self.starved_since = None,
-            Flow::Closing => self.closing = true,
-        }
-        self.closing |= self.ended;
-        if self.closing { Flow::Closing } else { flow }
+    fn receive_pending(&mut self, fresh: &[u8], context: &Context, output: &mut Buffer) -> Flow {
+        self.buffer(fresh, context);
+        waiting::bound_input(self, context, output);
+        Flow::Blocked
     }
 
     /// Parses and executes from the front of `input`; returns how much was used up.
@@ -741,6 +702,7 @@ impl Connection {
         }
         let place = match context.shard.cluster.is_some() {
             false => context.shard.route(command.key.hash),
+            true if waiting::gives_way(self, id, command, context) => return Outcome::Blocked,
             true => match context.place(command) {
                 Some(place) => place,
                 None => return self.submit(id, command, framing, context),
@@ -833,7 +795,7 @@ impl Connection {
         if let Head::Resp(head) = framing.head {
             context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
         }
-        self.waits_for_key = redis::key_waiter(&control);
+        (self.key_wait, self.has_given_way) = (waiting::KeyWait::of(&control, ticket), false);
         context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
         self.replies.push_waiting(None, None);
         self.control_pending = true;
@@ -871,7 +833,7 @@ impl Connection {
 
     /// The control plane has answered: the barrier is lifted.
     pub fn control_answered(&mut self, close: bool) {
-        (self.control_pending, self.dumping) = (false, false);
+        (self.control_pending, self.dumping, self.key_wait) = (false, false, None);
         self.closing |= close;
     }
 

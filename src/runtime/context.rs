@@ -71,7 +71,9 @@ pub struct Context {
     pub facts: Option<Sender<MembersRequest>>,
     /// Bytes that this core holds for its connections: long unparsed requests, and output that readers have not taken.
     pub held_bytes: Rc<Cell<usize>>,
-    /// What of it, and of what is held for other nodes, is charged to the memory of items.
+    /// The unparsed requests among `held_bytes`.
+    pub(crate) input_bytes: Cell<usize>,
+    /// What of `held_bytes`, and of what is held for other nodes, is charged to the memory of items.
     pub charged_bytes: usize,
     /// `CLIENT PAUSE`.
     pub pause: Pause,
@@ -307,7 +309,8 @@ pub enum OwnedTogether {
         /// It is told so by an error.
         is_error: bool,
     },
-    /// Keys have come to be that somebody may wait for: hashes of whole keys.
+    /// Keys have come to be that somebody may wait for: hashes of whole keys. With a client's ticket: they may have, and the client gets an
+    /// empty answer when their waiters have been served.
     Arrived {
         /// See [`crate::key::Key::whole_hash`].
         hashes: Vec<u64>,
@@ -384,9 +387,7 @@ impl Context {
             self.tell_channels(ticket, ChannelRequest::Changes { changes });
         }
         if let Some(hashes) = self.shard.engine.take_arrived() {
-            let ticket = Ticket::NOBODY;
-            let control = OwnedControl::Together(OwnedTogether::Arrived { hashes });
-            self.ask(ControlRequest { core: self.shard.id, ticket, control, framing: Head::Text(Default::default()) });
+            self.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
         }
     }
 
@@ -532,7 +533,12 @@ impl Context {
     /// A connection that watched keys has ended.
     pub fn forget_watched(&self, connection: u32, generation: u32) {
         let ticket = Ticket { connection, generation, slot: u32::MAX, descriptor: -1 };
-        let control = OwnedControl::Together(OwnedTogether::Unwatch);
+        self.tell_together(ticket, OwnedTogether::Unwatch);
+    }
+
+    /// Sends a request to the thread of commands on several cores.
+    pub(crate) fn tell_together(&self, ticket: Ticket, request: OwnedTogether) {
+        let control = OwnedControl::Together(request);
         self.ask(ControlRequest { core: self.shard.id, ticket, control, framing: Head::Text(Default::default()) });
     }
 

@@ -59,6 +59,8 @@ pub struct Streams {
     doorbell: Rc<Doorbell>,
     /// Connections that wait for something to come to their core.
     sleepers: RefCell<Vec<Waker>>,
+    /// Connections that wait for a key: each is woken for its own answer only.
+    key_waiters: RefCell<HashMap<u32, Waker>>,
     idle_timeout_s: u32,
     /// The task of each open connection.
     tasks: RefCell<HashMap<u32, glommio::task::JoinHandle<()>>>,
@@ -83,6 +85,7 @@ impl Streams {
             core: RefCell::new(core),
             doorbell,
             sleepers: RefCell::default(),
+            key_waiters: RefCell::default(),
             idle_timeout_s,
             tasks: RefCell::default(),
             open: Cell::new(0),
@@ -130,6 +133,7 @@ impl Streams {
                 break;
             }
             self.wake_sleepers();
+            self.key_waiters.take().into_values().for_each(Waker::wake);
             sleep(ACCEPT_RETRY).await;
         }
         let tasks = self.tasks.take();
@@ -146,7 +150,7 @@ impl Streams {
             let mut core = self.core.borrow_mut();
             core.begin_turn();
             let any = core.pull() | core.pull_inbox();
-            core.to_flush.clear();
+            core.to_flush.drain(..).filter_map(|id| self.key_waiters.borrow_mut().remove(&id)).for_each(Waker::wake);
             let now = core.context.now;
             if core.draining && self.requests_end.get() == Monotonic::LONG_AGO {
                 self.requests_end.set(core.context.at + limits::DRAIN_LISTEN_MS);
@@ -280,7 +284,8 @@ impl Streams {
         loop {
             let mut flow = self.step(id, &input[..length], &mut output);
             loop {
-                self.core.borrow_mut().connections[id as usize].unsent = output.total_bytes() > 0;
+                let has_output = output.total_bytes() > 0;
+                self.core.borrow_mut().connections[id as usize].unsent = has_output;
                 if write(stream, &mut output).await.is_err() {
                     return CloseReason::Error;
                 }
@@ -298,12 +303,16 @@ impl Streams {
                 if watches_to_the_end {
                     return CloseReason::Shutdown;
                 }
-                if flow == Flow::Blocked && !control && drained {
+                length = 0;
+                if self.core.borrow().connections[id as usize].key_waiter().is_some() {
+                    length = self.read_while_waiting(id, stream, &mut input).await;
+                } else if flow == Flow::Blocked && !control && drained {
                     sleep(RETRY).await;
-                } else {
+                } else if !has_output || control {
+                    // An answer that came during the write woke nobody, so a write is followed by another step first.
                     self.news().await;
                 }
-                flow = self.step(id, &[], &mut output);
+                flow = self.step(id, &input[..length], &mut output);
             }
             let (draining, at) = {
                 let core = self.core.borrow();
@@ -333,6 +342,27 @@ impl Streams {
                 }
             };
         }
+    }
+
+    /// Reads from a client that waits for a key, without the idle timeout. Returns 0 when the core has news for it, or the client has gone.
+    async fn read_while_waiting(&self, id: u32, stream: &mut TcpStream, input: &mut [u8]) -> usize {
+        let mut is_registered = false;
+        let news = poll_fn(|task| {
+            if std::mem::replace(&mut is_registered, true) {
+                return Poll::Ready(None);
+            }
+            self.key_waiters.borrow_mut().insert(id, task.waker().clone());
+            Poll::Pending
+        });
+        let timeout = stream.read_timeout();
+        let _ = stream.set_read_timeout(None);
+        let length = futures_lite::future::or(async { Some(stream.read(input).await.unwrap_or(0)) }, news).await;
+        let _ = stream.set_read_timeout(timeout);
+        self.key_waiters.borrow_mut().remove(&id);
+        if length == Some(0) {
+            self.core.borrow_mut().connections[id as usize].end_of_input();
+        }
+        length.unwrap_or(0)
     }
 
     /// Reads. An HTTP client is looked at once a second, and answered where it is overdue.

@@ -77,6 +77,13 @@ pub fn end_input(fd: RawFd) {
     let _ = unsafe { libc::shutdown(fd, libc::SHUT_RD) };
 }
 
+/// Whether the other side has closed or reset a socket, even behind bytes that are not read yet. Does not wait.
+pub(crate) fn has_input_ended(fd: RawFd) -> bool {
+    let mut asked = libc::pollfd { fd, events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: one entry, a live local.
+    unsafe { libc::poll(&raw mut asked, 1, 0) > 0 }
+}
+
 /// Shuts a socket down in both directions and discards what has come, so that the other side sees an end: closed with bytes that
 /// nobody read, a connection is reset.
 pub fn hang_up(fd: RawFd) {

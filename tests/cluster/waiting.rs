@@ -1,3 +1,62 @@
-//! Tests of waiting.
+//! Clients that wait for keys in a ring.
 //!
-//! Lives here: their stories. Not here: how nodes are started.
+//! Lives here: the rings for the stories of waiting clients, and the cost of a wait. Not here: moves between nodes (`moves`).
+
+use self::stories::{Redis, until};
+use super::ring::Ring;
+
+#[path = "../node/queues/stories.rs"]
+mod stories;
+
+/// Tells a story to two nodes, with one copy and with two.
+fn with_each_ring(story: impl Fn(&str, &str)) {
+    for copies in ["1", "2"] {
+        println!("--redundancy {copies}");
+        let ring = Ring::start(2, &["--cores", "2", "--redundancy", copies]);
+        (0..2).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
+        story(&ring.id(0), &ring.id(1));
+    }
+}
+
+#[test]
+fn a_client_that_has_gone_gets_nothing() {
+    with_each_ring(stories::a_client_that_has_gone_gets_nothing);
+}
+
+#[test]
+fn an_element_is_sent_or_stays() {
+    with_each_ring(stories::an_element_is_sent_or_stays);
+}
+
+#[test]
+fn waiters_go_before_later_clients_of_their_node() {
+    with_each_ring(|node, _| stories::waiters_go_first_and_in_order(node));
+}
+
+#[test]
+fn another_type_leaves_a_client_waiting() {
+    with_each_ring(stories::another_type_leaves_a_client_waiting);
+}
+
+/// Symptom: some hundred idle workers filled the thread of transactions. Cause: each waiter was tried in every round. Cure: one look a key.
+#[test]
+fn a_key_with_many_waiters_is_looked_at_as_often_as_a_key_with_one() {
+    let ring = Ring::start(2, &["--cores", "1"]);
+    let mut nodes = [0, 1].map(|node| ring.connect(node));
+    nodes.iter_mut().for_each(|node| assert_eq!(node.settled(30), "yes"));
+    let [quiet, crowded] = [0, 1].map(|owner| {
+        let is_owned = |key: &String| nodes[0].stat(&format!("where {key}"), "served_by") == ring.id(owner);
+        (0..100).map(|number| format!("jobs{number}")).find(is_owned).unwrap()
+    });
+    let keys = std::iter::repeat_n(&crowded, 40).chain([&quiet]);
+    let _workers: Vec<Redis> = keys.map(|key| Redis::waiting(&ring.id(0), &format!("BLPOP {key} 0"))).collect();
+    let mut clients = [0, 1].map(|node| Redis::connect(&ring.id(node)));
+    let mut looks = |node: usize| {
+        let info = clients[node].ask("INFO stats");
+        info.lines().find_map(|line| line.strip_prefix("total_commands_processed:")).unwrap().parse::<u64>().unwrap()
+    };
+    let before = [looks(0), looks(1)];
+    until(|| looks(0) >= before[0] + 20);
+    let (crowded, quiet) = (looks(1) - before[1], looks(0) - before[0]);
+    assert!(crowded <= 2 * quiet, "{crowded} looks for 40 waiters, {quiet} for one");
+}

@@ -13,7 +13,7 @@
 
 use crossbeam_channel::bounded;
 
-use super::{Ran, Together};
+use super::{Precedence, Ran, Together};
 use crate::call::batch::{self, Batch};
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, Question};
@@ -53,7 +53,7 @@ pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyNam
 }
 
 fn run(together: &mut Together, batch: &Batch, watched: &[(KeyName, u64)], protocol: Protocol) -> Vec<u8> {
-    let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = together.execute(batch, watched, Some(protocol));
+    let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = together.execute(batch, watched, Some(protocol), Precedence::Newcomer);
     bytes
 }
 

@@ -11,9 +11,8 @@
 //! One request at a time, so that no two of them ever wait for each other's keys. A command whose keys lie on one core, and a transaction of
 //! such, never comes here: its core executes it. Cores never wait for this thread; only commands on keys that are lent do.
 //!
-//! A command that waits (`BLPOP`) is tried again when one of its keys comes to be, in the order in which the clients came.
-//!
-//! Lives here: order among cores, watched keys, who waits. Not here: what the commands do (`types`), how a key is lent (`engine`).
+//! Lives here: the order of requests. Not here: keys of a lone node (`lone`) and of a ring (`ring`), waiting clients (`serving`), watched keys
+//! (`watches`), what the commands do (`types`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,23 +22,31 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use self::ring::CrossNode;
+use self::waiters::{Client, Waiters};
+use self::watches::Watches;
 use super::admin::actions::Ways;
-use super::control::{Action, Cores, patiently};
+use super::control::{Action, Cores};
 use super::members::Published;
 use super::{Options, StartError, start_thread};
 use crate::call::batch::{self, Batch, Runner};
-use crate::call::images::{Image, Images, Value};
+use crate::call::images::Images;
 use crate::call::{Answer, Done, Event, Protocol, Random, Registry};
+use crate::engine::Engine;
 use crate::key::KeyName;
-use crate::routing::{Reader, Routes, ShardId, Ticket};
+use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
 use crate::types::several::Trouble;
 
+mod blocking;
+mod lone;
 mod mixed;
 mod others;
 mod pause;
 pub mod ring;
+mod serving;
+mod waiters;
+mod watches;
 
 /// Starts the thread. It ends with the last core.
 ///
@@ -62,13 +69,12 @@ pub fn start(
         routes: Routes::new(options.cores, options.buckets),
         published,
         random,
-        watched: HashMap::default(),
-        waiting: Vec::new(),
+        watches: Watches::default(),
+        waiters: Waiters::default(),
         events: Vec::new(),
-        looked_at: Instant::now(),
+        look_at: Instant::now(),
         asking: None,
         paused: None,
-        postponed: Vec::new(),
     };
     start_thread("pbcache-together", move || together.run(&requests))?;
     Ok(cross_node)
@@ -83,31 +89,27 @@ struct Together {
     routes: Routes,
     published: Arc<Published>,
     random: Random,
-    /// By connection, the keys that it watches, with the versions that they had.
-    watched: HashMap<Reader, Vec<(KeyName, u64)>>,
+    watches: Watches,
     /// What commands have told.
     events: Vec<Event>,
-    /// Who waits, in the order in which they came.
-    waiting: Vec<Waiter>,
-    /// When the keys that are waited for were last looked at, in a ring.
-    looked_at: Instant,
+    waiters: Waiters,
+    /// When the awaited keys of a ring are looked at next.
+    look_at: Instant,
     /// Who asks for what is done now.
-    asking: Option<(Reader, i32)>,
+    asking: Option<Client>,
     /// `CLIENT PAUSE`, and its end.
     paused: Option<(Pause, Instant)>,
-    /// Keys that have come to be meanwhile.
-    postponed: Vec<u64>,
 }
 
-/// A client that waits for one of its keys.
-struct Waiter {
-    core: ShardId,
-    ticket: Ticket,
-    batch: Batch,
-    hashes: Vec<u64>,
-    until: Option<Instant>,
-    /// The answer when the time is over.
-    nothing: Vec<u8>,
+/// The standing of a command towards the clients that wait for its keys.
+#[derive(Clone, Copy, PartialEq)]
+enum Precedence {
+    /// The waiters are served first.
+    Newcomer,
+    /// It is the command of the waiter whose turn has come.
+    Waiter,
+    /// It puts back what a client did not get: ahead of the waiters, and even into a full node.
+    Undo,
 }
 
 /// What has become of a request.
@@ -120,26 +122,30 @@ enum Ran {
 impl Together {
     fn run(&mut self, requests: &Receiver<ControlRequest>) {
         loop {
-            let pause = self.paused.map(|(_, until)| until);
-            let next = self.waiting.iter().filter_map(|waiter| waiter.until).chain(pause).min();
-            let most = if self.is_ring() && !self.waiting.is_empty() { RING_LOOK } else { PATIENCE };
-            let patience = next.map_or(most, |next| next.saturating_duration_since(Instant::now()).min(most));
+            let ends = [self.paused.map(|(_, until)| until), self.waiters.next_deadline().map(|(deadline, _)| deadline)];
+            let next = ends.into_iter().flatten().chain(self.next_look()).min();
+            let patience = next.map_or(PATIENCE, |next| next.saturating_duration_since(Instant::now()).min(PATIENCE));
             match requests.recv_timeout(patience) {
                 Ok(request) => self.handle(request),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            self.end_waits();
+            serving::end_overdue(self);
             if self.paused.is_some_and(|(_, until)| until <= Instant::now()) {
                 pause::end(self);
             }
-            // Who has written a key that is waited for may be another node.
-            if self.is_ring() && !self.waiting.is_empty() && self.looked_at.elapsed() >= RING_LOOK {
-                self.looked_at = Instant::now();
-                let hashes: Vec<u64> = self.waiting.iter().flat_map(|waiter| waiter.hashes.iter().copied()).collect();
-                self.try_again(&hashes);
+            let start = Instant::now();
+            if self.next_look().is_some_and(|at| at <= start) {
+                serving::serve_all(self);
+                // However many keys there are, requests get half of the time.
+                self.look_at = Instant::now() + RING_LOOK.max(start.elapsed().min(RING_LOOK_MAX));
             }
         }
+    }
+
+    /// When to look for awaited keys that another node may have written.
+    fn next_look(&self) -> Option<Instant> {
+        (!self.waiters.is_empty() && self.is_ring()).then_some(self.look_at)
     }
 
     fn is_ring(&self) -> bool {
@@ -147,87 +153,81 @@ impl Together {
     }
 
     fn handle(&mut self, ControlRequest { core, ticket, control, .. }: ControlRequest) {
-        let client = (core, ticket.connection, ticket.generation);
+        let client = Client { core, ticket };
         let OwnedControl::Together(request) = control else { return };
-        self.asking = Some((client, ticket.descriptor));
-        match request {
-            OwnedTogether::Call { batch, may_wait } => match self.execute(&batch, &[], None) {
-                Ran::Waits(patience_ms, nothing) if may_wait => {
-                    let hashes = self.keys_of(&batch).keys().map(|name| name.hash()).collect();
-                    let until = patience_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
-                    self.waiting.push(Waiter { core, ticket, batch, hashes, until, nothing });
-                }
-                Ran::Answered(bytes) | Ran::Waits(_, bytes) => self.answer(core, ticket, bytes),
-            },
+        self.asking = Some(client);
+        let bytes = match request {
+            OwnedTogether::Call { batch, may_wait: true } => return serving::begin(self, client, batch),
+            OwnedTogether::Call { batch, .. } => {
+                let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = self.execute(&batch, &[], None, Precedence::Newcomer);
+                bytes
+            }
             OwnedTogether::Exec { batch, is_resp3, .. } => {
-                let watched = self.watched.remove(&client).unwrap_or_default();
                 let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-                let bytes = mixed::execute(self, &batch, &watched, protocol);
-                self.answer(core, ticket, bytes);
+                match self.watches.take(client.reader()) {
+                    Some(watched) => mixed::execute(self, &batch, &watched, protocol),
+                    None => watches::ABORTED.to_vec(),
+                }
             }
             OwnedTogether::Watch { keys } => {
-                let names = keys.into_iter().map(|(database, name)| KeyName { database, name: name.into() });
-                let versions: Vec<(KeyName, u64)> = names.map(|name| (name.clone(), self.version_of(name))).collect();
-                let watched = self.watched.entry(client).or_default();
-                // Watched twice, the first look counts.
-                let new = versions.into_iter().filter(|(name, _)| !watched.iter().any(|(before, _)| before == name));
-                let new: Vec<_> = new.collect();
-                watched.extend(new);
-                self.answer(core, ticket, b"+OK\r\n".to_vec());
+                let keys = keys.into_iter().map(|(database, name)| KeyName { database, name: name.into() });
+                watches::add(self, client.reader(), keys.collect()).to_vec()
             }
             OwnedTogether::Unwatch => {
-                self.watched.remove(&client);
-                if ticket.slot != GONE {
-                    self.answer(core, ticket, b"+OK\r\n".to_vec());
+                self.watches.take(client.reader());
+                if ticket.slot == GONE {
+                    return;
                 }
+                OK.to_vec()
             }
-            OwnedTogether::Carry(carry) => {
-                let bytes = others::carry(self, &carry);
-                self.answer(core, ticket, bytes);
-            }
+            OwnedTogether::Carry(carry) => others::carry(self, &carry),
             OwnedTogether::Unblock { client, is_error } => {
-                let bytes = if others::unblock(self, client, is_error) { b":1\r\n" } else { b":0\r\n" };
-                self.answer(core, ticket, bytes.to_vec());
+                if serving::unblock(self, client, is_error) { b":1\r\n" } else { b":0\r\n" }.to_vec()
             }
             OwnedTogether::Pause { pause, patience_ms } => {
                 pause::begin(self, pause, Duration::from_millis(patience_ms));
-                self.answer(core, ticket, b"+OK\r\n".to_vec());
+                OK.to_vec()
             }
-            OwnedTogether::Swap(one, other) => {
-                let line: &[u8] = if pause::swap(self, one, other) { b"+OK\r\n" } else { pause::BUSY };
-                self.answer(core, ticket, line.to_vec());
+            OwnedTogether::Swap(one, other) => if pause::swap(self, one, other) { OK } else { pause::BUSY }.to_vec(),
+            OwnedTogether::Arrived { hashes } => {
+                serving::handle_arrivals(self, core, hashes);
+                Vec::new()
             }
-            OwnedTogether::Arrived { hashes } => match self.paused {
-                Some(_) => self.postponed.extend(hashes),
-                None => self.try_again(&hashes),
-            },
+        };
+        self.tell_events(core);
+        if ticket != Ticket::NOBODY {
+            self.cores.send(core.0.into(), ToCore::Answer { ticket, bytes, close: false });
         }
     }
 
-    /// Answers a client, and lets those hear of it who listen.
-    fn answer(&mut self, core: ShardId, ticket: Ticket, bytes: Vec<u8>) {
+    /// Passes the events of the last commands on to their listeners, by way of a core.
+    fn tell_events(&mut self, core: ShardId) {
         if !self.events.is_empty() {
             let events = std::mem::take(&mut self.events);
-            self.cores.send(core.0.into(), ToCore::Run(Box::new(move |core| core.context.tell_events(events))));
+            self.tell(core.0.into(), move |core| core.context.tell_events(events));
         }
-        self.cores.send(core.0.into(), ToCore::Answer { ticket, bytes, close: false });
+    }
+
+    /// Runs `order` on a core, without waiting for it.
+    fn tell(&self, core: usize, order: impl FnOnce(&mut Core) + Send + 'static) {
+        self.cores.send(core, ToCore::Run(Box::new(order)));
     }
 
     fn core_of(&self, name: &KeyName) -> usize {
         self.routes.core_of(name.routing_hash()).0.into()
     }
 
-    fn version_of(&self, name: KeyName) -> u64 {
-        let core = self.core_of(&name);
-        if self.is_ring() {
-            let keys = BTreeMap::from([(name.clone(), core)]);
-            return ring::take(&self.cores, self.registry, &keys).map_or(0, |(_, images)| version_in(&images, &name));
+    /// The versions of keys; 0 for an absent one.
+    fn versions_of(&self, keys: &[KeyName]) -> Vec<u64> {
+        if !self.is_ring() {
+            return lone::look(self, keys, Engine::version_of_name);
         }
-        let question = move |core: &mut Core| {
-            let now = core.context.now;
-            core.context.shard.engine.version_of_name(&name.name, name.database, now)
+        let look = |keys: &[KeyName]| {
+            let cores = keys.iter().map(|key| (key.clone(), self.core_of(key))).collect();
+            let images = ring::take(&self.cores, self.registry, &cores).map(|(_, images)| images).unwrap_or_default();
+            keys.iter().map(|key| version_in(&images, key)).collect::<Vec<u64>>()
         };
-        self.cores.ask_one(core, question).unwrap_or(0)
+        keys.chunks(crate::limits::BATCH_COMMANDS_MAX).flat_map(look).collect()
     }
 
     /// The keys that the commands of a batch name, each once, with the core that has it.
@@ -245,19 +245,23 @@ impl Together {
     }
 
     /// Executes a command, or a transaction, whose answers are an array in this protocol.
-    fn execute(&mut self, batch: &Batch, watched: &[(KeyName, u64)], transaction: Option<Protocol>) -> Ran {
+    fn execute(
+        &mut self,
+        batch: &Batch,
+        watched: &[(KeyName, u64)],
+        transaction: Option<Protocol>,
+        precedence: Precedence,
+    ) -> Ran {
         let mut keys = self.keys_of(batch);
         watched.iter().for_each(|(name, _)| _ = keys.insert(name.clone(), self.core_of(name)));
-        if self.is_ring() {
-            return self.execute_in_ring(&keys, batch, watched, transaction);
+        if !self.is_ring() {
+            return lone::execute(self, &keys, batch, watched, transaction, precedence);
         }
-        let mut images = self.borrow(&keys);
-        let ran = self.run_on(&mut images, batch, watched, transaction);
-        let read = self.keys_read_by(batch);
-        match self.give_back(keys, images, matches!(ran, Ran::Waits(..)), &read) {
-            true => ran,
-            false => Ran::Answered(b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".to_vec()),
+        if precedence == Precedence::Newcomer {
+            let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters.awaits(key)).cloned().collect();
+            serving::serve(self, &awaited);
         }
+        self.execute_in_ring(&keys, batch, watched, transaction)
     }
 
     /// The same with keys of several nodes: again and again, until nobody has come between.
@@ -339,111 +343,6 @@ impl Together {
             }
         }
     }
-
-    /// Copies of these keys, by database. Their cores let nobody else come to them.
-    fn borrow(&self, keys: &BTreeMap<KeyName, usize>) -> HashMap<u8, Images> {
-        let asked: Vec<_> = by_core(keys.iter().map(|(name, core)| (*core, name.clone())))
-            .into_iter()
-            .map(|(core, names)| {
-                let question = move |core: &mut Core| {
-                    let now = core.context.now;
-                    let engine = &mut core.context.shard.engine;
-                    let lend = |name: KeyName| (engine.lend(&name.name, name.database, now), name);
-                    names.into_iter().map(lend).collect::<Vec<(Option<Value>, KeyName)>>()
-                };
-                self.cores.start(core, question)
-            })
-            .collect();
-        let mut images: HashMap<u8, Images> = HashMap::new();
-        for (value, name) in asked.iter().filter_map(patiently).flatten() {
-            images.entry(name.database).or_default().bring(&name.name, value);
-        }
-        images
-    }
-
-    /// The keys that a client is to be told of when they change.
-    fn keys_read_by(&self, batch: &Batch) -> Vec<KeyName> {
-        let mut keys = Vec::new();
-        for (call, words) in batch::calls(&batch.bytes).filter(|(call, _)| call.is_tracked) {
-            let found = |database, name: &[u8]| keys.push(KeyName { database, name: name.into() });
-            _ = batch::each_key(self.registry, call, words, found);
-        }
-        keys
-    }
-
-    /// Gives the keys back, with what has become of them. False if there was no memory for some. Of those that were `read`, who asks is to be told
-    /// when they change.
-    fn give_back(
-        &self,
-        keys: BTreeMap<KeyName, usize>,
-        mut images: HashMap<u8, Images>,
-        awaits: bool,
-        read: &[KeyName],
-    ) -> bool {
-        let (reader, writer) = self.asking.unwrap_or((Reader::default(), -1));
-        let changes = keys.into_iter().map(|(name, core)| {
-            let image = images.get_mut(&name.database).and_then(|images| images.take_out(&name.name));
-            let is_read = read.contains(&name);
-            (core, (name, image.unwrap_or_default(), is_read))
-        });
-        let asked: Vec<_> = by_core(changes)
-            .into_iter()
-            .map(|(core, changes): (usize, Vec<(KeyName, Image, bool)>)| {
-                let order = move |core: &mut Core| {
-                    let now = core.context.now;
-                    let engine = &mut core.context.shard.engine;
-                    let mut all = true;
-                    engine.set_writer(writer);
-                    for (name, image, is_read) in changes {
-                        if awaits {
-                            engine.await_key(name.hash());
-                        }
-                        all &= engine.take_back(&name.name, name.database, image, now).is_ok();
-                        if is_read {
-                            engine.note_read(&name.name, name.database, reader);
-                        }
-                    }
-                    engine.set_writer(-1);
-                    all
-                };
-                self.cores.start(core, order)
-            })
-            .collect();
-        asked.iter().map(patiently).fold(true, |all, taken| all & taken.unwrap_or(false))
-    }
-
-    /// Keys have come to be that somebody may wait for.
-    fn try_again(&mut self, hashes: &[u64]) {
-        let mut at = 0;
-        while let Some(waiter) = self.waiting.get(at) {
-            if !waiter.hashes.iter().any(|hash| hashes.contains(hash)) {
-                at += 1;
-                continue;
-            }
-            let (ticket, batch, core) = (waiter.ticket, waiter.batch.clone(), waiter.core);
-            let is_there = self.cores.ask_one(core.0.into(), move |core| core.waits_for_control(ticket));
-            if is_there != Some(true) {
-                self.waiting.remove(at);
-                continue;
-            }
-            self.asking = Some(((core, ticket.connection, ticket.generation), ticket.descriptor));
-            match self.execute(&batch, &[], None) {
-                Ran::Answered(bytes) => {
-                    let waiter = self.waiting.remove(at);
-                    self.answer(waiter.core, waiter.ticket, bytes);
-                }
-                Ran::Waits(..) => at += 1,
-            }
-        }
-    }
-
-    /// Answers those whose time is over.
-    fn end_waits(&mut self) {
-        let now = Instant::now();
-        let is_over = |waiter: &mut Waiter| waiter.until.is_some_and(|until| until <= now);
-        let over: Vec<Waiter> = self.waiting.extract_if(.., is_over).collect();
-        over.into_iter().for_each(|waiter| self.answer(waiter.core, waiter.ticket, waiter.nothing));
-    }
 }
 
 /// What is said of a command on keys of several nodes that could not be executed.
@@ -472,6 +371,9 @@ fn by_core<T>(things: impl Iterator<Item = (usize, T)>) -> BTreeMap<usize, Vec<T
     by_core
 }
 
+const OK: &[u8] = b"+OK\r\n";
+/// Longest pause between two looks, after one that was slow.
+const RING_LOOK_MAX: Duration = Duration::from_millis(200);
 /// How often keys of a ring are looked at that are waited for.
 const RING_LOOK: Duration = Duration::from_millis(20);
 /// How often a command on keys of several nodes begins anew because others write them.

@@ -1,18 +1,17 @@
-//! What one client asks for others, or for two databases at once: `MOVE`, `COPY .. DB`, `CLIENT UNBLOCK`.
+//! What one client asks for two databases at once: `MOVE`, `COPY .. DB`.
 //!
 //! ```text
 //!   MOVE k 1:   | 0 k | 1 k |  both lent, as for any command on several cores  -->  | 0 - | 1 k |
 //! ```
 //!
-//! Lives here: what no command of a type can do, because it sees one database. Not here: how keys are lent and taken (`mod`, `ring`).
+//! Lives here: what no command of a type can do, because it sees one database. Not here: how keys are lent and taken (`lone`, `ring`).
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{TRIES_MAX, Together, ring};
+use super::{Precedence, TRIES_MAX, Together, lone, ring};
 use crate::call::images::Images;
 use crate::call::{Event, Fault, Keys as _, New, Put};
 use crate::key::KeyName;
-use crate::routing::Reader;
 use crate::runtime::context::Carry;
 use crate::types::several::Trouble;
 
@@ -23,9 +22,9 @@ pub fn carry(together: &mut Together, carry: &Carry) -> Vec<u8> {
     let now_ms = together.cores.shared.clock.now().unix_ms;
     let mut done = None;
     if !together.is_ring() {
-        let mut images = together.borrow(&keys);
+        let mut images = lone::borrow(together, &keys, Precedence::Newcomer);
         let carried = carry_in(&mut images, carry, now_ms);
-        done = Some(if together.give_back(keys, images, false, &[]) { carried } else { Err(Fault::Full) });
+        done = Some(if lone::give_back(together, &keys, images, &lone::Notes::default()) { carried } else { Err(Fault::Full) });
     } else {
         for _ in 0..TRIES_MAX {
             let Ok((several, mut images)) = ring::take(&together.cores, together.registry, &keys) else { break };
@@ -70,16 +69,6 @@ fn carry_in(images: &mut HashMap<u8, Images>, carry: &Carry, now_ms: u64) -> Res
     let value = New::Packed(&packed);
     let target = images.entry(to.database).or_default();
     target.put(&to.name, Put { kind, value, deadline, client_flags }).map(|()| true)
-}
-
-/// Ends the wait of a client, as if its time were over, or with an error. False if it does not wait.
-pub fn unblock(together: &mut Together, client: Reader, is_error: bool) -> bool {
-    let is_meant = |waiter: &super::Waiter| (waiter.core, waiter.ticket.connection, waiter.ticket.generation) == client;
-    let Some(place) = together.waiting.iter().position(is_meant) else { return false };
-    let waiter = together.waiting.remove(place);
-    let bytes = if is_error { b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n".to_vec() } else { waiter.nothing };
-    together.answer(waiter.core, waiter.ticket, bytes);
-    true
 }
 
 const FULL: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";

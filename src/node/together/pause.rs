@@ -11,9 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::Together;
-use crate::call::databases::swapped;
-use crate::key::KeyName;
+use super::{Together, serving, watches};
 use crate::runtime::context::{ChannelRequest, Pause};
 
 /// Lets clients stand still. What they were told before counts too: the longer time, and more of them.
@@ -31,8 +29,7 @@ pub fn begin(together: &mut Together, pause: Pause, patience: Duration) {
 pub fn end(together: &mut Together) {
     together.paused = None;
     tell_cores(together);
-    let hashes = std::mem::take(&mut together.postponed);
-    together.try_again(&hashes);
+    serving::serve_all(together);
 }
 
 fn tell_cores(together: &Together) {
@@ -48,43 +45,21 @@ pub fn swap(together: &mut Together, one: u8, other: u8) -> bool {
     together.cores.tell_all(|core| core.pause(Pause::All));
     let is_still = (0..LOOKS_MAX).any(|look| {
         std::thread::sleep(Duration::from_millis(look.min(10)));
+        // A request on a held key would wait for this thread.
+        together.cores.tell_all(|core| core.context.shard.engine.release_keys());
         together.cores.ask(|core| core.has_under_way()).iter().all(|has| !has)
     });
     if is_still {
         let places = (together.cores.shared.databases.place_of(one), together.cores.shared.databases.place_of(other));
         together.cores.shared.databases.swap(one, other);
         together.cores.tell_all(move |core| core.swap_databases(places));
-        exchange(together, places);
+        serving::swap_databases(together, places);
+        watches::swap_databases(together, places);
         together.cores.tell_channels(ChannelRequest::Flushed);
     }
     tell_cores(together);
-    let hashes: Vec<u64> = together.waiting.iter().flat_map(|waiter| waiter.hashes.iter().copied()).collect();
-    match together.paused {
-        Some(_) => together.postponed.extend(hashes),
-        None => together.try_again(&hashes),
-    }
+    serving::serve_all(together);
     is_still
-}
-
-/// Who waits for a key, or watches one, means the same number as before.
-fn exchange(together: &mut Together, places: (u8, u8)) {
-    let mut waiting = std::mem::take(&mut together.waiting);
-    for waiter in &mut waiting {
-        waiter.batch.swap_databases(places);
-        waiter.hashes = together.keys_of(&waiter.batch).keys().map(KeyName::hash).collect();
-    }
-    together.waiting = waiting;
-    let mut watched = std::mem::take(&mut together.watched);
-    for (name, version) in watched.values_mut().flatten() {
-        let place = swapped(name.database, places);
-        if place != name.database {
-            // As a change, unless it is in neither.
-            let before = std::mem::replace(&mut name.database, place);
-            let is_there = |database| together.version_of(KeyName { database, name: name.name.clone() }) != 0;
-            *version = if is_there(before) || is_there(place) { u64::MAX } else { 0 };
-        }
-    }
-    together.watched = watched;
 }
 
 /// What is said where requests do not end.

@@ -202,16 +202,6 @@ pub fn listens(connection: &Connection) -> [usize; ChannelKind::COUNT] {
     connection.listening.as_ref().map_or_else(Default::default, |listening| listening.counts())
 }
 
-/// The number of the command that is asked to be executed, if it may wait for a key.
-pub(super) fn key_waiter(control: &OwnedControl) -> Option<u16> {
-    match control {
-        OwnedControl::Together(OwnedTogether::Call { batch, may_wait: true }) => {
-            batch::calls(&batch.bytes).next().map(|(call, _)| call.number)
-        }
-        _ => None,
-    }
-}
-
 /// Is told what was said in a channel. False if it does not listen any more.
 pub fn hear(connection: &mut Connection, message: &Message) -> bool {
     let is_listening = connection.listening.is_some();
@@ -228,7 +218,7 @@ fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u
     match () {
         () if connection.unread_bytes > limits::LISTENER_BYTES_MAX => connection.closing = true,
         // What it waits for may never come.
-        () if connection.key_waiter().is_some() => connection.replies.push_ahead(write),
+        () if connection.key_wait.is_some() => connection.replies.push_ahead(write),
         () => connection.replies.push_bytes(write),
     }
 }
@@ -287,6 +277,9 @@ pub(super) fn execute_transaction(
 ) -> Outcome {
     let transaction = connection.transaction.take().unwrap_or_default();
     let Some(batch) = transaction.batch(count) else {
+        if watches {
+            context.forget_watched(id, connection.generation);
+        }
         connection.answer(framing, b"", &Reply::Error(Error::Line(transaction::TOO_LONG)), output);
         return Outcome::Done;
     };

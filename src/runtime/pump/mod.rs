@@ -457,10 +457,12 @@ impl Pump {
                     socket.blocked = true;
                     self.blocked.push(id);
                 }
-                if socket.receiving && !socket.cancelling && connection.input_bytes() > limits::INPUT_PAUSE_BYTES {
+                if socket.receiving && !socket.cancelling && !connection.takes_input() {
                     socket.single = true;
                     socket.cancelling = true;
                     self.cancel(Mark::new(Kind::Receive, self.sockets_generation(id), id));
+                } else if connection.key_waiter().is_some() {
+                    self.go_on(id);
                 }
             }
             Flow::Closing => close_later(socket, id, &mut self.closers),
@@ -482,7 +484,7 @@ impl Pump {
             self.move_to(id, core);
             return;
         }
-        if !connection.is_blocked() || connection.input_bytes() <= limits::INPUT_PAUSE_BYTES {
+        if !connection.is_blocked() || connection.takes_input() {
             self.arm_receive(id);
         }
     }

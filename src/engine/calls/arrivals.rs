@@ -1,0 +1,88 @@
+//! Keys that clients wait for, and their arrival.
+//!
+//! ```text
+//!   awaited --written--> told once, and held: other commands on the key are `Busy` --waiters served, `release_key`--> awaited
+//! ```
+//!
+//! The hold puts waiters ahead of every later client. A ring's engine tells arrivals and holds nothing, because waiters reach their keys by
+//! ordinary commands there.
+//!
+//! Lives here: which keys are awaited and held. Not here: the waiters themselves (`node::together`).
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use crate::command::Command;
+use crate::engine::Engine;
+use crate::key::Key;
+
+/// The keys that clients wait for, by the hash of the whole key.
+pub(in crate::engine) type Awaited = HashMap<u64, Interest, ahash::RandomState>;
+
+/// Which writes of an awaited key are told.
+#[derive(Clone, Copy)]
+pub(in crate::engine) enum Interest {
+    /// The next one, without a hold.
+    Once,
+    /// All, until `Engine::stop_awaiting`.
+    Lasting,
+}
+
+impl Engine {
+    /// Somebody waits for a key: it is told when it comes to be, once.
+    pub fn await_key(&mut self, hash: u64) {
+        self.awaited.entry(hash).or_insert(Interest::Once);
+    }
+
+    /// Tells every arrival of a key from now on, and holds the key each time until `release_key`.
+    pub(crate) fn start_awaiting(&mut self, hash: u64) {
+        self.awaited.insert(hash, Interest::Lasting);
+    }
+
+    /// The last waiter of a key has left.
+    pub(crate) fn stop_awaiting(&mut self, hash: u64) {
+        self.awaited.remove(&hash);
+    }
+
+    /// Whether a client waits for any key.
+    #[inline]
+    pub(crate) fn awaits_any(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// Hashes of the awaited keys that a command names.
+    pub(crate) fn awaited_among(&self, command: &Command<'_>) -> Vec<u64> {
+        let mut hashes = Vec::new();
+        self.each_hash(command, |hash| hashes.extend(self.awaited.contains_key(&hash).then_some(hash)));
+        hashes
+    }
+
+    /// A key gets a new value while some keys are awaited.
+    #[cold]
+    pub(in crate::engine) fn note_arrival(&mut self, key: &[u8]) {
+        let hash = Key::new(key).whole_hash();
+        let Entry::Occupied(awaited) = self.awaited.entry(hash) else { return };
+        match awaited.get() {
+            Interest::Once => _ = awaited.remove(),
+            Interest::Lasting if self.lent.hold(hash, self.now) => {}
+            Interest::Lasting => return,
+        }
+        self.arrived.push(hash);
+    }
+
+    /// The awaited keys that have come to be since this was last asked.
+    #[inline]
+    pub fn take_arrived(&mut self) -> Option<Vec<u64>> {
+        (!self.arrived.is_empty()).then(|| std::mem::take(&mut self.arrived))
+    }
+
+    /// The waiters of a key have had their turn: other commands may go on.
+    pub(crate) fn release_key(&mut self, hash: u64) {
+        self.lent.release(hash);
+    }
+
+    /// The same for all keys, because no waiter will be served for a while.
+    pub(crate) fn release_keys(&mut self) {
+        self.awaited.keys().for_each(|hash| self.lent.release(*hash));
+    }
+}

@@ -1,0 +1,167 @@
+//! Keys that are out of reach for a moment: lent to a command on several cores, or held for their waiters.
+//!
+//! ```text
+//!   lend --> every command that names the key is `Busy` --> take_back
+//! ```
+//!
+//! Lives here: these claims, and a value's way out and back. Not here: when a key is held (`arrivals`), the borrower (`node::together`).
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use super::Here;
+use crate::call::{Content, Fault, Keys as _, New, Put, Stored, batch, images};
+use crate::command::{Call, Command, Value, Verb};
+use crate::engine::Engine;
+use crate::key::{Key, KeyBuffer};
+use crate::time::Timestamp;
+
+/// The claims on keys, by the hash of the whole key.
+#[derive(Default)]
+pub(in crate::engine) struct Lent {
+    claims: HashMap<u64, Claim, ahash::RandomState>,
+}
+
+#[derive(Default, PartialEq)]
+struct Claim {
+    /// Lent keys with this hash.
+    loans: u32,
+    /// When the key arrived for its waiters.
+    held_since: Option<Timestamp>,
+}
+
+impl Claim {
+    fn is_held(&self, now: Timestamp) -> bool {
+        self.held_since.is_some_and(|since| since.unix_ms.abs_diff(now.unix_ms) < HOLD_MS_MAX)
+    }
+}
+
+impl Lent {
+    /// Whether all keys are within reach.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.claims.is_empty()
+    }
+
+    /// Holds a key for its waiters. False if it is held already.
+    pub(super) fn hold(&mut self, hash: u64, now: Timestamp) -> bool {
+        let claim = self.claims.entry(hash).or_default();
+        let is_new = !claim.is_held(now);
+        if is_new {
+            claim.held_since = Some(now);
+        }
+        is_new
+    }
+
+    /// Ends the hold of a key.
+    pub(super) fn release(&mut self, hash: u64) {
+        self.reduce(hash, |claim| claim.held_since = None);
+    }
+
+    fn reduce(&mut self, hash: u64, change: impl FnOnce(&mut Claim)) {
+        let Entry::Occupied(mut claim) = self.claims.entry(hash) else { return };
+        change(claim.get_mut());
+        if *claim.get() == Claim::default() {
+            claim.remove();
+        }
+        if self.claims.is_empty() {
+            self.claims.shrink_to(CLAIMS_KEPT_MAX);
+        }
+    }
+}
+
+impl Engine {
+    /// Gives what a key has to a command that works on several cores. Until `take_back`, every other command on it waits.
+    pub fn lend(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<images::Value> {
+        let mut buffer = KeyBuffer::new();
+        let key = Key::in_database(name, database, &mut buffer)?;
+        self.advance(now);
+        self.lent.claims.entry(key.whole_hash()).or_default().loans += 1;
+        let mut here = Here::new(self, database, now);
+        let Stored { kind, value, deadline, client_flags, version } = here.get(name)?;
+        let form = match value {
+            Content::Packed(bytes) => images::Form::Packed(bytes.to_vec()),
+            // Moved, whatever its length; `take_back` brings it back.
+            Content::Large(_) => images::Form::Large(here.take(name)?),
+        };
+        self.trim_joined();
+        Some(images::Value { kind, form, deadline, client_flags, version })
+    }
+
+    /// Takes a key back that was lent, with what has become of it.
+    ///
+    /// # Errors
+    /// There is no memory for it, and it is as it was.
+    pub fn take_back(&mut self, name: &[u8], database: u8, image: images::Image, now: Timestamp) -> Result<(), Fault> {
+        let mut buffer = KeyBuffer::new();
+        let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
+        self.lent.reduce(key.whole_hash(), |claim| claim.loans = claim.loans.saturating_sub(1));
+        let mut here = Here::new(self, database, now);
+        match image {
+            images::Image { is_changed: false, value: Some(images::Value { form: images::Form::Large(large), .. }) } => {
+                if let Some((_, found)) = here.find(&key) {
+                    here.engine.log.return_large(found.location, large);
+                }
+                Ok(())
+            }
+            images::Image { is_changed: false, .. } => Ok(()),
+            images::Image { value: None, .. } => {
+                here.remove(name);
+                Ok(())
+            }
+            images::Image { value: Some(value), .. } => {
+                let images::Value { kind, form, deadline, client_flags, .. } = value;
+                let bytes = match form {
+                    images::Form::Packed(bytes) => bytes,
+                    images::Form::Large(large) => {
+                        while here.prepare(large.footprint_bytes()) == Err(Fault::Busy) && here.relieve() {}
+                        return here.put(name, Put { kind, value: New::Large(large), deadline, client_flags });
+                    }
+                };
+                loop {
+                    let value = here.engine.registry.value(kind, &bytes);
+                    match here.put(name, Put { kind, value, deadline, client_flags }) {
+                        Err(Fault::Busy) if here.relieve() => {}
+                        result => return result,
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether a command has to wait, because one of its keys is lent or held.
+    #[cold]
+    pub(in crate::engine) fn is_lent(&self, command: &Command<'_>) -> bool {
+        let is_binding = |claim: &Claim| claim.loans > 0 || (self.options.replication.is_none() && claim.is_held(self.now));
+        let mut is_lent = false;
+        self.each_hash(command, |hash| is_lent |= self.lent.claims.get(&hash).is_some_and(is_binding));
+        is_lent
+    }
+
+    /// Visits the whole hash of every key that a command or a transaction names.
+    pub(super) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
+        let call = match command.verb {
+            Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
+            _ => return visit(command.key.whole_hash()),
+        };
+        let words = match command.value {
+            Value::Bytes(bytes) => bytes,
+            value => &value.to_vec(),
+        };
+        let mut visit_call = |(call, words)| {
+            _ = batch::each_key(self.registry, call, words, |database, name| {
+                Key::named(name, database).iter().for_each(|key| visit(key.whole_hash()));
+            });
+        };
+        match call.number {
+            Call::EXEC => batch::calls(words).for_each(visit_call),
+            _ => visit_call((call, words)),
+        }
+    }
+}
+
+/// Longest hold for waiters, in milliseconds. Serving them takes less than one; where their thread is busy for long, other clients go ahead
+/// rather than fail at `limits::STARVED_MS_MAX`.
+const HOLD_MS_MAX: u64 = crate::limits::STARVED_MS_MAX / 2;
+/// Claims for which an empty table keeps its memory.
+const CLAIMS_KEPT_MAX: usize = 256;

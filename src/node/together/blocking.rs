@@ -1,0 +1,155 @@
+//! The commands that may wait: which keys wake them, and how their effect is undone.
+//!
+//! ```text
+//!   BLPOP a b 0  --b arrives-->  BLPOP b 0  --answer: b, x; the client has gone-->  LPUSH b x
+//! ```
+//!
+//! A waiter takes only from the key that has arrived: its other keys may have earlier waiters, or values of another type.
+//!
+//! Lives here: the words of these commands. Not here: their effect (`types`), when they are tried (`serving`).
+
+use crate::call::batch::{self, Batch};
+use crate::call::words::{split_first, with_words};
+use crate::call::{Answer, Kind, Protocol, Registry};
+use crate::command::Call;
+use crate::key::KeyName;
+
+/// One command that may wait.
+#[derive(Clone)]
+pub(super) struct Blocking {
+    pub batch: Batch,
+    registry: &'static Registry,
+    shape: Shape,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Shape {
+    /// `NAME key.. timeout`
+    Pop(Kind),
+    /// `NAME timeout count key.. side [COUNT n]`
+    PopMany(Kind),
+    /// `NAME source target .. timeout`
+    Move,
+    /// A command of an embedding program: any of its keys wakes it, and it runs as it came.
+    Foreign,
+}
+
+impl Blocking {
+    /// The only command of a batch.
+    pub fn new(registry: &'static Registry, batch: Batch) -> Self {
+        let spec = batch::calls(&batch.bytes).next().and_then(|(call, _)| registry.spec(call.number));
+        let shape = match spec.map_or("", |spec| spec.name) {
+            "blpop" | "brpop" => Shape::Pop(Kind::LIST),
+            "bzpopmin" | "bzpopmax" => Shape::Pop(Kind::ZSET),
+            "blmpop" => Shape::PopMany(Kind::LIST),
+            "bzmpop" => Shape::PopMany(Kind::ZSET),
+            "blmove" | "brpoplpush" => Shape::Move,
+            _ => Shape::Foreign,
+        };
+        Self { batch, registry, shape }
+    }
+
+    /// The keys whose arrival may end the wait.
+    pub fn awaited_keys(&self) -> Vec<KeyName> {
+        let ((call, words), mut keys) = (self.call(), Vec::new());
+        _ = batch::each_key(self.registry, call, words, |database, name| keys.push(KeyName { database, name: name.into() }));
+        if self.shape == Shape::Move {
+            keys.truncate(1);
+        }
+        keys
+    }
+
+    /// Whether a value of this type may end the wait.
+    pub fn takes(&self, kind: Kind) -> bool {
+        match self.shape {
+            Shape::Pop(wanted) | Shape::PopMany(wanted) => kind == wanted,
+            Shape::Move => kind == Kind::LIST,
+            Shape::Foreign => true,
+        }
+    }
+
+    /// Whether the element goes to another list.
+    pub fn is_move(&self) -> bool {
+        self.shape == Shape::Move
+    }
+
+    /// Whether the command is an embedding program's, which may wait on though its key is there.
+    pub fn is_foreign(&self) -> bool {
+        self.shape == Shape::Foreign
+    }
+
+    /// The command with `key` as its only source.
+    pub fn narrowed(&self, key: &KeyName) -> Batch {
+        let (call, words) = self.call();
+        with_words(words, call.is_line, |words| match (self.shape, words) {
+            (Shape::Pop(_), &[name, .., timeout]) => batch_of(call, &[name, &key.name, timeout]),
+            (Shape::PopMany(_), &[name, timeout, ..]) => {
+                batch_of(call, &[&[name, timeout, b"1", &key.name], self.behind_keys(words)].concat())
+            }
+            _ => self.batch.clone(),
+        })
+    }
+
+    /// The command that puts the elements of an answer back in their places. `None` if the answer is not their only copy.
+    pub fn undo(&self, answer: &[u8]) -> Option<Batch> {
+        let (Shape::Pop(kind) | Shape::PopMany(kind)) = self.shape else { return None };
+        let strings = strings_of(answer);
+        let (key, taken) = strings.split_first()?;
+        let name = match kind {
+            Kind::ZSET => "zadd",
+            _ if self.pops_left() => "lpush",
+            _ => "rpush",
+        };
+        let mut words = vec![name.as_bytes(), key];
+        words.extend((kind == Kind::ZSET).then_some(&b"nx"[..]));
+        // Backwards, the first element ends up outermost again, and each score stands before its member.
+        words.extend(taken.iter().rev());
+        Some(batch_of(Call { number: self.registry.find(name)?, ..self.call().0 }, &words))
+    }
+
+    fn pops_left(&self) -> bool {
+        let (call, words) = self.call();
+        with_words(words, call.is_line, |words| match self.shape {
+            Shape::PopMany(_) => self.behind_keys(words).first().is_some_and(|side| side.eq_ignore_ascii_case(b"left")),
+            _ => words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"blpop")),
+        })
+    }
+
+    /// Side and count of a `Shape::PopMany`.
+    fn behind_keys<'a>(&self, words: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
+        words.get(3 + self.awaited_keys().len()..).unwrap_or_default()
+    }
+
+    fn call(&self) -> (Call, &[u8]) {
+        batch::calls(&self.batch.bytes).next().unwrap_or_default()
+    }
+}
+
+/// Words, each behind its length.
+pub(super) fn framed(words: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    words.iter().for_each(|word| Answer::new(&mut bytes, Protocol::Resp2).bulk(word));
+    bytes
+}
+
+fn batch_of(call: Call, words: &[&[u8]]) -> Batch {
+    let mut batch = Batch::default();
+    batch.push(Call { is_line: false, ..call }, &framed(words));
+    batch
+}
+
+/// The strings and scores of an answer, without the arrays around them.
+fn strings_of(mut answer: &[u8]) -> Vec<&[u8]> {
+    let mut strings = Vec::new();
+    while let Some(end) = memchr::memmem::find(answer, b"\r\n") {
+        let (string, rest) = match (&answer[..end], split_first(answer, false)) {
+            ([b'*', ..], _) => (None, &answer[end + 2..]),
+            ([b',', score @ ..], _) => (Some(score), &answer[end + 2..]),
+            ([b'$', b'0'..=b'9', ..], Some((string, rest))) => (Some(string), rest),
+            _ => break,
+        };
+        strings.extend(string);
+        answer = rest;
+    }
+    strings
+}

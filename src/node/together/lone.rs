@@ -1,0 +1,135 @@
+//! Keys of a lone node for commands on several cores.
+//!
+//! ```text
+//!   borrow --a key has arrived for waiters--> give back, serve them, borrow again
+//!      +--> run on the copies --> give back
+//! ```
+//!
+//! Cores are awaited without a timeout: a long structure is lent itself, not a copy, and would be lost with a late answer.
+//!
+//! Lives here: the way of keys between their cores and the thread. Not here: how a key is lent (`engine`), keys of a ring (`ring`).
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use super::blocking::Blocking;
+use super::{Precedence, Ran, Together, by_core, serving, version_in};
+use crate::call::Protocol;
+use crate::call::batch::{self, Batch};
+use crate::call::images::Images;
+use crate::engine::Engine;
+use crate::key::KeyName;
+use crate::runtime::core::Core;
+use crate::time::Timestamp;
+
+/// What the cores are to remember of the keys that they take back.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// The client waits for these keys.
+    awaited: HashSet<KeyName>,
+    /// The client is to be told when these keys change.
+    tracked: HashSet<KeyName>,
+}
+
+/// Executes a command or a transaction on these keys, each with its core.
+pub(super) fn execute(
+    together: &mut Together,
+    keys: &BTreeMap<KeyName, usize>,
+    batch: &Batch,
+    watched: &[(KeyName, u64)],
+    transaction: Option<Protocol>,
+    precedence: Precedence,
+) -> Ran {
+    let mut images = borrow(together, keys, precedence);
+    let ran = together.run_on(&mut images, batch, watched, transaction);
+    let mut notes = Notes::default();
+    if matches!(ran, Ran::Waits(..)) {
+        notes.awaited.extend(Blocking::new(together.registry, batch.clone()).awaited_keys());
+    }
+    for (call, words) in batch::calls(&batch.bytes).filter(|(call, _)| call.is_tracked) {
+        let found = |database, name: &[u8]| _ = notes.tracked.insert(KeyName { database, name: name.into() });
+        _ = batch::each_key(together.registry, call, words, found);
+    }
+    match give_back(together, keys, images, &notes) {
+        true => ran,
+        false => Ran::Answered(b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".to_vec()),
+    }
+}
+
+/// Copies of these keys, by database. No other command reaches the keys until `give_back`.
+pub(super) fn borrow(together: &mut Together, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) -> HashMap<u8, Images> {
+    let names: Vec<KeyName> = keys.keys().cloned().collect();
+    let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && together.waiters.awaits(key);
+    let mut awaited: Vec<KeyName> = names.iter().filter(goes_first).cloned().collect();
+    loop {
+        let mut images: HashMap<u8, Images> = HashMap::new();
+        for (key, value) in names.iter().zip(look(together, &names, Engine::lend)) {
+            images.entry(key.database).or_default().bring(&key.name, value);
+        }
+        // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
+        let arrived: Vec<KeyName> = awaited.extract_if(.., |key| version_in(&images, key) != 0).collect();
+        if arrived.is_empty() {
+            return images;
+        }
+        give_back(together, keys, images, &Notes::default());
+        serving::serve(together, &arrived);
+    }
+}
+
+/// Gives the keys back, with their new values. False if there was no memory for some.
+pub(super) fn give_back(
+    together: &Together,
+    keys: &BTreeMap<KeyName, usize>,
+    mut images: HashMap<u8, Images>,
+    notes: &Notes,
+) -> bool {
+    let reader = together.asking.map(|client| client.reader()).unwrap_or_default();
+    let writer = together.asking.map_or(-1, |client| client.ticket.descriptor);
+    let changes = keys.iter().map(|(key, core)| {
+        let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();
+        (*core, (key.clone(), image, notes.awaited.contains(key), notes.tracked.contains(key)))
+    });
+    let taken = ask_engines(together, changes, move |engine, (key, image, is_awaited, is_tracked), now| {
+        engine.set_writer(writer);
+        let is_taken = engine.take_back(&key.name, key.database, image, now).is_ok();
+        engine.set_writer(-1);
+        if is_awaited {
+            engine.start_awaiting(key.hash());
+        }
+        if is_tracked {
+            engine.note_read(&key.name, key.database, reader);
+        }
+        is_taken
+    });
+    !taken.contains(&false)
+}
+
+/// Asks the engine of each key about it, by name and database. The answers have the order of the keys.
+pub(super) fn look<A: Default + Send + 'static>(
+    together: &Together,
+    keys: &[KeyName],
+    question: fn(&mut Engine, &[u8], u8, Timestamp) -> A,
+) -> Vec<A> {
+    let keys = keys.iter().map(|key| (together.core_of(key), key.clone()));
+    ask_engines(together, keys, move |engine, key, now| question(engine, &key.name, key.database, now))
+}
+
+/// Runs `question` for each subject on its core: one message a core, all cores at once. A core that has ended gives default answers.
+fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
+    together: &Together,
+    subjects: impl ExactSizeIterator<Item = (usize, S)>,
+    question: impl Fn(&mut Engine, S, Timestamp) -> A + Copy + Send + 'static,
+) -> Vec<A> {
+    let mut answers: Vec<A> = std::iter::repeat_with(A::default).take(subjects.len()).collect();
+    let ask = |(core, subjects): (usize, Vec<(usize, S)>)| {
+        together.cores.start(core, move |Core { context, .. }| {
+            let answer = |(index, subject)| (index, question(&mut context.shard.engine, subject, context.now));
+            subjects.into_iter().map(answer).collect::<Vec<_>>()
+        })
+    };
+    let numbered = subjects.enumerate().map(|(index, (core, subject))| (core, (index, subject)));
+    let asked: Vec<_> = by_core(numbered).into_iter().map(ask).collect();
+    for (index, answer) in asked.iter().filter_map(|answers| answers.recv().ok()).flatten() {
+        answers[index] = answer;
+    }
+    answers
+}

@@ -1,0 +1,131 @@
+//! The table of clients that wait for keys.
+//!
+//! ```text
+//!   key --> turns, oldest first --+
+//!   earliest deadline ------------+--> turn --> waiter          every step is O(log waiters)
+//!   connection -------------------+
+//! ```
+//!
+//! A connection waits with one command at most, so `--conn_limit` bounds the table.
+//!
+//! Lives here: the indexes. Not here: how a waiter is served (`serving`).
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Instant;
+
+use super::blocking::Blocking;
+use crate::key::KeyName;
+use crate::routing::{Reader, ShardId, Ticket};
+
+/// The waiting clients of a node.
+#[derive(Default)]
+pub(super) struct Waiters {
+    by_turn: BTreeMap<Turn, Waiter>,
+    /// By the hash of the whole key first, which is all that a core tells of an arrival.
+    by_key: HashMap<u64, HashMap<KeyName, BTreeSet<Turn>>>,
+    by_client: HashMap<Reader, Turn>,
+    deadlines: BTreeSet<(Instant, Turn)>,
+    last: Turn,
+}
+
+/// A waiter's place in the order of arrival. The default lies before all waiters.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Turn(u64);
+
+/// The sender of a request.
+#[derive(Clone, Copy)]
+pub(super) struct Client {
+    pub core: ShardId,
+    pub ticket: Ticket,
+}
+
+/// A client that waits for one of its keys.
+pub(super) struct Waiter {
+    pub client: Client,
+    pub command: Blocking,
+    pub deadline: Option<Instant>,
+    /// The answer at the deadline.
+    pub nothing: Vec<u8>,
+}
+
+impl Client {
+    /// The client's connection.
+    pub fn reader(self) -> Reader {
+        (self.core, self.ticket.connection, self.ticket.generation)
+    }
+}
+
+impl Waiters {
+    /// Adds a waiter behind all others. Returns the keys that had no waiter before.
+    pub fn insert(&mut self, waiter: Waiter) -> Vec<KeyName> {
+        self.last.0 += 1;
+        let mut keys = waiter.command.awaited_keys();
+        keys.retain(|key| {
+            let turns = self.by_key.entry(key.hash()).or_default().entry(key.clone()).or_default();
+            turns.insert(self.last) && turns.len() == 1
+        });
+        self.by_client.insert(waiter.client.reader(), self.last);
+        self.deadlines.extend(waiter.deadline.map(|deadline| (deadline, self.last)));
+        self.by_turn.insert(self.last, waiter);
+        keys
+    }
+
+    /// Takes a waiter out. Also returns the keys whose hash nobody waits for any more.
+    pub fn remove(&mut self, turn: Turn) -> Option<(Waiter, Vec<KeyName>)> {
+        let waiter = self.by_turn.remove(&turn)?;
+        self.by_client.remove(&waiter.client.reader());
+        if let Some(deadline) = waiter.deadline {
+            self.deadlines.remove(&(deadline, turn));
+        }
+        let mut keys = waiter.command.awaited_keys();
+        keys.retain(|key| {
+            let Some(named) = self.by_key.get_mut(&key.hash()) else { return false };
+            if named.get_mut(key).is_some_and(|turns| turns.remove(&turn) && turns.is_empty()) {
+                named.remove(key);
+            }
+            named.is_empty() && self.by_key.remove(&key.hash()).is_some()
+        });
+        Some((waiter, keys))
+    }
+
+    /// Whether nobody waits.
+    pub fn is_empty(&self) -> bool {
+        self.by_turn.is_empty()
+    }
+
+    /// All turns, oldest first.
+    pub fn turns(&self) -> Vec<Turn> {
+        self.by_turn.keys().copied().collect()
+    }
+
+    /// The turn of a connection, if it waits.
+    pub fn turn_of(&self, client: Reader) -> Option<Turn> {
+        self.by_client.get(&client).copied()
+    }
+
+    /// The oldest waiter of a key that came after `turn`.
+    pub fn behind(&self, key: &KeyName, turn: Turn) -> Option<(Turn, &Waiter)> {
+        let next = self.by_key.get(&key.hash())?.get(key)?.range(Turn(turn.0 + 1)..).next()?;
+        Some((*next, self.by_turn.get(next)?))
+    }
+
+    /// Whether a client waits for this key.
+    pub fn awaits(&self, key: &KeyName) -> bool {
+        self.behind(key, Turn::default()).is_some()
+    }
+
+    /// All awaited keys, each once.
+    pub fn keys(&self) -> Vec<KeyName> {
+        self.by_key.values().flat_map(HashMap::keys).cloned().collect()
+    }
+
+    /// The awaited keys with these hashes.
+    pub fn keys_with(&self, hashes: &[u64]) -> Vec<KeyName> {
+        hashes.iter().filter_map(|hash| self.by_key.get(hash)).flat_map(HashMap::keys).cloned().collect()
+    }
+
+    /// The earliest deadline, and its waiter.
+    pub fn next_deadline(&self) -> Option<(Instant, Turn)> {
+        self.deadlines.first().copied()
+    }
+}

@@ -1,0 +1,141 @@
+//! A connection whose command may wait for a key (`BLPOP` and its relatives).
+//!
+//! ```text
+//!   asked --nothing to take--> parked: the socket is read on, so that its end is seen behind any pipelined input
+//!     |                          |
+//!     +------------+-------------+
+//!                  +-- deliver: the client is there, and gets the answer
+//!                  +-- abandon: the client has closed its side; its later requests are dropped
+//! ```
+//!
+//! A closed socket and one that has only ended its output look the same from here. Both count as gone, as in Redis.
+//!
+//! Lives here: the connection's side of a wait. Not here: the order of waiters and their deadlines (`node::together`).
+
+use super::super::context::{Context, OwnedControl, OwnedTogether};
+use super::super::core::Core;
+use super::super::mesh::record::ReplyBytes;
+use super::super::replies::Replies;
+use super::super::sys;
+use super::Connection;
+use crate::buffer::Buffer;
+use crate::call::{batch, flag};
+use crate::command::{Command, Verb};
+use crate::limits;
+use crate::routing::Ticket;
+
+/// A command that may wait for a key and has no answer yet.
+#[derive(Clone, Copy)]
+pub(super) struct KeyWait {
+    /// Number of the command in the registry.
+    pub number: u16,
+    /// The first try found nothing, and the client has its place among the waiters.
+    pub is_parked: bool,
+    ticket: Ticket,
+}
+
+impl KeyWait {
+    /// The wait that this request begins, if it may wait for a key.
+    pub fn of(control: &OwnedControl, ticket: Ticket) -> Option<Self> {
+        let OwnedControl::Together(OwnedTogether::Call { batch, may_wait: true }) = control else { return None };
+        batch::calls(&batch.bytes).next().map(|(call, _)| Self { number: call.number, is_parked: false, ticket })
+    }
+}
+
+/// Whether the client of this ticket still waits. Asks the kernel too, which sees the end of a socket before the core has read it.
+pub(crate) fn is_there(core: &mut Core, ticket: Ticket) -> bool {
+    let Some(connection) = core.connections.get_mut(ticket.connection as usize) else { return false };
+    if connection.key_wait.is_none_or(|wait| wait.ticket != ticket) {
+        return false;
+    }
+    let has_gone = connection.ended || connection.closing || sys::has_input_ended(connection.descriptor);
+    if has_gone {
+        abandon(connection);
+        core.to_flush.push(ticket.connection);
+    }
+    !has_gone
+}
+
+/// Notes that the client has its place among the waiters.
+pub(crate) fn park(core: &mut Core, ticket: Ticket) {
+    if is_there(core, ticket)
+        && let Some(wait) = &mut core.connections[ticket.connection as usize].key_wait
+    {
+        wait.is_parked = true;
+        core.to_flush.push(ticket.connection);
+    }
+}
+
+/// Ends a wait with an answer, which goes out in this turn.
+///
+/// # Errors
+/// The answer itself, if the client has gone.
+pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result<(), Vec<u8>> {
+    if !is_there(core, ticket) {
+        return Err(bytes);
+    }
+    core.connections[ticket.connection as usize].control_answered(false);
+    core.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
+    Ok(())
+}
+
+/// Closes the conversation of a waiting client that has gone.
+pub(super) fn abandon(connection: &mut Connection) {
+    (connection.control_pending, connection.blocked, connection.closing) = (false, false, true);
+    (connection.replies, connection.input) = (Replies::default(), Vec::new());
+}
+
+/// Gives up the client's place among the waiters, if it has one.
+pub(super) fn withdraw(connection: &mut Connection, context: &Context) {
+    if let Some(KeyWait { ticket, .. }) = connection.key_wait.take() {
+        let client = (context.shard.id, ticket.connection, ticket.generation);
+        context.tell_together(Ticket::NOBODY, OwnedTogether::Unblock { client, is_error: false });
+    }
+}
+
+/// Ends a wait with an error when too much input has piled up behind it. To stop reading instead would hide the end of the socket.
+pub(super) fn bound_input(connection: &mut Connection, context: &Context, output: &mut Buffer) {
+    let Some(KeyWait { ticket, is_parked: true, .. }) = connection.key_wait else { return };
+    let is_crowded = context.input_bytes.get() > limits::HELD_BYTES_MAX;
+    if connection.input.len() > if is_crowded { limits::INPUT_PAUSE_BYTES } else { INPUT_BYTES_MAX } {
+        withdraw(connection, context);
+        connection.control_answered(false);
+        connection.replies.fill(ticket.slot, ReplyBytes::Inline(TOO_MUCH_INPUT));
+        connection.replies.flush(output);
+    }
+}
+
+/// In a ring, lets this node's waiters go ahead of a command on their keys. True if the command has to come again after them.
+///
+/// A lone node needs none of this: its engine holds such a key from the push on.
+#[inline]
+pub(super) fn gives_way(connection: &mut Connection, id: u32, command: &Command<'_>, context: &Context) -> bool {
+    (connection.has_given_way | context.shard.engine.awaits_any()) && ask_waiters(connection, id, command, context)
+}
+
+#[cold]
+fn ask_waiters(connection: &mut Connection, id: u32, command: &Command<'_>, context: &Context) -> bool {
+    if std::mem::take(&mut connection.has_given_way) || !connection.session.is_resp() {
+        return false;
+    }
+    let adds = |number| context.protocol.registry.spec(number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0);
+    if matches!(command.verb, Verb::Call(call) if !call.has_more_keys && adds(call.number)) {
+        return false;
+    }
+    let hashes = context.shard.engine.awaited_among(command);
+    if hashes.is_empty() {
+        return false;
+    }
+    // An earlier request of this client may be the push.
+    if connection.replies.is_empty() {
+        context.tell_together(connection.next_ticket(id), OwnedTogether::Arrived { hashes });
+        connection.replies.push_waiting(None, None);
+        (connection.control_pending, connection.has_given_way) = (true, true);
+    }
+    true
+}
+
+/// Most input that is buffered behind a waiting command, in bytes: half of what a core buffers for all its clients.
+const INPUT_BYTES_MAX: usize = limits::HELD_BYTES_MAX / 2;
+const TOO_MUCH_INPUT: &[u8] =
+    b"-UNBLOCKED too many requests were sent behind this blocking command; read its answer before sending more\r\n";

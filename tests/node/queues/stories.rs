@@ -1,0 +1,175 @@
+//! Stories of waiting clients that hold for a lone node and for a ring alike.
+//!
+//! Lives here: the stories, and their Redis client. Not here: the nodes (`node/queues`, `cluster/waiting`).
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::time::{Duration, Instant};
+
+use crate::random::Random;
+
+/// A Redis client. An answer is a line: its strings, numbers and errors with spaces between them.
+pub struct Redis(BufReader<TcpStream>);
+
+impl Redis {
+    pub fn connect(address: &str) -> Self {
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_nodelay(true).unwrap();
+        Self(BufReader::new(stream))
+    }
+
+    /// A client that waits with this command.
+    #[track_caller]
+    pub fn waiting(address: &str, command: &str) -> Self {
+        let (mut client, mut other) = (Self::connect(address), Self::connect(address));
+        let id = client.ask("CLIENT ID");
+        client.send(command);
+        until(|| other.ask(&format!("CLIENT LIST ID {id}")).contains(" flags=b "));
+        client
+    }
+
+    /// Sends commands, separated by `; `, in one piece.
+    pub fn send(&mut self, commands: &str) {
+        let mut bytes = String::new();
+        for command in commands.split("; ") {
+            bytes += &format!("*{}\r\n", command.split(' ').count());
+            command.split(' ').for_each(|word| bytes += &format!("${}\r\n{word}\r\n", word.len()));
+        }
+        self.0.get_mut().write_all(bytes.as_bytes()).unwrap();
+    }
+
+    /// The answers to commands, separated as these are.
+    pub fn ask(&mut self, commands: &str) -> String {
+        self.send(commands);
+        commands.split("; ").map(|_| self.answer()).collect::<Vec<_>>().join("; ")
+    }
+
+    /// The next answer; `closed` at the end of the connection.
+    pub fn answer(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        match line.trim_end().split_at_checked(1) {
+            None => "closed".into(),
+            Some(("$" | "*", "-1")) => "nil".into(),
+            Some((mark @ ("*" | "%"), count)) => {
+                let count = count.parse::<usize>().unwrap() * if mark == "%" { 2 } else { 1 };
+                (0..count).map(|_| self.answer()).collect::<Vec<_>>().join(" ")
+            }
+            Some(("$", length)) => {
+                let mut bytes = vec![0; length.parse::<usize>().unwrap() + 2];
+                self.0.read_exact(&mut bytes).unwrap();
+                String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into()
+            }
+            Some((_, text)) => text.into(),
+        }
+    }
+
+    /// Leaves, as far as the node can tell, and returns what was sent to it all the same.
+    fn leave(mut self) -> String {
+        self.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        self.answer()
+    }
+}
+
+#[track_caller]
+pub fn until(mut is_so: impl FnMut() -> bool) {
+    let end = Instant::now() + PATIENCE;
+    while !is_so() {
+        assert!(Instant::now() < end, "waited in vain");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Symptom: a stopped worker cost the next job, and its connection stayed for good. Cause: the end of a waiting client's input was ignored, or
+/// never read behind pipelined requests. Cure: its socket is read on, and the end ends the wait.
+pub fn a_client_that_has_gone_gets_nothing(worker_node: &str, producer_node: &str) {
+    let mut producer = Redis::connect(producer_node);
+    let lists = ["BLPOP q 0", "BRPOP p q 0", "BLMOVE q p LEFT LEFT 0", "BRPOPLPUSH q p 0", "BLMPOP 0 2 p q LEFT"];
+    let sets = ["BZPOPMIN q 0", "BZPOPMAX p q 0", "BZMPOP 0 1 q MIN"];
+    let lists = lists.map(|wait| (wait, "RPUSH q job; LPOP q", "1; job"));
+    let sets = sets.map(|wait| (wait, "ZADD q 1 job; ZPOPMIN q", "1; job 1"));
+    for (wait, push, answers) in lists.into_iter().chain(sets) {
+        for behind in [0, 1, 500] {
+            let pipeline = wait.to_string() + &format!("; SET p {}", "v".repeat(1000)).repeat(behind);
+            assert_eq!(Redis::waiting(worker_node, &pipeline).leave(), "closed", "{wait}, {behind} behind it");
+            assert_eq!(producer.ask(push), answers, "{wait}");
+            assert_eq!(producer.ask("EXISTS p"), "0");
+        }
+    }
+}
+
+/// Symptom: an element vanished when its client left while it was served. Cause: nobody looked for the client between the pop and the answer.
+/// Cure: the client's core looks before it sends, and the elements go back to their places otherwise.
+pub fn an_element_is_sent_or_stays(worker_node: &str, producer_node: &str) {
+    let (mut producer, mut random) = (Redis::connect(producer_node), Random(1));
+    let (list, set) = (
+        ("RPUSH # a b c", "LRANGE # 0 -1", "a b c"),
+        ("ZADD # 1.5 a 2 b inf c", "ZRANGE # 0 -1 WITHSCORES", "a 1.5 b 2 c inf"),
+    );
+    let cases = [
+        ("BLPOP other # 0", list, "# a", "b c"),
+        ("BRPOP # 0", list, "# c", "a b"),
+        ("BLMPOP 0 2 other # LEFT COUNT 2", list, "# a b", "c"),
+        ("BLMPOP 0 1 # RIGHT COUNT 5", list, "# c b a", ""),
+        ("BZPOPMIN # 0", set, "# a 1.5", "b 2 c inf"),
+        ("BZMPOP 0 2 # other MAX COUNT 2", set, "# c inf b 2", "a 1.5"),
+    ];
+    for round in 0..120 {
+        let (wait, (push, show, all), sent, rest) = cases[round % cases.len()];
+        let named = |text: &str| text.replace('#', &format!("race{round}"));
+        let mut worker = Redis::connect(worker_node);
+        worker.ask(&format!("HELLO {}", 2 + random.below(2)));
+        worker.send(&named(wait));
+        producer.send(&named(push));
+        std::thread::sleep(Duration::from_micros(1 << random.below(12)));
+        let heard = worker.leave();
+        assert_eq!(producer.answer(), "3");
+        assert!(heard == "closed" || heard == named(sent), "{wait}: {heard}");
+        until(|| producer.ask(&named(show)) == if heard == "closed" { all } else { rest });
+    }
+}
+
+/// Symptom: `LLEN` showed an element that a waiting client was due, and a later `LPOP` took it. Cause: waiters were served some time after the
+/// push. Cure: later commands on the key wait until the waiters have had their turn.
+pub fn waiters_go_first_and_in_order(node: &str) {
+    let mut producer = Redis::connect(node);
+    let pushes = ["RPUSH # a b", "RPUSH #s a b; RENAME #s #", "MULTI; SET #s v; RPUSH # a b; EXEC"];
+    let looks = [
+        ("LLEN #", "0"),
+        ("LPOP #", "nil"),
+        ("DEL #", "0"),
+        ("BLPOP # 0.001", "nil"),
+        ("LMOVE # #t LEFT LEFT", "nil"),
+        ("LMPOP 2 #t # LEFT", "nil"),
+        ("MULTI; LLEN #t; LPOP #; EXEC", "0 nil"),
+    ];
+    for round in 0..2 * pushes.len() * looks.len() {
+        let (push, (look, seen)) = (pushes[round % pushes.len()], looks[round % looks.len()]);
+        let named = |text: &str| text.replace('#', &format!("order{round}"));
+        let workers = ["BLPOP # 0", "BLPOP #u # # 0"].map(|wait| Redis::waiting(node, &named(wait)));
+        let answers = producer.ask(&named(&format!("{push}; {look}")));
+        assert!(answers.ends_with(&format!("; {seen}")), "{push}; {look}: {answers}");
+        assert_eq!(workers.map(|mut worker| worker.answer()), ["# a", "# b"].map(named));
+    }
+}
+
+/// Symptom: `SET` on an awaited key ended the wait with `WRONGTYPE`. Cause: any new value made the whole command run again. Cure: a waiter is
+/// tried only for a value of its type, and on that key alone.
+pub fn another_type_leaves_a_client_waiting(worker_node: &str, producer_node: &str) {
+    let mut producer = Redis::connect(producer_node);
+    let waits = ["BLPOP one two 0", "BZPOPMIN one 0", "BLPOP one 0", "BLMOVE three text LEFT LEFT 0"];
+    let [mut either, mut set, mut list, mut mover] = waits.map(|wait| Redis::waiting(worker_node, wait));
+    assert_eq!(producer.ask("SET one x; GET one; RPUSH two a"), "OK; x; 1");
+    assert_eq!(either.answer(), "two a");
+    assert_eq!(producer.ask("RPUSH new b; RENAME new one"), "1; OK");
+    assert_eq!(list.answer(), "one b");
+    assert_eq!(producer.ask("ZADD one 1 c"), "1");
+    assert_eq!(set.answer(), "one c 1");
+    assert_eq!(producer.ask("SET text x; RPUSH three d"), "OK; 1");
+    assert!(mover.answer().starts_with("WRONGTYPE"));
+    assert_eq!(producer.ask("LPOP three"), "d");
+}
+
+const PATIENCE: Duration = Duration::from_secs(30);
