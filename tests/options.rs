@@ -140,8 +140,9 @@ fn memory_is_given_in_mb_or_with_a_unit() {
     {
         means(&format!("-t 2 --memory_size {text}"), |options| (options.cores, options.memory_mb) = (2, mb));
     }
-    let allowed = "allowed is at most 16384g; less than 8m, or 1m per core, becomes that.";
-    for wrong in ["1t", "g", "1.5g", "16385g", "17592186044416g"] {
+    let allowed =
+        "allowed is a whole number of MB, or with k, m or g, at most 16384g; less than 8m, or 1m per core, becomes that.";
+    for wrong in ["1t", "g", "1b", "1gi", "1,024", "1.5g", "16385g", "17592186044416g"] {
         refused(&format!("--memory_size {wrong}"), &format!("option --memory_size has the value '{wrong}'; {allowed}"));
     }
 }
@@ -487,10 +488,13 @@ fn a_wrong_value_is_one_sentence_with_option_value_and_range() {
     refused("-t 0", "option --cores has the value '0'; allowed is 1 to 256.");
     refused(
         "-m x",
-        "option --memory_size has the value 'x'; allowed is at most 16384g; less than 8m, or 1m per core, becomes that.",
+        "option --memory_size has the value 'x'; allowed is a whole number of MB, or with k, m or g, at most 16384g; less than 8m, or 1m per core, becomes that.",
     );
     refused("-p 70000", "option --port has the value '70000'; allowed is 0 to 65535, 0 for any free one.");
-    refused("-I 1g", "option --max_item_size has the value '1g'; allowed is 1k to 128m, at most half of --memory_size.");
+    refused(
+        "-I 1g",
+        "option --max_item_size has the value '1g'; allowed is a whole number of bytes, or with k, m or g, from 1k to 128m, at most half of --memory_size.",
+    );
     refused("--io fast", "option --io has the value 'fast'; allowed is auto, pump or streams.");
     refused("-B udp", "option --protocol has the value 'udp'; allowed is auto, ascii or binary.");
     refused("-D ab", "option --delimiter has the value 'ab'; allowed is one character.");
@@ -533,14 +537,53 @@ fn options_are_held_against_each_other() {
 
 #[test]
 fn a_line_that_cannot_be_read_is_one_sentence() {
-    refused("--nonsense", "option --nonsense is unknown; `pbcache --help` lists the options.");
-    refused("--nonsense=5", "option --nonsense is unknown; `pbcache --help` lists the options.");
+    refused("--xyzzy", "option --xyzzy is unknown; `pbcache --help` lists the options.");
+    refused("--xyzzy=5", "option --xyzzy is unknown; `pbcache --help` lists the options.");
     refused("-z", "option -z is unknown; `pbcache --help` lists the options.");
     refused("word", "'word' is not an option; `pbcache --help` lists the options.");
     refused("--port", "option --port needs a value.");
     refused("-p", "option --port needs a value.");
     refused("--daemon=yes", "option --daemon takes no value.");
     refused("--verbose=2", "option --verbose takes no value.");
+}
+
+/// Symptom: with `--port 6379 --redis_port 6379` half of the memcached clients got Redis errors. Cause: listeners share ports, so both were
+/// bound. Cure: the line is refused.
+#[test]
+fn the_redis_port_is_none_of_the_other_ports() {
+    let same = "option --redis_port 6379 is also the port of --port or --ip, which serves Redis clients too; leave it out, or choose another.";
+    refused("--redis_port 6379 --port 6379", same);
+    refused("--redis_port 6379 --ip ::1,127.0.0.1:6379", same);
+    for base in [6376, 6379] {
+        let among = "option --redis_port 6379 is one of --shard_ports; choose another port or another base.";
+        refused(&format!("--redis_port 6379 -t 4 --shard_ports {base}"), among);
+    }
+    for beside in ["--shard_ports 6375", "--shard_ports 6380", "--port 6379 --ip 127.0.0.1:5000"] {
+        assert!(parse(&format!("--redis_port 6379 -t 4 {beside}")).is_ok(), "{beside}");
+    }
+}
+
+/// Symptom: `--memory_size 1GB` was refused as above 16384g. Cause: a unit was one letter, and the error named only the range. Cure: the
+/// usual spellings are read, and the error names the form.
+#[test]
+fn units_are_read_in_their_usual_spellings() {
+    for text in ["1GB", "1gb", "1GiB", "1024MB", "1024mib", "1048576kB"] {
+        means(&format!("--memory_size {text}"), |options| options.memory_mb = 1024);
+    }
+    means("--max_item_size 512KiB", |options| options.item_bytes_max = 512 << 10);
+}
+
+/// Symptom: `--memory_size 1 GB` was told that GB is no option, and a typing error got no hint. Cause: the sentence knew one word only.
+/// Cure: it looks at the words before, and at similar names.
+#[test]
+fn a_mistake_is_told_with_its_likely_remedy() {
+    refused("-m 1 GB", "option --memory_size is followed by two words, '1' and 'GB'; give one value, without a space.");
+    refused("--join a b", "option --join is followed by two words, 'a' and 'b'; separate values by a comma, without a space.");
+    refused("--memroy-size 5", "option --memroy-size is unknown; did you mean --memory_size?");
+    refused("--idle_timeout 5m", "option --idle_timeout has the value '5m'; allowed is 0 to 2147483647 seconds, 0 for never.");
+    for option in ["--port", "-p"] {
+        assert_eq!(Options::parse([option, "5000"].map(String::from), CPUS), parse("-p 5000"), "without a program's name");
+    }
 }
 
 #[test]
@@ -554,10 +597,15 @@ fn help_version_and_licence_are_printed() {
     assert!(printed("-i").contains("Apache-2.0"));
     let help = printed("-h");
     assert_eq!(printed("--help"), help);
+    assert_eq!((printed("help"), printed("version")), (printed("-h"), printed("-V")));
+    assert_eq!(help.lines().find(|line| line.len() > 80), None);
+    let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  pbcache ")?.split("  ").next()).collect();
+    assert!(!examples.is_empty() && examples.iter().all(|line| parse(line).is_ok()), "{examples:?}");
     for row in table::ROWS {
-        let lines = help.lines().filter_map(|line| line.trim_start().split_once("  "));
+        let is_text = |line: &&str| line.starts_with(&" ".repeat(10));
         let names = |names: &str| names.split([' ', '.']).any(|word| word.strip_prefix("--") == Some(row.name));
-        let (_, text) = lines.into_iter().find(|(column, _)| names(column)).unwrap_or_default();
+        let lines = help.lines().skip_while(|line| is_text(line) || !names(line)).skip(1).take_while(is_text);
+        let text = lines.map(str::trim).collect::<Vec<_>>().join(" ");
         assert!(text.contains(row.doc) && text.contains(row.default) && text.contains(&row.allowed()), "{}: {text}", row.name);
     }
     for heading in ["Node:", "Network:", "Ring:", "Limits:", "Protocol:", "Process:"] {

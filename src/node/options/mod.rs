@@ -1,7 +1,10 @@
 //! The command line: from words to [`Options`], or one sentence that says what is wrong.
 //!
-//! Lives here: values, their bounds and relations. Not here: names and help (`table`), what options do (`node`).
+//! Lives here: values, their bounds and relations. Not here: names (`table`), help (`help`), lines that cannot be read
+//! (`mistakes`), what options do (`node`).
 
+mod help;
+mod mistakes;
 pub mod table;
 
 use std::collections::BTreeMap;
@@ -9,7 +12,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::ArgMatches;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use ipnet::IpNet;
 
 use self::table::{Extended, ROWS, Takes};
@@ -184,12 +186,13 @@ pub enum Refusal {
 }
 
 impl Options {
-    /// Reads a command line; the first word is the program. `cpus` bounds the default of `--cores`.
+    /// Reads a command line; the first word is the program, unless it is an option. `cpus` bounds the default of `--cores`.
     ///
     /// # Errors
     /// [`Refusal`]: the first thing that is wrong, or text that was asked for.
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
-        let matches = table::parser().try_get_matches_from(words).map_err(|error| refusal(&error))?;
+        let words = mistakes::forgive(words.into_iter().collect());
+        let matches = table::parser().try_get_matches_from(&words).map_err(|error| mistakes::refusal(&error, &words))?;
         for &(short, name, reason) in table::REFUSED {
             if matches.value_source(name).is_some() {
                 return refuse(format!("option -{short} (--{name}) is refused: {reason}."));
@@ -205,6 +208,7 @@ impl Options {
         options.raise_memory();
         options.check_memory()?;
         options.check_shard_ports()?;
+        options.check_redis_port()?;
         options.check_ring()?;
         Ok(options)
     }
@@ -248,6 +252,34 @@ impl Options {
         Ok(())
     }
 
+    /// Listeners share their ports (SO_REUSEPORT), so the kernel would not refuse the second one: it would deal clients between both.
+    fn check_redis_port(&self) -> Result<(), Refusal> {
+        let Some(port) = self.redis_port else { return Ok(()) };
+        if self.addresses.iter().any(|address| address.port() == port) {
+            return refuse(format!(
+                "option --redis_port {port} is also the port of --port or --ip, which serves Redis clients too; leave it out, or choose another."
+            ));
+        }
+        if self.is_shard_port(port) {
+            return refuse(format!("option --redis_port {port} is one of --shard_ports; choose another port or another base."));
+        }
+        Ok(())
+    }
+
+    fn is_shard_port(&self, port: u16) -> bool {
+        self.shard_ports.and_then(|base| port.checked_sub(base)).is_some_and(|core| core < self.cores)
+    }
+
+    /// Whether a listener for clients needs this address.
+    pub(crate) fn listens_on(&self, wanted: SocketAddr) -> bool {
+        let is_redis_port = self.redis_port == Some(wanted.port());
+        let needs = |own: &SocketAddr| {
+            let has_ip = own.ip() == wanted.ip() || own.ip().is_unspecified() || wanted.ip().is_unspecified();
+            has_ip && (own.port() == wanted.port() || is_redis_port || self.is_shard_port(wanted.port()))
+        };
+        self.addresses.iter().any(needs) || (is_redis_port && self.addresses.is_empty())
+    }
+
     fn check_shard_ports(&self) -> Result<(), Refusal> {
         let Some(base) = self.shard_ports else { return Ok(()) };
         let last = base as u32 + self.cores as u32 - 1;
@@ -258,7 +290,7 @@ impl Options {
                 u16::MAX as u32 + 1 - self.cores as u32
             ));
         }
-        match self.addresses.iter().find(|address| (base as u32..=last).contains(&(address.port() as u32))) {
+        match self.addresses.iter().find(|address| self.is_shard_port(address.port())) {
             Some(taken) => refuse(format!(
                 "option --shard_ports {base} to {last} contains the port {} of --port or --ip; choose another base.",
                 taken.port()
@@ -668,26 +700,4 @@ fn wrong(name: &str, value: &str) -> Refusal {
 
 fn refuse<T>(sentence: String) -> Result<T, Refusal> {
     Err(Refusal::Wrong(sentence))
-}
-
-/// clap's errors in our voice: one sentence.
-fn refusal(error: &clap::Error) -> Refusal {
-    let context = |kind| match error.get(kind) {
-        Some(ContextValue::String(text)) => text.split_whitespace().next().unwrap_or_default().to_string(),
-        _ => String::new(),
-    };
-    let argument = context(ContextKind::InvalidArg);
-    let argument = argument.trim_end_matches("...");
-    match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => Refusal::Print(error.to_string()),
-        ErrorKind::UnknownArgument if argument.starts_with('-') => {
-            Refusal::Wrong(format!("option {argument} is unknown; `pbcache --help` lists the options."))
-        }
-        ErrorKind::UnknownArgument => {
-            Refusal::Wrong(format!("'{argument}' is not an option; `pbcache --help` lists the options."))
-        }
-        ErrorKind::InvalidValue | ErrorKind::TooFewValues => Refusal::Wrong(format!("option {argument} needs a value.")),
-        ErrorKind::TooManyValues => Refusal::Wrong(format!("option {argument} takes no value.")),
-        _ => Refusal::Wrong(format!("the command line cannot be read: {}.", error.kind())),
-    }
 }

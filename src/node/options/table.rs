@@ -10,6 +10,7 @@ use std::fmt;
 
 use clap::{Arg, ArgAction, Command};
 
+use super::help;
 use crate::limits;
 
 /// How an option takes its value.
@@ -110,7 +111,12 @@ impl Row {
 
     /// What is allowed, as errors and help say it; empty if everything is.
     pub fn allowed(&self) -> String {
-        format!("{}{}", self.bounds, self.note)
+        let unit = match self.value() {
+            "SECONDS" => " seconds",
+            "MILLISECONDS" => " milliseconds",
+            _ => "",
+        };
+        format!("{}{unit}{}", self.bounds, self.note)
     }
 
     /// Name of the value; empty if it takes none.
@@ -151,8 +157,10 @@ impl fmt::Display for Bounds {
             Bounds::Any => Ok(()),
             Bounds::Number(least, most) if least == most => write!(f, "{least}"),
             Bounds::Number(least, most) => write!(f, "{least} to {most}"),
-            Bounds::Size(least, most) => write!(f, "{} to {}", Bytes(least), Bytes(most)),
-            Bounds::Megabytes(most) => write!(f, "at most {}", Bytes(most << 20)),
+            Bounds::Size(least, most) => {
+                write!(f, "a whole number of bytes, or with k, m or g, from {} to {}", Bytes(least), Bytes(most))
+            }
+            Bounds::Megabytes(most) => write!(f, "a whole number of MB, or with k, m or g, at most {}", Bytes(most << 20)),
             Bounds::Octal(most) => write!(f, "000 to {most:o}"),
             Bounds::Above(least) => write!(f, "a number above {least}"),
             Bounds::Words(&[ref start @ .., last]) => write!(f, "{} or {last}", start.join(", ")),
@@ -181,12 +189,15 @@ fn number(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
 
+/// Bytes of a whole number with a unit. All units are powers of 1,024, as in memcached.
 fn size(text: &str) -> Option<u64> {
-    let (digits, unit) = match text.char_indices().next_back() {
-        Some((at, 'k' | 'K')) => (&text[..at], 1 << 10),
-        Some((at, 'm' | 'M')) => (&text[..at], 1 << 20),
-        Some((at, 'g' | 'G')) => (&text[..at], 1 << 30),
-        _ => (text, 1),
+    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let unit = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "" => 1,
+        "k" | "kb" | "kib" => 1 << 10,
+        "m" | "mb" | "mib" => 1 << 20,
+        "g" | "gb" | "gib" => 1 << 30,
+        _ => return None,
     };
     number(digits)?.checked_mul(unit)
 }
@@ -215,13 +226,13 @@ pub const ROWS: &[Row] = &[
         .short('t')
         .also(&["threads"])
         .bounds(Number(1, limits::CORES_MAX as u64))
-        .doc("Data cores: each has its own executor, sockets and part of the keys."),
+        .doc("Data cores: each has its own executor, sockets and part of the keys. The default keeps to a container's CPU quota."),
     row(NODE, "memory_size", One("MB"), "100")
         .short('m')
         .also(&["memory_limit"])
         .bounds(Megabytes(1 << 24))
         .note("; less than 8m, or 1m per core, becomes that")
-        .doc("Memory for items, indexes and buffers of the whole node; k, m and g are units."),
+        .doc("Memory for items, indexes and buffers of the whole node; 1g, 1GB and 1GiB are the same."),
     row(NODE, "io", One("NAME"), "auto")
         .also(&["engine"])
         .bounds(Words(&["auto", "pump", "streams"]))
@@ -233,6 +244,7 @@ pub const ROWS: &[Row] = &[
         .doc("TCP port for all protocols."),
     row(NETWORK, "redis_port", One("PORT"), "")
         .bounds(Number(1, 65535))
+        .note(", none of the other ports")
         .doc("TCP port for Redis clients alone, where every line is a command of theirs."),
     row(NETWORK, "ip", Many("ADDRESS[:PORT]"), "0.0.0.0")
         .short('l')
@@ -308,7 +320,7 @@ pub const ROWS: &[Row] = &[
         .short('I')
         .bounds(Size(1 << 10, limits::ITEM_BYTES_MAX as u64))
         .note(", at most half of --memory_size")
-        .doc("Largest item, with key and header; k, m and g are units."),
+        .doc("Largest item, with key and header."),
     row(LIMITS, "conn_limit", One("COUNT"), "1024")
         .short('c')
         .bounds(Number(1, 1_000_000))
@@ -357,7 +369,7 @@ pub const ROWS: &[Row] = &[
     row(ADMIN, "admin_port", One("PORT"), "11280")
         .bounds(Number(0, 65535))
         .note(", 0 for none")
-        .doc("Their port. Where the default is taken, the node goes on without them."),
+        .doc("Their port. Where the default cannot be had, the node goes on without them."),
     row(ADMIN, "admin_token_file", One("FILE"), "")
         .doc("File with the token that allows actions, keys and values; without one, there is only reading of figures."),
     row(ADMIN, "admin_keys", Nothing, "").doc("Show keys and values without a token too."),
@@ -503,11 +515,10 @@ pub fn parser() -> Command {
     let help = Arg::new("help").long("help").short('h').action(ArgAction::HelpShort);
     let mut command = Command::new("pbcache")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("A cache node that memcached clients use as they use memcached, one core at a time.")
-        .override_usage("pbcache [OPTIONS]\n       pbcache ring status | leave | ..   the ring that a running node is in\n       pbcache top [HOST[:PORT]]          figures of a running node, in the terminal")
-        .after_help(
-            "Names may be written with dashes: --memory-size. memcached's long names work too: --memory-limit, --listen.",
-        )
+        .about(help::ABOUT)
+        .override_usage(help::USAGE)
+        .after_help(help::EXAMPLES)
+        .next_line_help(true)
         .disable_version_flag(true)
         .disable_help_flag(true)
         .next_help_heading(PROCESS);
@@ -522,7 +533,7 @@ pub fn parser() -> Command {
 }
 
 fn argument(row: &Row) -> Arg {
-    let mut argument = Arg::new(row.name).long(row.name).help(help(row)).help_heading(row.group);
+    let mut argument = Arg::new(row.name).long(row.name).help(help::of(row)).help_heading(row.group);
     argument = match row.takes {
         Nothing => argument.action(ArgAction::SetTrue).overrides_with(row.name),
         Count => argument.action(ArgAction::Count),
@@ -536,21 +547,6 @@ fn argument(row: &Row) -> Arg {
     }
     let names = std::iter::once(&row.name).chain(row.aliases);
     argument.aliases(names.filter(|name| name.contains('_')).map(|name| name.replace('_', "-")))
-}
-
-fn help(row: &Row) -> String {
-    let mut help = row.doc.to_string();
-    if matches!(row.takes, Many(_)) {
-        help += " Repeatable.";
-    }
-    let allowed = row.allowed();
-    if !allowed.is_empty() {
-        help += &format!(" Allowed: {allowed}.");
-    }
-    if !row.default.is_empty() {
-        help += &format!(" [default: {}]", row.default);
-    }
-    help
 }
 
 /// The options as a table for the README.

@@ -1,0 +1,62 @@
+//! A command line that the parser cannot read: forgiven where the meaning is plain, else one sentence with the likely remedy.
+//!
+//! Lives here: mistakes in the words themselves. Not here: wrong values and their relations (`options`).
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use super::Refusal;
+use super::table::{ROWS, Row, Takes};
+
+/// Adds the program's name where an embedding program gave options only, and reads `help` and `version` as those options.
+pub(super) fn forgive(mut words: Vec<String>) -> Vec<String> {
+    if words.first().is_some_and(|word| word.starts_with("--") || row_of(word).is_some()) {
+        words.insert(0, "pbcache".into());
+    }
+    if let Some(word) = words.get_mut(1).filter(|word| matches!(word.as_str(), "help" | "version")) {
+        word.insert_str(0, "--");
+    }
+    words
+}
+
+/// clap's error about these words, as one sentence.
+pub(super) fn refusal(error: &clap::Error, words: &[String]) -> Refusal {
+    let context = |kind| match error.get(kind) {
+        Some(ContextValue::String(text)) => text.split_whitespace().next().unwrap_or_default(),
+        _ => "",
+    };
+    let argument = context(ContextKind::InvalidArg).trim_end_matches("...");
+    Refusal::Wrong(match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return Refusal::Print(error.to_string()),
+        ErrorKind::UnknownArgument if argument.starts_with('-') => match row_of(context(ContextKind::SuggestedArg)) {
+            Some(row) => format!("option {argument} is unknown; did you mean --{}?", row.name),
+            None => format!("option {argument} is unknown; `pbcache --help` lists the options."),
+        },
+        ErrorKind::UnknownArgument => stray(argument, words),
+        ErrorKind::InvalidValue | ErrorKind::TooFewValues => format!("option {argument} needs a value."),
+        ErrorKind::TooManyValues => format!("option {argument} takes no value."),
+        _ => format!("the command line cannot be read: {}.", error.kind()),
+    })
+}
+
+/// The sentence for a word that is neither an option nor a value. Most often it is the second half of a value.
+fn stray(word: &str, words: &[String]) -> String {
+    let mut places = words.windows(3).filter(|three| three[2] == word);
+    match places.find_map(|three| Some((row_of(&three[0])?, &three[1]))) {
+        Some((Row { name, takes: Takes::One(_), .. }, value)) => {
+            format!("option --{name} is followed by two words, '{value}' and '{word}'; give one value, without a space.")
+        }
+        Some((Row { name, takes: Takes::Many(_), .. }, value)) => {
+            format!(
+                "option --{name} is followed by two words, '{value}' and '{word}'; separate values by a comma, without a space."
+            )
+        }
+        _ => format!("'{word}' is not an option; `pbcache --help` lists the options."),
+    }
+}
+
+/// The option that a word names, in any of its spellings.
+fn row_of(word: &str) -> Option<&'static Row> {
+    let name = word.strip_prefix("--").unwrap_or_default().replace('-', "_");
+    let is_short = |short: char| word.chars().eq(['-', short]);
+    ROWS.iter().find(|row| row.name == name || row.aliases.contains(&name.as_str()) || row.short.is_some_and(is_short))
+}
