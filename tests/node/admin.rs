@@ -141,7 +141,7 @@ fn sleeps(server: &Server, thread: &str) -> u64 {
 }
 
 #[test]
-fn a_scrape_wakes_no_core_and_an_idle_listener_never_wakes() {
+fn a_scrape_wakes_no_core_and_an_idle_listener_wakes_only_for_its_history() {
     let (server, port) = start(&["--cores", "1"]);
     server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
     // Until it is parked.
@@ -158,9 +158,11 @@ fn a_scrape_wakes_no_core_and_an_idle_listener_never_wakes() {
         "{woken} wake-ups in {seconds} s of {scrapes} scrapes"
     );
     std::thread::sleep(Duration::from_millis(300));
-    let before = sleeps(&server, "pbcache-admin");
+    let (started, before) = (Instant::now(), sleeps(&server, "pbcache-admin"));
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(sleeps(&server, "pbcache-admin"), before, "the admin thread wakes while nobody is connected");
+    let woken = sleeps(&server, "pbcache-admin") - before;
+    // A timer of 10 s passes three levels of tokio's wheel.
+    assert!(woken <= 3 * (1 + started.elapsed().as_secs() / 10), "{woken} wake-ups while nobody is connected");
 }
 
 #[test]

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use pbcache::limits::ITEM_KEY_BYTES_MAX;
+use pbcache::limits::RESP_KEY_BYTES_MAX;
 use serde_json::Value;
 
 use crate::admin::{start, until};
 use crate::asking::{self, Answer, ask, get};
-use crate::server::Server;
+use crate::server::{Server, command, free_port};
 
 const TOKEN: &str = "0123456789abcdef-token";
 
@@ -100,11 +100,14 @@ pub fn expect_as_described(document: &Value, path: &str, value: &Value) {
 
 /// Reads events until one is as wanted.
 pub fn event(port: u16, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    events(port).take(20).find(is_wanted).expect("an event as wanted within 20 s")
+}
+
+fn events(port: u16) -> impl Iterator<Item = Value> {
     let mut stream = asking::connect(port);
     stream.write_all(b"GET /api/v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     let lines = BufReader::new(stream).lines().map(Result::unwrap);
-    let events = lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).unwrap()));
-    events.take(20).find(is_wanted).expect("an event as wanted within 20 s")
+    lines.filter_map(|line| Some(serde_json::from_str(line.strip_prefix("data: ")?).unwrap()))
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn answers_are_as_described() {
     client.ask("get k\r\n", "VALUE k 7 5\r\nhello\r\nEND\r\n");
     let document = json(&get(port, "/api/v1/openapi.json"));
     until(port, "/api/v1/stats", |answer| json(answer)["totals"]["get_hits"] == 1);
-    let plain = "node ring stats settings peers handoff nodes conns keys top slow memory";
+    let plain = "node ring stats settings peers handoff nodes conns keys top slow memory history";
     for path in plain.split(' ').map(|path| format!("/api/v1/{path}")) {
         expect_as_described(&document, &path, &json(&get(port, &path)));
     }
@@ -183,10 +186,10 @@ fn keys_that_are_none_and_keys_that_are_secret_are_refused() {
     let status = |path: &str| get(port, path).status;
     assert_eq!(status("/api/v1/key?key=k"), 403);
     assert_eq!(json(&get(port, "/api/v1/node"))["keys_shown"], false);
-    for query in ["", "?key=%", "?key=%zz", &format!("?key={}", "x".repeat(ITEM_KEY_BYTES_MAX + 1))] {
+    for query in ["", "?key=%", "?key=%zz", &format!("?key={}", "x".repeat(RESP_KEY_BYTES_MAX + 1))] {
         assert_eq!(status(&format!("/api/v1/where{query}")), 400, "{query}");
     }
-    assert_eq!(status(&format!("/api/v1/where?key={}", "x".repeat(ITEM_KEY_BYTES_MAX))), 200);
+    assert_eq!(status(&format!("/api/v1/where?key={}", "x".repeat(RESP_KEY_BYTES_MAX))), 200);
     assert_eq!((status("/api/v1/partitions"), status("/api/v1/partitions?target=x")), (400, 404));
     assert_eq!((status("/api/v1/keys"), status("/api/v1/top")), (403, 403));
     for query in ["limit=0", "limit=1001", "limit=-1", "limit=x"] {
@@ -286,6 +289,88 @@ fn actions_do_what_they_say() {
     client.ask("get k\r\n", "END\r\n");
     done(&act(port, "shutdown", &both, "{}"));
     assert_eq!(server.wait(Duration::from_secs(10)), Some(0));
+}
+
+/// Stores by the action, and reads the item back.
+#[track_caller]
+fn set_and_show(port: u16, key: &str, value: &str, ttl_s: u32) -> Value {
+    let fields = format!("Content-Type: application/json\r\nAuthorization: Bearer {TOKEN}\r\n");
+    let stored = act(port, "set", &fields, &serde_json::json!({ "key": key, "value": value, "ttl_s": ttl_s }).to_string());
+    assert_eq!(stored.status, 200, "{}", stored.body);
+    json(&ask(port, "GET", &format!("/api/v1/key?key={key}"), &fields, ""))
+}
+
+/// Symptom: showing and storing a key failed with `--incoming_ip` or `--protocol binary`, and keys from 187 bytes on were refused. Cause: the
+/// node dialled its own port and sent the key in base64. Cure: the command goes straight to the core.
+#[test]
+fn keys_are_stored_and_shown_whatever_the_port_of_the_clients_allows() {
+    for options in [["--incoming_ip", "10.0.0.0/8"], ["--protocol", "binary"]] {
+        let (_server, port, _token) = start_with_token(&options);
+        for length in [1, 186, 187, 250] {
+            assert_eq!(set_and_show(port, &"k".repeat(length), "value", 0)["value"], "value", "{options:?} {length}");
+        }
+    }
+}
+
+/// Symptom: an item with a `ttl_s` of a year was stored and gone at once. Cause: it was read as a date in 1971. Cure: it counts from now.
+#[test]
+fn a_stored_key_reaches_its_owners_and_lives_as_long_as_asked() {
+    let token = TokenFile::new();
+    let pair = crate::others::Pair::start(&["--admin_token_file", token.0.to_str().unwrap()]);
+    let year_s = 365 * 86_400;
+    for key in (0..8).map(|number| format!("k{number}")) {
+        let item = set_and_show(pair.admins[0], &key, "x", year_s);
+        assert!(item["ttl_s"].as_u64().is_some_and(|ttl_s| ttl_s.abs_diff(year_s.into()) < 600), "{item}");
+        pair.servers[1].connect().ask(format!("mg {key} v\r\n"), "VA 1\r\nx\r\n");
+    }
+}
+
+/// Symptom: two of three long Chinese texts were shown as base64. Cause: the first 4 KiB end within a letter. Cure: that letter is left out.
+#[test]
+fn a_long_text_is_cut_between_letters() {
+    let (_server, port, _token) = start_with_token(&[]);
+    for start in ["", "a", "ab"] {
+        let text = format!("{start}{}", "\u{4e2d}".repeat(2000));
+        let item = set_and_show(port, "k", &text, 0);
+        let shown = item["value"].as_str().unwrap();
+        assert!(item["is_text"] == true && item["is_whole"] == false && shown.len() > 4090 && text.starts_with(shown));
+    }
+}
+
+/// Symptom: a token that looked right "holds no token". Cause: an editor's byte order mark. Cure: it is skipped; UTF-16 is named.
+#[test]
+fn a_byte_order_mark_is_no_part_of_the_token() {
+    let token = TokenFile::new();
+    let options = ["--cores", "1", "--admin_token_file", token.0.to_str().unwrap()];
+    let text = format!("\u{feff}{TOKEN}\r\n");
+    std::fs::write(&token.0, &text).unwrap();
+    let (_server, port) = start(&options);
+    set_and_show(port, "k", "x", 0);
+    std::fs::write(&token.0, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    let mut node = command(free_port(), &options);
+    node.args(["--admin_port", &free_port().to_string()]);
+    assert!(crate::process::output_of(node).2.ends_with("is UTF-16 text; save it as UTF-8.\n"));
+}
+
+/// Symptom: an open page never showed a node that joined. Cause: `hello` was sent once. Cure: it comes with each new view.
+#[test]
+fn a_watcher_hears_of_a_node_that_joins() {
+    let (server, port) = start(&["--cores", "1"]);
+    let mut sizes = events(port).take(60).filter_map(|event| Some(event["ring"]["nodes"].as_array()?.len()));
+    assert_eq!(sizes.next(), Some(1));
+    let _joiner = Server::start(&["--cores", "1", "--join", &server.address().to_string()]);
+    assert!(sizes.any(|size| size == 2));
+}
+
+/// Symptom: a page opened after an alarm had empty plots. Cause: only the page kept samples. Cure: the node keeps an hour of them.
+#[test]
+fn the_node_keeps_figures_while_no_page_is_open() {
+    let (server, port) = start(&["--cores", "1"]);
+    let samples = |answer: &Answer| json(answer)["samples"].as_array().unwrap().clone();
+    let first = samples(&get(port, "/api/v1/history")).remove(0);
+    server.connect().ask("get k\r\n", "END\r\n");
+    let later = until(port, "/api/v1/history", |answer| samples(answer).last().unwrap()["gets"] == 1);
+    assert_eq!(samples(&later)[0], first);
 }
 
 #[test]

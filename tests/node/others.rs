@@ -103,6 +103,19 @@ fn a_node_that_is_away_is_not_asked_and_what_waits_for_it_is_told() {
     assert_eq!((&away["state"], &away["trouble"], &away["copy"]), (&"away".into(), &"it is away".into(), &Value::Null));
 }
 
+/// Symptom: the first visitors of `/api/v1/nodes` asked the whole ring one after the other. Cause: none looked again after its wait for the
+/// turn. Cure: they share the first answer.
+#[test]
+fn the_first_visitors_share_one_round_of_questions() {
+    let pair = Pair::start(&[]);
+    // The round lasts until this node is given up.
+    pair.servers[1].signal(libc::SIGSTOP);
+    let admin = pair.admins[0];
+    let visitors = [(); 3].map(|()| std::thread::spawn(move || get(admin, "/api/v1/nodes").body));
+    let [first, second, third] = visitors.map(|visitor| visitor.join().unwrap());
+    assert!(first == second && second == third, "{first}\n{second}\n{third}");
+}
+
 #[test]
 fn who_waits_for_a_slow_node_is_remembered() {
     let pair = Pair::start(&["--slow_ms", "100"]);

@@ -49,6 +49,14 @@ fn where_nobody_answers_it_says_so() {
     assert!(help.status.success() && help.stdout.starts_with(b"usage: pbcache top"));
 }
 
+/// Symptom: `top` at the clients' port said only `204 No Content`. Cause: the path was read as a key. Cure: the sentence names the port.
+#[test]
+fn at_the_port_of_the_clients_it_names_the_admin_port() {
+    let (server, _) = start(&["--cores", "1"]);
+    let sentence = String::from_utf8(top(&[&address(server.port)]).stderr).unwrap();
+    assert!(sentence.ends_with("name the node's --admin_port, 11280 by default\n"), "{sentence}");
+}
+
 /// A terminal of 100 columns and 30 rows: the side of whoever looks at it, and the side of the program.
 fn terminal() -> (File, OwnedFd) {
     let (mut ours, mut theirs) = (-1, -1);

@@ -9,7 +9,6 @@
 //!
 //! Lives here: the actions. Not here: who may (`guard`), what they do (`node::control`).
 
-use std::io::{self, BufRead, BufReader, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,18 +19,15 @@ use axum::extract::{Extension, FromRequest, Path, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use axum::routing::post;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use crossbeam_channel::{Sender, bounded};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::api::{asked, json_of, own_door};
-use super::{App, Visitor, problem};
+use super::api::{asked, json_of};
+use super::{App, Visitor, commands, problem};
 use crate::limits;
 use crate::node::control::{Action, Cores, patiently};
-use crate::node::options::Options;
 use crate::node::signals;
 use crate::runtime::context::OwnedControl;
 use crate::time::Exptime;
@@ -118,7 +114,7 @@ fn may_act(app: &App, headers: &HeaderMap) -> Result<(), Refusal> {
     }
     let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
     if kind.split(';').next().map(str::trim) != Some("application/json") {
-        return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "actions are told as application/json");
+        return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "an action needs the header Content-Type: application/json");
     }
     Ok(())
 }
@@ -162,26 +158,15 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
     }
 }
 
-/// Stores through the node's own door: in a ring, who owns the key stores it.
+/// Stores as a client would: in a ring, on the key's owners.
 async fn set(app: &Arc<App>, key: String, value: String, ttl_s: u32) -> Result<(), Refusal> {
     if !(1..=limits::KEY_BYTES_MAX).contains(&key.len()) {
         return Err((StatusCode::BAD_REQUEST, "a key has 1 to 250 bytes".into()));
     }
     let asking = app.clone();
-    let stored = asked(move || store(&asking.facts.options, &key, &value, ttl_s)).await;
-    match stored {
-        Some(Ok(line)) if line == "HD" => Ok(()),
-        Some(Ok(line)) => Err((StatusCode::CONFLICT, line)),
-        Some(Err(error)) => Err((StatusCode::BAD_GATEWAY, format!("the node's own port does not answer: {error}"))),
+    match asked(move || commands::set(&asking, key.into(), value.into(), ttl_s)).await.flatten() {
+        Some(reply) if reply == b"HD\r\n" => Ok(()),
+        Some(reply) => Err((StatusCode::CONFLICT, String::from_utf8_lossy(&reply).trim_end().into())),
         None => Err((StatusCode::SERVICE_UNAVAILABLE, "the node does not answer".into())),
     }
-}
-
-fn store(options: &Options, key: &str, value: &str, ttl_s: u32) -> io::Result<String> {
-    let mut stream = own_door(options)?;
-    let head = format!("ms {} {} b T{ttl_s}\r\n", STANDARD.encode(key), value.len());
-    stream.write_all(&[head.as_bytes(), value.as_bytes(), b"\r\n"].concat())?;
-    let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line)?;
-    Ok(line.trim_end().into())
 }

@@ -17,7 +17,7 @@ use axum::routing::get;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{App, clients, events, items, others, overview, problem, typed};
+use super::{App, clients, events, history, items, others, overview, problem, typed};
 use crate::key;
 use crate::limits;
 use crate::node::options::Options;
@@ -48,6 +48,7 @@ pub fn routes() -> Router<Arc<App>> {
         .route("/api/v1/peers", get(async |State(app): State<Arc<App>>| json_of(&others::peers(&app.facts))))
         .route("/api/v1/handoff", get(async |State(app): State<Arc<App>>| json_of(&others::handoff(&app.facts))))
         .route("/api/v1/nodes", get(async |State(app): State<Arc<App>>| json_of(&*others::nodes(&app).await)))
+        .route("/api/v1/history", get(history::history))
         .route("/api/v1/events", get(events::events))
         .route("/api/v1/openapi.json", get(async || typed("application/json", OPENAPI)))
 }
@@ -128,9 +129,9 @@ pub async fn asked<T: Send + 'static>(question: impl FnOnce() -> T + Send + 'sta
 pub fn key_of(query: Option<&str>) -> Result<Vec<u8>, &'static str> {
     let key =
         parameter(query, "key").ok_or("key=KEY is needed")?.map_err(|()| "a percent sign needs two hexadecimal digits")?;
-    match key.len() {
-        ..=limits::ITEM_KEY_BYTES_MAX => Ok(key),
-        _ => Err("a key has 2053 bytes at most"),
+    match key::database_of(&key).1.len() {
+        ..=limits::RESP_KEY_BYTES_MAX => Ok(key),
+        _ => Err("a key has 2048 bytes at most, beside its database's prefix"),
     }
 }
 
@@ -165,7 +166,7 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// A connection to this node's own port.
+/// A connection to this node's own port, as a client's: `--incoming_ip` and `--conn_limit` apply.
 ///
 /// # Errors
 /// There is none that speaks text, or it does not answer.
@@ -196,8 +197,11 @@ mod tests {
             assert_eq!(key(garbage), Err("a percent sign needs two hexadecimal digits"), "{garbage}");
         }
         assert_eq!((key_of(None), key("keys=a")), (Err("key=KEY is needed"), Err("key=KEY is needed")));
-        assert_eq!(key(&format!("key={}", "x".repeat(2054))), Err("a key has 2053 bytes at most"));
-        assert!(key(&format!("key={}", "x".repeat(2053))).is_ok() && key("key=").is_ok());
+        assert_eq!(
+            key(&format!("key={}", "x".repeat(2049))),
+            Err("a key has 2048 bytes at most, beside its database's prefix")
+        );
+        assert!(key(&format!("key={}", "x".repeat(2048))).is_ok() && key("key=").is_ok());
     }
 
     #[test]

@@ -95,7 +95,11 @@ fn read_token(path: &Path) -> Result<blake3::Hash, StartError> {
             mode & 0o777
         )));
     }
-    let token = bytes.trim_ascii();
+    // Some editors put a byte order mark in front, and do not show it.
+    let token = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).trim_ascii();
+    if token.starts_with(b"\xff\xfe") || token.starts_with(b"\xfe\xff") {
+        return Err(wrong("is UTF-16 text; save it as UTF-8".into()));
+    }
     if token.len() < TOKEN_BYTES_MIN || !token.iter().all(u8::is_ascii_graphic) {
         return Err(wrong(format!(
             "holds no token of {TOKEN_BYTES_MIN} printable characters or more; make one with `head -c 32 /dev/urandom | base64`"

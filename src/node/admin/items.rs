@@ -8,7 +8,7 @@
 //!
 //! Lives here: those questions and their answers. Not here: where a key lives (`node::ring`), other nodes' copies (`others`).
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, Read};
 use std::sync::Arc;
 
 use axum::extract::{RawQuery, State};
@@ -16,21 +16,18 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use crossbeam_channel::bounded;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::api::{asked, json_of, key_of, number_of, own_door, parameter, silent};
+use super::api::{asked, json_of, key_of, number_of, parameter, silent};
+use super::commands::{self, core_with};
 use super::{App, others, problem};
-use crate::buffer::Buffer;
-use crate::command::{Command, Reply};
 use crate::engine::Cursor;
-use crate::key::{self, Key};
+use crate::key::Key;
 use crate::limits;
-use crate::node::control::{Cores, patiently};
+use crate::node::control::Cores;
 use crate::node::options::Options;
 use crate::observe::top::TopKey;
-use crate::protocol::{self, Session, Step};
 use crate::runtime::core::Core;
 
 /// Bytes of a value that the key inspector shows.
@@ -64,6 +61,14 @@ fn refusal(app: &App, headers: &HeaderMap) -> Option<Response> {
 /// A key as JSON can have it: as text, or in base64.
 fn shown(key: &[u8]) -> (String, bool) {
     std::str::from_utf8(key).map_or_else(|_| (STANDARD.encode(key), false), |text| (text.into(), true))
+}
+
+/// The beginning of a text without the letter that was cut at its end; other bytes as they are.
+fn whole_letters(beginning: &[u8]) -> &[u8] {
+    match std::str::from_utf8(beginning) {
+        Err(error) if error.error_len().is_none() => &beginning[..error.valid_up_to()],
+        _ => beginning,
+    }
 }
 
 /// `/api/v1/keys`: those of this node, in no order, with what they take.
@@ -155,7 +160,7 @@ fn most_wanted(tables: &[(u32, Vec<TopKey>)]) -> Value {
     keys.sort_by_key(|(_, key)| (std::cmp::Reverse(key.count - key.error), key.error));
     let share = |count: u32| (f64::from(count) / samples.max(1) as f64 * 1e4).round() / 1e4;
     let told = keys.iter().take(TOP_MAX).map(|(core, key)| {
-        let (text, is_text) = shown(key.key());
+        let (text, is_text) = shown(if key.is_whole() { key.key() } else { whole_letters(key.key()) });
         json!({ "key": text, "is_text": is_text, "is_whole": key.is_whole(), "core": core, "share": share(key.count - key.error), "share_most": share(key.count),
             "reads": f64::from(key.reads) / f64::from((key.count - key.error).max(1)) })
     });
@@ -232,11 +237,11 @@ pub async fn key(State(app): State<Arc<App>>, RawQuery(query): RawQuery, headers
     };
     let asking = app.clone();
     // The copies first: the question of a client may repair them.
-    let found = asked(move || (others::copies(&asking, &key), look_up(&asking, &key))).await;
-    match found {
+    let found = asked(move || Some((others::copies(&asking, &key), read_item(&commands::get(&asking, &key)?[..]))));
+    match found.await.flatten() {
         Some((copies, Ok(Some(item)))) => json_of(&Found { item, copies }),
         Some((_, Ok(None))) => problem(StatusCode::NOT_FOUND, "there is no such key"),
-        Some((_, Err(error))) => problem(StatusCode::BAD_GATEWAY, &format!("the node's own port does not answer: {error}")),
+        Some((_, Err(error))) => problem(StatusCode::BAD_GATEWAY, &format!("the key cannot be read: {error}")),
         None => silent(),
     }
 }
@@ -262,50 +267,6 @@ struct Item {
     is_whole: bool,
 }
 
-/// Asks this node for a key, as a client would: in a ring, whoever owns it answers. Through its own door, but for a key that no line there has
-/// room for.
-fn look_up(app: &App, key: &[u8]) -> io::Result<Option<Item>> {
-    let (options, text) = (&app.facts.options, STANDARD.encode(key));
-    if !(1..=limits::KEY_BYTES_MAX).contains(&text.len()) {
-        let answer = ask_core(&app.ways.cores, options, key);
-        return read_item(&answer.ok_or_else(|| io::Error::other("a core does not answer"))?[..]);
-    }
-    let mut stream = own_door(options)?;
-    stream.write_all(format!("mg {text} b v s f c t l\r\n").as_bytes())?;
-    read_item(BufReader::new(stream))
-}
-
-/// The answer to the same question, asked of the core that has the key. `None` if there is none.
-fn ask_core(cores: &Cores, options: &Options, key: &[u8]) -> Option<Vec<u8>> {
-    let (key, core, (sender, answer)) = (key.to_vec(), core_with(options, key), bounded(1));
-    cores.start(core, move |core| {
-        let mut session = Session::new(protocol::Options::default());
-        let Step::Command { command, framing, .. } = session.step(b"mg k v s f c t l\r\n") else { return };
-        let command = Command { key: Key::new(&key), ..command };
-        if core.context.shard.cluster.is_none() {
-            let (now, mut output) = (core.context.now, Buffer::default());
-            let reply = core.context.shard.engine.execute(&command, now);
-            if !matches!(reply, Reply::Busy) {
-                protocol::encode(&framing, &key, &reply, &mut output);
-                _ = sender.send(output.flatten());
-            }
-            return;
-        }
-        let origin = core.bridge.expect(sender);
-        let taken = core.context.turn().is_some_and(|mut turn| turn.submit(origin, &command, framing.head, framing.words));
-        if !taken {
-            core.bridge.forget(origin);
-        }
-    });
-    patiently(&answer)
-}
-
-/// The core of this node that has a key.
-fn core_with(options: &Options, key: &[u8]) -> usize {
-    let bucket = key::bucket_of(key::routing_hash(key), options.buckets);
-    key::core_of(bucket, options.buckets, options.cores).into()
-}
-
 /// What the answer to `mg` tells of an item.
 fn read_item(mut reader: impl BufRead) -> io::Result<Option<Item>> {
     let mut line = String::new();
@@ -319,17 +280,17 @@ fn read_item(mut reader: impl BufRead) -> io::Result<Option<Item>> {
     reader.read_exact(&mut value)?;
     let flag = |letter: char| flags.iter().find_map(|flag| flag.strip_prefix(letter));
     let number = |letter: char| flag(letter).and_then(|text| text.parse::<i64>().ok());
-    let text = String::from_utf8(value);
-    let is_text = text.is_ok();
+    let is_whole = size_bytes <= SHOWN_BYTES_MAX;
+    let (value, is_text) = shown(if is_whole { &value } else { whole_letters(&value) });
     Ok(Some(Item {
         size_bytes,
         flags: number('f').unwrap_or(0) as u32,
         cas: flag('c').and_then(|text| text.parse().ok()).unwrap_or(0),
         ttl_s: number('t').filter(|&seconds| seconds >= 0),
         idle_s: number('l').map(|seconds| seconds.max(0) as u64),
-        value: text.unwrap_or_else(|error| STANDARD.encode(error.into_bytes())),
+        value,
         is_text,
-        is_whole: size_bytes <= SHOWN_BYTES_MAX,
+        is_whole,
     }))
 }
 

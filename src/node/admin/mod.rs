@@ -6,7 +6,7 @@
 //!   more than 32: who waits longest with its request is told 408, or hears nothing if it said nothing, and makes room
 //! ```
 //!
-//! The thread has no timer while nobody is connected: an idle node stays idle. Data cores know nothing of tokio.
+//! While nobody is connected the thread wakes only for a sample of `history`. Data cores know nothing of tokio.
 //!
 //! Reading order: [`facts`] (what is known), [`places`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
 //! [`overview`] and [`api`] (JSON), [`items`], [`clients`], [`others`] (what the boards do not tell), [`events`] (once a second), [`actions`]
@@ -17,11 +17,13 @@
 pub mod actions;
 pub mod api;
 pub mod clients;
+mod commands;
 pub mod events;
 pub mod exporter;
 pub mod facts;
 pub mod families;
 pub mod guard;
+mod history;
 pub mod items;
 pub mod metrics;
 pub mod others;
@@ -30,7 +32,7 @@ pub mod places;
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -56,6 +58,7 @@ use self::actions::Ways;
 use self::facts::Facts;
 use self::families::Families;
 use self::guard::Guard;
+use self::history::History;
 use self::others::Others;
 use self::places::{Place, Places};
 use crate::limits;
@@ -100,7 +103,7 @@ pub struct App {
 #[derive(Clone, Copy, Debug)]
 pub struct Visitor(pub SocketAddr);
 
-/// Binds the socket; `None` where there is to be no listener, or the default port is taken: that is a log line.
+/// Binds the socket; `None` where there is to be no listener, or the default address cannot be had: that is a log line.
 ///
 /// # Errors
 /// A port that was asked for and cannot be had, an address that is not of this machine, a token file that is none.
@@ -110,11 +113,23 @@ pub fn prepare(options: &Options) -> Result<Option<Prepared>, StartError> {
         return Ok(None);
     }
     let guard = Guard::new(options)?;
-    match TcpListener::bind(admin.address) {
+    // This socket is bound before those of the clients, and must not take their port.
+    let bound = match options.listens_on(admin.address) {
+        true => Err(io::ErrorKind::AddrInUse.into()),
+        false => TcpListener::bind(admin.address),
+    };
+    match bound {
         Ok(listener) => Ok(Some(Prepared { listener, guard })),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && !admin.port_given => {
             log::warn!(
                 "{} is taken: this node has no admin page and no metrics; --admin_port gives it another port",
+                admin.address
+            );
+            Ok(None)
+        }
+        Err(error) if !admin.port_given && admin.address.ip() == Ipv4Addr::LOCALHOST => {
+            log::warn!(
+                "{} cannot be had ({error}): this node has no admin page and no metrics; --admin_ip gives it another address",
                 admin.address
             );
             Ok(None)
@@ -174,9 +189,12 @@ fn run(listener: TcpListener, app: Arc<App>, stopped: oneshot::Receiver<()>) -> 
     let served = runtime.block_on(async {
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
+        let history = Arc::new(History::default());
         tokio::select! {
-            () = accept(listener, app) => {}
+            biased;
             _ = stopped => {}
+            () = history.record(&app.facts) => {}
+            () = accept(listener, app.clone(), history.clone()) => {}
         }
         Ok(())
     });
@@ -185,10 +203,10 @@ fn run(listener: TcpListener, app: Arc<App>, stopped: oneshot::Receiver<()>) -> 
     served
 }
 
-async fn accept(listener: tokio::net::TcpListener, app: Arc<App>) {
+async fn accept(listener: tokio::net::TcpListener, app: Arc<App>, history: Arc<History>) {
     let places = Places::new(limits::ADMIN_CONNECTIONS_MAX);
     let leaving = Arc::new(Semaphore::new(limits::ADMIN_LEAVING_MAX));
-    let router = router(app.clone());
+    let router = router(app.clone()).route_layer(Extension(history));
     loop {
         let Ok((stream, address)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY).await;

@@ -150,6 +150,10 @@ pub async fn nodes(app: &Arc<App>) -> Arc<Value> {
         Some(_) => app.others.asking.try_lock().ok(),
     };
     let Some(_turn) = turn else { return last };
+    // The first visitors wait in a row, and share the answer of the first of them.
+    if let (None, (Some(_), told)) = (at, app.others.last()) {
+        return told;
+    }
     let asking = app.clone();
     let told = super::api::asked(move || Arc::new(all_nodes(&asking))).await.unwrap_or_default();
     *app.others.last.lock().unwrap_or_else(PoisonError::into_inner) = (Some(Instant::now()), told.clone());

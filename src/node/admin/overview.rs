@@ -166,25 +166,34 @@ pub struct Hello {
 /// What an event tells, once a second.
 #[derive(Debug, Serialize)]
 pub struct Figures {
-    unix_ms: u64,
+    #[serde(flatten)]
+    sample: Sample,
     verdicts: Vec<Verdict>,
+    uptime_s: u64,
+    resident_bytes: u64,
+    received_bytes: u64,
+    sent_bytes: u64,
+    items: u64,
+    item_bytes: u64,
+    cores: Vec<CoreNow>,
+    peers: Vec<PeerNow>,
+}
+
+/// The figures that are plotted, and kept for an hour.
+#[derive(Debug, Serialize)]
+pub(super) struct Sample {
+    unix_ms: u64,
     gets: u64,
     hits: u64,
     stores: u64,
     requests: u64,
     evictions: u64,
-    received_bytes: u64,
-    sent_bytes: u64,
     connections: u32,
-    items: u64,
-    item_bytes: u64,
     index_bytes: u64,
     segment_bytes: u64,
     memory_limit_bytes: u64,
     /// Requests by how long they took: the buckets of `latency`, not cumulative.
     latency: [u64; latency::BUCKETS],
-    cores: Vec<CoreNow>,
-    peers: Vec<PeerNow>,
 }
 
 /// A node of the ring, in an event.
@@ -211,6 +220,7 @@ pub struct Report {
     hits: u64,
     stores: u64,
     requests: u64,
+    evictions: u64,
     unix_ms: u64,
     verdict: Verdict,
     peers: Vec<PeerNow>,
@@ -223,13 +233,13 @@ pub fn hello(facts: &Facts, actions_allowed: bool, keys_shown: bool) -> Hello {
 
 /// Of this node, for others.
 pub fn report(facts: &Facts) -> Report {
-    let Figures { unix_ms, gets, hits, stores, requests, connections, items, index_bytes, segment_bytes, peers, .. } =
-        figures(facts);
+    let Figures { sample, uptime_s, items, peers, .. } = figures(facts);
+    let Sample { unix_ms, gets, hits, stores, requests, evictions, connections, index_bytes, segment_bytes, .. } = sample;
     let view = facts.view();
     let me = view.as_ref().map(|view| view.id_of(view.me).as_str().to_string());
     Report {
         version: env!("CARGO_PKG_VERSION"),
-        uptime_s: facts.process_figures().uptime_s,
+        uptime_s,
         ready: facts.hindrances().is_empty(),
         view: format!("{:016x}", view.map_or(0, |view| view.id().0)),
         cores: facts.options.cores,
@@ -241,6 +251,7 @@ pub fn report(facts: &Facts) -> Report {
         hits,
         stores,
         requests,
+        evictions,
         unix_ms,
         verdict: verdicts(facts, &facts.snapshots()).swap_remove(0),
         peers: peers.into_iter().filter(|peer| me.as_ref() != Some(&peer.id)).collect(),
@@ -448,29 +459,39 @@ fn cores(facts: &Facts, snapshots: &[Snapshot]) -> Vec<CoreNow> {
 pub fn figures(facts: &Facts) -> Figures {
     let snapshots = facts.snapshots();
     let sum = |part: fn(&Snapshot) -> u64| snapshots.iter().map(part).sum::<u64>();
+    Figures {
+        sample: sample(facts, &snapshots),
+        verdicts: verdicts(facts, &snapshots),
+        uptime_s: facts.process_figures().uptime_s,
+        resident_bytes: resident_bytes(),
+        received_bytes: sum(|core| core.counters.bytes_read),
+        sent_bytes: sum(|core| core.counters.bytes_written),
+        items: sum(|core| core.engine.items_count),
+        item_bytes: sum(|core| core.engine.item_bytes),
+        cores: cores(facts, &snapshots),
+        peers: facts
+            .view()
+            .map_or_else(Vec::new, |view| view.members().map(|id| peer_now(facts, &view, &snapshots, id)).collect()),
+    }
+}
+
+/// The sample of this moment.
+pub(super) fn sample(facts: &Facts, snapshots: &[Snapshot]) -> Sample {
+    let sum = |part: fn(&Snapshot) -> u64| snapshots.iter().map(part).sum::<u64>();
     let mut all = Histogram::default();
     snapshots.iter().flat_map(|core| &core.kinds).for_each(|kind| all.merge(kind));
-    Figures {
+    Sample {
         unix_ms: facts.shared.clock.now().unix_ms,
-        verdicts: verdicts(facts, &snapshots),
         gets: sum(|core| core.counters.get_hits + core.counters.get_misses),
         hits: sum(|core| core.counters.get_hits),
         stores: sum(|core| core.counters.cmd_set),
         requests: all.count(),
         evictions: sum(|core| core.engine.evicted),
-        received_bytes: sum(|core| core.counters.bytes_read),
-        sent_bytes: sum(|core| core.counters.bytes_written),
         connections: facts.connections().iter().sum(),
-        items: sum(|core| core.engine.items_count),
-        item_bytes: sum(|core| core.engine.item_bytes),
         index_bytes: sum(|core| core.engine.index_bytes),
         segment_bytes: sum(|core| core.engine.segment_bytes),
         memory_limit_bytes: facts.memory.limit_bytes() as u64,
         latency: all.buckets,
-        cores: cores(facts, &snapshots),
-        peers: facts
-            .view()
-            .map_or_else(Vec::new, |view| view.members().map(|id| peer_now(facts, &view, &snapshots, id)).collect()),
     }
 }
 
@@ -493,7 +514,7 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
     found.sort_by_key(|verdict| verdict.level);
     if found.is_empty() {
         let items: u64 = snapshots.iter().map(|core| core.engine.items_count).sum();
-        let nodes = facts.view().map_or(String::new(), |view| format!("{} nodes, ", view.nodes.len()));
+        let nodes = facts.view().map_or(String::new(), |view| format!("{} nodes; this one has ", view.nodes.len()));
         let cores = if snapshots.len() == 1 { "1 core".into() } else { format!("{} cores", snapshots.len()) };
         found.push(Verdict { level: Level::Ok, text: format!("All is well: {nodes}{cores}, {} items.", grouped(items)) });
     }

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::PORT_DEFAULT;
+
 /// Longest wait for a connection, and for the next event.
 const WAIT: Duration = Duration::from_secs(5);
 /// Longest line of an event, in bytes: a ring of 64 nodes needs a tenth of it.
@@ -54,11 +56,12 @@ impl Feed {
         let mut feed = Self { reader: BufReader::new(stream), address: address.into(), last: Sample::default() };
         let status = feed.line()?;
         let code = status.split(' ').nth(1).unwrap_or("");
-        while !feed.line()?.is_empty() {}
+        // The rest of the head is skipped with all lines that are no event.
         match code {
             "200" => Ok(feed),
             "503" => Err(format!("too many watch {address} already")),
-            _ => Err(format!("{address} gives no events: {status}")),
+            "403" | "421" => Err(format!("{address} gives no events: {status}; name the node by its address")),
+            _ => Err(format!("{address} gives no events: {status}; name the node's --admin_port, {PORT_DEFAULT} by default")),
         }
     }
 
@@ -72,7 +75,7 @@ impl Feed {
             match name.as_str() {
                 "hello" => {
                     let field = |name: &str| told.get(name).cloned().unwrap_or_default();
-                    self.last = Sample { node: field("node"), ring: field("ring"), ..Sample::default() };
+                    (self.last.node, self.last.ring) = (field("node"), field("ring"));
                 }
                 "nodes" => self.last.nodes = told,
                 "figures" => {

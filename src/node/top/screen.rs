@@ -114,7 +114,8 @@ impl Screen {
 
     fn title(&self) -> String {
         let node = &self.sample.node;
-        let uptime_s = number(node, "uptime_s") as u64;
+        // Nodes of 0.1.0 tell it in `hello` only.
+        let uptime_s = number(node, "uptime_s").max(number(&self.sample.now, "uptime_s")) as u64;
         let (cores, limit) = (number(node, "cores"), number(&self.sample.now, "memory_limit_bytes"));
         format!(
             "pbcache {}  version {}, up for {}, {cores} {} ({}), {}",
