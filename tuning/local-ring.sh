@@ -32,10 +32,11 @@ trap stop EXIT INT TERM
 for ((node = 1; node <= nodes; node++)); do
     hint=()
     ((node == 1)) || hint=(--disable_tuning_hint) # it is one machine
-    "$PBCACHE" --cores 1 --memory_size 64 --ip "127.0.0.$node" --port "$port" "${hint[@]}" "${ring[@]}" "$@" \
-        > >(sed --unbuffered "s/^/node $node: /") 2>&1 &
+    line=("$PBCACHE" --cores 1 --memory_size 64 --ip "127.0.0.$node" --port "$port" "${hint[@]}" "${ring[@]}" "$@")
+    "${line[@]}" > >(sed --unbuffered "s/^/node $node: /") 2>&1 &
     pids+=($!)
     echo "node $node: 127.0.0.$node:$port, process $!"
+    echo "node $node: started as$(printf ' %q' "${line[@]}")"
 done
 echo "Ctrl-C ends them. Try: printf 'stats ring\\r\\nquit\\r\\n' | (exec 3<>/dev/tcp/127.0.0.1/$port; cat >&3; cat <&3)"
 # Whoever kills one of them wants to see the others go on.

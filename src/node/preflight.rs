@@ -1,9 +1,11 @@
 //! What the machine must allow before a core is started: each lack is one sentence with its remedy.
 //!
-//! Lives here: io_uring, locked memory, descriptors, CPUs. Not here: options, what runs later.
+//! Lives here: io_uring, locked memory, descriptors, CPUs, a container's limits. Not here: options, what runs later.
 //! Unsafe lives here: foreign calls that read and set limits.
 
 use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::runtime::IoBackend;
 use crate::runtime::uring::Uring;
@@ -67,13 +69,36 @@ pub fn raise_limits(cores: u16, connections: u32) -> Result<(), String> {
     // Where nothing is counted, glommio still looks at the limit.
     let memlock = if may_lock_memory() { MEMLOCK_BYTES_MIN } else { memlock_bytes(cores) };
     raise(libc::RLIMIT_MEMLOCK, memlock).map_err(|_| too_little_locked_memory(cores))?;
-    let files = connections as u64 + cores as u64 * FILES_PER_CORE + FILES_BESIDE;
+    let files = files_count(cores, connections);
     if let Err(hard) = raise(libc::RLIMIT_NOFILE, files) {
         return Err(format!(
             "open files are limited to {hard}, and --conn_limit {connections} needs {files}; raise it with `ulimit -n` or LimitNOFILE, or lower --conn_limit."
         ));
     }
     Ok(())
+}
+
+/// Makes room for the links to `others_count` nodes beside all clients. A hard limit that is too low is a warning, once for each larger
+/// ring: links are made when needed, and a node that refused to start would take its keys out of the ring.
+pub fn allow_links(cores: u16, connections: u32, others_count: usize) {
+    static WARNED_FILES: AtomicU64 = AtomicU64::new(0);
+    let Some((_, hard)) = limit_of(libc::RLIMIT_NOFILE) else { return };
+    // Each core has a link to each core of each other node, both ways. Only a handshake tells the cores of another node, so this count
+    // assumes equal nodes, and the soft limit goes as far as it may.
+    let links = 2 * u64::from(cores).pow(2) * others_count as u64;
+    let files = files_count(cores, connections) + links;
+    _ = raise(libc::RLIMIT_NOFILE, hard);
+    if raise(libc::RLIMIT_NOFILE, files).is_err() && WARNED_FILES.fetch_max(files, Ordering::Relaxed) < files {
+        log::warn!(
+            "open files are limited to {hard}, and --conn_limit {connections} with {links} links to other nodes needs {files}; raise it with \
+             `ulimit -n` or LimitNOFILE, or lower --conn_limit"
+        );
+    }
+}
+
+/// Descriptors that a lone node needs.
+pub(crate) fn files_count(cores: u16, connections: u32) -> u64 {
+    u64::from(connections) + u64::from(cores) * FILES_PER_CORE + FILES_BESIDE
 }
 
 /// Why a core did not start, in a sentence with the remedy where one is known.
@@ -98,7 +123,8 @@ fn may_lock_memory() -> bool {
 /// capabilities(7).
 const CAP_IPC_LOCK: u32 = 14;
 
-fn memlock_bytes(cores: u16) -> u64 {
+/// Locked memory that a node needs.
+pub(crate) fn memlock_bytes(cores: u16) -> u64 {
     MEMLOCK_BYTES_MIN.max(cores as u64 * MEMLOCK_BYTES_PER_CORE + MEMLOCK_BYTES_BESIDE)
 }
 
@@ -111,12 +137,12 @@ fn too_little_locked_memory(cores: u16) -> String {
     )
 }
 
-/// The soft and the hard limit.
 /// Most descriptors that this process may have; 0 where that cannot be told.
 pub fn descriptors_max() -> u64 {
     limit_of(libc::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft)
 }
 
+/// The soft and the hard limit.
 fn limit_of(resource: libc::__rlimit_resource_t) -> Option<(u64, u64)> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the struct lives across the call.
@@ -140,17 +166,38 @@ fn raise(resource: libc::__rlimit_resource_t, needed: u64) -> Result<(), u64> {
     Err(hard)
 }
 
-/// The CPU of each core, or none of them pinned when there are more cores than CPUs that this process may use.
+/// The CPU of each core. None is pinned when there are more cores than CPUs that this process may use, or under a quota: the nodes of all
+/// containers on a machine would choose the same first CPUs.
 pub fn assign_cpus(cores: u16) -> Vec<Option<usize>> {
-    let cpus = core_affinity::get_core_ids().unwrap_or_default();
-    if cores as usize > cpus.len() {
-        log::warn!("{cores} cores share {} CPUs: nothing is pinned, and throughput is that of the CPUs", cpus.len());
+    let (cpus, allowed) = (core_affinity::get_core_ids().unwrap_or_default(), cpus_count());
+    if cores as usize > allowed {
+        log::warn!("{cores} cores share {allowed} CPUs: nothing is pinned, and throughput is that of the CPUs");
+    }
+    if cores as usize > allowed || allowed != cpus.len() {
         return vec![None; cores as usize];
     }
     cpus.iter().take(cores as usize).map(|cpu| Some(cpu.id)).collect()
 }
 
-/// CPUs that this process may use.
+/// CPUs that this process may use: those of its affinity mask, or the whole CPUs of its cgroup's quota if they are fewer.
 pub fn cpus_count() -> usize {
-    core_affinity::get_core_ids().map_or(1, |cpus| cpus.len().max(1))
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Bytes of the machine's memory that this process may use: the lowest limit of its cgroup and those above it, version 1 or 2.
+pub fn memory_allowed(machine_bytes: usize) -> usize {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    groups.lines().filter_map(memory_limit).fold(machine_bytes, usize::min)
+}
+
+/// The limit for a line `ID:CONTROLLERS:PATH`, cgroups(7). A container may see only its own group, as the root: the last ancestor.
+fn memory_limit(line: &str) -> Option<usize> {
+    let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+    let (root, file) = match controllers {
+        "" => ("/sys/fs/cgroup", "memory.max"),
+        "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        _ => return None,
+    };
+    let read = |group: &Path| std::fs::read_to_string(format!("{root}{}/{file}", group.display())).ok()?.trim().parse().ok();
+    Path::new(group).ancestors().filter_map(read).min()
 }

@@ -1,6 +1,9 @@
 //! Nodes under system call filters: where io_uring is forbidden, and under the profile that containers are given.
 //!
-//! Lives here: filters and what becomes of a node. Not here: other limits of a machine (`process`).
+//! Lives here: filters and what becomes of a node. Not here: the rest of a container (`container`), other limits of a machine (`process`).
+
+mod container;
+mod namespace;
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -129,6 +132,7 @@ const CALLS: &[(&str, c_long)] = &[
     ("sendto", libc::SYS_sendto),
     ("recvfrom", libc::SYS_recvfrom),
     ("sendmsg", libc::SYS_sendmsg),
+    ("sendmmsg", libc::SYS_sendmmsg),
     ("recvmsg", libc::SYS_recvmsg),
     ("ppoll", libc::SYS_ppoll),
     ("mmap", libc::SYS_mmap),
@@ -171,6 +175,8 @@ const CALLS: &[(&str, c_long)] = &[
     ("rt_sigreturn", libc::SYS_rt_sigreturn),
     ("rt_sigtimedwait", libc::SYS_rt_sigtimedwait),
     ("sigaltstack", libc::SYS_sigaltstack),
+    ("rt_sigpending", libc::SYS_rt_sigpending),
+    ("kill", libc::SYS_kill),
     ("tgkill", libc::SYS_tgkill),
     ("execve", libc::SYS_execve),
     ("faccessat", libc::SYS_faccessat),
@@ -200,6 +206,9 @@ const CALLS: &[(&str, c_long)] = &[
     ("renameat2", libc::SYS_renameat2),
     ("fchmod", libc::SYS_fchmod),
     ("fchmodat", libc::SYS_fchmodat),
+    ("mkdirat", libc::SYS_mkdirat),
+    ("fsync", libc::SYS_fsync),
+    ("fdatasync", libc::SYS_fdatasync),
     ("getuid", libc::SYS_getuid),
     ("geteuid", libc::SYS_geteuid),
     ("getgid", libc::SYS_getgid),
@@ -226,6 +235,7 @@ const OLD_CALLS: &[(&str, c_long)] = &[
     ("unlink", libc::SYS_unlink),
     ("rename", libc::SYS_rename),
     ("chmod", libc::SYS_chmod),
+    ("mkdir", libc::SYS_mkdir),
     ("fork", libc::SYS_fork),
 ];
 

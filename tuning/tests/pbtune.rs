@@ -183,6 +183,18 @@ fn limits_are_held_against_what_the_node_needs_and_left_to_people() {
     assert!(text.contains("nofile          by hand: LimitNOFILE"), "{text}");
 }
 
+/// Symptom: a plan for 8 cores named CPUs that the machine lacks, and locked memory that starts a node was wanting. Cause: the check list
+/// had its own arithmetic. Cure: it asks the node's, and counts the CPUs.
+#[test]
+fn a_plan_keeps_to_the_cpus_and_limits_are_those_of_the_node() {
+    let made = Made::new("few", SERVER);
+    assert_eq!(made.run("plan --cores 8"), made.run("plan"));
+    for (kib, state) in [(2 * 448 + 256, "good"), (2 * 448 + 255, "WANTING")] {
+        fs::write(made.root.join("proc/self/limits"), LIMITS.replace("unlimited", &(kib << 10).to_string())).unwrap();
+        assert_eq!(made.states()["memlock"], state);
+    }
+}
+
 #[test]
 fn apply_writes_the_plan_and_revert_undoes_it() {
     let made = Made::new("apply", SERVER);

@@ -6,6 +6,7 @@
 //! Lives here: the list. Not here: reading files (`Machine`), what is done about it (`pbtune`).
 
 use super::{Finding, Machine, Needs, State, Write};
+use crate::node::preflight;
 
 /// One row.
 pub(super) struct Knob {
@@ -112,15 +113,13 @@ pub(super) const KNOBS: &[Knob] = &[
         name: "nofile",
         why: "every connection is a file descriptor",
         remedy: "LimitNOFILE in the unit, or `ulimit -n`",
-        look: |machine, needs| {
-            limit(machine, "Max open files", u64::from(needs.connections) + 16 * u64::from(needs.cores) + 32, 1)
-        },
+        look: |machine, needs| limit(machine, "Max open files", preflight::files_count(needs.cores, needs.connections), 1),
     },
     Knob {
         name: "memlock",
         why: "the rings of the cores are locked memory",
         remedy: "LimitMEMLOCK in the unit, or `ulimit -l`",
-        look: |machine, needs| limit(machine, "Max locked memory", (u64::from(needs.cores) * 448 + 512) << 10, 1024),
+        look: |machine, needs| limit(machine, "Max locked memory", preflight::memlock_bytes(needs.cores), 1024),
     },
     Knob { name: "io_uring", why: "without io_uring no core starts", remedy: BY_PBTUNE, look: io_uring },
     Knob {
@@ -168,12 +167,13 @@ fn interrupts(machine: &Machine, interface: &str) -> Vec<String> {
 }
 
 fn irq(machine: &Machine, needs: Needs) -> Seen {
+    let cores = needs.cores.clamp(1, cpus_count(machine));
     let (mut wrong, mut writes, mut count) = (Vec::new(), Vec::new(), 0);
     for interface in interfaces(machine) {
         for (number, interrupt) in interrupts(machine, &interface).iter().enumerate() {
             let path = format!("/proc/irq/{interrupt}/smp_affinity_list");
             let Some(found) = machine.read(&path) else { continue };
-            let core = (number % usize::from(needs.cores.max(1))).to_string();
+            let core = (number % usize::from(cores)).to_string();
             count += 1;
             if found != core {
                 wrong.push(format!("{interface} {interrupt}: {found}"));
@@ -198,6 +198,8 @@ fn shown(wrong: &[String], count: usize) -> String {
 
 /// Receive or transmit queues: each its own core where there are enough, all cores for each where they are few.
 fn steering(machine: &Machine, needs: Needs, prefix: &str, file: &str) -> Seen {
+    let cpus = cpus_count(machine);
+    let cores = needs.cores.min(cpus);
     let (mut wrong, mut writes, mut count) = (Vec::new(), Vec::new(), 0);
     for interface in interfaces(machine) {
         let folder = format!("/sys/class/net/{interface}/queues");
@@ -206,11 +208,11 @@ fn steering(machine: &Machine, needs: Needs, prefix: &str, file: &str) -> Seen {
             let path = format!("{folder}/{queue}/{file}");
             // A card with one transmit queue has the file and refuses to read it.
             let Some(found) = machine.read(&path) else { continue };
-            let enough = queues.len() >= usize::from(needs.cores);
+            let (enough, cpu) = (queues.len() >= usize::from(cores), number as u16 % cpus);
             let wanted = match (enough, prefix) {
                 (true, "rx-") => mask(0..0),
-                (true, _) => mask(number as u16..number as u16 + 1),
-                (false, _) => mask(0..needs.cores),
+                (true, _) => mask(cpu..cpu + 1),
+                (false, _) => mask(0..cores),
             };
             count += 1;
             if digits(&found) != digits(&wanted) {
@@ -253,6 +255,11 @@ fn busy_poll(machine: &Machine, _: Needs) -> Seen {
 fn cpus(machine: &Machine) -> Vec<String> {
     let is_cpu = |name: &String| name.strip_prefix("cpu").is_some_and(|rest| rest.parse::<u16>().is_ok());
     machine.names("/sys/devices/system/cpu").into_iter().filter(is_cpu).collect()
+}
+
+/// CPUs that a plan may name: any, where the machine lists none.
+fn cpus_count(machine: &Machine) -> u16 {
+    u16::try_from(cpus(machine).len()).ok().filter(|&count| count > 0).unwrap_or(u16::MAX)
 }
 
 fn governor(machine: &Machine, _: Needs) -> Seen {
