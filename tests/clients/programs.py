@@ -9,7 +9,8 @@ from pathlib import Path
 
 from packages import HERE, NODE_PATH, PYTHON
 
-SUITE_SECONDS_MAX = 240
+# A long run of `rq_restarts.py` gets a tenth of a second for each job.
+SUITE_SECONDS_MAX = 240 + int(os.environ.get("PBCACHE_JOBS", "0")) // 10
 CASE_SECONDS_MAX = 30
 
 

@@ -82,6 +82,7 @@ SUITES = {
     "celery": earlier("celery_jobs.py"),
     "arq": earlier("arq_jobs.py"),
     "rq": earlier("rq_jobs.py"),
+    "rq restarts": earlier("rq_restarts.py"),
     "node-redis": lambda: node("redis.js", REDIS_PORT),
     "ioredis": lambda: node("ioredis.js", REDIS_PORT),
     "connect-redis": lambda: node("connect-redis.js", REDIS_PORT),
