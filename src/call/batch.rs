@@ -6,8 +6,10 @@
 //!
 //! Lives here: the queue of a transaction, running what is in it. Not here: whose keys they are (`engine`, `images`), when it is run.
 
+use std::borrow::Cow;
+
 use super::databases::swapped;
-use super::words::with_words;
+use super::words::{split_first, with_words};
 use super::{Answer, Done, Event, Fault, Keys, Protocol, Random, Registry, Spec, Work};
 use crate::command::Call;
 use crate::time::Timestamp;
@@ -85,6 +87,49 @@ pub fn each_key(registry: &Registry, call: Call, words: &[u8], mut found: impl F
     })
 }
 
+/// Whether a command of this [`Spec::arity`] takes so many words.
+#[inline]
+pub(crate) fn fits_arity(arity: i8, count: usize) -> bool {
+    let least = usize::from(arity.unsigned_abs());
+    count == least || (arity < 0 && count > least)
+}
+
+/// This node's number of a call that has come from another node. The name in its words counts: the number may be one of another table.
+pub(crate) fn number_by_name(registry: &Registry, call: Call, words: &[u8]) -> Option<u16> {
+    let (command, rest) = split_first(words, call.is_line)?;
+    let is_named = |spec: &Spec| match spec.name.as_bytes().split_at_checked(command.len()) {
+        Some((name, [])) => name.eq_ignore_ascii_case(command),
+        Some((name, [b'|', subcommand @ ..])) if name.eq_ignore_ascii_case(command) => {
+            split_first(rest, call.is_line).is_some_and(|(word, _)| word.eq_ignore_ascii_case(subcommand))
+        }
+        _ => false,
+    };
+    let is_it =
+        |number: &u16| registry.spec(*number).is_some_and(is_named) && (rest.is_empty() || !registry.is_container(*number));
+    std::iter::once(call.number).chain(0..registry.specs().len() as u16).find(is_it)
+}
+
+/// The bytes of a batch that has come from another node, with this node's numbers.
+///
+/// # Errors
+/// [`NOT_SHARED`]: one of its commands is unknown here.
+pub(crate) fn by_name<'a>(registry: &Registry, bytes: &'a [u8]) -> Result<Cow<'a, [u8]>, &'static str> {
+    renumbered(bytes, |call, words| number_by_name(registry, call, words)).ok_or(NOT_SHARED)
+}
+
+/// The bytes of a batch with the numbers that `number_of` gives, copied only if one differs. `None` if it gives none for a command.
+pub(crate) fn renumbered(bytes: &[u8], number_of: impl Fn(Call, &[u8]) -> Option<u16>) -> Option<Cow<'_, [u8]>> {
+    let (mut renumbered, mut at) = (Cow::Borrowed(bytes), 0);
+    for (call, words) in calls(bytes) {
+        let number = number_of(call, words)?;
+        if number != call.number {
+            renumbered.to_mut()[at..at + 2].copy_from_slice(&number.to_le_bytes());
+        }
+        at += HEAD_BYTES + words.len();
+    }
+    Some(renumbered)
+}
+
 impl Runner<'_> {
     /// Runs one command; its answer is written behind what is in `answer`.
     ///
@@ -96,6 +141,10 @@ impl Runner<'_> {
         let start = answer.len();
         let told = self.events.as_ref().map_or(0, |events| events.len());
         let done = with_words(words, call.is_line, |words| {
+            // Commands index their words, and those from another node have passed no door of this one.
+            if !fits_arity(spec.arity, words.len()) {
+                return Err(Fault::Arity);
+            }
             let answer = Answer::new(answer, protocol);
             let Self { registry, now, random, events } = self;
             let events = events.as_deref_mut();
@@ -147,6 +196,9 @@ impl Runner<'_> {
     }
 }
 
+/// The answer to a command that the node of its key lacks, or has with other arguments. Nothing was executed.
+pub const NOT_SHARED: &str =
+    "ERR the node that has this key does not know this command, or not with these arguments; run the same release on all nodes";
 /// Bytes in front of the words of a command.
 pub const HEAD_BYTES: usize = 8;
 /// How often room is made for one command.

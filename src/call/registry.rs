@@ -3,7 +3,7 @@
 //! ```text
 //!   Spec:  name | arity | flags | keys | run | group, since, summary         `object|encoding` is a subcommand of `object`
 //!
-//!   name --find--> index (what travels between cores and nodes of the same version) --> Spec
+//!   name --find--> index (what travels between cores; between nodes the name counts: `peer::agreement`) --> Spec
 //! ```
 //!
 //! Routing, `COMMAND`, statistics and the documentation derive from the rows.

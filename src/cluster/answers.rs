@@ -11,7 +11,7 @@
 use super::links::LinkId;
 use super::operations::OpState;
 use super::requests::{InFlight, Purpose};
-use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, parts, repair, replicate};
+use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, parts, repair, replicate};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone};
@@ -138,6 +138,7 @@ fn pass_on(
         Purpose::Repair => {}
         Purpose::Sync if waited_for_clock => retry(turn),
         Purpose::Sync => {}
+        Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, Some(frame)),
         Purpose::Replay(sent) => return handoff::on_replayed(turn, &sent, frame, sent_at),
         Purpose::Stream(sent) => return handoff::on_streamed(turn, &sent, frame, sent_at),
         Purpose::Part(serial) => {
@@ -196,6 +197,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),
         Purpose::Repair | Purpose::Sync | Purpose::Digests(..) => {}
+        Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, None),
         Purpose::Versions(..) => turn.cluster.repair.answered(),
         Purpose::Replay(sent) => handoff::on_replay_lost(turn, &sent),
         Purpose::Stream(sent) => handoff::on_stream_lost(turn, &sent),

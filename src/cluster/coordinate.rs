@@ -28,7 +28,7 @@ use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Pass
 use super::parts::Target;
 use super::requests::{Forward, Purpose};
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, leases, merge, parts, refuse, replicate};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, leases, merge, mixed, parts, refuse, replicate};
 use crate::buffer::Buffer;
 use crate::command::{Command, Effect, Error, Get, Reply, Value, Verb};
 use crate::limits;
@@ -261,11 +261,8 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
     if turn.cluster.links.is_draining(link) || !turn.cluster.requests.has_room(&turn.cluster.links, link) {
         return turn.cluster.operations.park(id);
     }
-    // Longer than any frame: its words together, for none of them is.
-    let bytes_max = frame::value_bytes_max(turn.engine.item_bytes_max());
-    let is_too_long = turn.op(id).is_some_and(|op| op.stored.value().len() > bytes_max);
-    if is_too_long {
-        return conclude::fail(turn, id, Error::TooLarge);
+    if !mixed::admit(turn, id, link) {
+        return;
     }
     turn.cluster.operations.enter(id, OpState::Forwarded { link });
     let Cluster { operations, links, requests, figures, view, .. } = &mut *turn.cluster;

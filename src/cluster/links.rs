@@ -18,6 +18,8 @@
 //! Lives here: state, timeouts and pauses of links, their output. Not here: what is under way over them (`requests`), what the other side has
 //! promised (`leases`), sockets.
 
+mod capacity;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -27,10 +29,13 @@ use super::view::{PeerId, View};
 use crate::buffer::Buffer;
 use crate::key;
 use crate::limits;
-use crate::peer::frame::OpenBatch;
+use crate::peer::agreement::Agreement;
+use crate::peer::frame::{OpenBatch, VALUE_BYTES_SLACK};
 use crate::peer::handshake::Identity;
 use crate::routing::ShardId;
 use crate::time::Monotonic;
+
+pub(super) use self::capacity::{Capacity, Fit};
 
 /// One of this core's links: an index into its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -108,6 +113,8 @@ pub struct Link {
     /// Requests under way.
     pub outstanding: u32,
     outgoing: Outgoing,
+    /// Of its last handshake, if the other node has other commands than this one.
+    other_tables: Option<Arc<Agreement>>,
     /// It stands in `LinkOutputs::ready`.
     is_ready: bool,
     /// See `Links::set_relaying`.
@@ -143,6 +150,7 @@ impl Link {
             state: State::Idle,
             outstanding: 0,
             outgoing: Outgoing::default(),
+            other_tables: None,
             is_ready: false,
             is_relaying: false,
             heard_at: Monotonic::LONG_AGO,
@@ -188,6 +196,13 @@ pub struct Node {
     pub view: u64,
     /// Why it was last refused or lost.
     pub trouble: String,
+    /// Copies that were too long for it, and that it has not got.
+    pub copies_too_long: u64,
+    /// What holds with one of its lives, and the incarnation of that life.
+    agreement: Option<(Arc<Agreement>, u64)>,
+    capacity: Capacity,
+    /// Why a handshake with it was last refused, by either side, and when.
+    refusal: Option<(String, Monotonic)>,
     /// Drawn at its start; 0 before the first handshake.
     incarnation: u64,
     links: Vec<LinkId>,
@@ -331,6 +346,65 @@ impl Links {
     /// Why a node was last refused or lost, in words.
     pub(super) fn note_trouble(&mut self, node: PeerId, why: &str) {
         self.nodes[node.index()].trouble = why.into();
+    }
+
+    /// What holds between this node and another one, as of the last handshake of a link in either direction.
+    pub fn agreement(&self, node: PeerId) -> Option<&Agreement> {
+        self.node(node).agreement.as_ref().map(|(agreement, _)| &**agreement)
+    }
+
+    /// The handshake of a link that another node has made has led to an agreement.
+    pub fn handle_agreement(&mut self, node: PeerId, identity: &Identity, agreement: &Arc<Agreement>) {
+        let known = &mut self.nodes[node.index()];
+        let before = known.agreement.replace((agreement.clone(), identity.incarnation));
+        match agreement.value_bytes_max() {
+            Some(bytes_max) => known.capacity = Capacity::Known(bytes_max),
+            None if before.is_some_and(|(_, incarnation)| incarnation == identity.incarnation) => {}
+            None => known.capacity = Capacity::SOUGHT,
+        }
+    }
+
+    /// The same for a link of ours. Before `Turn::handle_link_up`, which sends what has waited.
+    pub fn handle_link_agreement(&mut self, link: LinkId, identity: &Identity, agreement: &Arc<Agreement>) {
+        self.links[link.0 as usize].other_tables = (!agreement.has_equal_tables()).then(|| agreement.clone());
+        self.handle_agreement(self.link(link).node, identity, agreement);
+    }
+
+    /// The agreement of a link over which commands need other numbers, or some cannot go.
+    #[inline]
+    pub(super) fn other_tables(&self, link: LinkId) -> Option<&Agreement> {
+        self.link(link).other_tables.as_deref()
+    }
+
+    /// Whether a node takes a frame with a value of this length.
+    #[inline]
+    pub(super) fn fit(&mut self, node: PeerId, value_bytes: usize) -> Fit {
+        if value_bytes <= VALUE_BYTES_SLACK { Fit::Fits } else { self.capacity_mut(node).fit(value_bytes) }
+    }
+
+    pub(super) fn capacity_mut(&mut self, node: PeerId) -> &mut Capacity {
+        &mut self.nodes[node.index()].capacity
+    }
+
+    pub(super) fn count_too_long(&mut self, node: PeerId) {
+        self.nodes[node.index()].copies_too_long += 1;
+    }
+
+    /// Why this node and a member refuse each other, if they do. Such a member is not merely away: it may serve the same keys apart.
+    pub fn refusal(&self, node: PeerId) -> Option<&str> {
+        self.node(node).refusal.as_ref().map(|(why, _)| why.as_str())
+    }
+
+    /// A handshake with a member was refused, by either side. While a link to the member is up that means nothing: a caller may name any id.
+    pub fn handle_refusal(&mut self, node: PeerId, why: &str, at: Monotonic) {
+        if self.of_node(node).iter().any(|&link| self.link(link).state == State::Up) {
+            return;
+        }
+        let known = &mut self.nodes[node.index()];
+        (known.refusal, known.agreement) = (Some((why.into(), at)), None);
+        if known.trouble.is_empty() {
+            known.trouble = why.into();
+        }
     }
 
     /// Every node of the view but this one.
@@ -569,6 +643,7 @@ impl Links {
         self.set_relaying(link, false);
         let target = &mut self.links[link.0 as usize];
         target.state = State::Up;
+        self.nodes[target.node.index()].refusal = None;
         (target.heard_at, target.pinged_at, target.up_at) = (at, at, at);
         (target.their_ms_at, target.asked_at) = (Monotonic::LONG_AGO, at);
         (target.backoff_ms, target.reconnecting) = (limits::PEER_BACKOFF_MS_MIN, None);
@@ -618,6 +693,7 @@ impl Links {
         target.outgoing.output.clear();
         let node = target.node;
         self.nodes[node.index()].lost = true;
+        self.nodes[node.index()].refusal.take_if(|(_, refused_at)| at >= *refused_at + REFUSAL_KEPT_MS);
         self.lost += u64::from(was_up);
         self.outputs.ready.retain(|&ready| ready != link);
         was_open
@@ -717,6 +793,9 @@ impl Links {
 
 /// A core that is asked for its clock and does not answer is asked again after this many milliseconds.
 const ASK_PAUSE_MS: u64 = 50;
+/// A refusal is forgotten when a link fails for another reason so many milliseconds after it: that node has gone. Three tries, so that one
+/// sentence that is lost with its connection changes nothing.
+const REFUSAL_KEPT_MS: u64 = 3 * limits::PEER_BACKOFF_MS_MAX;
 /// A link that breaks within so many milliseconds after it was made has had a short life.
 const SHORT_LIFE_MS: u64 = 1000;
 /// After so many of them in a row its node counts as away each time.

@@ -14,7 +14,7 @@
 //!   replicate    copies of one command                 merge        what others have of a key: asked for, taken over
 //!   conclude     the end of a request                  refuse       commands that are not executed here, and their successors
 //!   handoff/     what others lacked, when they are back
-//!   repair       do all owners have the same
+//!   repair       do all owners have the same           mixed        nodes of other releases, or with other options
 //!   leases       may this core answer alone            parts        copies on their way: whole, what has changed, or in parts
 //!   drain        a planned stop: no doubt is left      commit       what all owners have
 //!   output       everything that leaves                requests     under way to other nodes
@@ -40,6 +40,7 @@ pub mod handoff;
 mod leases;
 pub mod links;
 mod merge;
+mod mixed;
 mod operations;
 mod origin;
 mod output;
@@ -60,6 +61,7 @@ use self::handoff::hints::Hints;
 use self::handoff::{Handoff, Pace, Purges, TICK_MS, purge, replay};
 use self::leases::Leases;
 use self::links::{Known, LinkId, Links, State};
+use self::mixed::Mixed;
 use self::operations::{OpState, Operation, Operations, Passage};
 use self::output::Outbox;
 use self::parts::Parts;
@@ -246,6 +248,7 @@ pub struct Cluster {
     handoffs: Vec<Handoff>,
     purges: Purges,
     repair: Repair,
+    mixed: Mixed,
     pace: Pace,
     cache: OwnersCache,
     scratch: Buffer,
@@ -317,6 +320,7 @@ impl Cluster {
             handoffs: (0..nodes).map(|_| Handoff::default()).collect(),
             purges: Purges::default(),
             repair: Repair::default(),
+            mixed: Mixed::default(),
             pace: Pace::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
@@ -679,6 +683,7 @@ impl Turn<'_> {
         answers::retry(self);
         commit::hint_timed_out(self);
         parts::tick(self);
+        mixed::tick(self);
         purge::purge_slice(self);
         purge::unowned_slice(self);
         repair::tick(self);

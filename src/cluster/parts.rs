@@ -12,12 +12,14 @@
 //! So nothing is copied for a structure that is on its way, which may take an eighth of the memory, and no command waits for it. Who sends the
 //! same copy meanwhile waits for the one that is under way. The receiver keeps what has come apart until it is whole.
 //!
+//! A value, or an element, that is longer than the other node's frames is not sent: that node gets a tombstone, as for an evicted item.
+//!
 //! Lives here: both sides of this. Not here: who is to have a copy (`replicate`, `handoff`), what follows from it (`serve`), the elements of a
 //! part (`types`).
 
 use arrayvec::ArrayVec;
 
-use super::links::{LinkId, Reach};
+use super::links::{Fit, LinkId, Reach};
 use super::requests::{Moment, Purpose, REPLAYED, Request};
 use super::view::PeerId;
 use super::{Cluster, PeerRequest, Turn, commit};
@@ -153,8 +155,16 @@ pub(super) fn send(
     let (version, purpose) = (replica.version, purpose(replica.version));
     let large = match replica.value {
         Value::Large(large) if large.goes_in_parts() => large,
-        _ => return put(turn.cluster, &replica, &target, moment, purpose),
+        value => match turn.cluster.links.fit(target.node, value.len()) {
+            Fit::Fits => return put(turn.cluster, &replica, &target, moment, purpose),
+            fit => {
+                withhold(turn, (key, version), &target, fit, vec![purpose]);
+                return Some(version);
+            }
+        },
     };
+    // The changes of one command may have any length; parts have not.
+    let changes = changes.filter(|(_, changes)| turn.cluster.links.fit(target.node, changes.len()) == Fit::Fits);
     let bytes = large.packed_bytes();
     let parts = &mut turn.cluster.parts;
     let same = parts.outgoing.iter_mut().rev().find(|outgoing| outgoing.node == target.node && *outgoing.key == *key.bytes);
@@ -195,6 +205,29 @@ fn put(cluster: &mut Cluster, replica: &Replica<'_>, target: &Target<'_>, moment
     let request = request.with_flags(target.uses).with_hops(target.hops);
     cluster.send(request, moment, |output| frame::write_replica(replica, target.along, output));
     Some(replica.version)
+}
+
+/// A copy does not fit a frame of its node, or that is not known yet: then it counts as lost, and is sent again.
+#[cold]
+fn withhold(turn: &mut Turn<'_>, (key, version): (&Key<'_>, Version), target: &Target<'_>, fit: Fit, waiting: Vec<Purpose>) {
+    if fit == Fit::Unknown {
+        return turn.cluster.parts.failed.extend(waiting);
+    }
+    let (tombstone, moment) = (tombstone_instead(turn, target.node, key, version), turn.moment());
+    for purpose in waiting {
+        put(turn.cluster, &tombstone, target, moment, purpose);
+    }
+}
+
+/// What a node gets in place of a copy that is too long for it, so that it does not answer with an older value.
+pub(super) fn tombstone_instead<'k>(turn: &mut Turn<'_>, node: PeerId, key: &Key<'k>, version: Version) -> Replica<'k> {
+    turn.cluster.links.count_too_long(node);
+    if turn.owners(turn.bucket_of(key.hash)).first() != Some(&node) {
+        return turn.engine.tombstone(*key, version.previous(), turn.now);
+    }
+    // The key is a miss at its coordinator, where a delete would find nothing to pass on: a copy left here could return after one.
+    turn.engine.delete_as_of(key, version, turn.now);
+    turn.engine.tombstone(*key, version, turn.now)
 }
 
 /// Whether what a key has is too long for one frame.
@@ -271,6 +304,11 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
         // The first part asks: most of what it says is in its head.
         let bytes = if is_first { 0 } else { PART_BYTES };
         let is_last = !large.show_part(&mut outgoing.cursor, bytes, &mut parts.space) && !is_first;
+        let fit = links.fit(outgoing.node, parts.space.len());
+        if fit != Fit::Fits {
+            let Outgoing { node, link, key, version, waiting, .. } = parts.outgoing.swap_remove(place);
+            return withhold(turn, (&Key::new(&key), version), &Target::new(node, link, Along::default()), fit, waiting);
+        }
         outgoing.stage = match outgoing.stage {
             _ if is_last => Stage::Ends,
             Stage::Begins => Stage::Asks,
@@ -357,6 +395,10 @@ pub(super) fn take(
     }
     let arriving = &mut turn.cluster.parts.arriving;
     let Some(place) = arriving.iter().position(is_same) else { return Ok(Came::Answer(PutDone::Busy)) };
+    if let Value::Dropped { .. } = frame.value {
+        arriving.swap_remove(place);
+        return Ok(Came::Answer(PutDone::Busy));
+    }
     arriving[place].since = turn.at;
     match turn.engine.add_part(&mut arriving[place].arrival, replica.typing.kind, frame.value, turn.now) {
         Added::Taken if flags & PART_LAST != 0 => Ok(Came::Whole(arriving.swap_remove(place).arrival)),

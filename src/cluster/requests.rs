@@ -15,8 +15,10 @@ use slab::Slab;
 use super::links::{LinkId, Links, Outgoing};
 use super::operations::{Attempt, OperationId};
 use super::view::PeerId;
-use crate::command::Value;
+use crate::call::batch;
+use crate::command::{Call, Value};
 use crate::limits;
+use crate::peer::agreement::Agreement;
 use crate::peer::frame::{self, Kind, OpenBatch, Stamp};
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -38,6 +40,8 @@ pub enum Purpose {
     Repair,
     /// Only its lease.
     Sync,
+    /// Whether a node takes an item of this length: see `mixed`.
+    Probe(PeerId, u32),
     /// A flush, by its number, and its round.
     Fence(u32, u8),
     /// A hint.
@@ -216,6 +220,8 @@ impl Requests {
         moment: Moment,
     ) {
         let Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value } = command;
+        let translated = links.other_tables(link).and_then(|agreement| translate(agreement, meta, value));
+        let (meta, value) = translated.as_ref().map_or((meta, value), |(meta, words)| (meta, Value::Bytes(words)));
         let is_plain = repeated_since.is_none() && passed_on.is_none();
         let heard_ms = links.heard_clock(link);
         let (id, target) = self.expect(links, link, Purpose::Forward(id), moment.at);
@@ -304,6 +310,17 @@ impl Requests {
     pub(super) fn count_of(&self, link: LinkId) -> u32 {
         self.in_flight.iter().filter(|(_, in_flight)| in_flight.link == link).count() as u32
     }
+}
+
+/// Meta and words of a call with the numbers of another node; `mixed::admit` has seen that it has them. `None` for other commands.
+#[cold]
+fn translate(agreement: &Agreement, meta: &[u8], value: Value<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (call, mut meta, mut words) = (frame::call_of(meta)?, meta.to_vec(), value.to_vec());
+    match call.number {
+        Call::EXEC => words = batch::renumbered(&words, |call, words| agreement.number_of(call, words))?.into_owned(),
+        _ => frame::renumber_call(&mut meta, agreement.number_of(call, &words)?),
+    }
+    Some((meta, words))
 }
 
 /// Commands longer than this travel in a frame of their own, in bytes.

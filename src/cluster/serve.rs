@@ -9,12 +9,14 @@
 //!
 //! Lives here: requests of peers. Not here: our own (`coordinate`), how frames come and go (`runtime::peer_socket`).
 
+use std::borrow::Cow;
+
 use arrayvec::ArrayVec;
 
 use super::drain::Drain;
 use super::handoff::hints::ALL;
 use super::handoff::transfer;
-use super::links::Reach;
+use super::links::{Fit, Reach};
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
 use super::operations::Passage;
 use super::parts::Came;
@@ -23,7 +25,8 @@ use super::requests::REPLAYED;
 use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, parts, repair};
 use crate::buffer::Buffer;
-use crate::command::{Effect, Reply, Value};
+use crate::call::batch;
+use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::engine::Merge;
 use crate::key::Key;
 use crate::limits;
@@ -51,7 +54,7 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
             let execute = frame::read_execute(meta, frame.value)?;
             let follows = frame.head.flags & frame::FLAG_FOLLOWS != 0;
             let passage = Passage { hops: frame.head.hops, deadline: from.deadline, follows, repeated_since };
-            serve_execute(turn, from, passage, &execute, (output, None))
+            serve_command(turn, from, passage, &execute, (output, None))
         }
         Kind::Batch => serve_batch(turn, from, frame, output),
         Kind::Put => serve_put(turn, from, frame, output),
@@ -157,10 +160,54 @@ fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
         for &Element { id, follows, ref execute } in &some {
             let (hops, deadline) = (frame.head.hops, from.deadline);
             let passage = Passage { hops, deadline, follows, repeated_since: Version::NONE };
-            serve_execute(turn, PeerRequest { id, ..from }, passage, execute, (output, Some(&mut replies)))?;
+            serve_command(turn, PeerRequest { id, ..from }, passage, execute, (output, Some(&mut replies)))?;
         }
     }
     Err(FrameError("a batch beyond its bounds"))
+}
+
+/// A command of another node. A call gets this node's number for its name first.
+#[inline]
+fn serve_command(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    passage: Passage,
+    execute: &Execute<'_>,
+    (output, replies): (&mut Buffer, Option<&mut OpenReplies>),
+) -> Result<(), FrameError> {
+    let Command { key, verb: Verb::Call(call), value } = execute.command else {
+        return serve_execute(turn, from, passage, execute, (output, replies));
+    };
+    let words = match value {
+        Value::Bytes(words) => Cow::Borrowed(words),
+        Value::Dropped { .. } => return fail(turn, from, execute, Error::TooLarge, output),
+        words => Cow::Owned(words.to_vec()),
+    };
+    let registry = turn.engine.registry();
+    let named = match call.number {
+        Call::EXEC => batch::by_name(registry, &words).ok().map(|words| (Call::EXEC, words)),
+        _ => batch::number_by_name(registry, call, &words).map(|number| (number, Cow::Borrowed(&*words))),
+    };
+    let Some((number, words)) = named else { return fail(turn, from, execute, Error::Line(batch::NOT_SHARED), output) };
+    let value = if let Cow::Owned(words) = &words { Value::Bytes(words) } else { value };
+    let command = Command { key, verb: Verb::Call(Call { number, ..call }), value };
+    serve_execute(turn, from, passage, &Execute { command, ..*execute }, (output, replies))
+}
+
+/// Answers a command with an error, without executing it.
+#[cold]
+fn fail(
+    turn: &Turn<'_>,
+    from: PeerRequest,
+    execute: &Execute<'_>,
+    error: Error,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let head = Head::from_bytes(&execute.framing).ok_or(FrameError("a framing of no protocol"))?;
+    let mut reply = Buffer::default();
+    protocol::encode(&Framing { head, words: execute.words }, execute.command.key.bytes, &Reply::Error(error), &mut reply);
+    frame::write_reply(output, from.id, turn.stamp(), &mut reply);
+    Ok(())
 }
 
 fn serve_execute(
@@ -216,17 +263,19 @@ fn serve_execute(
 
 fn serve_put(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
-    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+    let key = put.replica.key;
+    if turn.routes.core_of(key.hash) != turn.core {
         refuse(turn, from, output);
         return Ok(());
     }
     let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge_whole);
-    put_done(turn, from, done, output);
+    put_done(turn, from, (&key, done), output);
     Ok(())
 }
 
-fn put_done(turn: &Turn<'_>, from: PeerRequest, done: PutDone, output: &mut Buffer) {
-    frame::write(output, (Kind::PutDone, 0, 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
+fn put_done(turn: &Turn<'_>, from: PeerRequest, (key, done): (&Key<'_>, PutDone), output: &mut Buffer) {
+    let flags = if done == PutDone::Busy && turn.engine.refuses_for_good(key) { frame::FLAG_FULL } else { 0 };
+    frame::write(output, (Kind::PutDone, flags, 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
 }
 
 fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
@@ -236,7 +285,8 @@ fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
 /// What has changed in a copy.
 fn serve_change(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let (mut base, put) = frame::read_change(frame.meta, frame.value, turn.horizon())?;
-    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+    let key = put.replica.key;
+    if turn.routes.core_of(key.hash) != turn.core {
         refuse(turn, from, output);
         return Ok(());
     }
@@ -245,14 +295,15 @@ fn serve_change(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outpu
     }
     let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
     let done = take_copy(turn, from, &frame.head, put, 0, merge);
-    put_done(turn, from, done, output);
+    put_done(turn, from, (&key, done), output);
     Ok(())
 }
 
 /// A part of a copy.
 fn serve_part(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let (bytes, put) = frame::read_part(frame.meta, turn.horizon())?;
-    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+    let key = put.replica.key;
+    if turn.routes.core_of(key.hash) != turn.core {
         refuse(turn, from, output);
         return Ok(());
     }
@@ -263,7 +314,7 @@ fn serve_part(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output:
             take_copy(turn, from, &frame.head, put, frame::part_uses(frame.head.flags), merge)
         }
     };
-    put_done(turn, from, done, output);
+    put_done(turn, from, (&key, done), output);
     Ok(())
 }
 
@@ -302,6 +353,9 @@ fn take_copy(
     }
     if let Some(committed_through) = put.committed_through {
         turn.cluster.uncommitted.commit_through(from, committed_through);
+    }
+    if let Value::Dropped { .. } = put.replica.value {
+        return PutDone::Busy;
     }
     let done = match merge(turn, &put) {
         None => return PutDone::Lacks,
@@ -357,8 +411,17 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     let (flags, stamp) = (grant_lease(turn, from) | authority_flag(turn, &key), turn.stamp());
     let head = (Kind::Found, flags, 0, from.id);
     let lacks = from.node.and_then(|node| lacked_by(turn, node, &key));
-    match turn.engine.copy_of(&key, turn.now) {
-        Some(replica) if parts::is_apart(&replica) => {
+    let copy = turn.engine.copy_of(&key, turn.now);
+    let whole = from.node.zip(copy.as_ref().filter(|replica| !parts::is_apart(replica)));
+    let fit = whole.map_or(Fit::Fits, |(node, replica)| turn.cluster.links.fit(node, replica.value.len()));
+    if let Some((node, replica)) = whole.filter(|_| fit == Fit::TooLong) {
+        let version = replica.version;
+        let tombstone = parts::tombstone_instead(turn, node, &key, version);
+        frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&tombstone, Along::default(), meta));
+        return Ok(());
+    }
+    match copy {
+        Some(replica) if parts::is_apart(&replica) || fit == Fit::Unknown => {
             let head = (Kind::Found, flags | frame::FLAG_APART, 0, from.id);
             frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&replica, Along::default(), meta));
             parts::send_to_asker(turn, from, &key);

@@ -70,6 +70,7 @@ mod number;
 mod queue_size;
 mod segment;
 mod splice;
+mod terms;
 mod upkeep;
 mod watch;
 mod write;

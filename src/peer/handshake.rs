@@ -1,11 +1,11 @@
 //! How two nodes begin to talk: who they are, whether they belong together, and that both know the secret.
 //!
 //! ```text
-//!   connecting                                   accepting
-//!     magic | hello: identity, nonce      --->
-//!                                         <---   answer: identity, nonce                                   or a sentence why not
-//!     proof: mac("connect", hello, answer) --->
-//!                                         <---   ready: mac("accept", hello, answer)                       or a sentence why not
+//!   connecting                                          accepting
+//!     magic | hello: identity, nonce             --->
+//!                                                <---   answer: identity, nonce, offer                  or a sentence why not
+//!     proof: mac("connect", hello, answer), offer --->
+//!                                                <---   ready: mac("accept", hello, answer)             or a sentence why not
 //!   each: length u32 | code u8 | payload
 //! ```
 //!
@@ -14,18 +14,31 @@
 //! macs are zeros, and the caller is believed only if it calls from the address of a node of the table (`Local::is_known`). What follows
 //! is not encrypted.
 //!
+//! A node of protocol 6 refuses any hello but its own, and any byte behind it. So every hello is one of protocol 6, and a caller that has
+//! an offer (`agreement`) says so where such a node does not look: its nonce ends in `OFFER_MARK`. Offers travel only where both sides have
+//! one. The macs cover the mark and both offers: nobody in between can talk two nodes down to an older protocol.
+//!
 //! Lives here: both sides as state machines over bytes, and the reasons to refuse. Not here: sockets, random numbers, links.
 
+use std::sync::Arc;
+
+use super::agreement::{Agreement, OFFER_BYTES_MAX, Offer, PROTOCOL_MIN};
 use super::frame::{FrameError, Reader};
-use crate::limits::{PEER_CLOCK_SKEW_MS_MAX, PEER_HANDSHAKE_BYTES_MAX};
+use crate::limits::{CORES_MAX, PEER_CLOCK_SKEW_MS_MAX, PEER_HANDSHAKE_BYTES_MAX};
+
+pub use super::agreement::PROTOCOL;
 
 /// What a peer sends first. No memcached client begins like this: its first byte is neither text nor binary.
 pub const MAGIC: [u8; 8] = [0xb5, b'p', b'b', b'c', b'a', b'c', b'h', b'e'];
-/// Version of everything between two nodes.
-pub const PROTOCOL: u16 = 6;
 /// Bytes of a nonce.
 pub const NONCE_BYTES: usize = 16;
 
+/// The protocol that every identity names: that of its layout.
+const IDENTITY_PROTOCOL: u16 = 6;
+/// Leaves 96 random bits to a nonce. One handshake in 2^32 of an older node has it by chance, fails, and is made again.
+const OFFER_MARK: [u8; 4] = *b"\xb5pb7";
+/// How nodes of every release begin to refuse a hello of another protocol; the number of their own follows.
+const GARBLED: &str = "what came is no handshake of protocol ";
 const MAC_BYTES: usize = 32;
 const OK: u8 = 1;
 const NO: u8 = 0;
@@ -86,28 +99,46 @@ pub fn key_of(secret: &[u8]) -> [u8; 32] {
 #[derive(Debug)]
 pub struct Connecting {
     local: Local,
+    offer: Option<Arc<Offer>>,
     hello: Vec<u8>,
-    /// Who answered, and how, while `ready` is awaited.
-    answered: Option<(Vec<u8>, Identity)>,
+    /// The mac that `ready` must have, and who answered.
+    answered: Option<(blake3::Hash, Identity)>,
+    /// Of a side that has an offer, once the handshake is done.
+    pub(super) agreement: Option<Agreement>,
 }
 
 /// The accepting side.
 #[derive(Debug)]
 pub struct Accepting {
     local: Local,
+    offer: Option<Arc<Offer>>,
     /// Hello, answer and who said hello, while the proof is awaited.
     answered: Option<(Vec<u8>, Vec<u8>, Identity)>,
     begun: bool,
+    /// Both sides have an offer.
+    exchanges_offers: bool,
+    /// The id that the caller has named; not proven.
+    pub(super) caller: Option<String>,
+    /// Of a side that has an offer, once the handshake is done.
+    pub(super) agreement: Option<Agreement>,
 }
 
 impl Connecting {
-    /// Begins: the first bytes go to `output`.
+    /// Begins a handshake of protocol 6, which is all that a question to a control plane needs: the first bytes go to `output`.
     pub fn new(local: Local, output: &mut Vec<u8>) -> Self {
+        Self::offering(local, None, output)
+    }
+
+    /// As `new`, for a side that may have an offer.
+    pub(super) fn offering(mut local: Local, offer: Option<Arc<Offer>>, output: &mut Vec<u8>) -> Self {
+        if offer.is_some() {
+            local.nonce[NONCE_BYTES - OFFER_MARK.len()..].copy_from_slice(&OFFER_MARK);
+        }
         let mut hello = Vec::new();
         write_identity(&local.identity, &local.nonce, &mut hello);
         output.extend_from_slice(&MAGIC);
         put(OK, &hello, output);
-        Self { local, hello, answered: None }
+        Self { local, offer, hello, answered: None, agreement: None }
     }
 
     /// Takes what is complete from the front of `input`; what must be sent goes to `output`.
@@ -115,17 +146,23 @@ impl Connecting {
     /// # Errors
     /// A sentence why the two do not belong together.
     pub fn feed(&mut self, input: &mut Vec<u8>, output: &mut Vec<u8>) -> Result<Progress, String> {
-        while let Some(payload) = take(input)? {
-            if let Some((answer, peer)) = self.answered.take() {
-                if !is_mac(&payload, mac_of(self.local.key, b"accept", &self.hello, &answer)) {
-                    return Err(wrong_secret(&peer.id));
-                }
-                return Ok(Progress::Done(peer));
+        let own = &self.local.identity;
+        while let Some(payload) = take(input, self.offer.is_some()).map_err(|why| explain_refusal(why, &own.id))? {
+            if let Some((ready, peer)) = self.answered.take() {
+                return if is_mac(&payload, ready) { Ok(Progress::Done(peer)) } else { Err(wrong_secret(&peer.id)) };
             }
-            let peer = read_identity(&payload).map_err(|_| garbled())?;
-            check(&self.local.identity, &peer)?;
-            put(OK, mac_of(self.local.key, b"connect", &self.hello, &payload).as_bytes(), output);
-            self.answered = Some((payload, peer));
+            let (peer, offered) = read_identity(&payload).map_err(|_| garbled())?;
+            check(own, &peer)?;
+            let mut own_offer = Vec::new();
+            if let Some(offer) = &self.offer {
+                self.agreement = Some(offer.agree(offered, (&own.id, &peer.id))?);
+                if !offered.is_empty() {
+                    offer.write(&mut own_offer);
+                }
+            }
+            let said = [&self.hello[..], &payload, &own_offer];
+            put(OK, &[&mac_of(self.local.key, b"connect", said).as_bytes()[..], &own_offer].concat(), output);
+            self.answered = Some((mac_of(self.local.key, b"accept", said), peer));
         }
         Ok(Progress::Wait)
     }
@@ -134,7 +171,12 @@ impl Connecting {
 impl Accepting {
     /// Waits for a hello.
     pub fn new(local: Local) -> Self {
-        Self { local, answered: None, begun: false }
+        Self::offering(local, None)
+    }
+
+    /// As `new`, for a side that may have an offer.
+    pub(super) fn offering(local: Local, offer: Option<Arc<Offer>>) -> Self {
+        Self { local, offer, answered: None, begun: false, exchanges_offers: false, caller: None, agreement: None }
     }
 
     /// As for [`Connecting::feed`]. On an error, the sentence is in `output` for the other side too.
@@ -144,7 +186,10 @@ impl Accepting {
     pub fn feed(&mut self, input: &mut Vec<u8>, output: &mut Vec<u8>) -> Result<Progress, String> {
         let result = self.advance(input, output);
         if let Err(reason) = &result {
-            put(NO, reason.as_bytes(), output);
+            // A caller that is refused gets no offer to read the release from.
+            let offer = self.offer.as_ref().filter(|_| self.exchanges_offers);
+            let sender = offer.map(|offer| format!("{} (pbcache {}) refuses: ", self.local.identity.id, offer.release));
+            put(NO, (sender.unwrap_or_default() + reason).as_bytes(), output);
         }
         result
     }
@@ -160,25 +205,50 @@ impl Accepting {
             input.drain(..MAGIC.len());
             self.begun = true;
         }
-        while let Some(payload) = take(input)? {
-            if let Some((hello, answer, peer)) = self.answered.take() {
-                if !is_mac(&payload, mac_of(self.local.key, b"connect", &hello, &answer)) {
-                    return Err(wrong_secret(&peer.id));
-                }
-                put(OK, mac_of(self.local.key, b"accept", &hello, &answer).as_bytes(), output);
-                return Ok(Progress::Done(peer));
+        while let Some(payload) = take(input, self.exchanges_offers)? {
+            let Some((hello, answer, peer)) = self.answered.take() else {
+                self.answer(payload, output)?;
+                continue;
+            };
+            let (mac, offered) = payload.split_at(payload.len().min(MAC_BYTES));
+            let said = [&hello[..], &answer, offered];
+            if !is_mac(mac, mac_of(self.local.key, b"connect", said)) {
+                return Err(wrong_secret(&peer.id));
             }
-            let peer = read_identity(&payload).map_err(|_| garbled())?;
-            check(&self.local.identity, &peer)?;
-            if self.local.key.is_none() && !self.local.is_known {
-                return Err(stranger(&self.local.identity.id, &peer.id));
+            if !offered.is_empty() && !self.exchanges_offers {
+                return Err(garbled());
             }
-            let mut answer = Vec::new();
-            write_identity(&self.local.identity, &self.local.nonce, &mut answer);
-            put(OK, &answer, output);
-            self.answered = Some((payload, answer, peer));
+            if let Some(offer) = &self.offer {
+                self.agreement = Some(offer.agree(offered, (&self.local.identity.id, &peer.id))?);
+            }
+            put(OK, mac_of(self.local.key, b"accept", said).as_bytes(), output);
+            return Ok(Progress::Done(peer));
         }
         Ok(Progress::Wait)
+    }
+
+    fn answer(&mut self, hello: Vec<u8>, output: &mut Vec<u8>) -> Result<(), String> {
+        let own = &self.local.identity;
+        let opening = read_opening(&mut Reader(&hello)).map_err(|_| garbled())?;
+        self.caller = Some(opening.id.into());
+        if (1..PROTOCOL_MIN).contains(&opening.protocol) {
+            return Err(too_old(opening.id, opening.protocol, &own.id));
+        }
+        let offer = self.offer.as_ref().filter(|_| opening.nonce.ends_with(&OFFER_MARK));
+        self.exchanges_offers = offer.is_some();
+        let Ok((peer, [])) = read_identity(&hello) else { return Err(garbled()) };
+        check(own, &peer)?;
+        if self.local.key.is_none() && !self.local.is_known {
+            return Err(stranger(&own.id, &peer.id));
+        }
+        let mut answer = Vec::new();
+        write_identity(own, &self.local.nonce, &mut answer);
+        if let Some(offer) = offer {
+            offer.write(&mut answer);
+        }
+        put(OK, &answer, output);
+        self.answered = Some((hello, answer, peer));
+        Ok(())
     }
 }
 
@@ -231,13 +301,31 @@ fn stranger(own: &str, id: &str) -> String {
 }
 
 fn garbled() -> String {
-    format!("what came is no handshake of protocol {PROTOCOL}; run the same version of pbcache on all nodes.")
+    format!("{GARBLED}{PROTOCOL} or an earlier one; check that a node of pbcache has this address.")
 }
 
-fn mac_of(key: Option<[u8; 32]>, role: &[u8], hello: &[u8], answer: &[u8]) -> blake3::Hash {
+/// All programs before protocol 6 call themselves 0.1.0.
+fn too_old(node: &str, protocol: u16, own: &str) -> String {
+    format!(
+        "{node} runs pbcache 0.1.0 with peer protocol {protocol}, which cannot share a ring with {own} (pbcache {}, protocols \
+         {PROTOCOL_MIN} to {PROTOCOL}); move the data to a new ring, see \"Upgrades\" in RING.md.",
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
+/// A node of an earlier protocol cannot read our hello, but its refusal tells which protocol it speaks.
+fn explain_refusal(why: String, own: &str) -> String {
+    match why.strip_prefix(GARBLED).and_then(|rest| rest.split_once(';')?.0.parse().ok()) {
+        Some(protocol @ 1..PROTOCOL_MIN) => too_old("the node there", protocol, own),
+        _ => why,
+    }
+}
+
+/// Over hello, answer and the caller's offer. Without an offer it is the mac of protocol 6.
+fn mac_of(key: Option<[u8; 32]>, role: &[u8], said: [&[u8]; 3]) -> blake3::Hash {
     let Some(key) = key else { return blake3::Hash::from_bytes([0; MAC_BYTES]) };
     let mut hasher = blake3::Hasher::new_keyed(&key);
-    for part in [role, hello, answer] {
+    for part in std::iter::once(role).chain(said).filter(|part| !part.is_empty()) {
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
     }
     hasher.finalize()
@@ -255,10 +343,11 @@ fn put(code: u8, payload: &[u8], output: &mut Vec<u8>) {
 }
 
 /// The next message, if it is all there. A refusal of the other side is an error with its sentence.
-fn take(input: &mut Vec<u8>) -> Result<Option<Vec<u8>>, String> {
+fn take(input: &mut Vec<u8>, may_have_offer: bool) -> Result<Option<Vec<u8>>, String> {
     let Some(length) = input.first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
-    if !(1..=PEER_HANDSHAKE_BYTES_MAX).contains(&length) {
+    let bytes_max = PEER_HANDSHAKE_BYTES_MAX + if may_have_offer { OFFER_BYTES_MAX } else { 0 };
+    if !(1..=bytes_max).contains(&length) {
         return Err(garbled());
     }
     if input.len() < 4 + length {
@@ -273,7 +362,7 @@ fn take(input: &mut Vec<u8>) -> Result<Option<Vec<u8>>, String> {
 }
 
 fn write_identity(identity: &Identity, nonce: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(&PROTOCOL.to_le_bytes());
+    output.extend_from_slice(&IDENTITY_PROTOCOL.to_le_bytes());
     output.extend_from_slice(nonce);
     for text in [&identity.cluster, &identity.id] {
         output.extend_from_slice(&(text.len() as u16).to_le_bytes());
@@ -289,28 +378,42 @@ fn write_identity(identity: &Identity, nonce: &[u8], output: &mut Vec<u8>) {
     output.extend_from_slice(&identity.together.to_le_bytes());
 }
 
-fn read_identity(payload: &[u8]) -> Result<Identity, FrameError> {
-    let mut reader = Reader(payload);
-    if reader.u16()? != PROTOCOL {
-        return Err(FrameError("another version"));
-    }
-    reader.take(NONCE_BYTES)?;
+/// The front of an identity, which is the same in every protocol so far.
+struct Opening<'a> {
+    protocol: u16,
+    nonce: &'a [u8],
+    cluster: &'a str,
+    id: &'a str,
+}
+
+fn read_opening<'a>(reader: &mut Reader<'a>) -> Result<Opening<'a>, FrameError> {
+    let (protocol, nonce) = (reader.u16()?, reader.take(NONCE_BYTES)?);
     let mut text = || {
         let bytes = usize::from(reader.u16()?);
         let text = std::str::from_utf8(reader.take(bytes)?).map_err(|_| FrameError("a name that is no text"))?;
         let printable = text.bytes().all(|byte| byte.is_ascii_graphic()) && text.len() <= 255;
-        if printable { Ok(text.to_string()) } else { Err(FrameError("a name that cannot be shown")) }
+        if printable { Ok(text) } else { Err(FrameError("a name that cannot be shown")) }
     };
-    let (cluster, id) = (text()?, text()?);
+    Ok(Opening { protocol, nonce, cluster: text()?, id: text()? })
+}
+
+/// An identity, and the bytes behind it.
+fn read_identity(payload: &[u8]) -> Result<(Identity, &[u8]), FrameError> {
+    let mut reader = Reader(payload);
+    let opening = read_opening(&mut reader)?;
+    if opening.protocol != IDENTITY_PROTOCOL {
+        return Err(FrameError("another version"));
+    }
+    let (cluster, id) = (opening.cluster.into(), opening.id.into());
     let (incarnation, view, unix_ms) = (reader.u64()?, reader.u64()?, reader.u64()?);
     let (buckets, cores, target_core) = (reader.u32()?, reader.u16()?, reader.u16()?);
     let redundancy = reader.u8()?;
     let together = u128::from(reader.u64()?) | u128::from(reader.u64()?) << 64;
-    reader.end()?;
-    if cores == 0 {
-        return Err(FrameError("a node without cores"));
+    // Every core keeps a link for each of them.
+    if !(1..=CORES_MAX).contains(&usize::from(cores)) {
+        return Err(FrameError("a number of cores that no node has"));
     }
-    Ok(Identity { cluster, id, incarnation, view, buckets, redundancy, together, cores, unix_ms, target_core })
+    Ok((Identity { cluster, id, incarnation, view, buckets, redundancy, together, cores, unix_ms, target_core }, reader.0))
 }
 
 #[cfg(test)]

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   handshake:  who are you?  -->  frames, in both directions:  stream (bytes to frames)  -->  frame (typed, with checked numbers)
+//!   agreement:  what can both do?
 //! ```
 //!
 //! Sans-io and without items: bytes alone. What a core does with them, with its items beside it, is in `cluster`.
 //!
 //! Lives here: the language of nodes. Not here: decisions about a request (`cluster`), sockets (`runtime::peer_socket`).
 
+pub mod agreement;
 pub mod frame;
 pub mod handshake;
 pub(crate) mod relay;

@@ -9,13 +9,16 @@
 //! ```
 //!
 //! While there is no memory for a large value, or the handler takes no more, the stream is blocked and keeps what has come.
+//! A command or a copy that is longer than this side takes is handled with a `Value::Dropped`, and its bytes are passed over: a node of
+//! protocol 6 does not know our bound.
 //!
 //! Lives here: where a handshake ends, where a frame begins and ends. Not here: what is in them (`handshake`, `frame`), what they mean
 //! (`cluster`), sockets (`runtime`). The simulator moves its bytes through the same streams.
 
 use std::sync::Arc;
 
-use super::frame::{Frame, FrameError, HEAD_BYTES, Head, Horizon};
+use super::agreement::{Agreement, Offer};
+use super::frame::{self, Frame, FrameError, HEAD_BYTES, Head, Horizon, Kind};
 use super::handshake::{Accepting, Connecting, Identity, Local, Progress};
 use crate::arena::{Arena, Body};
 use crate::buffer::Buffer;
@@ -26,6 +29,7 @@ use crate::limits;
 pub struct Stream {
     stage: Stage,
     decoder: Decoder,
+    agreement: Option<Arc<Agreement>>,
     /// What is to be sent.
     pub output: Buffer,
 }
@@ -49,13 +53,44 @@ impl Stream {
         Self::new(Stage::Called(Box::new(Accepting::new(local))), value_bytes_max)
     }
 
+    /// As `called`, for a side that makes an offer.
+    pub fn called_with(local: Local, offer: Arc<Offer>) -> Self {
+        let value_bytes_max = offer.value_bytes_max;
+        Self::new(Stage::Called(Box::new(Accepting::offering(local, Some(offer)))), value_bytes_max)
+    }
+
     fn new(stage: Stage, value_bytes_max: usize) -> Self {
-        Self { stage, decoder: Decoder { pending: Vec::new(), large: None, value_bytes_max }, output: Buffer::default() }
+        let decoder = Decoder { pending: Vec::new(), large: None, value_bytes_max, drops_values: false, dropped_bytes: 0 };
+        Self { stage, decoder, agreement: None, output: Buffer::default() }
     }
 
     /// The connection is made: says hello.
     pub fn call(&mut self, local: Local) {
         self.stage = Stage::Calling(Box::new(Connecting::new(local, &mut self.output.bytes)));
+    }
+
+    /// As `call`, for a side that makes an offer.
+    pub fn call_with(&mut self, local: Local, offer: Arc<Offer>) {
+        self.decoder.value_bytes_max = offer.value_bytes_max;
+        self.stage = Stage::Calling(Box::new(Connecting::offering(local, Some(offer), &mut self.output.bytes)));
+    }
+
+    /// What holds between the two nodes, once the handshake of a side with an offer is over.
+    pub fn agreement(&self) -> Option<&Arc<Agreement>> {
+        self.agreement.as_ref()
+    }
+
+    /// The id that a caller has named in a handshake that has not succeeded. Anybody can name any.
+    pub(crate) fn unproven_caller(&self) -> Option<&str> {
+        if let Stage::Called(accepting) = &self.stage { accepting.caller.as_deref() } else { None }
+    }
+
+    /// Moves what is to be sent behind `output`. A reply that may be too long for a frame of the other side goes in several.
+    pub fn flush(&mut self, output: &mut Buffer) {
+        if let Some(agreement) = self.agreement.as_ref().filter(|_| !self.output.bodies.is_empty()) {
+            frame::cut_replies(&mut self.output, agreement.value_bytes_max().unwrap_or(frame::VALUE_BYTES_SLACK));
+        }
+        output.append(&mut self.output);
     }
 
     /// Whether the handshake is over.
@@ -70,7 +105,10 @@ impl Stream {
 
     /// Whether the other side owes the rest of what it has begun: a handshake, or a frame.
     pub fn is_midway(&self) -> bool {
-        matches!(self.stage, Stage::Called(_)) || self.has_pending() || self.decoder.large.is_some()
+        matches!(self.stage, Stage::Called(_))
+            || self.has_pending()
+            || self.decoder.large.is_some()
+            || self.decoder.dropped_bytes > 0
     }
 
     /// Keeps bytes for later.
@@ -84,18 +122,20 @@ impl Stream {
     /// A sentence why the two do not belong together; for the other side, if it called, it is in the output too.
     pub fn handshake(&mut self, fresh: &[u8]) -> Result<Option<Identity>, String> {
         let (received, output) = (&mut self.decoder.pending, &mut self.output.bytes);
-        let progress = match &mut self.stage {
+        let (progress, agreement) = match &mut self.stage {
             Stage::Silent | Stage::Open => return Ok(None),
             Stage::Calling(connecting) => {
                 received.extend_from_slice(fresh);
-                connecting.feed(received, output)?
+                (connecting.feed(received, output)?, &mut connecting.agreement)
             }
             Stage::Called(accepting) => {
                 received.extend_from_slice(fresh);
-                accepting.feed(received, output)?
+                (accepting.feed(received, output)?, &mut accepting.agreement)
             }
         };
         let Progress::Done(identity) = progress else { return Ok(None) };
+        self.agreement = agreement.take().map(Arc::new);
+        self.decoder.drops_values = self.agreement.is_some();
         self.stage = Stage::Open;
         Ok(Some(identity))
     }
@@ -125,6 +165,10 @@ struct Decoder {
     pending: Vec<u8>,
     large: Option<Large>,
     value_bytes_max: usize,
+    /// A longer command or copy does not end the connection.
+    drops_values: bool,
+    /// Bytes of such a value that are still to come.
+    dropped_bytes: usize,
 }
 
 /// A frame whose large value is on its way.
@@ -166,6 +210,8 @@ impl Decoder {
     ) -> Result<(usize, bool), FrameError> {
         let length = input.len();
         loop {
+            let dropped_bytes = self.dropped_bytes.min(input.len());
+            (input, self.dropped_bytes) = (&input[dropped_bytes..], self.dropped_bytes - dropped_bytes);
             if let Some(large) = &mut self.large {
                 let count = input.len().min(large.head.value_bytes - large.filled);
                 large.body.write(large.filled, &input[..count]);
@@ -179,10 +225,22 @@ impl Decoder {
                 handle(&Frame { head, meta: &meta, value: Value::Body(&body) })?;
             }
             let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok((length - input.len(), false)) };
-            let head = Head::read(head, self.value_bytes_max, horizon)?;
+            let head = Head::read(head, self.value_bytes_max.max(frame::VALUE_BYTES_MAX), horizon)?;
+            let is_dropped = head.value_bytes > self.value_bytes_max;
+            if is_dropped && !(self.drops_values && matches!(head.kind, Kind::Execute | Kind::Put | Kind::Change | Kind::Part))
+            {
+                return Err(FrameError("a frame beyond its bounds"));
+            }
             let Some(meta) = input.get(HEAD_BYTES..HEAD_BYTES + head.meta_bytes) else {
                 return Ok((length - input.len(), false));
             };
+            if is_dropped {
+                if !handle(&Frame { head, meta, value: Value::Dropped { bytes: head.value_bytes } })? {
+                    return Ok((length - input.len(), true));
+                }
+                (input, self.dropped_bytes) = (&input[HEAD_BYTES + head.meta_bytes..], head.value_bytes);
+                continue;
+            }
             if head.value_bytes > limits::INLINE_VALUE_BYTES_MAX {
                 let Some(body) = Body::lease(arena, head.value_bytes) else {
                     arena.want(head.value_bytes + arena.segment_bytes());
@@ -206,7 +264,7 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::frame::{self, Kind, Stamp};
+    use crate::peer::frame::Stamp;
     use crate::peer::handshake::NONCE_BYTES;
     use crate::time::Timestamp;
 

@@ -10,6 +10,7 @@
 //!
 //! Lives here: conversations, handshakes with the machine's randomness. Not here: frames (`crate::peer`), what they mean (`cluster`), sockets (`pump`).
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -24,6 +25,7 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{PeerRequest, Turn};
 use crate::command::Value;
 use crate::limits;
+use crate::peer::agreement::{Agreement, Feature, Offer};
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, MemberVerb, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::relay::{self, Relay};
@@ -41,7 +43,7 @@ pub struct PeerSetup {
     pub known: Arc<KnownAddresses>,
     /// The address that this node calls others from, if it is not the system's choice.
     pub source: Option<IpAddr>,
-    /// Largest value that a frame may carry, in bytes.
+    /// Largest value that a frame may carry by the options, in bytes. Longer ones are taken as far as the memory allows.
     pub value_bytes_max: usize,
     /// Whoever calls from this machine may join where there is no secret.
     pub trusts_loopback: bool,
@@ -49,31 +51,48 @@ pub struct PeerSetup {
 
 /// Addresses of nodes, as their names resolve: who calls from elsewhere is not believed where there is no secret. Read once for each call.
 #[derive(Debug, Default)]
-pub struct KnownAddresses(RwLock<Vec<IpAddr>>);
+pub struct KnownAddresses(RwLock<BTreeMap<String, Vec<IpAddr>>>);
 
 impl KnownAddresses {
-    /// The addresses among these names; for the others, `add` comes.
+    /// The addresses among these names; for the others, `resolved` comes.
     pub fn of<'a>(names: impl Iterator<Item = &'a str>) -> Self {
         let known = Self::default();
-        names.filter_map(|name| name.parse::<SocketAddr>().ok()).for_each(|address| known.add(address.ip()));
+        names.for_each(|name| known.resolved(name, name.parse().ok().map(|address: SocketAddr| address.ip())));
         known
     }
 
     /// Whether a node has this address.
     pub fn has(&self, address: IpAddr) -> bool {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).contains(&address.to_canonical())
+        let names = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        names.values().any(|addresses| addresses.contains(&address.to_canonical()))
     }
 
-    /// A name has resolved to it.
+    /// A node has this address, which stands for its name too.
     pub fn add(&self, address: IpAddr) {
-        let address = address.to_canonical();
-        if !self.has(address) {
-            self.0.write().unwrap_or_else(PoisonError::into_inner).push(address);
+        self.resolved(&address.to_string(), [address]);
+    }
+
+    /// A name has resolved to these addresses, and has no others any more. With none it keeps its former ones: the name server may be away.
+    pub fn resolved(&self, name: &str, addresses: impl IntoIterator<Item = IpAddr>) {
+        let addresses: Vec<IpAddr> = addresses.into_iter().map(|address| address.to_canonical()).collect();
+        if !addresses.is_empty() {
+            self.0.write().unwrap_or_else(PoisonError::into_inner).insert(name.into(), addresses);
         }
+    }
+
+    /// Forgets the names of nodes that are no members any more: a stranger may get their addresses next.
+    pub fn retain(&self, is_member: impl Fn(&str) -> bool) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).retain(|name, _| is_member(name));
     }
 }
 
 impl PeerSetup {
+    /// Copies may be as long as any `--max_item_size` that this memory allows, so that the option can change one node at a time.
+    fn offer(&self, context: &Context) -> Arc<Offer> {
+        let by_memory = (context.arena.limit_bytes() / 2 + frame::VALUE_BYTES_SLACK).min(frame::VALUE_BYTES_MAX);
+        Arc::new(Offer::new(context.protocol.registry, self.value_bytes_max.max(by_memory)))
+    }
+
     fn local(&self, context: &Context, target_core: u16, is_known: bool) -> Result<Local, String> {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).map_err(|error| format!("the system gives no random numbers: {error}."))?;
@@ -94,7 +113,10 @@ pub struct Peer {
 
 enum Side {
     /// Accepted; who it is is not known yet.
-    Called,
+    Called {
+        /// It calls from an address that a member may have.
+        is_known: bool,
+    },
     /// Accepted, and known.
     Inbound {
         identity: Box<Identity>,
@@ -119,12 +141,8 @@ impl Peer {
         let is_here = |caller: IpAddr| setup.trusts_loopback && caller.to_canonical().is_loopback();
         let is_known = caller.is_some_and(|caller| setup.known.has(caller) || is_here(caller));
         let local = setup.local(context, context.shard.id.0, is_known)?;
-        Ok(Self {
-            side: Side::Called,
-            stream: Stream::called(local, setup.value_bytes_max),
-            relay: Relay::default(),
-            is_ending: false,
-        })
+        let stream = Stream::called_with(local, setup.offer(context));
+        Ok(Self { side: Side::Called { is_known }, stream, relay: Relay::default(), is_ending: false })
     }
 
     /// The conversation of a link that is being made.
@@ -144,7 +162,7 @@ impl Peer {
     pub fn connected(&mut self, setup: &PeerSetup, context: &Context) -> Result<(), String> {
         let Side::Calling(link) = self.side else { return Ok(()) };
         let target = context.shard.cluster.as_ref().map_or(0, |cluster| cluster.links.link(link).core);
-        self.stream.call(setup.local(context, target, true)?);
+        self.stream.call_with(setup.local(context, target, true)?, setup.offer(context));
         Ok(())
     }
 
@@ -152,13 +170,13 @@ impl Peer {
     pub fn link(&self) -> Option<LinkId> {
         match self.side {
             Side::Calling(link) | Side::Outbound(link) => Some(link),
-            Side::Called | Side::Inbound { .. } | Side::Ended => None,
+            Side::Called { .. } | Side::Inbound { .. } | Side::Ended => None,
         }
     }
 
     /// Whether a node has made this connection, or is about to.
     pub fn is_inbound(&self) -> bool {
-        matches!(self.side, Side::Called | Side::Inbound { .. })
+        matches!(self.side, Side::Called { .. } | Side::Inbound { .. })
     }
 
     /// The core that an accepted conversation is for, once it is known.
@@ -176,7 +194,7 @@ impl Peer {
             && *elsewhere == Some(context.shard.id)
         {
             *elsewhere = None;
-            *node = context.turn().and_then(|mut turn| turn.handle_inbound(identity));
+            *node = context.turn().and_then(|mut turn| admit(&mut turn, identity, self.stream.agreement()));
         }
     }
 
@@ -213,7 +231,7 @@ impl Peer {
     }
 
     fn handle(&mut self, at: (u32, u32), mut fresh: &[u8], setup: &PeerSetup, context: &mut Context) -> Result<bool, String> {
-        if matches!(self.side, Side::Called | Side::Calling(_)) {
+        if matches!(self.side, Side::Called { .. } | Side::Calling(_)) {
             let Some(identity) = self.stream.handshake(fresh)? else { return Ok(false) };
             self.opened(identity, setup, context)?;
             fresh = &[];
@@ -225,7 +243,7 @@ impl Peer {
                 Ok(false)
             }
             Side::Inbound { .. } | Side::Outbound(_) => self.frames(at, fresh, context),
-            Side::Called | Side::Calling(_) | Side::Ended => Ok(false),
+            Side::Called { .. } | Side::Calling(_) | Side::Ended => Ok(false),
         }
     }
 
@@ -236,11 +254,14 @@ impl Peer {
             self.side = Side::Outbound(link);
             if let Some(mut turn) = context.turn() {
                 tell_of_return(&turn, link);
+                if let Some(agreement) = self.stream.agreement() {
+                    turn.cluster.links.handle_link_agreement(link, &identity, agreement);
+                }
                 turn.handle_link_up(link, &identity);
             }
             return Ok(());
         }
-        let node = context.turn().and_then(|mut turn| turn.handle_inbound(&identity));
+        let node = context.turn().and_then(|mut turn| admit(&mut turn, &identity, self.stream.agreement()));
         warn_of_view(&identity, context);
         let core = ShardId(identity.target_core);
         let elsewhere = (core.0 < setup.identity.cores && core != context.shard.id).then_some(core);
@@ -252,6 +273,7 @@ impl Peer {
         let Self { side, stream, relay, .. } = self;
         let Context { shard, arena, now, at, mesh, members, facts, .. } = context;
         let core = shard.id;
+        let agreement = stream.agreement().filter(|_| matches!(side, Side::Inbound { node: None, .. })).cloned();
         let Some(mut turn) = shard.turn(*now, *at) else {
             // A lone node may be asked to let others in. What they ask its cores waits until it has: a matter of milliseconds.
             let result = stream.frames(fresh, (arena, Horizon::at(*now)), &mut |frame, output| match side {
@@ -277,7 +299,7 @@ impl Peer {
                 Side::Inbound { identity, node, .. } => {
                     if node.is_none() {
                         // A later view may have it.
-                        *node = turn.handle_inbound(identity);
+                        *node = admit(&mut turn, identity, agreement.as_ref());
                     }
                     let deadline = frame.head.deadline(turn.at);
                     let from = PeerRequest {
@@ -318,10 +340,23 @@ impl Peer {
     }
 
     fn end(&mut self, why: &str, context: &mut Context) {
-        let link = self.link();
-        self.side = Side::Ended;
-        match (link, context.turn()) {
-            (Some(link), Some(mut turn)) => lose_link(&mut turn, link, why, false),
+        match (std::mem::replace(&mut self.side, Side::Ended), context.turn()) {
+            (Side::Outbound(link), Some(mut turn)) => lose_link(&mut turn, link, why, false),
+            (Side::Calling(link), Some(mut turn)) => {
+                lose_link(&mut turn, link, why, false);
+                let node = turn.cluster.links.link(link).node;
+                note_refusal(&mut turn, node, why);
+            }
+            (Side::Called { is_known: true }, Some(mut turn)) => {
+                let node = self.stream.unproven_caller().and_then(|id| turn.cluster.view.peer_with_id(id));
+                // A member that is refused calls again and again.
+                if node.is_none_or(|node| turn.cluster.links.refusal(node).is_none()) {
+                    log::warn!("a node was refused: {why}");
+                }
+                if let Some(node) = node {
+                    note_refusal(&mut turn, node, why);
+                }
+            }
             _ => log::warn!("a node was refused: {why}"),
         }
     }
@@ -332,7 +367,7 @@ impl Peer {
             return true;
         }
         let Some(turn) = context.turn() else { return true };
-        let can_pull = true;
+        let can_pull = self.stream.agreement().is_some_and(|agreement| agreement.has(Feature::PulledReplies));
         let output = &mut self.stream.output;
         if let Side::Outbound(link) = self.side {
             self.relay.pull(turn.stamp(), output);
@@ -345,7 +380,7 @@ impl Peer {
 
     /// Moves what is to be sent to `output`.
     pub fn flush(&mut self, context: &mut Context, output: &mut Buffer) {
-        output.append(&mut self.stream.output);
+        self.stream.flush(output);
         match (&self.side, context.turn()) {
             (Side::Outbound(link), Some(mut turn)) => turn.take_frames(*link, output),
             // A control plane that asks something is no link, and closes when it has its answer.
@@ -376,6 +411,26 @@ fn on_relayed(
     turn.handle_response(link, &Frame { head: frame.head, meta: b"", value: Value::Body(&body) })
 }
 
+/// Tells a core of a node that has called. Returns its id there, if it is a member.
+fn admit(turn: &mut Turn<'_>, identity: &Identity, agreement: Option<&Arc<Agreement>>) -> Option<PeerId> {
+    let node = turn.handle_inbound(identity)?;
+    // A control plane calls no core, and makes no offer whatever its release.
+    if let Some(agreement) = agreement.filter(|_| identity.target_core == turn.core.0) {
+        turn.cluster.links.handle_agreement(node, identity, agreement);
+    }
+    Some(node)
+}
+
+/// Keeps why a handshake with another member was refused, in a sentence that names the member.
+fn note_refusal(turn: &mut Turn<'_>, node: PeerId, why: &str) {
+    let view = &turn.cluster.view;
+    if node != view.me && view.has(node) {
+        let id = view.id_of(node).as_str();
+        let why = if why.contains(id) { why.into() } else { format!("{id}: {why}") };
+        turn.cluster.links.handle_refusal(node, &why, turn.at);
+    }
+}
+
 /// Gives a question about the ring to the control plane, which answers later.
 fn ask_members(
     frame: &Frame<'_>,
@@ -393,17 +448,21 @@ fn ask_members(
     let is_of_node =
         matches!(MemberVerb::of(verb), Some(MemberVerb::Facts | MemberVerb::Copy | MemberVerb::Messages | MemberVerb::Keys));
     let asked = if is_of_node { facts } else { members };
-    if asked.is_none_or(|asked| asked.try_send(request).is_err()) {
-        frame::write(output, (Kind::Told, 0, 0, id), Stamp::default(), Value::Bytes(EXPLICIT), |meta| {
-            meta.push(ToldCode::Refused as u8);
-        });
-    }
+    let why = match asked.map(|asked| asked.try_send(request)) {
+        Some(Ok(())) => return Ok(()),
+        Some(Err(_)) => BUSY,
+        None => EXPLICIT,
+    };
+    frame::write(output, (Kind::Told, 0, 0, id), Stamp::default(), Value::Bytes(why.as_bytes()), |meta| {
+        meta.push(ToldCode::Refused as u8);
+    });
     Ok(())
 }
 
+/// What a node says whose control plane takes no more questions now.
+const BUSY: &str = "it is busy; ask again";
 /// What a node says that has no member table.
-const EXPLICIT: &[u8] =
-    b"its ring is an explicit list of nodes (--ringnode), or none: start it without, or with --join, to change the ring \
+pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ringnode), or none: start it without, or with --join, to change the ring \
       while it runs; the admin page and `stats ring` show it as it is";
 
 /// A link could not be made, or is lost: says so once for each reason, unless `quiet`.

@@ -13,6 +13,9 @@ use crate::time::Exptime;
 
 /// Bytes of a framing that travels: see `protocol::Head::to_bytes`.
 pub const FRAMING_BYTES: usize = 8;
+/// First byte of a `Verb::Call`.
+const VERB_CALL: u8 = 7;
+
 /// What an `Execute` says.
 #[derive(Clone, Copy, Debug)]
 pub struct Execute<'a> {
@@ -61,6 +64,19 @@ pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>,
         bytes => Value::Dropped { bytes: usize::try_from(bytes - 1).unwrap_or(usize::MAX) },
     };
     Ok(Execute { command: Command { key, verb, value }, framing, words })
+}
+
+/// The call in the meta of an `Execute`, if its verb is one.
+#[inline]
+pub(crate) fn call_of(meta: &[u8]) -> Option<Call> {
+    read_call(&mut Reader(meta.strip_prefix(&[VERB_CALL])?)).ok()
+}
+
+/// Gives the call in the meta of an `Execute` another number.
+pub(crate) fn renumber_call(meta: &mut [u8], number: u16) {
+    if let [VERB_CALL, _, low, high, ..] = meta {
+        [*low, *high] = number.to_le_bytes();
+    }
 }
 
 fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
@@ -112,8 +128,8 @@ fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
         }
         Verb::Inspect => output.push(6),
         Verb::Call(call) => {
-            output
-                .extend_from_slice(&[7, bits(&[call.writes, call.is_resp3, call.has_more_keys, call.is_line, call.may_wait])]);
+            let flags = bits(&[call.writes, call.is_resp3, call.has_more_keys, call.is_line, call.may_wait]);
+            output.extend_from_slice(&[VERB_CALL, flags]);
             output.extend_from_slice(&call.number.to_le_bytes());
             output.push(call.database);
         }
@@ -176,7 +192,7 @@ fn read_verb(reader: &mut Reader<'_>) -> Result<Verb, FrameError> {
         }
         5 => Verb::Touch(reader.exptime()?.unwrap_or_default()),
         6 => Verb::Inspect,
-        7 => Verb::Call(read_call(reader)?),
+        VERB_CALL => Verb::Call(read_call(reader)?),
         _ => return Err(FrameError("an unknown verb")),
     })
 }

@@ -37,6 +37,7 @@ use crate::version::Version;
 
 pub use batch::{BATCH_COUNT_MAX, Element, OpenBatch, OpenReplies, element_bytes, read_element, read_reply};
 pub use commands::{Execute, FRAMING_BYTES, read_execute, write_execute};
+pub(crate) use commands::{call_of, renumber_call};
 pub use copies::{
     COPIES_COUNT_MAX, Copies, PART_BYTES, PART_FIRST, PART_LAST, SMALL_VALUE_BYTES_MAX, part_uses, read_change, read_copy,
     read_part, refused_copies, write_change, write_part,
@@ -52,9 +53,12 @@ pub const HEAD_BYTES: usize = 44;
 pub const VALUE_BYTES_SLACK: usize = CHANGES_BYTES_MAX + (16 << 10);
 
 /// Longest value of a frame where items are as long as this: a change of a hash has a field and its value.
-pub fn value_bytes_max(item_bytes_max: u32) -> usize {
+pub const fn value_bytes_max(item_bytes_max: u32) -> usize {
     2 * item_bytes_max as usize + VALUE_BYTES_SLACK
 }
+
+/// Longest value of a frame whatever the options of its sender.
+pub(crate) const VALUE_BYTES_MAX: usize = value_bytes_max(crate::limits::ITEM_BYTES_MAX as u32);
 
 /// Declares every kind of frame once, with its byte.
 macro_rules! kinds {
@@ -206,6 +210,13 @@ pub const FLAG_DROPPED: u8 = 64;
 pub const FLAG_APART: u8 = 128;
 /// Of a `Reply`: another frame with the rest follows.
 pub const FLAG_MORE: u8 = 128;
+/// Of a `PutDone` that says `Busy`: the node is full and may not evict, so to wait is of no use. Nodes of protocol 6 neither set nor read it.
+pub const FLAG_FULL: u8 = 1;
+
+/// Whether the response to a copy says that its node is full: see [`FLAG_FULL`].
+pub fn is_full(response: &Frame<'_>) -> bool {
+    response.head.kind == Kind::PutDone && response.head.flags & FLAG_FULL != 0
+}
 
 /// Milliseconds of one unit of `Head::life`.
 pub const LIFE_UNIT_MS: u64 = 2;
@@ -430,6 +441,34 @@ pub fn write_reply(output: &mut Buffer, id: u32, stamp: Stamp, reply: &mut Buffe
 /// The id in the head with which these bytes end.
 pub(super) fn id_of_last(bytes: &[u8]) -> Option<u32> {
     Reader(&bytes.last_chunk::<HEAD_BYTES>()?[12..]).u32().ok()
+}
+
+/// Writes every `Reply` among these whole frames anew, in pieces, whose value is longer than `value_bytes_max`. Copies all of them if there
+/// may be one.
+pub(super) fn cut_replies(frames: &mut Buffer, value_bytes_max: usize) {
+    // A reply has the key and some words beside its value.
+    if frames.bodies.iter().all(|inset| inset.len() + INLINE_VALUE_BYTES_MAX <= value_bytes_max) {
+        return;
+    }
+    let bytes = frames.flatten();
+    frames.clear();
+    let mut rest = &bytes[..];
+    while let Some(Ok(head)) = rest.first_chunk().map(|head| Head::read(head, usize::MAX, Horizon(Version::MAX)))
+        && let Some((frame, behind)) = rest.split_at_checked(head.frame_bytes())
+    {
+        rest = behind;
+        if head.kind != Kind::Reply || head.value_bytes <= value_bytes_max {
+            frames.put(frame);
+            continue;
+        }
+        let mut pieces = frame[HEAD_BYTES + head.meta_bytes..].chunks(INLINE_VALUE_BYTES_MAX).peekable();
+        while let Some(piece) = pieces.next() {
+            let flags = if pieces.peek().is_some() { FLAG_MORE } else { head.flags };
+            Head { meta_bytes: 0, value_bytes: piece.len(), flags, ..head }.write(&mut frames.bytes);
+            frames.put(piece);
+        }
+    }
+    frames.put(rest);
 }
 
 /// Writes the meta of a `Put`, or of a `Found` that found something.

@@ -1,0 +1,253 @@
+//! What two nodes must agree on: each makes an offer in the handshake, and both keep to the lesser of the two.
+//!
+//! ```text
+//!   offer:   protocol u16 | oldest protocol u16 | release | features u64 | longest value u32 | tables' bytes u32 | tables | ..
+//!   tables:  count u16 | (kind u8, name of a type).. | count u16 | (arity i8, name of a command)..       text: bytes u8 | that many
+//!
+//!   protocol       the lesser of both                features    those that both have
+//!   longest value  each side keeps to the other's    commands    sent by the receiver's number, if it has the name and takes the words
+//!   types          one kind has one name; a node keeps copies of a kind that it does not know as bytes
+//! ```
+//!
+//! A later release appends to the offer; readers pass over bytes and features that they do not know. A node of protocol 6 makes no
+//! offer: `protocol_6` stands for it.
+//!
+//! Lives here: offers, and the agreement of two. Not here: when they travel (`handshake`), what a core does about a command or a value
+//! that another node cannot take (`cluster::mixed`, `cluster::parts`).
+
+pub mod protocol_6;
+
+use super::frame::{FrameError, Reader};
+use crate::call::words::with_words;
+use crate::call::{Kind, Registry, batch};
+use crate::command::Call;
+
+/// The newest protocol that this release speaks. It rises with every change of released bytes between nodes.
+pub const PROTOCOL: u16 = 7;
+/// The oldest one.
+pub const PROTOCOL_MIN: u16 = 6;
+/// Longest offer, in bytes: some 4,000 commands. The built-in ones take 3 KiB.
+pub(super) const OFFER_BYTES_MAX: usize = 64 << 10;
+
+/// An ability that a node uses only towards nodes that have it too. The number is its bit in an offer, for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// A long reply is sent piece by piece, as its receiver asks for more.
+    PulledReplies = 0,
+    /// A coordinator holds keys for a command on keys of several nodes.
+    HeldKeys = 1,
+}
+
+/// The features of this release.
+const FEATURES: u64 = 1 << Feature::PulledReplies as u8 | 1 << Feature::HeldKeys as u8;
+
+/// What this node can do, as it tells others.
+#[derive(Clone, Debug)]
+pub struct Offer {
+    /// The version of the program.
+    pub release: &'static str,
+    /// The protocols that it speaks.
+    pub protocols: std::ops::RangeInclusive<u16>,
+    /// A bit for each [`Feature`].
+    pub features: u64,
+    /// Longest value of a frame that it takes, in bytes.
+    pub value_bytes_max: usize,
+    registry: &'static Registry,
+    /// Types and commands as they travel: equal tables are told by one comparison.
+    tables: Vec<u8>,
+}
+
+impl Offer {
+    /// Of this release, with these commands and types.
+    pub fn new(registry: &'static Registry, value_bytes_max: usize) -> Self {
+        let mut tables = Vec::new();
+        write_table(registry.types().iter().map(|row| (row.kind.0, row.name)), &mut tables);
+        write_table(registry.specs().iter().map(|spec| (spec.arity as u8, spec.name)), &mut tables);
+        let (release, protocols) = (env!("CARGO_PKG_VERSION"), PROTOCOL_MIN..=PROTOCOL);
+        Self { release, protocols, features: FEATURES, value_bytes_max, registry, tables }
+    }
+
+    pub(super) fn write(&self, output: &mut Vec<u8>) {
+        output.extend_from_slice(&self.protocols.end().to_le_bytes());
+        output.extend_from_slice(&self.protocols.start().to_le_bytes());
+        write_text(self.release, output);
+        output.extend_from_slice(&self.features.to_le_bytes());
+        output.extend_from_slice(&u32::try_from(self.value_bytes_max).unwrap_or(u32::MAX).to_le_bytes());
+        output.extend_from_slice(&(self.tables.len() as u32).to_le_bytes());
+        output.extend_from_slice(&self.tables);
+    }
+
+    /// The agreement with a node that has sent these bytes; none are those of protocol 6. The ids are for the sentence.
+    ///
+    /// # Errors
+    /// A sentence why the two cannot live in one ring.
+    pub(super) fn agree(&self, offered: &[u8], (own_id, peer_id): (&str, &str)) -> Result<Agreement, String> {
+        let peer = match offered {
+            [] => PeerOffer::of_protocol_6(),
+            _ => PeerOffer::read(offered, &self.tables)
+                .map_err(|garbled| format!("the offer of {peer_id} cannot be read ({}); check its program.", garbled.0))?,
+        };
+        let protocol = peer.protocol.min(*self.protocols.end());
+        if protocol < peer.protocol_min.max(*self.protocols.start()) {
+            return Err(format!(
+                "{peer_id} runs pbcache {} and {own_id} runs {}, which have no peer protocol in common; upgrade by way of a \
+                 release between them.",
+                peer.release, self.release
+            ));
+        }
+        for &(name, kind) in &peer.types {
+            if let Some(own) = self.registry.type_of(Kind(kind)).filter(|own| own.name != name) {
+                return Err(format!(
+                    "values of kind {kind} are of the type {} at {own_id} and of the type {name} at {peer_id}; give each type a \
+                     kind of its own.",
+                    own.name
+                ));
+            }
+        }
+        Ok(Agreement {
+            protocol,
+            release: peer.release.into(),
+            features: self.features & peer.features,
+            value_bytes_max: peer.value_bytes_max,
+            registry: self.registry,
+            rows: peer.commands.map(|commands| rows_of(self.registry, &commands)),
+        })
+    }
+}
+
+/// The offer of another node.
+struct PeerOffer<'a> {
+    protocol: u16,
+    protocol_min: u16,
+    release: &'a str,
+    features: u64,
+    value_bytes_max: Option<usize>,
+    types: Vec<(&'a str, u8)>,
+    /// `None` where its tables are those of this node.
+    commands: Option<Vec<(&'a str, i8)>>,
+}
+
+impl<'a> PeerOffer<'a> {
+    fn of_protocol_6() -> Self {
+        let (release, commands) = (protocol_6::RELEASE, Some(protocol_6::COMMANDS.to_vec()));
+        Self { protocol: 6, protocol_min: 6, release, features: 0, value_bytes_max: None, types: Vec::new(), commands }
+    }
+
+    fn read(bytes: &'a [u8], own_tables: &[u8]) -> Result<Self, FrameError> {
+        let mut reader = Reader(bytes);
+        let (protocol, protocol_min, release) = (reader.u16()?, reader.u16()?, read_text(&mut reader)?);
+        let (features, value_bytes_max, tables_bytes) = (reader.u64()?, Some(reader.u32()? as usize), reader.u32()?);
+        let mut tables = Reader(reader.take(tables_bytes as usize)?);
+        let mut offer = Self { protocol, protocol_min, release, features, value_bytes_max, types: Vec::new(), commands: None };
+        if tables.0 != own_tables {
+            offer.types = read_table(&mut tables, |kind| kind)?;
+            offer.commands = Some(read_table(&mut tables, |arity| arity as i8)?);
+        }
+        Ok(offer)
+    }
+}
+
+/// What holds between this node and one life of another one.
+#[derive(Debug)]
+pub struct Agreement {
+    protocol: u16,
+    release: Box<str>,
+    features: u64,
+    value_bytes_max: Option<usize>,
+    registry: &'static Registry,
+    /// The other node's row of each of our commands, by our number. `None` where the tables are equal.
+    rows: Option<Box<[Option<Row>]>>,
+}
+
+/// A command in the table of another node.
+#[derive(Clone, Copy, Debug)]
+struct Row {
+    number: u16,
+    arity: i8,
+}
+
+impl Agreement {
+    /// The protocol that both speak.
+    pub fn protocol(&self) -> u16 {
+        self.protocol
+    }
+
+    /// The release of the other node.
+    pub fn release(&self) -> &str {
+        &self.release
+    }
+
+    /// Whether both have a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features >> feature as u8 & 1 == 1
+    }
+
+    /// Whether both have a command of this name, such as `hset` or `object|encoding`.
+    pub fn has_command(&self, name: &str) -> bool {
+        self.registry.find(name).is_some_and(|number| self.rows.as_ref().is_none_or(|rows| rows[usize::from(number)].is_some()))
+    }
+
+    /// Longest value of a frame that the other node takes, in bytes. Protocol 6 does not tell.
+    pub fn value_bytes_max(&self) -> Option<usize> {
+        self.value_bytes_max
+    }
+
+    /// Whether every command has the same number and arity on both nodes.
+    #[inline]
+    pub(crate) fn has_equal_tables(&self) -> bool {
+        self.rows.is_none()
+    }
+
+    /// The other node's number of a call. `None` if that node lacks the command, or does not take so many words with it; of a transaction,
+    /// if that holds for any of its commands.
+    pub(crate) fn number_of(&self, call: Call, words: &[u8]) -> Option<u16> {
+        let Some(rows) = &self.rows else { return Some(call.number) };
+        let number_of = |call: Call, words: &[u8]| {
+            let row = (*rows.get(usize::from(call.number))?)?;
+            with_words(words, call.is_line, |words| batch::fits_arity(row.arity, words.len())).then_some(row.number)
+        };
+        match call.number {
+            Call::EXEC => batch::calls(words).all(|(call, words)| number_of(call, words).is_some()).then_some(Call::EXEC),
+            _ => number_of(call, words),
+        }
+    }
+}
+
+/// Where another node has each command of a registry.
+fn rows_of(registry: &Registry, commands: &[(&str, i8)]) -> Box<[Option<Row>]> {
+    let mut rows = vec![None; registry.specs().len()];
+    for (number, &(name, arity)) in (0..Call::EXEC).zip(commands) {
+        if let Some(own) = registry.find(name) {
+            rows[usize::from(own)] = Some(Row { number, arity });
+        }
+    }
+    rows.into()
+}
+
+fn write_table<'a>(rows: impl ExactSizeIterator<Item = (u8, &'a str)>, output: &mut Vec<u8>) {
+    output.extend_from_slice(&(rows.len() as u16).to_le_bytes());
+    for (byte, name) in rows {
+        output.push(byte);
+        write_text(name, output);
+    }
+}
+
+fn read_table<'a, T>(reader: &mut Reader<'a>, meaning: fn(u8) -> T) -> Result<Vec<(&'a str, T)>, FrameError> {
+    let count = reader.u16()?;
+    let read_row = |_| reader.u8().and_then(|byte| Ok((read_text(reader)?, meaning(byte))));
+    (0..count).map(read_row).collect()
+}
+
+/// A text too long for its length travels as an empty one, which is the name of nothing.
+fn write_text(text: &str, output: &mut Vec<u8>) {
+    let length = u8::try_from(text.len()).unwrap_or(0);
+    output.push(length);
+    output.extend_from_slice(&text.as_bytes()[..usize::from(length)]);
+}
+
+fn read_text<'a>(reader: &mut Reader<'a>) -> Result<&'a str, FrameError> {
+    let length = usize::from(reader.u8()?);
+    let text = std::str::from_utf8(reader.take(length)?).ok();
+    text.filter(|text| !text.contains(char::is_control)).ok_or(FrameError("a name that cannot be shown"))
+}
