@@ -18,7 +18,8 @@
 
 use super::Engine;
 use super::eviction::Need;
-use super::execute::{Form, Refusal};
+use super::execute::Refusal;
+use super::put::Form;
 use super::segment::Queue;
 use super::write::Write;
 use crate::arena::PAGE_BYTES;

@@ -1,0 +1,339 @@
+//! How an item is written to the log and entered in the index.
+//!
+//! ```text
+//!   find -> decide -> put -+-- same length, same TTL group: over the old bytes
+//!                          +-- else: behind the last record of its queue and group; the old one is dead
+//! ```
+//!
+//! Lives here: `put`, and the form that a value takes. Not here: the verbs (`execute`), bytes of a record (`item`).
+
+use std::sync::Arc;
+
+use super::Engine;
+use super::eviction::Need;
+use super::execute::{Refusal, TRIES_MAX};
+use super::index::{Ghost, Slot};
+use super::item::{EXTENT_ID_BYTES, Room, Shape, Stamp, TypeField};
+use super::segment::{self, Location, Queue};
+use super::write::{Source, Write};
+use crate::arena::{Body, PAGE_BYTES, pages_bytes};
+use crate::command::Value;
+use crate::limits;
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// Where the value of a record goes.
+pub(super) enum Form {
+    /// Into the record.
+    Record,
+    /// Into so many pages, and what is behind them into the record.
+    Pages(usize),
+    /// Into memory of its own, where it lies already.
+    Body(Arc<Body>),
+    /// Into an extent, as the structure that it is. So many bytes.
+    Large(usize),
+}
+
+impl Engine {
+    /// Length of the value that a write leaves.
+    pub(super) fn source_bytes(&self, write: &Write<'_>) -> usize {
+        match write.source {
+            Source::New(value) => value.len(),
+            Source::Large(_) => EXTENT_ID_BYTES,
+            Source::Append(value) | Source::Prepend(value) => {
+                value.len() + write.found.map_or(0, |found| self.log.value(self.log.record(found.location)).len())
+            }
+        }
+    }
+
+    /// `put` of an item that is not there: nothing needs to be looked at again.
+    pub(super) fn put_absent(&mut self, write: &Write<'_>, now: Timestamp) -> Result<Version, Refusal> {
+        for _ in 0..TRIES_MAX {
+            match self.put(write, now) {
+                Err(Refusal::Again) => {}
+                result => return result,
+            }
+        }
+        Err(Refusal::Busy)
+    }
+
+    /// Writes an item. On success its version; on a refusal nothing changed, but others may have been evicted.
+    pub(super) fn put(&mut self, write: &Write<'_>, now: Timestamp) -> Result<Version, Refusal> {
+        let value_bytes = self.source_bytes(write);
+        let mut shape = Shape {
+            key_bytes: write.key.len(),
+            value_bytes,
+            client_flags: write.client_flags,
+            cas_override: write.cas_override,
+            extended: false,
+            tombstone: write.tombstone,
+            type_field: TypeField::new(write.typing, write.key.len()),
+        };
+        if value_bytes <= limits::COPIED_VALUE_BYTES_MAX
+            && let Some(joined) = self.joined(write, &shape)
+        {
+            return self.put(&Write { source: Source::New(Value::Bytes(&joined)), ..*write }, now);
+        }
+        let form = self.form_of(write, &mut shape, now)?;
+        // What changes once changes again.
+        if matches!(form, Form::Record) && write.found.is_some() {
+            shape = self.with_room(shape, write.typing.kind, Room::Behind);
+        }
+        let group = self.log.group_of(write.expiry, now.seconds());
+        if matches!(form, Form::Record) && self.fits_over(write, &shape, group) {
+            return Ok(self.put_over(write, &shape, now));
+        }
+        let pages = if let Form::Pages(count) = form { count } else { 0 };
+        let more_bytes = self.more_bytes(write, &form);
+        let need = Need { queue: self.queue_for(write), group, record_bytes: shape.record_bytes(), pages, more_bytes };
+        if !self.has_room(&need) {
+            self.make_room(&need, now)?;
+            return Err(Refusal::Again);
+        }
+        if write.found.is_none() && self.tombstones > 0 {
+            self.clear_tombstone(write.hash, write.key);
+        }
+        self.count_tombstone(write, &shape);
+        let version = self.version_of(write, now);
+        let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
+        let target = self.place_for(write, &need, version);
+        shape.write(self.log.bytes_mut(target, shape.record_bytes()), write.key, stamp);
+        self.write_value(write, form, &shape, (target, need.queue));
+        self.link(write, target);
+        Ok(version)
+    }
+
+    /// Where the value of a write goes. A record that does not hold it takes what stands for it.
+    fn form_of(&mut self, write: &Write<'_>, shape: &mut Shape, now: Timestamp) -> Result<Form, Refusal> {
+        if let Source::Large(bytes) = write.source {
+            shape.extended = true;
+            return Ok(Form::Large(bytes));
+        }
+        // A long key alone is no reason for an extent, which would have no pages.
+        if shape.record_bytes() <= self.log.record_bytes_max() || shape.value_bytes < PAGE_BYTES {
+            return Ok(Form::Record);
+        }
+        let value_bytes = std::mem::replace(&mut shape.value_bytes, EXTENT_ID_BYTES);
+        shape.extended = true;
+        if value_bytes <= limits::COPIED_VALUE_BYTES_MAX {
+            let pages = value_bytes / PAGE_BYTES;
+            shape.value_bytes += pages_bytes(value_bytes);
+            return Ok(Form::Pages(pages));
+        }
+        Ok(Form::Body(self.body_of(write, value_bytes, now)?))
+    }
+
+    /// The old value and the new one in one piece, where one of them is not in a record or both would not fit one. Rare enough for the
+    /// heap.
+    fn joined(&self, write: &Write<'_>, shape: &Shape) -> Option<Vec<u8>> {
+        let found = write.found.filter(|_| !matches!(write.source, Source::New(_) | Source::Large(_)))?;
+        let record = self.log.record(found.location);
+        if !record.is_extended() && shape.record_bytes() <= self.log.record_bytes_max() {
+            return None;
+        }
+        let mut joined = Vec::with_capacity(shape.value_bytes);
+        for piece in self.pieces(write).into_iter().flatten() {
+            piece.each_slice(|slice| joined.extend_from_slice(slice));
+        }
+        Some(joined)
+    }
+
+    /// What a write leaves, in order.
+    fn pieces<'a>(&'a self, write: &Write<'a>) -> [Option<Value<'a>>; 2] {
+        let old = write.found.map(|found| self.log.value(self.log.record(found.location)));
+        match write.source {
+            Source::New(value) => [Some(value), None],
+            Source::Large(_) => [None, None],
+            Source::Append(value) => [old, Some(value)],
+            Source::Prepend(value) => [Some(value), old],
+        }
+    }
+
+    /// Writes the value of a record just appended.
+    fn write_value(&mut self, write: &Write<'_>, form: Form, shape: &Shape, (target, queue): (Location, Queue)) {
+        match (form, write.source) {
+            (Form::Record, _) => self.fill(write, shape, target),
+            (Form::Pages(count), Source::New(value)) => {
+                let id = self.log.add_pages(count as u32, queue, target);
+                self.log.write_pages(value, id, target, shape.value_offset());
+            }
+            (Form::Pages(_), _) => unreachable!("joined before"),
+            (Form::Large(bytes), _) => {
+                let Some(large) = self.given.take() else { unreachable!("a structure is given before it is written") };
+                let id = self.log.add_large(large, bytes, queue, target);
+                let record = self.log.bytes_mut(target, shape.record_bytes());
+                record[shape.value_offset()..][..EXTENT_ID_BYTES].copy_from_slice(&id.to_le_bytes());
+            }
+            (Form::Body(body), _) => {
+                let id = self.log.add_body(body, queue, target);
+                let record = self.log.bytes_mut(target, shape.record_bytes());
+                record[shape.value_offset()..][..EXTENT_ID_BYTES].copy_from_slice(&id.to_le_bytes());
+            }
+        }
+    }
+
+    fn count_tombstone(&mut self, write: &Write<'_>, shape: &Shape) {
+        if write.tombstone {
+            self.tombstones += 1;
+            self.tombstone_bytes += shape.record_bytes();
+        }
+    }
+
+    pub(super) fn version_of(&mut self, write: &Write<'_>, now: Timestamp) -> Version {
+        match write.version {
+            Some(version) => {
+                // What is written here later must be newer.
+                self.last_version = self.last_version.max(version);
+                version
+            }
+            None => self.next_version(now),
+        }
+    }
+
+    /// Lets the index tell of a record just written, and counts the old one as dead.
+    pub(super) fn link(&mut self, write: &Write<'_>, target: Location) {
+        self.statistics.items_total += 1;
+        if let Some(found) = write.found {
+            if self.log.record(found.location).is_extended() {
+                self.log.remove_extent(found.location);
+            }
+            self.log.kill(found.location);
+            let frequency = (self.index.slot(found.place).frequency() + 1).min(3);
+            self.index.update(found.place, Slot::live(target, frequency, write.fetched));
+            return;
+        }
+        self.returning = None;
+        if !self.awaited.is_empty() {
+            self.note_arrival(write.key);
+        }
+        let slot = Slot::live(target, 0, write.fetched);
+        while self.index.insert(write.hash, slot).is_err() {
+            // The chain is full and cannot be made longer: its least used item goes. There is one, or there were room.
+            let may_go = |location| !self.is_kept(self.log.record(location).key());
+            let Some(place) = self.index.weakest(write.hash, may_go) else { break };
+            // It has the same line as the key that comes, though not the same hash; no ghost is left that would need it.
+            self.evict(place, write.hash, false);
+        }
+        self.grow_index();
+    }
+
+    /// Whether a record of this shape may be written over the old one.
+    fn fits_over(&self, write: &Write<'_>, shape: &Shape, group: u8) -> bool {
+        let Some(found) = write.found else { return false };
+        let record = self.log.record(found.location);
+        if record.is_extended() || record.record_bytes() != shape.record_bytes() || (write.tombstone && self.keeps) {
+            return false;
+        }
+        let stays = match write.source {
+            Source::New(_) => true,
+            Source::Append(_) => record.value_offset() == shape.value_offset(),
+            Source::Prepend(_) | Source::Large(_) => false,
+        };
+        let extent = self.log.extent(self.log.extent_of(found.location));
+        stays && (group == extent.group || segment::expiry_max_of(write.expiry) <= extent.expiry_max_s)
+    }
+
+    /// Writes over the old record.
+    fn put_over(&mut self, write: &Write<'_>, shape: &Shape, now: Timestamp) -> Version {
+        let Some(found) = write.found else { unreachable!("written over nothing") };
+        let version = self.version_of(write, now);
+        let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
+        self.count_tombstone(write, shape);
+        let at = shape.value_offset();
+        let old_bytes = self.log.record(found.location).value().len();
+        let record = self.log.record_mut(found.location);
+        shape.write(record, write.key, stamp);
+        match write.source {
+            Source::New(value) => copy_value(value, &mut record[at..]),
+            Source::Append(value) => copy_value(value, &mut record[at + old_bytes..]),
+            Source::Prepend(_) | Source::Large(_) => unreachable!("never written over: see fits_over"),
+        }
+        let extent = self.log.extent_mut(self.log.extent_of(found.location));
+        extent.expiry_max_s = extent.expiry_max_s.max(segment::expiry_max_of(write.expiry));
+        extent.version_max = extent.version_max.max(version);
+        let frequency = (self.index.slot(found.place).frequency() + 1).min(3);
+        self.index.update(found.place, Slot::live(found.location, frequency, write.fetched));
+        self.statistics.items_total += 1;
+        version
+    }
+
+    /// Writes the value of a record in the log.
+    fn fill(&mut self, write: &Write<'_>, shape: &Shape, target: Location) {
+        let at = shape.value_offset();
+        let (value, old_at, value_at) = match (write.source, write.found) {
+            (Source::New(value), _) | (Source::Append(value) | Source::Prepend(value), None) => (value, None, at),
+            (Source::Append(value), Some(found)) => (value, Some((found, at)), at + shape.value_bytes - value.len()),
+            (Source::Prepend(value), Some(found)) => (value, Some((found, at + value.len())), at),
+            (Source::Large(_), _) => unreachable!("a structure lies in no record"),
+        };
+        if let Some((found, old_at)) = old_at {
+            let record = self.log.record(found.location);
+            debug_assert!(!record.is_extended(), "joined before");
+            let (offset, bytes) = (record.value_offset(), record.value().len());
+            self.log.copy(found.location, offset, target, old_at, bytes);
+        }
+        copy_value(value, &mut self.log.bytes_mut(target, shape.record_bytes())[value_at..]);
+    }
+
+    /// The large value of a write: the one that came, or a new one with the pieces joined.
+    fn body_of(&mut self, write: &Write<'_>, value_bytes: usize, now: Timestamp) -> Result<Arc<Body>, Refusal> {
+        if let Source::New(Value::Body(body)) = write.source {
+            return Ok(body.clone());
+        }
+        // Nothing is joined: the old one goes on.
+        if let [Some(Value::Body(body)), Some(more)] = self.pieces(write)
+            && more.is_empty()
+        {
+            return Ok(body.clone());
+        }
+        let Some(mut body) = Body::lease(&self.arena, value_bytes) else {
+            return Err(self.make_arena_room(value_bytes, now).err().unwrap_or(Refusal::Again));
+        };
+        let mut at = 0;
+        for piece in self.pieces(write).into_iter().flatten() {
+            piece.each_slice(|slice| {
+                body.write(at, slice);
+                at += slice.len();
+            });
+        }
+        Ok(Arc::new(body))
+    }
+
+    /// Which queue a write goes to: the old record's, or main if the key was evicted lately.
+    pub(super) fn queue_for(&mut self, write: &Write<'_>) -> Queue {
+        // A tombstone is none of what is kept.
+        if self.is_kept(write.key) && !write.tombstone {
+            return Queue::Kept;
+        }
+        match write.found.filter(|_| !write.tombstone || !self.keeps) {
+            Some(found) => self.log.extent(self.log.extent_of(found.location)).queue,
+            None => {
+                if self.returning == Some(write.hash) {
+                    return Queue::Main;
+                }
+                let Some((ghost, age)) = self.index.take_ghost(write.hash, self.index.live) else { return Queue::Small };
+                if let Ghost::Evicted(queue) = ghost {
+                    self.queue_size.returned(queue, age, self.index.live);
+                }
+                // Taken once: should the write be tried again, it is remembered.
+                self.returning = Some(write.hash);
+                Queue::Main
+            }
+        }
+    }
+}
+
+/// Copies a value to the front of `room`.
+#[inline]
+fn copy_value(value: Value<'_>, room: &mut [u8]) {
+    match value {
+        Value::Bytes(bytes) => room[..bytes.len()].copy_from_slice(bytes),
+        value => {
+            let mut at = 0;
+            value.each_slice(|slice| {
+                room[at..at + slice.len()].copy_from_slice(slice);
+                at += slice.len();
+            });
+        }
+    }
+}
