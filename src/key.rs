@@ -26,6 +26,13 @@
 //!   database 0   name           a place below 128   | 0 | place | name           from 128 on   | 0 | place | { | place | } | name
 //! ```
 //!
+//! A name of database 0 that begins like one of these, or with the escape, is stored behind the escape, and still routed by the name. The
+//! braces make nodes of release 0.1.0, which know no escape, route a copy of it alike, unless a `}` is in the name.
+//!
+//! ```text
+//!   with a hash tag   | 0 | 127 | 255 | name           without   | 0 | 127 | 255 | { | name | } |
+//! ```
+//!
 //! Lives here: hashing and the arithmetic of places. Not here: who owns a bucket (`ring`), where an item lies (`engine`).
 //! Hash tags follow the Redis Cluster specification, *Hash tags*.
 
@@ -70,7 +77,7 @@ pub enum Encoding {
     /// They are its text in a URI: `%41` is `A` (RFC 3986 section 2.1).
     Percent,
     /// They are its name in the database of Redis clients at this place, 1 to 239: what stands in front of it is told above. Place 0 is what
-    /// all doors share.
+    /// all doors share: only names that are stored escaped have this encoding there.
     Database(u8),
 }
 
@@ -88,7 +95,8 @@ impl Encoding {
     /// Its number, as it travels between nodes.
     pub fn to_byte(self) -> u8 {
         match self {
-            Self::Plain => 0,
+            // The receiver sees for itself that a name needs the escape.
+            Self::Plain | Self::Database(0) => 0,
             Self::Base64 => 1,
             Self::Percent => 2,
             Self::Database(number) => DATABASES_BYTE + number,
@@ -103,6 +111,19 @@ impl<'a> Key<'a> {
         let part = routing_part(bytes);
         let hash = xxh3_64_with_seed(part, ROUTING_SEED);
         Self { bytes, hash, encoding: Encoding::Plain, has_hash_tag: part.len() != bytes.len() }
+    }
+
+    /// The key that a client of database 0 means by this name. `new` takes bytes as they are stored, of any database.
+    #[inline]
+    pub fn from_client(name: &'a [u8]) -> Self {
+        if needs_escape(name) { Self::escaped(name) } else { Self::new(name) }
+    }
+
+    #[cold]
+    fn escaped(name: &'a [u8]) -> Self {
+        // A name too long for any key stays one that cannot be decoded.
+        let encoding = Encoding::Database(0);
+        Self::from_text(name, encoding).unwrap_or(Self { encoding, ..Self::new(name) })
     }
 
     /// The key that this base64 text stands for. `None` if it is empty, longer than a key, or not the one way to write it
@@ -127,7 +148,7 @@ impl<'a> Key<'a> {
     pub fn named(name: &'a [u8], database: u8) -> Option<Self> {
         match database {
             _ if name.len() > RESP_KEY_BYTES_MAX => None,
-            0 => Some(Self::new(name)),
+            0 => Some(Self::from_client(name)),
             _ => Self::from_text(name, Encoding::Database(database)),
         }
     }
@@ -139,7 +160,7 @@ impl<'a> Key<'a> {
     {
         match database {
             _ if name.len() > RESP_KEY_BYTES_MAX => None,
-            0 => Some(Key::new(name)),
+            0 if !needs_escape(name) => Some(Key::new(name)),
             _ => Key { bytes: name, hash: 0, encoding: Encoding::Database(database), has_hash_tag: false }.decode(buffer),
         }
     }
@@ -173,9 +194,14 @@ impl<'a> Key<'a> {
             Encoding::Base64 => {
                 let mut bytes = [0; KEY_BYTES_MAX];
                 let count = STANDARD.decode_slice(self.bytes, &mut bytes).ok()?;
-                buffer.try_extend_from_slice(&bytes[..count]).ok()?;
+                store_name(&bytes[..count], buffer)?;
             }
-            Encoding::Percent => decode_percent(self.bytes, buffer)?,
+            Encoding::Percent => {
+                let mut name = KeyBuffer::new();
+                decode_percent(self.bytes, &mut name)?;
+                store_name(&name, buffer)?;
+            }
+            Encoding::Database(0) => store_name(self.bytes, buffer)?,
             Encoding::Database(number) => {
                 buffer.try_extend_from_slice(&[0, number]).ok()?;
                 if number >= TOGETHER {
@@ -210,18 +236,50 @@ impl KeyName {
 }
 
 /// The place of the database of a key in plain bytes, and its name there.
+#[inline]
 pub fn database_of(key: &[u8]) -> (u8, &[u8]) {
     match key {
-        [0, place, b'{', _, b'}', name @ ..] if *place >= TOGETHER => (*place, name),
-        [0, number, name @ ..] if *number > 0 => (*number, name),
+        [0, place @ 1..DATABASES_MAX, name @ ..] | [0, place @ TOGETHER..=u8::MAX, b'{', _, b'}', name @ ..] => (*place, name),
+        [0, ..] => (0, unescaped(key)),
         key => (0, key),
     }
+}
+
+/// A stored key as dumps and logs show it: a name of database 0 without its escape, any other key as it is.
+pub fn unescaped(key: &[u8]) -> &[u8] {
+    match key.strip_prefix(&ESCAPE) {
+        Some([b'{', name @ .., b'}'] | name @ [0, ..]) => name,
+        _ => key,
+    }
+}
+
+/// Whether a name of database 0 would be read as another key if it were stored as it is.
+#[inline]
+fn needs_escape(name: &[u8]) -> bool {
+    #[cold]
+    fn has_prefix(name: &[u8]) -> bool {
+        database_of(name).1.len() < name.len()
+    }
+    name.first() == Some(&0) && has_prefix(name)
+}
+
+/// Writes a name of database 0 to `buffer` as it is stored. `None` if it is too long.
+fn store_name(name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
+    let pieces: &[&[u8]] = match needs_escape(name) {
+        false => &[name],
+        true if routing_part(name).len() < name.len() => &[&ESCAPE, name],
+        true => &[&ESCAPE, b"{", name, b"}"],
+    };
+    pieces.iter().try_for_each(|piece| buffer.try_extend_from_slice(piece).ok())
 }
 
 /// What a Redis client is told of a name that no key can have.
 pub const NAME_REFUSED: &str = "ERR a key has 2048 bytes at most";
 /// The databases at places from here on have all their keys at one place of the ring, so on one core.
 pub const TOGETHER: u8 = 128;
+/// Stands in front of a name of database 0 that would be read as another key. No database has the place 127.
+const ESCAPE: [u8; 3] = [0, 127, 255];
+const _: () = assert!(RESP_KEY_BYTES_MAX + ESCAPE.len() + 2 <= ITEM_KEY_BYTES_MAX);
 /// What the place of a database is added to where it travels.
 const DATABASES_BYTE: u8 = 16;
 const _: () = assert!(TOGETHER as usize + DATABASES_MAX as usize + DATABASES_BYTE as usize <= 256 && DATABASES_MAX < b'{');
@@ -261,6 +319,9 @@ pub fn routing_part(key: &[u8]) -> &[u8] {
 }
 
 fn tag_of(key: &[u8]) -> &[u8] {
+    if let Some([b'{', name @ .., b'}']) = key.strip_prefix(&ESCAPE) {
+        return name;
+    }
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];
     match memchr::memchr(b'}', rest) {

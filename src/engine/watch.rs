@@ -5,7 +5,7 @@
 use super::Engine;
 use super::index::Slot;
 use crate::command::Command;
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyBuffer, unescaped};
 use crate::observe::events::{Batch, Events, Found, Kinds, What};
 use crate::observe::{Glance, Observer};
 use crate::time::Timestamp;
@@ -45,7 +45,7 @@ impl Engine {
             value_bytes: item.value.len() as u32,
         };
         // No client asked for it.
-        events.note(what, self.log.record(slot.location()).key(), 0, self.now);
+        events.note(what, unescaped(self.log.record(slot.location()).key()), 0, self.now);
         self.evictions = Some(events);
     }
 

@@ -123,6 +123,7 @@ impl Observer {
         }
         let mut buffer = KeyBuffer::new();
         let Some(key) = command.key.decode(&mut buffer) else { return };
+        let key = crate::key::Key { bytes: crate::key::unescaped(key.bytes), ..key };
         if is_sample {
             self.top.note(key.bytes, matches!(command.verb, Verb::Get(_)), now.seconds().0);
         }
