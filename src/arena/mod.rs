@@ -21,9 +21,10 @@
 
 use std::ptr::NonNull;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use crate::limits;
+use crate::time::Seconds;
 
 mod body;
 pub mod deferred;
@@ -47,6 +48,10 @@ pub struct Arena {
     wanted_bytes: AtomicUsize,
     kept_bytes: AtomicUsize,
     answers_bytes: AtomicUsize,
+    leaving_bytes: AtomicUsize,
+    credit_bytes: AtomicUsize,
+    /// By core, the second from which it may have dead memory to give back.
+    dead_from_s: Box<[AtomicU32]>,
 }
 
 // SAFETY: the mappings are plain memory; a unit's bytes are reached only through the one value that owns it, or shared and
@@ -61,10 +66,20 @@ impl Arena {
     /// # Errors
     /// The operating system's, when the address space cannot be had.
     pub fn new(limit_bytes: usize, ceiling_bytes: usize, cores: usize) -> std::io::Result<Arc<Self>> {
+        Self::with_segments(limit_bytes, ceiling_bytes, cores, SEGMENTS_BYTES_MAX)
+    }
+
+    /// As `new`, with at most `segments_bytes` in segments.
+    pub(crate) fn with_segments(
+        limit_bytes: usize,
+        ceiling_bytes: usize,
+        cores: usize,
+        segments_bytes: usize,
+    ) -> std::io::Result<Arc<Self>> {
         let segment_bytes = Self::segment_bytes_for(limit_bytes, cores);
         let ceiling_bytes = ceiling_bytes.max(limit_bytes).max(segment_bytes).next_multiple_of(segment_bytes);
         Ok(Arc::new(Self {
-            segments: Pool::new(segment_bytes, ceiling_bytes, true)?,
+            segments: Pool::new(segment_bytes, ceiling_bytes.min(segments_bytes), true)?,
             chunks: Pool::new(body::CHUNK_BYTES, ceiling_bytes, true)?,
             // Small pages: a huge one would be resident as a whole when the first of its pages is used.
             pages: Pool::new(PAGE_BYTES, ceiling_bytes, false)?,
@@ -74,6 +89,9 @@ impl Arena {
             wanted_bytes: AtomicUsize::new(0),
             kept_bytes: AtomicUsize::new(0),
             answers_bytes: AtomicUsize::new(0),
+            leaving_bytes: AtomicUsize::new(0),
+            credit_bytes: AtomicUsize::new(0),
+            dead_from_s: (0..cores).map(|_| AtomicU32::new(u32::MAX)).collect(),
         }))
     }
 
@@ -177,7 +195,7 @@ impl Arena {
     }
 
     fn count(&self, bytes: usize) -> bool {
-        let limit = self.limit_bytes.load(Ordering::Relaxed);
+        let limit = self.allowed_bytes();
         self.used_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used| (used + bytes <= limit).then_some(used + bytes))
             .is_ok()
@@ -223,7 +241,7 @@ impl Arena {
 
     /// Most bytes that `set_limit` may allow.
     pub fn ceiling_bytes(&self) -> usize {
-        self.segments.bytes()
+        self.chunks.bytes()
     }
 
     /// Changes the limit (`cache_memlimit`). Above it, cores give segments back in their ticks. False if above the ceiling.
@@ -239,6 +257,50 @@ impl Arena {
     /// Bytes used above the limit, after the limit was lowered.
     pub fn excess_bytes(&self) -> usize {
         self.used_bytes().saturating_sub(self.limit_bytes())
+    }
+
+    /// The limit, and the credit of writes that may not fail.
+    fn allowed_bytes(&self) -> usize {
+        self.limit_bytes() + self.credit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether `bytes` can be leased or charged now.
+    pub(crate) fn has_free(&self, bytes: usize) -> bool {
+        self.used_bytes().saturating_add(bytes) <= self.allowed_bytes()
+    }
+
+    /// A core may exceed the limit by `after` bytes, and could by `before`.
+    pub(crate) fn note_credit(&self, before: usize, after: usize) {
+        self.credit_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Whether every segment is leased, whatever the limit allows: see [`SEGMENTS_BYTES_MAX`].
+    pub(crate) fn is_out_of_segments(&self) -> bool {
+        self.segments.is_exhausted()
+    }
+
+    /// Used bytes of removed values, which their cores free within the next ticks.
+    pub(crate) fn leaving_bytes(&self) -> usize {
+        self.leaving_bytes.load(Ordering::Relaxed)
+    }
+
+    /// A removed value has `after` such bytes, and had `before`.
+    pub(crate) fn note_leaving(&self, before: usize, after: usize) {
+        self.leaving_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// From this second on, a tick of `core` may free memory without an eviction.
+    pub(crate) fn note_dead_from(&self, core: u16, second: Seconds) {
+        // Written only when it changes: the cores share these lines.
+        if let Some(noted) = self.dead_from_s.get(usize::from(core)).filter(|noted| noted.load(Ordering::Relaxed) != second.0) {
+            noted.store(second.0, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether that second has come for any core but this one. O(cores).
+    pub(crate) fn has_dead_beside(&self, core: u16, now: Seconds) -> bool {
+        let mut seconds = self.dead_from_s.iter().enumerate();
+        seconds.any(|(other, second)| other != usize::from(core) && second.load(Ordering::Relaxed) <= now.0)
     }
 
     /// Bytes of items that are never evicted, of all cores; they are among the used ones.
@@ -274,6 +336,8 @@ impl Arena {
     }
 }
 
+/// Most memory of a node that lies in segments, in bytes: a slot of the index reaches no further. Memory beyond serves long values only.
+pub(crate) const SEGMENTS_BYTES_MAX: usize = 256 << 30;
 /// What free units may keep resident beyond the limit: one part in so many of it, and at most so many bytes.
 const SLACK_PART: usize = 32;
 const SLACK_BYTES_MAX: usize = 4 << 20;

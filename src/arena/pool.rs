@@ -99,6 +99,11 @@ impl Pool {
         Some((false, index))
     }
 
+    /// Whether every unit is taken.
+    pub fn is_exhausted(&self) -> bool {
+        self.fresh.load(Ordering::Relaxed) == self.count && self.free.is_empty() && self.cold.is_empty()
+    }
+
     /// Gives back a unit that `take` gave.
     pub fn give(&self, index: u32) {
         self.free.push(&self.next, index);
@@ -149,6 +154,10 @@ struct Stack {
 }
 
 impl Stack {
+    fn is_empty(&self) -> bool {
+        self.top.load(Ordering::Relaxed) as u32 == 0
+    }
+
     fn pop(&self, next: &[AtomicU32]) -> Option<u32> {
         let mut top = self.top.load(Ordering::Acquire);
         loop {

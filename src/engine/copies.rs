@@ -21,8 +21,9 @@ use super::execute::{Found, Refusal, TRIES_MAX};
 use super::index::{Place, Slot};
 use super::item::{Shape, Stamp, TypeField};
 use super::segment::{Location, Queue};
+use super::versions::VersionBits;
 use super::write::{Source, Write};
-use super::{Cursor, Engine, Merge, Replication, Used, version_slot};
+use super::{Cursor, Engine, Merge, Replication, Used};
 use crate::call::Kind;
 use crate::command::{Replica, Reply, Typing, Value};
 use crate::key::{self, Key, KeyBuffer};
@@ -270,7 +271,7 @@ impl Engine {
     /// This core is part of a ring from now on: deletes leave tombstones, and its versions differ from those of other nodes.
     pub fn replicate(&mut self, replication: Replication) {
         self.options.replication = Some(replication);
-        (self.version_slot, self.version_step) = version_slot(&self.options);
+        self.version_bits = VersionBits::new(&self.options);
         if self.fences.is_empty() {
             self.fences = vec![Version::NONE; key::PARTITIONS_COUNT as usize].into();
         }
@@ -304,7 +305,9 @@ impl Engine {
 
     /// Everything below `version` is flushed. Fences only rise.
     pub fn raise_fence(&mut self, version: Version) {
-        self.fence = self.fence.max(version);
+        if version > self.fence {
+            self.set_fence(version);
+        }
         self.observe(version);
     }
 
@@ -482,6 +485,7 @@ impl Engine {
         let target = self.log.append(queue, group, bytes, expiry, version);
         let stamp = Stamp { version, expiry, stale: false, token_sent: false };
         shape.write(self.log.bytes_mut(target, bytes), &key, stamp);
+        self.counts.remove(self.log.record(found.location));
         if extended {
             self.log.remove_extent(found.location);
         }

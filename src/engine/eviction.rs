@@ -18,8 +18,7 @@
 //! passes its oldest segments on to main as they are.
 //!
 //! A store fails only if its item cannot fit. While it waits for room, every second victim raises the uses that keep a record, and after
-//! six of them segments are emptied altogether: what one call does is bounded by a few segments. Memory is given back in one kind and
-//! leased in another (`exchange`), so what a segment or a long value leaves serves either.
+//! six of them segments are emptied altogether: what one call does is bounded by a few segments.
 //!
 //! A long value is judged by itself. A segment with hardly anything but heads of such values passes to the end as it is: with values of
 //! 8 KB, emptying one gave up 900 items, half of a shard of 8 MB. A head that is moved keeps its counter, which its value's own turn
@@ -28,33 +27,17 @@
 //! An item that expires in main, or that was asked for in small, leaves a ghost as well: stored again, it starts in main. That is
 //! worth 2.0 % of misses with TTL mix A and 1.1 % with B (`benches/hit_ratio.rs`).
 //!
-//! Lives here: choosing, draining, making room. Not here: what never goes (`kept`), when it is done ahead of need (`upkeep`), the queues (`segment`). Once
+//! Lives here: choosing, draining. Not here: whether anything must go (`room`), what never goes (`kept`), the queues (`segment`). Once
 //! main seems stale, a counter is set to 0 on the way back: old favourites leave after one lap (misses after a shift to other keys,
 //! over those of a fresh cache: 1.046, else 1.056). The rule is S3-FIFO (SOSP'23) at the grain of segments; grouping by TTL follows
 //! Segcache (NSDI'21).
 
-use super::execute::{Found, Refusal};
+use super::execute::Found;
 use super::index::{Ghost, Place};
 use super::segment::{Location, Queue};
-use super::write::Write;
 use super::{Engine, segment};
-use crate::arena::{Arena, PAGE_BYTES};
-use crate::call::Kind;
-use crate::command::Error;
 use crate::key::Key;
 use crate::time::{Expiry, Seconds, Timestamp};
-use crate::version::Version;
-
-/// What a store needs.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Need {
-    pub queue: Queue,
-    pub group: u8,
-    pub record_bytes: usize,
-    pub pages: usize,
-    /// By how much a long value takes more than the one before it.
-    pub more_bytes: usize,
-}
 
 /// A segment being emptied.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +45,7 @@ pub(super) struct Drain {
     id: u32,
     /// Behind the last record that was looked at.
     offset: u32,
-    reason: Reason,
+    pub reason: Reason,
 }
 
 /// Why a segment is emptied: what happens to its readable items.
@@ -79,144 +62,8 @@ pub(super) enum Reason {
 }
 
 impl Engine {
-    /// Free segments that stores leave for copies of what is kept. A tiny shard has none to spare and copies less.
-    pub(super) fn spare(&self) -> usize {
-        usize::from(self.log.held_bytes() >= SPARE_SEGMENTS_MIN * self.log.segment_bytes())
-    }
-
-    /// Bytes of the arena that this shard holds, but for what is kept.
-    pub(super) fn held_bytes(&self) -> usize {
-        self.log.held_bytes() + self.index.bytes() - self.kept_bytes()
-    }
-
-    /// Bytes that this shard may hold when others want some, beside what is kept.
-    pub(super) fn share_bytes(&self) -> usize {
-        self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()) / usize::from(self.options.cores.max(1))
-    }
-
-    /// Whether a store of this kind can be done now. Takes pages that the arena has.
-    pub(super) fn has_room(&mut self, need: &Need) -> bool {
-        self.log.has_room(need.queue, need.group, need.record_bytes, self.spare())
-            && self.has_pages(need.pages)
-            && (!self.keeps || self.has_room_beside_kept(need))
-    }
-
-    fn has_pages(&mut self, pages: usize) -> bool {
-        self.log.free_pages_count() >= pages || (self.may_lease() && self.log.lease_pages(pages))
-    }
-
-    /// Makes room for a store, by waiting work if need be.
-    ///
-    /// What was used stays at first. The longer it takes, the more an item must have been used, and in the end nothing stays: every
-    /// victim gives all that it has, so the work is bounded by what is needed.
-    pub(super) fn make_room(&mut self, need: &Need, now: Timestamp) -> Result<(), Refusal> {
-        if need.queue == Queue::Kept {
-            self.make_kept_room(need, now)?;
-        }
-        for round in 0..ROUNDS_MAX {
-            if self.has_room(need) {
-                // The index grows with what a segment holds: its memory comes first.
-                if !self.index.is_short() || self.index.commit_ahead() || self.log.segments_count() < SPARE_SEGMENTS_MIN {
-                    self.be_patient();
-                    return Ok(());
-                }
-                self.log.give_back(0);
-                self.index.commit_ahead();
-                continue;
-            }
-            if self.exchange(need) {
-                continue;
-            }
-            if self.held_bytes() < self.share_bytes() {
-                self.arena.want(self.log.segment_bytes());
-            }
-            if self.options.eviction_disabled {
-                if self.free_dead(now.seconds()) {
-                    continue;
-                }
-                self.statistics.out_of_memory += 1;
-                return Err(Refusal::Final(Error::OutOfMemory));
-            }
-            if !self.free_one(now.seconds(), round, |engine| need.pages > 0 && engine.has_room(need)) {
-                break;
-            }
-        }
-        self.be_patient();
-        self.arena.want(self.log.segment_bytes() + need.pages * PAGE_BYTES);
-        Err(Refusal::Busy)
-    }
-
-    /// Room for a record. That of a collection may lie among older ones: of a new one, only while nobody is evicted for being old.
-    pub(super) fn place_for(&mut self, write: &Write<'_>, need: &Need, version: Version) -> Location {
-        let (queue, group, bytes) = (need.queue, need.group, need.record_bytes);
-        let may_be_old = write.typing.kind != Kind::STRING && (write.found.is_some() || !self.is_arena_full());
-        let hole = if may_be_old { self.log.fill_hole(queue, group, bytes, write.expiry, version) } else { None };
-        hole.unwrap_or_else(|| self.log.append(queue, group, bytes, write.expiry, version))
-    }
-
-    /// Leases a segment, where the arena has one to give.
-    pub(super) fn lease_free(&mut self) -> bool {
-        let leased = self.may_lease() && self.log.lease();
-        if leased {
-            self.promote();
-        }
-        leased
-    }
-
-    /// Leases what is missing, or gives free memory of one kind back to lease the other. False when neither can be done.
-    fn exchange(&mut self, need: &Need) -> bool {
-        let spare = self.spare();
-        if !self.log.has_room(need.queue, need.group, need.record_bytes, spare) {
-            let unneeded = self.log.free_pages_count().saturating_sub(need.pages) * PAGE_BYTES;
-            let given = unneeded >= self.log.segment_bytes() && self.log.give_pages_back(need.pages) > 0;
-            if (given || self.may_lease()) && self.log.lease() {
-                self.promote();
-                return true;
-            }
-            return false;
-        }
-        // What a record needs of the free segments stays.
-        let kept = spare + usize::from(!self.log.fits_open(need.queue, need.group, need.record_bytes));
-        self.log.give_back(kept) > 0 && self.log.lease_pages(need.pages)
-    }
-
-    /// Gives memory back to the arena until `bytes` can be leased there.
-    pub(super) fn make_arena_room(&mut self, bytes: usize, now: Timestamp) -> Result<(), Refusal> {
-        let needed = bytes + self.log.segment_bytes();
-        let fits = |arena: &Arena| arena.used_bytes() + needed <= arena.limit_bytes();
-        for round in 0..ROUNDS_MAX + needed / PAGE_BYTES {
-            if fits(&self.arena) {
-                self.be_patient();
-                return Ok(());
-            }
-            if self.log.give_back(self.spare()) > 0 || self.log.give_pages_back(0) > 0 {
-                continue;
-            }
-            if self.options.eviction_disabled {
-                self.statistics.out_of_memory += 1;
-                return Err(Refusal::Final(Error::OutOfMemory));
-            }
-            if !self.free_one(now.seconds(), round, |engine| engine.log.free_pages_count() * PAGE_BYTES >= needed) {
-                break;
-            }
-        }
-        self.be_patient();
-        self.arena.want(needed);
-        Err(Refusal::Busy)
-    }
-
-    /// Whether the arena has no memory for one more segment.
-    pub(super) fn is_arena_full(&self) -> bool {
-        self.arena.used_bytes() + self.log.segment_bytes() > self.arena.limit_bytes()
-    }
-
-    /// Whether this shard may take more from the arena: not while another one waits and this one has its share.
-    fn may_lease(&self) -> bool {
-        self.arena.wanted_bytes() == 0 || self.held_bytes() < self.share_bytes()
-    }
-
     /// While nothing is evicted, the small queue keeps to its share by passing its oldest extents on as they are.
-    fn promote(&mut self) {
+    pub(super) fn promote(&mut self) {
         while self.queue_size.is_over(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main))
             && let Some(id) = self.log.oldest(Queue::Small)
         {
@@ -230,7 +77,7 @@ impl Engine {
 
     /// Goes on with the drain under way, or begins with one more victim, until it has given its memory or `is_enough`. False when there
     /// is nothing to take.
-    fn free_one(&mut self, now: Seconds, round: usize, mut is_enough: impl FnMut(&mut Self) -> bool) -> bool {
+    pub(super) fn free_one(&mut self, now: Seconds, round: usize, mut is_enough: impl FnMut(&mut Self) -> bool) -> bool {
         self.uses_more = (round / ROUNDS_PER_USE) as u32;
         if self.drain.is_none() && !self.choose(now) {
             return false;
@@ -247,7 +94,7 @@ impl Engine {
     }
 
     /// Room was made: from now on, what was used stays again.
-    fn be_patient(&mut self) {
+    pub(super) fn be_patient(&mut self) {
         self.uses_more = 0;
         if let Some(drain) = &mut self.drain
             && drain.reason == Reason::Purge
@@ -256,22 +103,27 @@ impl Engine {
         }
     }
 
-    /// Drains what nobody can read. False when there is nothing of that kind.
-    pub(super) fn free_dead(&mut self, now: Seconds) -> bool {
-        if self.drain.is_none() {
-            let expired = (0..self.log.extents_end()).find(|&id| self.is_expired(id, now));
-            match expired {
-                Some(id) => self.start(id as u32, Reason::Expired),
-                None => match self.log.sparsest(self.log.free_count() == 0) {
-                    Some(id) => self.start(id, Reason::Compaction),
-                    None => return false,
-                },
+    /// Frees a segment or some long values that nobody can read. False when there is nothing of that kind: O(1) then, but for one look at all
+    /// extents in each second.
+    pub(super) fn free_dead(&mut self, now: Timestamp) -> bool {
+        let values_bytes = self.log.values_bytes();
+        while self.drain.is_none() && self.sweep(now) {
+            if self.log.values_bytes() < values_bytes {
+                return true;
             }
         }
+        if self.drain.is_none() && !self.compact() {
+            return false;
+        }
         while self.drain.is_some() {
-            self.drain_slice(SLICE, now);
+            self.drain_slice(SLICE, now.seconds());
         }
         true
+    }
+
+    /// Begins to drain a segment with much that is dead. False if there is none.
+    pub(super) fn compact(&mut self) -> bool {
+        self.log.sparsest(self.log.free_count() == 0).map(|id| self.start(id, Reason::Compaction)).is_some()
     }
 
     /// Whether the extent of this number is a segment in which nothing is readable.
@@ -293,8 +145,7 @@ impl Engine {
 
     /// Picks the next victim and begins to drain it; a long value goes at once. False when there is nothing to take.
     pub(super) fn choose(&mut self, now: Seconds) -> bool {
-        if let Some(id) = self.log.sparsest(self.log.free_count() == 0) {
-            self.start(id, Reason::Compaction);
+        if self.compact() {
             return true;
         }
         for _ in 0..VALUES_PASSED_MAX {
@@ -403,6 +254,7 @@ impl Engine {
     /// Removes an item with this hash; perhaps a ghost stays.
     pub(super) fn remove_as(&mut self, found: Found, hash: u64, ghost: Option<Ghost>) {
         let record = self.log.record(found.location);
+        self.counts.remove(record);
         if record.is_tombstone() {
             self.tombstones -= 1;
             self.tombstone_bytes -= record.record_bytes();
@@ -452,7 +304,8 @@ impl Engine {
             let batch = next;
             debug_assert!(!batch.is_empty(), "live records that no slot knows");
             if batch.is_empty() {
-                break;
+                self.drain = None;
+                return self.log.stop_draining(drain.id);
             }
             drain.offset = offset;
             left -= batch.len() as u32;
@@ -488,6 +341,11 @@ impl Engine {
         (batch, offset)
     }
 
+    /// Moves a record that may not be evicted, or with which a long value would go.
+    fn move_precious(&mut self, found: Found, queue: Queue, group: u8) -> bool {
+        self.relocate(found, queue, group, 0) || (self.lease_for_drain() && self.relocate(found, queue, group, 0))
+    }
+
     /// Decides about one record of a segment that is drained. False if there is no room for one that must stay.
     fn keep_or_evict(&mut self, location: Location, hash: u64, reason: Reason, now: Seconds) -> bool {
         self.statistics.judged += 1;
@@ -500,9 +358,10 @@ impl Engine {
         let slot = self.index.slot(place);
         let extent = self.log.extent(self.log.extent_of(location));
         let queue = extent.queue;
-        if queue == Queue::Kept {
+        if queue == Queue::Kept || self.options.eviction_disabled {
             // All of one segment go to one group, and so into another segment at most.
-            return self.relocate(Found { place, location }, queue, extent.group, 0);
+            let group = extent.group;
+            return self.move_precious(Found { place, location }, queue, group);
         }
         let extended = record.is_extended();
         // By the time that is left now, which may be much less than when it was written.
@@ -517,11 +376,13 @@ impl Engine {
         };
         let target = if reason == Reason::Eviction { Queue::Main } else { queue };
         let found = Found { place, location };
-        let is_moved =
-            stays && (self.relocate(found, target, group, 0) || (self.lease_free() && self.relocate(found, target, group, 0)));
-        if !is_moved && self.options.eviction_disabled {
-            return false;
-        }
+        let is_moved = match extended {
+            true => self.move_precious(found, target, group),
+            false => {
+                stays
+                    && (self.relocate(found, target, group, 0) || (self.lease_free() && self.relocate(found, target, group, 0)))
+            }
+        };
         if !is_moved {
             self.evict(place, hash, true);
             return true;
@@ -539,8 +400,6 @@ impl Engine {
 /// Records of a segment with their hashes.
 type Batch = arrayvec::ArrayVec<(Location, u64), { BATCH as usize }>;
 
-/// Shards with fewer segments leave none to spare.
-const SPARE_SEGMENTS_MIN: usize = 4;
 /// An item counts as large, or huge, from this many times the mean size on. Misses with Meta's sizes, without / so: kvcache .2741 /
 /// .2713, graph objects .4560 / .4508, associations .3689 / .3640; 2 and 8 times instead: .2681, .4481, .3635, but then a shift to
 /// values three times as long is slow, because they count as large: misses over those of a fresh cache 1.033 to 1.098 instead of
@@ -553,9 +412,6 @@ const TOMBSTONES_PART: usize = 16;
 const ROUNDS_PER_USE: usize = 2;
 /// Victims that one store may drain while anything stays; further ones are emptied altogether, so that room comes.
 const PATIENT_ROUNDS: usize = 6;
-/// Rounds of making room for one store: beyond the patient ones, each brings a segment or a long value, and 24 pages are the most that
-/// is needed beside a segment.
-const ROUNDS_MAX: usize = 64;
 /// Long values in a row that may pass because they were used. Each passes at most four times.
 const VALUES_PASSED_MAX: usize = 1024;
 /// Records whose index lines are fetched together.

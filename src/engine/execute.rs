@@ -2,7 +2,7 @@
 //!
 //! A write first makes sure of its room, because making room may evict the very item that it looks at: then it looks again.
 //!
-//! Lives here: the verbs. Not here: writing an item (`put`), how room is made (`eviction`), bytes of a record (`item`).
+//! Lives here: the verbs. Not here: writing an item (`put`), how room is made (`room`), bytes of a record (`item`).
 //! The rules follow memcached's doc/protocol.txt and release 1.6.18; the oracle in `simple` has them in plain words.
 
 use std::borrow::Cow;
@@ -12,7 +12,7 @@ use super::item::{self, Record, Stamp};
 use super::segment::{self, Location, Queue};
 use super::write::{Source, Write};
 use super::{Engine, number};
-use crate::call::Kind;
+use crate::call::{Fault, Kind};
 use crate::command::{Arithmetic, Command, Delete, Error, Get, Item, Reply, Store, StoreMode, Typing, Value, Verb};
 use crate::key::Key;
 use crate::limits;
@@ -122,6 +122,12 @@ impl Engine {
     /// Removes an item with this hash without a trace.
     pub(super) fn remove(&mut self, found: Found, hash: u64) {
         self.remove_as(found, hash, None);
+    }
+
+    /// Bytes that an item takes in the log. A structure may take more than `Item::total_bytes` can tell.
+    pub(super) fn footprint_bytes(&self, location: Location) -> usize {
+        let record = self.log.record(location);
+        record.record_bytes() + self.log.extent_bytes(record)
     }
 
     /// What a reply tells about the item of a slot.
@@ -252,6 +258,7 @@ impl Engine {
 
     /// Sets the expiry of an item, and moves it to its TTL group where that is easily done. Returns where it lies then.
     pub(super) fn set_expiry(&mut self, found: Found, expiry: Expiry, now: Seconds) -> Location {
+        self.counts.set_expiry(self.log.record(found.location), expiry);
         item::set_expiry(self.log.header_mut(found.location), expiry);
         if self.log.record(found.location).typing().early_ms != 0 {
             item::set_early(self.log.record_mut(found.location), 0);
@@ -522,6 +529,11 @@ impl Engine {
 }
 
 impl Refusal {
+    /// The same for a command of a Redis client.
+    pub(super) fn fault(self) -> Fault {
+        if let Refusal::Final(_) = self { Fault::Full } else { Fault::Busy }
+    }
+
     fn reply<'e>(self) -> Reply<'e> {
         match self {
             Refusal::Final(error) => Reply::Error(error),

@@ -308,6 +308,23 @@ impl Index {
         Ok(())
     }
 
+    /// Whether `insert` will succeed for this hash. Commits overflow lines if it needs one.
+    pub fn has_vacancy(&mut self, hash: u64) -> bool {
+        let mut number = self.line_of(hash).0;
+        for behind in 0..=CHAIN_LINES_MAX {
+            let line = self.line(number);
+            if vacancy(line, self.epoch).is_some() {
+                return true;
+            }
+            match link_of(line) {
+                Some(next) => number = next,
+                None if behind == CHAIN_LINES_MAX => break,
+                None => return (self.overflow_count as usize) < self.overflow.count() || self.commit_overflow(),
+            }
+        }
+        false
+    }
+
     /// Puts a slot that has its hash bits into a chain.
     fn place(&mut self, head: u32, slot: Slot) -> Result<(), Full> {
         let mut number = head;

@@ -12,19 +12,17 @@
 //! database may hold most of the memory, and its other items are not the first to go for that.
 //!
 //! A segment with much that is dead is emptied like others, but its records must find room elsewhere: where they do not, it goes back to
-//! its queue with what is left. An index line never lacks a place for a new slot here, because there might be none in it that may go.
+//! its queue with what is left. A new key is refused where its chain of the index is full of kept items.
 //!
-//! Lives here: which items these are, their bound. Not here: emptying segments (`eviction`), who says which databases (`call::databases`).
+//! Lives here: which items these are, their bytes. Not here: refusals (`room`), emptying segments (`eviction`), who says which databases (`call::databases`).
 
 use super::Engine;
-use super::eviction::Need;
-use super::execute::Refusal;
 use super::put::Form;
 use super::segment::Queue;
 use super::write::Write;
 use crate::arena::PAGE_BYTES;
-use crate::call::flag;
-use crate::command::{Call, Error};
+use crate::call::{Fault, flag};
+use crate::command::Call;
 use crate::key::database_of;
 use crate::time::Timestamp;
 
@@ -53,22 +51,6 @@ impl Engine {
         }
     }
 
-    /// What `Engine::has_room` asks beside, where some items are kept.
-    #[cold]
-    pub(super) fn has_room_beside_kept(&mut self, need: &Need) -> bool {
-        // Lines and overflow lines, each at most once.
-        let is_ahead = (0..2).all(|_| !self.index.is_short() || self.index.commit_ahead());
-        is_ahead && (need.queue != Queue::Kept || self.may_keep(need))
-    }
-
-    /// Whether kept items may take as much more.
-    pub(super) fn may_keep(&mut self, need: &Need) -> bool {
-        self.note_kept();
-        let fits_open = self.log.fits_open(Queue::Kept, need.group, need.record_bytes);
-        let more_bytes = if fits_open { 0 } else { self.log.segment_bytes() } + need.more_bytes;
-        more_bytes == 0 || self.arena.kept_bytes() + more_bytes <= self.arena.kept_bytes_max()
-    }
-
     /// By how much a value takes more beside its record than the one before it.
     #[inline]
     pub(super) fn more_bytes(&self, write: &Write<'_>, form: &Form) -> usize {
@@ -82,39 +64,14 @@ impl Engine {
         bytes.saturating_sub(before)
     }
 
-    /// Makes room among kept items, of what is dead.
-    pub(super) fn make_kept_room(&mut self, need: &Need, now: Timestamp) -> Result<(), Refusal> {
-        for _ in 0..ROUNDS_MAX {
-            if self.may_keep(need) {
-                return Ok(());
-            }
-            if !self.free_dead(now.seconds()) {
-                self.statistics.out_of_memory += 1;
-                return Err(Refusal::Final(Error::OutOfMemory));
-            }
-        }
-        Err(Refusal::Busy)
-    }
-
-    /// Whether a command is refused because it may add to a database that has all that it may have: what it adds to a long structure is seen
-    /// only afterwards.
-    #[cold]
+    /// Whether a command is refused because it may add to a database or a node that is above its bound and may not evict: the growth of a
+    /// long structure is seen only afterwards.
     pub(super) fn keeps_no_more(&mut self, call: Call, now: Timestamp) -> bool {
-        let adds = |flags: u32| flags & flag::DENYOOM != 0;
-        if !self.numbers.is_kept(call.database) || !self.registry.spec(call.number).is_some_and(|spec| adds(spec.flags)) {
-            return false;
-        }
         self.note_kept();
-        while self.arena.kept_bytes() > self.arena.kept_bytes_max() {
-            if !self.free_dead(now.seconds()) {
-                self.statistics.out_of_memory += 1;
-                return true;
-            }
-            self.note_kept();
-        }
-        false
+        let is_over = (self.options.eviction_disabled && self.arena.excess_bytes() > 0)
+            || (self.numbers.is_kept(call.database) && self.arena.kept_bytes() > self.arena.kept_bytes_max());
+        is_over
+            && self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0)
+            && self.ensure_room(0, call.database, now) == Err(Fault::Full)
     }
 }
-
-/// Segments that one store empties of what is dead.
-const ROUNDS_MAX: usize = 8;

@@ -38,8 +38,9 @@
 //!
 //! Single-threaded, no locks, no clock, no I/O. Everything that the engine holds is charged to the [`Arena`].
 //!
-//! Lives here: the contract, the version of a write. In reading order: `execute` (verbs), `copies` (merge, tombstones), `index`,
-//! `item`, `segment`, `compaction`, `eviction`, `queue_size`, `kept`, `upkeep`, `watch`, `news`, `number`, `write`, `calls`, `changes`. Not here: bytes of a protocol, other cores.
+//! Lives here: the contract. In reading order: `execute` (verbs), `put`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
+//! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
+//! `number`, `write`, `calls`, `changes`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -52,13 +53,15 @@ use crate::key::{self, Encoding, Key, KeyBuffer};
 use crate::limits;
 use crate::observe::events::Events;
 use crate::routing::Reader;
-use crate::time::Timestamp;
+use crate::time::{Seconds, Timestamp};
 use crate::version::Version;
 
 mod calls;
+mod census;
 mod changes;
 mod compaction;
 mod copies;
+mod crawl;
 mod eviction;
 mod execute;
 mod hasher;
@@ -70,15 +73,20 @@ mod news;
 mod number;
 mod put;
 mod queue_size;
+mod room;
 mod segment;
 mod splice;
 mod terms;
 mod upkeep;
+mod versions;
 mod watch;
 mod write;
 
+use census::Counts;
+pub use census::{Census, KeyCount};
 pub use changes::{Added, Arrival};
 pub use copies::Walk;
+use crawl::Crawl;
 use eviction::Drain;
 use index::{Index, Probe, Probed};
 pub use news::{Change, Wanted};
@@ -86,6 +94,7 @@ use news::{Readers, Reaping};
 use queue_size::QueueSize;
 use segment::Log;
 use upkeep::Sweep;
+use versions::VersionBits;
 
 /// What an engine must know of the node.
 #[derive(Clone, Copy, Debug)]
@@ -122,9 +131,7 @@ pub struct Engine {
     log: Log,
     /// Highest version given so far.
     last_version: Version,
-    /// Low bits of every version of this core, and how many versions lie between two of them.
-    version_slot: u64,
-    version_step: u64,
+    version_bits: VersionBits,
     /// Items below this version were flushed.
     fence: Version,
     /// See `Engine::settle`.
@@ -139,6 +146,14 @@ pub struct Engine {
     uses_more: u32,
     queue_size: QueueSize,
     sweep: Sweep,
+    crawl: Crawl,
+    counts: Counts,
+    /// Some items may not be evicted, so a write may be refused.
+    may_refuse: bool,
+    /// Since when such writes wait for dead memory of other cores.
+    waiting_since: Timestamp,
+    /// Within `Engine::overdraw`: by how many bytes the limit may be exceeded so far.
+    credit_bytes: Option<usize>,
     /// When a walk last made a step.
     walked: Option<Timestamp>,
     /// Hash of an evicted key whose new item is being written, in case the write must look again.
@@ -283,10 +298,8 @@ impl Engine {
     pub fn with_secret(options: Options, arena: Arc<Arena>, secret: [u64; 2]) -> Self {
         let index = Index::new(&arena, secret).expect("the arena has room for a page per core");
         let log = Log::new(&arena, options.cores);
-        let (version_slot, version_step) = version_slot(&options);
         Self {
-            version_slot,
-            version_step,
+            version_bits: VersionBits::new(&options),
             options,
             arena,
             index,
@@ -301,6 +314,11 @@ impl Engine {
             uses_more: 0,
             queue_size: QueueSize::default(),
             sweep: Sweep::default(),
+            crawl: Crawl::default(),
+            counts: Counts::default(),
+            may_refuse: options.eviction_disabled,
+            waiting_since: Timestamp::default(),
+            credit_bytes: None,
             walked: None,
             returning: None,
             changed: None,
@@ -341,6 +359,7 @@ impl Engine {
     /// Tells of databases by these numbers from now on, and keeps those that are to be kept. Before there is anything in them.
     pub fn number(&mut self, numbers: &'static Databases) {
         (self.numbers, self.keeps) = (numbers, numbers.keep_any());
+        self.may_refuse = self.keeps || self.options.eviction_disabled;
     }
 
     /// Fetches into the cache what commands on these keys (at most `limits::BATCH_COMMANDS_MAX`) will need. Changes nothing.
@@ -401,17 +420,6 @@ impl Engine {
         self.advance(self.now);
     }
 
-    /// Gives memory back to the arena until `bytes` can be leased there, for a value about to be received: without it, each large value
-    /// would wait for a tick once memory is full. False where that would take long (above `limits::MADE_SPACE_BYTES_MAX`) or is for others
-    /// to do, because this shard holds little.
-    pub fn make_space(&mut self, bytes: usize, now: Timestamp) -> bool {
-        let holds_little = self.held_bytes() < self.share_bytes() / 2;
-        if bytes > limits::MADE_SPACE_BYTES_MAX || holds_little || self.options.eviction_disabled {
-            return false;
-        }
-        self.make_arena_room(bytes, now).is_ok()
-    }
-
     /// Work in the background: expiry, eviction ahead of need, giving segments back that the arena wants, index growth.
     /// Touches at most about `budget` items. Returns whether more remains to be done at once.
     pub fn tick(&mut self, now: Timestamp, budget: u32) -> bool {
@@ -448,6 +456,7 @@ impl Engine {
         self.log.verify(|location| self.place_of(location, self.hash_at(location)).is_some());
         let records = self.index.live as u64;
         assert_eq!(records, self.log.live_items());
+        self.verify_counts();
     }
 
     /// Takes note of the time: a planned flush whose moment has come takes effect.
@@ -455,15 +464,21 @@ impl Engine {
         self.now = now;
         if self.planned.is_some_and(|at| at <= now) {
             self.planned = None;
-            self.fence = self.last_version.next();
+            self.set_fence(self.last_version.next());
         }
     }
 
-    /// The version of a write: the hybrid logical clock, 48 bits of milliseconds and a counter of 16, never the same twice: the lowest bits
-    /// are the core, those above them the node. Past 65,536 / cores / 16 writes in a millisecond, the clock runs ahead.
+    /// Flushes the items below a version.
+    #[cold]
+    fn set_fence(&mut self, fence: Version) {
+        self.fence = fence;
+        self.counts.flush(fence, self.last_version);
+        self.sweep_again();
+    }
+
+    /// The version of a write: above all that this core has given or seen.
     fn next_version(&mut self, now: Timestamp) -> Version {
-        let least = Version::first_at(now).max(self.last_version.next()).max(self.fence).bits();
-        self.last_version = Version::from_bits(least + (self.version_slot.wrapping_sub(least) & (self.version_step - 1)));
+        self.last_version = self.version_bits.first_from(self.last_version.next().max(self.fence), now);
         self.changed = Some(self.last_version);
         self.last_version
     }
@@ -472,16 +487,8 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         self.arena.note_kept(self.kept_bytes_noted, 0);
+        self.arena.note_dead_from(self.options.core, Seconds(u32::MAX));
     }
-}
-
-/// The low bits of the versions of a core, and the distance of two. Nodes of a ring differ in four bits, or as many as leave it 128 versions
-/// a millisecond: what two of them wrote under one version would be taken for the same.
-fn version_slot(options: &Options) -> (u64, u64) {
-    let cores = u64::from(options.cores).next_power_of_two();
-    let node_bits = options.replication.map_or(0, |_| 9u32.saturating_sub(cores.ilog2()).clamp(1, 4));
-    let node = options.replication.map_or(0, |replication| u64::from(replication.node)) & ((1 << node_bits) - 1);
-    (u64::from(options.core) + node * cores, cores << node_bits)
 }
 
 /// Lines of a chain that `prepare` looks at: one item in twelve lies behind the first, one in a thousand behind the second.

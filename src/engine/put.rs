@@ -10,13 +10,14 @@
 use std::sync::Arc;
 
 use super::Engine;
-use super::eviction::Need;
 use super::execute::{Refusal, TRIES_MAX};
 use super::index::{Ghost, Slot};
 use super::item::{EXTENT_ID_BYTES, Room, Shape, Stamp, TypeField};
+use super::room::Need;
 use super::segment::{self, Location, Queue};
 use super::write::{Source, Write};
 use crate::arena::{Body, PAGE_BYTES, pages_bytes};
+use crate::call::Kind;
 use crate::command::Value;
 use crate::limits;
 use crate::time::Timestamp;
@@ -93,6 +94,9 @@ impl Engine {
         if write.found.is_none() && self.tombstones > 0 {
             self.clear_tombstone(write.hash, write.key);
         }
+        if self.may_refuse && write.found.is_none() {
+            self.make_index_room(write.hash, now)?;
+        }
         self.count_tombstone(write, &shape);
         let version = self.version_of(write, now);
         let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
@@ -101,6 +105,14 @@ impl Engine {
         self.write_value(write, form, &shape, (target, need.queue));
         self.link(write, target);
         Ok(version)
+    }
+
+    /// Room for a record. That of a collection may lie among older ones: of a new one, only while nobody is evicted for being old.
+    pub(super) fn place_for(&mut self, write: &Write<'_>, need: &Need, version: Version) -> Location {
+        let (queue, group, bytes) = (need.queue, need.group, need.record_bytes);
+        let may_be_old = write.typing.kind != Kind::STRING && (write.found.is_some() || !self.is_arena_full());
+        let hole = if may_be_old { self.log.fill_hole(queue, group, bytes, write.expiry, version) } else { None };
+        hole.unwrap_or_else(|| self.log.append(queue, group, bytes, write.expiry, version))
     }
 
     /// Where the value of a write goes. A record that does not hold it takes what stands for it.
@@ -194,7 +206,9 @@ impl Engine {
     pub(super) fn link(&mut self, write: &Write<'_>, target: Location) {
         self.statistics.items_total += 1;
         if let Some(found) = write.found {
-            if self.log.record(found.location).is_extended() {
+            let record = self.log.record(found.location);
+            self.counts.replace(record, write);
+            if record.is_extended() {
                 self.log.remove_extent(found.location);
             }
             self.log.kill(found.location);
@@ -203,13 +217,14 @@ impl Engine {
             return;
         }
         self.returning = None;
+        self.counts.add(write);
         if !self.awaited.is_empty() {
             self.note_arrival(write.key);
         }
         let slot = Slot::live(target, 0, write.fetched);
         while self.index.insert(write.hash, slot).is_err() {
-            // The chain is full and cannot be made longer: its least used item goes. There is one, or there were room.
-            let may_go = |location| !self.is_kept(self.log.record(location).key());
+            // The chain is full and cannot be made longer: its least used item goes. `put` has seen that one may.
+            let may_go = |location| self.may_evict(location);
             let Some(place) = self.index.weakest(write.hash, may_go) else { break };
             // It has the same line as the key that comes, though not the same hash; no ghost is left that would need it.
             self.evict(place, write.hash, false);
@@ -240,7 +255,9 @@ impl Engine {
         let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
         self.count_tombstone(write, shape);
         let at = shape.value_offset();
-        let old_bytes = self.log.record(found.location).value().len();
+        let old = self.log.record(found.location);
+        let old_bytes = old.value().len();
+        self.counts.replace(old, write);
         let record = self.log.record_mut(found.location);
         shape.write(record, write.key, stamp);
         match write.source {

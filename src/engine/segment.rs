@@ -39,10 +39,12 @@ use crate::version::Version;
 
 mod extent;
 mod holes;
+mod leaving;
 
 use extent::Content;
 pub(super) use extent::{Extent, Queue, State};
 use holes::{BIRTHS, Hole, Holes};
+use leaving::Leaving;
 
 /// Where a record starts: in units of 2 bytes behind the arena's base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,8 +93,8 @@ pub(super) struct Log {
     values_bytes: usize,
     /// Bytes of live records.
     pub live_bytes: usize,
-    /// Long structures that are not needed any more, with the bytes that are charged for them.
-    shedding: Vec<(Box<dyn Large>, usize)>,
+    /// Long structures that are not needed any more.
+    pub leaving: Leaving,
 }
 
 // SAFETY: `base` points into the arena that `arena` keeps mapped; the segments behind it belong to this value alone.
@@ -105,7 +107,7 @@ impl Log {
             base: arena.base(),
             segment_shift: arena.segment_bytes().trailing_zeros(),
             segment_mask: arena.segment_bytes() - 1,
-            end_bytes: arena.ceiling_bytes(),
+            end_bytes: arena.segments_count() as usize * arena.segment_bytes(),
             extents: Slab::new(),
             owner: vec![0; arena.segments_count() as usize],
             queues: [ends; 3],
@@ -122,7 +124,7 @@ impl Log {
             cores: usize::from(cores.max(1)),
             values_bytes: 0,
             live_bytes: 0,
-            shedding: Vec::new(),
+            leaving: Leaving::new(arena),
             arena: arena.clone(),
         }
     }
@@ -336,17 +338,6 @@ impl Log {
         self.values_bytes += bytes;
         self.count_head(location);
         self.add(Content::Large(Some(large), bytes, location), queue, 0, State::Sealed)
-    }
-
-    /// Gives back a part of the memory of structures that are not needed any more. Whether there is more.
-    pub fn shed(&mut self) -> bool {
-        let Some((large, bytes)) = self.shedding.last_mut() else { return false };
-        if !large.shed() {
-            let bytes = *bytes;
-            self.shedding.pop();
-            self.arena.discharge(bytes);
-        }
-        !self.shedding.is_empty()
     }
 
     /// Bytes that an item takes beside its record.
@@ -642,8 +633,8 @@ impl Log {
         self.values_bytes -= extent.footprint_bytes(self.segment_bytes());
         if let Content::Large(large, bytes, _) = extent.content {
             match large {
-                Some(large) if bytes > SHED_BYTES_MIN => self.shedding.push((large, bytes)),
-                _ => self.arena.discharge(bytes),
+                Some(large) => self.leaving.push(large, bytes),
+                None => self.arena.discharge(bytes),
             }
         } else if let Content::Pages(count, _) = extent.content {
             let record = self.record(location);
@@ -748,13 +739,7 @@ impl Log {
 
     /// Leases one more segment.
     pub fn lease(&mut self) -> bool {
-        match self.arena.lease() {
-            Some(segment) if (segment.index() as usize) < LOCATION_END >> self.segment_shift => {
-                self.free.push(segment);
-                true
-            }
-            _ => false,
-        }
+        self.arena.lease().map(|segment| self.free.push(segment)).is_some()
     }
 
     /// Gives a free segment back to the arena, but keeps `spare`. Returns its bytes, 0 if there was none.
@@ -828,7 +813,6 @@ impl Log {
 impl Drop for Log {
     fn drop(&mut self) {
         let mut pages = std::mem::take(&mut self.free_pages);
-        self.shedding.iter().for_each(|(_, bytes)| self.arena.discharge(*bytes));
         for (_, extent) in &self.extents {
             if let Content::Large(_, bytes, _) = extent.content {
                 self.arena.discharge(bytes);
@@ -847,8 +831,6 @@ impl Drop for Log {
 const DEAD_PART: usize = 8;
 /// Holes that one write looks at: many may be gone.
 const HOLES_TRIED_MAX: usize = 8;
-/// A structure that takes more is given back in pieces.
-const SHED_BYTES_MIN: usize = 64 << 10;
 
 /// Eighths of a segment that so many live bytes fill, rounded down.
 #[inline]
@@ -878,4 +860,4 @@ const AHEAD_BYTES: [usize; 4] = [0, 64, 128, 140];
 /// Bits of a location: 256 GiB of records on a node. Units of 4 bytes would reach twice as far and pad every item by 1.5 bytes
 /// instead of 0.5.
 pub(super) const LOCATION_BITS: u32 = 37;
-const LOCATION_END: usize = UNIT_BYTES << LOCATION_BITS;
+const _: () = assert!(arena::SEGMENTS_BYTES_MAX <= UNIT_BYTES << LOCATION_BITS);

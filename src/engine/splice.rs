@@ -10,9 +10,9 @@
 use std::ops::Range;
 
 use super::Engine;
-use super::eviction::Need;
 use super::execute::{Found, Refusal};
 use super::item::{self, Room, Shape, Stamp, TypeField};
+use super::room::Need;
 use super::segment::Location;
 use super::write::{Source, Write};
 use crate::call::{Kind, Splice};

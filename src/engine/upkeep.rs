@@ -9,16 +9,15 @@
 //!          else grow the index
 //! ```
 //!
-//! Lives here: `tick`, the walk over all items, growth of the index. Not here: what a drain does (`eviction`).
+//! Lives here: `tick`, the walk over all items, growth of the index. Not here: whether memory is short (`room`), what a drain does (`eviction`).
 
 use super::eviction::Reason;
 use super::index::Slot;
+use super::room::RESERVE_SEGMENTS_MIN;
+use super::segment::Extent;
 use super::{Cursor, Engine};
 use crate::key::Key;
-use crate::time::Timestamp;
-
-/// Milliseconds for which the only item of a shard is not given up for others.
-const LONE_ITEM_MS: u64 = 20;
+use crate::time::{Seconds, Timestamp};
 
 /// How far the look through the segments has come.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,13 +33,31 @@ impl Engine {
         }
         self.long_answer.forget();
         self.feed_index();
-        self.note_kept();
-        let shrinks = self.shrink_index(now) | self.log.shed() | (self.reaping.is_some() && self.reap_ended(now));
+        let has_more = self.shrink_index(now)
+            | self.log.leaving.shed()
+            | (self.reaping.is_some() && self.reap_ended(now))
+            | self.continue_crawl(now)
+            | self.free_ahead(now, budget);
+        if self.may_refuse {
+            self.note_kept();
+            self.note_dead();
+        }
+        has_more || self.is_sweeping()
+    }
+
+    /// Frees memory before a store needs it. Returns whether there may be more to do.
+    fn free_ahead(&mut self, now: Timestamp, budget: u32) -> bool {
         if self.drain.is_none() {
             self.sweep(now);
         }
-        if self.drain.is_none() && self.gives(now) {
-            if let bytes @ 1.. = self.log.give_back(self.spare()) + self.log.give_pages_back(0) {
+        // Without eviction no core keeps free memory, so that a full arena is a full node.
+        if self.options.eviction_disabled
+            && self.log.give_back(self.spare().max(self.drain.is_some().into())) + self.log.give_pages_back(0) > 0
+        {
+            return true;
+        }
+        if self.drain.is_none() && self.gives(self.owed_bytes(now), now) {
+            if let bytes @ 1.. = self.give_free_back() {
                 self.arena.satisfy(bytes);
                 return true;
             }
@@ -49,6 +66,9 @@ impl Engine {
                 return false;
             }
             self.arena.satisfy(held.saturating_sub(self.held_bytes()));
+            if self.drain.is_none() {
+                return true;
+            }
         }
         if self.log.free_pages_count() > PAGES_KEPT_MAX {
             self.log.give_pages_back(PAGES_KEPT_MAX);
@@ -59,8 +79,8 @@ impl Engine {
         if self.drain.is_none() && !self.is_arena_full() {
             self.tidy(now);
         }
-        if self.drain.is_none() {
-            return shrinks || self.sweep.next < self.log.extents_end();
+        if self.drain.is_none() && !(self.is_near_refusal() && self.compact()) {
+            return !self.log.leaving.is_empty();
         }
         self.drain_slice(budget, now.seconds());
         true
@@ -77,54 +97,59 @@ impl Engine {
         }
     }
 
-    /// Looks at some segments whether they are expired. All of them once a second.
-    fn sweep(&mut self, now: Timestamp) {
+    /// Looks at some extents whether they are expired, at all of them once a second. False when this second's look is over.
+    pub(super) fn sweep(&mut self, now: Timestamp) -> bool {
         let seconds = now.seconds();
-        if self.sweep.next >= self.log.extents_end() {
+        if !self.is_sweeping() {
             if self.sweep.second == seconds.0 {
-                return;
+                return false;
             }
             self.sweep = Sweep { second: seconds.0, next: 0 };
+            if self.is_near_refusal() {
+                self.start_crawl(now);
+            }
         }
         let end = self.log.extents_end().min(self.sweep.next + SWEEP_EXTENTS);
-        while self.sweep.next < end {
+        while self.sweep.next < end && self.drain.is_none() {
             let id = self.sweep.next;
             self.sweep.next += 1;
             if self.is_expired(id, seconds) {
-                return self.start(id as u32, Reason::Expired);
+                self.start(id as u32, Reason::Expired);
+            } else if self.may_refuse
+                && let Some(location) = self.log.extent_if(id).and_then(Extent::value_record)
+                && self.log.record(location).unreadable(seconds, self.fence)
+            {
+                // No eviction will come upon this long value.
+                self.remove_dead(location, seconds);
             }
         }
+        true
     }
 
-    /// Whether memory of this shard should go back to the arena.
-    fn gives(&self, now: Timestamp) -> bool {
-        let wanted = self.arena.wanted_bytes().max(self.arena.excess_bytes());
-        if wanted == 0 || self.log.held_bytes() == 0 {
-            return false;
-        }
-        if self.options.eviction_disabled {
-            return self.log.free_count() > self.spare();
-        }
-        // What was stored a moment ago would be the first to go, where it is all that this shard has: others give before it.
-        let age_ms = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms);
-        if self.options.cores > 1 && self.index.live <= 1 && age_ms < LONE_ITEM_MS {
-            return false;
-        }
-        // Each core gives its part of what is wanted, at least a segment, down to its share less that part.
-        let part = (wanted / usize::from(self.options.cores.max(1))).max(self.log.segment_bytes());
-        // What is on its way in and out of connections belongs to no core, and leaves less than a share for each: a core that
-        // holds half of what would be its part of everything in use gives too, or nobody would.
-        let cores = usize::from(self.options.cores.max(1));
-        let (held, used) = (self.held_bytes(), self.arena.used_bytes().saturating_sub(self.arena.kept_bytes()));
-        held + part > self.share_bytes() || 2 * held * cores >= used
+    fn is_sweeping(&self) -> bool {
+        self.sweep.next < self.log.extents_end()
     }
 
-    /// Whether fewer segments are free than should be, and the arena has no more.
-    fn short_of_free(&self) -> bool {
-        if self.options.eviction_disabled || self.log.segments_count() < RESERVE_SEGMENTS_MIN {
-            return false;
+    /// Items were flushed: where writes may be refused, their memory is not left until the next second.
+    pub(super) fn sweep_again(&mut self) {
+        if self.may_refuse {
+            self.sweep.next = 0;
+            self.note_dead();
         }
-        self.is_arena_full() && self.log.free_count() < 2 + self.log.segments_count() / RESERVE_PART
+    }
+
+    /// Tells the other cores from when on they should wait for a tick of this one before they refuse a write.
+    fn note_dead(&self) {
+        let has_free = self.log.free_count() > self.spare() || self.log.free_pages_count() > 0 || !self.log.leaving.is_empty();
+        let is_draining = self.drain.is_some_and(|drain| matches!(drain.reason, Reason::Expired | Reason::Compaction));
+        let is_sparse = self.is_near_refusal() && self.log.sparsest(self.log.free_count() == 0).is_some();
+        let second = if self.is_sweeping() || is_draining || is_sparse || (has_free && self.options.eviction_disabled) {
+            0
+        } else {
+            let flush_s = self.planned.map_or(u32::MAX, |at| at.seconds().0);
+            self.counts.earliest_s.max(self.sweep.second.saturating_add(1)).min(flush_s)
+        };
+        self.arena.note_dead_from(self.options.core, Seconds(second));
     }
 
     /// Splits lines while there are too many items for them.
@@ -153,7 +178,7 @@ impl Engine {
         let walked = self.walked.is_some_and(|at| now.unix_ms.saturating_sub(at.unix_ms) < WALK_PAUSE_MS);
         let hasher = self.index.hasher();
         for _ in 0..MERGES_MAX {
-            if walked || !self.index.is_sparse() {
+            if walked || self.crawl.is_under_way() || !self.index.is_sparse() {
                 return false;
             }
             let (log, index) = (&self.log, &mut self.index);
@@ -206,10 +231,6 @@ const QUIET_MS: u64 = 50;
 const SWEEP_EXTENTS: usize = 64;
 /// Free pages that a shard keeps for its next long values.
 const PAGES_KEPT_MAX: usize = 32;
-/// Shards with fewer segments keep none free ahead of need.
-const RESERVE_SEGMENTS_MIN: usize = 8;
-/// One free segment is kept for this many in use, beside two.
-const RESERVE_PART: usize = 512;
 /// Lines merged in one tick: about 200 ns each.
 const MERGES_MAX: usize = 16;
 /// How long after a walk's last step the index does not shrink, in milliseconds. A walk that pauses longer starts again.

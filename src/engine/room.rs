@@ -1,0 +1,432 @@
+//! Whether memory is short, and who makes room.
+//!
+//! ```text
+//!   | kept | other items, indexes | leaving | free |        missing(bytes) = used - leaving + bytes - limit
+//!
+//!   a write lacks room:  1. free memory of this shard, exchanged for the kind that is needed (segment, pages, bytes of the arena)
+//!                        2. removed structures that are still leaving
+//!                        3. one victim, and again from 1.       where eviction is forbidden or would not help: dead memory only
+//!                        4. Busy: other cores are asked          .. refused, unless another core may have dead memory
+//! ```
+//!
+//! Every write that lacks room goes through one loop (`gather`), and a tick evicts only while bytes are missing. So no victim is chosen while
+//! the memory of an earlier one is still on its way back.
+//!
+//! Writes that belong together ask first (`ensure_room`) and then cannot fail (`overdraw`), as in Redis.
+//!
+//! Lives here: how much is enough, shares, refusals. Not here: which item goes (`eviction`), the order of work in a tick (`upkeep`).
+
+use super::Engine;
+use super::execute::Refusal;
+use super::segment::{Location, Queue};
+use crate::arena::PAGE_BYTES;
+use crate::call::Fault;
+use crate::command::Error;
+use crate::limits;
+use crate::time::Timestamp;
+
+/// What a store needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Need {
+    pub queue: Queue,
+    pub group: u8,
+    pub record_bytes: usize,
+    pub pages: usize,
+    /// By how much a long value takes more than the one before it.
+    pub more_bytes: usize,
+}
+
+/// The room that is to be made.
+#[derive(Clone, Copy)]
+enum Demand<'a> {
+    /// Room in the log for one record and its pages.
+    Record(&'a Need),
+    /// Free bytes in the arena, and a segment for their record; below the bound of kept items too, if they are to be kept.
+    Bytes { bytes: usize, is_kept: bool },
+}
+
+impl Engine {
+    /// Makes room for about `bytes` more in the database at this place. Reserves nothing; O(1) where there is room.
+    ///
+    /// # Errors
+    /// [`Fault::Full`] for good, or [`Fault::Busy`] until the cores have had a tick.
+    pub fn ensure_room(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
+        let is_kept = self.numbers.is_kept(database);
+        self.provide(Demand::Bytes { bytes, is_kept }, now).map_err(Refusal::fault)
+    }
+
+    /// Runs writes that may not fail for want of memory: where no room can be made, they exceed the limit and the bound of kept items, up to
+    /// the arena's ceiling. The caller bounds the excess by asking `ensure_room` first.
+    pub fn overdraw<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        if self.credit_bytes.is_some() {
+            return work(self);
+        }
+        self.credit_bytes = Some(0);
+        let result = work(self);
+        if let Some(bytes @ 1..) = self.credit_bytes.take() {
+            self.arena.note_credit(bytes, 0);
+            self.note_kept();
+        }
+        result
+    }
+
+    /// Writes refused for good since the start. A `Merge::Busy` during which this has risen means "full": another try will not help.
+    pub fn refused_count(&self) -> u64 {
+        self.statistics.out_of_memory
+    }
+
+    /// Gives memory back to the arena until `bytes` can be leased there, for a value about to be received: without it, each large value
+    /// would wait for a tick once memory is full. False where that would take long (above `limits::MADE_SPACE_BYTES_MAX`) or is for others
+    /// to do, because this shard holds little.
+    pub fn make_space(&mut self, bytes: usize, now: Timestamp) -> bool {
+        self.make_body_room(bytes, now).is_ok()
+    }
+
+    /// As `make_space`; [`Fault::Full`] tells that waiting will not help. The store that follows counts the refusal.
+    pub(crate) fn make_body_room(&mut self, bytes: usize, now: Timestamp) -> Result<(), Fault> {
+        let demand = Demand::Bytes { bytes, is_kept: false };
+        let is_for_ticks = bytes > limits::MADE_SPACE_BYTES_MAX || self.held_bytes() < self.share_bytes() / 2;
+        if is_for_ticks && self.may_evict_for(demand) {
+            return Err(Fault::Busy);
+        }
+        let gathered = self.gather(demand, now);
+        self.be_patient();
+        gathered.map_err(Refusal::fault)
+    }
+
+    /// Whether a store of this kind can be done now. Takes pages that the arena has.
+    pub(super) fn has_room(&mut self, need: &Need) -> bool {
+        self.log.has_room(need.queue, need.group, need.record_bytes, self.spare())
+            && (self.log.free_pages_count() >= need.pages || (self.may_lease() && self.log.lease_pages(need.pages)))
+            && (!self.keeps || self.has_room_beside_kept(need))
+    }
+
+    #[cold]
+    fn has_room_beside_kept(&mut self, need: &Need) -> bool {
+        // Lines and overflow lines, each at most once.
+        (0..2).all(|_| !self.index.is_short() || self.index.commit_ahead()) && self.may_keep(Demand::Record(need))
+    }
+
+    /// Makes room for a store.
+    pub(super) fn make_room(&mut self, need: &Need, now: Timestamp) -> Result<(), Refusal> {
+        self.provide(Demand::Record(need), now)
+    }
+
+    /// Gives memory back to the arena until `bytes` can be leased there.
+    pub(super) fn make_arena_room(&mut self, bytes: usize, now: Timestamp) -> Result<(), Refusal> {
+        self.provide(Demand::Bytes { bytes, is_kept: false }, now)
+    }
+
+    /// Charges the memory of a structure, after making room if need be.
+    pub(super) fn charge(&mut self, bytes: usize, now: Timestamp) -> Result<(), Fault> {
+        if !self.arena.charge(bytes) {
+            self.make_arena_room(bytes, now).map_err(Refusal::fault)?;
+            // Should another core have taken the room meanwhile, the next ticks make it again.
+            self.arena.charge_used(bytes);
+        }
+        Ok(())
+    }
+
+    /// Makes sure that the index takes a new key, where some items may not give way to it.
+    #[cold]
+    pub(super) fn make_index_room(&mut self, hash: u64, now: Timestamp) -> Result<(), Refusal> {
+        let has_memory = self.arena.has_free(self.log.segment_bytes());
+        if self.index.has_vacancy(hash) || self.index.weakest(hash, |location| self.may_evict(location)).is_some() {
+            return Ok(());
+        }
+        if has_memory {
+            // The chain is as long as any may be: its keys were made to collide.
+            self.statistics.out_of_memory += 1;
+            return Err(FULL);
+        }
+        self.make_arena_room(0, now).and(Err(Refusal::Again))
+    }
+
+    /// Whether an item may go for the sake of another one.
+    pub(super) fn may_evict(&self, location: Location) -> bool {
+        let record = self.log.record(location);
+        record.unreadable(self.now.seconds(), self.fence) || !(self.options.eviction_disabled || self.is_kept(record.key()))
+    }
+
+    /// Makes room, or else borrows it, asks the other cores, or counts a refusal.
+    fn provide(&mut self, demand: Demand<'_>, now: Timestamp) -> Result<(), Refusal> {
+        let mut gathered = self.gather(demand, now);
+        if let (Err(_), Some(before)) = (gathered, self.credit_bytes) {
+            let after = before + self.arena.excess_bytes() + self.bytes_of(demand) + CREDIT_SEGMENTS * self.log.segment_bytes();
+            self.arena.note_credit(before, after);
+            self.credit_bytes = Some(after);
+            // Other cores may use up the credit: the write then comes again, for more.
+            _ = self.gather(demand, now);
+            gathered = Ok(());
+        }
+        self.be_patient();
+        match gathered {
+            Ok(()) => {}
+            Err(Refusal::Final(_)) => self.statistics.out_of_memory += 1,
+            Err(_) => self.arena.want(self.bytes_of(demand)),
+        }
+        gathered
+    }
+
+    /// The loop in the head of this file. Each round brings a page at least, so the work is bounded by the demand.
+    fn gather(&mut self, demand: Demand<'_>, now: Timestamp) -> Result<(), Refusal> {
+        let mut victims = 0;
+        for _ in 0..ROUNDS_MAX + self.bytes_of(demand) / PAGE_BYTES {
+            let may_keep = self.may_keep(demand);
+            if may_keep && self.is_met(demand) {
+                return Ok(());
+            }
+            if may_keep && (self.exchange(demand) || self.log.leaving.shed()) {
+                continue;
+            }
+            if may_keep && self.may_evict_for(demand) {
+                if self.held_bytes() < self.share_bytes() {
+                    self.arena.want(self.log.segment_bytes());
+                }
+                if !self.free_one(now.seconds(), victims, |engine| engine.has_pages_for(demand)) {
+                    break;
+                }
+            } else if victims >= DEAD_SEGMENTS_MAX {
+                break;
+            } else if !self.free_dead(now) {
+                return Err(if self.waits_for_others(now) { Refusal::Busy } else { FULL });
+            }
+            victims += 1;
+        }
+        Err(Refusal::Busy)
+    }
+
+    /// Bytes of the arena that meet a demand for certain.
+    fn bytes_of(&self, demand: Demand<'_>) -> usize {
+        self.log.segment_bytes().saturating_add(demand.value_bytes())
+    }
+
+    fn is_met(&mut self, demand: Demand<'_>) -> bool {
+        let Demand::Record(need) = demand else { return self.arena.has_free(self.bytes_of(demand)) };
+        // The index grows with the items of a segment: its memory comes first. Without eviction the spare segment would never come back.
+        let spare = if self.options.eviction_disabled { self.spare() } else { 0 };
+        while self.has_room(need) {
+            let is_fed = !self.index.is_short() || self.index.commit_ahead() || self.log.segments_count() < SPARE_SEGMENTS_MIN;
+            if is_fed || self.log.give_back(spare) == 0 {
+                return true;
+            }
+            self.index.commit_ahead();
+        }
+        false
+    }
+
+    /// Whether a drain may pause, because the long values that went with it have left enough pages.
+    fn has_pages_for(&mut self, demand: Demand<'_>) -> bool {
+        match demand {
+            Demand::Record(need) => need.pages > 0 && self.has_room(need),
+            Demand::Bytes { .. } => self.log.free_pages_count() * PAGE_BYTES >= self.bytes_of(demand),
+        }
+    }
+
+    /// Whether kept items stay within their bound with this demand.
+    fn may_keep(&mut self, demand: Demand<'_>) -> bool {
+        let more_bytes = match demand {
+            Demand::Record(need) if need.queue == Queue::Kept => {
+                let fits_open = self.log.fits_open(need.queue, need.group, need.record_bytes);
+                need.more_bytes + if fits_open { 0 } else { self.log.segment_bytes() }
+            }
+            Demand::Bytes { bytes, is_kept: true } => bytes.max(1),
+            _ => return true,
+        };
+        self.note_kept();
+        more_bytes == 0
+            || self.has_credit()
+            || self.arena.kept_bytes().saturating_add(more_bytes) <= self.arena.kept_bytes_max()
+    }
+
+    /// Whether eviction is allowed, and could bring enough.
+    fn may_evict_for(&self, demand: Demand<'_>) -> bool {
+        let is_too_long = matches!(demand, Demand::Bytes { bytes, .. } if bytes > self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()));
+        !self.options.eviction_disabled && !is_too_long
+    }
+
+    /// Whether a write that would be refused waits for dead memory of other cores, which sleep while they are idle.
+    fn waits_for_others(&mut self, now: Timestamp) -> bool {
+        if !self.arena.has_dead_beside(self.options.core, now.seconds()) {
+            self.waiting_since = Timestamp::default();
+            return false;
+        }
+        if now.unix_ms.abs_diff(self.waiting_since.unix_ms) >= WAIT_PERIOD_MS {
+            self.waiting_since = now;
+        }
+        now.unix_ms.abs_diff(self.waiting_since.unix_ms) < WAIT_MS_MAX
+    }
+
+    /// Leases the missing memory, or gives free memory of one kind back to lease the other. False when neither can be done.
+    fn exchange(&mut self, demand: Demand<'_>) -> bool {
+        let Demand::Record(need) = demand else { return self.give_free_back() > 0 };
+        let spare = self.spare();
+        if !self.log.has_room(need.queue, need.group, need.record_bytes, spare) {
+            let unneeded = self.log.free_pages_count().saturating_sub(need.pages) * PAGE_BYTES;
+            let given = unneeded >= self.log.segment_bytes() && self.log.give_pages_back(need.pages) > 0;
+            return (given || self.may_lease()) && self.lease();
+        }
+        // The free segment that the record needs stays.
+        let kept = spare + usize::from(!self.log.fits_open(need.queue, need.group, need.record_bytes));
+        let given = self.log.give_back(kept) > 0;
+        if given {
+            self.log.lease_pages(need.pages);
+        }
+        given
+    }
+
+    /// Gives a free segment and all free pages back to the arena. Returns their bytes.
+    pub(super) fn give_free_back(&mut self) -> usize {
+        self.log.give_back(self.spare()) + self.log.give_pages_back(0)
+    }
+
+    /// Leases a segment, where the arena has one for this shard.
+    pub(super) fn lease_free(&mut self) -> bool {
+        self.may_lease() && self.lease()
+    }
+
+    /// Leases a segment whoever else waits: the drain that needs it frees another one.
+    pub(super) fn lease_for_drain(&mut self) -> bool {
+        while !self.lease() {
+            if self.log.give_pages_back(0) == 0 && !self.log.leaving.shed() {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn lease(&mut self) -> bool {
+        let leased = self.log.lease();
+        if leased {
+            self.promote();
+        }
+        leased
+    }
+
+    /// Whether this shard may take more from the arena. One that has its share leaves the memory that another one waits for.
+    fn may_lease(&self) -> bool {
+        let wanted = self.arena.wanted_bytes();
+        wanted == 0
+            || self.held_bytes() < self.share_bytes()
+            || self.options.eviction_disabled
+            || self.has_credit()
+            || self.missing_bytes(wanted.saturating_add(self.log.segment_bytes())) == 0
+    }
+
+    fn has_credit(&self) -> bool {
+        self.credit_bytes.is_some_and(|bytes| bytes > 0)
+    }
+
+    /// Bytes that must still be evicted on this node for `bytes` to be free.
+    fn missing_bytes(&self, bytes: usize) -> usize {
+        let staying = self.arena.used_bytes().saturating_sub(self.arena.leaving_bytes());
+        staying.saturating_add(bytes).saturating_sub(self.usable_bytes())
+    }
+
+    /// The limit; less on a node that has run out of segments below it.
+    fn usable_bytes(&self) -> usize {
+        let limit = self.arena.limit_bytes();
+        if self.arena.is_out_of_segments() { limit.min(self.arena.used_bytes()) } else { limit }
+    }
+
+    /// Whether one more segment takes an eviction.
+    pub(super) fn is_arena_full(&self) -> bool {
+        self.missing_bytes(self.log.segment_bytes()) > 0
+    }
+
+    /// Whether writes are refused, or soon will be, unless dead memory is found.
+    pub(super) fn is_near_refusal(&self) -> bool {
+        let margin = self.options.item_bytes_max as usize + self.log.segment_bytes();
+        (self.options.eviction_disabled && self.missing_bytes(margin) > 0)
+            || (self.keeps && self.arena.kept_bytes() + margin > self.arena.kept_bytes_max())
+    }
+
+    /// Bytes that the cores are to give back in their ticks. Ends a wish that is met, or that no eviction may meet.
+    pub(super) fn owed_bytes(&self, now: Timestamp) -> usize {
+        let wanted = self.arena.wanted_bytes();
+        // Others lease too while the core that asked waits for its turn: a little more than the wish must be free.
+        let margin = wanted.min(self.arena.limit_bytes() / MARGIN_PART);
+        if !self.options.eviction_disabled && self.missing_bytes(wanted.saturating_add(margin)) > 0 {
+            return wanted.max(self.missing_bytes(0));
+        }
+        // A wish also wakes the cores that have dead memory.
+        if wanted > 0 && !self.arena.has_dead_beside(self.options.core, now.seconds()) {
+            self.arena.satisfy(wanted);
+        }
+        0
+    }
+
+    /// Whether this shard gives a part of the bytes that all owe.
+    pub(super) fn gives(&self, owed_bytes: usize, now: Timestamp) -> bool {
+        if owed_bytes == 0 || self.log.held_bytes() == 0 {
+            return false;
+        }
+        // What was stored a moment ago would be the first to go, where it is all that this shard has: others give before it.
+        let age_ms = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms);
+        if self.options.cores > 1 && self.index.live <= 1 && age_ms < LONE_ITEM_MS {
+            return false;
+        }
+        // Each core gives its part of what is wanted, at least a segment, down to its share less that part.
+        let part = (owed_bytes / usize::from(self.options.cores.max(1))).max(self.log.segment_bytes());
+        // What is on its way in and out of connections belongs to no core, and leaves less than a share for each: a core that
+        // holds half of what would be its part of everything in use gives too, or nobody would.
+        let cores = usize::from(self.options.cores.max(1));
+        let (held, used) = (self.held_bytes(), self.arena.used_bytes().saturating_sub(self.arena.kept_bytes()));
+        held + part > self.share_bytes() || 2 * held * cores >= used
+    }
+
+    /// Whether fewer segments are free than should be, and the arena has no more.
+    pub(super) fn short_of_free(&self) -> bool {
+        if self.options.eviction_disabled || self.log.segments_count() < RESERVE_SEGMENTS_MIN {
+            return false;
+        }
+        self.is_arena_full() && self.log.free_count() < 2 + self.log.segments_count() / RESERVE_PART
+    }
+
+    /// Free segments that stores leave for the copies that a drain makes. A tiny shard has none to spare and copies less.
+    pub(super) fn spare(&self) -> usize {
+        usize::from(self.log.held_bytes() >= SPARE_SEGMENTS_MIN * self.log.segment_bytes())
+    }
+
+    /// Bytes of the arena that this shard holds, but for kept items.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.log.held_bytes() + self.index.bytes() - self.kept_bytes()
+    }
+
+    /// Bytes that this shard may hold when others want some, beside kept items.
+    pub(super) fn share_bytes(&self) -> usize {
+        self.usable_bytes().saturating_sub(self.arena.kept_bytes()) / usize::from(self.options.cores.max(1))
+    }
+}
+
+impl Demand<'_> {
+    /// Bytes beside the record.
+    fn value_bytes(self) -> usize {
+        match self {
+            Self::Record(need) => need.pages * PAGE_BYTES,
+            Self::Bytes { bytes, .. } => bytes,
+        }
+    }
+}
+
+const FULL: Refusal = Refusal::Final(Error::OutOfMemory);
+/// Rounds of making room for one write, beside one for each page that it needs.
+const ROUNDS_MAX: usize = 64;
+/// Segments that one write empties of dead records before it lets other requests have a turn.
+const DEAD_SEGMENTS_MAX: usize = 16;
+/// Segments of credit beyond a demand: the spare one, and a step of each table of the index.
+const CREDIT_SEGMENTS: usize = 3;
+/// Writes wait for dead memory of other cores for at most so many milliseconds in each period: long enough to wake a core, and cores
+/// that always have some cannot hold refusals up.
+const WAIT_MS_MAX: u64 = 50;
+const WAIT_PERIOD_MS: u64 = 1000;
+/// At most one part in this many of the memory is freed beyond a wish.
+const MARGIN_PART: usize = 32;
+/// Shards with fewer segments leave none to spare.
+const SPARE_SEGMENTS_MIN: usize = 4;
+/// Shards with fewer segments keep none free ahead of need.
+pub(super) const RESERVE_SEGMENTS_MIN: usize = 8;
+/// One free segment is kept for this many in use, beside two.
+const RESERVE_PART: usize = 512;
+/// Milliseconds for which the only item of a shard is not given up for others.
+const LONE_ITEM_MS: u64 = 20;
