@@ -114,3 +114,22 @@ fn a_part_of_a_long_value_costs_no_copy_of_the_rest() {
         engine.verify();
     }
 }
+
+/// Symptom: commands on several sorted sets took five times their memory, and LIMIT stopped nothing. Cause: every member was copied to a box of
+/// its own first. Cure: batches, and one buffer for the result.
+#[test]
+fn several_sets_are_combined_without_an_allocation_for_each_member() {
+    let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };
+    let mut engine = Engine::with_secret(options, Arena::new(8 << 20, 8 << 20, 1).unwrap(), [1, 2]);
+    engine.serve(types::built_in());
+    let mut session = Session::new(protocol::Options { registry: types::built_in(), ..protocol::Options::default() });
+    let (mut output, now) = (Buffer::with_capacity(4096), Timestamp::from_seconds(1_700_000_000));
+    let members: Vec<String> = (0..5000).map(|number| format!("ZADD z {number} member{number}\r\n")).collect();
+    drive(&mut session, &mut engine, &REQUESTS, now, &mut output);
+    drive(&mut session, &mut engine, &members, now, &mut output);
+    for request in ["ZINTERCARD 2 z z LIMIT 1\r\n", "ZINTER 2 z z\r\n", "ZUNION 2 z z\r\n", "ZDIFF 2 z y\r\n"] {
+        let before = counting::allocations();
+        drive(&mut session, &mut engine, &[request], now, &mut output);
+        assert!(counting::allocations() - before < 200, "{request}");
+    }
+}

@@ -6,7 +6,7 @@
 //!   SUNION   those of all
 //! ```
 //!
-//! Only one key can be read at a time, so the candidates are copied.
+//! Only one key can be read at a time, so the candidates are copied, a batch at a time.
 //!
 //! Lives here: the commands on several sets. Not here: those on one (`set`).
 
@@ -15,7 +15,7 @@ use crate::types::collection::keyed::{Keyed as _, KeyedEdit as _};
 use crate::types::collection::run::{Members, Run};
 use crate::types::collection::{self, Edit, Entry, Packed, View, entry};
 
-use super::Set;
+use super::{BATCH_MEMBERS, Set};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Wanted {
@@ -31,42 +31,56 @@ struct Found {
     count: usize,
 }
 
+impl Found {
+    fn push(&mut self, member: &[u8]) {
+        self.members.extend_from_slice(member);
+        self.count += 1;
+    }
+}
+
 /// Reads a set; nothing is an empty one.
 fn see<R>(work: &mut Work<'_>, key: &[u8], see: impl FnOnce(Option<View<'_, Set>>) -> R) -> Result<R, Fault> {
     collection::read(work.keys, key, see)
 }
 
-/// The members that are asked for, `most` at most.
-fn find(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted, most: usize) -> Result<Found, Fault> {
+/// The members that are asked for.
+fn find(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted) -> Result<Found, Fault> {
+    if wanted == Wanted::Any {
+        return union(work, keys);
+    }
+    let mut found = Found::default();
+    sift(work, keys, wanted, |batch| {
+        found.members.extend_from_slice(&batch.members);
+        found.count += batch.count;
+        true
+    })?;
+    Ok(found)
+}
+
+/// Gives the members of an intersection or a difference in batches, for as long as `take` wants more.
+fn sift(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted, mut take: impl FnMut(&Found) -> bool) -> Result<(), Fault> {
     let mut counts = Vec::with_capacity(keys.len());
     for key in keys {
         counts.push(see(work, key, |set| set.map_or(0, |set| set.count()))?);
     }
-    if wanted == Wanted::Any {
-        return union(work, keys);
-    }
     let smallest = counts.iter().enumerate().min_by_key(|(_, count)| **count).map_or(0, |(index, _)| index);
     let first = if wanted == Wanted::Common { smallest } else { 0 };
-    let mut found = Found::default();
-    if wanted == Wanted::Common && counts[smallest] == 0 {
-        return Ok(found);
-    }
-    see(work, keys[first], |set| {
-        if let Some(set) = set {
-            set.each(&mut |element| found.members.extend_from_slice(element));
+    let mut cursor = 0;
+    loop {
+        let mut batch = Found::default();
+        cursor = see(work, keys[first], |set| {
+            set.map_or(0, |set| set.scan(cursor, BATCH_MEMBERS, &mut |member| batch.push(member)))
+        })?;
+        for (index, key) in keys.iter().enumerate() {
+            if index != first && batch.count > 0 {
+                let is_kept = |is_there| is_there == (wanted == Wanted::Common);
+                batch = see(work, key, |set| keep(&batch, |member| is_kept(set.as_ref().is_some_and(|set| has(set, member)))))?;
+            }
         }
-    })?;
-    found.count = counts[first];
-    for (index, key) in keys.iter().enumerate() {
-        if index != first && found.count > 0 {
-            let is_kept = |is_there| is_there == (wanted == Wanted::Common);
-            found = see(work, key, |set| keep(&found, |member| is_kept(set.as_ref().is_some_and(|set| has(set, member)))))?;
+        if !take(&batch) || cursor == 0 {
+            return Ok(());
         }
     }
-    if found.count > most {
-        found.count = most;
-    }
-    Ok(found)
 }
 
 fn has(set: &View<'_, Set>, member: &[u8]) -> bool {
@@ -76,8 +90,7 @@ fn has(set: &View<'_, Set>, member: &[u8]) -> bool {
 fn keep(found: &Found, is_kept: impl Fn(&[u8]) -> bool) -> Found {
     let mut kept = Found::default();
     for member in Run::<Members>::new(&found.members).filter(|member| is_kept(member)) {
-        kept.members.extend_from_slice(member);
-        kept.count += 1;
+        kept.push(member);
     }
     kept
 }
@@ -100,14 +113,14 @@ fn union(work: &mut Work<'_>, keys: &[&[u8]]) -> Result<Found, Fault> {
 }
 
 fn answer(work: &mut Work<'_>, words: &[&[u8]], wanted: Wanted) -> Result<Done, Fault> {
-    let found = find(work, &words[1..], wanted, usize::MAX)?;
+    let found = find(work, &words[1..], wanted)?;
     work.answer.set(found.count);
     Run::<Members>::new(&found.members).for_each(|member| Entry::read(member).answer(&mut work.answer));
     Ok(Done::Answered)
 }
 
 fn store(work: &mut Work<'_>, words: &[&[u8]], wanted: Wanted, event: &'static str) -> Result<Done, Fault> {
-    let found = find(work, &words[2..], wanted, usize::MAX)?;
+    let found = find(work, &words[2..], wanted)?;
     let edit = Edit::<Set>::with(Run::new(&found.members), found.count);
     let is_removed = edit.save(work.keys, words[1])?;
     if found.count > 0 {
@@ -145,8 +158,12 @@ pub(super) fn sdiffstore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, F
 
 pub(super) fn sintercard(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (keys, most) = keys_and_limit(&words[1..])?;
-    let found = find(work, keys, Wanted::Common, most)?;
-    work.answer.integer(found.count as i64);
+    let mut count = 0;
+    sift(work, keys, Wanted::Common, |batch| {
+        count += batch.count;
+        count < most
+    })?;
+    work.answer.integer(count.min(most) as i64);
     Ok(Done::Answered)
 }
 

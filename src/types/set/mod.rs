@@ -17,6 +17,9 @@ use super::collection::{self, Edit, Entry, Packed, Structure, View, entry, sampl
 
 mod algebra;
 
+/// Members that a command on several sets copies at a time to look for them in the others: enough to pay for finding those keys again.
+pub(super) const BATCH_MEMBERS: usize = 256;
+
 /// The type.
 pub const TYPE: Type = Type {
     kind: Kind::SET,

@@ -8,21 +8,17 @@
 //!
 //! Lives here: the commands on several sorted sets. Not here: those on ranges of one (`range`).
 
-use std::collections::HashMap;
-
-/// Members with their scores.
-type Scored = Vec<(Box<[u8]>, f64)>;
-
 use crate::call::{Done, Fault, Work, parse_double, parse_integer};
 use crate::types::collection::entry::Digits;
 use crate::types::collection::keyed::Keyed as _;
 use crate::types::collection::run::second;
 use crate::types::collection::{self, Entry, Packed, View};
-use crate::types::set::Set;
+use crate::types::set::{BATCH_MEMBERS, Set};
 
-use super::answer_elements;
 use super::range::keep;
 use super::ranking::{Ranked as _, Ranking};
+use super::scores::Scores;
+use super::{answer_element, answer_head};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Wanted {
@@ -84,21 +80,23 @@ enum Form {
     Counted,
 }
 
-/// Calls `visit` with all members of a set of either type, and their scores.
-fn each(work: &mut Work<'_>, key: &[u8], visit: &mut dyn FnMut(&[u8], f64)) -> Result<(), Fault> {
-    let mut digits = Digits::default();
-    let is_sorted = collection::read(work.keys, key, |zset: Option<View<'_, Ranking>>| {
-        if let Some(zset) = zset {
-            zset.each(&mut |element| visit(Entry::read(second(element)).text(&mut digits), Entry::read(element).score()));
-        }
+/// Fills `batch` with the next members of a set of either type, and their weighted scores. Returns the next cursor; 0 is the first and the end.
+fn read_batch(work: &mut Work<'_>, source: &Source<'_>, cursor: u64, batch: &mut Scores) -> Result<u64, Fault> {
+    batch.clear();
+    let of_sorted = collection::read(work.keys, source.key, |zset: Option<View<'_, Ranking>>| {
+        let Some(zset) = zset else { return 0 };
+        zset.each_from(cursor as usize, &mut |element| {
+            batch.push(second(element), weighted(source.weight, Entry::read(element).score()));
+            batch.count() < BATCH_MEMBERS
+        });
+        let rank = cursor as usize + BATCH_MEMBERS;
+        if rank < zset.count() { rank as u64 } else { 0 }
     });
-    if is_sorted != Err(Fault::WrongType) {
-        return is_sorted;
+    if of_sorted != Err(Fault::WrongType) {
+        return of_sorted;
     }
-    collection::read(work.keys, key, |set: Option<View<'_, Set>>| {
-        if let Some(set) = set {
-            set.each(&mut |element| visit(Entry::read(element).text(&mut Digits::default()), 1.0));
-        }
+    collection::read(work.keys, source.key, |set: Option<View<'_, Set>>| {
+        set.map_or(0, |set| set.scan(cursor, BATCH_MEMBERS, &mut |member| batch.push(member, source.weight)))
     })
 }
 
@@ -180,43 +178,53 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// Members and their scores, in no order.
-    fn run(&self, work: &mut Work<'_>, wanted: Wanted) -> Result<Scored, Fault> {
+    /// Members and their scores, in order.
+    fn run(&self, work: &mut Work<'_>, wanted: Wanted) -> Result<Scores, Fault> {
         if wanted == Wanted::Any {
-            return self.union(work);
+            return self.union(work).map(Scores::sorted);
         }
-        let first = self.sources[0];
-        let mut found = Vec::new();
-        if first.count == 0 {
-            return Ok(found);
-        }
-        each(work, first.key, &mut |member, score| found.push((Box::from(member), weighted(first.weight, score))))?;
-        for source in &self.sources[1..] {
-            ask(work, source.key, |score_of| {
-                found.retain_mut(|(member, score)| match score_of(member) {
-                    Some(other) if wanted == Wanted::Common => {
-                        *score = self.aggregate.of(*score, source.weight * other);
-                        true
-                    }
-                    other => other.is_none() && wanted == Wanted::Rest,
-                });
-            })?;
-        }
-        Ok(found)
+        let mut found = Scores::default();
+        self.sift(work, wanted, |batch| {
+            batch.iter().for_each(|(member, score)| found.push(member, score));
+            true
+        })?;
+        Ok(found.sorted())
     }
 
-    fn union(&self, work: &mut Work<'_>) -> Result<Scored, Fault> {
-        let mut found: HashMap<Box<[u8]>, f64, ahash::RandomState> = HashMap::default();
-        for source in &self.sources {
-            each(work, source.key, &mut |member, score| {
-                let score = weighted(source.weight, score);
-                match found.get_mut(member) {
-                    Some(other) => *other = self.aggregate.of(*other, score),
-                    None => _ = found.insert(member.into(), score),
-                }
-            })?;
+    /// Gives the members of the first set that all others have, or none, in batches, for as long as `take` wants more.
+    fn sift(&self, work: &mut Work<'_>, wanted: Wanted, mut take: impl FnMut(&Scores) -> bool) -> Result<(), Fault> {
+        let (mut batch, mut cursor) = (Scores::default(), 0);
+        loop {
+            cursor = read_batch(work, &self.sources[0], cursor, &mut batch)?;
+            for source in &self.sources[1..] {
+                ask(work, source.key, |score_of| {
+                    batch.retain(|member, score| match score_of(Entry::read(member).text(&mut Digits::default())) {
+                        Some(other) if wanted == Wanted::Common => {
+                            *score = self.aggregate.of(*score, source.weight * other);
+                            true
+                        }
+                        other => other.is_none() && wanted == Wanted::Rest,
+                    });
+                })?;
+            }
+            if !take(&batch) || cursor == 0 {
+                return Ok(());
+            }
         }
-        Ok(found.into_iter().collect())
+    }
+
+    fn union(&self, work: &mut Work<'_>) -> Result<Scores, Fault> {
+        let (mut found, mut batch, mut cursor) = (Scores::default(), Scores::default(), 0);
+        for source in &self.sources {
+            loop {
+                cursor = read_batch(work, source, cursor, &mut batch)?;
+                batch.iter().for_each(|(member, score)| found.merge(member, score, |old, new| self.aggregate.of(old, new)));
+                if cursor == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(found)
     }
 }
 
@@ -225,29 +233,32 @@ fn weighted(weight: f64, score: f64) -> f64 {
     if product.is_nan() { 0.0 } else { product }
 }
 
-/// Elements in order.
-fn packed(mut found: Vec<(Box<[u8]>, f64)>) -> Vec<Vec<u8>> {
-    found.sort_by(|(member, score), (others, other)| {
-        score.partial_cmp(other).unwrap_or(std::cmp::Ordering::Equal).then_with(|| member.cmp(others))
-    });
-    let element = |(member, score): &(Box<[u8]>, f64)| {
-        [Packed::score(*score).parts().concat(), Packed::of(member).parts().concat()].concat()
-    };
-    found.iter().map(element).collect()
+/// Writes an element of a sorted set behind others.
+fn pack((member, score): (&[u8], f64), elements: &mut Vec<u8>) {
+    Packed::score(score).parts().iter().for_each(|part| elements.extend_from_slice(part));
+    elements.extend_from_slice(member);
 }
 
 fn show(work: &mut Work<'_>, words: &[&[u8]], name: &str, wanted: Wanted) -> Result<Done, Fault> {
     let query = Query::parse(work, name, &words[1..], wanted, Form::Shown)?;
-    let elements = packed(query.run(work, wanted)?);
-    let elements: Vec<&[u8]> = elements.iter().map(Vec::as_slice).collect();
-    answer_elements(&mut work.answer, &elements, query.has_scores);
+    let (found, mut element) = (query.run(work, wanted)?, Vec::new());
+    answer_head(&mut work.answer, found.count(), query.has_scores);
+    for scored in found.iter() {
+        element.clear();
+        pack(scored, &mut element);
+        answer_element(&mut work.answer, &element, query.has_scores);
+    }
     Ok(Done::Answered)
 }
 
 fn store(work: &mut Work<'_>, words: &[&[u8]], name: &'static str, wanted: Wanted) -> Result<Done, Fault> {
     let query = Query::parse(work, name, &words[2..], wanted, Form::Kept)?;
-    let elements = packed(query.run(work, wanted)?);
-    keep(work, words[1], &elements.concat(), elements.len(), name)
+    let (found, mut elements) = (query.run(work, wanted)?, Vec::new());
+    found.iter().for_each(|scored| pack(scored, &mut elements));
+    let count = found.count();
+    // Before the structure is built, which takes as much again.
+    drop(found);
+    keep(work, words[1], &elements, count, name)
 }
 
 pub(super) fn zunion(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
@@ -276,7 +287,11 @@ pub(super) fn zdiffstore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, F
 
 pub(super) fn zintercard(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let query = Query::parse(work, "zintercard", &words[1..], Wanted::Common, Form::Counted)?;
-    let count = query.run(work, Wanted::Common)?.len();
-    work.answer.integer(if query.most == 0 { count } else { count.min(query.most) } as i64);
+    let (most, mut count) = (if query.most == 0 { usize::MAX } else { query.most }, 0);
+    query.sift(work, Wanted::Common, |batch| {
+        count += batch.count();
+        count < most
+    })?;
+    work.answer.integer(count.min(most) as i64);
     Ok(Done::Answered)
 }

@@ -18,6 +18,7 @@ mod algebra;
 mod pop;
 mod range;
 mod ranking;
+mod scores;
 
 /// The type.
 pub const TYPE: Type = Type {
@@ -38,8 +39,8 @@ pub const SPECS: &[Spec] = &[
     row("zcard", 2, READS, zcard, "1.2.0", "Counts the members of a sorted set."),
     row("zscore", 3, READS, zscore, "1.2.0", "Shows the score of a member."),
     row("zmscore", -3, READS, zmscore, "6.2.0", "Shows the scores of some members."),
-    row("zrank", 3, READS, zrank, "2.0.0", "Counts the members in front of one."),
-    row("zrevrank", 3, READS, zrevrank, "2.0.0", "Counts the members behind one."),
+    row("zrank", -3, READS, zrank, "2.0.0", "Counts the members in front of one."),
+    row("zrevrank", -3, READS, zrevrank, "2.0.0", "Counts the members behind one."),
     row("zrandmember", -2, flag::READONLY | flag::SAMPLES, zrandmember, "6.2.0", "Shows random members."),
     row("zscan", -3, flag::READONLY, zscan, "2.8.0", "Shows some members with their scores from a cursor on."),
     row("zcount", 4, READS, range::zcount, "2.0.0", "Counts the members with scores in a range."),
@@ -305,14 +306,26 @@ fn zrevrank(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn answer_rank(work: &mut Work<'_>, words: &[&[u8]], is_reversed: bool) -> Result<Done, Fault> {
+    let has_score = match words[3..] {
+        [] => false,
+        [option] if option.eq_ignore_ascii_case(b"withscore") => true,
+        [_] => return Err(Fault::SYNTAX),
+        _ => return Err(Fault::Arity),
+    };
     see(work, words[1], |zset, answer| {
         let rank = zset.and_then(|zset| {
             let score = zset.score(words[2])?;
             let rank = zset.rank(&Bound { score: Some(score), edge: Edge::Before(words[2]) });
-            Some(if is_reversed { zset.count() - 1 - rank } else { rank })
+            Some((if is_reversed { zset.count() - 1 - rank } else { rank }, score))
         });
         match rank {
-            Some(rank) => answer.integer(rank as i64),
+            Some((rank, score)) if has_score => {
+                answer.array(2);
+                answer.integer(rank as i64);
+                answer.double(score);
+            }
+            Some((rank, _)) => answer.integer(rank as i64),
+            None if has_score => answer.null_array(),
             None => answer.null(),
         }
     })?;

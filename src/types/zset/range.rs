@@ -12,7 +12,7 @@
 
 use std::ops::Range;
 
-use crate::call::{Answer, Done, Fault, Work, parse_double, parse_integer};
+use crate::call::{Answer, Done, Fault, Work, parse_integer};
 use crate::types::collection::keyed::Keyed as _;
 use crate::types::collection::run::Run;
 use crate::types::collection::words::{bounds, range};
@@ -37,7 +37,8 @@ enum Span<'a> {
 
 /// Reads a score as `strtod` does, for which nothing is 0.
 fn parse_score(word: &[u8]) -> Option<f64> {
-    if word.is_empty() { Some(0.0) } else { parse_double(word.trim_ascii_start()) }
+    let text = std::str::from_utf8(word.trim_ascii_start()).ok()?;
+    if word.is_empty() { Some(0.0) } else { text.parse().ok().filter(|score: &f64| !score.is_nan()) }
 }
 
 /// Reads a bound. `is_last`: that at the end, behind which elements are not wanted.
@@ -119,6 +120,8 @@ impl<'a> Query<'a> {
         if has_scores && by == By::Text {
             return Err(Fault::Line("ERR syntax error, WITHSCORES not supported in combination with BYLEX"));
         }
+        // With ranks, Redis takes no notice of the offset.
+        let limit = if by == By::Rank { (0, -1) } else { limit };
         let is_reversed = is_reversed.unwrap_or(false);
         let is_swapped = is_reversed && by != By::Rank;
         let [least, most] = if is_swapped { [words[2], words[1]] } else { [words[1], words[2]] };
