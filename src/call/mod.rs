@@ -260,6 +260,11 @@ pub trait Keys {
         limits::ITEM_BYTES_MAX
     }
 
+    /// Length of the longest packed form of a structure of this type that `put` takes, in bytes.
+    fn collection_bytes_max(&self, _kind: Kind) -> usize {
+        self.value_bytes_max()
+    }
+
     /// Gives all that a key has to another, which loses what it had; the first is gone then. False where that cannot be without a copy, and
     /// then nothing changed: the value is to be `put`. The keys are two, and the first one is there.
     ///

@@ -16,6 +16,7 @@ mod object;
 
 use super::string::{Run, is};
 use crate::call::{Done, Fault, KeyWords, Put, Spec, Stored, Work, flag, parse_integer};
+use crate::limits::DATABASES_MAX;
 
 /// The commands.
 #[rustfmt::skip]
@@ -170,7 +171,9 @@ fn copy(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn check_database(number: &[u8], current: u8) -> Result<(), Fault> {
     match parse_integer(number).ok_or(Fault::NO_INTEGER)? {
         number if number == i64::from(current) => Ok(()),
-        0..=15 => Err(Fault::Line("ERR COPY to another database is not possible within a transaction")),
+        number if (0..i64::from(DATABASES_MAX)).contains(&number) => {
+            Err(Fault::Line("ERR COPY to another database is not possible within a transaction"))
+        }
         _ => Err(Fault::Line("ERR DB index is out of range")),
     }
 }

@@ -24,7 +24,9 @@ pub(super) fn decrby(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
 
 fn add(work: &mut Work<'_>, key: &[u8], by: i64) -> Result<Done, Fault> {
     let (old, old_bytes, kept) = match text(work.keys, key)? {
-        Some(Text { bytes, kept }) => (parse_integer(bytes).ok_or(Fault::NO_INTEGER)?, bytes.len(), kept),
+        Some(Text { bytes, kept }) => {
+            (parse_integer(bytes).or_else(|| parse_integer(unpadded(bytes))).ok_or(Fault::NO_INTEGER)?, bytes.len(), kept)
+        }
         None => (0, 0, Kept::default()),
     };
     let new = old.checked_add(by).ok_or(Fault::Line("ERR increment or decrement would overflow"))?;
@@ -37,6 +39,12 @@ fn add(work: &mut Work<'_>, key: &[u8], by: i64) -> Result<Done, Fault> {
     work.event(b'$', "incrby", key);
     work.answer.integer(new);
     Ok(Done::Answered)
+}
+
+/// A counter without the spaces that memcached's `decr` leaves behind its digits; any other text as it is.
+fn unpadded(text: &[u8]) -> &[u8] {
+    let (digits, rest) = text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    if rest.iter().all(|&byte| byte == b' ') { digits } else { text }
 }
 
 /// A whole number as text, without memory of its own.
@@ -61,7 +69,7 @@ fn print(number: i64, digits: &mut [u8; 20]) -> &[u8] {
 pub(super) fn incrbyfloat(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let key = words[1];
     let (old, kept) = match text(work.keys, key)? {
-        Some(Text { bytes, kept }) => (parse(bytes)?, kept),
+        Some(Text { bytes, kept }) => (parse(unpadded(bytes))?, kept),
         None => (Some(LongDouble::default()), Kept::default()),
     };
     let by = parse(words[2])?;

@@ -41,7 +41,8 @@ class Draw(random.Random):
     EQUALS = b"equals"
     # What is at a border somewhere: of an encoding, a width, a parser.
     NUMBERS = [0, 1, -1, 2, 5, 9, 10, 45, 46, 127, 128, 255, 256, 65535, 65536, -129, 2**31, 2**32, 2**53, 2**63 - 1, -(2**63)]
-    NO_NUMBERS = [b"", b"x", b"+1", b"01", b"-0", b" 1", b"1 ", b"1.0", b"9223372036854775808", b"nan", b"1e5"]
+    # Not "1 ": INCR takes that here, since decr of memcached leaves spaces behind a counter.
+    NO_NUMBERS = [b"", b"x", b"+1", b"01", b"-0", b" 1", b"1\t", b"1.0", b"9223372036854775808", b"nan", b"1e5"]
 
     def often(self, part):
         """True in this part of all cases."""

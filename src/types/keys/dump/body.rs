@@ -12,14 +12,16 @@
 //! Lives here: from a value to its body, and back. Not here: the small collections of Redis (`packed`), ours (`collection`).
 //! The numbers are those of Redis' `rdb.h`.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use super::packed::{Found, Reader, intset, listpack, ziplist};
-use crate::call::{Kind, Registry, parse_double, print_double};
+use crate::call::{Fault, Kind, Registry, parse_double, print_double};
 use crate::types::collection::entry::{self, Digits, Entry, Packed};
 
 /// The first type of an embedding program.
 const FOREIGN: u8 = Kind::FOREIGN.0;
+const BAD_FORMAT: Fault = Fault::Line("ERR Bad data format");
 
 /// The body of a value that is packed as its type has it.
 pub(super) fn write(kind: Kind, packed: &[u8]) -> Vec<u8> {
@@ -80,27 +82,33 @@ fn write_text(text: &[u8], dump: &mut Vec<u8>) {
     dump.extend_from_slice(text);
 }
 
-/// The value of a body, packed as its type has it. `None` if it is none, or longer than may be.
-pub(super) fn read(body: &[u8], bytes_max: usize, registry: &Registry) -> Option<(Kind, Vec<u8>)> {
-    let (&form, rest) = body.split_first()?;
-    let mut input = Reader { rest, text_bytes_max: bytes_max };
+/// The value of a body, packed as its type has it. `bytes_max` tells how long that may be; an element may be as long as a string.
+pub(super) fn read(body: &[u8], bytes_max: impl Fn(Kind) -> usize, registry: &Registry) -> Result<(Kind, Vec<u8>), Fault> {
+    let (&form, rest) = body.split_first().ok_or(BAD_FORMAT)?;
     let kind = match form {
         0 | FOREIGN.. => Kind(form),
         1 | 10 | 14 | 18 => Kind::LIST,
         2 | 11 | 20 => Kind::SET,
         3 | 5 | 12 | 17 => Kind::ZSET,
         4 | 13 | 16 => Kind::HASH,
-        _ => return None,
+        _ => return Err(BAD_FORMAT),
     };
+    let mut input = Reader { rest, text_bytes_max: bytes_max(kind), is_too_long: false };
     let packed = if kind == Kind::STRING || kind >= Kind::FOREIGN {
-        input.text()?.into_owned()
+        input.text().map(Cow::into_owned)
     } else {
-        let mut texts = Texts { entries: Vec::new(), count: 0, bytes_max };
-        read_texts(form, &mut input, &mut |text| texts.push(text))?;
-        texts.pack(kind)?
+        let mut texts = Texts { entries: Vec::new(), count: 0, bytes_max: bytes_max(kind) };
+        let (element_bytes_max, mut fits) = (bytes_max(Kind::STRING), true);
+        let whole = read_texts(form, &mut input, &mut |text| {
+            fits = text.len() <= element_bytes_max && texts.push(text);
+            fits
+        });
+        input.is_too_long |= !fits;
+        whole.and_then(|()| texts.pack(kind))
     };
+    let packed = packed.ok_or(if input.is_too_long { Fault::TooLarge } else { BAD_FORMAT })?;
     let is_right = input.rest.is_empty() && registry.type_of(kind).is_some_and(|row| (row.check)(&packed));
-    is_right.then_some((kind, packed))
+    is_right.then_some((kind, packed)).ok_or(BAD_FORMAT)
 }
 
 /// Gives the texts of a collection: those of a hash behind their fields, scores behind their members.
@@ -240,9 +248,9 @@ mod tests {
     #[test]
     fn every_form_of_redis_is_read_and_comes_back_from_what_is_written() {
         for &(kind, body, expected) in BODIES {
-            let (read_kind, packed) = read(body, 1 << 20, &registry()).unwrap_or_else(|| panic!("{expected}"));
+            let (read_kind, packed) = read(body, |_| 1 << 20, &registry()).unwrap_or_else(|_| panic!("{expected}"));
             assert_eq!((read_kind, words(kind, &packed).as_str()), (kind, expected));
-            assert_eq!(read(&write(kind, &packed), 1 << 20, &registry()), Some((kind, packed)));
+            assert_eq!(read(&write(kind, &packed), |_| 1 << 20, &registry()), Ok((kind, packed)));
         }
     }
 
@@ -258,11 +266,11 @@ mod tests {
                 body[at] = random.number() as u8;
             }
             body.truncate(1 + random.below(2 * body.len()));
-            values += usize::from(read(&body, 1000, &registry).is_some_and(|(_, packed)| packed.len() <= 1010));
+            values += usize::from(read(&body, |_| 1000, &registry).is_ok_and(|(_, packed)| packed.len() <= 1010));
         }
         assert!(values > 1000, "{values} of them are values");
         // So many elements as no memory has, and a text that would be longer than may be.
-        assert_eq!(read(b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a", 1000, &registry), None);
-        assert_eq!(read(b"\x00\xc3\x01\x80\xff\xff\xff\xffa", 1000, &registry), None);
+        assert_eq!(read(b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a", |_| 1000, &registry), Err(BAD_FORMAT));
+        assert_eq!(read(b"\x00\xc3\x01\x80\xff\xff\xff\xffa", |_| 1000, &registry), Err(Fault::TooLarge));
     }
 }

@@ -15,7 +15,8 @@ mod packed;
 
 use self::crc64::crc64;
 use super::is;
-use crate::call::{Done, Fault, Put, Work, parse_integer};
+use crate::call::{Done, Fault, Kind, Put, Work, parse_integer};
+use crate::limits::KEY_BYTES_MAX;
 
 /// Version that dumps are written with: the first in which scores are 8 bytes.
 const VERSION_WRITTEN: u16 = 8;
@@ -85,8 +86,10 @@ pub(super) fn restore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Faul
     let start = if options.is_absolute { 0 } else { work.now.unix_ms };
     let deadline = (time > 0).then(|| start.saturating_add(time));
     let body = checked(dump).ok_or(Fault::Line("ERR DUMP payload version or checksum are wrong"))?;
-    let value = body::read(body, work.keys.value_bytes_max(), work.registry);
-    let (kind, packed) = value.ok_or(Fault::Line("ERR Bad data format"))?;
+    // An element may be as long as an argument of a command: a value without its key.
+    let element_bytes_max = work.keys.value_bytes_max() + KEY_BYTES_MAX;
+    let bytes_max = |kind| if kind == Kind::STRING { element_bytes_max } else { work.keys.collection_bytes_max(kind) };
+    let (kind, packed) = body::read(body, bytes_max, work.registry)?;
     if deadline.is_some_and(|deadline| deadline <= work.now.unix_ms) {
         if work.keys.remove(key) {
             work.event(b'g', "del", key);

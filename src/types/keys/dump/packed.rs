@@ -18,11 +18,13 @@
 use std::borrow::Cow;
 
 /// Bytes that are left to be read.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Reader<'a> {
     pub rest: &'a [u8],
     /// Longest text that may come out of a compressed one.
     pub text_bytes_max: usize,
+    /// A longer one was met.
+    pub is_too_long: bool,
 }
 
 /// Is given the texts of a collection, one by one. False if it wants no more.
@@ -81,8 +83,9 @@ impl<'a> Reader<'a> {
             Length::Form(form @ 0..=2) => Some(Cow::Owned(self.number(1 << form)?.to_string().into_bytes())),
             Length::Form(3) => {
                 let packed_bytes = usize::try_from(self.length()?).ok()?;
-                let length = usize::try_from(self.length()?).ok().filter(|length| *length <= self.text_bytes_max)?;
-                unpack(self.take(packed_bytes)?, length).map(Cow::Owned)
+                let length = usize::try_from(self.length()?).ok()?;
+                self.is_too_long |= length > self.text_bytes_max;
+                unpack(self.take(packed_bytes).filter(|_| !self.is_too_long)?, length).map(Cow::Owned)
             }
             Length::Form(_) => None,
         }
@@ -101,7 +104,7 @@ impl<'a> Reader<'a> {
 
 /// What liblzf has packed: runs of new bytes, and of bytes that came before.
 fn unpack(packed: &[u8], length: usize) -> Option<Vec<u8>> {
-    let mut input = Reader { rest: packed, text_bytes_max: 0 };
+    let mut input = Reader { rest: packed, ..Reader::default() };
     let mut text = Vec::new();
     while let Some(control) = input.byte() {
         let control = usize::from(control);
@@ -125,7 +128,7 @@ fn unpack(packed: &[u8], length: usize) -> Option<Vec<u8>> {
 
 /// Gives the texts of a listpack. `None` if it is none, or more than is wanted.
 pub(super) fn listpack(bytes: &[u8], found: Found<'_>) -> Option<()> {
-    let mut input = Reader { rest: bytes, text_bytes_max: 0 };
+    let mut input = Reader { rest: bytes, ..Reader::default() };
     let total = u32::from_le_bytes(input.array()?);
     input.take(2)?;
     loop {
@@ -174,7 +177,7 @@ fn give(text: Result<&[u8], i64>, found: Found<'_>) -> Option<()> {
 
 /// Gives the texts of a ziplist.
 pub(super) fn ziplist(bytes: &[u8], found: Found<'_>) -> Option<()> {
-    let mut input = Reader { rest: bytes, text_bytes_max: 0 };
+    let mut input = Reader { rest: bytes, ..Reader::default() };
     let total = u32::from_le_bytes(input.array()?);
     input.take(6)?;
     loop {
@@ -208,7 +211,7 @@ pub(super) fn ziplist(bytes: &[u8], found: Found<'_>) -> Option<()> {
 
 /// Gives the numbers of an intset as texts.
 pub(super) fn intset(bytes: &[u8], found: Found<'_>) -> Option<()> {
-    let mut input = Reader { rest: bytes, text_bytes_max: 0 };
+    let mut input = Reader { rest: bytes, ..Reader::default() };
     let width = u32::from_le_bytes(input.array()?) as usize;
     let count = u32::from_le_bytes(input.array()?) as usize;
     if !matches!(width, 2 | 4 | 8) || count.checked_mul(width) != Some(input.rest.len()) {
