@@ -403,6 +403,10 @@ impl Engine {
             let record = self.log.record(found.location);
             let mut write = Write::new(key.bytes, hash, Some(found), Source::New(Value::EMPTY));
             (write.stale, write.cas_override) = (delete.invalidate, delete.cas_new);
+            if !delete.invalidate {
+                // `md x` alone keeps the CAS, as in memcached 1.6.45.
+                write.cas_override = delete.cas_new.or(Some(record.cas()));
+            }
             write.expiry = new_expiry.unwrap_or(Expiry::NEVER);
             if !delete.drop_value {
                 write.client_flags = record.client_flags();

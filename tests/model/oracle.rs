@@ -262,7 +262,8 @@ impl Oracle {
             return Reply::Deleted;
         }
         if delete.drop_value {
-            let mut record = self.fresh(Vec::new(), 0, Exptime::NEVER, delete.cas_new, now);
+            let cas = delete.cas_new.or((!delete.invalidate).then(|| record.cas()));
+            let mut record = self.fresh(Vec::new(), 0, Exptime::NEVER, cas, now);
             record.expiry = delete.touch.unwrap_or(Exptime::NEVER).expiry(now.seconds());
             record.stale = delete.invalidate;
             self.map.insert(key.into(), record);
