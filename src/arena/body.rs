@@ -75,6 +75,21 @@ impl Body {
         Some(deferred.unwrap_or_else(|| Deferred::new(&self.arena, None)))
     }
 
+    /// Makes the value longer by `bytes`, which the caller then writes. Copies less than a chunk, once for each new page. False when the arena
+    /// has not enough, and then nothing changed.
+    pub(crate) fn grow(&mut self, bytes: usize) -> bool {
+        if self.length + bytes > self.footprint_bytes() {
+            let chunked = self.chunks.len() * CHUNK_BYTES;
+            let Some(mut end) = Self::lease(&self.arena, self.length + bytes - chunked) else { return false };
+            self.slices(chunked).enumerate().for_each(|(page, slice)| end.write(page * PAGE_BYTES, slice));
+            self.chunks.append(&mut end.chunks);
+            // The old pages go back with `end`.
+            std::mem::swap(&mut self.pages, &mut end.pages);
+        }
+        self.length += bytes;
+        true
+    }
+
     /// Length of the value in bytes.
     pub fn len(&self) -> usize {
         self.length

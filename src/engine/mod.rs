@@ -38,7 +38,7 @@
 //!
 //! Single-threaded, no locks, no clock, no I/O. Everything that the engine holds is charged to the [`Arena`].
 //!
-//! Lives here: the contract. In reading order: `execute` (verbs), `put`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
+//! Lives here: the contract. In reading order: `execute` (verbs), `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
 //! `number`, `write`, `calls`, `changes`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
@@ -56,6 +56,7 @@ use crate::routing::Reader;
 use crate::time::{Seconds, Timestamp};
 use crate::version::Version;
 
+mod append;
 mod calls;
 mod census;
 mod changes;

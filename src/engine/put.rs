@@ -75,6 +75,11 @@ impl Engine {
         {
             return self.put(&Write { source: Source::New(Value::Bytes(&joined)), ..*write }, now);
         }
+        if value_bytes > limits::COPIED_VALUE_BYTES_MAX
+            && let Some(version) = self.append_in_place(write, now)
+        {
+            return Ok(version);
+        }
         let form = self.form_of(write, &mut shape, now)?;
         // What changes once changes again.
         if matches!(form, Form::Record) && write.found.is_some() {

@@ -233,6 +233,11 @@ impl Engine {
             Demand::Bytes { bytes, is_kept: true } => bytes.max(1),
             _ => return true,
         };
+        self.may_keep_bytes(more_bytes)
+    }
+
+    /// The same with so many bytes more.
+    pub(super) fn may_keep_bytes(&mut self, more_bytes: usize) -> bool {
         self.note_kept();
         more_bytes == 0
             || self.has_credit()
@@ -430,3 +435,55 @@ pub(super) const RESERVE_SEGMENTS_MIN: usize = 8;
 const RESERVE_PART: usize = 512;
 /// Milliseconds for which the only item of a shard is not given up for others.
 const LONE_ITEM_MS: u64 = 20;
+
+#[cfg(test)]
+mod tests {
+    use crate::arena::Arena;
+    use crate::command::{Command, Reply, Store, Value, Verb};
+    use crate::engine::{Engine, Options};
+    use crate::key::Key;
+    use crate::time::Timestamp;
+
+    const NOW: Timestamp = Timestamp { unix_ms: 1_700_000_000_000 };
+
+    fn set(engine: &mut Engine, number: usize) -> bool {
+        let (name, verb) = (number.to_string(), Verb::Store(Store::default()));
+        matches!(
+            engine.execute(&Command { key: Key::new(name.as_bytes()), verb, value: Value::Bytes(&[0; 2000]) }, NOW),
+            Reply::Stored(_)
+        )
+    }
+
+    /// Symptom: above 256 GiB each new segment made all cores give one up. Cause: shares were parts of memory that no segment can have.
+    /// Cure: a node without a free segment counts as full.
+    #[test]
+    #[cfg_attr(miri, ignore = "thousands of stores take long there")]
+    fn cores_share_the_segments_where_these_end_below_the_limit() {
+        let arena = Arena::with_segments(32 << 20, 32 << 20, 2, 8 << 20).unwrap();
+        let options = |core| Options { item_bytes_max: 1 << 20, core, cores: 2, eviction_disabled: false, replication: None };
+        let mut engines = [0, 1].map(|core| Engine::with_secret(options(core), arena.clone(), [1, 2]));
+        // One core has all segments before the other begins.
+        for number in 0..20_000 {
+            let core = if number < 5000 { 0 } else { number % 2 };
+            assert!((0..10).any(|_| {
+                engines.iter_mut().for_each(|engine| _ = engine.tick(NOW, 64));
+                set(&mut engines[core], number)
+            }));
+        }
+        let held = engines.each_ref().map(|engine| engine.statistics().item_bytes);
+        assert!(held.iter().all(|&bytes| bytes > 3 << 20), "{held:?}");
+    }
+
+    /// Symptom: refusals took a whole core. Cause: each looked at all extents. Cure: they share one look in each second.
+    #[test]
+    #[cfg_attr(miri, ignore = "hundreds of stores take long there")]
+    fn a_refusal_does_not_look_at_the_extents_again_within_a_second() {
+        let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: true, replication: None };
+        let mut engine = Engine::with_secret(options, Arena::new(1 << 20, 1 << 20, 1).unwrap(), [1, 2]);
+        assert!((0..1000).any(|number| !set(&mut engine, number)));
+        // Only a look at this extent can notice.
+        engine.log.extent_mut(0).expiry_max_s = 1;
+        assert!(!engine.free_dead(NOW));
+        assert!(engine.free_dead(NOW.plus_ms(1000)));
+    }
+}

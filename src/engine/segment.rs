@@ -611,6 +611,25 @@ impl Log {
         self.add(Content::Body(body, location), queue, 0, State::Sealed)
     }
 
+    /// Writes `tail` behind the body of a record. False if it has none, a reader holds it or the arena is full, and then nothing changed.
+    pub fn extend_body(&mut self, location: Location, tail: Value<'_>) -> bool {
+        let record = self.record(location);
+        let Some(id) = record.is_extended().then(|| record.extent_id()) else { return false };
+        let Extent { content: Content::Body(body, _), queue, .. } = &mut self.extents[id as usize] else { return false };
+        let Some(body) = Arc::get_mut(body) else { return false };
+        let (mut at, before) = (body.len(), body.footprint_bytes());
+        if !body.grow(tail.len()) {
+            return false;
+        }
+        tail.each_slice(|slice| {
+            body.write(at, slice);
+            at += slice.len();
+        });
+        self.queues[*queue as usize].bytes += body.footprint_bytes() - before;
+        self.values_bytes += body.footprint_bytes() - before;
+        true
+    }
+
     /// Keeps a value of `count` pages whose record lies at `location`.
     pub fn add_pages(&mut self, count: u32, queue: Queue, location: Location) -> u32 {
         self.values_bytes += count as usize * PAGE_BYTES;

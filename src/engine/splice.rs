@@ -31,8 +31,11 @@ impl Engine {
         now: Timestamp,
     ) -> Result<bool, Refusal> {
         let record = self.log.record(found.location);
+        if record.is_extended() {
+            return self.splice_long((key, hash), found, splice, now);
+        }
         // What only memcached's commands set ends with a new value.
-        if record.is_extended() || record.stale() || record.token_sent() || record.cas_override().is_some() {
+        if record.stale() || record.token_sent() || record.cas_override().is_some() {
             return Ok(false);
         }
         let old_bytes = record.value().len();

@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use super::{Kept, Text, text, write};
-use crate::call::{Done, Fault, Keys, Kind, Part, Work, parse_integer};
+use crate::call::{Done, Fault, Keys, Kind, Part, Splice, Work, parse_integer};
 
 /// The bytes of a string that `choose` tells from its length, which comes with them. Of no key: none, of 0.
 pub(in crate::types) fn part<'k>(
@@ -36,16 +36,15 @@ pub(super) fn strlen(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
 
 pub(super) fn append(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (key, tail) = (words[1], words[2]);
-    let length = match text(work.keys, key)? {
-        None => {
-            write(work.keys, key, tail, Kept::default())?;
-            tail.len()
-        }
-        Some(Text { bytes, kept }) => {
-            let joined = [bytes, tail].concat();
-            write(work.keys, key, &joined, kept)?;
-            joined.len()
-        }
+    let at = length(work.keys, key)?;
+    let splice = Splice { front: b"", front_bytes: 0, at, removed: 0, pieces: [tail, b"", b"", b""] };
+    let length = if at > 0 && work.keys.splice(key, &splice)? {
+        at + tail.len()
+    } else {
+        let Text { bytes, kept } = text(work.keys, key)?.unwrap_or(Text { bytes: b"", kept: Kept::default() });
+        let joined = [bytes, tail].concat();
+        write(work.keys, key, &joined, kept)?;
+        joined.len()
     };
     work.event(b'$', "append", key);
     work.answer.integer(length as i64);
