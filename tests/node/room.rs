@@ -1,3 +1,8 @@
-//! Tests of room.
+//! The engine under pressure: full memory, many keys, long values, a high rate of writes.
 //!
-//! Lives here: their stories. Not here: how nodes are started.
+//! Lives here: the list of subjects. Not here: the laws for strings alone (`engine_laws`, `engine_kept`).
+
+mod counts;
+mod full;
+mod shards;
+mod values;

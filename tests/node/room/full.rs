@@ -1,0 +1,110 @@
+//! A full node evicts no more than it must, and one that may not evict refuses no more than it must.
+//!
+//! Lives here: engines at their limit. Not here: how they are driven (`shards`).
+
+use pbcache::call::Fault;
+use pbcache::command::Error;
+use pbcache::key::Key;
+
+use super::shards::{Policy, Shards, call};
+use crate::random::Random;
+
+/// Symptom: one more hash of 200 KB evicted half of the others, at times all but one. Cause: an evicted structure counted as used until
+/// ticks had freed it, so the next one was evicted too. Cure: leaving memory is freed first, and nothing is evicted for it.
+#[test]
+fn a_full_node_holds_nine_tenths_of_any_mix() {
+    // Lengths of hashes, and of strings.
+    let mixes: [(&[usize], &[usize]); 5] = [
+        (&[200_000], &[]),
+        (&[70_000, 600_000], &[]),
+        (&[200_000], &[500]),
+        (&[20_000, 100_000], &[8000, 200_000]),
+        (&[3000, 10_000, 400_000], &[1000, 30_000, 400_000]),
+    ];
+    for (cores, (hashes, strings)) in [1, 3, 1, 2, 3].into_iter().zip(mixes) {
+        let (mut shards, mut random) = (Shards::new(32, cores, Policy::Evict), Random(23));
+        let (limit, mut written, mut least) = (shards.arena.limit_bytes(), 0, u64::MAX);
+        while written < 2 * limit {
+            let is_hash = strings.is_empty() || random.one_in(2);
+            let bytes = random.pick(if is_hash { hashes } else { strings });
+            for _ in 0..50_000_usize.div_ceil(bytes) {
+                shards.core = random.below(cores.into()) as usize;
+                match is_hash {
+                    true => shards.fill_hash(&format!("h{written}"), bytes).unwrap(),
+                    false => set(&mut shards, written, bytes, "9999").unwrap(),
+                }
+                written += bytes;
+            }
+            if written > limit {
+                let figures = shards.engines.iter().map(|engine| engine.statistics());
+                least = least.min(figures.map(|figures| figures.item_bytes + figures.index_bytes).sum());
+            }
+        }
+        let held = least as f64 / limit as f64;
+        println!("{cores} cores, hashes {hashes:?}, strings {strings:?}: {held:.3} at least");
+        assert!(held >= 0.9);
+        shards.rest();
+        assert_eq!(shards.arena.excess_bytes(), 0);
+        shards.verify();
+    }
+}
+
+/// Symptom: with `-M`, HSET right behind the DEL of a long hash was refused. Cause and cure: as for evicted structures.
+#[test]
+fn a_deleted_collection_is_free_memory_at_once() {
+    let mut shards = Shards::new(8, 1, Policy::Refuse);
+    shards.fill_hash("long", 800_000).unwrap();
+    fill(&mut shards, 20_000);
+    let engine = &mut shards.engines[0];
+    assert!(matches!(call(engine, 0, &[b"del", b"long"], shards.now), Some(Ok(_))));
+    assert!(matches!(call(engine, 0, &[b"hset", b"new", b"field", &vec![0; 300_000]], shards.now), Some(Ok(_))));
+}
+
+#[test]
+fn a_full_node_refuses_without_waiting_and_an_overdraft_is_never_refused() {
+    for policy in [Policy::Refuse, Policy::Keep] {
+        let mut shards = Shards::new(4, 2, policy);
+        let count = fill(&mut shards, 2000);
+        shards.waits = 0;
+        for bytes in [2000, 90_000, 300_000] {
+            assert_eq!(set(&mut shards, count, bytes, "9999"), Err(Error::OutOfMemory));
+        }
+        assert_eq!((shards.waits, shards.engines[0].refused_count()), (0, 4));
+        for engine in &mut shards.engines {
+            assert_eq!(engine.ensure_room(100_000, 0, shards.now), Err(Fault::Full));
+            for bytes in [2000, 90_000, 300_000] {
+                let (name, value) = (bytes.to_string(), vec![0; bytes]);
+                let answer = engine.overdraw(|engine| call(engine, 0, &[b"set", name.as_bytes(), &value], shards.now));
+                assert!(matches!(answer, Some(Ok(_))), "{policy:?} {bytes}");
+            }
+            assert_eq!(engine.evicted_count(), 0);
+        }
+        assert_eq!(set(&mut shards, count, 300_000, "9999"), Err(Error::OutOfMemory));
+        shards.verify();
+    }
+}
+
+/// Symptom: keys made to collide were acknowledged and not there, and later their core never ended a drain; with `-M` they evicted others.
+/// Cause: the record was written before the index had taken it. Cure: the index is asked first.
+#[test]
+fn a_key_that_the_index_cannot_take_is_refused() {
+    for policy in [Policy::Keep, Policy::Refuse] {
+        let mut shards = Shards::new(4, 1, policy);
+        let names = (0..).map(|number| format!("k{number}")).filter(|name| Key::new(name.as_bytes()).hash.is_multiple_of(64));
+        let stored: Vec<String> = names.take(100).filter(|name| shards.ask(&format!("set {name} v")) == "+OK").collect();
+        assert_eq!(stored.len(), 64);
+        assert!(stored.iter().all(|name| shards.ask(&format!("get {name}")) == "$1 v"));
+        shards.verify();
+    }
+}
+
+/// Stores strings of one length until one is refused. Returns how many.
+fn fill(shards: &mut Shards, bytes: usize) -> usize {
+    let count = (0..).take_while(|&number| set(shards, number, bytes, "9999").is_ok()).count();
+    shards.rest();
+    count
+}
+
+fn set(shards: &mut Shards, number: usize, bytes: usize, seconds: &str) -> Result<(), Error> {
+    shards.call(&[b"set", format!("s{number}").as_bytes(), &vec![0; bytes], b"ex", seconds.as_bytes()]).map(drop)
+}
