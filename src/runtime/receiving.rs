@@ -34,6 +34,8 @@ pub struct Receiving {
     pub chunks: Option<Chunks>,
     /// What is wrong with the chunks.
     pub fault: Option<Fault>,
+    /// There is no memory for the value, and waiting will bring none.
+    pub(super) is_refused: bool,
 }
 
 impl Receiving {
@@ -49,6 +51,7 @@ impl Receiving {
             complete: None,
             chunks: None,
             fault: None,
+            is_refused: false,
         }
     }
 

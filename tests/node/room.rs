@@ -2,6 +2,7 @@
 //!
 //! Lives here: the list of subjects. Not here: the laws for strings alone (`engine_laws`, `engine_kept`).
 
+mod clients;
 mod counts;
 mod full;
 mod shards;

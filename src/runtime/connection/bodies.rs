@@ -13,6 +13,7 @@ use super::super::context::Pause;
 use super::{Connection, Outcome};
 use crate::arena::Body;
 use crate::buffer::Buffer;
+use crate::call::Fault;
 use crate::protocol::Step;
 
 /// Takes what belongs to the large value from `bytes`; returns how much. Leases its memory first.
@@ -21,11 +22,15 @@ pub(super) fn fill(connection: &mut Connection, bytes: &[u8], context: &mut Cont
     let taken = receiving.take_chunks(bytes);
     if receiving.wants_memory() {
         receiving.body = Body::lease(&context.arena, receiving.length);
-        if receiving.body.is_none() && context.shard.engine.make_space(receiving.length, context.now) {
+        if receiving.body.is_none() {
+            let made = context.shard.engine.make_body_room(receiving.length, context.now);
+            receiving.is_refused = made == Err(Fault::Full);
             receiving.body = Body::lease(&context.arena, receiving.length);
         }
         if receiving.body.is_none() {
-            context.arena.want(receiving.length + context.arena.segment_bytes());
+            if !receiving.is_refused {
+                context.arena.want(receiving.length + context.arena.segment_bytes());
+            }
             return taken;
         }
         connection.starved_since = None;
@@ -42,14 +47,8 @@ pub(super) fn finish(connection: &mut Connection, id: u32, context: &mut Context
         return Some(connection.take_step(id, &step, context, output));
     }
     if receiving.wants_memory() {
-        if !connection.starved_too_long(context.at) {
-            return Some(Outcome::Blocked);
-        }
-        let receiving = connection.receiving.take()?;
-        connection.starved_since = None;
-        let rest = if receiving.chunks.is_some() { 0 } else { receiving.length + receiving.tail_bytes };
-        let step = connection.session.refuse(&receiving.head, rest);
-        return Some(connection.take_step(id, &step, context, output));
+        let is_refused = receiving.is_refused || connection.starved_too_long(context.at);
+        return if is_refused { refuse(connection, id, context, output) } else { Some(Outcome::Blocked) };
     }
     if !receiving.is_complete() {
         return None;
@@ -78,5 +77,20 @@ pub(super) fn finish(connection: &mut Connection, id: u32, context: &mut Context
         return Some(Outcome::Blocked);
     }
     connection.midway = false;
+    Some(Outcome::Done)
+}
+
+/// Answers a store for whose value there is no memory; the value is swallowed.
+fn refuse(connection: &mut Connection, id: u32, context: &mut Context, output: &mut Buffer) -> Option<Outcome> {
+    let receiving = connection.receiving.take()?;
+    let session_before = connection.session;
+    let rest = if receiving.chunks.is_some() { 0 } else { receiving.length + receiving.tail_bytes };
+    let step = connection.session.refuse(&receiving.head, rest);
+    // The refusal goes to the core of its key like any store, and may have to wait for that.
+    if connection.replies.are_enough() || matches!(connection.take_step(id, &step, context, output), Outcome::Blocked) {
+        (connection.session, connection.receiving) = (session_before, Some(receiving));
+        return Some(Outcome::Blocked);
+    }
+    connection.starved_since = None;
     Some(Outcome::Done)
 }
