@@ -717,7 +717,7 @@ impl Connection {
                 let has_failed = reply.is_error();
                 if let Reply::Busy = reply {
                     if !self.starved_too_long(context.at) {
-                        return Outcome::Blocked;
+                        return self.retry_overtaken(id, command, framing, context, output);
                     }
                     self.answer(framing, command.key.bytes, &Reply::Error(Error::OutOfMemory), output);
                 } else if matches!(reply, Reply::Wait(_))
@@ -752,6 +752,23 @@ impl Connection {
                 self.steering = if self.steering.0 == core { (core, self.steering.1 + 1) } else { (core, 1) };
                 Outcome::Done
             }
+        }
+    }
+
+    /// A command was `Busy`: it waits, unless only later pushes are in its way.
+    #[cold]
+    fn retry_overtaken(
+        &mut self,
+        id: u32,
+        command: &Command<'_>,
+        framing: &Framing<'_>,
+        context: &mut Context,
+        output: &mut Buffer,
+    ) -> Outcome {
+        let waited_ms = self.starved_since.map_or(0, |since| context.at - since);
+        match context.shard.engine.lift_later_holds(command, waited_ms) {
+            true => self.execute(id, command, framing, context, output),
+            false => Outcome::Blocked,
         }
     }
 
@@ -796,6 +813,7 @@ impl Connection {
             context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
         }
         (self.key_wait, self.has_given_way) = (waiting::KeyWait::of(&control, ticket), false);
+        self.starved_since = None;
         context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
         self.replies.push_waiting(None, None);
         self.control_pending = true;

@@ -341,8 +341,12 @@ impl Core {
                     let request = record.request();
                     let taken = self.take_request(core, &request, &mut peer.replies_out, &mut peer.starved_since);
                     if !taken {
+                        let waited_ms = peer.starved_since.map_or(0, |since| self.context.at - since);
+                        let is_free = self.context.shard.engine.lift_later_holds(&request.command, waited_ms);
                         record.leave();
-                        break;
+                        if !is_free {
+                            break;
+                        }
                     }
                 }
                 Some(Received::Handover(handover)) => self.adopted.push(*handover),

@@ -76,6 +76,23 @@ fn waits_end_by_their_own_deadlines_and_follow_their_databases() {
     });
 }
 
+/// Each push holds the key for a waiter. Other clients of the key get their turn all the same.
+#[test]
+fn a_stream_of_pushes_starves_nobody() {
+    with_each_io(&[], |node| {
+        let mut workers: Vec<Redis> = (0..8).map(|_| Redis::waiting(node, &["BLPOP jobs 0"; 50].join("; "))).collect();
+        let mut producers: Vec<Redis> = (0..4).map(|_| Redis::connect(node)).collect();
+        for (number, producer) in producers.iter_mut().enumerate() {
+            let pushes: Vec<String> = (0..100).map(|job| format!("RPUSH jobs {}; LLEN jobs", 100 * number + job)).collect();
+            producer.send(&pushes.join("; "));
+        }
+        producers.iter_mut().for_each(|producer| (0..200).for_each(|_| _ = producer.answer().parse::<u32>().unwrap()));
+        let mut jobs: Vec<u32> = (0..400).map(|turn| workers[turn % 8].answer()["jobs ".len()..].parse().unwrap()).collect();
+        jobs.sort_unstable();
+        assert!(jobs.into_iter().eq(0..400));
+    });
+}
+
 /// Symptom: elements that a transaction pushed vanished beside moves between cores. Cause: a transaction on one core waited for its first key
 /// only, and wrote others while they were lent. Cure: it waits for all its keys.
 #[test]

@@ -138,6 +138,19 @@ impl Engine {
         is_lent
     }
 
+    /// Ends the holds on a command's keys that began well after the command, which has been `Busy` for `waited_ms`: a stream of pushes would
+    /// keep it out for good. True if there were any.
+    #[cold]
+    pub(crate) fn lift_later_holds(&mut self, command: &Command<'_>, waited_ms: u64) -> bool {
+        let is_later = |since: Timestamp| since.unix_ms.abs_diff(self.now.unix_ms) + OVERTAKEN_MS_MAX <= waited_ms;
+        let mut hashes = self.awaited_among(command);
+        hashes.retain(|hash| {
+            self.lent.claims.get(hash).is_some_and(|claim| claim.loans == 0 && claim.held_since.is_some_and(is_later))
+        });
+        hashes.iter().for_each(|hash| self.lent.release(*hash));
+        !hashes.is_empty()
+    }
+
     /// Visits the whole hash of every key that a command or a transaction names.
     pub(super) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
         let call = match command.verb {
@@ -163,5 +176,7 @@ impl Engine {
 /// Longest hold for waiters, in milliseconds. Serving them takes less than one; where their thread is busy for long, other clients go ahead
 /// rather than fail at `limits::STARVED_MS_MAX`.
 const HOLD_MS_MAX: u64 = crate::limits::STARVED_MS_MAX / 2;
+/// Time for which later pushes and their waiters may go ahead of a command, in milliseconds.
+const OVERTAKEN_MS_MAX: u64 = 10;
 /// Claims for which an empty table keeps its memory.
 const CLAIMS_KEPT_MAX: usize = 256;

@@ -51,7 +51,14 @@ pub(super) fn begin(together: &mut Together, client: Client, batch: Batch) {
 pub(super) fn handle_arrivals(together: &mut Together, core: ShardId, hashes: Vec<u64>) {
     for hash in hashes {
         serve(together, &together.waiters.keys_with(&[hash]));
-        together.tell(core.0.into(), move |core| core.context.shard.engine.release_key(hash));
+        // The next push holds the key again, so the core's own clients and those of other cores get equal chances.
+        let others_go_first = together.random.below(2) == 0;
+        together.tell(core.0.into(), move |core| {
+            core.context.shard.engine.release_key(hash);
+            if others_go_first {
+                core.pull();
+            }
+        });
     }
 }
 
