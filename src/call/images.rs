@@ -9,6 +9,11 @@
 use std::collections::HashMap;
 
 use super::{Content, Deadline, Fault, Keys, Kind, Large, New, Put, Stored};
+use crate::limits;
+
+mod bounds;
+
+pub(crate) use bounds::{Bounds, Growth};
 
 /// Keys in a map. Those that were not brought are not there.
 #[derive(Default)]
@@ -19,6 +24,8 @@ pub struct Images {
     /// The number of the database that they are of.
     pub database: u8,
     version: u64,
+    /// The bounds of the engine that the keys go back to, if they are known.
+    pub(crate) bounds: Option<Bounds>,
 }
 
 /// One key.
@@ -83,6 +90,16 @@ impl Images {
         self.images.get(key).and_then(|image| image.value.as_ref()).map_or(0, |value| value.version)
     }
 
+    /// Removes a key, and hands its value over without a copy.
+    pub(crate) fn hand_over(&mut self, key: &[u8]) -> Option<Value> {
+        self.images.insert(key.into(), Image { value: None, is_changed: true })?.value
+    }
+
+    /// Gives a key the value that another database has handed over.
+    pub(crate) fn take_over(&mut self, key: &[u8], value: Option<Value>) {
+        self.images.insert(key.into(), Image { value, is_changed: true });
+    }
+
     /// Forgets everything.
     pub fn clear(&mut self) {
         self.images.clear();
@@ -108,6 +125,19 @@ impl Keys for Images {
         self.database
     }
 
+    fn value_bytes_max(&self) -> usize {
+        let around = limits::item_total_bytes(limits::KEY_BYTES_MAX, 0);
+        self.bounds.map_or(limits::ITEM_BYTES_MAX, |bounds| bounds.item_bytes_max.saturating_sub(around))
+    }
+
+    fn collection_bytes_max(&self, _: Kind) -> usize {
+        self.bounds.map_or(limits::ITEM_BYTES_MAX, |bounds| bounds.collection_bytes_max)
+    }
+
+    fn prepare(&mut self, bytes: usize) -> Result<(), Fault> {
+        if self.bounds.is_some_and(|bounds| bytes > bounds.spare_bytes) { Err(Fault::Full) } else { Ok(()) }
+    }
+
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         self.peek(key)
     }
@@ -123,6 +153,9 @@ impl Keys for Images {
             New::Packed(bytes) => Form::Packed(bytes.to_vec()),
             New::Large(large) | New::Changed(large, _) => Form::Large(large),
         };
+        if let Some(bounds) = &mut self.bounds {
+            bounds.charge(key, self.images.get(key).and_then(|image| image.value.as_ref()), &form)?;
+        }
         let Put { kind, deadline, client_flags, .. } = put;
         let version = self.next_version();
         let value = Some(Value { kind, form, deadline, client_flags, version });
@@ -166,8 +199,11 @@ impl Keys for Images {
     }
 
     fn rename(&mut self, key: &[u8], target: &[u8]) -> Result<bool, Fault> {
-        let version = self.next_version();
+        let (version, bounds) = (self.next_version(), self.bounds);
         let Some(value) = self.there(key) else { return Ok(false) };
+        if let (Some(bounds), Form::Packed(bytes)) = (bounds, &value.form) {
+            bounds.check_item(target, bytes)?;
+        }
         value.version = version;
         let gone = self.images.insert(key.into(), Image { value: None, is_changed: true });
         self.images.insert(target.into(), Image { is_changed: true, ..gone.unwrap_or_default() });

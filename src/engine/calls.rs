@@ -15,16 +15,15 @@ use super::execute::{Found, Refusal, TRIES_MAX};
 use super::item;
 use super::write::{Source, Write};
 use crate::arena::deferred;
-use crate::call::batch::{self, Runner};
+use crate::call::batch::Runner;
 use crate::call::flag;
-use crate::call::{
-    Answer, Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Protocol, Put, Splice, Stored,
-};
+use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::key::{Key, KeyBuffer, NAME_REFUSED};
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
 
+mod admission;
 mod arrivals;
 mod lending;
 
@@ -42,11 +41,15 @@ pub(super) struct Here<'e> {
     shown: Option<(u64, Found)>,
     /// A structure for which there was no record.
     refused: Option<Box<dyn Large>>,
+    /// `prepare` has promised memory to the writes of this command.
+    is_prepared: bool,
+    /// The value comes back from a loan, where its length was checked.
+    is_returned: bool,
 }
 
 impl<'e> Here<'e> {
     pub(super) fn new(engine: &'e mut Engine, database: u8, now: Timestamp) -> Self {
-        Self { engine, database, now, named: None, shown: None, refused: None }
+        Self { engine, database, now, named: None, shown: None, refused: None, is_prepared: false, is_returned: false }
     }
 
     /// The key of a name.
@@ -67,7 +70,7 @@ impl Engine {
         if self.has_long && call.writes && self.is_too_long(key, call, value.len(), now) {
             return Reply::Error(Error::TooLarge);
         }
-        if self.keeps && call.writes && self.keeps_no_more(call, now) {
+        if self.may_refuse && call.writes && self.keeps_no_more(call, now) {
             return Reply::Error(Error::OutOfMemory);
         }
         let mut answer = std::mem::take(&mut self.answer);
@@ -75,10 +78,13 @@ impl Engine {
         if answer.capacity() > limits::OUTPUT_TURN_BYTES_MAX {
             answer = Vec::new();
         }
-        let done = match value {
+        let mut done = match value {
             Value::Bytes(bytes) => self.call_with(key, call, bytes, &mut answer, now),
             value => self.call_with(key, call, &value.to_vec(), &mut answer, now),
         };
+        if matches!(done, Err(Fault::Full)) {
+            done = self.call_when_full(key, call, value, &mut answer, now);
+        }
         self.answer = answer;
         self.trim_joined();
         match done {
@@ -111,10 +117,7 @@ impl Engine {
         let mut events = std::mem::take(&mut self.events);
         let told = events.len();
         let done = match call.number {
-            Call::EXEC => {
-                self.call_all(words, answer, &mut events, now);
-                Ok(Done::Answered)
-            }
+            Call::EXEC => self.call_all(words, answer, &mut events, now),
             _ => self.call_one(key, call, words, answer, Some(&mut events), now),
         };
         // What had ended was found by the command, and is told before what it did.
@@ -141,24 +144,6 @@ impl Engine {
             self.note_reads(call, words);
         }
         done
-    }
-
-    /// The commands of a transaction.
-    fn call_all(&mut self, words: &[u8], answer: &mut Vec<u8>, events: &mut Vec<Event>, now: Timestamp) {
-        let mut random = self.random;
-        let mut runner = Runner { registry: self.registry, now, random: &mut random, events: Some(events) };
-        let calls = batch::calls(words);
-        Answer::new(answer, Protocol::Resp2).array(calls.clone().count());
-        for (call, words) in calls {
-            match self.keeps && call.writes && self.keeps_no_more(call, now) {
-                true => runner.refuse(call, &Fault::Full, answer),
-                false => runner.run_among(call, words, &mut Here::new(self, call.database, now), answer),
-            }
-            if call.is_tracked {
-                self.note_reads(call, words);
-            }
-        }
-        self.random = random;
     }
 
     /// What commands have told since this was last asked.
@@ -275,6 +260,13 @@ impl Here<'_> {
         item::used(self.engine.log.header_mut(found.location), self.now.seconds());
     }
 
+    /// A `put` that may not fail for want of memory, because other keys of its command are written already.
+    #[cold]
+    fn put_prepared(&mut self, name: &[u8], put: Put<'_>) -> Result<(), Fault> {
+        self.shown = None;
+        self.engine.overdraw(|engine| Here::new(engine, self.database, self.now).put(name, put))
+    }
+
     /// Writes a structure: where it was taken from, or anew. `changes`: in what the key had.
     fn put_large(
         &mut self,
@@ -315,15 +307,10 @@ impl Here<'_> {
             }
             return self.restamp_large(key, (expiry, typing, client_flags));
         }
-        if bytes > bytes_max {
+        if bytes > bytes_max && !self.is_returned {
             return Err(Fault::TooLarge);
         }
-        if !self.engine.arena.charge(bytes) {
-            let made = self.engine.make_arena_room(bytes, self.now);
-            if made.is_err() || !self.engine.arena.charge(bytes) {
-                return Err(if self.engine.options.eviction_disabled { Fault::Full } else { Fault::Busy });
-            }
-        }
+        self.engine.charge(bytes, self.now)?;
         self.give(key, large, bytes, |write| {
             (write.expiry, write.typing, write.client_flags) = (expiry, typing, client_flags);
         })
@@ -431,6 +418,9 @@ impl Keys for Here<'_> {
     }
 
     fn put(&mut self, name: &[u8], put: Put<'_>) -> Result<(), Fault> {
+        if self.is_prepared {
+            return self.put_prepared(name, put);
+        }
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
         self.engine.note_change(key.bytes);
@@ -572,26 +562,28 @@ impl Keys for Here<'_> {
         (self.engine.options.item_bytes_max as usize).saturating_sub(limits::item_total_bytes(limits::KEY_BYTES_MAX, 0))
     }
 
+    fn collection_bytes_max(&self, kind: Kind) -> usize {
+        self.engine.collection_bytes_max(kind)
+    }
+
     fn facts(&mut self, name: &[u8]) -> Option<Facts> {
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer)?;
         let (_, found) = self.find(&key)?;
         let slot = self.engine.index.slot(found.place);
         let item = self.engine.item(slot, self.now.seconds());
-        Some(Facts { idle_s: item.idle_s, frequency: slot.frequency(), bytes: item.total_bytes as usize + SLOT_BYTES })
+        Some(Facts {
+            idle_s: item.idle_s,
+            frequency: slot.frequency(),
+            bytes: self.engine.footprint_bytes(found.location) + SLOT_BYTES,
+        })
     }
 
     fn prepare(&mut self, bytes: usize) -> Result<(), Fault> {
         self.shown = None;
-        let arena = &self.engine.arena;
-        if arena.used_bytes() + bytes + self.engine.log.segment_bytes() <= arena.limit_bytes() {
-            return Ok(());
-        }
-        match self.engine.make_arena_room(bytes, self.now) {
-            Ok(()) => Ok(()),
-            Err(Refusal::Final(_)) => Err(Fault::Full),
-            Err(_) => Err(Fault::Busy),
-        }
+        self.engine.admit(bytes, self.database, self.now)?;
+        self.is_prepared = true;
+        Ok(())
     }
 
     fn relieve(&mut self) -> bool {

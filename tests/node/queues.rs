@@ -5,6 +5,7 @@
 use self::stories::{Redis, until};
 use crate::server::Server;
 
+mod full;
 mod stories;
 
 /// Tells a story to a node of two cores, with each kind of I/O.

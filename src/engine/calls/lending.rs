@@ -88,10 +88,11 @@ impl Engine {
         Some(images::Value { kind, form, deadline, client_flags, version })
     }
 
-    /// Takes a key back that was lent, with what has become of it.
+    /// Takes a key back that was lent, with what has become of it. Exceeds the memory if need be, because other cores take back the rest of
+    /// the same command.
     ///
     /// # Errors
-    /// There is no memory for it, and it is as it was.
+    /// The value is too long for an item, or even an overdraft finds no place for it.
     pub fn take_back(&mut self, name: &[u8], database: u8, image: images::Image, now: Timestamp) -> Result<(), Fault> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
@@ -111,20 +112,12 @@ impl Engine {
             }
             images::Image { value: Some(value), .. } => {
                 let images::Value { kind, form, deadline, client_flags, .. } = value;
-                let bytes = match form {
-                    images::Form::Packed(bytes) => bytes,
-                    images::Form::Large(large) => {
-                        while here.prepare(large.footprint_bytes()) == Err(Fault::Busy) && here.relieve() {}
-                        return here.put(name, Put { kind, value: New::Large(large), deadline, client_flags });
-                    }
+                let value = match form {
+                    images::Form::Packed(ref bytes) => self.registry.value(kind, bytes),
+                    images::Form::Large(large) => New::Large(large),
                 };
-                loop {
-                    let value = here.engine.registry.value(kind, &bytes);
-                    match here.put(name, Put { kind, value, deadline, client_flags }) {
-                        Err(Fault::Busy) if here.relieve() => {}
-                        result => return result,
-                    }
-                }
+                let put = Put { kind, value, deadline, client_flags };
+                self.overdraw(|engine| Here { is_returned: true, ..Here::new(engine, database, now) }.put(name, put))
             }
         }
     }

@@ -1,21 +1,23 @@
 //! Keys of a lone node for commands on several cores.
 //!
 //! ```text
-//!   borrow --a key has arrived for waiters--> give back, serve them, borrow again
-//!      +--> run on the copies --> give back
+//!   borrow --a core has no room--> give back: refused, and nothing was done
+//!      +-----a key has arrived for waiters--> give back, serve them, borrow again
+//!      +--> run on the copies, within the cores' bounds --> give back, with an overdraft if need be
 //! ```
 //!
 //! Cores are awaited without a timeout: a long structure is lent itself, not a copy, and would be lost with a late answer.
 //!
 //! Lives here: the way of keys between their cores and the thread. Not here: how a key is lent (`engine`), keys of a ring (`ring`).
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use super::blocking::Blocking;
 use super::{Precedence, Ran, Together, by_core, serving, version_in};
-use crate::call::Protocol;
 use crate::call::batch::{self, Batch};
-use crate::call::images::Images;
+use crate::call::images::{Bounds, Growth, Images};
+use crate::call::{Fault, Protocol};
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::runtime::core::Core;
@@ -39,7 +41,8 @@ pub(super) fn execute(
     transaction: Option<Protocol>,
     precedence: Precedence,
 ) -> Ran {
-    let mut images = borrow(together, keys, precedence);
+    let growth = Growth::of(together.registry, &batch.bytes);
+    let Some(mut images) = borrow(together, keys, &growth, precedence) else { return Ran::Answered(FULL.to_vec()) };
     let ran = together.run_on(&mut images, batch, watched, transaction);
     let mut notes = Notes::default();
     if matches!(ran, Ran::Waits(..)) {
@@ -49,33 +52,87 @@ pub(super) fn execute(
         let found = |database, name: &[u8]| _ = notes.tracked.insert(KeyName { database, name: name.into() });
         _ = batch::each_key(together.registry, call, words, found);
     }
-    match give_back(together, keys, images, &notes) {
-        true => ran,
-        false => Ran::Answered(b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".to_vec()),
-    }
+    if give_back(together, keys, images, &notes) { ran } else { Ran::Answered(IN_PART.to_vec()) }
 }
 
-/// Copies of these keys, by database. No other command reaches the keys until `give_back`.
-pub(super) fn borrow(together: &mut Together, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) -> HashMap<u8, Images> {
-    let names: Vec<KeyName> = keys.keys().cloned().collect();
+/// Whether there is room for a whole transaction that is executed in several runs.
+pub(super) fn admits(together: &mut Together, batch: &Batch) -> bool {
+    let (keys, growth) = (together.keys_of(batch), Growth::of(together.registry, &batch.bytes));
+    let images = borrow(together, &keys, &growth, Precedence::Newcomer);
+    images.is_some_and(|images| give_back(together, &keys, images, &Notes::default()))
+}
+
+/// Copies of these keys, by database. No other command reaches the keys until `give_back`. `None` if a core has no room for `growth`.
+pub(super) fn borrow(
+    together: &mut Together,
+    keys: &BTreeMap<KeyName, usize>,
+    growth: &Growth,
+    precedence: Precedence,
+) -> Option<HashMap<u8, Images>> {
     let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && together.waiters.awaits(key);
-    let mut awaited: Vec<KeyName> = names.iter().filter(goes_first).cloned().collect();
+    let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
+    let mut tries_left = ROOM_TRIES_MAX;
     loop {
-        let mut images: HashMap<u8, Images> = HashMap::new();
-        for (key, value) in names.iter().zip(look(together, &names, Engine::lend)) {
-            images.entry(key.database).or_default().bring(&key.name, value);
-        }
+        let (images, room) = lend(together, keys, growth, precedence);
         // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
         let arrived: Vec<KeyName> = awaited.extract_if(.., |key| version_in(&images, key) != 0).collect();
-        if arrived.is_empty() {
-            return images;
+        if arrived.is_empty() && room.is_ok() {
+            return Some(images);
         }
         give_back(together, keys, images, &Notes::default());
         serving::serve(together, &arrived);
+        match room {
+            Ok(()) => {}
+            Err(Fault::Busy) if tries_left > 0 => {
+                tries_left -= 1;
+                std::thread::sleep(ROOM_PAUSE);
+            }
+            Err(_) => return None,
+        }
     }
 }
 
-/// Gives the keys back, with their new values. False if there was no memory for some.
+/// Has the cores lend the keys, and make room with the same message: each core once for each database that grows.
+fn lend(
+    together: &Together,
+    keys: &BTreeMap<KeyName, usize>,
+    growth: &Growth,
+    precedence: Precedence,
+) -> (HashMap<u8, Images>, Result<(), Fault>) {
+    let (bytes, mut asked) = (growth.bytes, BTreeSet::new());
+    let subjects = keys.iter().map(|(key, core)| {
+        let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
+        (*core, (key.clone(), grows))
+    });
+    let lent = ask_engines(together, subjects, move |engine, (key, grows), now| {
+        let bounds = match precedence {
+            _ if !grows => None,
+            Precedence::Undo => None,
+            Precedence::Admitted => Some(Ok(engine.bounds(key.database))),
+            Precedence::Newcomer | Precedence::Waiter => {
+                Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
+            }
+        };
+        (engine.lend(&key.name, key.database, now), bounds)
+    });
+    let (mut images, mut room) = (HashMap::<u8, Images>::new(), Ok(()));
+    for (key, (value, bounds)) in keys.keys().zip(lent) {
+        let images = images.entry(key.database).or_default();
+        images.bring(&key.name, value);
+        match bounds {
+            Some(Ok(bounds)) => {
+                // The databases share the spare memory, and any of them may get all that was admitted.
+                let spare_bytes = (bounds.spare_bytes / growth.databases.len()).max(bytes);
+                images.bounds = Some(Bounds { spare_bytes, ..bounds });
+            }
+            Some(Err(fault)) => room = Err(fault),
+            None => {}
+        }
+    }
+    (images, room)
+}
+
+/// Gives the keys back, with their new values. False if even an overdraft found no place for one.
 pub(super) fn give_back(
     together: &Together,
     keys: &BTreeMap<KeyName, usize>,
@@ -133,3 +190,13 @@ fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
     }
     answers
 }
+
+/// The answer where there is no room, and nothing was done.
+pub(super) const FULL: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
+/// The answer where `give_back` has failed.
+pub(super) const IN_PART: &[u8] =
+    b"-ERR a key could not be stored, so the command was executed in part; raise --memory_size\r\n";
+/// Pause in which the cores give memory back for a command that found none.
+const ROOM_PAUSE: Duration = Duration::from_millis(1);
+/// Such pauses before the command is refused. All commands on several cores wait meanwhile.
+const ROOM_TRIES_MAX: u32 = 500;

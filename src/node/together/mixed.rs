@@ -13,7 +13,7 @@
 
 use crossbeam_channel::bounded;
 
-use super::{Precedence, Ran, Together};
+use super::{Precedence, Ran, Together, lone};
 use crate::call::batch::{self, Batch};
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, Question};
@@ -25,8 +25,13 @@ use crate::runtime::context::OwnedControl;
 pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyName, u64)], protocol: Protocol) -> Vec<u8> {
     let registry = together.registry;
     if !batch::calls(&batch.bytes).any(|(call, _)| registry.is_question(call.number)) {
-        return run(together, batch, watched, protocol);
+        return run(together, batch, watched, protocol, Precedence::Newcomer);
     }
+    let precedence = match together.is_ring() {
+        true => Precedence::Newcomer,
+        false if lone::admits(together, batch) => Precedence::Admitted,
+        false => return lone::FULL.to_vec(),
+    };
     let mut answer = Vec::new();
     Answer::new(&mut answer, protocol).array(batch::calls(&batch.bytes).count());
     let (mut calls, mut watched) = (batch::calls(&batch.bytes).peekable(), watched);
@@ -38,7 +43,7 @@ pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyNam
             count += 1;
         }
         if count > 0 || !watched.is_empty() {
-            let bytes = run(together, &keys, std::mem::take(&mut watched), protocol);
+            let bytes = run(together, &keys, std::mem::take(&mut watched), protocol, precedence);
             match bytes.strip_prefix(format!("*{count}\r\n").as_bytes()) {
                 Some(answers) => answer.extend_from_slice(answers),
                 // Nothing was done so far: what was watched has changed, or there is no memory.
@@ -52,8 +57,14 @@ pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyNam
     }
 }
 
-fn run(together: &mut Together, batch: &Batch, watched: &[(KeyName, u64)], protocol: Protocol) -> Vec<u8> {
-    let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = together.execute(batch, watched, Some(protocol), Precedence::Newcomer);
+fn run(
+    together: &mut Together,
+    batch: &Batch,
+    watched: &[(KeyName, u64)],
+    protocol: Protocol,
+    precedence: Precedence,
+) -> Vec<u8> {
+    let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = together.execute(batch, watched, Some(protocol), precedence);
     bytes
 }
 

@@ -101,13 +101,15 @@ struct Together {
     paused: Option<(Pause, Instant)>,
 }
 
-/// The standing of a command towards the clients that wait for its keys.
+/// The standing of a command towards the clients that wait for its keys, and towards a full node.
 #[derive(Clone, Copy, PartialEq)]
 enum Precedence {
     /// The waiters are served first.
     Newcomer,
     /// It is the command of the waiter whose turn has come.
     Waiter,
+    /// It is a part of a transaction that has had its turn and its room as a whole.
+    Admitted,
     /// It puts back what a client did not get: ahead of the waiters, and even into a full node.
     Undo,
 }

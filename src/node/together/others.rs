@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{Precedence, TRIES_MAX, Together, lone, ring};
-use crate::call::images::Images;
-use crate::call::{Event, Fault, Keys as _, New, Put};
+use crate::call::images::{Growth, Images};
+use crate::call::{Content, Event, Fault, Keys as _, Put, Registry};
 use crate::key::KeyName;
 use crate::runtime::context::Carry;
 use crate::types::several::Trouble;
@@ -19,16 +19,22 @@ use crate::types::several::Trouble;
 pub fn carry(together: &mut Together, carry: &Carry) -> Vec<u8> {
     let keys: BTreeMap<KeyName, usize> =
         [&carry.from, &carry.to].map(|name| (name.clone(), together.core_of(name))).into_iter().collect();
-    let now_ms = together.cores.shared.clock.now().unix_ms;
+    let (registry, now_ms) = (together.registry, together.cores.shared.clock.now().unix_ms);
     let mut done = None;
     if !together.is_ring() {
-        let mut images = lone::borrow(together, &keys, Precedence::Newcomer);
-        let carried = carry_in(&mut images, carry, now_ms);
-        done = Some(if lone::give_back(together, &keys, images, &lone::Notes::default()) { carried } else { Err(Fault::Full) });
+        let mut growth = Growth::default();
+        growth.add(carry.to.database, carry.to.name.len());
+        let Some(mut images) = lone::borrow(together, &keys, &growth, Precedence::Newcomer) else { return lone::FULL.to_vec() };
+        let carried = carry_in(&mut images, carry, registry, now_ms);
+        done = Some(if lone::give_back(together, &keys, images, &lone::Notes::default()) {
+            carried
+        } else {
+            return lone::IN_PART.to_vec();
+        });
     } else {
         for _ in 0..TRIES_MAX {
             let Ok((several, mut images)) = ring::take(&together.cores, together.registry, &keys) else { break };
-            let carried = carry_in(&mut images, carry, now_ms);
+            let carried = carry_in(&mut images, carry, registry, now_ms);
             match ring::keep(&together.cores, together.registry, &keys, several, &mut images) {
                 Ok(()) => done = Some(carried),
                 Err(Trouble::Changed) => continue,
@@ -48,12 +54,13 @@ pub fn carry(together: &mut Together, carry: &Carry) -> Vec<u8> {
             b":1\r\n".to_vec()
         }
         Some(Ok(false)) => b":0\r\n".to_vec(),
-        Some(Err(_)) => FULL.to_vec(),
+        Some(Err(Fault::TooLarge)) => b"-ERR string exceeds maximum allowed size (max_item_size)\r\n".to_vec(),
+        Some(Err(_)) => lone::FULL.to_vec(),
         None => b"-ERR the key could not be moved; it may be in both databases now\r\n".to_vec(),
     }
 }
 
-fn carry_in(images: &mut HashMap<u8, Images>, carry: &Carry, now_ms: u64) -> Result<bool, Fault> {
+fn carry_in(images: &mut HashMap<u8, Images>, carry: &Carry, registry: &Registry, now_ms: u64) -> Result<bool, Fault> {
     let Carry { from, to, copies, replaces } = carry;
     images.values_mut().for_each(|images| images.now_ms = now_ms);
     if !replaces && images.entry(to.database).or_default().peek(&to.name).is_some() {
@@ -62,13 +69,17 @@ fn carry_in(images: &mut HashMap<u8, Images>, carry: &Carry, now_ms: u64) -> Res
     let source = images.entry(from.database).or_default();
     let Some(stored) = source.peek(&from.name) else { return Ok(false) };
     let (kind, deadline, client_flags) = (stored.kind, stored.deadline, stored.client_flags);
-    let packed = stored.value.packed().into_owned();
-    if !copies {
-        source.remove(&from.name);
+    if !copies && matches!(stored.value, Content::Large(_)) {
+        let value = source.hand_over(&from.name);
+        images.entry(to.database).or_default().take_over(&to.name, value);
+        return Ok(true);
     }
-    let value = New::Packed(&packed);
-    let target = images.entry(to.database).or_default();
-    target.put(&to.name, Put { kind, value, deadline, client_flags }).map(|()| true)
+    let packed = stored.value.packed().into_owned();
+    let value = registry.value(kind, &packed);
+    // The target first: it may refuse the value.
+    images.entry(to.database).or_default().put(&to.name, Put { kind, value, deadline, client_flags })?;
+    if !copies {
+        images.entry(from.database).or_default().remove(&from.name);
+    }
+    Ok(true)
 }
-
-const FULL: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";

@@ -524,6 +524,11 @@ fn move_or_wait(work: &mut Work<'_>, words: &[&[u8]], sides: [Side; 2]) -> Resul
     Ok(if is_served { Done::Answered } else { Done::Wait { patience_ms, null_array: true } })
 }
 
+/// Bytes that a change at one end writes anew: a large list changes in place, by a page at most.
+fn rewritten_bytes(list: &View<'_, Elements>) -> usize {
+    list.packed_bytes().min(collection::PACKED_BYTES_MAX)
+}
+
 /// Moves an element from one end to another and answers with it. False if there is none.
 fn is_moved(work: &mut Work<'_>, source: &[u8], target: &[u8], [from, to]: [Side; 2]) -> Result<bool, Fault> {
     let mut element = Vec::new();
@@ -533,7 +538,7 @@ fn is_moved(work: &mut Work<'_>, source: &[u8], target: &[u8], [from, to]: [Side
         let index = if from == Side::Left { 0 } else { list.count() - 1 };
         let entry = Entry::read(list.at(index).unwrap_or_default());
         element.extend_from_slice(entry.text(&mut entry::Digits::default()));
-        bytes = list.packed_bytes();
+        bytes = rewritten_bytes(&list);
         true
     })?;
     if !is_there {
@@ -541,7 +546,7 @@ fn is_moved(work: &mut Work<'_>, source: &[u8], target: &[u8], [from, to]: [Side
     }
     let moved = Packed::of(&element);
     if source != target {
-        let list = |list: Option<View<'_, Elements>>| list.map_or(0, |list| list.packed_bytes());
+        let list = |list: Option<View<'_, Elements>>| list.as_ref().map_or(0, rewritten_bytes);
         bytes += collection::read(work.keys, target, list)?;
         work.keys.prepare(bytes + moved.length())?;
         let edit = Edit::open_or_new(work.keys, target)?;

@@ -1,0 +1,117 @@
+//! Writes that belong together: refused as a whole beforehand, or executed whatever the memory.
+//!
+//! ```text
+//!   Growth of the commands --admit--> no room: nothing is done
+//!                              +----> all writes, with an overdraft where the estimate was too low
+//! ```
+//!
+//! Structures change in place, so there is no way back after the first write. The overdraft is bounded: a transaction that makes far more than
+//! its words tell (`COPY`, `SETRANGE`) gets an error for each growing command beyond the bound.
+//!
+//! Lives here: the estimate, the bound, transactions of one core. Not here: making room (`room`), several cores (`node::together`).
+
+use super::Here;
+use crate::call::batch::{self, Runner};
+use crate::call::images::{self, Bounds};
+use crate::call::{Answer, Done, Event, Fault, Kind, Protocol};
+use crate::command::{Call, Value};
+use crate::engine::Engine;
+use crate::key::Key;
+use crate::time::Timestamp;
+
+impl Engine {
+    /// Decides whether writes of about `bytes` to the database at this place may begin.
+    ///
+    /// # Errors
+    /// [`Fault::Full`] or [`Fault::Busy`].
+    pub(crate) fn admit(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
+        // Where items may be evicted, each write makes its own room.
+        if self.evicts_for(database) && self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max() {
+            return Ok(());
+        }
+        self.ensure_room(bytes, database, now)
+    }
+
+    /// The bounds for copies of keys in the database at this place, within which `take_back` cannot fail.
+    pub(crate) fn bounds(&self, database: u8) -> Bounds {
+        Bounds {
+            database,
+            item_bytes_max: self.options.item_bytes_max as usize,
+            collection_bytes_max: self.collection_bytes_max(Kind::LIST),
+            spare_bytes: self.spare_bytes(database),
+        }
+    }
+
+    /// Executes the commands of a transaction, or none of them.
+    pub(super) fn call_all(
+        &mut self,
+        words: &[u8],
+        answer: &mut Vec<u8>,
+        events: &mut Vec<Event>,
+        now: Timestamp,
+    ) -> Result<Done, Fault> {
+        let calls = batch::calls(words);
+        let growth = images::Growth::of(self.registry, words);
+        growth.databases.iter().try_for_each(|database| self.admit(growth.bytes, *database, now))?;
+        let mut random = self.random;
+        let mut runner = Runner { registry: self.registry, now, random: &mut random, events: Some(events) };
+        Answer::new(answer, Protocol::Resp2).array(calls.clone().count());
+        for (call, words) in calls {
+            let mut run = |engine: &mut Self| runner.run_among(call, words, &mut Here::new(engine, call.database, now), answer);
+            if call.writes && self.may_overdraw(call.database) {
+                self.overdraw(run);
+            } else if self.may_refuse && call.writes && self.keeps_no_more(call, now) {
+                runner.refuse(call, &Fault::Full, answer);
+            } else {
+                run(self);
+            }
+            if call.is_tracked {
+                self.note_reads(call, words);
+            }
+        }
+        self.random = random;
+        Ok(Done::Answered)
+    }
+
+    /// Repeats a command that found no memory, with an overdraft, unless it adds something. A pop may write the rest of its list anew, and a
+    /// full queue must be able to shrink.
+    #[cold]
+    pub(super) fn call_when_full(
+        &mut self,
+        key: &Key<'_>,
+        call: Call,
+        words: Value<'_>,
+        answer: &mut Vec<u8>,
+        now: Timestamp,
+    ) -> Result<Done, Fault> {
+        if call.number == Call::EXEC || images::Growth::is_possible(self.registry, call) || !self.may_overdraw(call.database) {
+            return Err(Fault::Full);
+        }
+        self.overdraw(|engine| engine.call_with(key, call, &words.to_vec(), answer, now))
+    }
+
+    fn may_overdraw(&mut self, database: u8) -> bool {
+        self.note_kept();
+        self.spare_bytes(database) > 0 && self.arena.excess_bytes() < self.overdraft_bytes_max()
+    }
+
+    /// Bytes by which a database can still grow, the overdraft included.
+    fn spare_bytes(&self, database: u8) -> usize {
+        let arena = &self.arena;
+        let spare = |limit: usize, taken| (limit + self.overdraft_bytes_max()).saturating_sub(taken);
+        let staying = if self.options.eviction_disabled { arena.used_bytes() } else { arena.kept_bytes() };
+        let kept = if self.numbers.is_kept(database) { spare(arena.kept_bytes_max(), arena.kept_bytes()) } else { usize::MAX };
+        spare(arena.limit_bytes(), staying).min(kept)
+    }
+
+    fn evicts_for(&self, database: u8) -> bool {
+        !self.options.eviction_disabled && !self.numbers.is_kept(database)
+    }
+
+    fn overdraft_bytes_max(&self) -> usize {
+        self.arena.limit_bytes() / OVERDRAFT_PART
+    }
+}
+
+/// Admitted writes may exceed the memory by one part in this many: as much as the longest collection takes.
+const OVERDRAFT_PART: usize = 8;
