@@ -12,7 +12,8 @@ use super::conclude::with_plain_key;
 use super::links::LinkId;
 use super::requests::{Purpose, Request};
 use super::view::PeerId;
-use crate::command::{Command, Replica};
+use crate::call;
+use crate::command::{Command, Replica, Value};
 use crate::engine::{Arrival, Merge};
 use crate::peer::frame::{self, Frame, FrameError, Kind};
 use crate::version::Version;
@@ -66,7 +67,19 @@ pub(super) fn fetch(turn: &mut Turn<'_>, link: LinkId, command: &Command<'_>, pu
 
 /// Merges what has come from another node, unless something newer was here and has gone that others are still to hear of.
 pub(super) fn merge_past(turn: &mut Turn<'_>, incoming: &Replica<'_>, exempt: bool) -> Merge {
+    if incoming.typing.kind != call::Kind::STRING && !incoming.tombstone && !is_well_formed(turn, incoming) {
+        // A miss, as for an evicted item: to end the link would bring the same copy again and again.
+        return merge_past(turn, &turn.engine.tombstone(incoming.key, incoming.version.previous(), turn.now), exempt);
+    }
     newer_and_gone(turn, incoming).unwrap_or_else(|| turn.engine.merge_past(incoming, turn.now, exempt))
+}
+
+/// Commands trust the packed form of their type. No command reads that of a type which this node lacks.
+fn is_well_formed(turn: &Turn<'_>, incoming: &Replica<'_>) -> bool {
+    turn.engine.registry().type_of(incoming.typing.kind).is_none_or(|row| match incoming.value {
+        Value::Bytes(packed) => (row.check)(packed),
+        packed => (row.check)(&packed.to_vec()),
+    })
 }
 
 /// The same for what has come in parts.

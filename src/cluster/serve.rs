@@ -180,7 +180,10 @@ fn serve_command(
     };
     let words = match value {
         Value::Bytes(words) => Cow::Borrowed(words),
-        Value::Dropped { .. } => return fail(turn, from, execute, Error::TooLarge, output),
+        Value::Dropped { bytes } => {
+            let error = if bytes > turn.engine.item_bytes_max() as usize { Error::TooLarge } else { Error::OutOfMemory };
+            return fail(turn, from, execute, error, output);
+        }
         words => Cow::Owned(words.to_vec()),
     };
     let registry = turn.engine.registry();
@@ -263,18 +266,23 @@ fn serve_execute(
 
 fn serve_put(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
-    let key = put.replica.key;
-    if turn.routes.core_of(key.hash) != turn.core {
+    let refused_before = turn.engine.refused_count();
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
         refuse(turn, from, output);
         return Ok(());
     }
     let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge_whole);
-    put_done(turn, from, (&key, done), output);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
     Ok(())
 }
 
-fn put_done(turn: &Turn<'_>, from: PeerRequest, (key, done): (&Key<'_>, PutDone), output: &mut Buffer) {
-    let flags = if done == PutDone::Busy && turn.engine.refuses_for_good(key) { frame::FLAG_FULL } else { 0 };
+/// Whether a copy was refused for good, by the engine or because its value could not be received.
+fn is_full(turn: &Turn<'_>, frame: &Frame<'_>, refused_before: u64) -> bool {
+    turn.engine.refused_count() > refused_before || matches!(frame.value, Value::Dropped { .. })
+}
+
+fn put_done(turn: &Turn<'_>, from: PeerRequest, done: PutDone, is_full: bool, output: &mut Buffer) {
+    let flags = if done == PutDone::Busy && is_full { frame::FLAG_FULL } else { 0 };
     frame::write(output, (Kind::PutDone, flags, 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
 }
 
@@ -285,8 +293,8 @@ fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
 /// What has changed in a copy.
 fn serve_change(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let (mut base, put) = frame::read_change(frame.meta, frame.value, turn.horizon())?;
-    let key = put.replica.key;
-    if turn.routes.core_of(key.hash) != turn.core {
+    let refused_before = turn.engine.refused_count();
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
         refuse(turn, from, output);
         return Ok(());
     }
@@ -295,15 +303,15 @@ fn serve_change(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outpu
     }
     let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
     let done = take_copy(turn, from, &frame.head, put, 0, merge);
-    put_done(turn, from, (&key, done), output);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
     Ok(())
 }
 
 /// A part of a copy.
 fn serve_part(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let (bytes, put) = frame::read_part(frame.meta, turn.horizon())?;
-    let key = put.replica.key;
-    if turn.routes.core_of(key.hash) != turn.core {
+    let refused_before = turn.engine.refused_count();
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
         refuse(turn, from, output);
         return Ok(());
     }
@@ -314,7 +322,7 @@ fn serve_part(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output:
             take_copy(turn, from, &frame.head, put, frame::part_uses(frame.head.flags), merge)
         }
     };
-    put_done(turn, from, (&key, done), output);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
     Ok(())
 }
 

@@ -10,7 +10,7 @@
 //!
 //! While there is no memory for a large value, or the handler takes no more, the stream is blocked and keeps what has come.
 //! A command or a copy that is longer than this side takes is handled with a `Value::Dropped`, and its bytes are passed over: a node of
-//! protocol 6 does not know our bound.
+//! protocol 6 does not know our bound. So is one for which no memory will come (`drop_awaited`).
 //!
 //! Lives here: where a handshake ends, where a frame begins and ends. Not here: what is in them (`handshake`, `frame`), what they mean
 //! (`cluster`), sockets (`runtime`). The simulator moves its bytes through the same streams.
@@ -60,7 +60,7 @@ impl Stream {
     }
 
     fn new(stage: Stage, value_bytes_max: usize) -> Self {
-        let decoder = Decoder { pending: Vec::new(), large: None, value_bytes_max, drops_values: false, dropped_bytes: 0 };
+        let decoder = Decoder { value_bytes_max, ..Decoder::default() };
         Self { stage, decoder, agreement: None, output: Buffer::default() }
     }
 
@@ -109,6 +109,13 @@ impl Stream {
             || self.has_pending()
             || self.decoder.large.is_some()
             || self.decoder.dropped_bytes > 0
+    }
+
+    /// Gives up the value of the command or copy that waits for memory, if `is_hopeless` says so of its length. True if `frames` can go on.
+    pub(crate) fn drop_awaited(&mut self, is_hopeless: impl FnOnce(usize) -> bool) -> bool {
+        let Some((bytes, is_given_up)) = &mut self.decoder.awaited else { return false };
+        *is_given_up = is_hopeless(*bytes);
+        *is_given_up
     }
 
     /// Keeps bytes for later.
@@ -160,6 +167,7 @@ impl Stream {
 }
 
 /// The bytes of one connection, on their way to frames.
+#[derive(Default)]
 struct Decoder {
     /// Received and not parsed.
     pending: Vec<u8>,
@@ -169,6 +177,8 @@ struct Decoder {
     drops_values: bool,
     /// Bytes of such a value that are still to come.
     dropped_bytes: usize,
+    /// Length of the command or copy that waits for memory, and whether it has been given up.
+    awaited: Option<(usize, bool)>,
 }
 
 /// A frame whose large value is on its way.
@@ -226,9 +236,9 @@ impl Decoder {
             }
             let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok((length - input.len(), false)) };
             let head = Head::read(head, self.value_bytes_max.max(frame::VALUE_BYTES_MAX), horizon)?;
-            let is_dropped = head.value_bytes > self.value_bytes_max;
-            if is_dropped && !(self.drops_values && matches!(head.kind, Kind::Execute | Kind::Put | Kind::Change | Kind::Part))
-            {
+            let may_drop = self.drops_values && matches!(head.kind, Kind::Execute | Kind::Put | Kind::Change | Kind::Part);
+            let is_dropped = matches!(self.awaited.take(), Some((_, true))) || head.value_bytes > self.value_bytes_max;
+            if is_dropped && !may_drop {
                 return Err(FrameError("a frame beyond its bounds"));
             }
             let Some(meta) = input.get(HEAD_BYTES..HEAD_BYTES + head.meta_bytes) else {
@@ -244,6 +254,7 @@ impl Decoder {
             if head.value_bytes > limits::INLINE_VALUE_BYTES_MAX {
                 let Some(body) = Body::lease(arena, head.value_bytes) else {
                     arena.want(head.value_bytes + arena.segment_bytes());
+                    self.awaited = may_drop.then_some((head.value_bytes, false));
                     return Ok((length - input.len(), true));
                 };
                 self.large = Some(Large { head, meta: meta.to_vec(), body, filled: 0 });

@@ -20,6 +20,7 @@ use super::connection::Flow;
 use super::context::{Context, MembersRequest};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
+use crate::call::Fault;
 use crate::cluster::links::LinkId;
 use crate::cluster::view::PeerId;
 use crate::cluster::{PeerRequest, Turn};
@@ -242,7 +243,14 @@ impl Peer {
                 self.stream.keep(fresh);
                 Ok(false)
             }
-            Side::Inbound { .. } | Side::Outbound(_) => self.frames(at, fresh, context),
+            Side::Inbound { .. } | Side::Outbound(_) => loop {
+                let is_blocked = self.frames(at, std::mem::take(&mut fresh), context)?;
+                // A full node that may not evict says so. Were it to wait, it would count as away.
+                let is_hopeless = |bytes| context.shard.engine.make_body_room(bytes, context.now) == Err(Fault::Full);
+                if !(is_blocked && self.stream.drop_awaited(is_hopeless)) {
+                    return Ok(is_blocked);
+                }
+            },
             Side::Called { .. } | Side::Calling(_) | Side::Ended => Ok(false),
         }
     }

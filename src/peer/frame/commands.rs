@@ -57,7 +57,7 @@ pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>,
         Encoding::Base64 => Key::from_base64(key).ok_or(FrameError("a key that is no base64"))?,
         Encoding::Percent => Key::from_percent(key).ok_or(FrameError("a key with a percent sign that means nothing"))?,
         Encoding::Database(number) => Key::named(key, number).ok_or(FrameError("a key of no length that a key has"))?,
-        Encoding::Plain => read_key(key)?,
+        Encoding::Plain => Key::from_client(read_key(key)?.bytes),
     };
     let value = match dropped {
         0 => value,
