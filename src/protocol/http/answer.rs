@@ -414,6 +414,8 @@ fn part(range: &[u8], length: usize) -> Verdict {
     let number = |text: &[u8]| digits(text).map(|number| usize::try_from(number).unwrap_or(usize::MAX));
     let (from, to) = match (&spec[..dash], &spec[dash + 1..]) {
         (b"", suffix) => match number(suffix) {
+            // Satisfiable (section 14.1.2), but Content-Range cannot name an empty part.
+            Some(1..) if length == 0 => return Verdict::Whole,
             Some(bytes) => (length - bytes.min(length), length),
             None => return Verdict::Whole,
         },

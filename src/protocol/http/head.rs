@@ -301,9 +301,9 @@ impl<'a> Fields<'a> {
         };
         let exptime = match (target.ttl_s, self.max_age_s) {
             (Some(ttl_s), _) => Exptime(ttl_s.into()),
-            (None, Some(0)) => Exptime(-1),
+            // Browsers and proxies add `max-age=0` by themselves, to get past caches.
+            (None, None | Some(0)) => Exptime::NEVER,
             (None, Some(max_age_s)) => Exptime(i64::from(max_age_s).min(Exptime::RELATIVE_MAX)),
-            (None, None) => Exptime::NEVER,
         };
         Ok(Store { mode, client_flags: target.client_flags, exptime, compare, ..Store::default() })
     }

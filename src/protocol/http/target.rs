@@ -134,7 +134,7 @@ fn key(text: &[u8]) -> Result<Key<'_>, Refusal> {
             .ok_or((Status::BadRequest, "the key is empty, too long, or has a % that means nothing"));
     }
     match text.len() {
-        0 => Err((Status::BadRequest, "there is no key: /KEY is wanted")),
+        0 => Err((Status::BadRequest, "there is no key: /KEY is wanted; the admin page is at --admin_port, 11280 by default")),
         1..=KEY_BYTES_MAX => Ok(Key::new(text)),
         _ => Err((Status::BadRequest, "the key is longer than 250 bytes")),
     }
