@@ -224,30 +224,34 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// A fraction as Redis reads scores and increments: `strtod` of the whole text, `inf` in all its spellings, no NaN.
+/// A fraction as Redis reads scores and increments: `strtod` of the whole text, `inf` in all its spellings, no NaN, and no number
+/// so large or so small that it would become infinity or 0.
 pub fn parse_double(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let number: f64 = text.parse().ok()?;
-    (!number.is_nan() && !text.is_empty()).then_some(number)
+    let has_digits = || text.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
+    let is_out_of_range = (number.is_infinite() || number == 0.0) && has_digits();
+    (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
-/// Writes a fraction as Redis 7.2 and later do: the shortest text that reads back as the same number, whole ones without a point,
-/// exponents from 21 digits on.
+/// Writes a fraction as Redis 7.2 does: the fewest digits that read back as the same number. Whole numbers up to 2^62 are written in full,
+/// larger ones get an exponent from 8 zeros on; fractions get one from 7 decimals on, unless they lie between 0.001 and 10,000.
 pub fn print_double(number: f64, text: &mut String) {
-    if number.is_infinite() {
-        return text.push_str(if number > 0.0 { "inf" } else { "-inf" });
-    }
-    let exponent = if number == 0.0 { 0 } else { number.abs().log10().floor() as i32 };
-    if (-7..=20).contains(&exponent) {
-        _ = write!(text, "{number}");
+    let (start, size) = (text.len(), number.abs());
+    if (1.0..=(1u64 << 62) as f64).contains(&size) && number as i64 as f64 == number {
+        _ = write!(text, "{}", number as i64);
         return;
     }
-    // Rust writes 1e22, C 1e+22.
-    let mut exact = String::new();
-    _ = write!(exact, "{number:e}");
-    match exact.split_once('e') {
-        Some((digits, exponent)) if !exponent.starts_with('-') => _ = write!(text, "{digits}e+{exponent}"),
-        _ => text.push_str(&exact),
+    _ = write!(text, "{number}");
+    let has_exponent = !(1e-3..1e4).contains(&size)
+        && text[start..].split_once('.').map_or(text[start..].ends_with("00000000"), |(_, decimals)| decimals.len() >= 7);
+    if has_exponent {
+        text.truncate(start);
+        _ = write!(text, "{number:e}");
+        // Rust writes 1e22, C 1e+22.
+        if let Some(at) = text.rfind('e').filter(|_| size >= 1.0) {
+            text.insert(at + 1, '+');
+        }
     }
 }
 
@@ -269,7 +273,7 @@ mod tests {
             (0.1, "0.1"),
             (3.0, "3"),
             (-0.0, "-0"),
-            (1e20, "100000000000000000000"),
+            (1e20, "1e+20"),
             (1e22, "1e+22"),
             (1.5e-9, "1.5e-9"),
             (f64::INFINITY, "inf"),
