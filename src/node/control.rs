@@ -11,10 +11,10 @@
 //! Unsafe lives here: one foreign call that reads the process's CPU time.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, never, select};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, after, bounded, never, select};
 
 use super::members::Published;
 use super::memcached_compat::{self, Crawl};
@@ -48,8 +48,8 @@ const ANSWER_WAIT: Duration = Duration::from_secs(10);
 const ANSWER_LOOK: Duration = Duration::from_millis(100);
 /// Longest wait for a client to take a piece of a dump.
 const DUMP_WAIT: Duration = Duration::from_secs(60);
-/// How often a delayed flush looks at the clock.
-const FLUSH_LOOK: Duration = Duration::from_millis(50);
+/// Longest sleep before a delayed flush: its time is one of the wall clock, which may be set meanwhile.
+const FLUSH_LOOK: Duration = Duration::from_secs(1);
 /// Longest `stats handoff wait`, and what it waits where no time is given, in seconds.
 const WAIT_MAX_S: u32 = 3600;
 const WAIT_DEFAULT_S: u32 = 60;
@@ -151,8 +151,8 @@ pub struct Control {
     pub(super) published: Arc<Published>,
     /// What Redis clients ask for.
     pub(super) redis: Door,
-    /// Number of the latest flush: one that waits for its time and is not the latest does not take place.
-    flushes: Arc<AtomicU64>,
+    /// The delayed flush; a later `flush_all` replaces it. A node that ends takes its plan with it.
+    planned_flush: Option<PlannedFlush>,
     /// Knobs of the machine that are not as wanted.
     tuning_wanting: usize,
     started: Timestamp,
@@ -162,6 +162,14 @@ pub struct Control {
     waits: Waits,
     /// What the cores had counted at the last `stats reset`; empty before the first. The cores count on: `/metrics` never goes back.
     totals_at_reset: Vec<(Counters, Statistics)>,
+}
+
+/// A `flush_all` that waits for its time.
+#[derive(Clone, Copy)]
+struct PlannedFlush {
+    at: Timestamp,
+    /// The ring is to be flushed. The engines of a lone node keep the time themselves: only clients that track keys are left to tell.
+    is_of_ring: bool,
 }
 
 /// What a request is answered with.
@@ -188,7 +196,7 @@ impl Control {
         let started = cores.shared.clock.now();
         let verbosity = options.verbosity as u32;
         let (dumping, totals_at_reset) = (Arc::default(), Vec::new());
-        let (flushes, watching) = (Arc::default(), Watching::new(cores.clone()));
+        let watching = Watching::new(cores.clone());
         let waits = Waits::default();
         Self {
             cores,
@@ -196,7 +204,7 @@ impl Control {
             options,
             published,
             redis,
-            flushes,
+            planned_flush: None,
             tuning_wanting,
             started,
             verbosity,
@@ -210,7 +218,9 @@ impl Control {
     /// Answers requests until every core has ended.
     pub fn run(&mut self, requests: &Receiver<ControlRequest>, actions: &Receiver<Action>) {
         loop {
+            let flush_timer = self.flush_if_due().map_or_else(never, after);
             let request = select! {
+                recv(flush_timer) -> _ => continue,
                 recv(requests) -> request => match request {
                     Ok(request) => request,
                     Err(_) => return,
@@ -278,25 +288,22 @@ impl Control {
         }
     }
 
-    pub(super) fn flush(&self, delay: Exptime) -> Answer {
+    pub(super) fn flush(&mut self, delay: Exptime) -> Answer {
+        self.flush_if_due();
         let now = self.cores.shared.clock.now();
         let at = match delay.expiry(now.seconds()).0 {
             0 | 1 => now,
             second => Timestamp::from_seconds(second),
         };
-        let number = self.flushes.fetch_add(1, Ordering::AcqRel) + 1;
-        let flushed = match self.published.view() {
-            None => self.cores.tell_all(move |core| core.context.shard.engine.flush(at)),
-            Some(_) if at <= now => ring::flush(&self.cores),
-            Some(_) => {
-                self.flush_later(at, number);
-                true
-            }
+        let is_of_ring = self.published.view().is_some();
+        self.planned_flush = (at > now).then_some(PlannedFlush { at, is_of_ring });
+        let flushed = match is_of_ring {
+            false => self.cores.tell_all(move |core| core.context.shard.engine.flush(at)),
+            true => at > now || ring::flush(&self.cores),
         };
         let _ = self.cores.ask_one(0, |core| core.context.shard.counters.cmd_flush += 1);
-        match at <= now {
-            true => self.cores.tell_channels(ChannelRequest::Flushed),
-            false => self.tell_flushed_later(at),
+        if at <= now {
+            self.cores.tell_channels(ChannelRequest::Flushed);
         }
         match flushed {
             true => Answer::Reply(Reply::Ok),
@@ -304,36 +311,19 @@ impl Control {
         }
     }
 
-    /// Flushes the ring when it is time, unless another flush was asked for meanwhile. A node that ends takes its plan with it.
-    fn flush_later(&self, at: Timestamp, number: u64) {
-        let (cores, flushes) = (self.cores.clone(), self.flushes.clone());
-        let run = move || {
-            let is_latest = || flushes.load(Ordering::Acquire) == number;
-            while is_latest() && cores.shared.clock.now() < at {
-                std::thread::sleep(FLUSH_LOOK);
-            }
-            if is_latest() && !ring::flush(&cores) {
-                log::warn!("a delayed flush_all did not reach every core of this node; flush again");
-            }
-        };
-        if std::thread::Builder::new().name("pbcache-flush".into()).spawn(run).is_err() {
-            log::warn!("no thread for a delayed flush_all; it takes place now");
-            ring::flush(&self.cores);
+    /// Carries out the delayed flush if its time has come. While it waits, returns when to look again.
+    fn flush_if_due(&mut self) -> Option<Duration> {
+        let PlannedFlush { at, is_of_ring } = self.planned_flush?;
+        let now = self.cores.shared.clock.now();
+        if now < at {
+            return Some(Duration::from_millis(at.unix_ms - now.unix_ms).min(FLUSH_LOOK));
         }
-    }
-
-    /// Tells who must know when everything is flushed.
-    fn tell_flushed_later(&self, at: Timestamp) {
-        let cores = self.cores.clone();
-        let run = move || {
-            while cores.shared.clock.now() < at && !cores.shared.leaving.load(Ordering::Relaxed) {
-                std::thread::sleep(FLUSH_LOOK);
-            }
-            cores.tell_channels(ChannelRequest::Flushed);
-        };
-        if std::thread::Builder::new().name("pbcache-flushed".into()).spawn(run).is_err() {
-            log::warn!("no thread for a delayed flush_all: clients with CLIENT TRACKING are not told of it");
+        self.planned_flush = None;
+        if is_of_ring && !ring::flush(&self.cores) {
+            log::warn!("a delayed flush_all did not reach every core of this node; flush again");
         }
+        self.cores.tell_channels(ChannelRequest::Flushed);
+        None
     }
 
     /// `stats ring | transfer` of a ring with a table, once all nodes have told their figures.
@@ -360,12 +350,11 @@ impl Control {
         let Some(view) = &self.published.view() else {
             return Answer::Stats(vec![("nodes".into(), "1".into()), ("buckets".into(), self.options.buckets.to_string())]);
         };
-        let mut words = memcached_compat::words(rest);
         match group {
             "ring" => Answer::Stats(ring::stats_ring(view, &self.options)),
             "peers" => Answer::Stats(ring::stats_peers(view, &self.cores)),
-            "where" => match words.next() {
-                Some(key) => Answer::Stats(ring::stats_where(view, &self.cores, &self.options, key.as_bytes())),
+            "where" => match rest.split(|byte| *byte == b' ').find(|word| !word.is_empty()) {
+                Some(key) => Answer::Stats(ring::stats_where(view, &self.cores, &self.options, key)),
                 None => Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats where KEY"))),
             },
             _ => Answer::Stats(ring::stats_handoff(view, &self.cores)),
@@ -434,6 +423,9 @@ impl Control {
     /// `stats detail on | off | dump`: counters by prefix of the key.
     fn detail(&mut self, word: Option<&str>) -> Answer {
         match word {
+            _ if self.options.dump_disabled => {
+                Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR stats detail not allowed")))
+            }
             Some(switch @ ("on" | "off")) => {
                 let on = switch == "on";
                 self.options.detail = on;
@@ -594,6 +586,7 @@ impl Dump {
     /// `None` when the client has gone.
     fn pieces(&self) -> Option<()> {
         let short = self.short;
+        self.send(b"OK\r\n".to_vec())?;
         for core in 0..self.cores.inboxes.len() {
             let mut cursor = Some(Cursor::default());
             while let Some(from) = cursor {
@@ -606,14 +599,19 @@ impl Dump {
                     (bytes, next)
                 })?;
                 if !bytes.is_empty() {
-                    let (taken, confirmed) = bounded(1);
-                    self.cores.send(self.core.0 as usize, ToCore::Part { ticket: self.ticket, bytes, taken });
-                    confirmed.recv_timeout(DUMP_WAIT).ok()?;
+                    self.send(bytes)?;
                 }
                 cursor = next;
             }
         }
         Some(())
+    }
+
+    /// Sends a piece and waits until the client has taken it; `None` when the client has gone.
+    fn send(&self, bytes: Vec<u8>) -> Option<()> {
+        let (taken, confirmed) = bounded(1);
+        self.cores.send(self.core.0 as usize, ToCore::Part { ticket: self.ticket, bytes, taken });
+        confirmed.recv_timeout(DUMP_WAIT).ok()
     }
 }
 

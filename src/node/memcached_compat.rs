@@ -18,7 +18,8 @@ pub enum Crawl {
 }
 
 const OK: &str = "OK";
-const END: &str = "END";
+const EMPTY_METADUMP: &str = "OK\r\nEND";
+const EMPTY_MGDUMP: &str = "OK\r\nEN";
 const ERROR: &str = "ERROR";
 const BAD_FORMAT: &str = "CLIENT_ERROR bad command line format";
 const BAD_CLASS: &str = "BADCLASS invalid class id";
@@ -96,8 +97,8 @@ pub fn crawl(line: &[u8], dump_disabled: bool) -> Crawl {
         ["metadump" | "mgdump", "all" | "hash"] => return Crawl::Dump { short },
         ["metadump" | "mgdump", classes] => match self::classes(classes) {
             Some(true) => return Crawl::Dump { short },
-            Some(false) if short => "EN",
-            Some(false) => END,
+            Some(false) if short => EMPTY_MGDUMP,
+            Some(false) => EMPTY_METADUMP,
             None => BAD_CLASS,
         },
         ["crawl", _] => BAD_CLASS,
@@ -187,13 +188,13 @@ mod tests {
             ("crawl 99", BAD_CLASS),
             ("crawl abc", BAD_CLASS),
             ("crawl", ERROR),
-            ("metadump 2", END),
+            ("metadump 2", EMPTY_METADUMP),
             ("metadump 99", BAD_CLASS),
             ("metadump 0", BAD_CLASS),
             ("metadump abc", BAD_CLASS),
             ("metadump all all", ERROR),
             ("metadump", ERROR),
-            ("mgdump 2", "EN"),
+            ("mgdump 2", EMPTY_MGDUMP),
             ("foo bar", ERROR),
             ("", ERROR),
         ];

@@ -1,6 +1,6 @@
 //! The words of `stats`: from figures to names and values.
 //!
-//! `stats` and `stats settings` print exactly the names of memcached 1.6.18 with its default flags, in its order (the latter
+//! `stats` and `stats settings` print the names of memcached 1.6.18 with its default flags and three that 1.6.45 adds, in its order (the latter
 //! with ours at its end): tools check for names, and unknown ones confuse them. Our own figures have their own sub-commands.
 //! Where a name has no meaning here its value is 0, or what a memcached without that feature says.
 //!
@@ -116,6 +116,7 @@ pub fn general(cores: &[CoreFigures], process: &ProcessFigures, options: &Option
     let special = |name: &str| match name {
         "version" => super::VERSION.to_string(),
         "libevent" => "none-io_uring".to_string(),
+        "slab_reassign_last_busy_status" => "none".to_string(),
         "rusage_user" => seconds(process.user_us),
         "rusage_system" => seconds(process.system_us),
         _ => value(name),
@@ -260,8 +261,12 @@ fn own_settings(options: &Options) -> Lines {
             _ => return None,
         })
     };
-    table::ROWS.iter().filter_map(|row| Some((format!("pbcache_{}", row.name), value(row.name)?))).collect()
+    let names = table::ROWS.iter().map(|row| (row.name, row.name)).chain(FORMER_NAMES);
+    names.filter_map(|(shown, option)| Some((format!("pbcache_{shown}"), value(option)?))).collect()
 }
+
+/// Names that an earlier release showed in `stats settings` and that scripts still read, each with its option of today.
+const FORMER_NAMES: [(&str, &str); 2] = [("engine", "io"), ("redudancy", "redundancy")];
 
 /// `stats items`: everything as one class, because there are no size classes. Its figures are those of `stats` under other names; of
 /// lists that are not here there is nothing to tell, and all is told of the last one.
@@ -472,7 +477,8 @@ pub fn metadump_line(key: &[u8], item: &crate::command::Item<'_>, now_s: u32, ou
     let expiry = if item.expiry.0 == 0 { -1 } else { item.expiry.0 as i64 };
     let used = now_s.saturating_sub(item.idle_s);
     let fetched = if item.fetched { "yes" } else { "no" };
-    let rest = format!(" exp={expiry} la={used} cas={} fetch={fetched} cls=1 size={}\n", item.cas, item.total_bytes);
+    let (cas, size, flags) = (item.cas, item.total_bytes, item.client_flags);
+    let rest = format!(" exp={expiry} la={used} cas={cas} fetch={fetched} cls=1 size={size} flags={flags}\n");
     output.extend_from_slice(rest.as_bytes());
 }
 
@@ -563,6 +569,8 @@ const GENERAL: &[&str] = &[
     "slab_reassign_inline_reclaim",
     "slab_reassign_busy_items",
     "slab_reassign_busy_deletes",
+    "slab_reassign_busy_nomem",
+    "slab_reassign_last_busy_status",
     "slab_reassign_running",
     "slabs_moved",
     "lru_crawler_running",
@@ -672,6 +680,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("ssl_min_version", "tlsv1.2"),
     ("num_napi_ids", "(null)"),
     ("memory_file", "(null)"),
+    ("client_flags_size", "4"),
 ];
 
 const ITEMS: &[&str] = &[
@@ -752,7 +761,8 @@ mod tests {
     #[test]
     fn every_value_is_a_number_where_tools_expect_one() {
         for (name, value) in general(&[CoreFigures::default()], &ProcessFigures::default(), &options()) {
-            let is_text = ["version", "libevent", "rusage_user", "rusage_system"].contains(&name.as_str());
+            let is_text = ["version", "libevent", "rusage_user", "rusage_system", "slab_reassign_last_busy_status"]
+                .contains(&name.as_str());
             assert!(is_text || value.parse::<u64>().is_ok(), "{name} is {value}");
         }
     }
@@ -761,7 +771,7 @@ mod tests {
     fn a_dump_line_escapes_what_is_not_plain() {
         let mut output = Vec::new();
         metadump_line(b"a b%", &crate::command::Item::with_cas(9), 100, &mut output);
-        assert_eq!(output, b"key=a%20b%25 exp=-1 la=100 cas=9 fetch=no cls=1 size=0\n");
+        assert_eq!(output, b"key=a%20b%25 exp=-1 la=100 cas=9 fetch=no cls=1 size=0 flags=0\n");
     }
 
     #[test]

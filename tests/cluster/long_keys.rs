@@ -112,7 +112,7 @@ fn long_keys_and_empty_ones_go_wherever_short_ones_do() {
     ring.kill(1);
     expect(&ring, 0, kept, 2);
     let dumped = |client: &mut Client| {
-        client.send(b"lru_crawler metadump all\r\n");
+        assert_eq!(client.line("lru_crawler metadump all\r\n"), "OK");
         std::iter::from_fn(|| Some(client.read_line()).filter(|line| line != "END")).count()
     };
     assert_eq!(dumped(&mut ring.connect(0)), kept.len());

@@ -26,7 +26,11 @@ fn names(client: &mut Client, group: &str) -> Vec<String> {
 #[test]
 fn names_are_those_of_memcached_in_its_order() {
     let server = Server::start(&["--cores", "2"]);
-    let (general, settings) = (names(&mut server.connect(), ""), names(&mut server.connect(), "settings"));
+    let (mut general, mut settings) = (names(&mut server.connect(), ""), names(&mut server.connect(), "settings"));
+    // Names that 1.6.45, which `version` tells, has added.
+    assert!(general.len() == 94 && settings.contains(&"client_flags_size".into()));
+    general.retain(|name| name != "slab_reassign_busy_nomem" && name != "slab_reassign_last_busy_status");
+    settings.retain(|name| name != "client_flags_size");
     assert_eq!(general.len(), 92);
     let ours = settings.iter().position(|name| name.starts_with("pbcache_")).unwrap();
     assert!(settings[ours..].iter().all(|name| name.starts_with("pbcache_")), "{settings:?}");
@@ -378,4 +382,12 @@ fn memcached_tool_shows_a_row_of_what_is_here() {
     assert!(pages.parse::<u64>().unwrap() > 0, "{display}");
     assert!(shown("stats").contains("curr_items"));
     assert!(shown("settings").contains("maxbytes"));
+}
+
+/// Symptom: scripts missed two settings. Cause: their options were renamed. Cure: both names are shown.
+#[test]
+fn settings_keep_their_former_names() {
+    let server = Server::start(&["--cores", "1"]);
+    let names = ["pbcache_engine", "pbcache_io", "pbcache_redudancy", "pbcache_redundancy"];
+    assert_eq!(names.map(|name| server.connect().stat("settings", name)), ["auto", "auto", "1", "1"]);
 }
