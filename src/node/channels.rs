@@ -11,12 +11,15 @@
 //!
 //! Lives here: the table of listeners. Not here: what one connection listens to (`runtime::listening`), the words of answers.
 
-use std::collections::HashMap;
+mod forward;
+
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::Receiver;
 
+use self::forward::Forwarder;
 use super::control::Cores;
 use super::exchange::Caller;
 use super::members::Published;
@@ -24,23 +27,24 @@ use super::tracking::Trackers;
 use super::{StartError, start_thread};
 use crate::call::{Answer, Event, Protocol};
 use crate::command::ChannelKind;
-use crate::peer::frame::MemberVerb;
-use crate::routing::{Reader, ShardId};
+use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::listening::Message;
 use crate::types::glob;
 
-/// Whether it was said in a channel of a shard, the channel, and what.
-type Said = (bool, Arc<[u8]>, Arc<[u8]>);
+/// By name, the subscribers.
+type Listeners = HashMap<Arc<[u8]>, BTreeSet<Reader>, ahash::RandomState>;
 
 /// The actor.
 struct Channels {
     cores: Cores,
     /// By kind and name, who listens. Patterns are looked at one after the other.
-    listeners: [HashMap<Arc<[u8]>, Vec<Reader>, ahash::RandomState>; ChannelKind::COUNT],
+    listeners: [Listeners; ChannelKind::COUNT],
+    /// By core, the messages of the present request with connection and generation: a core is woken once for all of them.
+    deliveries: HashMap<ShardId, Vec<(u32, u32, Message)>>,
     /// Messages for other nodes.
-    outbound: Option<Sender<Said>>,
+    forwarder: Option<Forwarder>,
     /// `notify-keyspace-events`.
     classes: Vec<u8>,
     trackers: Trackers,
@@ -56,32 +60,43 @@ pub fn start(
     published: Arc<Published>,
     caller: Option<Caller>,
 ) -> Result<(), StartError> {
-    let outbound = caller.map(|caller| forward(caller, published)).transpose()?;
+    let forwarder = caller.map(|caller| Forwarder::new(caller, published, cores.shared.clone()));
     let trackers = Trackers::new(cores.clone());
-    let mut channels = Channels { cores, listeners: Default::default(), outbound, classes: Vec::new(), trackers };
-    let run = move || requests.iter().for_each(|request| channels.handle(request));
+    let (listeners, deliveries, classes) = Default::default();
+    let mut channels = Channels { cores, listeners, deliveries, forwarder, classes, trackers };
+    let run = move || {
+        for ControlRequest { core, ticket, control, .. } in requests {
+            let OwnedControl::Channels(request) = control else { continue };
+            channels.cores.shared.services.channels.take(&request);
+            channels.handle(core, ticket, request);
+            channels.deliver();
+        }
+    };
     start_thread("pbcache-channels", run)
 }
 
 impl Channels {
-    fn handle(&mut self, ControlRequest { core, ticket, control, .. }: ControlRequest) {
+    fn handle(&mut self, core: ShardId, ticket: Ticket, request: ChannelRequest) {
         let client = (core, ticket.connection, ticket.generation);
-        let OwnedControl::Channels(request) = control else { return };
         match request {
-            ChannelRequest::Listen { kind, name } => self.listeners[kind as usize].entry(name).or_default().push(client),
+            ChannelRequest::Listen { kind, name } => {
+                self.listeners[kind as usize].entry(name).or_default().insert(client);
+                self.count_names(kind);
+            }
             ChannelRequest::Ignore { kind, name } => {
                 let listeners = &mut self.listeners[kind as usize];
                 let Some(clients) = listeners.get_mut(&name) else { return };
-                clients.retain(|other| *other != client);
+                clients.remove(&client);
                 if clients.is_empty() {
                     listeners.remove(&name);
+                    self.count_names(kind);
                 }
             }
             ChannelRequest::Publish { is_sharded, channel, message, is_answered } => {
                 let count = self.publish(is_sharded, &channel, &message);
-                if let Some(outbound) = &self.outbound {
-                    // Full, the other nodes do not keep up: as in Redis, who does not hear a message has lost it.
-                    _ = outbound.try_send((is_sharded, channel, message));
+                self.deliver();
+                if let Some(forwarder) = &mut self.forwarder {
+                    forwarder.send(is_sharded, &channel, &message);
                 }
                 if is_answered {
                     let mut bytes = Vec::new();
@@ -107,15 +122,18 @@ impl Channels {
         }
     }
 
+    fn count_names(&self, kind: ChannelKind) {
+        self.cores.shared.services.channels.names[kind as usize].store(self.listeners[kind as usize].len(), Relaxed);
+    }
+
     /// Says something to all who listen. How many they are.
-    fn publish(&self, is_sharded: bool, channel: &Arc<[u8]>, message: &Arc<[u8]>) -> usize {
-        let mut by_core: HashMap<ShardId, Vec<(u32, u32, Message)>> = HashMap::new();
+    fn publish(&mut self, is_sharded: bool, channel: &Arc<[u8]>, message: &Arc<[u8]>) -> usize {
         let mut count = 0;
-        let mut tell = |clients: &[Reader], kind: ChannelKind, pattern: Option<&Arc<[u8]>>| {
+        let mut tell = |clients: &BTreeSet<Reader>, kind: ChannelKind, pattern: Option<&Arc<[u8]>>| {
             count += clients.len();
             for &(core, connection, generation) in clients {
                 let message = Message { kind, pattern: pattern.cloned(), channel: channel.clone(), message: message.clone() };
-                by_core.entry(core).or_default().push((connection, generation, message));
+                self.deliveries.entry(core).or_default().push((connection, generation, message));
             }
         };
         let kind = if is_sharded { ChannelKind::Shard } else { ChannelKind::Channel };
@@ -129,33 +147,35 @@ impl Channels {
                 }
             }
         }
-        for (core, messages) in by_core {
+        count
+    }
+
+    /// Hands the published messages to the cores of their subscribers.
+    fn deliver(&mut self) {
+        for (core, messages) in self.deliveries.drain() {
             let deliver = move |core: &mut Core| {
                 messages.into_iter().for_each(|(connection, generation, message)| core.hear(connection, generation, &message));
             };
             self.cores.send(core.0.into(), ToCore::Run(Box::new(deliver)));
         }
-        count
     }
 
     /// Tells what a command has said or done within a transaction, or to a key: *Redis keyspace notifications*.
     fn tell_event(&mut self, core: ShardId, event: &Event) {
         if let Some((channel, message, is_sharded)) = event.as_message() {
-            let ticket = crate::routing::Ticket::NOBODY;
             let (channel, message) = (channel.into(), message.into());
             let request = ChannelRequest::Publish { is_sharded, channel, message, is_answered: false };
-            let (control, framing) = (OwnedControl::Channels(request), crate::protocol::Head::Text(Default::default()));
-            return self.handle(ControlRequest { core, ticket, control, framing });
+            return self.handle(core, Ticket::NOBODY, request);
         }
-        let has = |class: u8| self.classes.contains(&class);
-        if !has(event.class) {
+        let [is_wanted, by_key, by_event] = [event.class, b'K', b'E'].map(|class| self.classes.contains(&class));
+        if !is_wanted {
             return;
         }
         let name = |kind: &str, of: &[u8]| [format!("__{kind}@{}__:", event.database).as_bytes(), of].concat().into();
-        if has(b'K') {
+        if by_key {
             self.publish(false, &name("keyspace", &event.key), &event.name.as_bytes().into());
         }
-        if has(b'E') {
+        if by_event {
             self.publish(false, &name("keyevent", event.name.as_bytes()), &event.key.clone().into());
         }
     }
@@ -176,7 +196,7 @@ impl Channels {
                 answer.array(2 * (words.len() - 2));
                 for name in &words[2..] {
                     answer.bulk(name);
-                    answer.integer(listeners.get(&name[..]).map_or(0, Vec::len) as i64);
+                    answer.integer(listeners.get(&name[..]).map_or(0, BTreeSet::len) as i64);
                 }
             }
             (b"numpat", 2) => answer.integer(self.listeners[ChannelKind::Pattern as usize].len() as i64),
@@ -186,32 +206,6 @@ impl Channels {
             )),
         }
     }
-}
-
-/// Starts the thread that tells other nodes, many messages at a time.
-fn forward(caller: Caller, published: Arc<Published>) -> Result<Sender<Said>, StartError> {
-    let (sender, receiver) = bounded::<Said>(OUTBOUND_MAX);
-    let run = move || {
-        while let Ok(first) = receiver.recv() {
-            let Some(view) = published.view() else { continue };
-            let mut bytes = Vec::new();
-            for (is_sharded, channel, message) in std::iter::once(first).chain(receiver.try_iter().take(BATCH_MAX)) {
-                put(is_sharded, &channel, &message, &mut bytes);
-                if bytes.len() >= BATCH_BYTES {
-                    break;
-                }
-            }
-            let others = view.nodes.iter().enumerate().filter(|(index, _)| *index != view.me.index());
-            for (_, node) in others {
-                if let Err(why) = caller.ask(&node.entry.address, MemberVerb::Messages, &bytes) {
-                    log::debug!("messages for {} are lost: {why}", node.entry.address);
-                }
-            }
-            std::thread::sleep(BATCH_PAUSE);
-        }
-    };
-    start_thread("pbcache-forward", run)?;
-    Ok(sender)
 }
 
 fn put(is_sharded: bool, channel: &[u8], message: &[u8], bytes: &mut Vec<u8>) {
@@ -237,14 +231,6 @@ pub fn heard(mut bytes: &[u8]) -> impl Iterator<Item = ChannelRequest> {
         Some(ChannelRequest::Heard { is_sharded: is_sharded != 0, channel: channel.into(), message: message.into() })
     })
 }
-
-/// Messages that wait for other nodes, at most.
-const OUTBOUND_MAX: usize = 16 << 10;
-/// How many go at a time, and how many bytes.
-const BATCH_MAX: usize = 1000;
-const BATCH_BYTES: usize = 256 << 10;
-/// So that many go at a time.
-const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
 #[cfg(test)]
 mod tests {

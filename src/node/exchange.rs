@@ -1,7 +1,7 @@
 //! One question to another node's control plane, over a connection of its own: who is in the ring, and what an operator asks.
 //!
 //! ```text
-//!   connect --> handshake, as every link --> MEMBERS: verb, bytes --> TOLD: table | sentence why not | text --> close
+//!   connect --> handshake, as every link --> MEMBERS: verb, bytes --> TOLD: table | sentence why not | text --> close, or the next question
 //! ```
 //!
 //! Blocks, and is bounded: `Caller::patience` for each step. Never called by a core.
@@ -9,12 +9,13 @@
 //! Lives here: the asking side. Not here: what is asked and why (`members`), the answering side (`runtime::peer_socket`).
 
 use std::io::{ErrorKind, Read, Write};
+use std::mem::MaybeUninit;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::arena::Arena;
 use crate::buffer::Buffer;
@@ -64,16 +65,48 @@ pub enum Answer {
     Text(String),
 }
 
+/// A connection to another node's control plane, between two questions.
+pub(super) struct Connection {
+    socket: TcpStream,
+    stream: Stream,
+}
+
+impl Connection {
+    /// Whether the other side has neither closed it nor sent anything unasked.
+    fn is_usable(&self) -> bool {
+        let peeked =
+            SockRef::from(&self.socket).recv_with_flags(&mut [MaybeUninit::uninit()], libc::MSG_PEEK | libc::MSG_DONTWAIT);
+        peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    }
+}
+
 impl Caller {
     /// Asks the node at an address; names are resolved at each call, and all their addresses are tried.
     ///
     /// # Errors
     /// It could not be asked: a sentence.
     pub fn ask(&self, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<Answer, String> {
+        self.ask_over(&mut None, address, verb, bytes)
+    }
+
+    /// As `ask`, over the connection in `kept` if it is still open. A connection that has answered is left there.
+    pub(super) fn ask_over(
+        &self,
+        kept: &mut Option<Connection>,
+        address: &str,
+        verb: MemberVerb,
+        bytes: &[u8],
+    ) -> Result<Answer, String> {
+        let usable = kept.take().filter(Connection::is_usable);
+        let mut ask =
+            |mut connection: Connection| self.converse(&mut connection, verb, bytes).inspect(|_| *kept = Some(connection));
+        if let Some(connection) = usable {
+            return ask(connection).map_err(|error| format!("{address}: {error}"));
+        }
         let found: Vec<SocketAddr> = address.to_socket_addrs().map_err(|error| format!("{address}: {error}"))?.collect();
         let mut why = format!("{address} does not resolve");
         for place in found {
-            match self.ask_at(place, verb, bytes) {
+            match self.open(place).and_then(&mut ask) {
                 Ok(answer) => return Ok(answer),
                 Err(error) => why = format!("{address}: {error}"),
             }
@@ -81,16 +114,33 @@ impl Caller {
         Err(why)
     }
 
-    fn ask_at(&self, place: SocketAddr, verb: MemberVerb, bytes: &[u8]) -> Result<Answer, String> {
-        let mut socket = self.connect(place).map_err(|error| error.to_string())?;
+    /// Connects, and begins the handshake.
+    fn open(&self, place: SocketAddr) -> Result<Connection, String> {
+        let socket = self.connect(place).map_err(|error| error.to_string())?;
         let mut stream = Stream::silent(ANSWER_BYTES_MAX);
         stream.call(self.local()?);
-        send(&mut socket, &mut stream.output)?;
-        let (mut received, mut asked, mut answer) = (vec![0; 64 << 10], false, None);
+        Ok(Connection { socket, stream })
+    }
+
+    /// Ends the handshake if that is still to do, asks, and waits for the answer.
+    fn converse(
+        &self,
+        Connection { socket, stream }: &mut Connection,
+        verb: MemberVerb,
+        bytes: &[u8],
+    ) -> Result<Answer, String> {
+        let put_question = |output: &mut Buffer| {
+            frame::write(output, (Kind::Members, 0, 0, 1), Stamp::default(), Value::Bytes(bytes), |meta| meta.push(verb as u8));
+        };
+        let (mut received, mut asked, mut answer) = ([0; 16 << 10], stream.is_open(), None);
+        if asked {
+            put_question(&mut stream.output);
+        }
+        send(socket, &mut stream.output)?;
         while answer.is_none() {
             let count = match socket.read(&mut received) {
                 Ok(count) if count > 0 => count,
-                Err(error) if !is_closed(error.kind()) && (asked || !speaks_lines(&mut socket)) => {
+                Err(error) if !is_closed(error.kind()) && (asked || !speaks_lines(socket)) => {
                     return Err(match error.kind() {
                         ErrorKind::WouldBlock | ErrorKind::TimedOut => {
                             format!("no answer in {:.1} s", self.patience.as_secs_f64())
@@ -106,9 +156,7 @@ impl Caller {
                 let is_over = stream.handshake(fresh)?.is_some();
                 fresh = &[];
                 if is_over && !std::mem::replace(&mut asked, true) {
-                    frame::write(&mut stream.output, (Kind::Members, 0, 0, 1), Stamp::default(), Value::Bytes(bytes), |meta| {
-                        meta.push(verb as u8);
-                    });
+                    put_question(&mut stream.output);
                 }
             }
             if stream.is_open() {
@@ -119,12 +167,13 @@ impl Caller {
                 });
                 read.map_err(|garbled| format!("its answer cannot be read: {}", garbled.0))?;
             }
-            send(&mut socket, &mut stream.output)?;
+            send(socket, &mut stream.output)?;
         }
         answer.ok_or_else(|| "no answer".into())
     }
 
-    fn connect(&self, place: SocketAddr) -> std::io::Result<TcpStream> {
+    /// A socket to this address, with the patience of this caller.
+    pub(super) fn connect(&self, place: SocketAddr) -> std::io::Result<TcpStream> {
         let socket = Socket::new(Domain::for_address(place), Type::STREAM, None)?;
         if let Some(source) = self.source.filter(|source| source.is_ipv4() == place.is_ipv4()) {
             socket.bind(&SocketAddr::new(source, 0).into())?;

@@ -2,31 +2,33 @@
 //!
 //! ```text
 //!   MEMBERS(messages)     of another node --> core --> this thread --> those who listen to channels
-//!   MEMBERS(facts | copy | keys) of another node --> core --> this thread: boards, or the cores' items --> TOLD: JSON
+//!   MEMBERS(facts | copy | keys) of another node --> core --> this thread --> a second one: boards, or the cores' items --> TOLD: JSON
 //! ```
 //!
-//! Sleeps until it is asked. Tells figures, names of keys, and of a key its version, size and times, never a value.
+//! A question may take long, and no message waits for it. Sleeps until it is asked.
+//! Tells figures, names of keys, and of a key its version, size and times, never a value.
 //!
 //! Lives here: the answering side. Not here: who asks (`admin::others`), what is told (`admin::overview`, `admin::items`).
 
 use std::sync::Arc;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::StartError;
 use super::admin::facts::Facts;
 use super::admin::{items, overview};
 use super::channels;
 use super::control::Cores;
+use super::exchange::BUSY;
 use super::redis::keyspace::Keyspace;
-use crate::limits::ITEM_KEY_BYTES_MAX;
+use super::{StartError, start_thread};
+use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::protocol::Head;
 use crate::routing::Ticket;
 use crate::runtime::context::{ControlRequest, MembersRequest, OwnedControl};
 use crate::runtime::core::{Core, ToCore};
 
-/// Starts the thread. It ends with the cores that pass questions on to it.
+/// Starts the threads. They end with the cores that pass questions on to them.
 ///
 /// # Errors
 /// No thread.
@@ -36,24 +38,28 @@ pub fn start(
     keyspace: Keyspace,
     channels: Sender<ControlRequest>,
 ) -> Result<(), StartError> {
-    let run = move || {
+    let (cores, (sender, questions)) = (keyspace.cores.clone(), bounded(FACTS_QUESTIONS_MAX));
+    start_thread("pbcache-tell", move || questions.iter().for_each(|question| answer(&facts, &keyspace, &question)))?;
+    start_thread("pbcache-hear", move || {
         for request in requests {
-            match MemberVerb::of(request.verb) {
-                Some(MemberVerb::Messages) => hear(&keyspace.cores, &channels, &request),
-                _ => answer(&facts, &keyspace, &request),
+            if matches!(MemberVerb::of(request.verb), Some(MemberVerb::Messages)) {
+                hear(&cores, &channels, &request);
+            } else if let Err(full) = sender.try_send(request) {
+                tell(&cores, &full.into_inner(), ToldCode::Refused, BUSY.into());
             }
         }
-    };
-    let started = std::thread::Builder::new().name("pbcache-tell".into()).spawn(run);
-    started.map(drop).map_err(|error| StartError(format!("a thread cannot be started: {error}.")))
+    })
 }
 
 /// Passes on what another node says to channels.
 fn hear(cores: &Cores, channels: &Sender<ControlRequest>, request: &MembersRequest) {
-    let ticket = Ticket::NOBODY;
+    let (queue, ticket) = (&cores.shared.services.channels, Ticket::NOBODY);
+    if queue.is_full() {
+        return tell(cores, request, ToldCode::Refused, BUSY.into());
+    }
     for heard in channels::heard(&request.value) {
         let (control, framing) = (OwnedControl::Channels(heard), Head::Text(Default::default()));
-        let _ = channels.send(ControlRequest { core: request.core, ticket, control, framing });
+        queue.send(channels, ControlRequest { core: request.core, ticket, control, framing });
     }
     tell(cores, request, ToldCode::Text, Vec::new());
 }

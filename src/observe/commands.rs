@@ -28,12 +28,14 @@ pub struct Commands {
     counts: Vec<Count>,
     times: Vec<Option<Box<Histogram>>>,
     last: Option<u32>,
+    /// Refusals of commands that have no number.
+    unknown: u64,
 }
 
 impl Commands {
     /// None so far, of so many.
     pub fn new(count: usize) -> Self {
-        Self { counts: vec![Count::default(); count], times: (0..count).map(|_| None).collect(), last: None }
+        Self { counts: vec![Count::default(); count], times: (0..count).map(|_| None).collect(), last: None, unknown: 0 }
     }
 
     /// One was executed.
@@ -49,9 +51,15 @@ impl Commands {
     /// One was refused.
     #[cold]
     pub fn reject(&mut self, number: usize) {
-        if let Some(count) = self.counts.get_mut(number) {
-            count.rejected += 1;
+        match self.counts.get_mut(number) {
+            Some(count) => count.rejected += 1,
+            None => self.unknown += 1,
         }
+    }
+
+    /// How many have failed or were refused.
+    pub(crate) fn errors(&self) -> u64 {
+        self.unknown + self.counts.iter().map(|count| count.failed + count.rejected).sum::<u64>()
     }
 
     /// A turn has ended, in which each command took so long.

@@ -544,7 +544,7 @@ pub(super) fn encode(head: Head, words: &[u8], key: &[u8], reply: &Reply<'_>, ou
             output.put(LINE_END);
         }
         _ => {
-            debug_assert!(false, "no such reply to a meta command");
+            // Another node may ask for what no client can.
             output.put(b"SERVER_ERROR out of memory\r\n");
         }
     }

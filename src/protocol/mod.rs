@@ -106,6 +106,8 @@ pub struct Session {
     second: u32,
     /// The node is about to end: HTTP connections are closed behind their next answer.
     leaving: bool,
+    /// The last command of a Redis client.
+    last: resp::LastCommand,
 }
 
 /// Where in the stream the session stands.
@@ -122,6 +124,8 @@ enum State {
     Line { scanned: u32 },
     /// Within the keys of a text read that was validated as a whole.
     Keys(text::Keys),
+    /// Within the keys of a text read that is too long for that.
+    LongRead(text::long_read::LongRead),
     /// Between two binary packets.
     Binary,
     /// Between two HTTP requests.
@@ -311,7 +315,7 @@ impl Session {
             Protocols::BinaryOnly => State::Binary,
             Protocols::RespOnly => State::Resp(resp::Conversation::new(options.numbers)),
         };
-        Self { options, state, second: 0, leaving: false }
+        Self { options, state, second: 0, leaving: false, last: resp::LastCommand::NONE }
     }
 
     /// Takes at most one step from the front of `input`, which must continue where the last step's `consumed` ended.
@@ -336,6 +340,7 @@ impl Session {
             State::Resp(conversation) => resp::step(self, conversation, input),
             State::Line { scanned } => text::step_line(self, scanned, input),
             State::Keys(_) => text::step_keys(self, input),
+            State::LongRead(read) => text::long_read::step(self, read, input),
             State::Binary => binary::step(self, input),
             State::Http(between) => http::step(self, between, input),
             State::Swallow { remaining, door } => {
@@ -477,7 +482,8 @@ impl Session {
 
     /// What others are told of a conversation in RESP; `None` of any other.
     pub fn told(&self) -> Option<resp::Told> {
-        let told = |told: resp::Told| resp::Told { database: self.options.numbers.number_of(told.database), ..told };
+        let command = self.last.name(self.options.registry);
+        let told = |told: resp::Told| resp::Told { database: self.options.numbers.number_of(told.database), command, ..told };
         self.is_resp().then(|| told(self.conversation().told()))
     }
 

@@ -18,6 +18,8 @@
 //! Words and answers follow memcached's doc/protocol.txt and its release 1.6.45. Where that one takes anything (words behind a delete)
 //! or nothing (spaces in front of a command), earlier releases.
 
+pub(super) mod long_read;
+
 use super::{Door, Framing, Session, State, Step, VERSION, meta, scan};
 use crate::buffer::Buffer;
 use crate::command::{Arithmetic, Command, Control, Delete, Error, Get, Item, Reply, Store, StoreMode, Value, Verb};
@@ -108,9 +110,11 @@ pub(super) fn step_line<'a>(session: &mut Session, scanned: u32, input: &'a [u8]
     let newline = scan::newline(input, scanned as usize);
     let line_bytes = newline.unwrap_or(input.len());
     if line_bytes > LINE_BYTES_MAX {
-        let line_bytes_max = if is_multi_get(input) { MULTI_GET_LINE_BYTES_MAX } else { LINE_BYTES_MAX };
-        if line_bytes > line_bytes_max {
-            return hang_up(line_bytes_max + 1);
+        if !is_multi_get(input) {
+            return hang_up(LINE_BYTES_MAX + 1);
+        }
+        if line_bytes > MULTI_GET_LINE_BYTES_MAX {
+            return long_read::begin(session, &input[..MULTI_GET_LINE_BYTES_MAX]);
         }
     }
     let Some(newline) = newline else {
@@ -665,7 +669,7 @@ fn encode_line(reply: &Reply<'_>, output: &mut Buffer) {
             LINE_END
         }
         Reply::Item(_) | Reply::Integer(_) | Reply::Encoded(_) | Reply::Wait(_) | Reply::Busy => {
-            debug_assert!(false, "an item has its own encoder, nobody asks here for integers, and Busy is asked again");
+            // Another node may ask for what no client can.
             b"SERVER_ERROR out of memory\r\n"
         }
     };

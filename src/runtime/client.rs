@@ -90,7 +90,8 @@ pub fn answer(identity: &mut Identity, session: &mut Session, question: &Questio
                 Err(refusal) => Err(refusal),
             },
             RESET => {
-                identity.said().name.clear();
+                let said = identity.said();
+                (said.name, said.no_evict, said.no_touch) = (String::new(), false, false);
                 answer.simple("RESET");
                 Ok(())
             }

@@ -675,6 +675,9 @@ impl Connection {
             Step::Control { control: Control::Server(question), framing, .. } => {
                 redis::ask_server(self, id, question, framing, context, output)
             }
+            Step::Control { control: Control::Channels(_), .. } if context.mesh.shared.services.channels.is_full() => {
+                Outcome::Blocked
+            }
             Step::Control { control: Control::Channels(channels), framing, .. } => {
                 redis::count(&Reply::Ok, framing, context);
                 redis::change_listening(self, id, *channels, context);

@@ -546,7 +546,7 @@ impl Context {
     pub fn ask(&self, request: ControlRequest) {
         let sender = match request.control {
             OwnedControl::Together(_) => &self.together,
-            OwnedControl::Channels(_) => &self.channels,
+            OwnedControl::Channels(_) => return self.mesh.shared.services.channels.send(&self.channels, request),
             _ => &self.control,
         };
         // The channel closes only when the node ends; the connection is then closed too.

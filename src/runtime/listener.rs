@@ -19,8 +19,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
+use std::time::Duration;
 
-use socket2::{Domain, Protocol, SockAddr, SockFilter, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, SockAddr, SockFilter, SockRef, Socket, TcpKeepalive, Type};
 
 use super::service::{ServiceId, Services};
 use super::sys;
@@ -54,6 +55,10 @@ pub const FULL: &[u8] = b"ERROR Too many open connections\r\n";
 /// What Redis says.
 const FULL_OF_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
 
+/// A client whose network has vanished is probed after 5 minutes and closed after 10, as by Redis' `tcp-keepalive 300`.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(300)).with_interval(Duration::from_secs(100)).with_retries(3);
+
 impl Listener {
     /// The session of a connection that has come here.
     pub fn session(&self, options: protocol::Options) -> Session {
@@ -72,7 +77,7 @@ impl Listener {
         }
         socket.set_reuse_address(true)?;
         socket.set_reuse_port(true)?;
-        socket.set_keepalive(true)?;
+        socket.set_tcp_keepalive(&KEEPALIVE)?;
         socket.set_tcp_nodelay(true)?;
         socket.bind(&SockAddr::from(address))?;
         socket.listen(backlog)?;
@@ -158,9 +163,18 @@ pub fn check(fd: &OwnedFd, services: &Services, is_redis: bool) -> Admission {
 #[cfg(test)]
 mod tests {
     use std::net::TcpStream;
-    use std::time::Duration;
 
     use super::*;
+
+    /// Symptom: a vanished client kept its place for over two hours. Cause: the system's keepalive time. Cure: the listener sets its own.
+    #[test]
+    fn accepted_connections_are_probed_after_five_minutes() {
+        let listener = Socket::from(Listener::tcp("127.0.0.1:0".parse().unwrap(), 8, true).unwrap().fd);
+        let _client = TcpStream::connect(listener.local_addr().unwrap().as_socket().unwrap()).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        assert!(accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), Duration::from_secs(300));
+    }
 
     #[test]
     fn a_listener_that_ends_keeps_who_has_come_and_lets_nobody_in() {

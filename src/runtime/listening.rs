@@ -7,6 +7,9 @@
 //!
 //! Lives here: the channels of one connection, the bytes of what it hears. Not here: who else listens (`node::channels`).
 
+pub(crate) mod queue;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::call::words::with_words;
@@ -18,7 +21,11 @@ use crate::runtime::context::ChannelRequest;
 /// The channels of one connection.
 #[derive(Debug, Default)]
 pub struct Listening {
-    channels: [Vec<Arc<[u8]>>; ChannelKind::COUNT],
+    channels: [BTreeSet<Arc<[u8]>>; ChannelKind::COUNT],
+    /// Length of all their names together.
+    names_bytes: usize,
+    /// Memory for items of the node when the client first subscribed.
+    memory_bytes: usize,
 }
 
 /// Something that was said.
@@ -46,6 +53,23 @@ impl Message {
 }
 
 impl Listening {
+    /// No channels yet, on a node with so much memory for items.
+    pub(crate) fn new(memory_bytes: usize) -> Self {
+        Self { memory_bytes, ..Self::default() }
+    }
+
+    /// Unread messages above which the client is closed, in bytes. They displace items, so a small node allows less than Redis does.
+    pub(crate) fn unread_bytes_max(&self) -> usize {
+        (self.memory_bytes / 4).clamp(limits::LISTENER_BYTES_MAX, UNREAD_BYTES_MAX)
+    }
+
+    /// Whether the client may subscribe to all of these.
+    fn has_room(&self, kind: ChannelKind, names: &[Arc<[u8]>]) -> bool {
+        let new: BTreeSet<_> = names.iter().filter(|name| !self.channels[kind as usize].contains(*name)).collect();
+        self.count(kind) + new.len() <= limits::CHANNELS_PER_CLIENT_MAX
+            && self.names_bytes + new.iter().map(|name| name.len()).sum::<usize>() <= NAMES_BYTES_MAX
+    }
+
     /// How many channels and patterns it listens to. Those of shards are counted apart.
     fn count(&self, kind: ChannelKind) -> usize {
         match kind {
@@ -56,12 +80,12 @@ impl Listening {
 
     /// How many there are of each kind.
     pub fn counts(&self) -> [usize; ChannelKind::COUNT] {
-        self.channels.each_ref().map(Vec::len)
+        self.channels.each_ref().map(BTreeSet::len)
     }
 
     /// Whether it listens to nothing.
     pub fn is_empty(&self) -> bool {
-        self.channels.iter().all(Vec::is_empty)
+        self.channels.iter().all(BTreeSet::is_empty)
     }
 
     /// Does what a request says: writes its answer, and tells `tell` what others must know.
@@ -77,9 +101,12 @@ impl Listening {
             let index = kind as usize;
             let names: Vec<Arc<[u8]>> = match words.len() {
                 // Without names, all of them.
-                0 | 1 if !listens => self.channels[index].clone(),
+                0 | 1 if !listens => self.channels[index].iter().cloned().collect(),
                 _ => words[1..].iter().map(|name| (*name).into()).collect(),
             };
+            if listens && !self.has_room(kind, &names) {
+                return Answer::new(output, protocol).error(TOO_MANY);
+            }
             let word: &[u8] = match (listens, kind) {
                 (true, ChannelKind::Channel) => b"subscribe",
                 (true, ChannelKind::Pattern) => b"psubscribe",
@@ -96,17 +123,12 @@ impl Listening {
                 answer.integer(self.count(kind) as i64);
             }
             for name in names {
-                let place = self.channels[index].iter().position(|other| *other == name);
-                match (listens, place) {
-                    (true, None) if self.count(kind) < limits::CHANNELS_PER_CLIENT_MAX => {
-                        self.channels[index].push(name.clone());
-                        tell(ChannelRequest::Listen { kind, name: name.clone() });
-                    }
-                    (false, Some(place)) => {
-                        self.channels[index].swap_remove(place);
-                        tell(ChannelRequest::Ignore { kind, name: name.clone() });
-                    }
-                    _ => {}
+                if listens && self.channels[index].insert(name.clone()) {
+                    self.names_bytes += name.len();
+                    tell(ChannelRequest::Listen { kind, name: name.clone() });
+                } else if !listens && self.channels[index].remove(&name) {
+                    self.names_bytes -= name.len();
+                    tell(ChannelRequest::Ignore { kind, name: name.clone() });
                 }
                 let count = self.count(kind) as i64;
                 let mut answer = Answer::new(output, protocol);
@@ -120,8 +142,10 @@ impl Listening {
 
     /// Listens to nothing any more.
     pub fn end(&mut self, mut tell: impl FnMut(ChannelRequest)) {
+        self.names_bytes = 0;
         for kind in ChannelKind::ALL {
-            self.channels[kind as usize].drain(..).for_each(|name| tell(ChannelRequest::Ignore { kind, name }));
+            let names = std::mem::take(&mut self.channels[kind as usize]);
+            names.into_iter().for_each(|name| tell(ChannelRequest::Ignore { kind, name }));
         }
     }
 }
@@ -134,6 +158,12 @@ pub fn said(call: Call, words: &[u8]) -> ChannelRequest {
         ChannelRequest::Publish { is_sharded, channel: word(1), message: word(2), is_answered: true }
     })
 }
+
+/// Unread messages of one subscriber, in bytes: the hard limit of Redis' `client-output-buffer-limit pubsub`.
+const UNREAD_BYTES_MAX: usize = 32 << 20;
+/// Names of one client's subscriptions together, in bytes: 512 for each of `limits::CHANNELS_PER_CLIENT_MAX`.
+const NAMES_BYTES_MAX: usize = 32 << 20;
+const TOO_MANY: &str = "ERR a connection has at most 65536 subscriptions, with 32 MB of names; subscribe on another connection";
 
 #[cfg(test)]
 mod tests {

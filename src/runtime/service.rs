@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use ipnet::IpNet;
 
+use super::listening::queue::ChannelQueue;
 use crate::limits;
 
 /// As what a connection is served.
@@ -88,7 +89,14 @@ pub struct Services {
     has_nodes: AtomicBool,
     /// Of other nodes: a few from each, which no number of clients keeps out.
     pub nodes: Service,
+    /// Of publishers and subscribers.
+    pub(crate) channels: ChannelQueue,
+    /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
+    idle_timeout_s: AtomicU32,
 }
+
+/// In place of an idle timeout: `--idle_timeout` holds.
+const AS_STARTED: u32 = u32::MAX;
 
 impl Services {
     /// Those of a node with so many clients at most from these networks, in a ring or alone.
@@ -98,7 +106,19 @@ impl Services {
             has_nodes: AtomicBool::new(is_ring),
             nodes: Service::new(admitted.clone(), u32::MAX),
             clients: Service::new(admitted, clients_max),
+            channels: ChannelQueue::default(),
+            idle_timeout_s: AtomicU32::new(AS_STARTED),
         }
+    }
+
+    /// Seconds after which a silent client is closed, on a node that was started with `started_s`; 0 for never.
+    pub(crate) fn idle_timeout_s(&self, started_s: u32) -> u32 {
+        Some(self.idle_timeout_s.load(Acquire)).filter(|seconds| *seconds != AS_STARTED).unwrap_or(started_s)
+    }
+
+    /// Replaces `--idle_timeout`.
+    pub(crate) fn set_idle_timeout_s(&self, seconds: u32) {
+        self.idle_timeout_s.store(seconds, Release);
     }
 
     /// Counts a newcomer in as what there is room for; `None` where there is none.

@@ -253,7 +253,6 @@ impl Streams {
         }
         // SAFETY: a descriptor of our own, given to the stream for good.
         let mut stream = unsafe { TcpStream::from_raw_fd(handover.fd.into_raw_fd()) };
-        let _ = stream.set_read_timeout((self.idle_timeout_s > 0).then(|| Duration::from_secs(self.idle_timeout_s.into())));
         self.open.set(self.open.get() + 1);
         let streams = self.clone();
         let task = glommio::spawn_local(async move {
@@ -367,6 +366,10 @@ impl Streams {
 
     /// Reads. An HTTP client is looked at once a second, and answered where it is overdue.
     async fn read(&self, id: u32, stream: &mut TcpStream, input: &mut [u8]) -> io::Result<usize> {
+        let idle_timeout_s = self.core.borrow().shared().services.idle_timeout_s(self.idle_timeout_s);
+        if !self.core.borrow().draining {
+            let _ = stream.set_read_timeout((idle_timeout_s > 0).then(|| Duration::from_secs(idle_timeout_s.into())));
+        }
         let mut waited_s = 0;
         while self.core.borrow().connections[id as usize].is_http() && !self.core.borrow().draining {
             let mut output = Buffer::default();
@@ -379,7 +382,7 @@ impl Streams {
                     connection.time_out(&mut core.context.shard.counters, &mut output);
                 }
             }
-            let is_idle = self.idle_timeout_s > 0 && waited_s >= self.idle_timeout_s;
+            let is_idle = idle_timeout_s > 0 && waited_s >= idle_timeout_s;
             if is_idle || self.core.borrow().connections[id as usize].is_closing() {
                 write(stream, &mut output).await?;
                 return Err(io::ErrorKind::TimedOut.into());

@@ -103,15 +103,29 @@ fn a_line_without_end_is_refused_and_closed() {
 }
 
 #[test]
-fn an_endless_multi_get_is_refused_and_closed() {
+fn an_endless_multi_get_takes_bounded_memory() {
     let mut server = Server::start(&["--cores", "1"]);
     let before = server.resident_bytes();
     let mut client = server.connect();
-    let line = b"get ".iter().copied().chain(b"key ".iter().copied().cycle().take(64 << 20)).collect::<Vec<_>>();
-    let _ = client.stream.write_all(&line);
-    drop(client.read_to_end());
+    client.send("get ");
+    let keys = format!("{} ", "k".repeat(250)).repeat(4000);
+    (0..32).for_each(|_| client.send(&keys));
+    client.ask("\r\n", "END\r\n");
     assert!(server.resident_bytes() < before + (8 << 20));
     assert!(server.is_running());
+}
+
+/// Symptom: `get_multi` with more than 1 MiB of keys lost its connection. Cause: a bound on the line. Cure: such a line is taken key by key.
+/// The client, like pymemcache, reads nothing before it has sent everything.
+#[test]
+fn a_get_of_2_mb_of_keys_is_answered() {
+    let server = Server::start(&["--cores", "2"]);
+    let (mut client, key) = (server.connect(), "k".repeat(250));
+    client.ask(set(&key, &value(2000)), "STORED\r\n");
+    client.send(format!("get{}\r\n", format!(" {key}").repeat(8000)));
+    let hit = hit(&key, &value(2000));
+    (0..8000).for_each(|_| client.expect(hit.strip_suffix(b"END\r\n").unwrap()));
+    client.expect("END\r\n");
 }
 
 #[test]

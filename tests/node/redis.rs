@@ -1,3 +1,101 @@
-//! Tests of redis.
+//! The control plane and the channels of a lone node, as Redis clients see them.
 //!
-//! Lives here: their stories. Not here: how nodes are started.
+//! Lives here: stories that need a node of their own, or many bytes. Not here: single answers (`transcripts/resp`).
+
+use std::ops::Range;
+
+use crate::server::{Client, Server};
+
+/// Words as an array of RESP.
+fn array(words: &[&str]) -> String {
+    words.iter().fold(format!("*{}\r\n", words.len()), |text, word| text + &format!("${}\r\n{word}\r\n", word.len()))
+}
+
+/// One figure of `INFO`.
+fn info(server: &Server, section: &str, name: &str) -> String {
+    let mut client = server.connect();
+    client.send(array(&["INFO", section]));
+    let (lines, prefix) = (client.lines_until(""), format!("{name}:"));
+    lines.iter().find_map(|line| line.strip_prefix(&prefix)).unwrap_or_default().to_string()
+}
+
+/// Sends one `SUBSCRIBE` of numbered channels. Returns its answer for a client that has all lower numbers.
+fn subscribe(client: &mut Client, numbers: Range<usize>) -> String {
+    let names: Vec<String> = numbers.clone().map(|number| format!("{number:06}")).collect();
+    client.send(array(&["SUBSCRIBE"].into_iter().chain(names.iter().map(String::as_str)).collect::<Vec<_>>()));
+    numbers.map(|number| format!("*3\r\n$9\r\nsubscribe\r\n$6\r\n{number:06}\r\n:{}\r\n", number + 1)).collect()
+}
+
+/// Symptom: a client that subscribed again to thousands of channels was refused, and one beyond the limit was told that it had subscribed.
+/// Cause: the bound of short commands, and a silent limit. Cure: such commands may be long, and are refused whole at the limit.
+#[test]
+fn one_command_subscribes_up_to_the_limit_and_not_beyond() {
+    let server = Server::start(&["--cores", "1"]);
+    let mut client = server.connect();
+    let answer = subscribe(&mut client, 0..65_535);
+    client.expect(answer);
+    subscribe(&mut client, 65_535..65_537);
+    assert!(client.line().starts_with("-ERR a connection has at most 65536 subscriptions"));
+    server.connect().ask("PUBLISH 065535 m\r\n", ":0\r\n");
+    let answer = subscribe(&mut client, 65_535..65_536);
+    client.expect(answer);
+    server.connect().ask("PUBLISH 065535 m\r\n", ":1\r\n");
+    assert_eq!(info(&server, "stats", "pubsub_channels"), "65536");
+}
+
+/// Symptom: a subscriber that paused for 8 MB was closed. Cause: Redis' soft limit served as the hard one. Cure: 32 MB, memory permitting.
+#[test]
+fn a_subscriber_may_leave_20_mb_unread_but_not_50() {
+    let server = Server::start(&["--cores", "1", "--memory_size", "200"]);
+    let (mut subscriber, mut publisher) = (server.connect(), server.connect());
+    let answer = subscribe(&mut subscriber, 0..1);
+    subscriber.expect(answer);
+    let [request, message] = ["PUBLISH", "message"].map(|word| array(&[word, "000000", &"m".repeat(200_000)]));
+    (0..100).for_each(|_| publisher.ask(&request, ":1\r\n"));
+    (0..100).for_each(|_| subscriber.expect(&message));
+    let is_dropped = (0..250).any(|_| {
+        publisher.send(&request);
+        publisher.line() == ":0"
+    });
+    assert!(is_dropped);
+}
+
+/// Symptom: threads piled up. Cause: each delayed flush waited on its own. Cure: one deadline in the control loop.
+#[test]
+fn delayed_flushes_take_no_threads_and_the_last_one_is_told() {
+    let server = Server::start(&["--cores", "1"]);
+    let threads = || std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap().count();
+    let (mut client, mut tracker, before) = (server.connect(), server.connect(), threads());
+    tracker.send("HELLO 3\r\nCLIENT TRACKING ON\r\n");
+    tracker.lines_until("+OK");
+    (0..50).for_each(|_| client.ask("flush_all 100\r\n", "OK\r\n"));
+    assert!(threads() < before + 10);
+    client.ask("flush_all 1\r\n", "OK\r\n");
+    tracker.expect(">2\r\n$10\r\ninvalidate\r\n_\r\n");
+}
+
+/// Symptom: `CONFIG SET timeout` was answered OK and closed nobody. Cause: it was only remembered. Cure: it replaces `--idle_timeout`.
+#[test]
+fn a_timeout_that_is_set_closes_silent_clients() {
+    for io in ["auto", "streams"] {
+        let server = Server::start(&["--cores", "1", "--io", io]);
+        let mut client = server.connect();
+        client.ask("CONFIG SET timeout 2\r\n", "+OK\r\n");
+        assert_eq!(client.stream.peek(&mut [0]).ok(), Some(0), "{io}");
+    }
+}
+
+/// Symptom: alerts on errors never fired. Cause: `INFO` told a constant. Cure: cores and control thread count them.
+#[test]
+fn info_counts_errors() {
+    let server = Server::start(&["--cores", "2"]);
+    let mut client = server.connect();
+    client.ask(array(&["SET", "k", "v"]), "+OK\r\n");
+    for request in ["INCR k", "GET", "HGET k", "NOSUCH", "EXEC", "CONFIG SET hz x"] {
+        client.send(format!("{request}\r\n"));
+        assert!(client.line().starts_with('-'));
+    }
+    assert_eq!(info(&server, "stats", "total_error_replies"), "6");
+    client.ask("CONFIG RESETSTAT\r\n", "+OK\r\n");
+    assert_eq!(info(&server, "stats", "total_error_replies"), "0");
+}

@@ -37,7 +37,8 @@ pub fn tips(name: &str) -> impl Iterator<Item = &'static str> + Clone {
     find(TIPS, name).unwrap_or_default().split_whitespace()
 }
 
-fn find(table: &[(&'static str, &str)], name: &str) -> Option<&'static str> {
+/// The first column of the row whose second column lists a name.
+pub(super) fn find(table: &[(&'static str, &str)], name: &str) -> Option<&'static str> {
     table.iter().find(|(_, names)| names.split(' ').any(|other| other == name)).map(|(text, _)| *text)
 }
 
@@ -138,7 +139,7 @@ const TIPS: &[(&str, &str)] = &[
     ("request_policy:all_nodes response_policy:all_succeeded", "config|set latency|reset slowlog|reset"),
     ("request_policy:all_shards nondeterministic_output", "randomkey"),
     ("request_policy:all_shards nondeterministic_output_order", "keys"),
-    ("request_policy:all_shards response_policy:agg_min", "wait"),
+    ("request_policy:all_shards response_policy:agg_min", "wait waitaof"),
     ("request_policy:all_shards response_policy:agg_sum", "dbsize"),
     ("request_policy:all_shards response_policy:all_succeeded", "flushall flushdb memory|purge ping"),
     ("request_policy:multi_shard", "mget"),

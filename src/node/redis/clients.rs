@@ -9,6 +9,8 @@
 //! Lives here: the lines, and who is meant. Not here: what a client says of itself (`runtime::client`).
 //! The fields are those of Redis 7.2, `networking.c`; what is not counted here is 0.
 
+use std::cell::OnceCell;
+
 use super::super::control::Control;
 use super::super::sockets;
 use super::{Done, NO_INTEGER, SYNTAX};
@@ -16,7 +18,7 @@ use crate::call::{Answer, parse_integer};
 use crate::protocol::resp::Told;
 use crate::routing::ShardId;
 use crate::runtime::client::{Said, shown};
-use crate::runtime::connection::redis;
+use crate::runtime::connection::{Connection, redis};
 use crate::runtime::context::{ControlRequest, OwnedQuestion, OwnedTogether, Pause};
 use crate::runtime::core::Core;
 use crate::runtime::sys;
@@ -41,12 +43,30 @@ struct Client {
     is_waiting: bool,
     /// The number of the command with which it waits for a key.
     key_waiter: Option<u16>,
-    /// Where it is, and where it has connected to.
-    address: String,
-    own_address: String,
+    addresses: OnceCell<Addresses>,
+}
+
+/// The two ends of a connection.
+#[derive(Default)]
+struct Addresses {
+    remote: String,
+    local: String,
 }
 
 impl Client {
+    /// Three system calls at the first use, so only for clients that are shown or chosen by address.
+    fn addresses(&self) -> &Addresses {
+        let plain = |address: String| match address.split_once(':') {
+            Some(("unix", path)) => format!("{path}:0"),
+            Some((_, address)) => address.to_string(),
+            None => address,
+        };
+        self.addresses.get_or_init(|| match sockets::figures(self.descriptor) {
+            Some(socket) => Addresses { remote: plain(socket.address), local: plain(socket.listener) },
+            None => Addresses::default(),
+        })
+    }
+
     /// Whether it listens to channels.
     fn is_listening(&self) -> bool {
         self.listens.iter().any(|count| *count > 0)
@@ -64,12 +84,10 @@ pub fn answer(
     let own = request.ticket.descriptor;
     match question.name {
         "client|info" => {
-            let line: String = clients(control)
-                .iter()
-                .filter(|client| client.descriptor == own)
-                .map(|client| line(client, "client|info"))
-                .collect();
-            answer.verbatim(&line);
+            let index = request.ticket.connection as usize;
+            let found =
+                control.cores.ask_one(request.core.0.into(), move |core| describe(core, index, core.connections.get(index)?));
+            answer.verbatim(&found.flatten().map(|client| line(&client, "client|info")).unwrap_or_default());
         }
         "client|list" => list(control, own, words, answer)?,
         _ => return kill(control, own, words, answer),
@@ -79,7 +97,13 @@ pub fn answer(
 
 /// The sockets of all clients, with their addresses and names.
 pub fn names(control: &Control) -> Vec<(i32, String, String)> {
-    clients(control).into_iter().map(|client| (client.descriptor, client.address, client.said.name)).collect()
+    names_of(control, |_| true)
+}
+
+/// As `names`, of some sockets.
+pub(super) fn names_of(control: &Control, is_wanted: impl Fn(i32) -> bool) -> Vec<(i32, String, String)> {
+    let wanted = clients(control).into_iter().filter(|client| is_wanted(client.descriptor));
+    wanted.map(|client| (client.descriptor, client.addresses().remote.clone(), client.said.name)).collect()
 }
 
 /// How many wait for a key, or for the node: who asks is one of them.
@@ -89,6 +113,12 @@ pub fn waiting(control: &Control) -> usize {
         .ask(|core| core.connections.iter().filter(|(_, connection)| connection.waits_for_control()).count())
         .iter()
         .sum()
+}
+
+/// How many wait for a key, or for the end of `CLIENT PAUSE`.
+pub(super) fn blocked(control: &Control) -> usize {
+    let is_blocked = |(_, client): &(usize, &Connection)| client.is_owed_nothing() && !client.is_watching();
+    control.cores.ask(move |core| core.connections.iter().filter(is_blocked).count()).iter().sum()
 }
 
 /// How many want to be told of keys.
@@ -101,47 +131,39 @@ pub fn tracking(control: &Control) -> usize {
 fn clients(control: &Control) -> Vec<Client> {
     let mut all: Vec<Client> = control.cores.ask(of_core).into_iter().flatten().collect();
     all.sort_unstable_by_key(|client| client.id);
-    for client in &mut all {
-        if let Some(socket) = sockets::figures(client.descriptor) {
-            let plain = |address: String| match address.split_once(':') {
-                Some(("unix", _)) => format!("{}:0", address.trim_start_matches("unix:")),
-                Some((_, address)) => address.to_string(),
-                None => address,
-            };
-            (client.address, client.own_address) = (plain(socket.address), plain(socket.listener));
-        }
-    }
     all
 }
 
 fn of_core(core: &mut Core) -> Vec<Client> {
+    core.connections.iter().filter_map(|(index, connection)| describe(core, index, connection)).collect()
+}
+
+/// `None` for a connection of another protocol.
+fn describe(core: &Core, index: usize, connection: &Connection) -> Option<Client> {
     let (now, number) = (core.context.now, usize::from(core.id().0));
     let seconds = |since: crate::time::Timestamp| now.unix_ms.saturating_sub(since.unix_ms) / 1000;
-    let client = |(index, connection): (usize, &crate::runtime::connection::Connection)| {
-        Some(Client {
-            core: number,
-            connection: index,
-            generation: connection.generation,
-            descriptor: connection.descriptor,
-            id: connection.identity.id,
-            said: connection.identity.said.as_deref().cloned().unwrap_or_default(),
-            told: connection.told()?,
-            tracking: connection.identity.tracking.as_deref().cloned(),
-            listens: redis::listens(connection),
-            age_s: seconds(connection.identity.since),
-            idle_s: seconds(connection.last_command()),
-            input_bytes: connection.input_bytes(),
-            is_waiting: connection.waits_for_control(),
-            key_waiter: connection.key_waiter(),
-            address: String::new(),
-            own_address: String::new(),
-        })
-    };
-    core.connections.iter().filter_map(client).collect()
+    Some(Client {
+        core: number,
+        connection: index,
+        generation: connection.generation,
+        descriptor: connection.descriptor,
+        id: connection.identity.id,
+        said: connection.identity.said.as_deref().cloned().unwrap_or_default(),
+        told: connection.told()?,
+        tracking: connection.identity.tracking.as_deref().cloned(),
+        listens: redis::listens(connection),
+        age_s: seconds(connection.identity.since),
+        idle_s: seconds(connection.last_command()),
+        input_bytes: connection.input_bytes(),
+        is_waiting: connection.waits_for_control(),
+        key_waiter: connection.key_waiter(),
+        addresses: OnceCell::new(),
+    })
 }
 
 fn line(client: &Client, command: &str) -> String {
-    let Client { descriptor, id, said, told, age_s, idle_s, input_bytes, address, own_address, tracking, .. } = client;
+    let Client { descriptor, id, said, told, age_s, idle_s, input_bytes, tracking, .. } = client;
+    let Addresses { remote, local } = client.addresses();
     let [sub, psub, ssub] = client.listens;
     let multi = told.queued.map_or(-1, i64::from);
     let mut flags = String::new();
@@ -157,7 +179,7 @@ fn line(client: &Client, command: &str) -> String {
     flags.extend(said.no_touch.then_some('T'));
     let flags = if flags.is_empty() { "N".into() } else { flags };
     format!(
-        "id={id} addr={address} laddr={own_address} fd={descriptor} name={} age={age_s} idle={idle_s} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} \
+        "id={id} addr={remote} laddr={local} fd={descriptor} name={} age={age_s} idle={idle_s} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} \
          multi={multi} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={input_bytes} events=r \
          cmd={command} user=default redir={} resp={} lib-name={} lib-ver={}\n",
         said.name,
@@ -185,14 +207,11 @@ fn list(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
         }
         _ => return Err(SYNTAX.into()),
     }
-    // Of the others, only those that wait or listen are known to be at a command.
+    // Behind a command that waits, later ones of its pipeline may have been parsed already.
     let command = |client: &Client| match client.key_waiter.and_then(|number| control.redis.registry.spec(number)) {
         _ if client.descriptor == own => "client|list",
         Some(spec) => spec.name,
-        None => {
-            let mut listening = ["subscribe", "psubscribe", "ssubscribe"].into_iter().zip(client.listens);
-            listening.find(|(_, count)| *count > 0).map_or("NULL", |(name, _)| name)
-        }
+        None => client.told.command.unwrap_or("NULL"),
     };
     answer.verbatim(&all.iter().map(|client| line(client, command(client))).collect::<String>());
     Ok(())
@@ -213,7 +232,7 @@ fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
     let mut all = clients(control);
     let (is_old, mut skips_own) = (words.len() == 1, words.len() > 1);
     if let [address] = words {
-        all.retain(|client| client.address.as_bytes() == *address);
+        all.retain(|client| client.addresses().remote.as_bytes() == *address);
         if all.is_empty() {
             return Err("ERR No such client".into());
         }
@@ -225,8 +244,8 @@ fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
                 let id = parse_integer(value).filter(|id| *id > 0).ok_or("ERR client-id should be greater than 0")?;
                 all.retain(|client| client.id == id as u64);
             }
-            b"addr" => all.retain(|client| client.address.as_bytes() == value),
-            b"laddr" => all.retain(|client| client.own_address.as_bytes() == value),
+            b"addr" => all.retain(|client| client.addresses().remote.as_bytes() == value),
+            b"laddr" => all.retain(|client| client.addresses().local.as_bytes() == value),
             b"user" if value != b"default" => return Err(format!("ERR No such user '{}'", shown(value))),
             b"user" => {}
             b"type" => {

@@ -9,7 +9,7 @@
 //! Lives here: the answers. Not here: the rows (`call::Registry`, `protocol::resp::table`).
 
 use super::access::{self, Access};
-use super::{Done, SYNTAX};
+use super::{Done, SYNTAX, arguments};
 use crate::call::{Answer, KeyWords, Registry, Spec, flag, server};
 use crate::protocol::resp::table;
 use crate::types::glob;
@@ -114,12 +114,17 @@ fn put(rows: &[Spec], row: &Spec, answer: &mut Answer<'_>) {
     answer.set(categories.len());
     categories.iter().for_each(|name| answer.simple(name));
     let tips = access::tips(row.name);
-    answer.array(tips.clone().count());
+    answer.set(tips.clone().count());
     tips.for_each(|tip| answer.bulk(tip.as_bytes()));
-    answer.array(accesses.len());
+    answer.set(accesses.len());
     accesses.iter().for_each(|access| put_access(access, answer));
     let subcommands = subcommands(rows, row);
-    answer.array(subcommands.len());
+    // As Redis has it.
+    if subcommands.is_empty() {
+        answer.set(0)
+    } else {
+        answer.array(subcommands.len())
+    }
     subcommands.into_iter().for_each(|row| put(rows, row, answer));
 }
 
@@ -220,10 +225,14 @@ fn docs(registry: &Registry, names: &[&[u8]], answer: &mut Answer<'_>) {
 fn put_docs(rows: &[Spec], row: &Spec, answer: &mut Answer<'_>) {
     let subcommands = subcommands(rows, row);
     answer.bulk(row.name.as_bytes());
-    answer.map(3 + usize::from(!subcommands.is_empty()));
+    let arguments = arguments::of(row);
+    answer.map(3 + usize::from(!arguments.is_empty()) + usize::from(!subcommands.is_empty()));
     for (name, text) in [("summary", row.summary), ("since", row.since), ("group", row.group)] {
         answer.bulk(name.as_bytes());
         answer.bulk(text.as_bytes());
+    }
+    if !arguments.is_empty() {
+        arguments::put(&arguments, answer);
     }
     if !subcommands.is_empty() {
         answer.bulk(b"subcommands");
@@ -344,6 +353,18 @@ mod tests {
         let (_, rest) = readme.split_once("<!-- commands of RESP -->\n").unwrap();
         let (section, _) = rest.split_once("\n\n").unwrap();
         assert!(section.trim() == table().trim(), "the table of commands in the README is to be:\n{}", table());
+    }
+
+    /// Symptom: redis-cli showed no hints. Cause: COMMAND DOCS told no arguments. Cure: a table of them, held against the arities here.
+    #[test]
+    fn every_command_documents_the_arguments_that_it_needs() {
+        let rows = rows(crate::types::built_in());
+        let is_wrong = |row: &&Spec| {
+            let words =
+                row.name.split('|').count() + arguments::of(row).iter().map(arguments::Argument::words_min).sum::<usize>();
+            subcommands(&rows, row).is_empty() && words != usize::from(row.arity.unsigned_abs())
+        };
+        assert_eq!(rows.iter().filter(is_wrong).map(|row| row.name).collect::<Vec<_>>(), [""; 0]);
     }
 
     #[test]

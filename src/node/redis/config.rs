@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   true        maxmemory  maxmemory-policy  databases  maxclients  slowlog-log-slower-than ..    from the node, and set there
-//!   remembered  save  appendonly  hash-max-listpack-entries ..                                   what is set is shown, and has no effect
+//!   remembered  hz  hash-max-listpack-entries ..                                                 what is set is shown, and has no effect
+//!   refused     appendonly yes  save 60 1  maxmemory-policy volatile-lru ..                      OK would promise a safety that is not there
 //! ```
 //!
 //! Lives here: parameters and their bounds. Not here: what the node is started with (`options`).
@@ -59,6 +60,8 @@ const ROWS: &[(&str, Takes, &str)] = &[
     ("appendfsync", Words(&["everysec", "always", "no"]), "everysec"),
     ("appendonly", Switch, "no"),
     ("bind", Nothing, ""),
+    ("busy-reply-threshold", Number(0, i64::MAX), "5000"),
+    ("client-query-buffer-limit", Memory, "1073741824"),
     ("databases", Nothing, ""),
     ("dir", Nothing, ""),
     ("hash-max-listpack-entries", Number(0, i64::MAX), "512"),
@@ -71,6 +74,7 @@ const ROWS: &[(&str, Takes, &str)] = &[
     ("list-compress-depth", Number(0, I32_MAX), "0"),
     ("list-max-listpack-size", Number(-5, I32_MAX), "-2"),
     ("list-max-ziplist-size", Number(-5, I32_MAX), "-2"),
+    ("lua-time-limit", Number(0, i64::MAX), "5000"),
     ("maxclients", Nothing, ""),
     ("maxmemory", Memory, ""),
     ("maxmemory-policy", Words(POLICIES), ""),
@@ -113,6 +117,7 @@ pub fn answer(control: &mut Control, question: &OwnedQuestion, words: &[&[u8]], 
         "config|set" => set(control, words)?,
         "config|resetstat" => {
             control.reset();
+            control.redis.history = Default::default();
             control.cores.tell_all(|core| core.context.commands.clear());
         }
         _ => return Err("ERR The server is running without a config file".into()),
@@ -170,7 +175,12 @@ fn set(control: &mut Control, words: &[&[u8]]) -> Done {
     let read = |&(name, takes, text): &(&'static str, Takes, &[u8])| {
         read(takes, text).map(|value| (name, value)).map_err(|why| failed(name, &why))
     };
-    let values = pairs.iter().map(read).collect::<Result<Vec<_>, Refusal>>()?;
+    let mut values = pairs.iter().map(read).collect::<Result<Vec<_>, Refusal>>()?;
+    for (name, value) in &values {
+        check(control, name, value).map_err(|why| failed(name, why))?;
+    }
+    // Only the limit of memory can still fail, so it goes first.
+    values.sort_by_key(|(name, _)| *name != "maxmemory");
     for (name, value) in &values {
         apply(control, name, value).map_err(|why| failed(name, why))?;
     }
@@ -229,7 +239,25 @@ fn events(text: &str) -> Option<String> {
     let has = |letter: char| text.contains(letter) || (text.contains('A') && CLASSES.contains(letter));
     let classes: String = CLASSES.chars().filter(|letter| has(*letter)).collect();
     let classes = if classes == CLASSES { "A".into() } else { classes };
-    Some(classes + &"KEmn".chars().filter(|letter| has(*letter)).collect::<String>())
+    Some(classes + &"nKEm".chars().filter(|letter| has(*letter)).collect::<String>())
+}
+
+/// Refuses a value that would make a client rely on something that the node does not do.
+fn check(control: &Control, name: &str, value: &str) -> Result<(), &'static str> {
+    const NOT_SAVED: &str = "nothing is saved to disk; to outlive a node, keep copies in a ring with --redundancy";
+    match name {
+        "maxmemory-policy"
+            if value.starts_with("volatile-") || (value == "noeviction") != control.options.evictions_disabled =>
+        {
+            Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database")
+        }
+        "appendonly" if value == "yes" => Err(NOT_SAVED),
+        "save" if !value.trim().is_empty() => Err(NOT_SAVED),
+        "min-replicas-to-write" if value != "0" => {
+            Err("no write is refused for want of copies; choose their number with --redundancy and --ack")
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Does what a parameter says, where it says something to this node.
@@ -243,8 +271,10 @@ fn apply(control: &mut Control, name: &str, value: &str) -> Result<(), &'static 
                 _ => Err("argument must be at least 8mb, and not more than the machine has"),
             }
         }
-        "maxmemory-policy" if (value == "noeviction") != control.options.evictions_disabled => {
-            Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database")
+        "timeout" => {
+            control.options.idle_timeout_s = value.parse().unwrap_or(0);
+            control.cores.shared.services.set_idle_timeout_s(control.options.idle_timeout_s);
+            Ok(())
         }
         "slowlog-log-slower-than" => {
             let us = value.parse::<i64>().unwrap_or(-1);

@@ -16,6 +16,7 @@ use super::super::control::Control;
 use super::super::stats::{CoreFigures, ProcessFigures, totals};
 use super::{Done, clients, config, slow};
 use crate::call::Answer;
+use crate::command::ChannelKind;
 use crate::engine::Statistics;
 use crate::latency::Histogram;
 use crate::metrics::Counters;
@@ -44,6 +45,17 @@ impl Pace {
         }
         self.per_second
     }
+}
+
+/// The figures that `INFO` keeps from one call to the next, since the start or `CONFIG RESETSTAT`.
+#[derive(Default)]
+pub(super) struct History {
+    input: Pace,
+    output: Pace,
+    /// Most memory that any `INFO` has found in use.
+    peak_bytes: u64,
+    /// Errors that the control thread has answered; the cores count their own.
+    pub errors: u64,
 }
 
 /// What all sections are made of.
@@ -82,6 +94,10 @@ pub fn info(control: &mut Control, place: u8, names: &[&[u8]], answer: &mut Answ
     let cores = control.figures();
     let (counters, engine) = totals(&cores);
     let per_second = control.redis.pace.take(commands(&counters));
+    let history = &mut control.redis.history;
+    history.input.take(counters.bytes_read);
+    history.output.take(counters.bytes_written);
+    history.peak_bytes = history.peak_bytes.max(engine.segment_bytes + engine.index_bytes);
     let figures = Figures {
         counters,
         engine,
@@ -117,7 +133,12 @@ fn section(figures: &Figures<'_>, name: &str, text: &mut String) {
         "replication" => replication(figures),
         "cpu" => {
             let seconds = |us: u64| format!("{}.{:06}", us / 1_000_000, us % 1_000_000);
-            lines([("used_cpu_sys", seconds(figures.process.system_us)), ("used_cpu_user", seconds(figures.process.user_us))])
+            lines([
+                ("used_cpu_sys", seconds(figures.process.system_us)),
+                ("used_cpu_user", seconds(figures.process.user_us)),
+                ("used_cpu_sys_children", seconds(0)),
+                ("used_cpu_user_children", seconds(0)),
+            ])
         }
         "commandstats" => commandstats(figures),
         "latencystats" => latencystats(figures),
@@ -161,7 +182,7 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
         ("connected_clients", figures.connections.to_string()),
         ("cluster_connections", "0".into()),
         ("maxclients", figures.control.options.conn_limit.to_string()),
-        ("blocked_clients", clients::waiting(figures.control).saturating_sub(1).to_string()),
+        ("blocked_clients", clients::blocked(figures.control).to_string()),
         ("tracking_clients", clients::tracking(figures.control).to_string()),
     ])
 }
@@ -169,14 +190,16 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
 fn memory_lines(figures: &Figures<'_>) -> Lines {
     let used = figures.engine.segment_bytes + figures.engine.index_bytes;
     let (limit, resident) = (figures.process.limit_bytes, figures.resident_bytes);
+    let peak = figures.control.redis.history.peak_bytes;
+    let held: usize = figures.control.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
     let machine = super::super::physical_memory_bytes() as u64;
     lines([
         ("used_memory", used.to_string()),
         ("used_memory_human", human(used)),
         ("used_memory_rss", resident.to_string()),
         ("used_memory_rss_human", human(resident)),
-        ("used_memory_peak", used.to_string()),
-        ("used_memory_peak_human", human(used)),
+        ("used_memory_peak", peak.to_string()),
+        ("used_memory_peak_human", human(peak)),
         ("used_memory_overhead", figures.engine.index_bytes.to_string()),
         ("used_memory_dataset", figures.engine.item_bytes.to_string()),
         ("used_memory_kept", figures.engine.kept_bytes.to_string()),
@@ -187,6 +210,8 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("maxmemory_human", human(limit)),
         ("maxmemory_policy", config::policy(figures.control, figures.place).into()),
         ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used.max(1) as f64)),
+        ("mem_fragmentation_bytes", resident.saturating_sub(used).to_string()),
+        ("mem_clients_normal", held.to_string()),
         ("mem_allocator", "pbcache".into()),
         ("lazyfree_pending_objects", "0".into()),
     ])
@@ -229,24 +254,33 @@ fn stats(figures: &Figures<'_>) -> Lines {
     let of_all = |index: usize| tracked.iter().map(|counts| counts[index]).sum::<usize>().to_string();
     // All cores know the same prefixes.
     let prefixes = tracked.first().map_or(0, |counts| counts[2]);
+    let (history, channels) = (&figures.control.redis.history, &figures.control.cores.shared.services.channels);
+    let errors: u64 = figures.control.cores.ask(|core| core.context.commands.errors()).iter().sum();
+    let names = |kind: ChannelKind| channels.names[kind as usize].load(Ordering::Relaxed).to_string();
+    let kbps = |pace: Pace| format!("{:.2}", pace.per_second as f64 / 1024.0);
     lines([
         ("total_connections_received", counters.total_connections.to_string()),
         ("total_commands_processed", commands(counters).to_string()),
         ("instantaneous_ops_per_sec", figures.per_second.to_string()),
         ("total_net_input_bytes", counters.bytes_read.to_string()),
         ("total_net_output_bytes", counters.bytes_written.to_string()),
+        ("instantaneous_input_kbps", kbps(history.input)),
+        ("instantaneous_output_kbps", kbps(history.output)),
         ("rejected_connections", counters.rejected_connections.to_string()),
         ("expired_keys", engine.expired.to_string()),
         ("evicted_keys", engine.evicted.to_string()),
         ("keyspace_hits", counters.get_hits.to_string()),
         ("keyspace_misses", counters.get_misses.to_string()),
-        ("pubsub_channels", "0".into()),
-        ("pubsub_patterns", "0".into()),
+        ("pubsub_channels", names(ChannelKind::Channel)),
+        ("pubsub_patterns", names(ChannelKind::Pattern)),
+        ("pubsubshard_channels", names(ChannelKind::Shard)),
+        ("pubsub_events_dropped", channels.events_dropped.load(Ordering::Relaxed).to_string()),
+        ("pubsub_forwards_dropped", channels.forwards_dropped.load(Ordering::Relaxed).to_string()),
         ("latest_fork_usec", "0".into()),
         ("tracking_total_keys", of_all(0)),
         ("tracking_total_items", of_all(1)),
         ("tracking_total_prefixes", prefixes.to_string()),
-        ("total_error_replies", "0".into()),
+        ("total_error_replies", (errors + history.errors).to_string()),
         ("cross_node_commands", cross_node.executed.load(Ordering::Relaxed).to_string()),
         ("cross_node_commands_in_part", cross_node.in_part.load(Ordering::Relaxed).to_string()),
     ])

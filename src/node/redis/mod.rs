@@ -10,11 +10,12 @@
 //! Answers, their order and the words of errors are those of Redis 7.0.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use self::config::Parameters;
-use self::info::Pace;
+use self::info::{History, Pace};
 use self::keyspace::Keyspace;
+use self::workers::Workers;
 use super::control::{Answer, Control, reply_to};
 use super::together::ring::CrossNode;
 use crate::call::{self, Protocol, Registry};
@@ -26,6 +27,7 @@ use crate::runtime::core::{Core, ToCore};
 use crate::time::Exptime;
 
 pub mod access;
+mod arguments;
 pub mod clients;
 pub mod commands;
 pub mod config;
@@ -33,6 +35,7 @@ pub mod info;
 pub mod keyspace;
 pub mod sample;
 pub mod slow;
+mod workers;
 
 /// Why a command is refused: the line of the error, its code first.
 pub type Refusal = String;
@@ -55,7 +58,10 @@ pub struct Door {
     pub pace: Pace,
     /// Nothing slow before this moment is told, in Unix milliseconds.
     pub slow_since_ms: u64,
+    history: History,
     /// Threads that look at keys.
+    workers: Workers,
+    /// Threads that draw long samples.
     busy: Arc<AtomicUsize>,
 }
 
@@ -66,8 +72,8 @@ impl Door {
         // Without random numbers two runs have one name, which is no harm.
         _ = getrandom::fill(&mut bytes);
         let run_id = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (parameters, pace, busy) = (Parameters::default(), Pace::default(), Arc::default());
-        Self { registry, keyspace, cross_node, parameters, run_id, pace, slow_since_ms: 0, busy }
+        let (parameters, pace, history, workers, busy) = Default::default();
+        Self { registry, keyspace, cross_node, parameters, run_id, pace, slow_since_ms: 0, history, workers, busy }
     }
 }
 
@@ -114,6 +120,7 @@ pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &
         _ => plain(control, question.name, &words, &mut answer),
     };
     if let Err(refusal) = done {
+        control.redis.history.errors += 1;
         bytes.clear();
         call::Answer::new(&mut bytes, protocol).error(&refusal);
     }
@@ -262,8 +269,8 @@ fn swap(control: &Control, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
     Ok(OwnedTogether::Swap(one, other))
 }
 
-/// Lets a thread look at the keys, unless there are many already: then everybody waits for this one.
-fn look_at_keys(control: &Control, question: &OwnedQuestion, request: &ControlRequest) -> Answer {
+/// Lets a thread look at the keys, unless the answer is quick or needed here.
+fn look_at_keys(control: &mut Control, question: &OwnedQuestion, request: &ControlRequest) -> Answer {
     match question.name {
         "flushdb" if control.options.flush_disabled => return refused(FLUSH_DISABLED),
         "keys" | "randomkey" | "scan" if control.options.dump_disabled => {
@@ -271,26 +278,17 @@ fn look_at_keys(control: &Control, question: &OwnedQuestion, request: &ControlRe
         }
         _ => {}
     }
-    let (keyspace, cores, busy) = (control.redis.keyspace.clone(), control.cores.clone(), control.redis.busy.clone());
+    let keyspace = control.redis.keyspace.clone();
     let is_awaited = request.ticket == Ticket::NOBODY;
-    if is_awaited || question.name == "scan" && keyspace.is_alone() || busy.load(Ordering::Acquire) >= THREADS_MAX {
+    if is_awaited || question.name == "scan" && keyspace.is_alone() {
         return Answer::Text(keyspace.answer(question));
     }
-    busy.fetch_add(1, Ordering::AcqRel);
     let (core, ticket, framing, question) = (request.core, request.ticket, request.framing, question.clone());
-    let (own, count) = (question.clone(), busy.clone());
-    let run = move || {
+    control.redis.workers.run(move || {
         let bytes = keyspace.answer(&question);
-        reply_to(&cores, core, ticket, framing, &Reply::Text(&bytes), false);
-        busy.fetch_sub(1, Ordering::AcqRel);
-    };
-    match std::thread::Builder::new().name("pbcache-keys".into()).spawn(run) {
-        Ok(_) => Answer::Later,
-        Err(_) => {
-            count.fetch_sub(1, Ordering::AcqRel);
-            Answer::Text(control.redis.keyspace.answer(&own))
-        }
-    }
+        reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
+    });
+    Answer::Later
 }
 
 const FLUSH_DISABLED: &str = "ERR flushing is disabled on this node";

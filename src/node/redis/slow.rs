@@ -10,7 +10,7 @@
 //!
 //! Lives here: the answers. Not here: who measures (`runtime`, `observe::slow`, `latency`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::control::Control;
 use super::{Done, Door, clients};
@@ -91,7 +91,8 @@ fn get(control: &Control, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let count = count.ok_or("ERR count should be greater than or equal to -1")?;
     let mut slow = calls(control);
     slow.truncate(usize::try_from(count).unwrap_or(usize::MAX));
-    let clients = if slow.is_empty() { Vec::new() } else { clients::names(control) };
+    let sockets: BTreeSet<i32> = slow.iter().map(|(_, call)| call.descriptor).collect();
+    let clients = if slow.is_empty() { Vec::new() } else { clients::names_of(control, |socket| sockets.contains(&socket)) };
     answer.array(slow.len());
     for (number, call) in slow {
         answer.array(6);

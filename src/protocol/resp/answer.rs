@@ -159,9 +159,9 @@ impl Head {
         if self.bits & BEGINS != 0 { MGET } else { self.number as usize }
     }
 
-    /// Whether the command is refused for its arguments.
+    /// Whether the command is refused for its name or its arguments.
     pub fn is_refusal(self) -> bool {
-        self.form == Form::Arity
+        matches!(self.form, Form::Arity | Form::Unknown | Form::UnknownSubcommand)
     }
 
     /// Whether the connection speaks RESP3.

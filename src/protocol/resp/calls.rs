@@ -12,8 +12,9 @@
 use arrayvec::ArrayVec;
 
 use super::answer::Form;
+use super::table::Row;
 use super::wire::{self, Bulk, Fault};
-use super::{Conversation, Front, Head, Long, Queue, Stage, Stop, broken, framing, refuse, unknown};
+use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
 use crate::call::server::{NOT_AMONG_OTHERS, may_be_queued};
 use crate::call::words::{split_first, with_words};
 use crate::call::{KeyWords, Spec, flag, parse_integer};
@@ -81,11 +82,14 @@ fn call<'a>(
     (number, spec): (u16, &'static Spec),
     front: Front<'a>,
 ) -> Step<'a> {
+    session.last = LastCommand::call(number);
     let (words, arity) = (i64::from(front.count) + 1, i64::from(spec.arity));
     if (arity >= 0 && words != arity) || words < -arity {
         return answer(session, conversation, front, Error::Arity(spec.name));
     }
-    let end = match scan(session, conversation, &front) {
+    // A dump holds a whole collection, which may be longer than an item.
+    let bytes_max = if spec.name == "restore" { RESP_CALL_BYTES_MAX } else { session.options.item_bytes_max as usize };
+    let end = match scan(session, conversation, &front, bytes_max) {
         Scan::Whole(end) => end,
         Scan::Step(step) => return step,
     };
@@ -127,6 +131,17 @@ fn call<'a>(
         database: conversation.database,
     };
     Step::Command { command: Command { key, verb: Verb::Call(call), value: Value::Bytes(value) }, framing, consumed }
+}
+
+/// The step of `SUBSCRIBE`, `WATCH` and their relatives, which may be as long as a command of the registry.
+pub(super) fn names<'a>(session: &mut Session, conversation: Conversation, row: &'static Row, front: Front<'a>) -> Step<'a> {
+    let end = match scan(session, conversation, &front, session.options.item_bytes_max as usize) {
+        Scan::Whole(end) => end,
+        Scan::Step(step) => return step,
+    };
+    let conversation = Conversation { stage: Stage::Start, ..conversation };
+    let request = (&front.input[front.name_at..end], front.line_end > 0);
+    perform(session, conversation, row, (ArrayVec::new(), front.count, Value::EMPTY), request, end)
 }
 
 /// The step of a command that is about no key: for the node, or the connection. If it is to be queued, it is one that cannot be, and the
@@ -191,7 +206,7 @@ enum Scan<'a> {
 }
 
 /// Looks at the arguments that have come since the last time.
-fn scan<'a>(session: &mut Session, conversation: Conversation, front: &Front<'a>) -> Scan<'a> {
+fn scan<'a>(session: &mut Session, conversation: Conversation, front: &Front<'a>, item_bytes_max: usize) -> Scan<'a> {
     if front.line_end > 0 {
         return Scan::Whole(front.line_end);
     }
@@ -211,7 +226,7 @@ fn scan<'a>(session: &mut Session, conversation: Conversation, front: &Front<'a>
         match wire::bulk(front.input, at) {
             Bulk::Part(needed) => return Scan::Step(whole(session, scanned, needed)),
             Bulk::Wrong(fault, behind) => return Scan::Step(broken(conversation, Stop::Broken(fault, behind))),
-            Bulk::Known(start, length) if item_total_bytes(0, length) > session.options.item_bytes_max as usize => {
+            Bulk::Known(start, length) if item_total_bytes(0, length) > item_bytes_max => {
                 return Scan::Step(too_long(session, conversation, scanned, (start, length), front));
             }
             Bulk::Known(start, length) if front.input.len() < start + length + 2 => {

@@ -114,8 +114,9 @@ pub(super) fn exists<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     call.read(Verb::Inspect, Form::Flag)
 }
 
+/// A read, for that counts as a use of the key. `Gathered` counts a key of another type as found.
 pub(super) fn touch<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
-    call.read(Verb::Inspect, Form::Flag)
+    call.read(Verb::Get(Get::default()), Form::Flag)
 }
 
 pub(super) fn delete<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
@@ -200,10 +201,12 @@ pub(super) fn exec<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
             call.conversation.watches = watches;
             Err(Refusal::Line("ERR EXEC without MULTI"))
         }
-        Queue::Broken => {
-            call.conversation.watches = watches;
-            Err(Refusal::Line("EXECABORT Transaction discarded because of previous errors."))
+        // The connection must hear of it, to end the watch.
+        Queue::Broken if watches => {
+            let exec = Together::Exec { is_resp3: call.conversation.resp3, watches, count: ABORTED_COUNT };
+            Ok(Deed::Control(Control::Together(exec), Form::Raw))
         }
+        Queue::Broken => Err(Refusal::Line(ABORTED)),
         Queue::Open(count) => {
             let is_resp3 = call.conversation.resp3;
             Ok(Deed::Control(Control::Together(Together::Exec { is_resp3, watches, count }), Form::Raw))
@@ -218,7 +221,7 @@ pub(super) fn discard<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     }
 }
 
-/// `WATCH key [key ..]`. As many as a plan can look at.
+/// `WATCH key [key ..]`.
 pub(super) fn watch<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     if call.conversation.queue != Queue::No {
         return Err(Refusal::Line("ERR WATCH inside MULTI is not allowed"));
@@ -273,6 +276,7 @@ pub(super) fn reset<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     (call.conversation.resp3, call.conversation.quiet) = (false, Quiet::No);
     call.conversation.database = call.options.numbers.place_of(0);
     (call.conversation.queue, call.conversation.tracks) = (Queue::No, super::Tracks::No);
+    call.conversation.watches = false;
     let (words, is_line) = (call.request, call.is_line);
     Ok(Deed::Control(Control::Server(Question { name: "reset", words, is_line, is_resp3: false, database: 0 }), Form::Raw))
 }
@@ -302,6 +306,10 @@ pub(super) fn container<'a>(_: &mut Call<'_, 'a>) -> Planned<'a> {
     Err(Refusal::Arity)
 }
 
+/// The answer to `EXEC` after a command was refused instead of queued.
+pub(crate) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+/// The count of commands of such an `EXEC`: more than can be queued.
+pub(crate) const ABORTED_COUNT: u32 = u32::MAX;
 const NO_INTEGER: Refusal = Refusal::Line("ERR value is not an integer or out of range");
 const SYNTAX: Refusal = Refusal::Line("ERR syntax error");
 const NO_PASSWORD: Refusal = Refusal::Line(

@@ -38,6 +38,8 @@ impl Gathered {
         self.count += 1;
         match bytes {
             [b':', digits @ .., b'\r', b'\n'] => self.sum += wire::number(digits).unwrap_or(0),
+            // Only `TOUCH` reads: its key is there. Counted here, because the key's owner may be of an earlier release.
+            [b'-', line @ ..] if line.starts_with(b"WRONGTYPE") => self.sum += 1,
             [b'-', ..] if self.error.is_none() => self.error = Some(bytes.to_vec()),
             _ => {}
         }

@@ -20,6 +20,7 @@ mod answer;
 mod calls;
 mod commands;
 mod gather;
+mod last;
 mod quick;
 pub mod table;
 mod tracks;
@@ -29,7 +30,9 @@ use arrayvec::ArrayVec;
 
 pub(super) use self::answer::encode;
 pub use self::answer::{Head, Part, put_bulk, put_integer, put_map, put_number};
+pub(crate) use self::commands::{ABORTED, ABORTED_COUNT};
 pub use self::gather::Gathered;
+pub(super) use self::last::LastCommand;
 pub use self::tracks::Tracks;
 pub use self::wire::Args;
 
@@ -214,6 +217,8 @@ pub struct Told {
     pub database: u8,
     /// How many commands are queued; `None` outside of a transaction.
     pub queued: Option<u32>,
+    /// The name of its last command.
+    pub command: Option<&'static str>,
 }
 
 impl Conversation {
@@ -224,7 +229,7 @@ impl Conversation {
             Queue::Open(count) => Some(count),
             Queue::Broken => Some(0),
         };
-        Told { is_resp3: self.resp3, database: self.database, queued }
+        Told { is_resp3: self.resp3, database: self.database, queued, command: None }
     }
 
     /// The same in RESP3, or in RESP2.
@@ -325,6 +330,10 @@ fn request<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8
         }
         Err(step) => return broken(conversation, step),
     };
+    // Only the tables write a subcommand as `config|get`.
+    if name.contains(&b'|') {
+        return unknown(session, conversation, front);
+    }
     if conversation.listens && !conversation.resp3 && !calls::may_be_asked_by_listeners(name) {
         return calls::refuse_listener(session, conversation, name, front);
     }
@@ -517,12 +526,16 @@ fn drop_argument<'a>(session: &mut Session, behind: Conversation, input: &'a [u8
 
 /// The step of a command of the table.
 fn call<'a>(session: &mut Session, conversation: Conversation, row: &'static Row, front: Front<'a>) -> Step<'a> {
+    session.last = LastCommand::row(row_of(row));
     let is_pair = row.fan == Fan::AllOk;
     if !row.takes(front.count + 1 + u32::from(row.name.contains('|'))) || (is_pair && !front.count.is_multiple_of(2)) {
         let mut conversation = conversation;
         let quiet = conversation.take_quiet();
         let head = Head::new(Form::Arity, conversation.resp3, quiet).with(row_of(row));
         return refuse(session, conversation, head, b"", front);
+    }
+    if row.takes_names() {
+        return calls::names(session, conversation, row, front);
     }
     if row.fan == Fan::One {
         return whole(session, conversation, row, front);
@@ -544,7 +557,7 @@ fn begin<'a>(mut step: Step<'a>, row: &Row, keys: Keys, is_single: bool) -> Step
     {
         match row.fan {
             Fan::Each => *head = head.beginning(keys.left),
-            _ if is_single => *head = head.alone(),
+            _ if is_single && row_of(row) != const { table::place_of("touch") } => *head = head.alone(),
             _ => {}
         }
     }
@@ -848,7 +861,7 @@ fn perform<'a>(
         Ok(Deed::Last(reply, form)) => Step::Reply { reply, framing: plain(form), consumed, close: true },
         Ok(Deed::Control(control, form)) => Step::Control { control, framing: plain(form), consumed },
         Err(Refusal::Line(line)) => {
-            Step::Reply { reply: Reply::Text(line.as_bytes()), framing: plain(Form::Error), consumed, close: false }
+            Step::Reply { reply: Reply::Error(Error::Line(line)), framing: plain(Form::Error), consumed, close: false }
         }
         Err(Refusal::Arity) => Step::Reply { reply: Reply::Text(b""), framing: plain(Form::Arity), consumed, close: false },
     }

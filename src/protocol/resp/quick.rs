@@ -9,7 +9,7 @@
 //! Lives here: the short way. Not here: what is wrong with a request, where it stops in the middle (`mod`, `calls`).
 
 use super::answer::{Form, Head};
-use super::{Conversation, Framing, Session, Step, framing, table};
+use super::{Conversation, Framing, LastCommand, Session, Step, framing, table};
 use crate::call::words::short_word;
 use crate::call::{Spec, flag};
 use crate::command::{Call, Command, Get, Store, Value, Verb};
@@ -22,12 +22,12 @@ const SET: u32 = table::place_of("set");
 
 /// The step of such a request; `None` for others.
 #[inline]
-pub(super) fn step<'a>(session: &Session, conversation: Conversation, input: &'a [u8]) -> Option<Step<'a>> {
+pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8]) -> Option<Step<'a>> {
     if !conversation.is_plain() {
         return None;
     }
     match input.first_chunk::<13>()? {
-        b"*2\r\n$3\r\nGET\r\n" | b"*2\r\n$3\r\nget\r\n" => get(conversation, input),
+        b"*2\r\n$3\r\nGET\r\n" | b"*2\r\n$3\r\nget\r\n" => get(session, conversation, input),
         b"*3\r\n$3\r\nSET\r\n" | b"*3\r\n$3\r\nset\r\n" => set(session, conversation, input),
         [b'*', count @ b'1'..=b'9', b'\r', _, ..] => call(session, conversation, u32::from(count - b'0'), input),
         _ => None,
@@ -36,7 +36,8 @@ pub(super) fn step<'a>(session: &Session, conversation: Conversation, input: &'a
 
 /// `GET key`.
 #[inline]
-fn get(conversation: Conversation, input: &[u8]) -> Option<Step<'_>> {
+fn get<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8]) -> Option<Step<'a>> {
+    session.last = LastCommand::row(GET);
     let (key, consumed) = short_word(input, 13)?;
     let command = Command { key: key_of(key)?, verb: Verb::Get(Get::default()), value: Value::EMPTY };
     Some(Step::Command { command, framing: head(conversation, Form::Value, GET), consumed })
@@ -44,7 +45,8 @@ fn get(conversation: Conversation, input: &[u8]) -> Option<Step<'_>> {
 
 /// `SET key value`.
 #[inline]
-fn set<'a>(session: &Session, conversation: Conversation, input: &'a [u8]) -> Option<Step<'a>> {
+fn set<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8]) -> Option<Step<'a>> {
+    session.last = LastCommand::row(SET);
     let (key, at) = short_word(input, 13)?;
     let (value, consumed) = short_word(input, at)?;
     let command = Command { key: key_of(key)?, verb: Verb::Store(Store::default()), value: Value::Bytes(value) };
@@ -54,7 +56,7 @@ fn set<'a>(session: &Session, conversation: Conversation, input: &'a [u8]) -> Op
 
 /// A command of the registry whose first word is its only key.
 #[inline(never)]
-fn call<'a>(session: &Session, conversation: Conversation, count: u32, input: &'a [u8]) -> Option<Step<'a>> {
+fn call<'a>(session: &mut Session, conversation: Conversation, count: u32, input: &'a [u8]) -> Option<Step<'a>> {
     let (name, mut at) = short_word(input, NAME_AT)?;
     let (number, spec) = session.options.registry.find_quick(name)?;
     // What the table has, it takes where it has few enough words.
@@ -62,6 +64,7 @@ fn call<'a>(session: &Session, conversation: Conversation, count: u32, input: &'
     if !takes(spec, count) || table::find(name).is_some_and(is_taken) {
         return None;
     }
+    session.last = LastCommand::call(number);
     let key;
     (key, at) = short_word(input, at)?;
     for _ in 2..count {

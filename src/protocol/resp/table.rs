@@ -120,6 +120,11 @@ impl Row {
         ["multi", "exec", "discard", "watch", "quit", "reset"].contains(&self.name)
     }
 
+    /// Whether its arguments are any number of channels or keys that are passed on as they came.
+    pub(super) fn takes_names(&self) -> bool {
+        self.flags & PUBSUB != 0 || self.name == "watch"
+    }
+
     /// Whether so many words may be.
     pub fn takes(&self, words: u32) -> bool {
         let arity = u32::from(self.arity.unsigned_abs());
@@ -289,7 +294,7 @@ pub static ROWS: &[Row] = &[
     channels("punsubscribe", -1, plans::punsubscribe, "2.0.0", "Listens to these patterns no more, or to none."),
     row("quit", -1, NOSCRIPT | QUICK | NO_AUTH | ALLOW_BUSY, plans::quit, "1.0.0", "Closes the connection."),
     row("reset", 1, NOSCRIPT | QUICK | NO_AUTH | ALLOW_BUSY, plans::reset, "6.2.0", "Makes the connection as new."),
-    row("select", 2, QUICK, plans::select, "1.0.0", "Chooses a database; there is database 0."),
+    row("select", 2, QUICK, plans::select, "1.0.0", "Chooses a database."),
     string("set", -3, WRITE | DENYOOM, plans::set, "1.0.0", "Sets a value.").value(2).up_to(2),
     string("setnx", 3, WRITE | DENYOOM | FAST, plans::setnx, "1.0.0", "Sets a value that is not there.").value(2),
     channels("ssubscribe", -2, plans::ssubscribe, "7.0.0", "Listens to channels of a shard."),

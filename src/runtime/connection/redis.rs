@@ -11,7 +11,7 @@
 
 use super::super::client;
 use super::super::context::{ChannelRequest, Context, OwnedControl, OwnedTogether, Pause};
-use super::super::listening::{self, Message};
+use super::super::listening::{self, Listening, Message};
 use super::super::tracking::{self, Tracking};
 use super::super::transaction;
 use super::{Connection, Outcome};
@@ -21,7 +21,7 @@ use crate::call::{Answer, Protocol, batch};
 use crate::command::{Call, ChannelKind, Channels, Command, Control, Error, Question, Reply, Together, Value, Verb};
 use crate::key::Key;
 use crate::limits;
-use crate::protocol::resp::Tracks;
+use crate::protocol::resp::{ABORTED, ABORTED_COUNT, Tracks};
 use crate::protocol::{Framing, Head, Step};
 use crate::routing::Place;
 
@@ -47,6 +47,9 @@ pub(super) fn execute(
         context.shard.engine.set_reader((context.shard.id, id, connection.generation));
     }
     if call.is_message {
+        if context.mesh.shared.services.channels.is_full() {
+            return Some(Outcome::Blocked);
+        }
         let ticket = connection.next_ticket(id);
         context.tell_channels(ticket, listening::said(call, words));
         connection.replies.push_waiting(None, None);
@@ -186,7 +189,7 @@ pub(super) fn pause(connection: &mut Connection, step: &Step<'_>, context: &Cont
 /// `SUBSCRIBE` and its relatives.
 pub(super) fn change_listening(connection: &mut Connection, id: u32, channels: Channels<'_>, context: &Context) {
     let (ticket, protocol) = (connection.next_ticket(id), connection.session.resp_protocol());
-    let listening = connection.listening.get_or_insert_default();
+    let listening = connection.listening.get_or_insert_with(|| Box::new(Listening::new(context.arena.limit_bytes())));
     connection.replies.push_bytes(|output| {
         listening.change(channels, protocol, output, |request| context.tell_channels(ticket, request));
     });
@@ -215,8 +218,13 @@ pub fn hear(connection: &mut Connection, message: &Message) -> bool {
 /// Tells a client something that it did not ask for now. One that takes nothing any more is closed.
 fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
     connection.unread_bytes = connection.unread_bytes * usize::from(connection.unsent) + bytes + MESSAGE_BYTES;
+    let bytes_max = connection.listening.as_deref().map_or(limits::LISTENER_BYTES_MAX, Listening::unread_bytes_max);
     match () {
-        () if connection.unread_bytes > limits::LISTENER_BYTES_MAX => connection.closing = true,
+        () if connection.unread_bytes > bytes_max => {
+            connection.closing = true;
+            // Else its output would stay in memory until it reads.
+            crate::runtime::sys::shutdown(connection.descriptor);
+        }
         // What it waits for may never come.
         () if connection.key_wait.is_some() => connection.replies.push_ahead(write),
         () => connection.replies.push_bytes(write),
@@ -280,7 +288,8 @@ pub(super) fn execute_transaction(
         if watches {
             context.forget_watched(id, connection.generation);
         }
-        connection.answer(framing, b"", &Reply::Error(Error::Line(transaction::TOO_LONG)), output);
+        let line = if count == ABORTED_COUNT { ABORTED } else { transaction::TOO_LONG };
+        connection.answer(framing, b"", &Reply::Error(Error::Line(line)), output);
         return Outcome::Done;
     };
     let name = match context.shard.cluster.is_some() {

@@ -822,6 +822,7 @@ impl Pump {
     fn sweep(&mut self) {
         let second = self.core.context.second();
         self.swept_s = second;
+        self.idle_timeout_s = self.core.shared().services.idle_timeout_s(self.idle_timeout_s);
         self.review_long_answers();
         if self.drain.as_ref().is_none_or(Drain::accepts) {
             std::mem::take(&mut self.resting).into_iter().for_each(|index| self.arm_accept(index));
