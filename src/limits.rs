@@ -54,8 +54,7 @@ pub const HTTP_LINGER_S_MAX: u32 = 2;
 /// Longest command line without a newline, in bytes, for every command but `get` and `gets`. memcached 1.6 closes past this.
 pub const LINE_BYTES_MAX: usize = 2048;
 
-/// Longest line of a `get`, `gets`, `gat` or `gats` with many keys, in bytes. memcached has no bound; ours keeps memory bounded:
-/// 1 MiB is 4,000 keys of the longest kind.
+/// Longest line with many keys that is checked as a whole, in bytes: 4,000 keys of the longest kind. A longer `get` goes key by key.
 pub const MULTI_GET_LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Most words of a meta command, its name and key included. memcached 1.6.45.
@@ -80,6 +79,7 @@ pub const RESP_REQUEST_BYTES_MAX: usize = 64 << 10;
 pub const CHANNELS_PER_CLIENT_MAX: usize = 65_536;
 
 /// Bytes that a client may be told without reading them, in the channels that it listens to. One that reads less is closed.
+/// The least bound: a subscriber's is a quarter of the node's memory, up to 32 MiB.
 pub const LISTENER_BYTES_MAX: usize = 8 << 20;
 
 /// Longest request of RESP whose words are taken as they came, in bytes. As long as a core has room for it: see `HELD_BYTES_MAX`.
