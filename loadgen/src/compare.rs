@@ -20,11 +20,12 @@ use crate::doors::{Protocol, raw::Raw};
 use crate::interrupt;
 use crate::options::{Compare, LoadOptions, Over, Table, WorkOptions};
 use crate::report::{self, Comparison, ComparisonRow, Context};
+use crate::run::UNJUDGED;
 use crate::server::Server;
 use crate::session::{Client, Outcome, Session};
 use crate::shards;
 use crate::stats;
-use crate::tally::Tally;
+use crate::tally::{INVALID_SHARE, Tally};
 use crate::target::Target;
 use crate::verify::Ledger;
 use crate::work::Work;
@@ -68,6 +69,10 @@ pub struct Sample {
     pub resident_bytes: u64,
     /// Growth of the resident memory since before any key was stored, per item that the server says it holds.
     pub bytes_per_item: Option<f64>,
+    /// Share of the requests that were refused.
+    pub refused: f64,
+    /// Share of the requests that got no answer.
+    pub unanswered: f64,
 }
 
 /// The samples of one server in one row.
@@ -77,6 +82,8 @@ pub struct Column {
     pub name: String,
     /// One per round.
     pub samples: Vec<Sample>,
+    /// Why the samples are not to be compared: the server did not do the work.
+    pub invalid: Option<String>,
 }
 
 struct Contestant {
@@ -87,6 +94,8 @@ struct Contestant {
     server: Option<Server>,
     ledger: Arc<Ledger>,
     resident_empty: u64,
+    /// Why its keys are not all stored; holds for every row until they are stored anew.
+    unloaded: Option<String>,
 }
 
 impl Column {
@@ -96,8 +105,11 @@ impl Column {
     }
 
     /// Median of the rounds' ratios to another server. A machine that changes its speed between rounds moves the medians of two
-    /// servers apart, but hardly a ratio within one round.
+    /// servers apart, but hardly a ratio within one round. Not a number where one of them is invalid.
     pub fn ratio(&self, other: &Self, figure: Figure) -> f64 {
+        if self.invalid.is_some() || other.invalid.is_some() {
+            return f64::NAN;
+        }
         let pairs = self.samples.iter().zip(&other.samples);
         spread(pairs.map(|(own, others)| figure(own) / figure(others)).collect()).1
     }
@@ -153,7 +165,12 @@ pub fn compare(options: &Compare) -> Result<u8, String> {
     if let Some(path) = &options.svg {
         report::files::write(path, &report::html::comparison_picture(&comparison))?;
     }
-    Ok(if faults.faults_count() > 0 { 1 } else { 0 })
+    let is_invalid = comparison.rows.iter().flat_map(|row| &row.columns).any(|column| column.invalid.is_some());
+    Ok(match (faults.faults_count(), is_invalid) {
+        (1.., _) => 1,
+        (0, true) => UNJUDGED,
+        (0, false) => 0,
+    })
 }
 
 /// Which CPUs are whose.
@@ -173,8 +190,10 @@ fn measure_row(
     let work = Arc::new(row.work.work()?);
     let sessions =
         contestants.iter_mut().map(|contestant| open(row, &work, contestant, place)).collect::<Result<Vec<_>, _>>()?;
-    let mut columns: Vec<Column> =
-        contestants.iter().map(|contestant| Column { name: contestant.name.clone(), samples: Vec::new() }).collect();
+    let mut columns: Vec<Column> = contestants
+        .iter()
+        .map(|contestant| Column { name: contestant.name.clone(), samples: Vec::new(), invalid: contestant.unloaded.clone() })
+        .collect();
     for _ in 0..rounds {
         for ((contestant, session), column) in contestants.iter_mut().zip(&sessions).zip(&mut columns) {
             let Some(server) = &mut contestant.server else { continue };
@@ -194,7 +213,8 @@ fn measure_row(
                 stats::read(&Target::Tcp(server.address), "").and_then(|stats| stats.get("curr_items")?.parse::<f64>().ok());
             sample.bytes_per_item = items.filter(|items| *items > 0.0).map(|items| grown / items);
             column.samples.push(sample);
-            faults.merge(Tally { commands: Vec::new(), intervals: Vec::new(), ..outcome.tally });
+            column.invalid = column.invalid.take().or_else(|| outcome.tally.unserved("measurement", INVALID_SHARE));
+            faults.merge(outcome.tally.into_counts());
         }
     }
     Ok(columns)
@@ -231,7 +251,8 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
         let few = Client { connections: client.connections.min(LOAD_CONNECTIONS_MAX), ..client.clone() };
         let work = Arc::new(Work { mix: mix.clone(), ..Work::clone(work) });
         let session = Session::open(&few, &work, &contestant.ledger)?;
-        session.load(|_| {}).map_err(|words| format!("{}: {words}", contestant.name))?;
+        let tally = session.load(|_| {}).map_err(|words| format!("{}: {words}", contestant.name))?;
+        contestant.unloaded = tally.unserved("load", INVALID_SHARE);
     }
     Session::open(&client, work, &contestant.ledger)
 }
@@ -268,6 +289,8 @@ fn sample(outcome: &Outcome, edges: &[(Instant, u64)], resident_bytes: u64) -> S
         hit_ratio: tally.hit_ratio(),
         resident_bytes,
         bytes_per_item: None,
+        refused: tally.share(tally.refusals),
+        unanswered: tally.share(tally.unanswered),
     }
 }
 
@@ -290,7 +313,7 @@ fn contestant(command: &str, options: &Compare) -> Contestant {
         command.to_owned()
     };
     let ledger = Arc::new(Ledger::new(options.work.keys, crate::writer_name(), options.load.shared));
-    Contestant { name, command, echo, protocol, server: None, ledger, resident_empty: 0 }
+    Contestant { name, command, echo, protocol, server: None, ledger, resident_empty: 0, unloaded: None }
 }
 
 /// The CPUs of servers and client: as asked for, or the first CPU and the second one.

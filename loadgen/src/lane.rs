@@ -88,6 +88,10 @@ pub struct Lane {
     pub interval: Interval,
     /// Answers count now (closed loop).
     pub counting: bool,
+    /// When counting begins or began; `u64::MAX` while loading or auditing.
+    pub counted_from: u64,
+    /// When the last answer came that counts.
+    pub last_answer: u64,
     /// Time 0 of the clock.
     pub origin: Instant,
     /// The last reading of the clock, in nanoseconds.
@@ -174,6 +178,8 @@ impl Lane {
             tally: Tally::default(),
             interval: Interval::new(0),
             counting: false,
+            counted_from: u64::MAX,
+            last_answer: 0,
             origin: Instant::now(),
             now: 0,
             touched: Vec::new(),
@@ -200,7 +206,8 @@ impl Lane {
 
     /// Clears the counts for a new phase; `window`: the intended times that count in an open loop.
     pub fn begin(&mut self, window: Option<(u64, u64)>) {
-        self.tally = Tally::default();
+        self.tally = Tally { connections: self.connections.len() as u64, ..Tally::default() };
+        self.counted_from = u64::MAX;
         self.interval = Interval::new(0);
         self.counting = false;
         self.window = window;
@@ -314,6 +321,7 @@ impl Lane {
         self.tally.connections_lost += 1;
         self.tally.unanswered += connection.flights.len() as u64;
         self.interval.errors += connection.flights.len() as u64;
+        self.tally.silent_ns += connection.flights.front().map_or(0, |oldest| self.now - oldest.times.sent);
         connection.token = None;
         connection.broken = false;
         connection.sending = false;
@@ -321,6 +329,11 @@ impl Lane {
         connection.outbox.clear();
         connection.inbox.clear();
         for flight in connection.flights.drain(..) {
+            // Its latency is at least this. Left out, the worst requests would be in no percentile.
+            if self.now >= self.counted_from {
+                self.tally.given_up += 1;
+                record(&mut self.tally, flight, self.window.is_some(), self.now);
+            }
             for _ in 0..flight.keys {
                 let Some(wanted) = connection.wanted.pop_front() else { break };
                 match flight.kind {
@@ -506,12 +519,14 @@ impl Lane {
                 self.finish_write(flight.kind, wanted, answer);
             }
         }
+        self.tally.answers += 1;
         if let Answer::Error(words) = answer {
             self.tally.refusals += 1;
             self.interval.errors += 1;
             self.tally.refusal_sample.get_or_insert_with(|| text(words));
+        } else {
+            self.count(flight, now);
         }
-        self.count(flight, now);
         while let Some(follow_up) = self.follow_ups.pop() {
             self.follow_up(number, follow_up, now);
         }
@@ -589,11 +604,8 @@ impl Lane {
         if !counts {
             return;
         }
-        let command = self.tally.command(flight.kind, self.window.is_some());
-        command.latency.record(now - flight.times.intended);
-        if let Some(service) = &mut command.service {
-            service.record(now - flight.times.sent);
-        }
+        record(&mut self.tally, flight, self.window.is_some(), now);
+        self.last_answer = now;
         self.interval.requests += 1;
         self.interval.latency.saturating_record(now - flight.times.intended);
     }
@@ -604,6 +616,16 @@ impl Lane {
         self.last_error = Some(format!("{what}: {}", text(&bytes[..bytes.len().min(80)])));
         let words = || format!("garbled: from {target}, {what}: {}", text(&bytes[..bytes.len().min(80)]));
         self.tally.fault(Fault::Garbled, words);
+    }
+}
+
+/// Notes the latency of a request that ends now.
+#[inline]
+fn record(tally: &mut Tally, flight: Flight, open_loop: bool, now: u64) {
+    let command = tally.command(flight.kind, open_loop);
+    command.latency.record(now - flight.times.intended);
+    if let Some(service) = &mut command.service {
+        service.record(now - flight.times.sent);
     }
 }
 

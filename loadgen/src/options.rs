@@ -24,7 +24,7 @@ use crate::worker::Arrival;
 /// Load generator and checker for cache servers.
 ///
 /// Exit codes: 0 fine; 1 the server gave a wrong answer; 2 wrong arguments or nothing to measure; 3 the server was lost on
-/// the way (what was measured until then is reported).
+/// the way (what was measured until then is reported); 4 it refused too much, or fell silent.
 #[derive(Parser)]
 #[command(name = "loadgen", version, rename_all = "snake_case", subcommand_required = true, arg_required_else_help = true)]
 #[command(after_help = "`loadgen ACTION --help` has examples; `loadgen explain` tells forms of values, presets and traces.")]

@@ -8,7 +8,7 @@ use crate::report::{self, Context, Report};
 use crate::session::{Outcome, Pace, Session};
 use crate::shards;
 use crate::stats::{self, Stats};
-use crate::tally::Tally;
+use crate::tally::{INVALID_SHARE, Tally, UNJUDGED_SHARE};
 use crate::target::Target;
 use crate::verify::Ledger;
 use crate::work::Work;
@@ -67,8 +67,15 @@ fn measure_work(
         shards::adopt(&mut client)?;
     }
     let session = Session::open(&client, &work, ledger)?;
+    // Each phase by itself: a long measurement of misses must not hide that no key was stored.
+    let (mut invalid, mut unjudged) = (None, None);
+    let mut judge = |phase: &str, tally: &Tally| {
+        invalid = invalid.take().or_else(|| tally.unserved(phase, INVALID_SHARE));
+        unjudged = unjudged.take().or_else(|| tally.unserved(phase, UNJUDGED_SHARE));
+    };
     if store {
         let tally = walk("load", options.work.keys, |progress| session.load(progress))?;
+        judge("load", &tally);
         if let Some(words) = tally.refusal_sample {
             eprintln!("{} stores refused while loading, first: {words}", tally.refusals);
         }
@@ -76,12 +83,14 @@ fn measure_work(
     let pace = Pace { rate: options.rate.map(|rate| (rate, options.arrival)), ..options.load.pace() };
     let Outcome { mut tally, failure } =
         session.measure(pace, || {}, |interval| eprintln!("{}", report::text::second(interval)));
+    judge("measurement", &tally);
     let mut audited = None;
     if options.audit && failure.is_none() && work.trace.is_none() && !interrupt::CAUGHT.load(Ordering::Relaxed) {
         let audit = walk("audit", options.work.keys, |progress| session.audit(progress))?;
+        judge("audit", &audit);
         audited = Some((audit.hits, audit.misses));
         let (hits, misses) = (tally.hits, tally.misses);
-        tally.merge(Tally { commands: Vec::new(), intervals: Vec::new(), elapsed_ns: 0, ..audit });
+        tally.merge(audit.into_counts());
         (tally.hits, tally.misses) = (hits, misses);
     }
     let after = server_stats(&options.target);
@@ -90,7 +99,8 @@ fn measure_work(
     let mut report = Report::new(context, &tally, failure);
     report.server_growth = growth;
     report.audit = audited;
-    report.invalid = client_fault(&tally, pace, client.threads, client.spin);
+    report.invalid = invalid.or_else(|| client_fault(&tally, pace, client.threads, client.spin));
+    report.unjudged = unjudged;
     Ok((report, tally))
 }
 
@@ -107,15 +117,19 @@ fn walk(name: &str, keys: u32, walk: impl FnOnce(&dyn Fn(u32)) -> Result<Tally, 
     result
 }
 
-/// 1: wrong answers; 3: the server was lost; 0: neither.
+/// 1: wrong answers; 3: the server was lost; 4: it served too little to be judged; 0: none of these.
 pub fn exit_code(report: &Report) -> u8 {
     if let Some(words) = &report.failure {
         eprintln!("loadgen: {words}");
     }
-    match (report.faults.is_empty(), &report.failure) {
-        (false, _) => 1,
-        (true, Some(_)) => 3,
-        (true, None) => 0,
+    match (report.faults.is_empty(), &report.failure, &report.unjudged) {
+        (false, ..) => 1,
+        (true, Some(_), _) => 3,
+        (true, None, Some(words)) => {
+            eprintln!("loadgen: the server cannot be judged: {words}");
+            UNJUDGED
+        }
+        (true, None, None) => 0,
     }
 }
 
@@ -163,6 +177,8 @@ fn client_fault(tally: &Tally, pace: Pace, threads: usize, spin: bool) -> Option
         .then(|| format!("the client was {:.0} % busy: it may be the bottleneck; use more --threads", busy * 100.0))
 }
 
+/// Exit code for a server that refused too much, or fell silent.
+pub const UNJUDGED: u8 = 4;
 /// A replay ends with its trace: this many seconds are more than enough.
 const LONG_SECONDS: f64 = 1e7;
 /// A client busier than this may be what is measured.

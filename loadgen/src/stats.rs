@@ -1,8 +1,9 @@
 //! What the server says of itself: its `stats`, asked over a connection of our own in the text protocol.
+//! A Redis server is asked for INFO instead, whose figures get memcached's names.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -26,15 +27,31 @@ fn exchange(socket: OwnedFd, command: &str) -> Option<Stats> {
     let mut socket = File::from(socket);
     socket.write_all(command.as_bytes()).ok()?;
     let mut stats = Stats::new();
-    for line in BufReader::new(socket).lines().take(LINES_MAX) {
+    for line in BufReader::new(&socket).lines().take(LINES_MAX) {
         let line = line.ok()?;
         if line.trim_end() == "END" {
             return Some(stats);
+        }
+        if line.starts_with("-ERR") && command == "stats\r\n" {
+            return info(&socket);
         }
         let (name, value) = line.strip_prefix("STAT ")?.trim_end().split_once(' ')?;
         stats.insert(name.to_owned(), value.to_owned());
     }
     None
+}
+
+fn info(mut socket: &File) -> Option<Stats> {
+    socket.write_all(b"*2\r\n$4\r\nINFO\r\n$3\r\nall\r\n").ok()?;
+    let (mut input, mut head, mut text) = (BufReader::new(socket.take(INFO_BYTES_MAX)), String::new(), String::new());
+    input.read_line(&mut head).ok()?;
+    input.take(head.strip_prefix('$')?.trim_end().parse().ok()?).read_to_string(&mut text).ok()?;
+    let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    // A command that was never called has no line.
+    let calls = |name: &str| field(name)?.strip_prefix("calls=")?.split(',').next()?.parse::<u64>().ok();
+    let flushes: u64 = ["cmdstat_flushall", "cmdstat_flushdb"].into_iter().filter_map(calls).sum();
+    let named = INFO_NAMES.into_iter().filter_map(|(redis, memcached)| Some((memcached.into(), field(redis)?.into())));
+    Some(named.chain([("cmd_flush".into(), flushes.to_string())]).collect())
 }
 
 /// How much each number has grown, where it has.
@@ -56,3 +73,7 @@ pub fn kept_everything(before: &Stats, after: &Stats) -> bool {
 
 const PATIENCE: Duration = Duration::from_secs(1);
 const LINES_MAX: usize = 10_000;
+const INFO_BYTES_MAX: u64 = 1 << 20;
+/// Fields of INFO, and their names in `stats`.
+const INFO_NAMES: [(&str, &str); 4] =
+    [("process_id", "pid"), ("evicted_keys", "evictions"), ("keyspace_hits", "get_hits"), ("keyspace_misses", "get_misses")];

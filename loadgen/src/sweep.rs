@@ -55,25 +55,35 @@ pub fn search(options: &Search) -> Result<u8, String> {
         let (mut report, _) = run::measure(&run, &ledger, store, context.clone())?;
         for _ in 0..REPEATS_MAX {
             // A client that stumbled says nothing of the server: ask again.
-            if report.invalid.is_none() || report.failure.is_some() || interrupt::CAUGHT.load(Ordering::Relaxed) {
+            let has_stumbled = report.invalid.is_some() && report.unjudged.is_none() && report.failure.is_none();
+            if !has_stumbled || interrupt::CAUGHT.load(Ordering::Relaxed) {
                 break;
             }
             (report, _) = run::measure(&run, &ledger, false, context.clone())?;
         }
         let meets = meets(&report, rate, options.p99_below);
-        let stop = report.failure.is_some() || interrupt::CAUGHT.load(Ordering::Relaxed);
+        if good > 0.0 {
+            // A search overloads the server on purpose: the rate is not met, and the lower ones were judged.
+            report.unjudged = None;
+        }
+        let stop = report.failure.is_some() || report.unjudged.is_some() || interrupt::CAUGHT.load(Ordering::Relaxed);
         points.push(Point { x: rate, report });
         if meets {
             good = rate;
         } else {
             bad = rate;
         }
-        if stop || bad - good <= good * options.precision || bad < RATE_MIN {
+        let is_too_low = good == 0.0 && bad / 2.0 * options.run.load.duration < REQUESTS_MIN;
+        if stop || bad - good <= good * options.precision || is_too_low {
             break;
         }
         rate = if bad.is_finite() { (good + bad) / 2.0 } else { good * 2.0 };
     }
-    let found = format!("highest rate with p99 below {} us: {good:.0} per second", options.p99_below);
+    let outcome = match points.last().filter(|_| good == 0.0) {
+        Some(last) => format!("none down to {:.0} per second, where {}", last.x, shortfall(&last.report)),
+        None => format!("{good:.0} per second"),
+    };
+    let found = format!("highest rate with p99 below {} us: {outcome}", options.p99_below);
     finish(&options.run, Sweep { context, name: "search".into(), over: "rate".into(), points, found: Some(found) })
 }
 
@@ -82,12 +92,19 @@ fn meets(report: &Report, rate: f64, p99_below: f64) -> bool {
     reached && report.all.quantiles.p99 < p99_below && report.invalid.is_none()
 }
 
+/// Why a measurement did not meet its rate.
+fn shortfall(report: &Report) -> String {
+    let (p99, rate) = (report.all.quantiles.p99, report.totals.rate);
+    report.invalid.clone().unwrap_or_else(|| format!("p99 was {p99:.0} us at {rate:.0} answers per second"))
+}
+
 fn finish(options: &Run, sweep: Sweep) -> Result<u8, String> {
     print!("{}", report::text::sweep(&sweep));
     let (csv, html) = (|| report::csv::sweep(&sweep), || report::html::sweep(&sweep));
     report::files::write_all(&options.output, &sweep, csv, html)?;
     Ok(sweep.points.iter().map(|point| run::exit_code(&point.report)).fold(0, |worst, code| match (worst, code) {
         (1, _) | (_, 1) => 1,
+        (3, _) | (_, 3) => 3,
         (worst, code) => worst.max(code),
     }))
 }
@@ -97,5 +114,5 @@ const REACHED_SHARE: f64 = 0.97;
 const MEASUREMENTS_MAX: usize = 40;
 /// How often a measurement is repeated because the client stumbled.
 const REPEATS_MAX: usize = 2;
-/// A search that falls below this rate gives up.
-const RATE_MIN: f64 = 1.0;
+/// A search gives up before a measurement has fewer requests than this: they have no 99th percentile.
+const REQUESTS_MIN: f64 = 100.0;

@@ -22,16 +22,26 @@ pub struct Tally {
     pub unexplained_misses: u64,
     /// The first of them in words.
     pub unexplained_samples: Vec<String>,
+    /// All answers, refusals and those of the warm-up included.
+    pub answers: u64,
     /// Answers in which the server refused.
     pub refusals: u64,
     /// The first of them, in the server's words.
     pub refusal_sample: Option<String>,
     /// Requests without an answer: connection lost or time over.
     pub unanswered: u64,
+    /// Those of them that are in the latencies, with the time until they were given up.
+    pub given_up: u64,
+    /// Time that connections waited for answers that never came, summed, in nanoseconds.
+    pub silent_ns: u64,
+    /// Connections in use.
+    pub connections: u64,
     /// Connections lost.
     pub connections_lost: u64,
     /// Requests that an open loop could not even queue.
     pub dropped: u64,
+    /// How long requests of an open loop had waited to be sent when the measurement ended.
+    pub unsent: Option<Box<Latency>>,
     /// Faults of the server by class.
     pub faults: BTreeMap<Fault, u64>,
     /// The first faults in words.
@@ -128,9 +138,32 @@ impl Tally {
         }
     }
 
-    /// Answers of all commands.
+    /// Requests that were served: answered, and not refused.
     pub fn requests(&self) -> u64 {
-        self.commands.iter().map(|(_, command)| command.latency.histogram.len()).sum()
+        self.commands.iter().map(|(_, command)| command.latency.histogram.len()).sum::<u64>() - self.given_up
+    }
+
+    /// A count as a share of all requests that were sent.
+    pub fn share(&self, count: u64) -> f64 {
+        count as f64 / (self.answers + self.unanswered).max(1) as f64
+    }
+
+    /// A sentence, if the server failed more than `share_max` of the requests of this phase, or of its time: a closed loop sends a silent
+    /// server only a few requests.
+    pub fn unserved(&self, phase: &str, share_max: f64) -> Option<String> {
+        let failed = self.share(self.refusals + self.unanswered);
+        if failed > share_max {
+            let first = self.refusal_sample.as_ref().map_or(String::new(), |words| format!(", first: {words}"));
+            return Some(format!("{:.1} % of the requests of the {phase} were refused or not answered{first}", failed * 100.0));
+        }
+        let silent = (self.silent_ns as f64 / self.connections.max(1) as f64 / self.elapsed_ns.max(1) as f64).min(1.0);
+        (self.elapsed_ns > 0 && silent > share_max)
+            .then(|| format!("the server was silent for {:.1} % of the {phase}", silent * 100.0))
+    }
+
+    /// The counts without latencies and times, to be added to those of another phase.
+    pub fn into_counts(self) -> Tally {
+        Tally { commands: Vec::new(), intervals: Vec::new(), given_up: 0, connections: 0, elapsed_ns: 0, ..self }
     }
 
     /// Faults of all classes.
@@ -154,9 +187,9 @@ impl Tally {
         self.cpu_ns as f64 / 1e3 / self.requests().max(1) as f64
     }
 
-    /// Latencies of all commands together.
+    /// Latencies of all commands together, and of requests that were never sent.
     pub fn latency(&self) -> Latency {
-        let mut all = Latency::default();
+        let mut all = self.unsent.as_deref().cloned().unwrap_or_default();
         for (_, command) in &self.commands {
             all.merge(&command.latency);
         }
@@ -180,6 +213,10 @@ impl Tally {
         self.refusals += other.refusals;
         self.refusal_sample = self.refusal_sample.take().or(other.refusal_sample);
         self.unanswered += other.unanswered;
+        self.answers += other.answers;
+        self.given_up += other.given_up;
+        self.silent_ns += other.silent_ns;
+        self.connections += other.connections;
         self.connections_lost += other.connections_lost;
         self.dropped += other.dropped;
         for (fault, count) in other.faults {
@@ -192,10 +229,10 @@ impl Tally {
         self.cpu_ns += other.cpu_ns;
         self.elapsed_ns = self.elapsed_ns.max(other.elapsed_ns);
         self.turns += other.turns;
-        match (&mut self.lag, other.lag) {
-            (Some(ours), Some(theirs)) => ours.merge(&theirs),
-            (ours @ None, theirs) => *ours = theirs,
-            _ => {}
+        for (ours, theirs) in [(&mut self.lag, other.lag), (&mut self.unsent, other.unsent)] {
+            if let Some(theirs) = theirs {
+                ours.get_or_insert_default().merge(&theirs);
+            }
         }
         for interval in other.intervals {
             merge_interval(&mut self.intervals, interval);
@@ -259,6 +296,10 @@ fn histogram(digits: u8) -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_NS_MAX, digits).unwrap_or_else(|error| panic!("constant bounds are valid: {error}"))
 }
 
+/// Share of refused or unanswered requests above which figures are INVALID: it reaches the 99.9th percentile.
+pub const INVALID_SHARE: f64 = 0.001;
+/// The share above which the absence of wrong answers proves nothing.
+pub const UNJUDGED_SHARE: f64 = 0.01;
 /// Longest time that a histogram tells apart: 100 s. Longer ones count as that, and in `max_ns` exactly.
 const LATENCY_NS_MAX: u64 = 100_000_000_000;
 /// Faults that are told in words; all are counted.

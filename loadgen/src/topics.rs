@@ -53,7 +53,7 @@ const TOPICS: [(&str, &[Line]); 9] = [
         &[
             (
                 "",
-                "A name that ends in .xz is read through xz. NAME.trace holds numbers of objects, 4 bytes each, highest first;",
+                "NAME.xz and NAME.zst go through xz or zstd. NAME.trace holds numbers of objects, 4 bytes each, highest first;",
             ),
             (
                 "",

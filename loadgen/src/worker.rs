@@ -116,8 +116,6 @@ struct Worker {
     lane: Lane,
     events: Vec<Event>,
     line: Line,
-    /// When counting begins or began.
-    begin: u64,
 }
 
 /// Runs a thread until its channel of orders is closed.
@@ -143,7 +141,7 @@ impl Worker {
             lane.connections.push(Connection::new(target, token));
             lane.by_token[token as usize] = number;
         }
-        Ok(Self { pump, lane, events: Vec::new(), line, begin: 0 })
+        Ok(Self { pump, lane, events: Vec::new(), line })
     }
 
     fn obey(mut self) -> Result<(), Failure> {
@@ -154,7 +152,7 @@ impl Worker {
                 Order::Measure(plan) => self.measure(plan),
             };
             if let Err(words) = done {
-                self.lane.tally.elapsed_ns = self.lane.read_clock().saturating_sub(self.begin);
+                self.lane.tally.elapsed_ns = self.lane.read_clock().saturating_sub(self.lane.counted_from);
                 return Err((words, Box::new(std::mem::take(&mut self.lane.tally))));
             }
         }
@@ -204,8 +202,8 @@ impl Worker {
         let since = |instant: Instant| instant.saturating_duration_since(origin).as_nanos() as u64;
         let (begin, end) = (since(plan.begin), since(plan.end));
         let mut arrivals = plan.rate.map(|(rate, arrival)| Arrivals::new(rate, arrival, self.lane.read_clock()));
-        self.begin = begin;
         self.lane.begin(arrivals.is_some().then_some((begin, end)));
+        self.lane.counted_from = begin;
         let mut cpu_before = 0;
         loop {
             if !self.lane.counting && self.lane.now >= begin {
@@ -238,6 +236,11 @@ impl Worker {
         }
         self.lane.counting = false;
         self.drain(&mut arrivals, plan.depth, end)?;
+        // An open loop counts answers that come after its end, so their time counts too.
+        let answered_ns = self.lane.last_answer.saturating_sub(begin);
+        if answered_ns > self.lane.tally.elapsed_ns {
+            (self.lane.tally.elapsed_ns, self.lane.tally.cpu_ns) = (answered_ns, thread_cpu_ns() - cpu_before);
+        }
         self.lane.next_interval();
         let tally = Box::new(std::mem::take(&mut self.lane.tally));
         self.tell(Message::Finished(tally));
@@ -257,7 +260,22 @@ impl Worker {
                 break;
             }
         }
-        self.lane.tally.dropped += arrivals.as_ref().map_or(0, Arrivals::left);
+        if let Some(arrivals) = arrivals {
+            self.lane.tally.dropped += arrivals.left();
+            while let Some((intended, _)) = arrivals.front() {
+                self.lane.tally.unsent.get_or_insert_default().record(self.lane.now - intended);
+                arrivals.pop();
+            }
+        }
+        self.give_up()
+    }
+
+    /// Closes the connections that still wait, so that their requests count as unanswered, and in this phase.
+    fn give_up(&mut self) -> Result<(), String> {
+        let waiting = self.lane.connections.iter().filter(|connection| !connection.flights.is_empty());
+        waiting.filter_map(|connection| connection.token).for_each(|token| self.pump.close(token));
+        let until = self.lane.now + GIVE_UP_NS;
+        while self.lane.in_flight() && self.turn(IDLE_WAIT)? < until {}
         Ok(())
     }
 
@@ -336,7 +354,6 @@ impl Worker {
                 Some(token) => {
                     alive += 1;
                     if connection.flights.front().is_some_and(|flight| now - flight.times.sent > timeout) {
-                        self.lane.tally.connections_lost += 1;
                         self.pump.close(token);
                     }
                 }

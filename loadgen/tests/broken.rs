@@ -87,8 +87,61 @@ fn a_server_that_dies_midway_ends_the_run_with_what_was_measured() {
 #[test]
 fn a_server_that_falls_silent_does_not_hold_the_client() {
     let begin = Instant::now();
-    check(Vice::FallsSilent, "--duration 2 --timeout 0.5", 0, "requests without an answer");
+    check(Vice::FallsSilent, "--duration 2 --timeout 0.5", 4, "requests without an answer");
     assert!(begin.elapsed() < Duration::from_secs(15), "{:?}", begin.elapsed());
+}
+
+/// Symptom: a server that refused every store, or fell silent, passed an audit. Cause: only wrong answers counted. Cure: exit code 4.
+#[test]
+fn a_server_that_serves_too_little_is_not_called_right() {
+    check(Vice::Refuses, "--audit --ratio get:1", 4, "100.0 % of the requests of the load were refused");
+    check(Vice::Refuses, "--no_load --ratio set:1 --connections 1 --depth 1", 4, "s: 0 per second");
+    // One request of 201, which is still in flight when the time is over.
+    check(Vice::FallsSilent, "--connections 1 --depth 1 --duration 2 --timeout 2", 4, "the server was silent for");
+}
+
+/// Symptom: a search took refused requests for a rate that was reached, and halved a hopeless rate down to 0.6 a second. Cause: it counted
+/// answers of any kind, and had no floor. Cure: it ends, and says why.
+#[test]
+fn a_search_without_a_result_says_why() {
+    for (vice, p99_us, code, words) in [
+        (Vice::Refuses, 1e6, 4, "none down to 1000 per second, where 100.0 %"),
+        (Vice::None, 0.1, 0, "none down to 500 per second"),
+    ] {
+        let port = Server::start(vice).port;
+        let line = format!("search --target 127.0.0.1:{port} --connections 4 --keys 500 --duration 0.25 --warm_up 0.05");
+        let line = format!("{line} --rate_first 1000 --p99_below {p99_us}");
+        let output = Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split_whitespace()).output().expect("loadgen runs");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.code() == Some(code) && text.contains(words), "{}: {text}", output.status);
+    }
+}
+
+/// The report of a run, as JSON.
+fn figures(vice: Vice, more: &str) -> serde_json::Value {
+    let path = std::env::temp_dir().join(format!("loadgen-{vice:?}-{}.json", std::process::id()));
+    loadgen(Server::start(vice).port, &format!("{more} --json {}", path.display()));
+    let text = std::fs::read_to_string(&path).expect("a report");
+    std::fs::remove_file(&path).expect("the report goes");
+    serde_json::from_str(&text).expect("JSON")
+}
+
+/// Symptom: a server that stood still had the percentiles of the requests that it had answered. Cause: the others were in no histogram. Cure:
+/// they count with the time that they waited.
+#[test]
+fn requests_without_an_answer_are_in_the_percentiles() {
+    let report = figures(Vice::FallsSilent, "--rate 1000 --duration 1 --timeout 0.5 --ratio get:1");
+    let (all, get) = (&report["all"]["quantiles"], &report["commands"][0]["quantiles"]);
+    assert!(all["p50"].as_f64() > Some(4e5) && get["p99"].as_f64() > Some(4e5), "{all} {get}");
+    assert!(report["totals"]["requests"].as_u64() <= Some(200), "{}", report["totals"]);
+}
+
+/// Symptom: an open loop reported the rate that was asked for, of a server that was slower. Cause: late answers counted, their time did not.
+/// Cure: the measurement lasts until its last answer.
+#[test]
+fn the_rate_of_an_open_loop_is_the_one_that_was_served() {
+    let report = figures(Vice::Dawdles, "--no_load --connections 1 --rate 500");
+    assert!(report["totals"]["rate"].as_f64().is_some_and(|rate| rate <= 201.0), "{}", report["totals"]);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::sync::Once;
 
 use serde_json::Value;
 
-/// A running node with two cores, each with a port of its own.
+/// A running node with two cores, each with a port of its own; Redis clients have the port behind those.
 struct Node {
     child: Child,
     port: u16,
@@ -25,6 +25,7 @@ impl Node {
             let line =
                 format!("--ip 127.0.0.1 --cores 2 --memory_size 64 --port {port} --shard_ports {}", port.saturating_add(1));
             let mut node = Command::new(&program);
+            node.args(["--admin_port", "0", "--redis_port", &port.saturating_add(3).to_string()]);
             node.args(line.split_whitespace()).stdout(Stdio::piped()).stderr(Stdio::null());
             let mut child = node.spawn().expect("the node starts");
             let mut said = String::new();
@@ -35,7 +36,7 @@ impl Node {
             // A neighbouring port was taken.
             child.wait().unwrap();
         }
-        panic!("no three free ports in a row");
+        panic!("no four free ports in a row");
     }
 }
 
@@ -46,15 +47,23 @@ impl Drop for Node {
     }
 }
 
-/// The node of the same build. Asked for, because a test of this package alone would take what an older build left.
+/// The node that the workspace's test build has put beside loadgen. Built only where it is missing: this build has other features, so it
+/// would compile the node again and replace it under other tests. Tests of this package alone use the node of the last build.
 fn program() -> PathBuf {
     static BUILT: Once = Once::new();
+    let program = Path::new(env!("CARGO_BIN_EXE_loadgen")).with_file_name("pbcache");
     BUILT.call_once(|| {
+        if program.exists() {
+            return;
+        }
         let release: &[&str] = if cfg!(debug_assertions) { &[] } else { &["--release"] };
-        let built = Command::new(env!("CARGO")).args(["build", "--quiet", "--workspace", "--bins"]).args(release).status();
+        let built = Command::new(env!("CARGO"))
+            .args(["build", "--quiet", "--package", "pbcache", "--bin", "pbcache"])
+            .args(release)
+            .status();
         assert!(built.is_ok_and(|status| status.success()), "the node cannot be built");
     });
-    Path::new(env!("CARGO_BIN_EXE_loadgen")).with_file_name("pbcache")
+    program
 }
 
 /// Runs loadgen and gives its report.
@@ -151,6 +160,8 @@ fn liar(node: u16) -> u16 {
     port
 }
 
+/// Symptom: a key that a Redis server lost was never a fault. Cause: its evictions were asked for by `stats`. Cure: INFO, which is all that
+/// this port answers.
 #[test]
 fn a_wrong_answer_of_a_collection_is_caught() {
     let node = Node::start();
@@ -166,8 +177,8 @@ fn a_wrong_answer_of_a_collection_is_caught() {
     ] {
         let ask = |seconds: f64| {
             let line = format!(
-                "run --target 127.0.0.1:{} --protocol resp --ratio {ratio} --misses fault --connections 2 --keys 200 --duration {seconds} --warm_up 0.1",
-                liar(node.port)
+                "run --target 127.0.0.1:{} --protocol resp --ratio {ratio} --connections 2 --keys 200 --duration {seconds} --warm_up 0.1",
+                liar(node.port + 3)
             );
             let output =
                 Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split_whitespace()).output().expect("loadgen runs");
@@ -181,6 +192,21 @@ fn a_wrong_answer_of_a_collection_is_caught() {
         });
         assert!(is_caught, "{ratio}: {}", told.1);
     }
+}
+
+/// Symptom: a server that refused all stores was the fastest of a comparison. Cause: a refusal counted as an answer, and the load was not
+/// looked at. Cure: its column is INVALID, in every row that uses those keys, and has no ratio.
+#[test]
+fn a_comparison_with_a_server_that_refuses_is_invalid() {
+    let good = format!("{} --ip 127.0.0.1 --cores 1 --admin_port 0 --port {{port}}", program().display());
+    let line = "compare --keys 100 --value_size 2k --ratio get:1 --connections 2 --duration 0.2 --warm_up 0.05 --rounds 1 --over depth=1,2 --";
+    let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+    let output =
+        command.args(line.split(' ')).arg(format!("{good} --max_item_size 1k")).arg(good).output().expect("loadgen runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(4), "{text}");
+    assert_eq!(text.matches("INVALID for pbcache: 100.0 % of the requests of the load were refused").count(), 2, "{text}");
+    assert!(text.contains("\nrefused, %") && text.ends_with("INVALID\n"), "{text}");
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub fn comparison(comparison: &Comparison) -> String {
     for (name, _, _) in FIGURES {
         let _ = write!(text, ",{}", name.replace(',', ""));
     }
-    text.push('\n');
+    text += ",invalid\n";
     for row in &comparison.rows {
         for column in &row.columns {
             for (round, sample) in column.samples.iter().enumerate() {
@@ -57,7 +57,7 @@ pub fn comparison(comparison: &Comparison) -> String {
                 for (_, figure, digits) in FIGURES {
                     let _ = write!(text, ",{:.digits$}", figure(sample));
                 }
-                text.push('\n');
+                let _ = writeln!(text, ",{}", column.invalid.is_some());
             }
         }
     }

@@ -109,7 +109,8 @@ pub fn comparison_picture(comparison: &Comparison) -> String {
 fn over_plot(comparison: &Comparison, over: &str, title: &str, figure: Figure) -> String {
     let names = comparison.rows.iter().take(1).flat_map(|row| row.columns.iter().map(|column| column.name.clone()));
     let line = |(number, name): (usize, String)| {
-        let points = comparison.rows.iter().map(|row| (row.x, row.columns[number].spread(figure).1)).collect();
+        let valid = comparison.rows.iter().filter(|row| row.columns[number].invalid.is_none());
+        let points = valid.map(|row| (row.x, row.columns[number].spread(figure).1)).collect();
         (name, points)
     };
     let series: Vec<(String, Vec<(f64, f64)>)> = names.enumerate().map(line).collect();

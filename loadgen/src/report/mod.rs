@@ -53,6 +53,8 @@ pub struct Report {
     pub server_growth: Vec<BTreeMap<String, f64>>,
     /// Why the figures are not those of the server.
     pub invalid: Option<String>,
+    /// Why the server cannot be called right: it served too little.
+    pub unjudged: Option<String>,
     /// Why the measurement is not whole.
     pub failure: Option<String>,
 }
@@ -60,7 +62,7 @@ pub struct Report {
 /// Counts of all requests.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Totals {
-    /// Answers.
+    /// Answers that are no refusals.
     pub requests: u64,
     /// Length of the measurement.
     pub seconds: f64,
@@ -239,6 +241,7 @@ impl Report {
             audit: None,
             server_growth: Vec::new(),
             invalid: None,
+            unjudged: None,
             failure,
         }
     }

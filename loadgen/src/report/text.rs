@@ -26,6 +26,9 @@ pub fn run(report: &Report) -> String {
             let _ = writeln!(text, "{}", latency_line("  from sending", service));
         }
     }
+    if totals.dropped > 0 {
+        let _ = writeln!(text, "{}", latency_line("all, with unsent", &report.all.quantiles));
+    }
     let _ = write!(
         text,
         "client: {:.2} us of CPU per request, {:.0} % busy, {:.1} requests per system call",
@@ -159,7 +162,9 @@ pub fn compare_row(row: &ComparisonRow) -> String {
     text.push('\n');
     for column in columns {
         let (client, server) = (column.spread(client_busy).1, column.spread(server_busy).1);
-        if client > CLIENT_BUSY_MAX && server < SERVER_BUSY_MIN {
+        if let Some(words) = &column.invalid {
+            let _ = writeln!(text, "INVALID for {}: {words}", column.name);
+        } else if client > CLIENT_BUSY_MAX && server < SERVER_BUSY_MIN {
             let _ = writeln!(
                 text,
                 "INVALID for {}: the client was the bottleneck; CPU time per request holds, throughput and latency do not",
@@ -183,7 +188,8 @@ pub fn ratios(comparison: &Comparison) -> String {
     for row in &comparison.rows {
         let _ = write!(text, "\n{:<44}", row.name);
         for column in &row.columns[1..] {
-            let _ = write!(text, "{:>16.2}", row.columns[0].ratio(column, figure));
+            let ratio = row.columns[0].ratio(column, figure);
+            let _ = write!(text, "{:>16}", if ratio.is_finite() { format!("{ratio:.2}") } else { "INVALID".into() });
         }
     }
     text + "\n"
@@ -198,7 +204,7 @@ fn server_busy(sample: &Sample) -> f64 {
 }
 
 /// What a comparison shows of each sample: name, value, digits.
-pub const FIGURES: [(&str, Figure, usize); 12] = [
+pub const FIGURES: [(&str, Figure, usize); 14] = [
     ("requests per CPU second", |sample| 1e6 / sample.server_cpu_us, 0),
     ("server CPU per request, us", |sample| sample.server_cpu_us, 3),
     ("requests per second", |sample| sample.rate, 0),
@@ -211,6 +217,8 @@ pub const FIGURES: [(&str, Figure, usize); 12] = [
     ("hit ratio", |sample| sample.hit_ratio.unwrap_or(f64::NAN), 4),
     ("resident memory, MiB", |sample| sample.resident_bytes as f64 / 1048576.0, 1),
     ("resident bytes per item", |sample| sample.bytes_per_item.unwrap_or(f64::NAN), 1),
+    ("refused, %", |sample| sample.refused * 100.0, 2),
+    ("unanswered, %", |sample| sample.unanswered * 100.0, 2),
 ];
 
 /// All miss ratios.

@@ -6,7 +6,7 @@
 //!   bare form, NAME.trace:      reads of numbered objects, 4 bytes each, the highest first; no sizes
 //! ```
 //!
-//! A name that ends in `.xz` is read through `xz`.
+//! A name that ends in `.xz` or `.zst` is read through `xz` or `zstd`. Columns may be quoted, and separated by semicolons or tabs.
 //!
 //! Times are not kept: requests follow each other as fast as the pace allows. Reads are reads, everything that writes a value
 //! is a set, `delete` is a delete; `incr` and `decr` look an item up and count as reads. What a read misses is stored again,
@@ -50,14 +50,18 @@ impl Trace {
     /// Reads a trace of at most `limit` requests.
     pub fn open(path: &Path, limit: usize) -> Result<Self, String> {
         let file = File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-        let packed = path.extension().is_some_and(|extension| extension == "xz");
-        let inner = if packed { Path::new(path.file_stem().unwrap_or_default()) } else { path };
+        let packer = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("xz") => Some("xz"),
+            Some("zst") => Some("zstd"),
+            _ => None,
+        };
+        let inner = if packer.is_some() { Path::new(path.file_stem().unwrap_or_default()) } else { path };
         let bare = inner.extension().is_some_and(|extension| extension == "trace");
         let read = |input: &mut dyn Read| {
             let input = BufReader::with_capacity(1 << 20, input);
             if bare { Self::read_bare(input, limit) } else { Self::read(input, limit) }
         };
-        let result = if packed { unpacked(file, read) } else { read(&mut { file }) };
+        let result = if let Some(program) = packer { unpacked(program, file, read) } else { read(&mut { file }) };
         result.map_err(|words| format!("{}: {words}", path.display()))
     }
 
@@ -88,11 +92,14 @@ impl Trace {
             if trace.operations.len() == limit {
                 break;
             }
-            if line.is_empty() || number == 0 && line.starts_with(|first: char| first.is_alphabetic()) {
+            let line = line.trim_start_matches('\u{feff}').trim();
+            if line.contains('\r') {
+                return Err(r"its lines end in CR alone; convert it with `tr '\r' '\n'`".into());
+            }
+            if line.is_empty() || number == 0 && unquoted(line).starts_with(char::is_alphabetic) {
                 continue;
             }
-            let row =
-                Row::parse(&line).ok_or_else(|| format!("line {} has neither 7 nor 4 columns that fit: {line}", number + 1))?;
+            let row = Row::parse(line).map_err(|words| format!("line {}: {words}: {line}", number + 1))?;
             let key = usable(row.key.as_bytes());
             let index = *indices.entry(key).or_insert_with_key(|key| {
                 trace.keys.push(key.clone());
@@ -140,17 +147,17 @@ impl Trace {
 }
 
 /// What `read` makes of the contents of a packed file.
-fn unpacked(file: File, read: impl FnOnce(&mut dyn Read) -> Result<Trace, String>) -> Result<Trace, String> {
-    let mut xz = Command::new("xz");
-    xz.args(["--decompress", "--stdout"]).stdin(file).stdout(Stdio::piped());
-    let mut child = xz.spawn().map_err(|error| format!("xz unpacks it, and cannot be started: {error}"))?;
-    let mut output = child.stdout.take().ok_or("xz has no output")?;
+fn unpacked(program: &str, file: File, read: impl FnOnce(&mut dyn Read) -> Result<Trace, String>) -> Result<Trace, String> {
+    let mut command = Command::new(program);
+    command.args(["--decompress", "--stdout"]).stdin(file).stdout(Stdio::piped());
+    let mut child = command.spawn().map_err(|error| format!("{program} unpacks it, and cannot be started: {error}"))?;
+    let mut output = child.stdout.take().ok_or_else(|| format!("{program} has no output"))?;
     let result = read(&mut output);
-    // Read to its end, xz has nothing to complain of; left before that, it may.
+    // Read to its end, the program has nothing to complain of; left before that, it may.
     let whole = matches!(output.read(&mut [0]), Ok(0));
     drop(output);
-    let status = child.wait().map_err(|error| format!("xz: {error}"))?;
-    if whole && !status.success() { Err(format!("xz cannot unpack it: {status}")) } else { result }
+    let status = child.wait().map_err(|error| format!("{program}: {error}"))?;
+    if whole && !status.success() { Err(format!("{program} cannot unpack it: {status}")) } else { result }
 }
 
 struct Row<'a> {
@@ -161,30 +168,36 @@ struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    fn parse(line: &'a str) -> Option<Self> {
-        let columns: Vec<&str> = line.split(',').map(str::trim).collect();
+    fn parse(line: &'a str) -> Result<Self, String> {
+        // The first column is a time, which holds no separator.
+        let separator = line.chars().find(|letter| matches!(letter, ',' | ';' | '\t')).unwrap_or(',');
+        let line = line.strip_suffix(separator).unwrap_or(line);
+        let count = line.split(separator).count();
         // Anonymised keys may hold commas: the columns behind the key are counted from the end.
-        let count = columns.len();
-        let (key, size, operation, exptime) = match count {
-            0..4 => return None,
-            4 => (columns[1], columns[2], columns[3], "0"),
-            5..7 => return None,
-            _ => {
-                let start = columns[0].len() + 1;
-                let tail: usize = columns[count - 5..].iter().map(|column| column.len() + 1).sum();
-                (line.get(start..line.len().checked_sub(tail)?)?, columns[count - 4], columns[count - 2], columns[count - 1])
-            }
+        let behind_time = line.split_once(separator).map_or("", |(_, rest)| rest);
+        let columns: Vec<&str> = behind_time.rsplitn(6, separator).map(unquoted).collect();
+        let (key, size, operation, exptime) = match columns[..] {
+            [operation, size, key] => (key, size, operation, "0"),
+            [exptime, operation, _, size, _, key] => (key, size, operation, exptime),
+            _ => return Err(format!("it has {count} columns, not 4 or 7 (`loadgen explain traces`)")),
         };
-        let kind = match operation {
+        let kind = match operation.to_ascii_lowercase().as_str() {
             "get" | "gets" | "incr" | "decr" | "read" => Kind::Get,
             "set" | "add" | "replace" | "cas" | "append" | "prepend" | "write" => Kind::Set,
             "delete" | "remove" => Kind::Delete,
-            _ => return None,
+            _ => return Err(format!("the operation `{operation}` is none of get, set, delete and their relatives")),
         };
-        let value_bytes = size.parse::<u32>().ok()?.min(VALUE_BYTES_MAX);
-        let exptime = exptime.parse::<u32>().ok()?.min(EXPTIME_MAX);
-        (!key.is_empty()).then_some(Self { key, value_bytes, exptime, kind })
+        let number =
+            |name: &str, text: &str| text.parse::<u32>().map_err(|_| format!("the {name} `{text}` is no whole number"));
+        let value_bytes = number("value size", size)?.min(VALUE_BYTES_MAX);
+        let exptime = number("TTL", exptime)?.min(EXPTIME_MAX);
+        if key.is_empty() { Err("the key is empty".into()) } else { Ok(Self { key, value_bytes, exptime, kind }) }
     }
+}
+
+fn unquoted(column: &str) -> &str {
+    let column = column.trim();
+    column.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(column)
 }
 
 /// A key that every protocol takes: too long ones and those with blanks become their hash.
@@ -214,6 +227,29 @@ mod tests {
         assert_eq!((trace.operations.len(), trace.value_bytes(0)), (1, 7));
     }
 
+    /// Symptom: exports of spreadsheets were refused without a reason, and lines that end in CR were one request. Cause: one dialect, one
+    /// error. Cure: the usual dialects are read, and an error names its column.
+    #[test]
+    fn dialects_are_read_and_an_error_names_the_column() {
+        for line in ["1;k;5;get", "1\tk\t5\tget", r#""1","k","5","get""#, "1,k,5,get,", "1,k,5,GET", "1, k, 1, 5, 7, get, 0"] {
+            let trace = Trace::read(line.as_bytes(), 9).expect(line);
+            assert_eq!(
+                (trace.key(0), trace.value_bytes(0), trace.operations[0].kind),
+                (b"k".as_slice(), 5, Kind::Get),
+                "{line}"
+            );
+        }
+        for (text, words) in [
+            ("1,k,x,get", "value size `x`"),
+            ("1,k,5,put", "operation `put`"),
+            ("1,k", "2 columns"),
+            ("1,k,1,5,7,get,0\r2,k,1,5,7,get,0\r", "CR alone"),
+        ] {
+            let error = Trace::read(text.as_bytes(), 9).expect_err(text);
+            assert!(error.contains(words), "{error}");
+        }
+    }
+
     #[test]
     fn a_bare_trace_is_a_row_of_numbers() {
         let trace = Trace::read_bare([0, 0, 1, 2, 9, 9, 9, 9, 0, 0, 1, 2].as_slice(), 100).expect("a trace");
@@ -224,12 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_ends_in_the_middle_is_told_of_by_xz() {
-        let path = std::env::temp_dir().join(format!("loadgen-trace-{}.trace.xz", std::process::id()));
-        std::fs::write(&path, b"\xfd7zXZ\0\0\x04").expect("a file");
-        let error = Trace::open(&path, 9).expect_err("an error");
-        assert!(error.contains("xz"), "{error}");
-        std::fs::remove_file(&path).expect("the file goes");
+    fn a_file_that_ends_in_the_middle_is_told_of_by_its_packer() {
+        for (ending, program, start) in [("xz", "xz", &b"\xfd7zXZ\0\0\x04"[..]), ("zst", "zstd", b"\x28\xb5\x2f\xfd")] {
+            let path = std::env::temp_dir().join(format!("loadgen-trace-{}.trace.{ending}", std::process::id()));
+            std::fs::write(&path, start).expect("a file");
+            let error = Trace::open(&path, 9).expect_err("an error");
+            assert!(error.contains(&format!(": {program} ")), "{error}");
+            std::fs::remove_file(&path).expect("the file goes");
+        }
     }
 
     #[test]

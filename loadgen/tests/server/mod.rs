@@ -36,6 +36,10 @@ pub enum Vice {
     Dies,
     /// Answers nothing any more after a while.
     FallsSilent,
+    /// Refuses every store.
+    Refuses,
+    /// Answers at most 200 requests a second on each connection.
+    Dawdles,
 }
 
 /// A running server; it ends with the test's process.
@@ -109,8 +113,11 @@ impl Shared {
                 let _ = TcpStream::connect(own);
                 return;
             }
-            if self.vice == Vice::FallsSilent && self.requests.load(Ordering::Relaxed) > 5000 {
+            if self.vice == Vice::FallsSilent && self.requests.load(Ordering::Relaxed) > 700 {
                 continue;
+            }
+            if self.vice == Vice::Dawdles {
+                std::thread::sleep(Duration::from_millis(5));
             }
             if output.write_all(&answer).is_err() {
                 return;
@@ -187,6 +194,7 @@ impl Shared {
     fn store(&self, key: &str, exptime: u64, value: Vec<u8>, unique: Option<u64>, now_and_then: bool) -> Vec<u8> {
         let mut items = self.items.lock().expect("no panic");
         match (unique, items.get(key)) {
+            _ if self.vice == Vice::Refuses => return b"SERVER_ERROR out of memory storing object\r\n".to_vec(),
             (Some(_), None) => return b"NOT_FOUND\r\n".to_vec(),
             (Some(unique), Some(item)) if item.unique != unique => return b"EXISTS\r\n".to_vec(),
             _ => {}
