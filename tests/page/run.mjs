@@ -33,9 +33,8 @@ const block = 40 + (process.pid % 80);
 const addresses = [1, 2, 3].map((node) => `127.${block}.${process.pid % 250}.${node}`);
 const port = 24211;
 const nodes = [];
-async function start(index, adminPort) {
-  const words = ["--ip", addresses[index], "--port", port, "--cores", 2, "--memory_size", 64, "--redundancy", 2, "--admin_port", adminPort, "--admin_keys", "--disable_tuning_hint", "--handoff_memory", 1, "--handoff_rate", 300, "--slow_ms", 1];
-  for (const address of addresses) words.push("--ringnode", `${address}:${port}`);
+async function start(index, adminPort, ring = addresses.flatMap((address) => ["--ringnode", `${address}:${port}`])) {
+  const words = ["--ip", addresses[index], "--port", port, "--cores", 2, "--memory_size", 64, "--redundancy", 2, "--admin_port", adminPort, "--admin_keys", "--disable_tuning_hint", "--handoff_memory", 1, "--handoff_rate", 300, "--slow_ms", 1, ...ring];
   const child = spawn(program, words.map(String), { stdio: ["ignore", "pipe", "inherit"] });
   nodes[index] = child;
   await new Promise((done, fail) => { child.stdout.once("data", done); child.once("exit", () => fail(new Error("a node did not start"))); });
@@ -91,7 +90,7 @@ async function story(browser, url) {
   await page.waitForSelector("#verdict .ok");
   const ready = Date.now() - opened;
   const usable = await page.evaluate(() => performance.getEntriesByName("usable")[0].startTime);
-  check("the page is complete in four requests", requests.length === 4, requests.join(" "));
+  check("the page is complete in four requests and one for its history", requests.filter((each) => each !== "/api/v1/history").length === 4, requests.join(" "));
   console.log(`complete in ${requests.length} requests, usable after ${usable.toFixed(0)} ms by its own clock, seen by this test after ${ready} ms`);
   check("it says that all is well", (await text(page, "#verdict")).includes("All is well: 3 nodes"));
   check("there is an arc for each node", await page.$$eval("#ring .arc", (arcs) => arcs.length) === 3);
@@ -113,6 +112,10 @@ async function story(browser, url) {
   await until(page, "its copies on both owners are told, and who answers", () => { const rows = [...document.querySelectorAll("#copies tbody tr")].map((row) => row.textContent); return rows.length === 2 && rows.filter((row) => row.includes("(answers)")).length === 1; });
 
   await until(page, "every node tells of itself", () => { const rows = [...document.querySelectorAll("#nodes tbody tr")]; return rows.length === 3 && rows.every((row) => row.textContent.includes("All is well")); });
+  await until(page, "the ring's sums are told, with evictions", () => /Evictions\/s0Items600Memory/.test(document.querySelector("#sums").textContent));
+  check("headings of numbers stand right", await page.$eval("#nodes th:nth-child(2)", (head) => getComputedStyle(head).textAlign) === "right");
+  check("plots stand in two even rows", await page.$$eval("#plots svg", (all) => new Set(all.map((svg) => svg.getBoundingClientRect().top)).size) === 2);
+  await steady(page);
   // A sample is taken of some of them, in a later turn.
   for (let round = 0; round < 8; round += 1) await talk(0, Array.from({ length: 300 }, (_, index) => `get key${index}\r\n`));
   await page.click("#top summary");
@@ -140,6 +143,8 @@ async function story(browser, url) {
   check("an arrow tells how many keys wait", /keys$/.test(await text(page, "#ring [data-waiting]")));
   await until(page, "arrows start at both nodes that keep something for it", () => new Set([...document.querySelectorAll("#ring [data-waiting]")].map((text) => text.dataset.from)).size === 2);
   await until(page, "a node that is away says nothing", () => document.querySelector("#nodes").textContent.includes("it is away"));
+  check("no column of the members is cut off", await page.$eval("#members", ({ parentNode }) => parentNode.scrollWidth <= parentNode.clientWidth));
+  check("the labels of arrows lie apart", await page.$$eval("#ring .count", (labels) => { const [a, b] = labels.map((label) => label.getBBox()); return Math.abs(a.y - b.y) >= 14 || Math.abs(a.x - b.x) >= Math.max(a.width, b.width); }));
   await grid(page, url, `${addresses[2]}:${port}`);
   await judge(page, "while a node is away");
   await page.screenshot({ path: path.join(shots, "away.png"), fullPage: true });
@@ -153,6 +158,41 @@ async function story(browser, url) {
   await until(page, "when it is back, all is well again", () => document.querySelector("#verdict .ok")?.textContent.includes("All is well"));
   check("no console message, no failed request", faults.length === 0, faults.join("; "));
   await context.close();
+}
+
+// Symptom: nobody could select a node's name, and a late answer replaced a newer one. Cause: tables were built anew each second, and answers
+// shown as they came. Cure: only cells that differ are replaced, and only the last question's answer is shown.
+async function steady(page) {
+  await page.$eval("#members tbody th", (cell) => getSelection().selectAllChildren(cell));
+  await until(page, "the plots go on", (before) => document.querySelector("#plot-memory .line0").getAttribute("d") !== before, await page.getAttribute("#plot-memory .line0", "d"));
+  check("a selection outlasts new figures", (await page.evaluate(() => getSelection().toString())).startsWith("127."));
+  const before = await text(page, "#where-answer");
+  let hold;
+  const held = new Promise((done) => { hold = done; });
+  await page.route(/where\?key=late/, (route) => hold(route));
+  for (const key of ["late", "key8"]) {
+    await page.fill("#where input[name=key]", key);
+    await page.keyboard.press("Enter");
+  }
+  await until(page, "the newer question is answered", (before) => document.querySelector("#where-answer").textContent !== before, before);
+  const newer = await text(page, "#where-answer");
+  await Promise.all([page.waitForResponse(/key=late/), (await held).continue()]);
+  await pause(300);
+  check("a late answer is not shown", await text(page, "#where-answer") === newer);
+}
+
+// Symptom: an open page missed a node that joined, and never knew whether it had the same ring. Cause: the members were told once, and views
+// taken from links. Cure: `hello` comes again, and views are taken from the nodes' reports.
+async function joining(browser) {
+  const adminPort = await freePort();
+  await Promise.all([0, 1, 2].map(kill));
+  await start(0, adminPort, []);
+  const page = await browser.newPage();
+  await page.goto(`http://127.0.0.1:${adminPort}/`);
+  await until(page, "a lone node tells its own sums", () => document.querySelector("#sums dd"));
+  await start(1, 0, ["--join", `${addresses[0]}:${port}`]);
+  await until(page, "a node that joins is shown, with the same ring", () => [...document.querySelectorAll("#members td:last-child")].map((cell) => cell.textContent).join() === "yes,yes");
+  await page.close();
 }
 
 // The grid of partitions: its squares, its sentence and its table say what the node says.
@@ -181,6 +221,8 @@ async function looks(browser, url) {
     await page.goto(url);
     await page.waitForSelector("#verdict .ok");
     await pause(2500);
+    await until(page, `commands from before the page was opened are plotted, ${name}`, () => Number(document.querySelector("#plot-operations text")?.textContent.replace(",", "")) > 1);
+    check(`rows of nodes are low, ${name}`, await page.$$eval("#nodes tr", (rows) => rows.every((row) => row.offsetHeight < 80)));
     check(`nothing sticks out of the window, ${name}`, await page.evaluate(() => document.documentElement.scrollWidth <= document.documentElement.clientWidth));
     await judge(page, name);
     await page.screenshot({ path: path.join(shots, `${name}.png`), fullPage: true });
@@ -209,6 +251,7 @@ try {
   browser = await chromium.launch({ executablePath, args: ["--no-sandbox", "--disable-dev-shm-usage"] });
   await story(browser, url);
   await looks(browser, url);
+  await joining(browser);
 } catch (error) {
   check("the test itself", false, error.stack);
 } finally {

@@ -1,14 +1,19 @@
 // The admin page: one stream of events, and what people ask for. No library.
 //
-//   hello   { node, ring }   once: who this is, who is in the ring, where second copies are; the page comes with it, too
+//   hello   { node, ring }   at first, and when the ring changes: who this is, who is in the ring, where second copies are; the page comes with it, too
 //   figures { .. }           once a second: counters since start, of which this page makes rates
 //   nodes   { nodes }        once a second in a ring: what every node of it tells of itself
 //
+// Plots begin with the hour that the node has kept (/api/v1/history), and go on with the figures.
 // Everything is put into the page as text, never as markup.
 
 const $ = (selector) => document.querySelector(selector);
 const SAMPLES = 300;
 const history = [];
+// Samples of the last hour, and the milliseconds between two of them.
+let hour = [], periodMs = 10000;
+// Questions for the place of a key so far: only the answer to the last one is shown.
+let lookUps = 0;
 let node = null, ring = null, lookedUp = null;
 // What the nodes told, and what they told before.
 let told = [], toldBefore = [];
@@ -16,6 +21,8 @@ let told = [], toldBefore = [];
 const work = new Map();
 
 const number = (value) => Math.round(value).toLocaleString("en");
+// A rate of which a little is not the same as none.
+const rare = (value) => value > 0 && value < 10 ? value.toFixed(1) : number(value);
 const bytes = (value) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
@@ -43,6 +50,16 @@ function drawn(name, attributes = {}, text = "") {
   if (text !== "") made.textContent = text;
   return made;
 }
+// Makes the children of an element equal to these, and touches only those that differ: a selection, and a screen reader, keep their place.
+function update(parent, children) {
+  children.forEach((child, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(child);
+    else if (!old.cloneNode().isEqualNode(child.cloneNode())) old.replaceWith(child);
+    else update(old, [...child.childNodes]);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
 // Rows of a table; a cell is a text, a number's text with `n`, or an element.
 function rows(table, list) {
   const body = table.tBodies[0];
@@ -53,7 +70,8 @@ function rows(table, list) {
     if (index === 0) place.scope = "row";
     return place;
   })));
-  body.replaceChildren(...made);
+  [...table.tHead.rows[0].cells].forEach((head, index) => head.classList.toggle("n", list.some((cells) => cells[index]?.kind === "n")));
+  update(body, made);
 }
 const right = (text) => ({ text, kind: "n" });
 
@@ -110,8 +128,7 @@ function drawRing() {
   }
   drawWaiting(group, list);
   drawKey(group, list);
-  group.append(drawn("text", { x: CENTRE_X, y: CENTRE_Y + 4, "text-anchor": "middle", class: "soft" }, ring.nodes.length === 1 ? "1 node" : `${ring.nodes.length} nodes, ${ring.redundancy} ${ring.redundancy === 1 ? "copy" : "copies"}`));
-  $("#ring > g").replaceWith(group);
+  update($("#ring > g"), [...group.childNodes]);
   $("#ring-text").textContent = list.map((arc) => `${arc.id} ${arc.state}, ${percent(arc.length)} of the keys${arc.hints_pending ? `, ${number(arc.hints_pending)} keys wait for it` : ""}`).join("; ");
 }
 
@@ -124,6 +141,7 @@ function pairs() {
 
 // Arrows to those who lack something, with how much.
 function drawWaiting(group, list) {
+  const labels = [];
   for (const { from, peer } of pairs()) {
     const here = list.find((arc) => arc.id === from), arc = list.find((each) => each.id === peer.id);
     if (!here || !arc || !(peer.hints_pending || peer.dirty_partitions)) continue;
@@ -132,8 +150,12 @@ function drawWaiting(group, list) {
     group.append(drawn("path", { class: "hint", d: `M ${fromX.toFixed(1)} ${fromY.toFixed(1)} Q ${bendX.toFixed(1)} ${bendY.toFixed(1)} ${x.toFixed(1)} ${y.toFixed(1)}` }));
     group.append(drawn("circle", { class: "hint-head", cx: x.toFixed(1), cy: y.toFixed(1), r: 5 }));
     const text = peer.hints_pending ? `${number(peer.hints_pending)} keys` : `${number(peer.dirty_partitions)} partitions`;
-    group.append(drawn("text", { class: "count", x: bendX.toFixed(1), y: (bendY - 6).toFixed(1), "text-anchor": "middle", "data-waiting": arc.id, "data-from": from }, text));
+    const label = { x: bendX, y: bendY - 6, text, from, to: arc.id };
+    while (labels.some((other) => Math.abs(other.x - label.x) < 100 && Math.abs(other.y - label.y) < 15)) label.y += 15;
+    if (label.y < CENTRE_Y + RADIUS) labels.push(label);
   }
+  // Above all arrows. Those that have no room are in the table of handoffs.
+  for (const { x, y, text, from, to } of labels) group.append(drawn("text", { class: "count", x: x.toFixed(1), y: y.toFixed(1), "text-anchor": "middle", "data-waiting": to, "data-from": from }, text));
 }
 
 function drawKey(group, list) {
@@ -148,12 +170,19 @@ function drawKey(group, list) {
   group.append(drawn("circle", { class: "key-dot", cx: x.toFixed(1), cy: y.toFixed(1), r: 6 }));
 }
 
+// By a node's own report where there is one: links tell the view only in a ring of --ringnode, and only once they are needed.
+function sameRing({ id, same_view }) {
+  const view = (id) => told.find((each) => each.id === id)?.report?.view;
+  const same = view(id) ? view(id) === view(ring.me) : same_view;
+  return same === null ? "not known" : same ? "yes" : "no";
+}
+
 function showMembers() {
   rows($("#members"), ring.nodes.map((each) => [
     each.id === ring.me ? `${each.id} (this)` : each.id,
     { text: each.away_s === null ? each.state : `${each.state} since ${seconds(each.away_s)}`, kind: `state-${stateClass(each.state)}` },
     right(percent(each.share)), each.zone || "-", right(each.links_up), right(each.requests_waiting),
-    each.same_view === null ? "not known" : each.same_view ? "yes" : "no",
+    sameRing(each),
   ]));
 }
 
@@ -162,8 +191,10 @@ function showMembers() {
 const PLOTS = [
   { id: "operations", title: "Commands", unit: "per second", show: number, series: [["gets", (now, then, s) => (now.gets - then.gets) / s], ["stores", (now, then, s) => (now.stores - then.stores) / s]] },
   { id: "hits", title: "Hit ratio", unit: "of gets", show: percent, most: 1, series: [["hits", (now, then) => now.gets > then.gets ? (now.hits - then.hits) / (now.gets - then.gets) : null]] },
+  { id: "evictions", title: "Evictions", unit: "per second", show: rare, series: [["items", (now, then, s) => (now.evictions - then.evictions) / s]] },
   { id: "latency", title: "Time of a command", unit: "upper bound, without the network", show: seconds, series: [["half within", (now, then) => quantile(now, then, 0.5)], ["99 % within", (now, then) => quantile(now, then, 0.99)]] },
   { id: "memory", title: "Memory", unit: "of items and index", show: bytes, series: [["leased", (now) => now.segment_bytes + now.index_bytes], ["limit", (now) => now.memory_limit_bytes]] },
+  { id: "clients", title: "Clients", unit: "connections", show: number, series: [["open", (now) => now.connections]] },
 ];
 
 // The bound below which this share of the commands between two moments lie.
@@ -186,10 +217,31 @@ function makePlots() {
   }
 }
 
+// The samples of the chosen time, and its length in seconds. While the node is young, the hour is no longer than its life.
+function plotted() {
+  const chosen = Number($("#span").value), end = (history.at(-1) ?? hour.at(-1))?.unix_ms ?? 0;
+  const span = Math.min(chosen, Math.max(SAMPLES, 60 * Math.ceil((end - (hour[0]?.unix_ms ?? end)) / 60000)));
+  const fine = span > SAMPLES ? history.slice(-2) : history;
+  // Cores write their figures four times a second: a rate between two samples that are closer than a second would be noise.
+  const coarse = hour.filter(({ unix_ms }) => unix_ms < (fine[0]?.unix_ms ?? Infinity) - 1000);
+  return { span, end, samples: [...coarse, ...fine].filter(({ unix_ms }) => end - unix_ms <= 1000 * span) };
+}
+
+async function loadHistory() {
+  try {
+    const { period_s, samples } = await ask("/api/v1/history");
+    [hour, periodMs] = [samples, 1000 * period_s];
+    PLOTS.forEach(showPlot);
+  } catch {
+    // The plots begin now; the stream tells if the node is gone.
+  }
+}
+
 function showPlot(plot) {
   const [caption, svg, details] = plot.figure.children;
-  const values = plot.series.map(([, rate]) => history.slice(1).map((now, index) => {
-    const then = history[index], s = (now.unix_ms - then.unix_ms) / 1000;
+  const { span, end, samples } = plotted(), ages = samples.slice(1).map(({ unix_ms }) => (end - unix_ms) / 1000);
+  const values = plot.series.map(([, rate]) => samples.slice(1).map((now, index) => {
+    const then = samples[index], s = (now.unix_ms - then.unix_ms) / 1000;
     const value = s > 0 ? rate(now, then, s) : null;
     return value === null ? null : Math.max(0, value);
   }));
@@ -198,20 +250,22 @@ function showPlot(plot) {
   const most = plot.most ?? (Math.max(0, ...values.flat().filter((value) => value !== null)) || 1);
   const parts = [drawn("title", {}, `${plot.title}, ${plot.unit}: ${plot.series.map(([name], index) => `${name} ${shown(last[index])}`).join(", ")}`)];
   for (const level of [0, 0.5, 1]) parts.push(drawn("path", { class: "axis", d: `M 0 ${110 - 90 * level} H 300` }));
-  parts.push(drawn("text", { class: "soft", x: 2, y: 16 }, plot.show(most)), drawn("text", { class: "soft", x: 2, y: 119 }, "5 min ago"), drawn("text", { class: "soft", x: 298, y: 119, "text-anchor": "end" }, "now"));
+  parts.push(drawn("text", { class: "soft", x: 2, y: 16 }, plot.show(most)), drawn("text", { class: "soft", x: 2, y: 119 }, `${span / 60} min ago`), drawn("text", { class: "soft", x: 298, y: 119, "text-anchor": "end" }, "now"));
   values.forEach((list, series) => {
     let d = "", pen = "M";
     list.forEach((value, index) => {
       if (value === null) { pen = "M"; return; }
-      d += `${pen} ${(300 - (list.length - 1 - index)).toFixed(0)} ${(110 - 90 * Math.min(1, value / most)).toFixed(1)} `;
+      d += `${pen} ${(300 - 300 * ages[index] / span).toFixed(1)} ${(110 - 90 * Math.min(1, value / most)).toFixed(1)} `;
+      // A value between two gaps is a dot.
+      if (pen === "M") d += "h -1.5 h 1.5 ";
       pen = "L";
     });
     parts.push(drawn("path", { class: `line${series}`, d }));
   });
   svg.replaceChildren(...parts);
   if (details.open) {
-    const ago = [0, 1, 2, 5, 10, 30, 60, 120, 180, 240, 299].filter((back) => back < values[0].length);
-    rows(details.querySelector("table"), ago.map((back) => [back, ...values.map((list) => right(shown(list.at(-1 - back))))]));
+    const places = new Set([0, 1, 2, 5, 10, 30, 60, 120, 180, 240, 600, 1200, 1800, 2700, 3500].map((back) => ages.findLastIndex((age) => Math.round(age) >= back)).filter((place) => place >= 0));
+    rows(details.querySelector("table"), [...places].map((place) => [Math.round(ages[place]), ...values.map((list) => right(shown(list[place])))]));
   }
 }
 
@@ -258,14 +312,33 @@ function showHandoff(now) {
   }));
 }
 
+// The work of one node between two of its reports, and its contents. Nodes of 0.1.0 report no evictions: NaN, in their sums too.
+function workOf(now, then) {
+  const s = then ? (now.unix_ms - then.unix_ms) / 1000 : 0, rate = (part) => s > 0 ? Math.max(0, (now[part] - then[part]) / s) : 0;
+  const used = now.memory_used_bytes ?? now.segment_bytes + now.index_bytes;
+  return { requests: rate("requests"), gets: rate("gets"), hits: rate("hits"), evictions: rate("evictions"), items: now.items, used, limit: now.memory_limit_bytes, connections: now.connections };
+}
+
+const SUMS = ["Commands/s", "Hit ratio", "Evictions/s", "Items", "Memory", "Clients"];
+// The texts below these headings, for some nodes together.
+function sums(works) {
+  const sum = (part) => works.reduce((total, each) => total + each[part], 0);
+  return [number(sum("requests")), sum("gets") > 0 ? percent(sum("hits") / sum("gets")) : "-", Number.isNaN(sum("evictions")) ? "-" : rare(sum("evictions")), number(sum("items")), `${bytes(sum("used"))} of ${bytes(sum("limit"))}`, number(sum("connections"))];
+}
+
+function showSums(title, works) {
+  update($("#sums-title"), [new Text(title)]);
+  update($("#sums"), sums(works).map((text, index) => element("div", {}, element("dt", {}, SUMS[index]), element("dd", {}, text))));
+}
+
 function showNodes() {
-  rows($("#nodes"), told.map(({ id, trouble, report }) => {
-    if (!report) return [id, ...Array(6).fill("-"), { text: trouble ?? "nothing", kind: "state-away wrap" }];
-    const then = toldBefore.find((each) => each.id === id)?.report, s = then ? (report.unix_ms - then.unix_ms) / 1000 : 0;
-    const rate = (part) => s > 0 ? Math.max(0, (report[part] - then[part]) / s) : 0, gets = rate("gets");
-    return [id, right(number(rate("requests"))), right(gets > 0 ? percent(rate("hits") / gets) : "-"), right(number(report.items)), right(`${bytes(report.memory_used_bytes)} of ${bytes(report.memory_limit_bytes)}`),
-      right(number(report.connections)), right(seconds(report.uptime_s)), { text: report.verdict.text, kind: report.verdict.level === "bad" ? "state-away wrap" : "wrap" }];
+  const works = told.map(({ id, report }) => report && workOf(report, toldBefore.find((each) => each.id === id)?.report));
+  rows($("#nodes"), told.map(({ id, trouble, report }, index) => {
+    if (!report) return [id, ...Array(SUMS.length + 1).fill(right("-")), { text: trouble ?? "nothing", kind: "state-away wrap" }];
+    return [id, ...sums([works[index]]).map(right), right(seconds(report.uptime_s)), { text: report.verdict.text, kind: report.verdict.level === "bad" ? "state-away wrap" : "wrap" }];
   }));
+  const known = works.filter((each) => each);
+  showSums(`${known.length === told.length ? "The whole ring" : `${known.length} of ${told.length} nodes`}${ring.redundancy > 1 ? "; every copy counts as an item" : ""}`, known);
 }
 
 async function ask(path, options) {
@@ -316,13 +389,15 @@ function lookUp(event) {
 }
 
 async function showWhere(key) {
-  const place = $("#where-answer");
+  const place = $("#where-answer"), turn = lookUps += 1;
   try {
-    lookedUp = await ask(`/api/v1/where?key=${encodeURIComponent(key)}`);
-    lookedUp.key = key;
+    const answer = await ask(`/api/v1/where?key=${encodeURIComponent(key)}`);
+    if (turn !== lookUps) return;
+    lookedUp = { ...answer, key };
     const owners = lookedUp.owners.map(({ id, state }) => `${id} (${state})`).join(", ");
     place.textContent = `Owned by ${owners}; ${lookedUp.served_by === null ? "nobody" : lookedUp.served_by} answers for it now${lookedUp.partition === undefined ? "" : `; partition ${lookedUp.partition}, bucket ${number(lookedUp.bucket)}`}.`;
   } catch (error) {
+    if (turn !== lookUps) return;
     lookedUp = null;
     place.textContent = error.message;
   }
@@ -404,26 +479,34 @@ setInterval(() => {
 
 // -- the stream
 
+function showAbout({ uptime_s, resident_bytes, memory_limit_bytes }) {
+  $("#about").textContent = `Version ${node.version}, speaks as memcached ${node.memcached_version}; ${node.cores} ${node.cores === 1 ? "core" : "cores"} (${node.io}), ${bytes(memory_limit_bytes)}; up for ${seconds(uptime_s)}; process ${node.pid}, resident ${bytes(resident_bytes)}`;
+}
+
 function showHello(text) {
   ({ node, ring } = JSON.parse(text));
-  history.length = 0;
   document.title = `pbcache ${node.id}`;
   $("#who").textContent = node.id;
-  $("#about").textContent = `Version ${node.version}, speaks as memcached ${node.memcached_version}; ${node.cores} ${node.cores === 1 ? "core" : "cores"} (${node.io}), ${bytes(node.memory.limit_bytes)}; up for ${seconds(node.uptime_s)}; process ${node.pid}, resident ${bytes(node.memory.resident_bytes)}`;
+  showAbout({ uptime_s: node.uptime_s, resident_bytes: node.memory.resident_bytes, memory_limit_bytes: node.memory.limit_bytes });
+  $("#ring-size").textContent = ring.nodes.length === 1 ? "of 1 node" : `of ${ring.nodes.length} nodes, ${ring.redundancy} ${ring.redundancy === 1 ? "copy" : "copies"}`;
   $("#key-note").textContent = node.keys_shown ? "" : "Keys and values are shown with the node's token only.";
   const knobs = node.tuning.filter((knob) => knob.state !== "not applicable");
   rows($("#tuning"), knobs.map((knob) => [knob.name, { text: knob.state, kind: `state-${knob.state}` }, { text: knob.found, kind: "wrap" }, { text: knob.wanted, kind: "wrap" }]));
   const others = ring.nodes.filter((each) => each.id !== ring.me).map((each) => element("option", {}, each.id));
-  $("#partitions select").replaceChildren(...others);
+  update($("#partitions select"), others);
   $("#partitions").hidden = $("#nodes-section").hidden = others.length === 0;
   showVerdict(node.verdicts);
   performance.mark("usable");
   drawRing();
   showMembers();
+  if (lookedUp) showWhere(lookedUp.key);
 }
 
 function handleNodes(event) {
-  [toldBefore, told] = [told, JSON.parse(event.data).nodes];
+  const { nodes } = JSON.parse(event.data);
+  // The node keeps reports for a second, so the same ones may come twice, with no rate between them.
+  if (nodes[0].report.unix_ms === told[0]?.report.unix_ms) return;
+  [toldBefore, told] = [told, nodes];
   showNodes();
 }
 
@@ -431,6 +514,9 @@ function handleFigures(event) {
   const now = JSON.parse(event.data), then = history.at(-1);
   history.push(now);
   if (history.length > SAMPLES) history.shift();
+  if (now.unix_ms - (hour.at(-1)?.unix_ms ?? 0) >= periodMs) hour = [...hour.slice(-3600000 / periodMs), now];
+  showAbout(now);
+  if (told.length === 0) showSums("This node", [workOf(now, then)]);
   const states = () => ring.nodes.map((each) => each.state).join();
   const before = states();
   for (const peer of now.peers) Object.assign(ring.nodes.find((each) => each.id === peer.id) || {}, peer);
@@ -446,6 +532,11 @@ function handleFigures(event) {
 
 function listen() {
   const stream = new EventSource("/api/v1/events");
+  stream.addEventListener("open", () => {
+    // The node may have been started again, with counters from 0.
+    history.length = hour.length = told.length = 0;
+    loadHistory();
+  });
   stream.addEventListener("hello", ({ data }) => showHello(data));
   stream.addEventListener("figures", handleFigures);
   stream.addEventListener("nodes", handleNodes);
@@ -458,6 +549,7 @@ function listen() {
 showHello($("#first").textContent);
 listen();
 makePlots();
+$("#span").addEventListener("change", () => PLOTS.forEach(showPlot));
 $("#where").addEventListener("submit", lookUp);
 $("#key").addEventListener("submit", inspect);
 $("#partitions").addEventListener("submit", (event) => { event.preventDefault(); showPartitions(); });
