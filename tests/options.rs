@@ -136,7 +136,7 @@ fn options_of_the_node_are_read() {
 #[test]
 fn memory_is_given_in_mb_or_with_a_unit() {
     for (text, mb) in
-        [("64", 64), ("64m", 64), ("64M", 64), ("1g", 1024), ("2G", 2048), ("8192k", 8), ("9000k", 8), ("16384g", 1 << 24)]
+        [("64", 64), ("64m", 64), ("64M", 64), ("1g", 1024), ("2G", 2048), ("8192k", 8), ("9000k", 8), ("256g", 1 << 18)]
     {
         means(&format!("-t 2 --memory_size {text}"), |options| (options.cores, options.memory_mb) = (2, mb));
     }
@@ -571,6 +571,14 @@ fn units_are_read_in_their_usual_spellings() {
         means(&format!("--memory_size {text}"), |options| options.memory_mb = 1024);
     }
     means("--max_item_size 512KiB", |options| options.item_bytes_max = 512 << 10);
+}
+
+/// Symptom: half of `--memory_size 512g` stayed unused without a word. Cause: the index reaches 256 GiB of segments. Cure: the start says so.
+#[test]
+fn memory_beyond_the_reach_of_the_index_is_a_remark() {
+    for text in ["262145", "16384g"] {
+        assert!(parse(&format!("-m {text}")).unwrap().remarks[0].starts_with("--memory_size above 256g serves only"));
+    }
 }
 
 /// Symptom: `--memory_size 1 GB` was told that GB is no option, and a typing error got no hint. Cause: the sentence knew one word only.

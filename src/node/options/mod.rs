@@ -15,6 +15,7 @@ use clap::ArgMatches;
 use ipnet::IpNet;
 
 use self::table::{Extended, ROWS, Takes};
+use crate::arena::SEGMENTS_BYTES_MAX;
 use crate::call::databases::Properties;
 use crate::cluster::Ack;
 use crate::limits;
@@ -231,7 +232,14 @@ impl Options {
         }
     }
 
-    fn check_memory(&self) -> Result<(), Refusal> {
+    fn check_memory(&mut self) -> Result<(), Refusal> {
+        if self.memory_mb << 20 > SEGMENTS_BYTES_MAX as u64 {
+            self.remarks.push(format!(
+                "--memory_size above {}g serves only values longer than 64 KiB and long collections; for shorter ones run several nodes on \
+                 this machine",
+                SEGMENTS_BYTES_MAX >> 30
+            ));
+        }
         if self.item_bytes_max as u64 > (self.memory_mb << 20) / 2 {
             return refuse(format!(
                 "option --max_item_size is {} bytes, more than half of --memory_size ({} MB); give a smaller one or more memory.",
