@@ -603,6 +603,13 @@ impl BroadcastHandler<Life> for Records {
 
     fn receive_item(&mut self, data: &[u8], sender: Option<&Life>) -> Result<Option<Key>, Garbled> {
         let mut heard = lock(&self.heard);
+        if self.known.len() >= MEMBER_RECORDS_MAX {
+            // As the table does: the oldest departure makes room.
+            let departed = self.known.values().filter(|record| record.state.is_terminal());
+            if let Some(oldest) = departed.min_by_key(|record| record.written).map(|record| record.id.clone()) {
+                self.known.remove(&oldest);
+            }
+        }
         let is_full = self.known.len() >= MEMBER_RECORDS_MAX;
         let checked = codec::decode_record(data, heard.unix_ms).and_then(|record| match self.known.contains_key(&record.id) {
             false if is_full => Err(Refusal::TooMany),

@@ -1,4 +1,4 @@
-//! The member table: a record for each node that was ever in the ring, and one for the ring.
+//! The member table: a record for each member, for the last nodes that have gone, and one for the ring.
 //!
 //! ```text
 //!   joining --> normal <--> leaving --> left          removed: from any, written by others          new join: epoch + 1, joining
@@ -13,6 +13,9 @@
 //! however often records come, the table is the same.
 //!
 //! A node writes its own record. Others write it only where it is away: `removed`, or what an operator forces.
+//!
+//! Terminal records are tombstones. A merge keeps the newest `DEPARTED_KEPT` of owners, as many of front nodes, and all of the last hour. The rule
+//! needs no agreement and no new bytes: a node of release 0.1.0 sends older ones back, and they are dropped again.
 //!
 //! Lives here: records, the merge, what is impossible. Not here: bytes (`codec`), what follows from a table (`changes`).
 //! After the state-based CRDTs of Shapiro et al. (INRIA RR-7506, 2011).
@@ -260,7 +263,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Every node that was ever in the ring. Equal digests mean equal tables.
+/// The members, and the last nodes that have gone. Equal digests mean equal tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     ring: RingRecord,
@@ -285,8 +288,7 @@ impl Table {
 
     /// What it has of one node.
     pub fn get(&self, id: &str) -> Option<&Record> {
-        // The map is small and its keys share their text: a key for the search costs more than to go through.
-        self.records.values().find(|record| record.id.as_str() == id)
+        self.records.get(&NodeId::new(id).ok()?)
     }
 
     /// Takes a record over if it beats what is here. Whether it did.
@@ -339,15 +341,48 @@ impl Table {
         check_same("cluster", &ours.name, &theirs.name)?;
         check_same("number of buckets", &ours.buckets, &theirs.buckets)?;
         other.check(now_ms)?;
-        let fresh = other.records.keys().filter(|id| !self.records.contains_key(*id)).count();
-        if self.records.len() + fresh > MEMBER_RECORDS_MAX {
+        Ok(self.merge_all(other.records(), now_ms)? | self.ring.merge(&other.ring))
+    }
+
+    /// As `merge`, for one record.
+    pub(crate) fn merge_record(&mut self, record: Record, now_ms: u64) -> Result<bool, Refusal> {
+        record.check(now_ms)?;
+        self.merge_all([&record].into_iter(), now_ms)
+    }
+
+    /// Takes checked records over, all or none, and forgets the oldest departures. Whether the table is another one.
+    fn merge_all<'r>(&mut self, records: impl Iterator<Item = &'r Record>, now_ms: u64) -> Result<bool, Refusal> {
+        let (mut next, horizon) = (self.clone(), self.horizon(|record| !record.is_front, now_ms));
+        for record in records {
+            match self.records.get(&record.id) {
+                Some(here) if !record.beats(here) => {}
+                // An owner of that time would be known here if it had not gone: an old file must not bring it back.
+                None if !record.is_front && !record.state.is_terminal() && record.asked < horizon => {
+                    return Err(Refusal::Impossible { id: record.id.to_string(), what: FORGOTTEN });
+                }
+                _ => _ = next.records.insert(record.id.clone(), record.clone()),
+            }
+        }
+        for is_front in [false, true] {
+            let horizon = next.horizon(|record| record.is_front == is_front, now_ms);
+            next.records
+                .retain(|_, record| record.is_front != is_front || !record.state.is_terminal() || record.written >= horizon);
+        }
+        if next.records.len() > MEMBER_RECORDS_MAX {
             return Err(Refusal::TooMany);
         }
-        let mut changed = self.ring.merge(theirs);
-        for record in other.records() {
-            changed |= self.put(record.clone(), now_ms)?;
-        }
+        let changed = next != *self;
+        *self = next;
         Ok(changed)
+    }
+
+    /// The stamp before which departures of one kind of nodes are forgotten; 0 while there are few.
+    fn horizon(&self, is_of_kind: impl Fn(&Record) -> bool, now_ms: u64) -> Written {
+        let departed = self.records().filter(|record| record.state.is_terminal() && is_of_kind(record));
+        let mut stamps: Vec<Written> = departed.map(|record| record.written).collect();
+        stamps.sort_unstable();
+        let oldest_kept = stamps.iter().rev().nth(DEPARTED_KEPT - 1).copied().unwrap_or_default();
+        oldest_kept.min(Written::at(now_ms.saturating_sub(DEPARTED_KEPT_MS_MIN)))
     }
 
     /// Whether every part of it is possible.
@@ -385,6 +420,11 @@ pub(super) fn check_same<T: PartialEq + fmt::Display>(what: &'static str, ours: 
     Err(Refusal::Different { what, ours: ours.to_string(), theirs: theirs.to_string() })
 }
 
+/// Departures of owners that a table keeps, and as many of front nodes: half of the table stays free for members.
+const DEPARTED_KEPT: usize = MEMBER_RECORDS_MAX / 4;
+/// How long any departure is kept, in milliseconds: far longer than it takes to reach every member that is there.
+const DEPARTED_KEPT_MS_MIN: u64 = 3_600_000;
+const FORGOTTEN: &str = "a membership that ended long ago; start the node that tells of it with --join and an empty --data_dir";
 /// A node that joins every second for thirty years has not come so far.
 const EPOCH_MAX: u32 = 1 << 30;
 /// Greatest pace, as of `--handoff_rate`.
