@@ -1,11 +1,10 @@
 //! The program: options, a node, a signal, an exit code.
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::process::ExitCode;
 
-use pbcache::node::log_lines::{self, LogLines};
 use pbcache::node::options::{Options, Refusal};
-use pbcache::node::{self, Node, StartError, log_level, operator, preflight, process, signals, top};
+use pbcache::node::{self, Node, StartError, log_level, log_lines, operator, preflight, process, signals, top};
 use sd_notify::NotifyState;
 
 fn main() -> ExitCode {
@@ -41,20 +40,14 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(StartError(sentence)) => {
             eprintln!("pbcache: {sentence}");
-            ExitCode::from(node::NOT_STARTED)
+            // A stop that was asked for during the start is no failure.
+            if signals::is_pending() { ExitCode::SUCCESS } else { ExitCode::from(node::NOT_STARTED) }
         }
     }
 }
 
 fn serve(options: Options) -> Result<(), StartError> {
-    let mut logger = env_logger::Builder::new();
-    logger.filter_level(log_level(options.verbosity.into()));
-    if options.verbosity == 0 {
-        // Its warnings are about what this program checks and says itself.
-        logger.filter_module("glommio", log::LevelFilter::Error);
-    }
-    let style = if std::io::stderr().is_terminal() { env_logger::WriteStyle::Always } else { env_logger::WriteStyle::Never };
-    logger.write_style(style).parse_default_env().target(env_logger::Target::Pipe(Box::new(LogLines))).init();
+    log_lines::install(log_level(options.verbosity.into()));
     let parent = process::prepare(&options)?;
     signals::block();
     log_lines::start();
@@ -67,7 +60,11 @@ fn serve(options: Options) -> Result<(), StartError> {
     say(&format!("{}\n", node.listening));
     node.tuning_hint.iter().for_each(|hint| log::warn!("{hint}"));
     parent.release(&kept);
-    node.when_ready(|| tell_supervisor(NotifyState::ExtendTimeoutUsec(STILL_USEC)), || tell_supervisor(NotifyState::Ready));
+    // The nodes of an explicit list do not look for each other unless somebody wants to know.
+    let is_listed = !kept.ringnodes.is_empty() && kept.joins.is_empty();
+    if !is_listed || std::env::var_os("NOTIFY_SOCKET").is_some() {
+        node.when_ready(|| ask_for_time(STILL_S), || tell_supervisor(NotifyState::Ready));
+    }
     signals::wait();
     if let Some(seeds) = node.removed_by() {
         node.stop();
@@ -77,6 +74,7 @@ fn serve(options: Options) -> Result<(), StartError> {
     }
     log::info!("draining");
     tell_supervisor(NotifyState::Stopping);
+    ask_for_time(u64::from(kept.drain_delay_s) + STOP_S);
     if kept.drain_delay_s > 0 {
         node.leave();
         signals::wait_at_most(kept.drain_delay_s);
@@ -86,8 +84,15 @@ fn serve(options: Options) -> Result<(), StartError> {
     Ok(())
 }
 
-/// How much longer than before a supervisor is to wait for a node that gets what it is to own, in microseconds: it is told so every 10 s.
-const STILL_USEC: u32 = 60_000_000;
+/// How much longer than before a supervisor is to wait for a node that gets what it is to own, in seconds: it is told so every 10 s.
+const STILL_S: u64 = 60;
+/// Longest stop behind `--drain_delay`, in seconds: 10 to hand out, 5 for requests of other nodes, 5 for those of clients, and 10 to spare.
+const STOP_S: u64 = 30;
+
+/// Asks systemd to wait so many seconds from now. The library's own state for that ends at 71 minutes.
+fn ask_for_time(seconds: u64) {
+    tell_supervisor(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", seconds * 1_000_000)));
+}
 
 /// Tells systemd, where it started this process and waits for it. Where it did not, nothing happens.
 fn tell_supervisor(state: NotifyState<'_>) {

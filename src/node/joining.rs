@@ -19,6 +19,7 @@ use super::StartError;
 use super::exchange::{Answer, Caller, NO_NODE};
 use super::members;
 use super::options::{self, Options};
+use super::signals;
 use crate::cluster::view::Entry;
 use crate::key;
 use crate::membership::codec;
@@ -89,6 +90,10 @@ pub fn begin(
     };
     check_ring(options, &table)?;
     check_double(me, address, &table, caller)?;
+    if !founds {
+        // The last moment at which the ring has not heard of this node.
+        check_signals()?;
+    }
     if !founds && options.redundancy != 1 && options.redundancy != table.ring().redundancy {
         log::warn!("--redundancy is {}, the ring's is {}: that counts", options.redundancy, table.ring().redundancy);
     }
@@ -107,7 +112,7 @@ pub fn begin(
         }
         record = Record { state: State::Normal, is_moving: false, weight: record.weight_next, ..record };
     }
-    table.put(record, now_ms).map_err(|refusal| StartError(format!("this node fits into no ring: {refusal}.")))?;
+    table.merge_record(record, now_ms).map_err(|refusal| StartError(format!("this node fits into no ring: {refusal}.")))?;
     if let Some(folder) = &options.data_dir {
         // Before anybody hears of it: what it is told from here on must not be forgotten.
         members::save(folder, me, &table).map_err(|error| {
@@ -170,7 +175,9 @@ enum Unasked {
 fn ask_seeds(seeds: &[String], options: &Options, own: &str, caller: &Caller) -> Result<Table, StartError> {
     let (mut said, mut strange): (Option<Instant>, u32) = (None, 0);
     loop {
-        let trouble = match ask_once(seeds, options, own, caller) {
+        let asked = ask_once(seeds, options, own, caller);
+        check_signals()?;
+        let trouble = match asked {
             Ok(table) => return Ok(table),
             Err(Unasked::Refused(sentence)) => return Err(StartError(sentence)),
             Err(Unasked::Nobody) => {
@@ -194,10 +201,19 @@ fn ask_seeds(seeds: &[String], options: &Options, own: &str, caller: &Caller) ->
     }
 }
 
+/// Signals are blocked during the start, and nobody waits for them yet.
+fn check_signals() -> Result<(), StartError> {
+    if signals::is_pending() {
+        Err(StartError("a signal has ended this node before it joined its ring.".into()))
+    } else {
+        Ok(())
+    }
+}
+
 /// Asks each seed once. What is worth waiting for counts before what is not.
 fn ask_once(seeds: &[String], options: &Options, own: &str, caller: &Caller) -> Result<Table, Unasked> {
     let mut worst = Unasked::Nobody;
-    for seed in seeds.iter().filter(|seed| *seed != own && !is_own(seed, options)) {
+    for seed in seeds.iter().take_while(|_| !signals::is_pending()).filter(|seed| *seed != own && !is_own(seed, options)) {
         let unasked = match caller.ask(seed, MemberVerb::Compare, b"") {
             Ok(Answer::Table(bytes)) => match codec::decode(&bytes, unix_ms()) {
                 Ok(table) => return Ok(table),

@@ -6,15 +6,17 @@
 //!
 //! Whoever writes a line never waits for who reads it: a pager that stands still, or a disk in the middle of a sync, would stop a core.
 //!
-//! Lives here: the queue and its thread. Not here: what is worth a line (`log::warn!` where it happens), which levels are shown (`main`).
+//! Lives here: the logger, the queue and its thread. Not here: what is worth a line (`log::warn!` where it happens).
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use env_logger::{Builder, Target, WriteStyle};
+use log::{LevelFilter, Log, Metadata, Record};
 
 /// Lines that wait at most; those beyond are counted and not shown.
 const LINES_MAX: usize = 1024;
@@ -47,6 +49,50 @@ impl Write for LogLines {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Filters as at the start, unless `verbosity` has raised `log::max_level` above that: the filter of an `env_logger` cannot change.
+struct Logger {
+    of_start: env_logger::Logger,
+    unfiltered: env_logger::Logger,
+}
+
+impl Logger {
+    fn current(&self) -> &env_logger::Logger {
+        if log::max_level() > self.of_start.filter() { &self.unfiltered } else { &self.of_start }
+    }
+}
+
+impl Log for Logger {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        self.current().enabled(metadata)
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        self.current().log(record);
+    }
+
+    fn flush(&self) {}
+}
+
+/// Sets the logger of the process, with this level or that of `RUST_LOG`. Does nothing where there is one already.
+pub fn install(level: LevelFilter) {
+    let style = if io::stderr().is_terminal() { WriteStyle::Always } else { WriteStyle::Never };
+    let builder = |level| {
+        let mut builder = Builder::new();
+        builder.filter_level(level).write_style(style).target(Target::Pipe(Box::new(LogLines)));
+        builder
+    };
+    let mut of_start = builder(level);
+    if level <= LevelFilter::Warn {
+        // Its warnings are about what this program checks and says itself.
+        of_start.filter_module("glommio", LevelFilter::Error);
+    }
+    let logger = Logger { of_start: of_start.parse_default_env().build(), unfiltered: builder(LevelFilter::Trace).build() };
+    let level = logger.of_start.filter();
+    if log::set_boxed_logger(Box::new(logger)).is_ok() {
+        log::set_max_level(level);
     }
 }
 

@@ -4,12 +4,34 @@
 //! Unsafe lives here: foreign calls on a signal set on the stack.
 
 use std::mem::MaybeUninit;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The program has called `block`: a signal wakes it, and does not kill it.
+static BLOCKED: AtomicBool = AtomicBool::new(false);
 
 /// Blocks the signals that `wait` takes, in this thread and in those it starts later. Call before any thread is started.
 pub fn block() {
     let set = set();
     // SAFETY: the set is initialised; the old mask is not asked for.
     unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut()) };
+    BLOCKED.store(true, Ordering::Release);
+}
+
+/// Whether the program has called `block`.
+pub(super) fn are_blocked() -> bool {
+    BLOCKED.load(Ordering::Acquire)
+}
+
+/// Whether a signal has come that `wait` would return for. It stays pending.
+pub fn is_pending() -> bool {
+    let mut pending = set();
+    // SAFETY: the set is initialised, and lives across the calls.
+    unsafe {
+        libc::sigpending(&raw mut pending) == 0
+            && [libc::SIGTERM, libc::SIGINT, libc::SIGUSR1]
+                .iter()
+                .any(|&signal| libc::sigismember(&raw const pending, signal) == 1)
+    }
 }
 
 /// Waits for a signal that ends the node: SIGTERM, SIGINT, or SIGUSR1 (memcached's graceful stop). SIGHUP is taken and has no
