@@ -11,34 +11,41 @@
 //!
 //! One actor, one event at a time. Whom it asks, it asks on threads of their own, one for each node.
 //!
-//! Lives here: the actor, the file of the table. Not here: the rules (`membership`), how a question travels (`exchange`), datagrams
+//! Lives here: the actor. Not here: the file (`folder`), the rules (`membership`), how a question travels (`exchange`), datagrams
 //! (`gossip`), orders of an operator (`orders`).
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Write;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::path::{Path, PathBuf};
+mod folder;
+mod fronts;
+mod places;
+mod published;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, never, select};
 use serde::{Deserialize, Serialize};
 
-use super::StartError;
+pub use self::folder::{FILE_NAME, read_file, save};
+use self::fronts::Fronts;
+use self::places::{Places, Resolved};
+pub use self::published::{OnStatus, Published};
+use super::Ending;
 use super::control::Cores;
 use super::exchange::{Answer, BUSY, Caller};
 use super::gossip::{self, Handle, Notice};
 use super::orders::{self, Need, Words};
-use super::signals;
-use super::status::{self, Status};
+use super::preflight;
+use super::settling::{Scope, Standing};
+use super::status;
 use super::survey::{self, Blocker, Last, NodeFigures, Survey};
 use crate::arena::Arena;
 use crate::cluster::view::{Entry, Plan, View};
 use crate::cluster::{Cluster, ClusterOptions};
 use crate::engine::Replication;
 use crate::membership::driver::{self, Absence, Block, Reports};
-use crate::membership::file::{self, Saved};
 use crate::membership::gossip::{Contact, Life, Reach, tag_of};
 use crate::membership::table::{Record, State, Table};
 use crate::membership::{
@@ -75,20 +82,7 @@ const ORDER_WAIT: Duration = Duration::from_secs(30);
 /// Nodes that one that begins anew is given to join.
 const SEEDS_MAX: usize = 8;
 /// Questions that may wait for figures of other nodes at once.
-const SURVEYS_MAX: usize = 16;
-/// The file in `--data_dir`.
-pub const FILE_NAME: &str = "members";
-
-/// What of the ring counts now, for whoever answers questions about it.
-#[derive(Default)]
-pub struct Published {
-    view: Mutex<Option<Arc<View>>>,
-    gossip: Mutex<Option<Arc<Handle>>>,
-    /// The way to the actor, where the ring has a table.
-    questions: Mutex<Option<Sender<Asker>>>,
-    /// Who is in the ring that has removed this node, if one has.
-    removed_by: Mutex<Option<Vec<String>>>,
-}
+pub(super) const SURVEYS_MAX: usize = 16;
 
 /// Where something new in the table comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,52 +91,6 @@ pub(super) enum Source {
     Here,
     /// It was heard: who has written it tells the others. If each did that with all that it hears, it would be told by the square of the nodes.
     Elsewhere,
-}
-
-/// Told the status when it is known; `None` if it cannot be told now.
-pub type OnStatus = Box<dyn FnOnce(Option<&Status>) + Send>;
-
-impl Published {
-    /// Before anything has changed.
-    pub fn new(view: Option<Arc<View>>) -> Self {
-        Self { view: Mutex::new(view), ..Self::default() }
-    }
-
-    /// Has the status told, later. Gives it back where the ring is an explicit list, or none.
-    ///
-    /// # Errors
-    /// There is no table.
-    pub fn ask_status(&self, tell: OnStatus) -> Result<(), OnStatus> {
-        let questions = self.questions.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(questions) = &*questions else { return Err(tell) };
-        match questions.send(Asker::Client(tell)) {
-            Err(crossbeam_channel::SendError(Asker::Client(tell))) => Err(tell),
-            _ => Ok(()),
-        }
-    }
-
-    /// The view; `None` on a lone node.
-    pub fn view(&self) -> Option<Arc<View>> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Gossip, where there is any.
-    pub fn gossip(&self) -> Option<Arc<Handle>> {
-        self.gossip.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Where the nodes are that have removed this one, if they have: it ends, to begin anew and join them.
-    pub fn removed_by(&self) -> Option<Vec<String>> {
-        self.removed_by.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn set(&self, view: &Arc<View>) {
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = Some(view.clone());
-    }
-
-    fn set_gossip(&self, gossip: Arc<Handle>) {
-        *self.gossip.lock().unwrap_or_else(PoisonError::into_inner) = Some(gossip);
-    }
 }
 
 /// What the actor is started with.
@@ -189,6 +137,7 @@ enum Asker {
 struct Surveyed {
     asker: Asker,
     survey: Survey,
+    standing: Standing,
 }
 
 /// A line of the log of changes.
@@ -214,6 +163,10 @@ pub struct Members {
     compared_at: Monotonic,
     /// Gossip, once this node is not alone.
     gossip: Option<Arc<Handle>>,
+    /// Gossip is to begin as soon as the own name is resolved.
+    wants_gossip: bool,
+    places: Places,
+    fronts: Fronts,
     gone_looked_at: Monotonic,
     /// Since when nodes cannot be reached over any link of any core.
     away_since: BTreeMap<NodeId, Monotonic>,
@@ -241,11 +194,14 @@ impl Members {
             begin,
             cores,
             published,
+            wants_gossip: view.is_some(),
             view,
             asking: BTreeMap::new(),
             answers: crossbeam_channel::unbounded(),
             compared_at: Monotonic::LONG_AGO,
             gossip: None,
+            places: Places::default(),
+            fronts: Fronts::default(),
             gone_looked_at: Monotonic::LONG_AGO,
             away_since: BTreeMap::new(),
             head_absence: Absence::default(),
@@ -265,17 +221,19 @@ impl Members {
         self.tell_all();
         self.compare_with_seeds();
         if self.view.is_some() {
-            self.begin_gossip();
+            self.renew_places();
         }
         loop {
             let notices = self.gossip.as_ref().map_or_else(never, |gossip| gossip.notices.clone());
             let (answers, surveyed, questions) = (self.answers.1.clone(), self.surveyed.1.clone(), self.questions.clone());
+            let resolved = self.places.answers.clone();
             select! {
                 recv(requests) -> request => match request {
                     Ok(request) => self.answer(request),
                     Err(_) => return,
                 },
-                recv(questions) -> asker => asker.into_iter().for_each(|asker| self.survey(asker, true)),
+                recv(questions) -> asker => asker.into_iter().for_each(|asker| self.survey(asker, Need::Survey)),
+                recv(resolved) -> name => name.into_iter().for_each(|name| self.resolved(name)),
                 recv(surveyed) -> surveyed => surveyed.into_iter().for_each(|surveyed| self.surveyed(surveyed)),
                 recv(notices) -> notice => match notice {
                     Ok(notice) => self.noticed(notice),
@@ -297,8 +255,9 @@ impl Members {
     /// This node is not alone: it gossips from now on.
     fn begin_gossip(&mut self) {
         let Some(own) = self.begin.table.get(self.begin.me.as_str()) else { return };
-        let place = own.address.to_socket_addrs().ok().and_then(|mut places| places.next()).unwrap_or(self.begin.bind);
-        let place = SocketAddr::new(place.ip().to_canonical(), place.port());
+        let Some(places) = self.places.of(&own.address) else { return };
+        let place = places.first().copied().unwrap_or(self.begin.bind);
+        self.wants_gossip = false;
         let begin = gossip::Begin {
             own: Life { tag: tag_of(&own.id), incarnation: own.incarnation, place },
             bind: self.begin.bind,
@@ -312,7 +271,6 @@ impl Members {
                 self.published.set_gossip(gossip.clone());
                 self.begin.table.records().for_each(|record| gossip.tell(record));
                 self.gossip = Some(gossip);
-                self.tell_gossip();
             }
             Err(error) => log::error!(
                 "gossip cannot use UDP on {}: {error}; links go on, and nobody is removed by this node itself",
@@ -326,15 +284,39 @@ impl Members {
         self.gossip.as_ref().map_or(Reach::Unknown, |gossip| gossip.reach(id))
     }
 
+    /// Has the names of all members resolved anew, and goes on with the addresses that are known.
+    fn renew_places(&mut self) {
+        let members = self.begin.table.records().filter(|record| !record.state.is_terminal());
+        let names: BTreeSet<&str> = members.map(|record| record.address.as_str()).collect();
+        self.places.renew(&names);
+        self.troubles.retain(|address, _| names.contains(address.as_str()) || self.begin.seeds.contains(address));
+        names.iter().for_each(|name| self.admit(name));
+        // A node that was removed stays admitted: it must be able to hear of that, and to join again.
+        let recorded: BTreeSet<&str> = self.begin.table.records().map(|record| record.address.as_str()).collect();
+        self.begin.setup.known.retain(|name| recorded.contains(name));
+        self.tell_gossip();
+    }
+
+    /// The name server has answered.
+    fn resolved(&mut self, (name, places): Resolved) {
+        self.places.handle_answer((name.clone(), places));
+        self.admit(&name);
+        self.tell_gossip();
+    }
+
+    /// Without a secret, callers from the addresses of this name are believed.
+    fn admit(&self, name: &str) {
+        self.begin.setup.known.resolved(name, self.places.of(name).into_iter().flatten().map(SocketAddr::ip));
+    }
+
     /// Gossip hears of the table.
-    fn tell_gossip(&self) {
+    fn tell_gossip(&mut self) {
+        if self.wants_gossip {
+            self.begin_gossip();
+        }
         let Some(gossip) = &self.gossip else { return };
-        let contact = |record: &Record| {
-            let place = record.address.to_socket_addrs().ok()?.next()?;
-            let place = SocketAddr::new(place.ip().to_canonical(), place.port());
-            self.begin.setup.known.add(place.ip());
-            Some(Contact { tag: tag_of(&record.id), place })
-        };
+        let contact =
+            |record: &Record| Some(Contact { tag: tag_of(&record.id), place: *self.places.of(&record.address)?.first()? });
         gossip.table(self.others().filter_map(contact).collect(), self.begin.table.digest());
     }
 
@@ -366,6 +348,7 @@ impl Members {
 
     /// Answers what another node, or an operator, asks.
     fn answer(&mut self, request: MembersRequest) {
+        self.fronts.handle_call(&request.caller);
         let (code, bytes) = match MemberVerb::of(request.verb) {
             Some(MemberVerb::Compare) if request.value.is_empty() => (ToldCode::Table, codec::encode(&self.begin.table)),
             Some(MemberVerb::Compare) => match self.merge(&request.value) {
@@ -387,16 +370,15 @@ impl Members {
     fn hear(&mut self, request: MembersRequest) {
         let words = Words::parse(&String::from_utf8_lossy(&request.value));
         match words.need(self) {
-            Ok(Need::Nothing) => self.obey(&request, &words, &Survey::default()),
-            Ok(Need::Calm) => self.survey(Asker::Node(Box::new(request), words), false),
-            Ok(Need::Survey) => self.survey(Asker::Node(Box::new(request), words), true),
+            Ok(Need::Nothing) => self.obey(&request, &words, &Survey::default(), Standing::default()),
             Ok(Need::Elsewhere(address, words)) => self.pass_on(request, address, words),
+            Ok(need) => self.survey(Asker::Node(Box::new(request), words), need),
             Err(why) => reply(&self.cores, &request, ToldCode::Refused, why.into_bytes()),
         }
     }
 
-    fn obey(&mut self, request: &MembersRequest, words: &Words, survey: &Survey) {
-        let (code, text) = match orders::obey(self, words, survey) {
+    fn obey(&mut self, request: &MembersRequest, words: &Words, survey: &Survey, standing: Standing) {
+        let (code, text) = match orders::obey(self, words, survey, standing) {
             Ok(text) => (ToldCode::Text, text),
             Err(why) => (ToldCode::Refused, why),
         };
@@ -421,24 +403,31 @@ impl Members {
     }
 
     /// Finds out what this node lacks, and what the others tell, on a thread.
-    fn survey(&mut self, asker: Asker, of_all: bool) {
+    fn survey(&mut self, asker: Asker, need: Need) {
         if self.surveys_count >= SURVEYS_MAX {
             return self.refuse(asker);
         }
-        let is_there = |record: &&Record| of_all && self.heard(&record.id) != Reach::Down;
-        let others = self.others().filter(is_there).map(|record| (record.id.to_string(), record.address.clone()));
+        let is_asked = |record: &&Record| match need {
+            Need::RollCall => !record.is_front,
+            _ => self.heard(&record.id) != Reach::Down,
+        };
+        let others = self.others().filter(is_asked).map(|record| (record.id.to_string(), record.address.clone()));
         let (others, own): (Vec<_>, _) = (others.collect(), self.own_figures());
         let (caller, cores, last) = (self.begin.caller.clone(), self.cores.clone(), self.last.clone());
         // Where there is no thread, whoever asks is told so.
         let asker = Arc::new(Mutex::new(Some(asker)));
-        let (taken, sender) = (asker.clone(), self.surveyed.0.clone());
+        let (taken, sender, published) = (asker.clone(), self.surveyed.0.clone(), self.published.clone());
         let take = |asker: &Mutex<Option<Asker>>| asker.lock().unwrap_or_else(PoisonError::into_inner).take();
         let run = move || {
-            let mut survey =
-                Survey { nodes: if of_all { last.ask(&caller, &others) } else { Vec::new() }, ..Survey::default() };
-            survey.nodes.push(own);
-            survey.look(&cores);
-            let _ = take(&taken).map(|asker| sender.send(Surveyed { asker, survey }));
+            let find = |scope| Standing::find(&cores, &published, scope);
+            let (mut nodes, standing) = match need {
+                Need::Standing(scope) => (Vec::new(), find(scope)),
+                Need::RollCall => (survey::ask_now(&caller, &others), Standing::default()),
+                _ => (last.ask(&caller, &others), find(Scope::Ring)),
+            };
+            nodes.push(own);
+            let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };
+            let _ = take(&taken).map(|asker| sender.send(Surveyed { asker, survey, standing }));
         };
         match std::thread::Builder::new().name("pbcache-survey".into()).spawn(run) {
             Ok(_) => self.surveys_count += 1,
@@ -454,10 +443,10 @@ impl Members {
     }
 
     /// Figures have come for somebody who asks.
-    fn surveyed(&mut self, Surveyed { asker, survey }: Surveyed) {
+    fn surveyed(&mut self, Surveyed { asker, survey, standing }: Surveyed) {
         self.surveys_count -= 1;
         match asker {
-            Asker::Node(request, words) => self.obey(&request, &words, &survey),
+            Asker::Node(request, words) => self.obey(&request, &words, &survey, standing),
             Asker::Client(tell) => tell(Some(&status::of(self, &survey))),
         }
     }
@@ -503,7 +492,7 @@ impl Members {
     /// Takes a record over, if it beats what is here.
     pub(super) fn write(&mut self, record: Record, source: Source) -> Result<(), String> {
         let before = self.begin.table.clone();
-        if self.begin.table.put(record, unix_ms()).map_err(|refusal| refusal.to_string())? {
+        if self.begin.table.merge_record(record, unix_ms()).map_err(|refusal| refusal.to_string())? {
             self.changed(&before, source);
         }
         Ok(())
@@ -537,8 +526,8 @@ impl Members {
         let excess = self.log.len().saturating_sub(LOG_LINES_MAX);
         self.log.drain(..excess);
         self.save();
+        self.renew_places();
         self.publish();
-        self.tell_gossip();
         self.spread(before, source);
         let Some(own) = self.begin.table.get(self.begin.me.as_str()) else { return };
         match own.state {
@@ -575,21 +564,19 @@ impl Members {
 
     /// The others have removed this node. What it has may be older than what they have deleted since, so that it begins anew, empty.
     fn begin_anew(&self) {
-        let others = self.others().take(SEEDS_MAX).map(|record| record.address.clone()).collect();
+        let others =
+            self.others().filter(|record| !record.is_front).take(SEEDS_MAX).map(|record| record.address.clone()).collect();
         let mut removed_by = self.published.removed_by.lock().unwrap_or_else(PoisonError::into_inner);
         if removed_by.replace(others).is_none() {
             log::warn!("the others have removed this node while it could not be reached; it starts anew, and joins them empty");
-            signals::raise();
+            self.published.end(Ending::Removed);
         }
     }
 
     /// Gives the cores the view of the table, if it is another one.
     fn publish(&mut self) {
+        preflight::allow_links(self.begin.options.cores, self.cores.shared.services.clients.most(), self.others().count());
         let plan = Plan::of_table(&self.begin.table, &self.begin.me);
-        for entry in &plan.entries {
-            let addresses = entry.address.to_socket_addrs().into_iter().flatten();
-            addresses.for_each(|address| self.begin.setup.known.add(address.ip()));
-        }
         let Some(view) = &self.view else { return self.begin_ring(&plan) };
         let next = match view.next_planned(&plan) {
             Ok(next) => Arc::new(next),
@@ -610,7 +597,8 @@ impl Members {
 
     /// This node is not alone any more: each core gets its part of a ring.
     fn begin_ring(&mut self, plan: &Plan) {
-        if plan.entries.len() < 2 {
+        // A front node is in no view but its own, and its requests need the cores' part of a ring all the same.
+        if self.others().next().is_none() {
             return;
         }
         let own: Vec<Entry> = plan.entries.iter().filter(|entry| entry.id == self.begin.me).cloned().collect();
@@ -636,8 +624,8 @@ impl Members {
         });
         self.cores.shared.services.open_to_nodes();
         self.published.set(&view);
-        self.view = Some(view);
-        self.begin_gossip();
+        (self.view, self.wants_gossip) = (Some(view), true);
+        self.tell_gossip();
     }
 
     /// Writes the table to its file, whole or not at all.
@@ -650,7 +638,9 @@ impl Members {
 
     /// Every node that is in the ring hears of the table.
     fn tell_all(&mut self) {
-        let addresses: Vec<String> = self.others().map(|record| record.address.clone()).collect();
+        // A front node that is down asks for the table when it starts again.
+        let is_told = |record: &&Record| !record.is_front || self.heard(&record.id) != Reach::Down;
+        let addresses: Vec<String> = self.others().filter(is_told).map(|record| record.address.clone()).collect();
         addresses.into_iter().for_each(|address| self.compare(address));
     }
 
@@ -699,7 +689,7 @@ impl Members {
         if self.left_at.is_some_and(|left_at| at >= left_at + LINGER_MS) {
             log::info!("this node has left the ring");
             self.left_at = Some(Monotonic::NEVER);
-            signals::raise();
+            self.published.end(Ending::Left);
         }
         let has_company = self.gossip.as_ref().is_some_and(|gossip| gossip.has_company());
         let pause_ms = if has_company { COMPARE_MS } else { COMPARE_ALONE_MS };
@@ -712,7 +702,9 @@ impl Members {
             if !has_company {
                 // Their names resolve anew, and may lead elsewhere by now.
                 self.compare_with_seeds();
-                self.tell_gossip();
+                if self.view.is_some() {
+                    self.renew_places();
+                }
             }
         }
         self.look_for_gone(at);
@@ -747,7 +739,8 @@ impl Members {
             return;
         }
         self.gone_looked_at = at;
-        if self.others().all(|record| gossip.gone_ms(&record.id).is_none()) {
+        self.remove_fronts(&gossip, at);
+        if self.others().all(|record| record.is_front || gossip.gone_ms(&record.id).is_none()) {
             return self.away_since.clear();
         }
         // Links that nobody needs do not find out by themselves.
@@ -766,6 +759,21 @@ impl Members {
             log::warn!("{} is removed: nobody has heard of it for {} s", record.id, after_ms / 1000);
             self.write_or_say(record);
         }
+    }
+
+    /// Removes front nodes that are gone for good, all in one change of the table.
+    fn remove_fronts(&mut self, gossip: &Handle, at: Monotonic) {
+        let removals = self.fronts.removals(&self.begin.table, &self.begin.me, gossip, self.begin.removal_after_ms, at);
+        if removals.is_empty() {
+            return;
+        }
+        let before = self.begin.table.clone();
+        for record in removals {
+            if let Err(refusal) = self.begin.table.put(record, unix_ms()) {
+                log::error!("a front node that is gone cannot be removed: {refusal}");
+            }
+        }
+        self.changed(&before, Source::Here);
     }
 
     /// Writes the next record of this node, if it is time for one.
@@ -806,7 +814,7 @@ impl Members {
 }
 
 /// Answers a question of another node or an operator.
-fn reply(cores: &Cores, request: &MembersRequest, code: ToldCode, bytes: Vec<u8>) {
+pub(super) fn reply(cores: &Cores, request: &MembersRequest, code: ToldCode, bytes: Vec<u8>) {
     let (connection, generation, id) = (request.connection, request.generation, request.id);
     let tell = move |core: &mut Core| core.answer_members(connection, generation, id, code, &bytes);
     cores.send(usize::from(request.core.0), ToCore::Run(Box::new(tell)));
@@ -820,43 +828,4 @@ fn log_line(node: &str, change: String) -> LogLine {
 /// Whether two views name the same nodes at the same places.
 fn same_nodes(a: &View, b: &View) -> bool {
     a.nodes.len() == b.nodes.len() && a.nodes.iter().zip(&b.nodes).all(|(a, b)| a.entry == b.entry)
-}
-
-/// Writes the table of a node to its folder.
-///
-/// # Errors
-/// As the system says; the file is the old one then.
-pub fn save(folder: &Path, me: &NodeId, table: &Table) -> std::io::Result<()> {
-    let incarnation = table.get(me.as_str()).map_or(0, |own| own.incarnation);
-    write_file(folder, &file::encode(&Saved { id: me.clone(), incarnation, table: table.clone() }))
-}
-
-/// Writes a file so that it is the old one or the new one, whatever happens.
-fn write_file(folder: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let temporary = folder.join(format!("{FILE_NAME}.new"));
-    let mut file = File::create(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, folder.join(FILE_NAME))?;
-    File::open(folder)?.sync_all()
-}
-
-/// What the file in `--data_dir` says; `None` where there is none.
-///
-/// # Errors
-/// It is there and cannot be read, or the folder cannot be written to: a sentence.
-pub fn read_file(folder: &Path) -> Result<Option<Saved>, StartError> {
-    let place = folder.display();
-    fs::create_dir_all(folder).map_err(|error| StartError(format!("--data_dir {place} cannot be made: {error}.")))?;
-    let probe = folder.join(format!("{FILE_NAME}.new"));
-    File::create(&probe).map_err(|error| StartError(format!("--data_dir {place} cannot be written to: {error}.")))?;
-    let bytes = match fs::read(folder.join(FILE_NAME)) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StartError(format!("{place}/{FILE_NAME} cannot be read: {error}."))),
-        Ok(bytes) => bytes,
-    };
-    let saved = file::decode(&bytes, unix_ms());
-    saved.map(Some).map_err(|refusal| {
-        StartError(format!("{place}/{FILE_NAME} is no member table: {refusal}; move it away and start with --join."))
-    })
 }

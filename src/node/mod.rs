@@ -12,10 +12,12 @@ pub mod admin;
 pub mod budget;
 pub mod channels;
 pub mod control;
+mod ending;
 pub mod exchange;
 pub mod gossip;
 pub mod host;
 pub mod joining;
+mod listed;
 pub mod log_lines;
 pub mod members;
 pub mod memcached_compat;
@@ -27,8 +29,10 @@ pub mod preflight;
 pub mod preview;
 pub mod process;
 pub mod redis;
+mod refusals;
 pub mod ring;
 pub mod secret;
+mod settling;
 pub mod signals;
 pub mod sockets;
 pub mod stats;
@@ -44,8 +48,8 @@ pub mod words;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
@@ -55,7 +59,9 @@ use self::admin::actions::Ways;
 use self::admin::facts::Facts;
 use self::budget::Budget;
 use self::control::{Action, Control, Cores, Memory};
+pub use self::ending::Ending;
 use self::host::Finding;
+use self::listed::Listed;
 use self::members::{Members, Published};
 use self::options::Options;
 use self::redis::Door;
@@ -129,8 +135,8 @@ impl Node {
         let admin = admin::prepare(&options)?;
         let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
         let arena = map_memory(&options, arena_bytes)?;
-        let peers = plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX);
-        let shared = shared(&options, peers, plan.as_ref().is_some_and(|plan| plan.view.is_some()));
+        let view = plan.as_ref().and_then(|plan| plan.view.clone());
+        let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some());
         let (control_sender, requests) = unbounded();
         let (together_sender, together_requests) = unbounded();
         let (channels_sender, channels_requests) = unbounded();
@@ -162,15 +168,14 @@ impl Node {
         let (tuning_hint, findings) = look_at_machine(&options);
         let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting).count();
         let memory = Memory { arena, reserve_bytes };
-        let published = Arc::new(Published::new(plan.as_ref().and_then(|plan| plan.view.clone())));
         let caller = plan.as_ref().map(|plan| plan.caller(&memory.arena));
+        let published = Arc::new(Published::new(view).with_caller(caller.clone(), &cores));
         channels::start(channels_requests, cores.clone(), published.clone(), caller.clone())?;
         let (actions_sender, actions) = unbounded();
         let ways = Ways { cores: cores.clone(), actions: actions_sender };
         let cross_node = together::start(together_requests, ways.clone(), registry, published.clone(), &options)?;
-        if let Some(begin) = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes))) {
-            start_members(members_requests, Members::new(begin, cores.clone(), published.clone()))?;
-        }
+        let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
+        start_members(members_requests, begin, cores.clone(), published.clone(), &options)?;
         let facts = Arc::new(Facts {
             shared: cores.shared.clone(),
             memory: memory.clone(),
@@ -192,23 +197,27 @@ impl Node {
         Ok(Self { cores, threads, control, admin, published, is_front, is_listed, listening, tuning_hint })
     }
 
-    /// Calls `ready` when this node has all that it is to own: at once where it is alone, else from a thread. Until then it calls `still` now
-    /// and then. Nodes of an explicit list do not ask after each other at their start: they are ready at once, too.
+    /// Calls `ready` when this node has all that it is to own and no member refuses it: at once where it is alone, else from a thread. Until then
+    /// it calls `still` now and then. A node of an explicit list makes no links before it needs them, and does not wait for its share.
     pub fn when_ready(&self, still: impl Fn() + Send + 'static, ready: impl FnOnce() + Send + 'static) {
-        if self.published.view().is_none() || self.is_listed {
+        if self.published.view().is_none() {
             return ready();
         }
-        let (cores, published, is_front) = (self.cores.clone(), self.published.clone(), self.is_front);
+        let (cores, published, is_front, is_listed) =
+            (self.cores.clone(), self.published.clone(), self.is_front, self.is_listed);
         let run = move || {
             let ends = || cores.shared.leaving.load(Ordering::Acquire);
             for look in 0u32.. {
                 if ends() {
                     return;
                 }
-                if ring::is_whole(&published, &cores, is_front) && !ends() {
+                let is_whole = is_listed || ring::is_whole(&published, &cores, is_front);
+                let refusals = if is_whole { published.check_refusals() } else { Vec::new() };
+                if is_whole && refusals.is_empty() && !ends() {
                     return ready();
                 }
                 if look % (STILL_PAUSE.as_millis() / READY_LOOK.as_millis()) as u32 == 0 {
+                    refusals.iter().for_each(|refusal| log::warn!("this node is not ready: {refusal}"));
                     still();
                 }
                 std::thread::sleep(READY_LOOK);
@@ -217,6 +226,13 @@ impl Node {
         if let Err(error) = std::thread::Builder::new().name("pbcache-ready".into()).spawn(run) {
             log::error!("nobody is told when this node is ready: a thread cannot be started: {error}");
         }
+    }
+
+    /// Tells when this node asks to be stopped; the host then calls [`Node::stop`].
+    ///
+    /// A host that has called [`signals::block`] and not this function is woken in [`signals::wait`] instead. No other host gets a signal.
+    pub fn endings(&self) -> Receiver<Ending> {
+        self.published.endings()
     }
 
     /// Where the nodes are that have removed this one from their ring, if they have: `process::start_again` joins them.
@@ -236,6 +252,11 @@ impl Node {
             return;
         }
         let end = std::time::Instant::now() + std::time::Duration::from_millis(limits::LEAVE_DRAIN_MS_MAX);
+        // A node that counts as away may be back: its link is tried once more.
+        let tried_at = std::time::Instant::now() + LAST_TRY;
+        while !ring::owes_nothing(&self.cores) && std::time::Instant::now() < tried_at {
+            std::thread::sleep(HAND_OUT_LOOK);
+        }
         while !ring::has_handed_out(&self.cores) {
             if std::time::Instant::now() >= end {
                 log::warn!("other nodes lack something that only this one has, and it ends");
@@ -288,6 +309,9 @@ const READY_LOOK: std::time::Duration = std::time::Duration::from_millis(200);
 const STILL_PAUSE: std::time::Duration = std::time::Duration::from_secs(10);
 /// How often it is looked whether the others have what is kept for them, before the node ends.
 const HAND_OUT_LOOK: std::time::Duration = std::time::Duration::from_millis(20);
+/// The time within which a link that is away is tried again, and made.
+const LAST_TRY: std::time::Duration =
+    std::time::Duration::from_millis(limits::PEER_BACKOFF_MS_MAX + limits::PEER_CONNECT_MS_MAX);
 
 /// Keeps clients from choosing elements that all lie in one page of a large collection.
 ///
@@ -302,7 +326,9 @@ fn seed_collections(options: &Options, plan: Option<&RingPlan>) {
         // Without random numbers they lie where they always do.
         _ = getrandom::fill(&mut number);
     }
-    crate::types::collection::entry::seed(u64::from_le_bytes(number));
+    // The number is the process's: a second node that changed it would hide the elements of the first node's collections.
+    static SEEDED: Once = Once::new();
+    SEEDED.call_once(|| crate::types::collection::entry::seed(u64::from_le_bytes(number)));
 }
 
 /// The ring of a node, how its memory is divided, and how that would be in a ring.
@@ -315,6 +341,9 @@ fn plan_ring(options: &Options, io: IoBackend) -> Result<(Option<RingPlan>, Budg
             "a ring of nodes needs Linux 6.1 or later and io_uring; start without --ringnode and --join, or leave --io at auto."
                 .into(),
         ));
+    }
+    if let Some(view) = plan.as_ref().and_then(|plan| plan.view.as_ref()) {
+        preflight::allow_links(options.cores, options.conn_limit, view.others().count());
     }
     let budget = Budget::new(options, is_ring)?;
     // What it becomes when others join.
@@ -365,8 +394,21 @@ fn start_control(
         .map_err(|error| StartError(format!("a thread cannot be started: {error}.")))
 }
 
-fn start_members(requests: Receiver<MembersRequest>, mut members: Members) -> Result<(), StartError> {
-    start_thread("pbcache-members", move || members.run(&requests))
+/// Starts the thread that takes orders: the actor of the member table, or its stand-in where the ring is an explicit list.
+fn start_members(
+    requests: Receiver<MembersRequest>,
+    begin: Option<members::Begin>,
+    cores: Cores,
+    published: Arc<Published>,
+    options: &Options,
+) -> Result<(), StartError> {
+    if let Some(begin) = begin {
+        let mut members = Members::new(begin, cores, published);
+        return start_thread("pbcache-members", move || members.run(&requests));
+    }
+    let Some((view, caller)) = published.view().zip(published.caller().cloned()) else { return Ok(()) };
+    let listed = Listed { view, cores, published, caller, pace: options.handoff_rate, last: survey::Last::default() };
+    start_thread("pbcache-members", move || listed.run(&requests))
 }
 
 struct Starter<'a> {
@@ -437,7 +479,7 @@ impl Starter<'_> {
         let routes = Routes::new(options.cores, options.buckets);
         let (arena, control) = (self.arena.clone(), self.control.clone());
         let (together, channels) = (self.together.clone(), self.channels.clone());
-        let members = self.plan.is_some_and(|plan| plan.begun.is_some()).then(|| self.members.clone());
+        let members = self.plan.is_some().then(|| self.members.clone());
         let facts = self.plan.is_some().then(|| self.facts.clone());
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
@@ -583,10 +625,10 @@ fn listening(options: &Options) -> String {
     format!("pbcache listens on {} with {cores} and {} MB", places.join(", "), options.memory_mb)
 }
 
-/// Memory of this machine, in bytes: the ceiling of `cache_memlimit`.
+/// Memory of this machine or container, in bytes: the ceiling of `cache_memlimit`.
 fn physical_memory_bytes() -> usize {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
-    kib.map_or(limits::ITEM_BYTES_MAX, |kib| kib << 10)
+    preflight::memory_allowed(kib.map_or(limits::ITEM_BYTES_MAX, |kib| kib << 10))
 }

@@ -31,7 +31,7 @@ pub fn start(setup: Arc<PeerSetup>) -> Result<(Sender<Resolve>, Sender<Cores>), 
         let Cores { inboxes, shared } = cores;
         for Resolve { core, link, name } in asked {
             let addresses: Vec<_> = name.to_socket_addrs().into_iter().flatten().collect();
-            addresses.iter().for_each(|address| setup.known.add(address.ip()));
+            setup.known.resolved(&name, addresses.iter().map(|address| address.ip()));
             let (Some(link), address) = (link, addresses.first().copied()) else { continue };
             let answer = ToCore::Run(Box::new(move |core: &mut Core| core.resolved(link, address)));
             if inboxes[usize::from(core.0)].send(answer).is_ok() {

@@ -1,7 +1,7 @@
 //! What an operator asks of this node about its ring, and the answers: words in, JSON out.
 //!
 //! ```text
-//!   status, log, is                        the ring, its last changes, whether this node is ready and settled
+//!   status, log, is                        the ring, its last changes, whether this node is ready and the ring settled
 //!   leave, cancel, weight N, zone NAME     a node's own change: with the id of another one behind the verb, that one is asked
 //!   redundancy N, pace N, remove ID        of the ring: any node will do
 //!   --plan  what would move    --force  in spite of what speaks against it    --here  do not ask another one    tell  figures, for other nodes
@@ -16,7 +16,8 @@ use serde_json::json;
 
 use super::members::{Members, Source};
 use super::preview::{self, Owners, Preview};
-use super::status;
+use super::settling::{Scope, Standing};
+use super::status::{self, Explained, Status};
 use super::survey::Survey;
 use super::words::{duration, grouped};
 use crate::membership::changes::{self, ChangeKind};
@@ -42,10 +43,12 @@ pub(super) struct Words {
 pub(super) enum Need {
     /// Nothing.
     Nothing,
-    /// Whether this node is settled.
-    Calm,
-    /// Figures of all nodes.
+    /// Whether these nodes are settled.
+    Standing(Scope),
+    /// The same of the ring, and recent figures of all nodes.
     Survey,
+    /// Figures of all owners, asked for after the order came: links take 0.6 s to notice a crash, and idle ones never do.
+    RollCall,
     /// It is for the node at this address; these are the words for it.
     Elsewhere(String, String),
 }
@@ -94,7 +97,13 @@ impl Words {
         read
     }
 
-    fn words(&self) -> Vec<&str> {
+    /// The nodes that a question is about.
+    pub(super) fn scope(&self) -> Scope {
+        if self.is_here { Scope::Node } else { Scope::Ring }
+    }
+
+    /// The words without the options.
+    pub(super) fn words(&self) -> Vec<&str> {
         self.words.iter().map(String::as_str).collect()
     }
 
@@ -106,7 +115,7 @@ impl Words {
         let table = &members.begin.table;
         let words = self.words();
         let subject = match words[..] {
-            ["leave" | "cancel", id] | ["weight" | "zone", id, _] => Some(id.to_string()),
+            ["leave" | "cancel", id] | ["weight" | "zone", id, _] => Some(named(table, id)?.id.to_string()),
             // Whatever is under way, whoever is asked.
             ["cancel"] => {
                 changes::queue(table).first().filter(|head| !status::is_of_ring(head)).map(|head| head.node.to_string())
@@ -114,7 +123,7 @@ impl Words {
             _ => None,
         };
         if let Some(id) = subject.filter(|id| *id != members.begin.me.as_str()) {
-            let record = table.get(&id).ok_or_else(|| format!("{id} is not in the ring"))?;
+            let record = named(table, &id)?;
             if self.is_here {
                 return Err(format!("this is {}, and not {id}", members.begin.me));
             }
@@ -124,8 +133,9 @@ impl Words {
             return Ok(Need::Elsewhere(record.address.clone(), format!("{} {id}{rest}{flags} --here", words[0])));
         }
         Ok(match words[..] {
-            ["is"] => Need::Calm,
-            ["status"] | ["leave" | "weight" | "zone" | "redundancy" | "remove", ..] => Need::Survey,
+            ["is"] => Need::Standing(self.scope()),
+            ["status"] => Need::Survey,
+            ["leave" | "weight" | "zone" | "redundancy" | "remove", ..] => Need::RollCall,
             ["cancel" | "pace", ..] if self.is_plan => Need::Survey,
             _ => Need::Nothing,
         })
@@ -136,13 +146,13 @@ impl Words {
 ///
 /// # Errors
 /// Why it does not: a sentence. Nothing changed.
-pub(super) fn obey(members: &mut Members, order: &Words, survey: &Survey) -> Result<String, String> {
+pub(super) fn obey(members: &mut Members, order: &Words, survey: &Survey, standing: Standing) -> Result<String, String> {
     let told = match order.words()[..] {
-        ["status"] => json!(status::of(members, survey)),
-        ["is"] => {
+        ["status"] => {
             let status = status::of(members, survey);
-            json!({ "ready": status.ready, "settled": status.settled })
+            json!(Explained { waits_for: with_table(standing, &status).waits_for, status })
         }
+        ["is"] => json!(with_table(standing, &status::of(members, survey))),
         ["tell"] => json!(members.own_figures()),
         ["log"] => json!(members.log),
         ["cancel"] | ["cancel", _] if order.is_plan => json!(planned(plan_of_cancel(members, survey)?)),
@@ -154,23 +164,50 @@ pub(super) fn obey(members: &mut Members, order: &Words, survey: &Survey) -> Res
     Ok(told.to_string())
 }
 
+/// Adds the reasons that only the member table shows.
+fn with_table(mut standing: Standing, status: &Status) -> Standing {
+    standing.ready = status.ready;
+    if standing.settled && !status.settled {
+        standing.wait_for(match status.changes.first() {
+            Some(change) => format!("the {} of {} is under way", change.kind, change.node.as_deref().unwrap_or("the ring")),
+            None => format!("{} is no member of the ring", status.me),
+        });
+    }
+    standing
+}
+
+/// The node that an operator means: by its id, or by the id without its port where only one member fits.
+fn named<'t>(table: &'t Table, name: &str) -> Result<&'t Record, String> {
+    let has_host = |record: &&Record| record.id.as_str().rsplit_once(':').is_some_and(|(host, _)| host == name);
+    let mut fitting = table.records().filter(|record| !record.state.is_terminal()).filter(has_host);
+    match (table.get(name), fitting.next(), fitting.next()) {
+        (Some(record), ..) | (None, Some(record), None) => Ok(record),
+        (None, Some(first), Some(second)) => Err(format!("{name} may be {} or {}; give the port too", first.id, second.id)),
+        (None, None, _) => Err(format!("{name} is not in the ring")),
+    }
+}
+
 /// Begins a change of the layout, or tells what it would mean.
 fn change(members: &mut Members, order: &Words, survey: &Survey) -> Result<Outcome, String> {
     let mut intent = match order.words()[..] {
-        ["leave"] | ["leave", _] => leave(members)?,
+        ["leave"] | ["leave", _] => leave(members, survey)?,
         ["weight", number] | ["weight", _, number] => {
             let weight = number.parse::<u32>().ok().filter(|weight| (1..=WEIGHT_MAX).contains(weight));
             let weight = weight.ok_or_else(|| format!("{number} is no weight: 1 to {WEIGHT_MAX}"))?;
-            let mut intent = own_change(members, Order::Weight(weight), |own| own.weight = weight)?;
+            let mut intent = own_change(members, survey, Order::Weight(weight), |own| own.weight = weight)?;
             intent.done = format!("{} is to weigh {weight}", members.begin.me);
             intent
         }
-        ["zone", name] | ["zone", _, name] => zone(members, if name == "-" { "" } else { name })?,
+        ["zone", name] | ["zone", _, name] => zone(members, survey, if name == "-" { "" } else { name })?,
         ["redundancy", number] => {
             let copies = number.parse::<u8>().ok().filter(|copies| (1..=REDUNDANCY_MAX).contains(&usize::from(*copies)));
-            redundancy(members, copies.ok_or_else(|| format!("{number} is no number of copies: 1 to {REDUNDANCY_MAX}"))?)
+            redundancy(
+                members,
+                survey,
+                copies.ok_or_else(|| format!("{number} is no number of copies: 1 to {REDUNDANCY_MAX}"))?,
+            )
         }
-        ["remove", id] => remove(members, id)?,
+        ["remove", id] => remove(members, survey, id)?,
         _ => {
             return Err("orders are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N and remove ID"
                 .into());
@@ -215,7 +252,7 @@ fn too_full(moves: &Preview) -> Option<String> {
 }
 
 /// A change of this node: how it begins, and its record when it has ended.
-fn own_change(members: &Members, order: Order, end: impl FnOnce(&mut Record)) -> Result<Intent, String> {
+fn own_change(members: &Members, survey: &Survey, order: Order, end: impl FnOnce(&mut Record)) -> Result<Intent, String> {
     let (table, me) = (&members.begin.table, &members.begin.me);
     let record = driver::ordered(table, me, order, unix_ms())?;
     let mut ended = Record { is_moving: false, ..record.clone() };
@@ -227,7 +264,7 @@ fn own_change(members: &Members, order: Order, end: impl FnOnce(&mut Record)) ->
         write: Write::Record(Box::new(record)),
         gone: None,
         done,
-        against: busy(members, None),
+        against: busy(members, survey, None),
     })
 }
 
@@ -240,14 +277,14 @@ fn with(table: &Table, record: Record) -> Result<Table, String> {
     Ok(then)
 }
 
-fn leave(members: &Members) -> Result<Intent, String> {
-    let mut intent = own_change(members, Order::Leave, |own| own.state = State::Left)?;
+fn leave(members: &Members, survey: &Survey) -> Result<Intent, String> {
+    let mut intent = own_change(members, survey, Order::Leave, |own| own.state = State::Left)?;
     intent.against.extend(too_few(&members.begin.table, &intent.then));
     Ok(intent)
 }
 
-fn zone(members: &Members, zone: &str) -> Result<Intent, String> {
-    let mut intent = own_change(members, Order::Zone(zone.into()), |own| own.zone = zone.into())?;
+fn zone(members: &Members, survey: &Survey, zone: &str) -> Result<Intent, String> {
+    let mut intent = own_change(members, survey, Order::Zone(zone.into()), |own| own.zone = zone.into())?;
     intent.against.extend(too_few(&members.begin.table, &intent.then));
     intent.done = match zone {
         "" => format!("{} is to be in no zone", members.begin.me),
@@ -256,9 +293,9 @@ fn zone(members: &Members, zone: &str) -> Result<Intent, String> {
     Ok(intent)
 }
 
-fn redundancy(members: &Members, copies: u8) -> Intent {
+fn redundancy(members: &Members, survey: &Survey, copies: u8) -> Intent {
     let table = &members.begin.table;
-    let (nodes, mut against) = (table.serving().count(), busy(members, None));
+    let (nodes, mut against) = (table.serving().count(), busy(members, survey, None));
     if usize::from(copies) > nodes {
         against.push(format!("{copies} copies are more than the ring has nodes ({nodes}); say --force if it is to grow"));
     }
@@ -269,17 +306,17 @@ fn redundancy(members: &Members, copies: u8) -> Intent {
 }
 
 /// Writes a node off that is away for good.
-fn remove(members: &Members, id: &str) -> Result<Intent, String> {
+fn remove(members: &Members, survey: &Survey, id: &str) -> Result<Intent, String> {
     let table = &members.begin.table;
-    let record = table.get(id).ok_or_else(|| format!("{id} is not in the ring"))?.clone();
+    let record = named(table, id)?.clone();
     if record.state.is_terminal() {
         return Err(format!("{id} is {} already", record.state_name()));
     }
     if record.id == members.begin.me {
         return Err(format!("{id} is this node: it can leave"));
     }
-    let (reports, mut against) = (members.reports().unwrap_or_default(), Vec::new());
-    let is_there = |id: &NodeId| reports.others.iter().any(|(other, report)| other == id && report.is_there);
+    let mut against = Vec::new();
+    let is_there = |id: &NodeId| survey.of(id.as_str()).is_some();
     if is_there(&record.id) {
         against.push(format!("{id} answers: let it leave, or say --force"));
     }
@@ -294,7 +331,7 @@ fn remove(members: &Members, id: &str) -> Result<Intent, String> {
     if table.ring().redundancy < 2 && record.state.is_serving() {
         against.push(format!("items have one copy: what {id} has is lost; say --force"));
     }
-    against.extend(busy(members, Some(&record.id)));
+    against.extend(busy(members, survey, Some(&record.id)));
     let written = table.next_written(unix_ms());
     let (weight_next, zone_next) = (record.weight, record.zone.clone());
     let removed = Record { state: State::Removed, is_moving: false, weight_next, zone_next, written, asked: written, ..record };
@@ -305,15 +342,15 @@ fn remove(members: &Members, id: &str) -> Result<Intent, String> {
 }
 
 /// One change at a time, and none while a node is away; but for the one that it is about.
-fn busy(members: &Members, but: Option<&NodeId>) -> Vec<String> {
+fn busy(members: &Members, survey: &Survey, but: Option<&NodeId>) -> Vec<String> {
     let queue = changes::queue(&members.begin.table);
     let under_way = queue.iter().find(|change| Some(&change.node) != but).map(|change| {
         let whose = if status::is_of_ring(change) { "the ring" } else { change.node.as_str() };
         format!("the {} of {whose} is under way; wait, or say --force to queue behind it", change.kind.name())
     });
-    let reports = members.reports().unwrap_or_default();
-    let away = reports.others.iter().find(|(id, report)| !report.is_there && Some(id) != but);
-    let away = away.map(|(away, _)| format!("{away} cannot be reached; wait until it is back, remove it, or say --force"));
+    let mut owners = members.begin.table.serving().map(|record| &record.id);
+    let away = owners.find(|&id| Some(id) != but && survey.of(id.as_str()).is_none());
+    let away = away.map(|away| format!("{away} cannot be reached; wait until it is back, remove it, or say --force"));
     under_way.into_iter().chain(away).collect()
 }
 

@@ -20,13 +20,14 @@ use super::joining::{self, Begun};
 use super::members::{self, Published};
 use super::options::{self, Options};
 use super::secret;
+use super::settling;
 use super::stats::Lines;
 use crate::arena::Arena;
 use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::State;
 use crate::cluster::view::{self, Entry, PeerId, View};
-use crate::cluster::{ClusterOptions, Turn};
+use crate::cluster::{Cluster, ClusterOptions, Turn};
 use crate::engine::Replication;
 use crate::key;
 use crate::limits;
@@ -35,6 +36,7 @@ use crate::peer::handshake::{Identity, key_of};
 use crate::placement::{NodeId, OwnersCache};
 use crate::runtime::core::Core;
 use crate::runtime::peer_socket::{KnownAddresses, PeerSetup};
+use crate::time::Monotonic;
 use crate::version::Version;
 
 /// What every core of a node is given that is in a ring, or may come into one.
@@ -91,7 +93,7 @@ impl RingPlan {
 /// # Errors
 /// It cannot be told which of the nodes this is, the nodes contradict each other, or the secret cannot be read.
 pub fn plan(options: &Options) -> Result<Option<RingPlan>, StartError> {
-    let key = secret::read(options)?.map(|secret| key_of(&secret));
+    let key = secret::of_ring(options)?.map(|secret| key_of(&secret));
     // With a seed, the list is what the table begins with.
     if options.ringnodes.is_empty() || !options.joins.is_empty() {
         return if options.addresses.is_empty() && options.joins.is_empty() {
@@ -136,7 +138,8 @@ fn changing(options: &Options, key: Option<[u8; 32]>) -> Result<RingPlan, StartE
     let begun = joining::begin(options, &me, (&address, &listed), &caller)?;
     let plan = view::Plan::of_table(&begun.table, &me);
     let refused = |error| StartError(format!("the ring cannot be formed: {error}."));
-    let view = (plan.entries.len() > 1).then(|| View::planned(&plan, &me)).transpose().map_err(refused)?;
+    let has_company = begun.table.records().any(|record| record.id != me && !record.state.is_terminal());
+    let view = has_company.then(|| View::planned(&plan, &me)).transpose().map_err(refused)?;
     let known = KnownAddresses::of(plan.entries.iter().map(|entry| entry.address.as_str()));
     let setup = PeerSetup {
         identity,
@@ -259,7 +262,7 @@ fn contradiction(what: &str, listed: &str, option: &str, own: &str) -> StartErro
 }
 
 /// The address that this node calls others from: the one that it listens on, so that they know it by their tables.
-fn source(options: &Options) -> Option<IpAddr> {
+pub(super) fn source(options: &Options) -> Option<IpAddr> {
     match options.addresses[..] {
         [address] if !address.ip().is_unspecified() => Some(address.ip()),
         _ => None,
@@ -333,6 +336,9 @@ struct NodeSnapshot {
     view: u64,
     cores: Option<u16>,
     trouble: String,
+    /// Its release, and the protocol spoken with it.
+    agreed: Option<(String, u16)>,
+    copies_too_long: u64,
 }
 
 impl Snapshot {
@@ -358,6 +364,8 @@ fn snapshot(core: &mut Core) -> Option<Snapshot> {
                 view: node.view,
                 cores: node.cores,
                 trouble: node.trouble.clone(),
+                agreed: cluster.links.agreement(peer).map(|agreed| (agreed.release().into(), agreed.protocol())),
+                copies_too_long: node.copies_too_long,
                 ..NodeSnapshot::default()
             }
         })
@@ -429,6 +437,10 @@ pub fn stats_peers(view: &View, cores: &Cores) -> Lines {
         put("same_view", same.into());
         let trouble = cores.iter().map(|core| &core.trouble).find(|trouble| !trouble.is_empty());
         put("trouble", trouble.map_or("none".into(), |trouble| trouble.clone()));
+        let agreed = cores.iter().find_map(|core| core.agreed.as_ref());
+        put("release", agreed.map_or("unknown".into(), |(release, _)| release.clone()));
+        put("protocol", agreed.map_or("unknown".into(), |(_, protocol)| protocol.to_string()));
+        put("copies_too_long", cores.iter().map(|core| core.copies_too_long).sum::<u64>().to_string());
     }
     let mut sum =
         |name: &str, part: fn(&Snapshot) -> u64| lines.push((name.into(), snapshots.iter().map(part).sum::<u64>().to_string()));
@@ -479,24 +491,39 @@ pub fn stats_handoff(view: &View, cores: &Cores) -> Lines {
     lines
 }
 
-/// `stats handoff wait`: whether this node holds nothing for nodes that are there, and they hold nothing for it. Who asks keeps the leases.
+/// Whether the ring is settled as far as this node can tell: every member is there, and neither side holds anything for the other. Who asks keeps
+/// the leases.
 pub fn is_settled(cores: &Cores) -> bool {
-    let settled = cores.ask(|core| {
-        let Some(Turn { cluster, at, .. }) = core.context.turn() else { return true };
-        // Leases are kept while somebody asks.
-        cluster.active_now(at);
-        let clean = cluster.links.others().all(|node| cluster.hints.is_clean(node) || cluster.links.is_lost(node));
-        clean && cluster.leases.has_all(at) && cluster.leases.missing_count() == 0
-    });
-    settled.iter().all(|settled| *settled)
+    settling::of_cores(cores).is_empty()
 }
 
 /// Whether this node has all that it is to own, and whether it is settled besides. Who asks keeps the leases.
 pub fn looks_settled(cores: &Cores) -> (bool, bool) {
     let settled = is_settled(cores);
-    let has_all = settled
-        || cores.ask(|core| core.context.turn().is_none_or(|turn| turn.cluster.leases.has_all(turn.at))).iter().all(|has| *has);
-    (has_all, settled)
+    (settled || has_share(cores), settled)
+}
+
+/// Whether this node has its share from all members that are there. A front node has no share and gets no leases: it needs a link to an owner.
+pub(super) fn has_share(cores: &Cores) -> bool {
+    holds_on_all(cores, |cluster, at| match cluster.view.is_guest() {
+        true => cluster.links.ids().any(|link| cluster.links.link(link).state == State::Up),
+        false => cluster.leases.has_all(at),
+    })
+}
+
+/// Whether every core answers that a condition holds. Links and leases are kept while somebody asks.
+fn holds_on_all(cores: &Cores, condition: fn(&Cluster, Monotonic) -> bool) -> bool {
+    let answers = cores.ask(move |core| {
+        let Some(Turn { cluster, at, .. }) = core.context.turn() else { return true };
+        cluster.active_now(at);
+        condition(cluster, at)
+    });
+    answers.len() == cores.inboxes.len() && answers.iter().all(|holds| *holds)
+}
+
+/// Whether nothing is kept here for any other node.
+pub(super) fn owes_nothing(cores: &Cores) -> bool {
+    holds_on_all(cores, |cluster, _| cluster.links.others().all(|node| cluster.hints.is_clean(node)))
 }
 
 /// Whether nodes that are there have all that is kept for them here.
@@ -525,10 +552,13 @@ pub fn go_away(cores: &Cores) {
     cores.tell_all(Core::go_away);
 }
 
-/// Whether this node has all that it is to own, and serves; a front node has nothing to own.
+/// Whether this node has all that it is to own, and serves; a front node has nothing to own. Members that are down are not waited for.
 pub fn is_whole(published: &Published, cores: &Cores, is_front: bool) -> bool {
     let Some(view) = published.view() else { return true };
-    (is_front || view.me_index.is_some()) && is_settled(cores)
+    (is_front || view.me_index.is_some())
+        && has_share(cores)
+        && holds_on_all(cores, |cluster, _| cluster.leases.missing_count() == 0)
+        && has_handed_out(cores)
 }
 
 /// Where a key lives, and who would answer for it now.

@@ -1,16 +1,24 @@
 //! The secret that the nodes of a ring share.
 //!
+//! Editors and shells add things to a text that cannot be seen or are not meant: a byte order mark, UTF-16, spaces, quotes. They are no part of
+//! the secret. Release 0.1.0 took them for a part, so a node whose file has any asks its ring which reading is in use.
+//!
 //! Lives here: reading it, and whether it is worth its name. Not here: what is made of it (`cluster::handshake`).
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::StartError;
+use super::exchange::{self, Caller, at_once};
 use super::options::Options;
+use super::{members, operator, ring};
+use crate::peer::frame::MemberVerb;
 
 /// Shorter than this, a secret is refused: who once listens to a handshake tries all of them, a billion a second.
 const SECRET_BYTES_MIN: usize = 16;
 /// Shorter than this, it is used and complained about: 32 random bytes cannot be tried.
 const SECRET_BYTES_WANTED: usize = 32;
+const BYTE_ORDER_MARK: char = '\u{feff}';
 /// How to make one.
 const REMEDY: &str = "make one with `head -c 32 /dev/urandom | base64`";
 
@@ -27,7 +35,55 @@ pub fn read(options: &Options) -> Result<Option<Vec<u8>>, StartError> {
 /// # Errors
 /// As `read`.
 pub fn read_file(path: Option<&Path>) -> Result<Option<Vec<u8>>, StartError> {
-    let Some(path) = path else { return Ok(None) };
+    Ok(path.map(read_literally).transpose()?.map(|literal| as_meant(&literal).unwrap_or(literal)))
+}
+
+/// As `read`, but with all bytes of the file where a running member of the ring has read it so.
+pub(super) fn of_ring(options: &Options) -> Result<Option<Vec<u8>>, StartError> {
+    let Some(path) = &options.cluster_secret_file else { return Ok(None) };
+    let (literal, place) = (read_literally(path)?, path.display());
+    if path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o004 != 0) {
+        log::warn!("--cluster_secret_file {place} can be read by every user of this machine; `chmod o-r` it");
+    }
+    let Some(meant) = as_meant(&literal) else { return Ok(Some(literal)) };
+    if !is_in_use(&literal, options)? {
+        return Ok(Some(meant));
+    }
+    log::warn!(
+        "the ring counts the byte order mark, encoding, spaces or quotes of --cluster_secret_file {place} as a part of its secret; give new \
+         nodes an exact copy of this file"
+    );
+    Ok(Some(literal))
+}
+
+/// Whether any node that the options or the saved table name accepts this secret.
+fn is_in_use(secret: &[u8], options: &Options) -> Result<bool, StartError> {
+    let saved = options.data_dir.as_deref().map(members::read_file).transpose()?.flatten();
+    let owners = saved.iter().flat_map(|saved| saved.table.serving()).map(|record| &record.address);
+    let addresses: Vec<&String> =
+        options.ringnodes.iter().map(|node| &node.address).chain(&options.joins).chain(owners).collect();
+    let caller = operator::caller(options.cluster_name.clone(), Some(secret)).map_err(|why| StartError(format!("{why}.")))?;
+    let caller = Caller { source: ring::source(options), patience: exchange::PATIENCE, ..caller };
+    Ok(at_once(&addresses, |address| caller.ask(address, MemberVerb::Order, b"log").is_ok()).contains(&true))
+}
+
+/// The text of a file without its wrapping. `None` where it has none, is no text (random bytes are a good secret), or too little would be left.
+fn as_meant(literal: &[u8]) -> Option<Vec<u8>> {
+    // The last byte of a line's end may be cut off already.
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = literal.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16(&units).ok().filter(|text| text.trim_start_matches(BYTE_ORDER_MARK).is_ascii())
+    };
+    let text =
+        utf16(u16::from_le_bytes).or_else(|| utf16(u16::from_be_bytes)).or_else(|| String::from_utf8(literal.into()).ok())?;
+    let text = text.trim_start_matches(BYTE_ORDER_MARK).trim();
+    let unquoted = ['"', '\''].iter().find_map(|&quote| text.strip_prefix(quote)?.strip_suffix(quote));
+    let meant = unquoted.unwrap_or(text).trim().as_bytes();
+    (meant != literal && meant.len() >= SECRET_BYTES_MIN).then(|| meant.into())
+}
+
+/// The bytes of a file but for white space at its end: the secret of release 0.1.0.
+pub(super) fn read_literally(path: &Path) -> Result<Vec<u8>, StartError> {
     let mut secret = std::fs::read(path)
         .map_err(|error| StartError(format!("--cluster_secret_file {} cannot be read: {error}.", path.display())))?;
     while secret.last().is_some_and(u8::is_ascii_whitespace) {
@@ -43,5 +99,5 @@ pub fn read_file(path: Option<&Path>) -> Result<Option<Vec<u8>>, StartError> {
     if secret.len() < SECRET_BYTES_WANTED {
         log::warn!("--cluster_secret_file {} is short; {REMEDY}", path.display());
     }
-    Ok(Some(secret))
+    Ok(secret)
 }

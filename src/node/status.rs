@@ -39,12 +39,22 @@ pub struct Status {
     pub me: String,
     /// It owns its share, lacks nothing of it, and is not about to go.
     pub ready: bool,
-    /// Besides, it has nothing for others, and nothing changes.
+    /// Every member is there, none lacks anything, and nothing changes.
     pub settled: bool,
     /// The change under way, and those that wait behind it.
     pub changes: Vec<ChangeNow>,
-    /// All that were ever in the ring, by id.
+    /// The members, and the last nodes that have gone, by id.
     pub nodes: Vec<NodeNow>,
+}
+
+/// A status with its reasons: the answer to the order `status`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Explained {
+    #[serde(flatten)]
+    pub status: Status,
+    /// Why the ring is not settled, a sentence each.
+    #[serde(default)]
+    pub waits_for: Vec<String>,
 }
 
 /// A change that was asked for.
@@ -111,16 +121,16 @@ pub(super) fn of(members: &Members, survey: &Survey) -> Status {
     let ring = table.ring();
     let queue = changes::queue(table);
     let is_in = table.get(me.as_str()).is_some_and(|own| own.state == State::Normal);
-    let is_shared =
-        reports.as_ref().is_none_or(|reports| reports.others.iter().all(|(_, report)| !report.is_there || report.shares_view));
+    // A front node is in no other node's view, and gets no reports.
+    let is_front = table.get(me.as_str()).is_some_and(|own| own.is_front);
+    let is_shared = is_front
+        || reports
+            .as_ref()
+            .is_none_or(|reports| reports.others.iter().all(|(_, report)| !report.is_there || report.shares_view));
     let is_changing = queue.iter().any(|change| change.node == *me && !is_of_ring(change));
     let node = |record: &Record| {
         let next = target.as_ref().map_or(&serving, |target| &target.members);
-        let figures = survey.of(record.id.as_str());
-        let owed = survey.nodes.iter().flat_map(|node| &node.owes).filter(|owed| owed.to == record.id.as_str());
-        let full = |used: u64, limit: u64| (1000.0 * used as f64 / limit.max(1) as f64).round() / 10.0;
         NodeNow {
-            id: record.id.as_str().into(),
             address: record.address.clone(),
             state: record.state_name().into(),
             reach: reach(record, members, reports.as_ref()).into(),
@@ -130,11 +140,7 @@ pub(super) fn of(members: &Members, survey: &Survey) -> Status {
             zone_next: record.zone_next.clone(),
             share: share(&serving, &record.id),
             share_next: share(next, &record.id),
-            items: figures.map(|node| node.items),
-            item_bytes: figures.map(|node| node.item_bytes),
-            full_percent: figures.map(|node| full(node.used_bytes, node.limit_bytes)),
-            hints_owed: owed.clone().map(|owed| owed.hints).sum(),
-            partitions_owed: owed.map(|owed| owed.dirty_partitions).max().unwrap_or(0),
+            ..figures_of(record.id.as_str(), survey)
         }
     };
     let leaving = members.cores.shared.leaving.load(std::sync::atomic::Ordering::Acquire);
@@ -151,6 +157,22 @@ pub(super) fn of(members: &Members, survey: &Survey) -> Status {
         settled: is_in && survey.is_settled && queue.is_empty(),
         changes: queue.iter().enumerate().map(|(place, change)| change_now(place, change, survey)).collect(),
         nodes: table.records().map(node).collect(),
+    }
+}
+
+/// A node as far as a survey tells of it.
+pub(super) fn figures_of(id: &str, survey: &Survey) -> NodeNow {
+    let figures = survey.of(id);
+    let owed = survey.nodes.iter().flat_map(|node| &node.owes).filter(|owed| owed.to == id);
+    let full = |used: u64, limit: u64| (1000.0 * used as f64 / limit.max(1) as f64).round() / 10.0;
+    NodeNow {
+        id: id.into(),
+        items: figures.map(|node| node.items),
+        item_bytes: figures.map(|node| node.item_bytes),
+        full_percent: figures.map(|node| full(node.used_bytes, node.limit_bytes)),
+        hints_owed: owed.clone().map(|owed| owed.hints).sum(),
+        partitions_owed: owed.map(|owed| owed.dirty_partitions).max().unwrap_or(0),
+        ..NodeNow::default()
     }
 }
 
@@ -205,7 +227,7 @@ fn reach(record: &Record, members: &Members, reports: Option<&Reports>) -> &'sta
 }
 
 /// The share of a node, in percent.
-fn share(members: &[Member], id: &NodeId) -> f64 {
+pub(super) fn share(members: &[Member], id: &NodeId) -> f64 {
     let total: u64 = members.iter().map(|member| u64::from(member.weight)).sum();
     let own = members.iter().find(|member| member.id == *id).map_or(0, |member| member.weight);
     (10_000.0 * f64::from(own) / total.max(1) as f64).round() / 100.0

@@ -131,7 +131,7 @@ pub struct Survey {
     pub nodes: Vec<NodeFigures>,
     /// This node lacks nothing of what it is to own.
     pub has_all: bool,
-    /// Nor does it keep anything for those that are there.
+    /// Every member is there, and none lacks anything.
     pub is_settled: bool,
 }
 
@@ -209,13 +209,18 @@ impl Last {
     pub fn ask(&self, caller: &Caller, others: &[(String, String)]) -> Vec<NodeFigures> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if last.0.is_none_or(|at| at.elapsed() >= KEPT) {
-            let caller = Caller { patience: PATIENCE, ..caller.clone() };
-            let told = at_once(others, |(_, address)| match caller.ask(address, MemberVerb::Order, b"tell") {
-                Ok(Answer::Text(text)) if text.len() <= limits::REPORT_BYTES_MAX => serde_json::from_str(&text).ok(),
-                _ => None,
-            });
-            *last = (Some(Instant::now()), told.into_iter().flatten().collect());
+            let told = ask_now(&Caller { patience: PATIENCE, ..caller.clone() }, others);
+            *last = (Some(Instant::now()), told);
         }
         last.1.clone()
     }
+}
+
+/// The figures of those among these nodes, ids and addresses, that answer now.
+pub(super) fn ask_now(caller: &Caller, others: &[(String, String)]) -> Vec<NodeFigures> {
+    let told = at_once(others, |(_, address)| match caller.ask(address, MemberVerb::Order, b"tell") {
+        Ok(Answer::Text(text)) if text.len() <= limits::REPORT_BYTES_MAX => serde_json::from_str(&text).ok(),
+        _ => None,
+    });
+    told.into_iter().flatten().collect()
 }

@@ -308,7 +308,7 @@ fn a_stop_is_no_leave_and_fails_no_request() {
         let mut clients = [clients.connect(0), clients.connect(1)];
         let (mut stored, mut wrong) = (Vec::new(), Vec::new());
         for number in 0.. {
-            if STOP.load(Ordering::Relaxed) {
+            if STOP.load(Ordering::Relaxed) && number > 200 {
                 break;
             }
             let key = format!("s{number}");

@@ -336,7 +336,7 @@ impl Client {
         stats.iter().find(|(found, _)| found == name).unwrap_or_else(|| panic!("no {name} in {stats:?}")).1.clone()
     }
 
-    /// Waits until nothing is on its way to or from this node.
+    /// Waits until every member is there and lacks nothing.
     pub fn settled(&mut self, seconds: u32) -> String {
         self.stat(&format!("handoff wait {seconds}"), "settled")
     }

@@ -121,7 +121,9 @@ fn a_source_dies_while_another_node_joins() {
         ring.kill(2);
         died = Instant::now();
         assert_eq!(ring.operate(0, &["pace", "0"]).1, 0);
-        settled(ring, &[0, 1, 3]);
+        // The join ends without the dead node, though the ring is not settled.
+        let (text, code) = ring.operate(3, &["wait", "ready", "120"]);
+        assert_eq!(code, 0, "{text}");
     });
     only_just_after(&load, died);
     keys.extend(load.stored);

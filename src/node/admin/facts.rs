@@ -87,16 +87,25 @@ impl Facts {
         self.silent_cores().into_iter().map(sentence).collect()
     }
 
-    /// Why the node is not ready, a sentence each; none if it is.
+    /// As `hindrances`, after a handshake with each member that no link is up to. Blocks for a moment, the first time for up to 3 s.
+    pub fn readiness(&self) -> Vec<String> {
+        let refusals = self.published.check_refusals();
+        let mut reasons = self.hindrances();
+        reasons.retain(|reason| !refusals.contains(reason));
+        reasons.extend(refusals);
+        reasons
+    }
+
+    /// Why the node is not ready, as far as that is known, a sentence each; none if it is.
     pub fn hindrances(&self) -> Vec<String> {
         let mut reasons = self.passing_hindrances();
         reasons.append(&mut self.ailments());
         reasons
     }
 
-    /// Of them, those that are no ailments: it begins, or ends.
+    /// Of them, those that are no ailments: it begins, ends, or is refused by a member.
     pub fn passing_hindrances(&self) -> Vec<String> {
-        let mut reasons = Vec::new();
+        let mut reasons = self.published.known_refusals();
         if self.shared.leaving.load(Ordering::Acquire) {
             reasons.push("the node is about to end".into());
         }

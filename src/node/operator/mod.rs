@@ -9,9 +9,11 @@
 //!
 //! Lives here: words of the command line, waiting. Not here: what a node does (`orders`), how it is asked (`exchange`).
 
+mod copy;
 mod text;
 
 use std::io::IsTerminal;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -22,7 +24,9 @@ use serde_json::{Value, json};
 use super::exchange::{self, Answer, Caller};
 use super::members::LogLine;
 use super::orders::Outcome;
-use super::status::Status;
+use super::settling::{self, Standing};
+use super::status::{Explained, NodeNow, Status};
+use super::words::grouped;
 use super::{options, secret};
 use crate::arena::Arena;
 use crate::peer::frame::MemberVerb;
@@ -32,10 +36,10 @@ use crate::peer::handshake::{Identity, key_of};
 const USAGE: &str = "\
 pbcache ring: look at a ring of nodes while it runs, and change it. Any node will do.
 
-  status                   every node with its share and figures, and the change under way
-  log                      the last changes
-  wait settled [SECONDS]   until nothing changes and nobody lacks anything (60 s)
-  wait ready [SECONDS]     until the node has all that it is to own
+  status [HOST]            every node with its share and figures, and the change under way
+  log [HOST]               the last changes
+  wait settled [SECONDS]   until every member is there, nothing changes and nobody lacks anything (60 s)
+  wait ready [SECONDS]     until the node has all that it is to own, and no member refuses it
   leave [ID]               hand everything over, and end
   remove ID                write a node off that is gone for good
   weight [ID] N            own N times as much as a node of weight 1
@@ -43,6 +47,7 @@ pbcache ring: look at a ring of nodes while it runs, and change it. Any node wil
   redundancy N             copies of every item
   pace N                   items that each core hands over in a second; 0 for no bound, default for --handoff_rate
   cancel [ID]              take back the change under way, or that of a node
+  copy HOST[:PORT]         add the items of memcached clients from the ring of HOST, of any release, to this one
 
   --node HOST[:PORT]       which node is asked (127.0.0.1:11211)
   --plan                   tell what would move, how long that takes and what speaks against it; change nothing
@@ -80,6 +85,8 @@ struct Words {
     is_plan: bool,
     is_json: bool,
     caller: Caller,
+    /// Of the secret as release 0.1.0 reads its file.
+    literal_key: Option<[u8; 32]>,
 }
 
 /// Why there is no answer.
@@ -107,7 +114,9 @@ pub fn run(words: impl Iterator<Item = String>) -> Done {
             Ok(seconds) => return wait(&parsed, what, seconds),
             Err(_) => return senseless(&parsed, &format!("{seconds} is no number of seconds")),
         },
-        ["status"] => told(&parsed, |status: &Status| text::status(status)),
+        ["status"] => told(&parsed, text::explained),
+        ["copy", _] if parsed.is_plan => return senseless(&parsed, "copy has no --plan"),
+        ["copy", source] => copied(&parsed, source),
         ["log"] => told(&parsed, |log: &Vec<LogLine>| text::log(log)),
         ["leave" | "cancel"]
         | ["leave" | "cancel" | "weight" | "zone" | "redundancy" | "pace" | "remove", _]
@@ -123,6 +132,17 @@ pub fn run(words: impl Iterator<Item = String>) -> Done {
         Ok(text) => Done { text, code: 0, is_answer: true },
         Err(trouble) => sad(&parsed, trouble),
     }
+}
+
+/// Copies another ring into that of the node, and tells the counts.
+fn copied(words: &Words, source: &str) -> Result<String, Trouble> {
+    let counts = copy::run(&options::with_port(source, PORT_DEFAULT), &words.node)
+        .map_err(|why| Trouble::Refused(format!("{why}; the copy is not complete, and may be run again")))?;
+    let [copied, present, skipped] = [counts.copied, counts.present, counts.skipped].map(grouped);
+    Ok(match words.is_json {
+        true => json!(counts).to_string(),
+        false => format!("{copied} items copied, {present} there already, {skipped} gone or not readable by memcached clients"),
+    })
 }
 
 fn senseless(words: &Words, why: &str) -> Done {
@@ -164,6 +184,16 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Words, String> {
         }
     }
     let secret = secret::read_file(file.as_deref()).map_err(|error| error.0)?;
+    let literal = file.as_deref().and_then(|file| secret::read_literally(file).ok());
+    if matches!(&plain[..], [order, _] if order == "status" || order == "log") {
+        node = plain.remove(1);
+    }
+    let (caller, literal_key) = (caller(cluster, secret.as_deref())?, literal.as_deref().map(key_of));
+    Ok(Words { words: plain, node: options::with_port(&node, PORT_DEFAULT), is_forced, is_plan, is_json, caller, literal_key })
+}
+
+/// A caller that is no node.
+pub(super) fn caller(cluster: String, secret: Option<&[u8]>) -> Result<Caller, String> {
     let identity = Identity {
         cluster,
         id: format!("operator-{}", std::process::id()),
@@ -177,9 +207,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Words, String> {
         target_core: 0,
     };
     let arena = Arena::new(8 << 20, 8 << 20, 1).map_err(|error| format!("no memory: {error}"))?;
-    let key = secret.map(|secret| key_of(&secret));
-    let caller = Caller { identity, key, source: None, arena, patience: PATIENCE };
-    Ok(Words { words: plain, node: options::with_port(&node, PORT_DEFAULT), is_forced, is_plan, is_json, caller })
+    Ok(Caller { identity, key: secret.map(key_of), source: None, arena, patience: PATIENCE })
 }
 
 /// Asks the node, and shows what it tells.
@@ -201,8 +229,8 @@ fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Trouble> {
 fn ask(words: &Words, order: &str) -> Result<Value, Trouble> {
     let is_question = words.words.first().is_some_and(|word| ["status", "log", "wait"].contains(&word.as_str()));
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
-    let caller = Caller { patience, ..words.caller.clone() };
-    match caller.ask(&words.node, MemberVerb::Order, order.as_bytes()) {
+    let ask = |caller: &Caller| Caller { patience, ..caller.clone() }.ask(&words.node, MemberVerb::Order, order.as_bytes());
+    match ask(&words.caller).or_else(|why| second_caller(words, &why, is_question).map_or(Err(why), |caller| ask(&caller))) {
         Ok(Answer::Text(text)) => serde_json::from_str(&text)
             .map_err(|_| Trouble::Silent("the node is of another version; use the pbcache that it runs".into())),
         Ok(Answer::Refused(why)) => Err(Trouble::Refused(why)),
@@ -211,14 +239,42 @@ fn ask(words: &Words, order: &str) -> Result<Value, Trouble> {
     }
 }
 
+/// A caller that may pass a handshake which was refused for this reason.
+fn second_caller(words: &Words, why: &str, is_question: bool) -> Option<Caller> {
+    if why.contains("does not know the secret") && words.literal_key != words.caller.key {
+        return Some(Caller { key: words.literal_key, ..words.caller.clone() });
+    }
+    // An explicit list admits only its own addresses, and the system calls all of 127/8 from 127.0.0.1.
+    let ip = words.node.parse::<SocketAddr>().ok()?.ip();
+    let is_stranger = is_question && ip.is_loopback() && why.contains("from the address of a --ringnode");
+    is_stranger.then(|| Caller { source: Some(ip), ..words.caller.clone() })
+}
+
+/// Whether the node is ready, and for `settled` whether its ring is settled.
+fn standing(words: &Words, what: &str) -> Result<Standing, Trouble> {
+    let mut standing: Standing = read(ask(words, if what == "ready" { "is --here" } else { "is" })?)?;
+    if what == "settled" && standing.settled && standing.view.is_none() {
+        // A node of release 0.1.0 says yes while a member is down: the members are asked from here.
+        let status: Status = read(ask(words, "status")?)?;
+        let owners: Vec<&NodeNow> = status.nodes.iter().filter(|node| node.state == "normal").collect();
+        let caller = Caller { key: words.literal_key, patience: exchange::PATIENCE, ..words.caller.clone() };
+        let reasons = exchange::at_once(&owners, |node| {
+            let address = if node.id == status.me { &words.node } else { &node.address };
+            settling::of_member(&caller, (&node.id, address), &status.view)
+        });
+        reasons.into_iter().flatten().for_each(|reason| standing.wait_for(reason));
+    }
+    Ok(standing)
+}
+
 /// Asks until it is so. Where somebody looks at it, with a bar.
 fn wait(words: &Words, what: &str, seconds: u64) -> Done {
     let (begun, limit) = (Instant::now(), Duration::from_secs(seconds));
     let bar = (std::io::stdout().is_terminal() && !words.is_json).then(bar);
     let done = |text: String, code| Done { text, code, is_answer: code == 0 || words.is_json };
     loop {
-        let asked = ask(words, "is");
-        if asked.as_ref().is_ok_and(|told| told[what] == true) {
+        let asked = standing(words, what);
+        if asked.as_ref().is_ok_and(|told| if what == "ready" { told.ready } else { told.settled }) {
             bar.iter().for_each(ProgressBar::finish_and_clear);
             return done(if words.is_json { json!({ what: true }).to_string() } else { what.into() }, 0);
         }
@@ -228,17 +284,23 @@ fn wait(words: &Words, what: &str, seconds: u64) -> Done {
             bar.iter().for_each(ProgressBar::finish_and_clear);
             return sad(words, Trouble::Refused(why.clone()));
         }
+        let waits_for = asked.map_or_else(|(Trouble::Refused(why) | Trouble::Silent(why))| vec![why], |told| told.waits_for);
         if begun.elapsed() >= limit {
             bar.iter().for_each(ProgressBar::finish_and_clear);
-            let status = ask(words, "status").and_then(read::<Status>);
-            return match (words.is_json, status) {
-                (true, _) => done(json!({ what: false }).to_string(), 1),
-                (false, Ok(status)) => done(format!("not {what} after {seconds} s\n{}", text::status(&status)), 1),
-                (false, Err(trouble)) => Done { code: 1, ..sad(words, trouble) },
+            if words.is_json {
+                return done(json!({ what: false, "waits_for": waits_for }).to_string(), 1);
+            }
+            return match ask(words, "status").and_then(read::<Status>) {
+                Ok(status) => {
+                    let status = Status { settled: status.settled && waits_for.is_empty(), ..status };
+                    done(format!("not {what} after {seconds} s\n{}", text::explained(&Explained { status, waits_for })), 1)
+                }
+                Err(trouble) => Done { code: 1, ..sad(words, trouble) },
             };
         }
         if let Some(bar) = &bar {
-            show(bar, &ask(words, "status").and_then(read::<Status>), what);
+            let reason = waits_for.into_iter().next().unwrap_or_else(|| format!("not {what} yet"));
+            show(bar, &ask(words, "status").and_then(read::<Status>), reason);
         }
         std::thread::sleep(WAIT_LOOK);
     }
@@ -254,11 +316,11 @@ fn bar() -> ProgressBar {
 /// As indicatif has it.
 const BAR: &str = "[{bar:30}] {msg}";
 
-fn show(bar: &ProgressBar, status: &Result<Status, Trouble>, what: &str) {
+fn show(bar: &ProgressBar, status: &Result<Status, Trouble>, reason: String) {
     match status {
         Ok(status) => {
             bar.set_position((1000.0 * text::done_part(status)) as u64);
-            bar.set_message(text::change_line(status).unwrap_or_else(|| format!("not {what} yet")));
+            bar.set_message(text::change_line(status).unwrap_or(reason));
         }
         Err(Trouble::Refused(why) | Trouble::Silent(why)) => bar.set_message(why.clone()),
     }

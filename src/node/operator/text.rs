@@ -7,10 +7,19 @@ use std::fmt::Write;
 use crate::node::members::LogLine;
 use crate::node::orders::Outcome;
 use crate::node::preview::Preview;
-use crate::node::status::{ChangeNow, NodeNow, Status};
+use crate::node::status::{ChangeNow, Explained, NodeNow, Status};
 use crate::node::survey::Transfer;
 use crate::node::words::{bytes, duration, grouped};
 use crate::runtime::clock::unix_ms;
+
+/// The ring on a screen, and the reasons why it is not settled.
+pub(super) fn explained(told: &Explained) -> String {
+    let mut text = status(&told.status);
+    if !told.waits_for.is_empty() {
+        let _ = writeln!(text, "\nnot settled because\n  {}", told.waits_for.join("\n  "));
+    }
+    text
+}
 
 /// The ring on a screen.
 pub fn status(status: &Status) -> String {

@@ -1,0 +1,58 @@
+//! How a node tells its host program that it should be stopped.
+//!
+//! ```text
+//!   left, removed, `shutdown` --> Node::endings()         where nobody took that and `signals::block` was called: `signals::wait` returns
+//! ```
+//!
+//! A node never ends its process: a host that knows of neither way is left alone.
+//!
+//! Lives here: the reasons and their channel. Not here: the stop itself (`Node::stop`).
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use super::signals;
+
+/// Why a node asks to be stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    /// It has left its ring, or an operator has removed it.
+    Left,
+    /// The others have removed it for its silence: start a new node that joins [`Node::removed_by`](super::Node::removed_by).
+    Removed,
+    /// A client has asked for it, and `--enable_shutdown` allows that.
+    Shutdown,
+}
+
+/// The way from a node to its host.
+pub(super) struct Endings {
+    sender: Sender<Ending>,
+    receiver: Receiver<Ending>,
+    is_taken: AtomicBool,
+}
+
+impl Default for Endings {
+    fn default() -> Self {
+        let (sender, receiver) = bounded(1);
+        Self { sender, receiver, is_taken: AtomicBool::new(false) }
+    }
+}
+
+impl Endings {
+    /// The host's end. No signal is raised from here on.
+    pub fn take(&self) -> Receiver<Ending> {
+        self.is_taken.store(true, Ordering::Release);
+        self.receiver.clone()
+    }
+
+    /// Asks the host to stop the node.
+    pub fn tell(&self, ending: Ending) {
+        // One reason that waits is enough.
+        let _ = self.sender.try_send(ending);
+        if signals::are_blocked() && !self.is_taken.load(Ordering::Acquire) {
+            signals::raise();
+        }
+    }
+}

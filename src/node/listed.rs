@@ -1,0 +1,117 @@
+//! `pbcache ring` at a node whose ring is an explicit list: orders that only look are answered, changes are refused.
+//!
+//! ```text
+//!   status, is, tell, log --> a thread each, since members ask each other meanwhile --> the same JSON as with a member table
+//! ```
+//!
+//! Lives here: these answers. Not here: rings with a member table (`members`, `orders`).
+
+use std::sync::Arc;
+
+use crossbeam_channel::Receiver;
+use serde_json::{Value, json};
+
+use super::control::Cores;
+use super::exchange::{BUSY, Caller};
+use super::members::{Published, SURVEYS_MAX, reply};
+use super::orders::Words;
+use super::settling::{Scope, Standing};
+use super::status::{self, NodeNow, Status};
+use super::survey::{self, Last, NodeFigures, Survey};
+use crate::cluster::view::{Node, View};
+use crate::peer::frame::{MemberVerb, ToldCode};
+use crate::runtime::context::MembersRequest;
+
+const UNCHANGEABLE: &str =
+    "its ring is an explicit list of nodes (--ringnode): add --join on all nodes to change the ring while it runs";
+
+/// Answers orders at a node of an explicit list.
+pub(super) struct Listed {
+    pub view: Arc<View>,
+    pub cores: Cores,
+    pub published: Arc<Published>,
+    pub caller: Caller,
+    /// `--handoff_rate`.
+    pub pace: u32,
+    pub last: Last,
+}
+
+impl Listed {
+    /// Serves until the cores have ended.
+    pub fn run(self, requests: &Receiver<MembersRequest>) {
+        let listed = Arc::new(self);
+        for request in requests.iter().map(Arc::new) {
+            // Each thread holds one reference.
+            let has_room = Arc::strong_count(&listed) <= SURVEYS_MAX;
+            let (answering, asked) = (listed.clone(), request.clone());
+            let run = move || match answering.answer(&asked) {
+                Some(told) => reply(&answering.cores, &asked, ToldCode::Text, told.to_string().into_bytes()),
+                None => reply(&answering.cores, &asked, ToldCode::Refused, UNCHANGEABLE.into()),
+            };
+            if !has_room || std::thread::Builder::new().name("pbcache-survey".into()).spawn(run).is_err() {
+                reply(&listed.cores, &request, ToldCode::Refused, BUSY.into());
+            }
+        }
+    }
+
+    fn answer(&self, request: &MembersRequest) -> Option<Value> {
+        let Some(MemberVerb::Order) = MemberVerb::of(request.verb) else { return None };
+        let order = Words::parse(&String::from_utf8_lossy(&request.value));
+        match order.words()[..] {
+            ["status"] => Some(self.status()),
+            ["is"] => Some(json!(Standing::find(&self.cores, &self.published, order.scope()))),
+            ["tell"] => Some(json!(self.own_figures())),
+            ["log"] => Some(json!([])),
+            _ => None,
+        }
+    }
+
+    fn own_figures(&self) -> NodeFigures {
+        survey::own(&self.caller.identity.id, &self.cores, Some(&self.view), (self.caller.arena.limit_bytes(), self.pace))
+    }
+
+    fn status(&self) -> Value {
+        let Self { view, cores, caller, .. } = self;
+        let standing = Standing::find(cores, &self.published, Scope::Ring);
+        let others = view.nodes.iter().filter(|node| node.peer != view.me);
+        let others: Vec<_> = others.map(|node| (node.entry.id.to_string(), node.entry.address.clone())).collect();
+        let mut survey = Survey { nodes: self.last.ask(caller, &others), ..Survey::default() };
+        survey.nodes.push(self.own_figures());
+        let status = Status {
+            cluster: caller.identity.cluster.clone(),
+            ring: "explicit list".into(),
+            view: standing.view.clone().unwrap_or_default(),
+            buckets: view.ring.buckets(),
+            redundancy: caller.identity.redundancy,
+            redundancy_next: caller.identity.redundancy,
+            me: caller.identity.id.clone(),
+            ready: standing.ready,
+            settled: standing.settled,
+            nodes: view.nodes.iter().map(|node| self.node_now(node, &survey)).collect(),
+            ..Status::default()
+        };
+        json!(status::Explained { status, waits_for: standing.waits_for })
+    }
+
+    fn node_now(&self, &Node { ref entry, peer, .. }: &Node, survey: &Survey) -> NodeNow {
+        let is_lost = || self.cores.ask_one(0, move |core| Some(core.context.shard.cluster.as_ref()?.links.is_lost(peer)));
+        let reach = match () {
+            () if peer == self.view.me => "here",
+            () if is_lost().flatten() == Some(false) => "up",
+            () => "away",
+        };
+        let share = status::share(self.view.ring.members(), &entry.id);
+        NodeNow {
+            address: entry.address.clone(),
+            state: if entry.weight == 0 { "front" } else { "normal" }.into(),
+            reach: reach.into(),
+            weight: entry.weight,
+            weight_next: entry.weight,
+            zone: entry.zone.clone(),
+            zone_next: entry.zone.clone(),
+            share,
+            share_next: share,
+            ..status::figures_of(entry.id.as_str(), survey)
+        }
+    }
+}

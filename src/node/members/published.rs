@@ -1,0 +1,106 @@
+//! The state of the ring that all threads of the control plane share.
+//!
+//! Lives here: the present view, and the ways to the actor, to other nodes and to the host program. Not here: who changes the view (`members`).
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crossbeam_channel::{Receiver, Sender};
+
+use super::Asker;
+use crate::cluster::view::View;
+use crate::node::control::Cores;
+use crate::node::ending::{Ending, Endings};
+use crate::node::exchange::Caller;
+use crate::node::gossip::Handle;
+use crate::node::refusals::Refusals;
+use crate::node::status::Status;
+
+/// What of the ring counts now, for whoever answers questions about it.
+#[derive(Default)]
+pub struct Published {
+    view: Mutex<Option<Arc<View>>>,
+    gossip: Mutex<Option<Arc<Handle>>>,
+    /// The way to the actor, where the ring has a table.
+    pub(super) questions: Mutex<Option<Sender<Asker>>>,
+    /// Who is in the ring that has removed this node, if one has.
+    pub(super) removed_by: Mutex<Option<Vec<String>>>,
+    /// `None` where the node can have no ring.
+    refusals: Option<Arc<Refusals>>,
+    endings: Endings,
+}
+
+/// Told the status when it is known; `None` if it cannot be told now.
+pub type OnStatus = Box<dyn FnOnce(Option<&Status>) + Send>;
+
+impl Published {
+    /// Before anything has changed.
+    pub fn new(view: Option<Arc<View>>) -> Self {
+        Self { view: Mutex::new(view), ..Self::default() }
+    }
+
+    /// Has the status told, later. Gives it back where the ring is an explicit list, or none.
+    ///
+    /// # Errors
+    /// There is no table.
+    pub fn ask_status(&self, tell: OnStatus) -> Result<(), OnStatus> {
+        let questions = self.questions.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(questions) = &*questions else { return Err(tell) };
+        match questions.send(Asker::Client(tell)) {
+            Err(crossbeam_channel::SendError(Asker::Client(tell))) => Err(tell),
+            _ => Ok(()),
+        }
+    }
+
+    /// The view; `None` on a lone node.
+    pub fn view(&self) -> Option<Arc<View>> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Gossip, where there is any.
+    pub fn gossip(&self) -> Option<Arc<Handle>> {
+        self.gossip.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Where the nodes are that have removed this one, if they have: it ends, to begin anew and join them.
+    pub fn removed_by(&self) -> Option<Vec<String>> {
+        self.removed_by.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The same for a node that can ask other nodes.
+    pub(in crate::node) fn with_caller(self, caller: Option<Caller>, cores: &Cores) -> Self {
+        Self { refusals: caller.map(|caller| Arc::new(Refusals::new(cores.clone(), caller))), ..self }
+    }
+
+    /// As whom this node asks others; `None` where it can have no ring.
+    pub(in crate::node) fn caller(&self) -> Option<&Caller> {
+        self.refusals.as_ref().map(|refusals| &refusals.caller)
+    }
+
+    /// A sentence for each member with which the handshake is refused. Blocks for a moment, the first time for up to 3 s.
+    pub(in crate::node) fn check_refusals(&self) -> Vec<String> {
+        self.view().zip(self.refusals.as_ref()).map_or_else(Vec::new, |(view, refusals)| refusals.check(&view))
+    }
+
+    /// The same as far as it is known, without blocking.
+    pub(in crate::node) fn known_refusals(&self) -> Vec<String> {
+        self.view().zip(self.refusals.as_ref()).map_or_else(Vec::new, |(view, refusals)| refusals.known(&view))
+    }
+
+    /// Asks the host program to stop this node.
+    pub(in crate::node) fn end(&self, ending: Ending) {
+        self.endings.tell(ending);
+    }
+
+    /// Where the host program hears of that.
+    pub(in crate::node) fn endings(&self) -> Receiver<Ending> {
+        self.endings.take()
+    }
+
+    pub(super) fn set(&self, view: &Arc<View>) {
+        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = Some(view.clone());
+    }
+
+    pub(super) fn set_gossip(&self, gossip: Arc<Handle>) {
+        *self.gossip.lock().unwrap_or_else(PoisonError::into_inner) = Some(gossip);
+    }
+}

@@ -1,0 +1,133 @@
+//! Members that refuse this node's handshake, or whose handshake it refuses: another release, secret, cluster or clock.
+//!
+//! ```text
+//!   "is this node ready?" --> a handshake with each member that no link is up to, on a thread --> a sentence for each refusal
+//! ```
+//!
+//! A member that is down takes no writes, so the others stay ready. A member that refuses takes writes of its own: the ring is split, and neither
+//! side is ready. Only calls of this node to the address of a member count, so that no caller can make a node unready. An idle node calls nobody.
+//!
+//! Lives here: these handshakes and their last result. Not here: the reasons to refuse (`peer::handshake`).
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::control::Cores;
+use super::exchange::{Caller, at_once};
+use crate::cluster::Turn;
+use crate::cluster::links::State;
+use crate::cluster::view::{Node, PeerId, View};
+use crate::peer::frame::MemberVerb;
+use crate::peer::handshake::PROTOCOL;
+use crate::runtime::core::Core;
+use crate::runtime::mesh::Shared;
+
+/// How long a result is good enough: probes cause no more rounds of handshakes than one in this time.
+const KEPT: Duration = Duration::from_millis(500);
+/// Longest wait for a new result where there is an older one: well below the second that Kubernetes gives a probe.
+const RENEWAL_WAIT: Duration = Duration::from_millis(300);
+/// Longest wait for the first result: more than a handshake with a member that stands still takes.
+const FIRST_WAIT: Duration = Duration::from_secs(3);
+/// How often a link is looked at that is being made: for longer than the greatest pause between two tries and one try.
+const LINK_LOOKS: u32 = 32;
+const LINK_PAUSE: Duration = Duration::from_millis(50);
+
+/// The result of the last round of handshakes.
+pub(super) struct Refusals {
+    cores: Cores,
+    pub caller: Caller,
+    round: Mutex<Round>,
+    ended: Condvar,
+}
+
+#[derive(Default)]
+struct Round {
+    sentences: Vec<String>,
+    ended_at: Option<Instant>,
+    is_running: bool,
+}
+
+impl Refusals {
+    /// Before the first round.
+    pub fn new(cores: Cores, caller: Caller) -> Self {
+        Self { cores, caller, round: Mutex::default(), ended: Condvar::new() }
+    }
+
+    /// The refusals of now, as far as they are found out in a bounded time.
+    pub fn check(self: &Arc<Self>, view: &View) -> Vec<String> {
+        let round = self.renew(view);
+        let wait = if round.ended_at.is_some() { RENEWAL_WAIT } else { FIRST_WAIT };
+        let waited = self.ended.wait_timeout_while(round, wait, |round| round.is_running);
+        let (round, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        match round.ended_at {
+            Some(_) => round.sentences.clone(),
+            None => vec!["it is not known yet whether the other members accept this node".into()],
+        }
+    }
+
+    /// The refusals that were found last, without waiting. If there are any, the next call tells whether they have ended.
+    pub fn known(self: &Arc<Self>, view: &View) -> Vec<String> {
+        if self.round().sentences.is_empty() {
+            return Vec::new();
+        }
+        self.renew(view).sentences.clone()
+    }
+
+    /// Begins a round, unless one runs or has just ended.
+    fn renew(self: &Arc<Self>, view: &View) -> MutexGuard<'_, Round> {
+        let mut round = self.round();
+        if round.is_running || round.ended_at.is_some_and(|ended_at| ended_at.elapsed() < KEPT) {
+            return round;
+        }
+        let (refusals, members) = (self.clone(), unlinked(view, &self.cores.shared));
+        let run = move || {
+            let sentences = at_once(&members, |member| refusals.of_member(member)).into_iter().flatten().collect();
+            *refusals.round() = Round { sentences, ended_at: Some(Instant::now()), is_running: false };
+            refusals.ended.notify_all();
+        };
+        round.is_running = std::thread::Builder::new().name("pbcache-greet".into()).spawn(run).is_ok();
+        round
+    }
+
+    fn of_member(&self, member: &Node) -> Option<String> {
+        // Any answer shows that the handshake has succeeded.
+        let why = match self.caller.ask(&member.entry.address, MemberVerb::Order, b"log") {
+            Ok(_) => self.of_link(member.peer)?,
+            Err(trouble) => trouble.split_once(": ").filter(|(_, why)| is_refusal(why))?.1.into(),
+        };
+        Some(format!("the handshake with {} is refused: {why}", member.entry.id))
+    }
+
+    /// Has a core make its link to a member that answers: only the handshake of a link compares protocols and types.
+    fn of_link(&self, node: PeerId) -> Option<String> {
+        let look = move |core: &mut Core| {
+            let Turn { cluster, at, .. } = core.context.turn()?;
+            cluster.active_now(at);
+            let links = &cluster.links;
+            let is_up = links.ids().map(|link| links.link(link)).any(|link| link.node == node && link.state == State::Up);
+            (!is_up).then(|| links.refusal(node).map(String::from))
+        };
+        for _ in 1..LINK_LOOKS {
+            self.cores.ask_one(0, look)??;
+            std::thread::sleep(LINK_PAUSE);
+        }
+        self.cores.ask_one(0, look)??
+    }
+
+    fn round(&self) -> MutexGuard<'_, Round> {
+        self.round.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The other members that no core has a link to, by the boards.
+fn unlinked(view: &View, shared: &Shared) -> Vec<Node> {
+    let boards: Vec<_> = shared.cores.iter().map(|core| core.board.read()).collect();
+    let is_linked =
+        |node: &Node| boards.iter().filter_map(|core| core.peers.get(node.peer.index())).any(|peer| peer.links_up > 0);
+    view.nodes.iter().filter(|node| node.peer != view.me && !is_linked(node)).cloned().collect()
+}
+
+/// Whether a call has failed by a refusal: only a handshake ends in a whole sentence. Another kind of server means that the member is not there.
+fn is_refusal(why: &str) -> bool {
+    why.ends_with('.') && !why.contains(&format!("no handshake of protocol {PROTOCOL}"))
+}

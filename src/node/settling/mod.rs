@@ -1,0 +1,169 @@
+//! Whether a ring is settled: every member is there, and no member lacks anything. Only then may the next node be stopped.
+//!
+//! ```text
+//!   this node's cores: links, leases, hints --> nothing to wait for? --> every other member is asked the same, now --> settled
+//!                                           \--> a sentence for each node that is waited for <--/
+//! ```
+//!
+//! One node cannot tell alone: its leases outlive a crash for a moment, and it does not know what a second node owes a third. So no answer is
+//! cached, and silence is a no. Front nodes hold nothing and are not waited for.
+//!
+//! Lives here: the definition, and the question to other members. Not here: nodes of release 0.1.0 (`older`), refused handshakes (`refusals`),
+//! waiting (`waits`, `operator`).
+
+mod older;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::control::Cores;
+use super::exchange::{Answer, Caller, at_once};
+use super::members::Published;
+use super::ring;
+use crate::cluster::view::{Node, PeerId, View};
+use crate::cluster::{Cluster, Turn};
+use crate::membership::driver::Report;
+use crate::peer::frame::MemberVerb;
+use crate::runtime::core::Core;
+
+/// How often the cores are asked before the answer is no: the leases of an idle ring have ended, and the first look renews them.
+const LOOKS: u32 = 8;
+/// The pause between two of these looks.
+const LOOK_PAUSE: Duration = Duration::from_millis(30);
+
+/// Whether a node is ready and its ring settled: the answer to the order `is`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Standing {
+    /// The node has its share and no member refuses it. Members that are merely down do not count.
+    pub ready: bool,
+    /// There is nothing to wait for.
+    pub settled: bool,
+    /// The reasons against `settled`, a sentence each that names a node.
+    #[serde(default)]
+    pub waits_for: Vec<String>,
+    /// The id of the node's view; release 0.1.0 tells none.
+    pub view: Option<String>,
+}
+
+/// Which nodes are asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// This node alone.
+    Node,
+    /// Every member.
+    Ring,
+}
+
+impl Standing {
+    /// Finds out. Blocks for a quarter of a second, and for the caller's patience where a member stands still.
+    pub fn find(cores: &Cores, published: &Published, scope: Scope) -> Self {
+        let waits_for = waits_for(cores, published, scope);
+        let settled = waits_for.is_empty();
+        let refusals = if settled { Vec::new() } else { published.check_refusals() };
+        let ready = settled || (refusals.is_empty() && !is_ending(cores) && ring::has_share(cores));
+        Self { ready, settled, waits_for, view: Some(view_text(published.view().as_deref())) }
+    }
+
+    /// Adds a reason against `settled`.
+    pub fn wait_for(&mut self, reason: String) {
+        self.settled = false;
+        self.waits_for.push(reason);
+    }
+}
+
+/// The reasons why the ring is not settled; none if it is.
+pub(super) fn waits_for(cores: &Cores, published: &Published, scope: Scope) -> Vec<String> {
+    let mut reasons = of_cores(cores);
+    for _ in 1..LOOKS {
+        if reasons.is_empty() {
+            break;
+        }
+        std::thread::sleep(LOOK_PAUSE);
+        reasons = of_cores(cores);
+    }
+    let (Scope::Ring, true, Some(view), Some(caller)) = (scope, reasons.is_empty(), published.view(), published.caller())
+    else {
+        return reasons;
+    };
+    let others: Vec<&Node> = view.nodes.iter().filter(|node| node.peer != view.me && node.entry.weight > 0).collect();
+    let view = view_text(Some(&view));
+    at_once(&others, |node| of_member(caller, (node.entry.id.as_str(), &node.entry.address), &view)).concat()
+}
+
+/// The reasons that another member gives, or why it gives none. `view` is the one that it should have.
+pub(super) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str) -> Vec<String> {
+    let reason = match caller.ask(address, MemberVerb::Order, b"is --here") {
+        Ok(Answer::Text(text)) => match serde_json::from_str::<Standing>(&text) {
+            Ok(standing) if standing.view.is_none() => older::of_member(caller, address, standing.ready && standing.settled),
+            Ok(standing) if !standing.waits_for.is_empty() => return standing.waits_for,
+            Ok(standing) if standing.settled && standing.view.as_deref() == Some(view) => None,
+            Ok(_) => Some("has another list of members".into()),
+            Err(_) => Some("gives an answer that cannot be read".into()),
+        },
+        Ok(Answer::Refused(why)) if why.starts_with(older::TAKES_NO_ORDERS) => older::of_listed(caller, address),
+        Ok(Answer::Refused(why)) => Some(format!("gives no answer: {why}")),
+        Ok(Answer::Table(_)) => Some("gives an answer that cannot be read".into()),
+        Err(why) => Some(format!("cannot be reached: {}", why.strip_prefix(&format!("{address}: ")).unwrap_or(&why))),
+    };
+    reason.map(|reason| format!("{id} {reason}")).into_iter().collect()
+}
+
+/// The reasons that this node's cores know at this moment.
+pub(super) fn of_cores(cores: &Cores) -> Vec<String> {
+    let is_ending = is_ending(cores);
+    let told = cores.ask(move |core| of_core(core, is_ending));
+    let silent = (told.len() < cores.inboxes.len()).then(|| "a core does not answer".to_string());
+    told.into_iter().flatten().chain(silent).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn of_core(core: &mut Core, is_ending: bool) -> Vec<String> {
+    let Some(Turn { cluster, at, .. }) = core.context.turn() else {
+        return is_ending.then(|| "the node is about to end".into()).into_iter().collect();
+    };
+    // Links are made and leases renewed only while somebody needs them.
+    cluster.active_now(at);
+    let me = cluster.view.id_of(cluster.view.me);
+    let others = cluster.links.others().zip(cluster.reports().others);
+    let mut reasons: Vec<String> = others.filter_map(|(node, (_, report))| of_peer(cluster, node, report)).collect();
+    let has_all = cluster.view.is_guest() || (cluster.leases.has_all(at) && cluster.leases.missing_count() == 0);
+    if !has_all && reasons.is_empty() {
+        reasons.push(format!("{me} has not received all of its share"));
+    }
+    if cluster.view.target.is_some() {
+        reasons.push(format!("{me} takes part in a change of the ring"));
+    }
+    if is_ending {
+        reasons.push(format!("{me} is about to end"));
+    }
+    reasons
+}
+
+/// The reason why a core waits for another node, if there is one.
+fn of_peer(cluster: &Cluster, node: PeerId, report: Report) -> Option<String> {
+    let Cluster { view, links, hints, .. } = cluster;
+    let (id, me) = (view.id_of(node), view.id_of(view.me));
+    if view.node(node)?.entry.weight == 0 {
+        return None;
+    }
+    if !report.is_there || links.is_lost(node) {
+        let trouble = Some(links.node(node).trouble.as_str()).filter(|trouble| !trouble.is_empty());
+        return Some(format!("{id} cannot be reached from {me}: {}", trouble.unwrap_or("there is no link")));
+    }
+    if !hints.is_clean(node) {
+        return Some(format!("{id} lacks items that {me} has for it"));
+    }
+    // A guest is in no other node's view, and gets no reports.
+    (!report.shares_view && !view.is_guest()).then(|| format!("{id} has not told {me} that it has the same list of members"))
+}
+
+fn is_ending(cores: &Cores) -> bool {
+    cores.shared.leaving.load(Ordering::Acquire)
+}
+
+/// The id of a view as `ring status` writes it.
+fn view_text(view: Option<&View>) -> String {
+    format!("{:016x}", view.map_or(0, |view| view.id().0))
+}
