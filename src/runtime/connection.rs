@@ -210,7 +210,7 @@ impl Connection {
 
     /// Whether the socket of this blocked conversation is to be read on. A client that waits for a key is read, or its end would not be seen.
     pub(crate) fn takes_input(&self) -> bool {
-        self.input.len() <= limits::INPUT_PAUSE_BYTES || (self.key_waiter().is_some() && !self.unsent)
+        self.input.len() <= limits::INPUT_PAUSE_BYTES || (self.is_parked() && !self.unsent)
     }
 
     /// Whether the conversation cannot go on by itself.
@@ -264,12 +264,17 @@ impl Connection {
 
     /// Whether it watches, or waits for a key: nothing is owed to it when the node ends.
     pub fn is_owed_nothing(&self) -> bool {
-        self.watching || self.paused || self.key_waiter().is_some()
+        self.watching || self.paused || self.is_parked()
     }
 
     /// The number of the command with which it waits for a key, if it does.
     pub fn key_waiter(&self) -> Option<u16> {
-        self.key_wait.filter(|wait| wait.is_parked && self.control_pending).map(|wait| wait.number)
+        self.key_wait.filter(|_| self.control_pending).map(|wait| wait.number)
+    }
+
+    /// Whether its command has found nothing, and has a place among the waiters for its keys.
+    pub(crate) fn is_parked(&self) -> bool {
+        self.control_pending && self.key_wait.is_some_and(|wait| wait.is_parked)
     }
 
     /// Lines that it has not been sent are dropped, and it waits for nobody.
@@ -727,7 +732,7 @@ impl Connection {
                     // By reference: a copy of a reply just written stalls on its many small fields.
                     && let (&Verb::Call(call), Value::Bytes(words)) = (&command.verb, command.value)
                 {
-                    return self.ask_control(id, &Control::Together(Together::Call { call, words }), framing, context);
+                    return waiting::begin(self, id, command, Together::Call { call, words }, framing, context);
                 } else if self.replies.is_empty() {
                     let start = output.bytes.len();
                     protocol::encode(framing, command.key.bytes, &reply, output);

@@ -303,7 +303,7 @@ impl Streams {
                     return CloseReason::Shutdown;
                 }
                 length = 0;
-                if self.core.borrow().connections[id as usize].key_waiter().is_some() {
+                if self.core.borrow().connections[id as usize].is_parked() {
                     length = self.read_while_waiting(id, stream, &mut input).await;
                 } else if flow == Flow::Blocked && !control && drained {
                     sleep(RETRY).await;

@@ -39,6 +39,13 @@ impl Engine {
         self.awaited.insert(hash, Interest::Lasting);
     }
 
+    /// The same for all keys that a command names.
+    pub(crate) fn start_awaiting_keys_of(&mut self, command: &Command<'_>) {
+        let mut hashes = Vec::new();
+        self.each_hash(command, |hash| hashes.push(hash));
+        hashes.into_iter().for_each(|hash| self.start_awaiting(hash));
+    }
+
     /// The last waiter of a key has left.
     pub(crate) fn stop_awaiting(&mut self, hash: u64) {
         self.awaited.remove(&hash);

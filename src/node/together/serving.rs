@@ -28,7 +28,17 @@ use crate::runtime::connection::waiting;
 
 /// Tries a command that may wait for the first time.
 pub(super) fn begin(together: &mut Together, client: Client, batch: Batch) {
-    let command = Blocking::new(together.registry, batch);
+    let keys = together.keys_of(&batch);
+    try_first(together, client, Blocking::new(together.registry, batch));
+    // A core that has all the keys began to await them with the request.
+    if keys.values().all(|core| *core == usize::from(client.core.0)) {
+        let unwanted: Vec<KeyName> =
+            keys.into_keys().filter(|key| together.waiters.keys_with(&[key.hash()]).is_empty()).collect();
+        tell_engines(together, &unwanted, Engine::stop_awaiting);
+    }
+}
+
+fn try_first(together: &mut Together, client: Client, command: Blocking) {
     // A move is not undone, so its client is looked for first.
     if command.is_move() && !is_there(together, client) {
         return;

@@ -17,11 +17,12 @@ use super::super::core::Core;
 use super::super::mesh::record::ReplyBytes;
 use super::super::replies::Replies;
 use super::super::sys;
-use super::Connection;
+use super::{Connection, Outcome};
 use crate::buffer::Buffer;
 use crate::call::{batch, flag};
-use crate::command::{Command, Verb};
+use crate::command::{Command, Control, Together, Verb};
 use crate::limits;
+use crate::protocol::Framing;
 use crate::routing::Ticket;
 
 /// A command that may wait for a key and has no answer yet.
@@ -40,6 +41,23 @@ impl KeyWait {
         let OwnedControl::Together(OwnedTogether::Call { batch, may_wait: true }) = control else { return None };
         batch::calls(&batch.bytes).next().map(|(call, _)| Self { number: call.number, is_parked: false, ticket })
     }
+}
+
+/// Hands a command over that has found nothing on this core. Its keys are awaited at once, before the thread of waiters has woken.
+#[cold]
+pub(super) fn begin(
+    connection: &mut Connection,
+    id: u32,
+    command: &Command<'_>,
+    request: Together<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> Outcome {
+    let outcome = connection.ask_control(id, &Control::Together(request), framing, context);
+    if connection.key_wait.is_some() {
+        context.shard.engine.start_awaiting_keys_of(command);
+    }
+    outcome
 }
 
 /// Whether the client of this ticket still waits. Asks the kernel too, which sees the end of a socket before the core has read it.

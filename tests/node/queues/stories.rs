@@ -27,6 +27,8 @@ impl Redis {
         let id = client.ask("CLIENT ID");
         client.send(command);
         until(|| other.ask(&format!("CLIENT LIST ID {id}")).contains(" flags=b "));
+        // One request behind it through the thread of waiters, and one through all cores: then all know of the wait.
+        other.ask("WATCH nothing; CLIENT LIST");
         client
     }
 
