@@ -11,7 +11,7 @@
 use super::links::LinkId;
 use super::operations::OpState;
 use super::requests::{InFlight, Purpose};
-use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, parts, repair, replicate};
+use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, parts, repair, replicate, sharing};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone};
@@ -58,7 +58,10 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
         }
         pass_on(turn, in_flight.purpose, in_flight.sent_at, frame, waited_for_clock)?;
     }
-    if may_coordinate || (was_full && !turn.cluster.requests.is_full()) {
+    let has_room = turn.cluster.operations.has_stalled_on(link)
+        && !turn.cluster.requests.is_full()
+        && turn.cluster.links.link(link).outstanding <= limits::PEER_WINDOW / 2;
+    if may_coordinate || has_room || (was_full && !turn.cluster.requests.is_full()) {
         retry(turn);
     }
     Ok(())
@@ -88,7 +91,8 @@ fn reply_in_part(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result
     };
     let operation = *operation;
     turn.cluster.links.goes_on(link, turn.at);
-    coordinate::on_reply_part(turn, operation, frame)
+    coordinate::on_reply_part(turn, operation, frame)?;
+    sharing::followers(turn, operation).into_iter().try_for_each(|id| coordinate::on_reply_part(turn, id, frame))
 }
 
 /// The replies to several commands.
@@ -101,7 +105,7 @@ fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(),
         };
         let operation = *operation;
         turn.cluster.answered(link, id, turn.at);
-        coordinate::on_short_reply(turn, operation, bytes);
+        sharing::conclude(turn, operation, |turn, id| coordinate::on_short_reply(turn, id, bytes));
     }
     Ok(())
 }
@@ -129,7 +133,11 @@ fn pass_on(
     waited_for_clock: bool,
 ) -> Result<(), FrameError> {
     match purpose {
-        Purpose::Forward(id) => coordinate::on_reply(turn, id, frame),
+        Purpose::Forward(leader) => sharing::conclude(turn, leader, |turn, id| match frame.value {
+            // It can be read only once.
+            Value::Body(body) if id != leader && body.is_deferred() => coordinate::on_forward_lost(turn, id, true, turn.at),
+            _ => coordinate::on_reply(turn, id, frame),
+        }),
         Purpose::Read(attempt, node) => return coordinate::on_found(turn, attempt, node, frame),
         Purpose::Refetch(attempt, node) => return replicate::on_refetched(turn, attempt, node, frame),
         Purpose::Copy(attempt, node) => return replicate::on_copy_answer(turn, attempt, node, frame),
@@ -186,7 +194,7 @@ fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
 /// Something that was under way over a link is lost. `sent`: it may have arrived, and may be executed there up to `until`.
 pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Monotonic) {
     match purpose {
-        Purpose::Forward(id) => coordinate::on_forward_lost(turn, id, sent, until),
+        Purpose::Forward(id) => sharing::conclude(turn, id, |turn, id| coordinate::on_forward_lost(turn, id, sent, until)),
         Purpose::Read(attempt, node) => coordinate::on_read_lost(turn, attempt, node),
         // Whoever has the newer item is away: what is here becomes newer than that.
         Purpose::Refetch(attempt, _) if turn.cluster.operations.at(attempt).is_some() => {
@@ -226,6 +234,7 @@ pub(super) fn retry(turn: &mut Turn<'_>) {
         return;
     }
     turn.cluster.swept_at = turn.at;
+    coordinate::sweep_holds(turn);
     let began = turn.at.minus_ms(limits::PEER_OPERATION_MS_MAX);
     for id in turn.cluster.operations.older_than(began) {
         let Some(op) = turn.op(id) else { continue };

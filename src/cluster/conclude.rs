@@ -92,6 +92,7 @@ fn unpin(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Ends a request with an error.
 pub(super) fn fail(turn: &mut Turn<'_>, id: OperationId, error: Error) {
+    turn.cluster.groups.note_failure(id, error);
     with_command(turn, id, |turn, execute| {
         let Some(head) = Head::from_bytes(&execute.framing) else { return };
         let Some(op) = turn.op(id) else { return };

@@ -28,15 +28,20 @@ use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Pass
 use super::parts::Target;
 use super::requests::{Forward, Purpose};
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, leases, merge, mixed, parts, refuse, replicate};
+use super::{
+    Cluster, Mistake, Origin, PeerRequest, Turn, groups, holds, leases, merge, mixed, parts, refuse, replicate, sharing,
+};
 use crate::buffer::Buffer;
 use crate::command::{Command, Effect, Error, Get, Reply, Value, Verb};
+use crate::key::Key;
 use crate::limits;
 use crate::observe::Client;
+use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Along, Frame, FrameError, Kind};
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::time::Monotonic;
+use crate::types::holding::claim::Claim;
 use crate::version::Version;
 
 /// Who goes on with a request.
@@ -63,7 +68,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     let cluster = &mut *turn.cluster;
     let owners = cluster.cache.owners_of(&cluster.view.ring, bucket);
     let is_mine = cluster.view.me_index.is_some() && owners.first().copied() == cluster.view.me_index;
-    if !is_mine || cluster.drain != Drain::No || cluster.operations.has(&command.key) {
+    if !is_mine || cluster.drain != Drain::No || cluster.operations.has(&command.key) || cluster.holds.has(&command.key) {
         return None;
     }
     let core = turn.routes.core_of(command.key.hash);
@@ -77,7 +82,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
         return None;
     }
     // What is written goes to those as well who own it next.
-    let is_only_mine = owners.len() == 1 && cluster.view.target.is_none();
+    let is_only_mine = owners.len() == 1 && cluster.view.target.is_none() && !Claim::is_in(&command.verb);
     if is_only_mine || (command.verb == Verb::Get(Get::default()) && reads_alone(turn, command)) {
         return Some(Place::Here);
     }
@@ -94,6 +99,16 @@ pub(super) fn has_lost_nothing(turn: &Turn<'_>) -> bool {
     turn.engine.evicted_count() == 0 && !turn.cluster.purges.has_purged() && turn.cluster.leases.has_all(turn.at)
 }
 
+/// Whether this core is the first owner of a key, and no other node can have anything newer of it.
+fn is_known(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
+    let bucket = turn.bucket_of(key.hash);
+    turn.owners(bucket).first() == Some(&turn.me())
+        && turn.cluster.leases.has_all(turn.at)
+        && !turn.cluster.leases.is_missing(&turn.cluster.links, key.hash, turn.buckets())
+        && !may_be_coordinated_elsewhere(turn, key.hash)
+        && (has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
+}
+
 /// As `submit`, for a request that has come any way.
 pub(super) fn take(
     turn: &mut Turn<'_>,
@@ -103,13 +118,16 @@ pub(super) fn take(
     framing: Head,
     words: &[u8],
 ) -> bool {
-    if turn.cluster.operations.is_full() {
+    let has_claim = Claim::is_in(&command.verb);
+    // The requests that fill the table may be waiting for just this holder.
+    if turn.cluster.operations.is_full() && !(has_claim && turn.cluster.operations.has_reserve()) {
         return false;
     }
     let mut stored = turn.cluster.operations.spare();
     stored.keep(command, framing, words);
     let (hash, key_hash, kind) = (command.key.hash, command.key.whole_hash(), command.verb.effect());
-    let new = NewOperation { origin, passage, hash, key_hash, stored, kind };
+    let is_first = has_claim && holds::goes_first(turn, key_hash, words);
+    let new = NewOperation { origin, passage, hash, key_hash, stored, kind, has_claim, is_first };
     let id = turn.cluster.operations.insert(new, turn.at);
     advance(turn, id);
     true
@@ -117,16 +135,28 @@ pub(super) fn take(
 
 /// Goes on with what may have waited for something that has happened. Last of all, whatever came in.
 pub(super) fn advance_woken(turn: &mut Turn<'_>) {
-    while let Some(hash) = turn.cluster.operations.next_woken() {
-        for id in turn.cluster.operations.idle(hash) {
-            // One that asks again at the next tick keeps its place until then.
-            if !turn.cluster.operations.asks_later(id) {
-                try_again(turn, id);
-            }
-            // What is executed here and still waits holds back all behind it.
-            if turn.op(id).is_some_and(|op| op.state() == OpState::Queued) {
-                break;
-            }
+    loop {
+        while let Some(hash) = turn.cluster.operations.next_woken() {
+            advance_chain(turn, hash);
+        }
+        if turn.cluster.groups.is_empty() || !groups::advance(turn) {
+            return;
+        }
+    }
+}
+
+/// Goes on with the requests of a key that wait, in order. One that ends out of turn wakes the chain again.
+fn advance_chain(turn: &mut Turn<'_>, hash: u64) {
+    let mut next = turn.cluster.operations.next_idle(hash, None);
+    while let Some(id) = next.filter(|&id| turn.op(id).is_some()) {
+        next = turn.cluster.operations.next_idle(hash, Some(id));
+        // One that asks again at the next tick keeps its place until then.
+        if !turn.cluster.operations.asks_later(id) {
+            try_again(turn, id);
+        }
+        // What is executed here and still waits holds back all behind it.
+        if turn.op(id).is_some_and(|op| op.state() == OpState::Queued) {
+            break;
         }
     }
 }
@@ -135,6 +165,10 @@ pub(super) fn advance_woken(turn: &mut Turn<'_>) {
 pub(super) fn try_again(turn: &mut Turn<'_>, id: OperationId) {
     match turn.op(id).map(|op| op.state()) {
         Some(OpState::Waiting) => advance(turn, id),
+        Some(OpState::Stalled) => {
+            turn.cluster.operations.enter(id, OpState::Waiting);
+            advance(turn, id);
+        }
         Some(OpState::Queued) if turn.op(id).is_some_and(|op| op.scope == ReadScope::All) => run_in_turn(turn, id),
         // Perhaps by another node: unless there are others behind it, which must not overtake it.
         Some(OpState::Queued) if turn.cluster.operations.is_last(id) => {
@@ -173,6 +207,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
     match ahead {
         // Each of these wakes what is behind it.
         Ahead::Waits => {}
+        Ahead::Stalled => turn.cluster.operations.stall(id, None),
         Ahead::Link(link) => forward(turn, id, link),
         Ahead::Core(core) => move_to(turn, id, core),
         Ahead::Here => {
@@ -248,8 +283,12 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
         return too_late(turn, id);
     }
     // Else woken when those that are under way have come back.
-    let Some(follows) = turn.cluster.operations.may_forward(id, link) else { return };
+    let Some(ahead_count) = turn.cluster.operations.may_forward(id, link) else { return };
+    if sharing::follow(turn, id, link) {
+        return;
+    }
     let Some(op) = turn.cluster.operations.get(id) else { return };
+    let (follows, has_claim) = (ahead_count > 0, op.has_claim);
     if op.kind != Effect::Pure && moment.at >= op.deadline {
         return too_late(turn, id);
     }
@@ -258,11 +297,19 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
         return turn.cluster.operations.park(id);
     }
     // Over a link to a node that has left, nothing new: it waits for those in front of it, and goes elsewhere.
-    if turn.cluster.links.is_draining(link) || !turn.cluster.requests.has_room(&turn.cluster.links, link) {
+    if turn.cluster.links.is_draining(link) {
         return turn.cluster.operations.park(id);
+    }
+    let has_room = turn.cluster.requests.has_room(&turn.cluster.links, link) && !turn.cluster.operations.has_stalled_on(link);
+    // A holder needs no room: the requests that fill the window may be waiting for it.
+    if !has_claim && !has_room {
+        return turn.cluster.operations.stall(id, Some(link));
     }
     if !mixed::admit(turn, id, link) {
         return;
+    }
+    if has_claim && would_ignore_claim(turn, id, next) {
+        return holds::answer_lost(turn, id);
     }
     turn.cluster.operations.enter(id, OpState::Forwarded { link });
     let Cluster { operations, links, requests, figures, view, .. } = &mut *turn.cluster;
@@ -280,6 +327,13 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
     };
     let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
     requests.execute(links, (link, id), command, moment);
+    sharing::on_forwarded(turn, id, ahead_count);
+}
+
+/// Whether a node of an older release would execute a holder's request whatever its condition.
+fn would_ignore_claim(turn: &mut Turn<'_>, id: OperationId, node: PeerId) -> bool {
+    turn.cluster.links.agreement(node).is_some_and(|agreement| !agreement.has(Feature::HeldKeys))
+        && holds::claim_of(turn, id).is_some_and(|(_, claim)| !claim.may_be_ignored())
 }
 
 /// The node that a command was sent to has answered, or has refused it.
@@ -525,20 +579,87 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     if op.kind != Effect::Pure && at >= op.deadline {
         return too_late(turn, id);
     }
-    if at >= op.known_until {
+    let (has_lapsed, has_claim, is_read) = (at >= op.known_until, op.has_claim, op.kind.is_read());
+    if !turn.cluster.holds.is_empty() && waits_for_hold(turn, id) {
+        return try_at_next_tick(turn, id);
+    }
+    // All that have waited behind a hold would take a tick each.
+    let is_still_known =
+        |turn: &mut Turn<'_>, execute: &frame::Execute<'_>| with_plain_key(&execute.command, |key| is_known(turn, key));
+    if has_lapsed && with_command(turn, id, is_still_known) != Some(true) {
+        let Some(op) = turn.op(id) else { return };
         // Asked again: this process may have stood still since.
         (op.scope, op.known_until) = (ReadScope::Nobody, Monotonic::NEVER);
         return try_at_next_tick(turn, id);
     }
     // What is written must be copied: later, where too much is on its way already.
-    if !op.kind.is_read() && turn.cluster.requests.is_full() {
+    if !is_read && turn.cluster.requests.is_full() {
         return try_at_next_tick(turn, id);
+    }
+    if has_claim {
+        return run_claim(turn, id);
     }
     let outcome = with_command(turn, id, |turn, execute| match may_repeat(turn, id, &execute.command) {
         true => execute_command(turn, id, execute),
         false => Outcome::Overtaken,
     });
-    match outcome.unwrap_or(Outcome::Done) {
+    go_on(turn, id, outcome.unwrap_or(Outcome::Done));
+}
+
+/// Whether another holder has the key of a request. The hold ends here once the holder's requests go to another node.
+fn waits_for_hold(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let Some((hold, op)) = holds::in_the_way(turn, id).zip(turn.op(id)) else { return false };
+    let (hash, key_hash) = (op.hash, op.key_hash);
+    let has_moved = turn.cluster.drain != Drain::No || matches!(direct(turn, hash, 0), Direction::Node(_));
+    if has_moved {
+        holds::release(turn, key_hash, hold.token);
+    }
+    !has_moved
+}
+
+/// Executes a holder's request, if the condition of its claim holds.
+#[cold]
+fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
+    let execute = |turn: &mut Turn<'_>| with_command(turn, id, |turn, execute| execute_command(turn, id, execute));
+    match holds::claim_of(turn, id) {
+        None => holds::answer_lost(turn, id),
+        Some(claim @ (token, Claim::Group | Claim::HeldGroup)) => {
+            let Some(members) = groups::admit(turn, id, claim, is_known) else { return holds::answer_lost(turn, id) };
+            turn.engine.note_changes_of_all_keys();
+            match execute(turn) {
+                Some(Outcome::Busy) => try_at_next_tick(turn, id),
+                _ => groups::copy(turn, id, token, &members),
+            }
+            turn.engine.note_changes_of_last_key();
+        }
+        Some(claim) => {
+            let Some(version) = holds::admit(turn, id, claim) else { return };
+            let outcome = execute(turn).unwrap_or(Outcome::Done);
+            if !matches!(outcome, Outcome::Busy) {
+                holds::on_executed(turn, id, claim, version);
+            }
+            go_on(turn, id, outcome);
+        }
+    }
+}
+
+/// Forgets expired holds, and refuses the requests of other nodes that have waited long for a hold. A sender that has had one request of a key
+/// refused sends no other until it has all of them back, not even the holder's.
+pub(super) fn sweep_holds(turn: &mut Turn<'_>) {
+    let began = turn.at.minus_ms(limits::PEER_LEASE_MS);
+    for key_hash in turn.cluster.holds.sweep(turn.at) {
+        for id in turn.cluster.operations.idle(key_hash) {
+            if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
+                too_late(turn, id);
+            }
+        }
+    }
+}
+
+/// Goes on with a request according to what came of its execution.
+#[inline]
+fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
+    match outcome {
         Outcome::Busy => try_at_next_tick(turn, id),
         Outcome::Done => conclude::finish(turn, id),
         Outcome::Overtaken => conclude::fail(turn, id, Error::Interrupted),
@@ -612,7 +733,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     let Some(op) = turn.op(id) else { return Outcome::Done };
     let write = op.write_state();
     (write.version, write.was_current) = (version, was_current);
-    (write.may_be_seen, write.conflict) = (false, None);
+    (write.may_be_seen, write.has_met_full, write.conflict) = (false, false, None);
     write.placed.clear();
     write.failed.clear();
     write.missing.clear();

@@ -11,6 +11,8 @@
 //!   serve        requests of other nodes               change       another view: who comes, who goes, who owns more
 //!   answers      responses, losses, what is tried again
 //!   coordinate   from a command to its answer          flush        flush_all, in two rounds
+//!   groups       several keys of one routing hash      sharing      one answer for many reads of a hot key
+//!   holds        keys that are kept for one holder
 //!   replicate    copies of one command                 merge        what others have of a key: asked for, taken over
 //!   conclude     the end of a request                  refuse       commands that are not executed here, and their successors
 //!   handoff/     what others lacked, when they are back
@@ -36,7 +38,9 @@ mod conclude;
 mod coordinate;
 mod drain;
 mod flush;
+mod groups;
 pub mod handoff;
+mod holds;
 mod leases;
 pub mod links;
 mod merge;
@@ -51,14 +55,17 @@ mod repair;
 mod replicate;
 mod requests;
 mod serve;
+mod sharing;
 pub mod view;
 
 use self::commit::{Uncommitted, Writes};
 use self::conclude::Pins;
 use self::drain::Drain;
 use self::flush::Flushes;
+use self::groups::Groups;
 use self::handoff::hints::Hints;
 use self::handoff::{Handoff, Pace, Purges, TICK_MS, purge, replay};
+use self::holds::Holds;
 use self::leases::Leases;
 use self::links::{Known, LinkId, Links, State};
 use self::mixed::Mixed;
@@ -69,6 +76,7 @@ use self::progress::Progress;
 use self::refuse::Refused;
 use self::repair::Repair;
 use self::requests::{InFlight, Moment, Request, Requests};
+use self::sharing::Sharing;
 use self::view::{Owners, PeerId, View};
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -203,6 +211,14 @@ pub enum Mistake {
     FarVersionsBelieved,
     /// What has changed in a copy is taken over whatever it was before.
     BaseIgnored,
+    /// A key is said to be held, and is not.
+    HoldsForgotten,
+    /// A hold outlives its holder.
+    HoldsEndless,
+    /// Of the keys that a group has written, only the first is copied.
+    SecondKeyForgotten,
+    /// A read shares the answer of one that has left already.
+    SharedLate,
 }
 
 impl ClusterOptions {
@@ -235,6 +251,9 @@ pub struct Cluster {
     /// Requests of this core's clients that another core of this node must go on with, in order.
     to_cores: VecDeque<(ShardId, OperationId)>,
     operations: Operations,
+    holds: Holds,
+    groups: Groups,
+    sharing: Sharing,
     flushes: Flushes,
     refused: Refused,
     /// Writes of which copies are under way.
@@ -311,6 +330,9 @@ impl Cluster {
             to_cores: VecDeque::new(),
             figures: Figures::default(),
             operations: Operations::default(),
+            holds: Holds::default(),
+            groups: Groups::default(),
+            sharing: Sharing::default(),
             flushes: Flushes::default(),
             refused: Refused::default(),
             writes: Writes::default(),
@@ -619,6 +641,7 @@ impl Turn<'_> {
 
     /// Moves the frames that wait for a link to its socket, if the link is up.
     pub fn take_frames(&mut self, link: LinkId, output: &mut Buffer) {
+        sharing::close(self.cluster);
         self.cluster.links.take_output(link, output);
     }
 

@@ -16,30 +16,33 @@
 //! - What this core executes, it executes in the order of the chain. A read waits until the writes before it are where they belong, so
 //!   that nobody reads what may still be lost.
 //! - Only a request behind which none is on its way may be forwarded: a refused one is not overtaken by its successors.
+//! - The request of a key's holder goes in front of those that wait for the hold (`holds`).
 //!
 //! Lives here: the table and its chains. Not here: what a request does in a state (`coordinate`, `replicate`).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 use slab::Slab;
 
+use self::sources::{LastRequests, Source, WALK_MAX};
 use super::links::LinkId;
 use super::origin::Origin;
 use super::view::PeerId;
-use crate::arena::Body;
 use crate::buffer::Buffer;
-use crate::command::{Command, Effect, Value};
+use crate::command::Effect;
 use crate::key::Key;
 use crate::limits;
-use crate::peer::frame::{self, Execute, FrameError};
 use crate::placement::REDUNDANCY_MAX;
-use crate::protocol::Head;
 use crate::routing::{ShardId, Ticket};
 use crate::time::Monotonic;
 use crate::version::Version;
+
+mod sources;
+mod stored;
+
+pub use self::stored::StoredCommand;
 
 /// Peers that are read for one key at most.
 pub(super) const READ_PEERS_MAX: usize = 32;
@@ -50,7 +53,7 @@ const SPARE_BYTES_MAX: usize = 2048;
 const NONE: u32 = u32::MAX;
 
 /// Names a request under way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct OperationId {
     /// Its place in the table.
     pub index: u32,
@@ -98,6 +101,8 @@ pub(super) enum ReadScope {
 pub(super) enum OpState {
     /// For its turn, a link, a lease, or a time. It was not begun, or is to begin again.
     Waiting,
+    /// For room on a link, or behind a request that does. Events of its chain do not wake it: thousands may wait so.
+    Stalled,
     /// For the answer of another node.
     Forwarded { link: LinkId },
     /// For the answer of another core of this node.
@@ -126,7 +131,7 @@ enum Class {
 impl OpState {
     fn class(self) -> Class {
         match self {
-            Self::Waiting => Class::Waiting,
+            Self::Waiting | Self::Stalled => Class::Waiting,
             Self::Forwarded { .. } => Class::Forwarded,
             Self::Moved { .. } => Class::Moved,
             Self::Reading { .. } | Self::Queued | Self::Refetching { .. } => Class::Pending,
@@ -136,27 +141,6 @@ impl OpState {
 
     fn is_idle(self) -> bool {
         matches!(self, Self::Waiting | Self::Queued)
-    }
-}
-
-/// Whose order a request keeps: the connection that it came over.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Connection(u32),
-    /// By the descriptor of its socket: also where that core gives a request on that it had taken itself.
-    Core(ShardId, i32),
-    Peer(u32),
-    Nobody,
-}
-
-impl Source {
-    fn of(origin: &Origin) -> Self {
-        match origin {
-            Origin::Connection(ticket) => Self::Connection(ticket.connection),
-            Origin::Core(core, ticket) => Self::Core(*core, ticket.descriptor),
-            Origin::Peer(request) => Self::Peer(request.connection),
-            Origin::Control(_) => Self::Nobody,
-        }
     }
 }
 
@@ -176,60 +160,6 @@ pub(super) struct Passage {
 impl Passage {
     /// From a client of this node.
     pub const OWN: Self = Self { hops: 0, deadline: Monotonic::NEVER, follows: false, repeated_since: Version::NONE };
-}
-
-/// A command that outlives its connection's buffer: one vector, used again and again.
-#[derive(Clone, Default)]
-pub struct StoredCommand {
-    /// The command as it travels (`frame::write_execute`), then its value if that is small.
-    bytes: Vec<u8>,
-    meta_bytes: usize,
-    body: Option<Arc<Body>>,
-}
-
-impl StoredCommand {
-    /// Keeps a command in place of the one before.
-    pub fn keep(&mut self, command: &Command<'_>, framing: Head, words: &[u8]) {
-        self.clear();
-        frame::write_execute(command, framing.to_bytes(), words, &mut self.bytes);
-        self.meta_bytes = self.bytes.len();
-        match command.value {
-            Value::Body(body) => self.body = Some(body.clone()),
-            value => value.each_slice(|slice| self.bytes.extend_from_slice(slice)),
-        }
-    }
-
-    /// Bytes that are kept.
-    pub fn bytes_count(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// Forgets the command.
-    pub fn clear(&mut self) {
-        self.bytes.clear();
-        (self.meta_bytes, self.body) = (0, None);
-    }
-
-    /// The command as it travels, without its value.
-    pub fn meta(&self) -> &[u8] {
-        &self.bytes[..self.meta_bytes]
-    }
-
-    /// Its value.
-    pub fn value(&self) -> Value<'_> {
-        match &self.body {
-            Some(body) => Value::Body(body),
-            None => Value::Bytes(&self.bytes[self.meta_bytes..]),
-        }
-    }
-
-    /// The command again.
-    ///
-    /// # Errors
-    /// None was kept.
-    pub fn execute(&self) -> Result<Execute<'_>, FrameError> {
-        frame::read_execute(self.meta(), self.value())
-    }
 }
 
 /// A command on its way to another core of this node.
@@ -264,6 +194,8 @@ pub(super) struct Operation {
     /// Where a node may have executed it that has gone away: the greatest version that was known when it was first sent; else 0.
     pub repeated_since: Version,
     pub kind: Effect,
+    /// It is a holder's request: see `holds`.
+    pub has_claim: bool,
     /// Its sender had another one of its key under way when it sent this.
     pub follows: bool,
     /// A node that has gone away may have executed it, or this one has, and lost it to something newer.
@@ -282,6 +214,11 @@ pub(super) struct Operation {
     is_chained: bool,
     next: u32,
     before: u32,
+    /// Whose order it keeps; `None` if it went to the front of its chain.
+    source: Option<Source>,
+    /// Its neighbours in the chain among the requests of its source.
+    later: u32,
+    earlier: u32,
 }
 
 /// What a request is made of.
@@ -292,6 +229,9 @@ pub(super) struct NewOperation {
     pub key_hash: u64,
     pub stored: StoredCommand,
     pub kind: Effect,
+    pub has_claim: bool,
+    /// It goes to the front of its chain.
+    pub is_first: bool,
 }
 
 /// Where something newer of a key is than what a request wrote.
@@ -317,6 +257,8 @@ pub(super) struct WriteState {
     pub reply: Buffer,
     /// Nodes that failed to take a copy.
     pub failed: ArrayVec<PeerId, READ_PEERS_MAX>,
+    /// One of them is full, and will stay so.
+    pub has_met_full: bool,
     /// Others may have read what it wrote: a node has taken a copy, or one was lost on its way.
     pub may_be_seen: bool,
     /// Something newer was met: what becomes of the request is decided when all copies are answered.
@@ -366,6 +308,8 @@ struct Chain {
     link: LinkId,
     /// One of the forwarded ones has come back: none is sent until all have.
     is_broken: bool,
+    /// Its sources are in `Operations::last_requests`.
+    is_mapped: bool,
     /// What was written up to this version, others may have read.
     seen_version: Version,
 }
@@ -377,6 +321,8 @@ pub(super) enum Ahead {
     Nobody,
     /// It waits.
     Waits,
+    /// It waits for room on a link.
+    Stalled,
     /// Another node has it.
     Link(LinkId),
     /// Another core has it.
@@ -386,9 +332,11 @@ pub(super) enum Ahead {
 }
 
 /// Requests under way.
+#[derive(Default)]
 pub(super) struct Operations {
     ops: Slab<Operation>,
     chains: HashMap<u64, Chain, ahash::RandomState>,
+    last_requests: LastRequests,
     serial: u32,
     /// Bytes of the commands.
     stored_bytes: usize,
@@ -398,26 +346,19 @@ pub(super) struct Operations {
     woken: Vec<u64>,
     /// Requests that wait for a link, a lease to end, a time, or memory.
     parked: Vec<OperationId>,
-}
-
-impl Default for Operations {
-    fn default() -> Self {
-        Self {
-            ops: Slab::new(),
-            chains: HashMap::default(),
-            serial: 0,
-            stored_bytes: 0,
-            spare: Vec::new(),
-            woken: Vec::new(),
-            parked: Vec::new(),
-        }
-    }
+    /// Links for whose room some of them wait.
+    full_links: Vec<LinkId>,
 }
 
 impl Operations {
     /// Whether as many are under way as may be.
     pub fn is_full(&self) -> bool {
         self.ops.len() >= limits::PEER_OPERATIONS_MAX || self.stored_bytes >= limits::PEER_OPERATIONS_BYTES_MAX
+    }
+
+    /// Whether a full table still takes the request of a holder: up to twice its bounds.
+    pub fn has_reserve(&self) -> bool {
+        self.ops.len() < 2 * limits::PEER_OPERATIONS_MAX && self.stored_bytes < 2 * limits::PEER_OPERATIONS_BYTES_MAX
     }
 
     pub fn len(&self) -> usize {
@@ -439,6 +380,10 @@ impl Operations {
         self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial)
     }
 
+    pub fn peek(&self, id: OperationId) -> Option<&Operation> {
+        self.ops.get(id.index as usize).filter(|op| op.serial == id.serial)
+    }
+
     /// The request, if it is still in the state in which an answer was asked for.
     pub fn at(&mut self, attempt: Attempt) -> Option<&mut Operation> {
         self.get(attempt.id).filter(|op| op.attempt == attempt.number)
@@ -458,9 +403,9 @@ impl Operations {
         OperationId { index, serial: self.ops[index as usize].serial }
     }
 
-    /// Takes a request in, as the last of its chain.
+    /// Takes a request in, as the last of its chain or as the first.
     pub fn insert(&mut self, new: NewOperation, at: Monotonic) -> OperationId {
-        let NewOperation { origin, passage, hash, key_hash, stored, kind } = new;
+        let NewOperation { origin, passage, hash, key_hash, stored, kind, has_claim, is_first } = new;
         let Passage { hops, deadline, follows, repeated_since } = passage;
         self.serial = self.serial.wrapping_add(1);
         let (serial, stored_bytes) = (self.serial, stored.bytes_count());
@@ -479,6 +424,7 @@ impl Operations {
             sent_clock: Version::NONE,
             repeated_since,
             kind,
+            has_claim,
             follows,
             may_be_executed: false,
             scope: ReadScope::Nobody,
@@ -491,7 +437,16 @@ impl Operations {
             is_chained: true,
             next: NONE,
             before: NONE,
+            source: (!is_first).then(|| Source::of(&origin)),
+            later: NONE,
+            earlier: NONE,
         }) as u32;
+        self.chain(index, key_hash, is_first);
+        OperationId { index, serial }
+    }
+
+    #[inline]
+    fn chain(&mut self, index: u32, key_hash: u64, is_first: bool) {
         let empty = Chain {
             first: index,
             last: index,
@@ -501,16 +456,25 @@ impl Operations {
             writing: 0,
             link: LinkId(0),
             is_broken: false,
+            is_mapped: false,
             seen_version: Version::NONE,
         };
         let chain = self.chains.entry(key_hash).or_insert(empty);
-        if chain.last != index {
-            self.ops[index as usize].before = chain.last;
-            self.ops[chain.last as usize].next = index;
-            chain.last = index;
-        }
         chain.count(OpState::Waiting, 1);
-        OperationId { index, serial }
+        if chain.last == index {
+            return;
+        }
+        let (before, next) = match is_first {
+            true => (index, std::mem::replace(&mut chain.first, index)),
+            false => (std::mem::replace(&mut chain.last, index), index),
+        };
+        self.ops[before as usize].next = next;
+        self.ops[next as usize].before = before;
+        let Some(source) = self.ops[index as usize].source else { return };
+        if let Some(earlier) = chain.replace_last_of(source, &self.ops, &mut self.last_requests) {
+            self.ops[earlier as usize].later = index;
+            self.ops[index as usize].earlier = earlier;
+        }
     }
 
     /// Puts a request into another state. Answers to what it asked in the one before are for nobody then.
@@ -559,9 +523,32 @@ impl Operations {
         }
     }
 
+    /// Has a request wait for room on a link: for this one, or behind a request of its connection that waits so.
+    pub fn stall(&mut self, id: OperationId, link: Option<LinkId>) {
+        self.full_links.extend(link.filter(|link| !self.full_links.contains(link)));
+        self.enter(id, OpState::Stalled);
+        self.park(id);
+    }
+
+    /// Whether requests wait for room on a link.
+    pub fn has_stalled_on(&self, link: LinkId) -> bool {
+        self.full_links.contains(&link)
+    }
+
+    /// The hold of a key has ended: the first request behind it need not wait for the next tick.
+    pub fn resume(&mut self, key_hash: u64) {
+        let first = self.chains.get(&key_hash).map_or(NONE, |chain| chain.first);
+        let blocked = walk(&self.ops, first, |op| op.next).find(|(_, op)| op.is_parked && op.state == OpState::Queued);
+        if let Some((index, _)) = blocked {
+            self.ops[index as usize].is_parked = false;
+        }
+        self.wake(key_hash);
+    }
+
     /// The requests that are to be tried again.
     pub fn take_parked(&mut self) -> Vec<OperationId> {
         let parked = std::mem::take(&mut self.parked);
+        self.full_links.clear();
         for &id in &parked {
             if let Some(op) = self.get(id) {
                 op.is_parked = false;
@@ -575,8 +562,8 @@ impl Operations {
         let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial && op.is_chained) else {
             return;
         };
-        let Operation { key_hash: hash, next, before, state, .. } = *op;
-        (op.is_chained, op.next, op.before) = (false, NONE, NONE);
+        let Operation { key_hash: hash, next, before, state, source, later, earlier, .. } = *op;
+        (op.is_chained, op.next, op.before, op.later, op.earlier) = (false, NONE, NONE, NONE, NONE);
         let Entry::Occupied(mut entry) = self.chains.entry(hash) else { return };
         let chain = entry.get_mut();
         chain.count(state, u32::MAX);
@@ -587,6 +574,15 @@ impl Operations {
         match self.ops.get_mut(next as usize) {
             Some(op) => op.before = before,
             None => chain.last = before,
+        }
+        if let Some(op) = self.ops.get_mut(earlier as usize) {
+            op.later = later;
+        }
+        match (self.ops.get_mut(later as usize), source.filter(|_| chain.is_mapped)) {
+            (Some(op), _) => op.earlier = earlier,
+            (None, Some(source)) if earlier == NONE => _ = self.last_requests.remove(&(hash, source)),
+            (None, Some(source)) => _ = self.last_requests.insert((hash, source), earlier),
+            (None, None) => {}
         }
         if chain.first == NONE {
             entry.remove();
@@ -611,30 +607,20 @@ impl Operations {
 
     /// What the nearest earlier request of the same connection on the same key does.
     pub fn ahead(&self, id: OperationId) -> Ahead {
-        let Some(op) = self.ops.get(id.index as usize) else { return Ahead::Nobody };
-        let source = Source::of(&op.origin);
-        let mut before = op.before;
-        while let Some(op) = self.ops.get(before as usize) {
-            if Source::of(&op.origin) == source {
-                return match op.state {
-                    OpState::Waiting => Ahead::Waits,
-                    OpState::Forwarded { link } => Ahead::Link(link),
-                    OpState::Moved { core } => Ahead::Core(core),
-                    _ => Ahead::Here,
-                };
-            }
-            before = op.before;
+        match self.peek(id).and_then(|op| self.ops.get(op.earlier as usize)).map(|earlier| earlier.state) {
+            None => Ahead::Nobody,
+            Some(OpState::Waiting) => Ahead::Waits,
+            Some(OpState::Stalled) => Ahead::Stalled,
+            Some(OpState::Forwarded { link }) => Ahead::Link(link),
+            Some(OpState::Moved { core }) => Ahead::Core(core),
+            Some(_) => Ahead::Here,
         }
-        Ahead::Nobody
     }
 
-    /// Whether a request may be forwarded over a link now, and then whether it follows others there.
-    pub fn may_forward(&self, id: OperationId, link: LinkId) -> Option<bool> {
+    /// Whether a request may be forwarded over a link now, and then how many others it follows there.
+    pub fn may_forward(&self, id: OperationId, link: LinkId) -> Option<u32> {
         let chain = self.chains.get(&self.ops.get(id.index as usize)?.key_hash)?;
-        match chain.forwarded {
-            0 => Some(false),
-            _ => (chain.link == link && !chain.is_broken).then_some(true),
-        }
+        (chain.forwarded == 0 || (chain.link == link && !chain.is_broken)).then_some(chain.forwarded)
     }
 
     /// Whether a request may be executed here now: those before it on its key are, and for a read, are where they belong.
@@ -676,6 +662,18 @@ impl Operations {
         self.of_chain(hash, |chain| chain.idle, |op| op.state.is_idle())
     }
 
+    /// The first request of a chain that waits; with `behind`, the first behind that one.
+    pub fn next_idle(&self, hash: u64, behind: Option<OperationId>) -> Option<OperationId> {
+        let chain = self.chains.get(&hash).filter(|chain| chain.idle > 0)?;
+        let first = behind.and_then(|id| self.peek(id)).map_or(chain.first, |op| op.next);
+        walk(&self.ops, first, |op| op.next).find(|(_, op)| op.state.is_idle()).map(|(index, _)| self.key_of(index))
+    }
+
+    /// Whether another node is known to have something newer of a key, which has not come yet.
+    pub fn is_refetching(&self, hash: u64) -> bool {
+        !self.of_chain(hash, |chain| chain.pending, |op| matches!(op.state, OpState::Refetching { .. })).is_empty()
+    }
+
     /// The requests of a chain that have been executed here and whose copies are under way, in order.
     pub fn written(&self, hash: u64) -> Vec<OperationId> {
         self.of_chain(hash, |chain| chain.writing, |op| op.state.class() == Class::Writing)
@@ -704,17 +702,7 @@ impl Operations {
     /// The requests behind this one that came over the same connection, and were sent before their sender knew what became of it.
     pub fn followers(&self, id: OperationId) -> Vec<OperationId> {
         let Some(op) = self.ops.get(id.index as usize) else { return Vec::new() };
-        let (source, mut index, mut followers) = (Source::of(&op.origin), op.next, Vec::new());
-        while let Some(op) = self.ops.get(index as usize) {
-            if Source::of(&op.origin) == source {
-                if !op.follows {
-                    break;
-                }
-                followers.push(self.key_of(index));
-            }
-            index = op.next;
-        }
-        followers
+        walk(&self.ops, op.later, |op| op.later).take_while(|(_, op)| op.follows).map(|(index, _)| self.key_of(index)).collect()
     }
 
     /// Others may read from now on what was last sent for this request.
@@ -740,26 +728,19 @@ impl Operations {
     /// A request that is executed again has written this version. For those behind it over the same connection it is not what others wrote.
     pub fn note_repeated(&mut self, id: OperationId, version: Version) {
         let Some(op) = self.ops.get(id.index as usize).filter(|op| op.repeated_since.is_some()) else { return };
-        let (source, mut index) = (Source::of(&op.origin), op.next);
+        let mut index = op.later;
         while let Some(op) = self.ops.get_mut(index as usize) {
-            if Source::of(&op.origin) == source && op.repeated_since.is_some() {
+            if op.repeated_since.is_some() {
                 op.repeated_since = version;
             }
-            index = op.next;
+            index = op.later;
         }
     }
 
     /// Whether a request shows what is there, and writes of the same connection and key went to the same node behind it.
     pub fn is_read_before_writes(&self, id: OperationId) -> bool {
         let Some(op) = self.ops.get(id.index as usize).filter(|op| op.kind.is_read()) else { return false };
-        let (source, mut index) = (Source::of(&op.origin), op.next);
-        while let Some(op) = self.ops.get(index as usize) {
-            if Source::of(&op.origin) == source && !op.kind.is_read() && op.state.class() == Class::Forwarded {
-                return true;
-            }
-            index = op.next;
-        }
-        false
+        walk(&self.ops, op.later, |op| op.later).any(|(_, op)| !op.kind.is_read() && op.state.class() == Class::Forwarded)
     }
 
     /// Something newer of a key has come from elsewhere. What was executed here before, and is not answered, may have to be executed
@@ -783,8 +764,7 @@ impl Operations {
 
     /// Requests that this core coordinates: they are read for, executed, or copied here.
     pub fn coordinated(&self) -> Vec<OperationId> {
-        let is_here =
-            |op: &Operation| !matches!(op.state, OpState::Waiting | OpState::Forwarded { .. } | OpState::Moved { .. });
+        let is_here = |op: &Operation| matches!(op.state.class(), Class::Pending | Class::Writing);
         self.ops.iter().filter(|(_, op)| is_here(op)).map(|(index, _)| self.key_of(index as u32)).collect()
     }
 
@@ -799,7 +779,29 @@ impl Operations {
     }
 }
 
+/// The requests from a place on, along one of their links.
+fn walk(ops: &Slab<Operation>, first: u32, link: impl Fn(&Operation) -> u32) -> impl Iterator<Item = (u32, &Operation)> {
+    let at = |index: u32| Some((index, ops.get(index as usize)?));
+    std::iter::successors(at(first), move |(_, op)| at(link(op)))
+}
+
 impl Chain {
+    /// A request of this source has become the last of the chain. Gives the one that was the last of that source. O(1) amortized.
+    fn replace_last_of(&mut self, source: Source, ops: &Slab<Operation>, map: &mut LastRequests) -> Option<u32> {
+        let Operation { key_hash, before, .. } = ops[self.last as usize];
+        if !self.is_mapped {
+            let mut ahead = walk(ops, before, |op| op.before);
+            let found = ahead.by_ref().take(WALK_MAX).find(|(_, op)| op.source == Some(source));
+            if found.is_some() || ahead.next().is_none() {
+                return found.map(|(index, _)| index);
+            }
+            let last_ones = walk(ops, before, |op| op.before).filter(|(_, op)| op.later == NONE);
+            map.extend(last_ones.filter_map(|(index, op)| Some(((key_hash, op.source?), index))));
+            self.is_mapped = true;
+        }
+        map.insert((key_hash, source), self.last)
+    }
+
     /// Counts a request in, or out where `step` is -1, which wraps.
     fn count(&mut self, state: OpState, step: u32) {
         let add = |count: &mut u32| *count = count.wrapping_add(step);

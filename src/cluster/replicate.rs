@@ -18,10 +18,13 @@ use super::parts::{self, Target};
 use super::requests::{Purpose, SentItem};
 use super::view::PeerId;
 use super::{Ack, Cluster, Mistake, Turn, commit};
-use crate::command::{Command, Error};
+use crate::command::{Command, Error, Verb};
 use crate::limits;
-use crate::peer::frame::{Along, Frame, FrameError, PutDone};
+use crate::peer::frame::{self, Along, Frame, FrameError, PutDone};
 use crate::placement::REDUNDANCY_MAX;
+use crate::protocol::Head;
+use crate::types::holding::claim::NOT_COPIED;
+use crate::types::holding::plan;
 use crate::version::Version;
 
 /// Sends what the command wrote to the nodes that are to have it and do not.
@@ -215,7 +218,10 @@ pub(super) fn on_copy_answer(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId
         PutDone::Taken => placed(turn, attempt, node),
         PutDone::Kept(other) if other <= version => placed(turn, attempt, node),
         PutDone::Kept(other) => lost_to(turn, attempt, node, other),
-        PutDone::Busy => on_copy_failed(turn, attempt, node),
+        PutDone::Busy => {
+            op.write_state().has_met_full |= frame::is_full(frame);
+            on_copy_failed(turn, attempt, node);
+        }
         PutDone::Lacks => put_whole(turn, attempt, node),
     }
     Ok(())
@@ -285,7 +291,11 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
     let Some(op) = turn.op(id).filter(|op| op.state() == OpState::Writing { waiting: 0 }) else { return };
     let write = op.write_state();
     let Some(conflict) = write.conflict.take() else {
-        return if write.is_unsure { copy(turn, id) } else { conclude::finish(turn, id) };
+        return match (write.is_unsure, write.has_met_full) {
+            (true, _) => copy(turn, id),
+            (false, true) => finish_beside_full_node(turn, id),
+            (false, false) => conclude::finish(turn, id),
+        };
     };
     turn.cluster.figures.conflicts += 1;
     let Some(op) = turn.op(id) else { return };
@@ -306,6 +316,33 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
             refetch(turn, id, node);
         }
     }
+}
+
+/// Ends a write whose copy a full node has refused. Unless another node stands in, the client gets the error of a full node: unlike an owner that
+/// is away, a full one may never take its hint. Commands that free memory, or whose answer must not be lost, succeed.
+#[cold]
+fn finish_beside_full_node(turn: &mut Turn<'_>, id: OperationId) {
+    let wanted = turn.cluster.view.ring.redundancy() - 1;
+    let lacks_copies = turn.op(id).is_some_and(|op| !op.is_answered() && op.write_state().placed.len() < wanted);
+    let asked = with_command(turn, id, |_, execute| match Head::from_bytes(&execute.framing) {
+        Some(Head::Resp(_)) => (execute.command.verb, Error::Line(NOT_COPIED)),
+        _ => (execute.command.verb, Error::OutOfMemory),
+    });
+    match asked.filter(|_| lacks_copies) {
+        Some((Verb::Store(_) | Verb::Arithmetic(_) | Verb::Call(_), error)) if !takes_away(turn, id) => {
+            conclude::fail(turn, id, error)
+        }
+        _ => conclude::finish(turn, id),
+    }
+}
+
+/// See [`plan::takes_away`].
+pub(super) fn takes_away(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let takes_away = with_command(turn, id, |turn, execute| {
+        let Command { verb, value, .. } = execute.command;
+        matches!(verb, Verb::Call(call) if plan::takes_away(turn.engine.registry(), call, &value.to_vec()))
+    });
+    takes_away == Some(true)
 }
 
 /// Fetches what a node has that is newer than what a command wrote.

@@ -24,9 +24,30 @@ use crate::limits::CHANGES_BYTES_MAX;
 use crate::time::Timestamp;
 use crate::version::Version;
 
-/// What the last command has changed in a structure.
+/// What the last command has changed in structures.
 #[derive(Debug, Default)]
 pub(super) struct Noted {
+    /// In the structure that it has written last.
+    last: Change,
+    /// In the others, while those are asked for.
+    others: Option<Vec<Change>>,
+}
+
+impl Noted {
+    /// Another structure is written, which has this version: its change becomes the last one.
+    fn turn_to(&mut self, base: Version) {
+        let Some(others) = &mut self.others else { return };
+        match others.iter().position(|other| other.version == base) {
+            Some(index) => std::mem::swap(&mut others[index], &mut self.last),
+            None if others.len() < OTHERS_MAX => others.push(std::mem::take(&mut self.last)),
+            None => {}
+        }
+    }
+}
+
+/// What has changed in one structure.
+#[derive(Debug, Default)]
+struct Change {
     /// The version before it, and the one that it gave; that one is 0 where nothing is known.
     base: Version,
     version: Version,
@@ -72,19 +93,32 @@ impl Engine {
 
     /// A command begins whose changes are to be told apart from those before.
     pub fn forget_changes(&mut self) {
-        self.noted.version = Version::NONE;
+        self.noted.last.version = Version::NONE;
+    }
+
+    /// A command begins whose copies need the changes of every key that it writes.
+    pub(crate) fn note_changes_of_all_keys(&mut self) {
+        self.noted.others = Some(Vec::new());
+    }
+
+    /// Those copies were sent.
+    pub(crate) fn note_changes_of_last_key(&mut self) {
+        self.noted.others = None;
     }
 
     /// What the last command has changed in a structure that has this version now: the version before it, and the changes. `None` where
     /// that is not known.
     pub fn changes_to(&self, version: Version) -> Option<(Version, &[u8])> {
-        let Noted { base, version: noted, ref changes } = self.noted;
-        (noted == version && version.is_some()).then_some((base, changes))
+        let mut all = std::iter::once(&self.noted.last).chain(self.noted.others.iter().flatten());
+        all.find(|change| change.version == version && version.is_some()).map(|change| (change.base, &change.changes[..]))
     }
 
     /// A structure has got the latest version, and `changes` in it since `base`.
     pub(super) fn note_changes(&mut self, base: Version, changes: &[u8]) {
-        let noted = &mut self.noted;
+        if ![base, self.last_version].contains(&self.noted.last.version) {
+            self.noted.turn_to(base);
+        }
+        let noted = &mut self.noted.last;
         // A transaction may change a key several times; and its new version may have been noted already.
         let goes_on = base.is_some() && (noted.version == base || noted.version == self.last_version);
         if !goes_on {
@@ -257,3 +291,5 @@ impl Engine {
 
 /// Longest memory for changes that is kept for the next command, in bytes.
 const CHANGES_KEPT_BYTES_MAX: usize = 64 << 10;
+/// Structures whose changes are noted beside the last one. Of more, all elements are copied.
+const OTHERS_MAX: usize = 64;

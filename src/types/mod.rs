@@ -18,6 +18,7 @@ pub mod collection;
 pub mod counts;
 pub mod glob;
 pub mod hash;
+pub mod holding;
 pub mod keys;
 pub mod kit;
 pub mod list;

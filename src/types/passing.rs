@@ -6,11 +6,11 @@
 //!   pass|drop key VERSION              -> the same, for a key that is to go
 //! ```
 //!
-//! Between nodes a key cannot be held for long: whoever has it may go away. So it is written only if it is still as it was taken.
+//! A hold may be lost, and nodes of peer protocol 6 hold nothing. So a key is written only if it is still as it was taken.
 //!
-//! Lives here: the words between the nodes of a ring. Not here: who takes which keys (`node::together`).
+//! Lives here: the words between the nodes of a ring. Not here: who takes which keys (`holding`).
 
-use crate::call::{Content, Done, Fault, KeyWords, Keys, Kind, New, Put, Spec, Work, flag, images};
+use crate::call::{Content, Done, Fault, KeyWords, Keys, Kind, New, Put, Registry, Spec, Work, flag, images};
 
 /// The commands.
 pub const SPECS: &[Spec] = &[
@@ -57,7 +57,9 @@ fn take(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn keep(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let Some((value, _)) = read(&[words[4], words[5]].concat()) else { return Err(Fault::SYNTAX) };
+    let Some((value, _)) = read(&[words[4], words[5]].concat()).filter(|(value, _)| is_sound(work.registry, value)) else {
+        return Err(Fault::SYNTAX);
+    };
     let is_same = is_same(work.keys, words);
     if is_same {
         let images::Value { kind, form, deadline, client_flags, .. } = value;
@@ -101,6 +103,11 @@ pub fn read(bytes: &[u8]) -> Option<(images::Value, u64)> {
     Some((images::Value { kind: Kind(head[20]), form, deadline, client_flags, version }, version))
 }
 
+/// Whether the commands of its type can work on a value that has come from another node.
+pub(super) fn is_sound(registry: &Registry, value: &images::Value) -> bool {
+    registry.type_of(value.kind).is_none_or(|row| (row.check)(&value.form.content().packed()))
+}
+
 /// The two words of `pass|keep` behind the version.
 pub fn write(value: &images::Value) -> (Vec<u8>, Vec<u8>) {
     let head = head(value.version, value.deadline.unwrap_or(0), value.client_flags, value.kind);
@@ -122,7 +129,7 @@ const HEAD_BYTES: usize = 21;
 mod tests {
     use super::*;
     use crate::call::images::{Form, Images, Value};
-    use crate::call::{Answer, Protocol, Random, Registry};
+    use crate::call::{Answer, Protocol, Random};
     use crate::time::Timestamp;
 
     fn run(keys: &mut Images, words: &[&[u8]]) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! A command on several keys of a ring: what is asked of the nodes that have them, one step after the other.
+//! A command on copies of several keys of a ring: what is asked of the nodes that have them, one step after the other.
 //!
 //! ```text
 //!   look at each key --> run the command on the copies --> look again: all as they were? --yes--> write one after the other
@@ -7,17 +7,18 @@
 //! ```
 //!
 //! Both looks together show what the keys had at one moment. Each write goes the way of any command on one key: by its coordinator, to all
-//! copies, as a hint where a node is away; and it is done only if the key is still as it was. Between nodes nothing is held, so another client may
-//! come between two of the writes: what it writes then stays, and the command says that it was done in part. The keys have one order for everybody:
-//! of two commands on the same keys, one writes the first of them, and the other begins anew.
+//! copies, as a hint where a node is away; and it is done only if the key is still as it was. Where the keys cannot be held (`holding`), another
+//! client may come between two of the writes: its write stays, and the command says that it was done in part. Keys that shrink or go are written
+//! last, so such a part leaves an element twice and loses none.
 //!
 //! Lives here: the steps, and what answers mean. Not here: how a question reaches its node (`node::together`), its words there (`passing`).
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use super::holding::claim::NOT_COPIED;
 use super::passing;
-use crate::call::Registry;
-use crate::call::images::{Image, Images};
+use crate::call::images::{Form, Image, Images, Value};
+use crate::call::{Kind, Registry};
 use crate::command::Call;
 use crate::key::KeyName;
 
@@ -46,6 +47,11 @@ pub struct Question {
 }
 
 impl Question {
+    /// Asks for all that a key has.
+    pub(super) fn take(key: &KeyName) -> Self {
+        Self { key: key.clone(), command: TAKE, more: Vec::new() }
+    }
+
     /// As it travels: the command, and its words.
     pub fn call(&self, registry: &Registry) -> (Call, Vec<u8>) {
         let mut words = Vec::new();
@@ -65,6 +71,8 @@ impl Question {
 pub struct Several {
     /// Each with the version that its copy has; 0 where there is nothing.
     keys: BTreeMap<KeyName, u64>,
+    /// The sizes of the collections among the copies, before the command.
+    sizes: BTreeMap<KeyName, usize>,
     /// What is to be written.
     changes: VecDeque<(KeyName, Image)>,
     has_written: bool,
@@ -91,7 +99,7 @@ impl Several {
 
     /// Asks for all that the keys have: at the beginning, and again where `is_sure` says no. The answers belong to the keys in this order.
     pub fn look(&self) -> Vec<Question> {
-        self.keys.keys().map(|key| Question { key: key.clone(), command: TAKE, more: Vec::new() }).collect()
+        self.keys.keys().map(Question::take).collect()
     }
 
     /// Copies of the keys, by database, for the command to be run on.
@@ -101,10 +109,18 @@ impl Several {
     pub fn take(&mut self, answers: &[Vec<u8>]) -> Result<HashMap<u8, Images>, Trouble> {
         let mut images: HashMap<u8, Images> = HashMap::new();
         for (key, version, value) in self.read(answers)? {
+            self.sizes.extend(
+                value.as_ref().filter(|value| value.kind != Kind::STRING).map(|value| (key.clone(), packed_bytes(value))),
+            );
             images.entry(key.database).or_default().bring(&key.name, value);
             self.keys.insert(key, version);
         }
         Ok(images)
+    }
+
+    /// The version that a key was taken with.
+    pub(super) fn version_of(&self, key: &KeyName) -> Option<u64> {
+        self.keys.get(key).copied()
     }
 
     /// The command was run: notes what it has changed.
@@ -115,6 +131,10 @@ impl Several {
                 self.changes.push_back((key.clone(), image));
             }
         }
+        self.changes.make_contiguous().sort_by_key(|(key, image)| {
+            let size = image.value.as_ref().map(packed_bytes);
+            (size.is_none(), size < self.sizes.get(key).copied())
+        });
         if self.has(Mistake::Descends) {
             self.changes.make_contiguous().reverse();
         }
@@ -156,7 +176,7 @@ impl Several {
         match answer {
             b":1\r\n" => Ok(()),
             b":0\r\n" if self.has(Mistake::RefusalIgnored) => Ok(()),
-            _ if had_written => Err(Trouble::Half),
+            _ if had_written || answer.trim_ascii_end().ends_with(NOT_COPIED.as_bytes()) => Err(Trouble::Half),
             b":0\r\n" => Err(Trouble::Changed),
             _ if answer.starts_with(b"-CLUSTERDOWN") => Err(Trouble::Away),
             _ if answer.starts_with(b"-OOM") => Err(Trouble::Full),
@@ -177,7 +197,14 @@ impl Several {
 }
 
 /// A key with its version and value.
-type Taken = (KeyName, u64, Option<crate::call::images::Value>);
+type Taken = (KeyName, u64, Option<Value>);
+
+fn packed_bytes(value: &Value) -> usize {
+    match &value.form {
+        Form::Packed(bytes) => bytes.len(),
+        Form::Large(large) => large.packed_bytes(),
+    }
+}
 
 fn read_one(key: &KeyName, answer: &[u8]) -> Option<Taken> {
     match answer {

@@ -1,19 +1,24 @@
-//! Keys of a ring for commands on several of them: the questions of `types::several`, asked of the nodes that have them.
+//! Keys of a ring for commands on several of them: the requests of `types::holding`, sent to the nodes that have them.
 //!
 //! ```text
 //!   thread --question--> the core that has the key's hash --> its coordinator, wherever that is --answer--> thread
 //! ```
 //!
-//! Lives here: the way of a question. Not here: which ones there are, and what follows from the answers (`types::several`), keys of a lone node,
-//! which are held (`mod`).
+//! Lives here: the way of a request, and the client's errors. Not here: which requests there are, and what follows from the answers
+//! (`types::holding`), keys of a lone node (`mod`).
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::atomic::AtomicU64;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use crate::call::Registry;
+use super::{Ran, Together};
+use crate::call::batch::Batch;
 use crate::call::images::Images;
+use crate::call::{Protocol, Registry};
 use crate::cluster::view::View;
 use crate::command::{Call, Command, Value, Verb};
 use crate::key::{Key, KeyName};
@@ -21,6 +26,7 @@ use crate::node::control::{Cores, patiently};
 use crate::protocol::Head;
 use crate::protocol::resp;
 use crate::runtime::core::Core;
+use crate::types::holding::{self, Failure, Job, Nodes, Outcome, Request};
 use crate::types::several::{Question, Several, Trouble};
 
 /// What was asked at once of keys that several nodes own.
@@ -28,7 +34,7 @@ use crate::types::several::{Question, Several, Trouble};
 pub struct CrossNode {
     /// It is refused.
     pub is_disabled: bool,
-    /// How often it was executed, and how often in part, because others came between.
+    /// How often it was executed, and how often in part, because a node failed in the middle.
     pub executed: AtomicU64,
     /// See `executed`.
     pub in_part: AtomicU64,
@@ -45,7 +51,125 @@ pub fn have_one_owner<'a>(view: &View, keys: impl IntoIterator<Item = &'a KeyNam
 pub const REFUSED: &[u8] =
     b"-CROSSSLOT Keys in request don't hash to the same slot; give them a common {tag}, or start the nodes without --disable_cross_node\r\n";
 
-/// Copies of these keys, by database.
+/// Executes a command on these keys, or a transaction, whose answers are an array in this protocol.
+pub(super) fn execute(
+    together: &mut Together,
+    keys: &BTreeMap<KeyName, usize>,
+    batch: &Batch,
+    watched: &[(KeyName, u64)],
+    transaction: Option<Protocol>,
+) -> Ran {
+    let is_cross_node = together.published.view().is_some_and(|view| !have_one_owner(&view, keys.keys()));
+    if is_cross_node && together.cross_node.is_disabled {
+        return Ran::Answered(REFUSED.to_vec());
+    }
+    let job = Job { watched, ..Job::new(together.registry, batch, transaction) };
+    match Holder::new(together, None).execute(job) {
+        Ok(Outcome::Answered(bytes)) => {
+            together.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);
+            Ran::Answered(bytes)
+        }
+        Ok(Outcome::Waits(patience_ms, nothing)) => Ran::Waits(patience_ms, nothing),
+        Err(line) => Ran::Answered(line),
+    }
+}
+
+/// Holds keys, lets `edit` change copies of them, and writes those back. Only the last call of `edit` counts.
+///
+/// # Errors
+/// The answer for the client.
+pub(super) fn edit(together: &mut Together, keys: &[KeyName], edit: Edit<'_>) -> Result<(), Vec<u8>> {
+    let batch = Batch::default();
+    let job = Job { copied: keys, ..Job::new(together.registry, &batch, None) };
+    Holder::new(together, Some(edit)).execute(job).map(drop)
+}
+
+/// The versions of keys that are to be watched.
+pub(super) fn versions_of(together: &mut Together, keys: &[KeyName]) -> Vec<u64> {
+    let registry = together.registry;
+    complete(holding::versions_of(&mut Holder::new(together, None), registry, keys))
+}
+
+/// Changes copies of keys, which are given by database.
+type Edit<'a> = &'a mut dyn FnMut(&mut HashMap<u8, Images>);
+
+/// The thread while it executes one job.
+struct Holder<'t, 'e> {
+    together: &'t mut Together,
+    edit: Option<Edit<'e>>,
+    began: Instant,
+    /// Events from before the job.
+    events_count: usize,
+}
+
+impl<'t, 'e> Holder<'t, 'e> {
+    fn new(together: &'t mut Together, edit: Option<Edit<'e>>) -> Self {
+        Self { events_count: together.events.len(), together, edit, began: Instant::now() }
+    }
+
+    fn execute(mut self, job: Job<'_>) -> Result<Outcome, Vec<u8>> {
+        complete(holding::execute(&mut self, job)).map_err(|failure| {
+            self.together.events.truncate(self.events_count);
+            self.together.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
+            match failure {
+                Failure::Trouble(trouble) => line_of(trouble).to_vec(),
+                Failure::Refused(line) => line,
+            }
+        })
+    }
+}
+
+impl Nodes for Holder<'_, '_> {
+    async fn ask(&mut self, requests: Vec<Request>) -> Vec<Vec<u8>> {
+        let send = |request: Request| submit(&self.together.cores, self.together.core_of(&request.key), request);
+        let (mut replies, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter().peekable());
+        while requests.peek().is_some() {
+            let asked: Vec<_> = requests.by_ref().take(UNDER_WAY_MAX).map(send).collect();
+            replies.extend(asked.iter().map(|reply| patiently(reply).unwrap_or_default()));
+        }
+        replies
+    }
+
+    fn run(&mut self, images: &mut HashMap<u8, Images>, batch: &Batch, transaction: Option<Protocol>) -> Outcome {
+        self.edit.iter_mut().for_each(|edit| edit(images));
+        match self.together.run_on(images, batch, &[], transaction) {
+            Ran::Answered(bytes) => Outcome::Answered(bytes),
+            Ran::Waits(patience_ms, nothing) => Outcome::Waits(patience_ms, nothing),
+        }
+    }
+
+    fn begin_attempt(&mut self) -> u64 {
+        self.together.events.truncate(self.events_count);
+        self.together.random.number()
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+}
+
+/// The result of steps that wait only in [`Holder::ask`], which blocks.
+fn complete<T>(steps: impl Future<Output = T>) -> T {
+    match pin!(steps).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("a holder's requests block its thread"),
+    }
+}
+
+/// What a client is told of a command that was not executed, or not as a whole.
+fn line_of(trouble: Trouble) -> &'static [u8] {
+    match trouble {
+        Trouble::Changed => b"-TRYAGAIN other clients write these keys all the time; nothing was done\r\n",
+        Trouble::Half => b"-ERR another client or node came between; the command was executed in part\r\n",
+        Trouble::Unknown => {
+            b"-ERR the node for one of these keys went away; the command may have been executed, or a part of it\r\n"
+        }
+        Trouble::Full => b"-OOM command not allowed when used memory > 'maxmemory'.\r\n",
+        Trouble::Away => b"-CLUSTERDOWN no node for one of these keys could be reached; nothing was done\r\n",
+    }
+}
+
+/// Copies of these keys, by database. They are not held.
 pub fn take(
     cores: &Cores,
     registry: &Registry,
@@ -90,14 +214,17 @@ fn ask(cores: &Cores, registry: &Registry, core: usize, question: &Question) -> 
 
 /// The same of any command whose words are framed.
 pub fn send(cores: &Cores, core: usize, name: &KeyName, call: Call, words: Vec<u8>) -> Receiver<Vec<u8>> {
+    submit(cores, core, Request { key: name.clone(), call, value: words, words: Vec::new() })
+}
+
+fn submit(cores: &Cores, core: usize, Request { key: name, call, value, words }: Request) -> Receiver<Vec<u8>> {
     let (sender, receiver) = bounded(1);
-    let name = name.clone();
     let order = move |core: &mut Core| {
         let origin = core.bridge.expect(sender);
         let Some(key) = Key::named(&name.name, name.database) else { return core.bridge.forget(origin) };
-        let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&words) };
+        let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&value) };
         let taken =
-            core.context.turn().is_some_and(|mut turn| turn.submit(origin, &command, Head::Resp(resp::Head::raw()), b""));
+            core.context.turn().is_some_and(|mut turn| turn.submit(origin, &command, Head::Resp(resp::Head::raw()), &words));
         if !taken {
             core.bridge.forget(origin);
         }
@@ -105,3 +232,6 @@ pub fn send(cores: &Cores, core: usize, name: &KeyName, call: Call, words: Vec<u
     cores.start(core, order);
     receiver
 }
+
+/// Requests of one job that are under way at once: they do not count against the window of a link.
+const UNDER_WAY_MAX: usize = 256;

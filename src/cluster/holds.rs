@@ -1,0 +1,177 @@
+//! Keys that this core coordinates and keeps for one holder: a node that executes a command on several keys.
+//!
+//! ```text
+//!   chain of a held key:   | the holder's write | GET, waits | another holder's Hold, waits | ..
+//!                            ^ goes to the front when it comes, and ends the hold
+//! ```
+//!
+//! A hold is granted like a read: after the writes before it have reached their copies. It lives only here. It ends with its holder's write or
+//! release, when its time is over, and when another node takes the key over; the holder finds that out by the key's version.
+//!
+//! Lives here: the table, and what a claim comes to. Not here: the holder's side (`types::holding`), several keys in one request (`groups`).
+
+use std::collections::HashMap;
+
+use super::conclude::{self, with_command, with_plain_key};
+use super::operations::OperationId;
+use super::{Mistake, Turn};
+use crate::call::Fault;
+use crate::command::{Command, Error, Verb};
+use crate::key::Key;
+use crate::time::Monotonic;
+use crate::types::holding::claim::{Claim, LOST};
+
+/// The holds of one core, by the hash of the whole key.
+#[derive(Default)]
+pub(super) struct Holds(HashMap<u64, Hold, ahash::RandomState>);
+
+/// The hold of one key.
+#[derive(Clone, Copy)]
+pub(super) struct Hold {
+    pub token: u64,
+    pub until: Monotonic,
+    /// The version of the key when the hold began.
+    pub version: u64,
+    /// See `Operation::known_until`.
+    pub known_until: Monotonic,
+}
+
+impl Holds {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a key may be held.
+    #[inline]
+    pub(super) fn has(&self, key: &Key<'_>) -> bool {
+        !self.is_empty() && self.0.contains_key(&key.whole_hash())
+    }
+
+    pub(super) fn get(&self, key_hash: u64, at: Monotonic) -> Option<Hold> {
+        self.0.get(&key_hash).copied().filter(|hold| at < hold.until)
+    }
+
+    pub(super) fn insert(&mut self, key_hash: u64, hold: Hold) {
+        self.0.insert(key_hash, hold);
+    }
+
+    /// Forgets the holds whose time is over, and gives the keys of the others.
+    pub(super) fn sweep(&mut self, at: Monotonic) -> Vec<u64> {
+        self.0.retain(|_, hold| at < hold.until);
+        self.0.shrink_to(KEPT_COUNT.max(2 * self.0.len()));
+        let mut keys: Vec<u64> = self.0.keys().copied().collect();
+        // The order of a hash map would make a simulation differ from run to run.
+        keys.sort_unstable();
+        keys
+    }
+}
+
+/// The token and claim of a holder's request.
+pub(super) fn claim_of(turn: &mut Turn<'_>, id: OperationId) -> Option<(u64, Claim)> {
+    Claim::from_words(turn.op(id).filter(|op| op.has_claim)?.stored.execute().ok()?.words)
+}
+
+/// Whether a request with this claim must wait for a hold.
+fn waits_for(hold: Hold, claim: Option<(u64, Claim)>) -> bool {
+    claim.is_none_or(|(token, claim)| token != hold.token && claim.waits())
+}
+
+/// Whether a holder's request goes in front of the requests that wait for a hold.
+pub(super) fn goes_first(turn: &Turn<'_>, key_hash: u64, words: &[u8]) -> bool {
+    turn.cluster.holds.get(key_hash, turn.at).is_some_and(|hold| !waits_for(hold, Claim::from_words(words)))
+}
+
+/// The hold that a request must wait for.
+pub(super) fn in_the_way(turn: &mut Turn<'_>, id: OperationId) -> Option<Hold> {
+    let key_hash = turn.op(id)?.key_hash;
+    turn.cluster.holds.get(key_hash, turn.at).filter(|&hold| waits_for(hold, claim_of(turn, id)))
+}
+
+/// Checks the condition of a claim on one key. Gives the key's version if the commands are to be executed; else the request is answered.
+pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim)) -> Option<u64> {
+    let key_hash = turn.op(id)?.key_hash;
+    let holder = turn.cluster.holds.get(key_hash, turn.at).map(|hold| hold.token);
+    let (is_full, found) = with_command(turn, id, |turn, execute| {
+        (is_full(turn, &execute.command, claim), with_plain_key(&execute.command, |key| version_of(turn, key)))
+    })?;
+    if is_full {
+        conclude::fail(turn, id, Error::OutOfMemory);
+        return None;
+    }
+    let is_lost = match (claim, holder) {
+        (Claim::FinishIf { version }, Some(holder)) => holder != token || !is_unwritten(version, found),
+        (Claim::FinishIf { version }, None) => version != found,
+        _ => false,
+    };
+    if is_lost {
+        release(turn, key_hash, token);
+        answer_lost(turn, id);
+    }
+    (!is_lost).then_some(found)
+}
+
+/// Whether a hold is refused for want of memory: better now than after the holder has written other keys.
+fn is_full(turn: &mut Turn<'_>, command: &Command<'_>, claim: Claim) -> bool {
+    let (Claim::Hold { room_bytes, .. }, Verb::Call(call)) = (claim, command.verb) else { return false };
+    let room_bytes = room_bytes.min(turn.engine.item_bytes_max()) as usize;
+    turn.cluster.holds.0.len() >= COUNT_MAX
+        || (room_bytes > 0 && turn.engine.ensure_room(room_bytes, call.database, turn.now) == Err(Fault::Full))
+}
+
+/// Whether nobody has written a key while it was held. It may have expired or been evicted.
+pub(super) fn is_unwritten(held: u64, found: u64) -> bool {
+    found == held || found == 0
+}
+
+/// The version of a key as holders know it: 0 where it has nothing.
+pub(super) fn version_of(turn: &mut Turn<'_>, key: &Key<'_>) -> u64 {
+    let (database, name) = crate::key::database_of(key.bytes);
+    turn.engine.version_of_name(name, database, turn.now)
+}
+
+/// The commands of a request were executed on a key that had this version: begins or ends the hold, and tells the holder the version.
+pub(super) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim), version: u64) {
+    let (at, is_forgotten) = (turn.at, turn.cluster.options.has(Mistake::HoldsForgotten));
+    let is_endless = turn.cluster.options.has(Mistake::HoldsEndless);
+    let Some(op) = turn.op(id) else { return };
+    let (key_hash, known_until) = (op.key_hash, op.known_until);
+    let reply = &mut op.write_state().reply;
+    // A deferred answer travels only by itself, and a holder can do without the version unless it holds the key.
+    if matches!(claim, Claim::Hold { .. }) || reply.deferred().is_none() {
+        let answers = std::mem::take(reply).flatten();
+        reply.put(format!(":{version}\r\n").as_bytes());
+        reply.put(&answers);
+    }
+    match claim {
+        Claim::Hold { life_ms, .. } if !is_forgotten => {
+            let until = if is_endless { Monotonic::NEVER } else { at + u64::from(life_ms).min(LIFE_MS_MAX) };
+            turn.cluster.holds.insert(key_hash, Hold { token, until, version, known_until });
+        }
+        _ => release(turn, key_hash, token),
+    }
+}
+
+/// Ends the hold of a key, if it has this token.
+pub(super) fn release(turn: &mut Turn<'_>, key_hash: u64, token: u64) {
+    if turn.cluster.holds.0.get(&key_hash).is_some_and(|hold| hold.token == token) {
+        turn.cluster.holds.0.remove(&key_hash);
+        turn.cluster.operations.resume(key_hash);
+    }
+}
+
+/// Ends a holder's request whose commands are not executed.
+pub(super) fn answer_lost(turn: &mut Turn<'_>, id: OperationId) {
+    let Some(op) = turn.op(id) else { return };
+    let reply = &mut op.write_state().reply;
+    reply.clear();
+    reply.put(LOST);
+    conclude::finish(turn, id);
+}
+
+/// Holds of one core, at 40 bytes each: about as many keys as the longest transaction can name.
+const COUNT_MAX: usize = 1 << 18;
+/// Room for so many holds stays allocated.
+const KEPT_COUNT: usize = 64;
+/// Longest life of a hold, whatever its holder asks for, in milliseconds.
+const LIFE_MS_MAX: u64 = 60_000;
