@@ -1,4 +1,4 @@
-//! Transactions over two keys that lie on any nodes: both are asked for, and written back, as `types::several` says.
+//! Commands on several keys, driven as the thread of a node drives them; and transactions over two counters that lie on any nodes.
 //!
 //! ```text
 //!   pair<n>:   INCR a, and once that is answered, INCR b        MULTI INCR a INCR b EXEC        MULTI GET a GET b EXEC
@@ -6,21 +6,28 @@
 //!   so that a >= b at every moment, and whoever sees a < b has seen two moments
 //! ```
 //!
-//! On a lone node keys are held instead, by a thread (`node::together`): that cannot be driven from here.
+//! One of four such transactions holds nothing, like those of a node of peer protocol 6.
 //!
-//! Lives here: such transactions on their way. Not here: what they must have seen (`histories`), the steps (`types::several`).
+//! Lives here: holders on their way. Not here: what they must have seen (`histories`, `queues`), the steps (`types::holding`).
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 
-use pbcache::call::Random;
-use pbcache::call::batch::Runner;
+use pbcache::call::batch::{self, Batch, Runner};
+use pbcache::call::images::Images;
+use pbcache::call::{Done, Protocol, Random, flag};
 use pbcache::cluster::{Ack, Origin};
 use pbcache::command::{Call, Command, Value, Verb};
 use pbcache::key::{Key, KeyName};
 use pbcache::protocol::{Head, resp};
-use pbcache::routing::{Routes, Ticket};
+use pbcache::routing::Ticket;
+use pbcache::time::Timestamp;
 use pbcache::types;
-use pbcache::types::several::{self, Question, Several, Trouble};
+use pbcache::types::holding::{self, Failure, Job, Nodes, Outcome, Request};
+use pbcache::types::several::{self, Several, Trouble};
 
 use super::clients::{Asked, Told};
 use super::controls::is_caught;
@@ -29,10 +36,146 @@ use super::stories::plan_of;
 use super::typed;
 use super::world::{Plan, World};
 
-/// Connections with greater numbers are those of transactions to the nodes.
+/// Connections with greater numbers are those of holders to the nodes.
 const FIRST: usize = 1 << 20;
-/// How often one begins anew because others write its keys.
+/// How often a transaction that holds nothing begins anew because others write its keys.
 const TRIES_MAX: u32 = 64;
+
+/// What lies between the steps of one holder and the world.
+#[derive(Default)]
+struct Mailbox {
+    requests: Vec<Request>,
+    replies: Vec<Option<Vec<u8>>>,
+    now: Timestamp,
+    elapsed_ms: u64,
+    token: u64,
+    was_overtaken: bool,
+}
+
+/// The ring as one holder sees it.
+pub struct Wire(Rc<RefCell<Mailbox>>);
+
+impl Nodes for Wire {
+    fn ask(&mut self, requests: Vec<Request>) -> impl Future<Output = Vec<Vec<u8>>> {
+        self.0.borrow_mut().replies = vec![None; requests.len()];
+        self.0.borrow_mut().requests = requests;
+        std::future::poll_fn(|_| {
+            self.0.borrow().replies.iter().cloned().collect::<Option<_>>().map_or(Poll::Pending, Poll::Ready)
+        })
+    }
+
+    fn run(&mut self, images: &mut HashMap<u8, Images>, batch: &Batch, transaction: Option<Protocol>) -> Outcome {
+        let (now, calls) = (self.0.borrow().now, batch::calls(&batch.bytes));
+        let mut runner = Runner { registry: types::built_in(), now, random: &mut Random(1), events: None };
+        let mut answer = transaction.map_or_else(Vec::new, |_| format!("*{}\r\n", calls.clone().count()).into_bytes());
+        for (call, words) in calls {
+            match runner.run(call, words, images.entry(0).or_default(), &mut answer) {
+                Ok(Done::Answered) => {}
+                Ok(Done::Wait { patience_ms, .. }) => return Outcome::Waits(patience_ms, b"*-1\r\n".into()),
+                Err(fault) => runner.refuse(call, &fault, &mut answer),
+            }
+        }
+        Outcome::Answered(answer)
+    }
+
+    fn begin_attempt(&mut self) -> u64 {
+        self.0.borrow_mut().token += 1;
+        self.0.borrow().token
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        self.0.borrow().elapsed_ms
+    }
+
+    fn note_overtaken(&mut self) {
+        self.0.borrow_mut().was_overtaken = true;
+    }
+}
+
+/// A job under way, for a client `C`.
+struct Holder<C> {
+    client: C,
+    node: usize,
+    incarnation: u64,
+    begun: u64,
+    mailbox: Rc<RefCell<Mailbox>>,
+    steps: Pin<Box<dyn Future<Output = Result<Outcome, Failure>>>>,
+}
+
+impl<C> Holder<C> {
+    /// Goes on until the steps wait, and sends their requests through the cores that have the keys.
+    fn go_on(&mut self, world: &mut World, connection: usize) -> Poll<Result<Outcome, Failure>> {
+        self.mailbox.borrow_mut().now = world.clock(self.node);
+        self.mailbox.borrow_mut().elapsed_ms = world.now - self.begun;
+        let result = self.steps.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        for (slot, Request { key, call, value, words }) in (0..).zip(self.mailbox.borrow_mut().requests.drain(..)) {
+            let key = Key::named(&key.name, key.database).unwrap();
+            let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&value) };
+            let origin = Origin::Connection(Ticket { connection: connection as u32, generation: 0, slot, descriptor: 0 });
+            let core = usize::from(world.nodes[self.node].cores[0].routes.core_of(key.hash).0);
+            let head = Head::Resp(resp::Head::raw());
+            let taken = world.with_turn(self.node, core, |turn| turn.submit(origin, &command, head, &words));
+            assert!(taken, "too much under way for so few clients");
+        }
+        result
+    }
+}
+
+/// The end of a job.
+pub struct Ended<C> {
+    pub client: C,
+    pub result: Result<Vec<u8>, Failure>,
+    /// See `Nodes::note_overtaken`.
+    pub was_overtaken: bool,
+}
+
+/// All jobs that are under way.
+#[derive(Default)]
+pub struct Holders<C> {
+    running: BTreeMap<usize, Holder<C>>,
+    begun: usize,
+}
+
+impl<C> Holders<C> {
+    /// A client's job comes to a node.
+    pub fn begin<F>(&mut self, world: &mut World, node: usize, client: C, steps: impl FnOnce(Wire) -> F)
+    where
+        F: Future<Output = Result<Outcome, Failure>> + 'static,
+    {
+        self.begun += 1;
+        let mailbox = Rc::new(RefCell::new(Mailbox { token: (self.begun as u64) << 16, ..Mailbox::default() }));
+        let (steps, incarnation) = (Box::pin(steps(Wire(mailbox.clone()))), world.nodes[node].incarnation);
+        let mut holder = Holder { client, node, incarnation, begun: world.now, mailbox, steps };
+        assert!(holder.go_on(world, FIRST + self.begun).is_pending(), "a job that asks no node");
+        self.running.insert(FIRST + self.begun, holder);
+    }
+
+    /// A reply of a node. The end of its job, if that was the last one.
+    pub fn answer(&mut self, world: &mut World, connection: usize, slot: u32, bytes: &[u8]) -> Option<Ended<C>> {
+        let mut holder = self.running.remove(&connection)?;
+        if world.nodes[holder.node].incarnation != holder.incarnation || !world.nodes[holder.node].alive {
+            return None;
+        }
+        holder.mailbox.borrow_mut().replies[slot as usize] = Some(bytes.into());
+        let Poll::Ready(result) = holder.go_on(world, connection) else {
+            self.running.insert(connection, holder);
+            return None;
+        };
+        let result = result.map(|(Outcome::Answered(bytes) | Outcome::Waits(_, bytes))| bytes);
+        Some(Ended { client: holder.client, result, was_overtaken: holder.mailbox.borrow().was_overtaken })
+    }
+}
+
+/// Commands that are written as `incr a; get b`.
+pub fn batch_of(commands: &str) -> Batch {
+    let (registry, mut batch) = (types::built_in(), Batch::default());
+    for command in commands.split("; ") {
+        let number = registry.find(command.split(' ').next().unwrap()).unwrap();
+        let call = Call { number, writes: registry.spec(number).unwrap().flags & flag::WRITE != 0, ..Call::default() };
+        batch.push(call, command.split(' ').map(typed::framed).collect::<String>().as_bytes());
+    }
+    batch
+}
 
 /// The counters of a pair.
 pub fn names(pair: &str) -> [String; 2] {
@@ -42,33 +185,11 @@ pub fn names(pair: &str) -> [String; 2] {
 /// Who waits: a connection, and its request.
 type Waits = ((usize, u32), u32);
 
-/// What the answers belong to that are awaited.
-#[derive(Clone, Copy, Debug)]
-enum Stage {
-    Taking,
-    Comparing,
-    Writing,
-}
-
-/// A transaction under way.
-struct Running {
-    waits: Waits,
-    node: usize,
-    incarnation: u64,
-    pair: String,
-    counts: bool,
-    several: Several,
-    stage: Stage,
-    answers: Vec<Option<Vec<u8>>>,
-    result: Vec<u8>,
-    tries: u32,
-}
-
-/// All that are under way.
+/// The transactions on pairs that are under way.
 #[derive(Default)]
 pub struct Transactions {
-    running: BTreeMap<usize, Running>,
-    begun: usize,
+    holders: Holders<Waits>,
+    never_holds: bool,
 }
 
 impl Transactions {
@@ -79,119 +200,43 @@ impl Transactions {
 
     /// A client's transaction comes to a node.
     pub fn begin(&mut self, world: &mut World, node: usize, waits: Waits, (pair, counts): (&str, bool)) {
-        self.begun += 1;
-        let running = Running {
-            waits,
-            node,
-            incarnation: world.nodes[node].incarnation,
-            pair: pair.into(),
-            counts,
-            several: Several::default(),
-            stage: Stage::Taking,
-            answers: Vec::new(),
-            result: Vec::new(),
-            tries: 0,
-        };
-        let connection = FIRST + self.begun;
-        self.running.entry(connection).or_insert(running).start(world, connection);
+        let name = if counts { "incr" } else { "get" };
+        let batch = batch_of(&names(pair).map(|key| format!("{name} {key}")).join("; "));
+        let keys = names(pair).map(|name| KeyName { database: 0, name: name.into_bytes().into() });
+        let mistake = world.plan.mistake_of_several;
+        let holds = !self.never_holds && mistake.is_none() && self.holders.begun % 4 != 3;
+        self.holders.begin(world, node, waits, |mut wire| async move {
+            let job = Job::new(types::built_in(), &batch, Some(Protocol::Resp2));
+            if holds {
+                return holding::execute(&mut wire, job).await;
+            }
+            for _ in 0..TRIES_MAX {
+                let mut several = Several::new(keys.clone());
+                several.mistake = mistake;
+                match holding::without_holds(&mut wire, job, several).await {
+                    Err(Failure::Trouble(Trouble::Changed)) => {}
+                    result => return result,
+                }
+            }
+            Err(Trouble::Changed.into())
+        });
     }
 
     /// An answer of a node. What the client is told, if that was the last one.
     pub fn answer(
         &mut self,
         world: &mut World,
-        (connection, attempt): (usize, u32),
-        place: u32,
+        (connection, _): (usize, u32),
+        slot: u32,
         bytes: &[u8],
     ) -> Option<(Waits, Vec<u8>)> {
-        let running = self.running.get_mut(&connection).filter(|running| running.tries == attempt >> 8)?;
-        if world.nodes[running.node].incarnation != running.incarnation || !world.nodes[running.node].alive {
-            self.running.remove(&connection);
-            return None;
-        }
-        if running.stage as u32 != attempt & 0xff {
-            return None;
-        }
-        *running.answers.get_mut(place as usize)? = Some(bytes.into());
-        let answers: Vec<Vec<u8>> = running.answers.iter().cloned().collect::<Option<_>>()?;
-        let told = running.go_on(world, connection, &answers)?;
-        let waits = running.waits;
-        self.running.remove(&connection);
-        Some((waits, told))
-    }
-}
-
-impl Running {
-    fn start(&mut self, world: &mut World, connection: usize) {
-        self.several = Several::new(names(&self.pair).map(|name| KeyName { database: 0, name: name.into_bytes().into() }));
-        self.several.mistake = world.plan.mistake_of_several;
-        let questions = self.several.look();
-        self.ask(world, connection, Stage::Taking, &questions);
-    }
-
-    /// All answers are there. The last one, if it is over.
-    fn go_on(&mut self, world: &mut World, connection: usize, answers: &[Vec<u8>]) -> Option<Vec<u8>> {
-        let done = match self.stage {
-            Stage::Taking => self.run(world, answers).map(|()| {
-                if !self.several.is_sure() {
-                    let questions = self.several.look();
-                    self.ask(world, connection, Stage::Comparing, &questions);
-                }
-            }),
-            Stage::Comparing => self.several.compare(answers),
-            Stage::Writing => self.several.written(&answers[0]),
+        let Ended { client, result, was_overtaken } = self.holders.answer(world, connection, slot, bytes)?;
+        // Its answers are of two moments. `queues` checks that this takes a fault.
+        let told = match if was_overtaken { Err(Trouble::Half.into()) } else { result } {
+            Ok(bytes) | Err(Failure::Refused(bytes)) => bytes,
+            Err(Failure::Trouble(trouble)) => format!("-{trouble:?}").into_bytes(),
         };
-        match done {
-            Ok(()) if self.answers.iter().any(Option::is_none) => None,
-            Ok(()) => match self.several.next_write() {
-                Some(write) => {
-                    self.ask(world, connection, Stage::Writing, &[write]);
-                    None
-                }
-                None => Some(std::mem::take(&mut self.result)),
-            },
-            Err(Trouble::Changed) if self.tries < TRIES_MAX => {
-                self.tries += 1;
-                self.start(world, connection);
-                None
-            }
-            Err(trouble) => Some(format!("-{trouble:?}").into_bytes()),
-        }
-    }
-
-    /// Runs both commands on the copies.
-    fn run(&mut self, world: &World, answers: &[Vec<u8>]) -> Result<(), Trouble> {
-        let mut images = self.several.take(answers)?;
-        let (now, registry) = (world.clock(self.node), types::built_in());
-        let images_of = images.entry(0).or_default();
-        images_of.now_ms = now.unix_ms;
-        let name = if self.counts { "incr" } else { "get" };
-        let call = Call { number: registry.find(name).unwrap(), writes: self.counts, ..Call::default() };
-        let mut runner = Runner { registry, now, random: &mut Random(1), events: None };
-        self.result.clear();
-        for key in names(&self.pair) {
-            let words = typed::framed(name) + &typed::framed(&key);
-            runner.run_among(call, words.as_bytes(), images_of, &mut self.result);
-        }
-        self.several.give(&mut images);
-        Ok(())
-    }
-
-    /// Asks through the cores of the node that have the keys, as its thread does.
-    fn ask(&mut self, world: &mut World, connection: usize, stage: Stage, questions: &[Question]) {
-        (self.stage, self.answers) = (stage, vec![None; questions.len()]);
-        for (place, question) in (0..).zip(questions) {
-            let (call, words) = question.call(types::built_in());
-            let key = Key::named(&question.key.name, question.key.database).unwrap();
-            let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&words) };
-            let generation = self.tries << 8 | stage as u32;
-            let ticket = Ticket { connection: connection as u32, generation, slot: place, descriptor: 0 };
-            let routes: &Routes = &world.nodes[self.node].cores[0].routes;
-            let core = usize::from(routes.core_of(command.key.hash).0);
-            let head = Head::Resp(resp::Head::raw());
-            let taken = world.with_turn(self.node, core, |turn| turn.submit(Origin::Connection(ticket), &command, head, b""));
-            assert!(taken, "too much under way for so few clients");
-        }
+        Some((client, told))
     }
 }
 
@@ -200,7 +245,7 @@ pub fn read(bytes: &[u8]) -> Told {
     let text = String::from_utf8_lossy(bytes);
     let trouble = |trouble: Trouble| text == format!("-{trouble:?}");
     let number = |text: &str| text.trim_start_matches(':').parse().ok();
-    let mut lines = text.split("\r\n").filter(|line| !line.is_empty());
+    let mut lines = text.split("\r\n").filter(|line| !line.is_empty() && *line != "*2");
     let mut next = || match lines.next()? {
         "$-1" => Some(0),
         length if length.starts_with('$') => number(lines.next()?),
@@ -225,6 +270,7 @@ fn keys_that_are_looked_at_once_are_caught() {
     let tell = |mistake| {
         let plan = Plan { mistake_of_several: mistake, ..plan_of(vec![1; 3], 1, None) };
         let (mut world, mut transactions, mut told) = (World::new(plan, 1), Transactions::default(), None);
+        transactions.never_holds = true;
         let mut go_on = |world: &mut World, transactions: &mut Transactions, ms| {
             let end = world.now + ms;
             while world.step(end) {

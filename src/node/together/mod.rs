@@ -16,7 +16,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
@@ -36,7 +35,6 @@ use crate::key::KeyName;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
-use crate::types::several::Trouble;
 
 mod blocking;
 mod lone;
@@ -220,16 +218,11 @@ impl Together {
     }
 
     /// The versions of keys; 0 for an absent one.
-    fn versions_of(&self, keys: &[KeyName]) -> Vec<u64> {
+    fn versions_of(&mut self, keys: &[KeyName]) -> Vec<u64> {
         if !self.is_ring() {
             return lone::look(self, keys, Engine::version_of_name);
         }
-        let look = |keys: &[KeyName]| {
-            let cores = keys.iter().map(|key| (key.clone(), self.core_of(key))).collect();
-            let images = ring::take(&self.cores, self.registry, &cores).map(|(_, images)| images).unwrap_or_default();
-            keys.iter().map(|key| version_in(&images, key)).collect::<Vec<u64>>()
-        };
-        keys.chunks(crate::limits::BATCH_COMMANDS_MAX).flat_map(look).collect()
+        ring::versions_of(self, keys)
     }
 
     /// The keys that the commands of a batch name, each once, with the core that has it.
@@ -263,40 +256,7 @@ impl Together {
             let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters.awaits(key)).cloned().collect();
             serving::serve(self, &awaited);
         }
-        self.execute_in_ring(&keys, batch, watched, transaction)
-    }
-
-    /// The same with keys of several nodes: again and again, until nobody has come between.
-    fn execute_in_ring(
-        &mut self,
-        keys: &BTreeMap<KeyName, usize>,
-        batch: &Batch,
-        watched: &[(KeyName, u64)],
-        transaction: Option<Protocol>,
-    ) -> Ran {
-        let is_cross_node = self.published.view().is_some_and(|view| !ring::have_one_owner(&view, keys.keys()));
-        if is_cross_node && self.cross_node.is_disabled {
-            return Ran::Answered(ring::REFUSED.to_vec());
-        }
-        for _ in 0..TRIES_MAX {
-            let Ok((several, mut images)) = ring::take(&self.cores, self.registry, keys) else { return failed(Trouble::Away) };
-            let ran = self.run_on(&mut images, batch, watched, transaction);
-            if matches!(ran, Ran::Waits(..)) {
-                return ran;
-            }
-            match ring::keep(&self.cores, self.registry, keys, several, &mut images) {
-                Ok(()) => {
-                    self.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);
-                    return ran;
-                }
-                Err(Trouble::Changed) => {}
-                Err(trouble) => {
-                    self.cross_node.in_part.fetch_add((trouble == Trouble::Half).into(), Ordering::Relaxed);
-                    return failed(trouble);
-                }
-            }
-        }
-        failed(Trouble::Changed)
+        ring::execute(self, &keys, batch, watched, transaction)
     }
 
     /// Runs commands on copies of their keys.
@@ -347,20 +307,6 @@ impl Together {
     }
 }
 
-/// What is said of a command on keys of several nodes that could not be executed.
-fn failed(trouble: Trouble) -> Ran {
-    let line: &[u8] = match trouble {
-        Trouble::Changed => b"-TRYAGAIN other clients write these keys all the time; nothing was done\r\n",
-        Trouble::Half => b"-ERR another client or node came between; the command was executed in part\r\n",
-        Trouble::Unknown => {
-            b"-ERR the node for one of these keys went away; the command may have been executed, or a part of it\r\n"
-        }
-        Trouble::Full => b"-OOM command not allowed when used memory > 'maxmemory'.\r\n",
-        Trouble::Away => b"-CLUSTERDOWN no node for one of these keys could be reached; nothing was done\r\n",
-    };
-    Ran::Answered(line.to_vec())
-}
-
 /// The version that a copy has; 0 where there is nothing.
 fn version_in(images: &HashMap<u8, Images>, name: &KeyName) -> u64 {
     images.get(&name.database).map_or(0, |images| images.version_of(&name.name))
@@ -378,8 +324,6 @@ const OK: &[u8] = b"+OK\r\n";
 const RING_LOOK_MAX: Duration = Duration::from_millis(200);
 /// How often keys of a ring are looked at that are waited for.
 const RING_LOOK: Duration = Duration::from_millis(20);
-/// How often a command on keys of several nodes begins anew because others write them.
-const TRIES_MAX: usize = 64;
 /// How long the thread sleeps where nobody waits for a time.
 const PATIENCE: Duration = Duration::from_secs(3600);
 /// Slot in the ticket of a connection that has ended: nobody hears the answer.

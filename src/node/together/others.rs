@@ -8,43 +8,34 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Precedence, TRIES_MAX, Together, lone, ring};
+use super::{Precedence, Together, lone, ring};
 use crate::call::images::{Growth, Images};
 use crate::call::{Content, Event, Fault, Keys as _, Put, Registry};
 use crate::key::KeyName;
 use crate::runtime::context::Carry;
-use crate::types::several::Trouble;
 
 /// `MOVE`, and `COPY` to a database that its client names: does it if the key is there and nothing is in the way. The answer.
 pub fn carry(together: &mut Together, carry: &Carry) -> Vec<u8> {
     let keys: BTreeMap<KeyName, usize> =
         [&carry.from, &carry.to].map(|name| (name.clone(), together.core_of(name))).into_iter().collect();
     let (registry, now_ms) = (together.registry, together.cores.shared.clock.now().unix_ms);
-    let mut done = None;
+    let mut done = Ok(false);
     if !together.is_ring() {
         let mut growth = Growth::default();
         growth.add(carry.to.database, carry.to.name.len());
         let Some(mut images) = lone::borrow(together, &keys, &growth, Precedence::Newcomer) else { return lone::FULL.to_vec() };
-        let carried = carry_in(&mut images, carry, registry, now_ms);
-        done = Some(if lone::give_back(together, &keys, images, &lone::Notes::default()) {
-            carried
-        } else {
+        done = carry_in(&mut images, carry, registry, now_ms);
+        if !lone::give_back(together, &keys, images, &lone::Notes::default()) {
             return lone::IN_PART.to_vec();
-        });
+        }
     } else {
-        for _ in 0..TRIES_MAX {
-            let Ok((several, mut images)) = ring::take(&together.cores, together.registry, &keys) else { break };
-            let carried = carry_in(&mut images, carry, registry, now_ms);
-            match ring::keep(&together.cores, together.registry, &keys, several, &mut images) {
-                Ok(()) => done = Some(carried),
-                Err(Trouble::Changed) => continue,
-                Err(_) => {}
-            }
-            break;
+        let keys: Vec<KeyName> = keys.into_keys().collect();
+        if let Err(answer) = ring::edit(together, &keys, &mut |images| done = carry_in(images, carry, registry, now_ms)) {
+            return answer;
         }
     }
     match done {
-        Some(Ok(true)) => {
+        Ok(true) => {
             let event = |name, key: &KeyName| {
                 let database = together.cores.shared.databases.number_of(key.database);
                 Event { class: b'g', name, database, key: key.name.clone() }
@@ -53,10 +44,9 @@ pub fn carry(together: &mut Together, carry: &Carry) -> Vec<u8> {
             together.events.push(event(if carry.copies { "copy_to" } else { "move_to" }, &carry.to));
             b":1\r\n".to_vec()
         }
-        Some(Ok(false)) => b":0\r\n".to_vec(),
-        Some(Err(Fault::TooLarge)) => b"-ERR string exceeds maximum allowed size (max_item_size)\r\n".to_vec(),
-        Some(Err(_)) => lone::FULL.to_vec(),
-        None => b"-ERR the key could not be moved; it may be in both databases now\r\n".to_vec(),
+        Ok(false) => b":0\r\n".to_vec(),
+        Err(Fault::TooLarge) => b"-ERR string exceeds maximum allowed size (max_item_size)\r\n".to_vec(),
+        Err(_) => lone::FULL.to_vec(),
     }
 }
 
