@@ -19,7 +19,6 @@ import time
 
 import redis
 import rq
-
 from cases import case, run, same
 
 PORT = int(sys.argv[1])
