@@ -103,6 +103,19 @@ fn a_node_that_is_away_is_not_asked_and_what_waits_for_it_is_told() {
     assert_eq!((&away["state"], &away["trouble"], &away["copy"]), (&"away".into(), &"it is away".into(), &Value::Null));
 }
 
+#[test]
+fn keys_of_other_databases_are_shown_at_any_node_as_they_are_stored() {
+    let pair = Pair::start(&[]);
+    let set = "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3\r\none\r\n";
+    pair.servers[0].connect().ask(set, "+OK\r\n+OK\r\n");
+    for admin in pair.admins {
+        assert_eq!(json(&get(admin, "/api/v1/key?key=%00%01k"))["value"], "one");
+        for absent in ["k", "%00", "%00%00", "%00%ffk", "%00%80k", "%00%ff%7b%ff%7dk"] {
+            assert_eq!(get(admin, &format!("/api/v1/key?key={absent}")).status, 404, "{absent}");
+        }
+    }
+}
+
 /// Symptom: the first visitors of `/api/v1/nodes` asked the whole ring one after the other. Cause: none looked again after its wait for the
 /// turn. Cure: they share the first answer.
 #[test]

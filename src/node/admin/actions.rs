@@ -27,8 +27,8 @@ use tokio::time::timeout;
 use super::api::{asked, json_of};
 use super::{App, Visitor, commands, problem};
 use crate::limits;
+use crate::node::Ending;
 use crate::node::control::{Action, Cores, patiently};
-use crate::node::signals;
 use crate::runtime::context::OwnedControl;
 use crate::time::Exptime;
 
@@ -140,7 +140,7 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
             return Ok(());
         }
         _ => {
-            signals::raise();
+            app.facts.published.end(Ending::Shutdown);
             return Ok(());
         }
     };

@@ -39,7 +39,7 @@ pub(super) fn set(app: &App, key: Vec<u8>, value: Vec<u8>, ttl_s: u32) -> Option
 
 /// The core of this node that has a key.
 pub(super) fn core_with(options: &Options, key: &[u8]) -> usize {
-    let bucket = key::bucket_of(key::routing_hash(key), options.buckets);
+    let bucket = key::bucket_of(travelling(key).hash, options.buckets);
     key::core_of(bucket, options.buckets, options.cores).into()
 }
 
@@ -68,7 +68,7 @@ fn ask(app: &App, request: &Request) -> Option<Vec<u8>> {
 fn submit(core: &mut Core, options: &Options, request: &Request, sender: Sender<Vec<u8>>) -> bool {
     let mut session = Session::new(protocol::Options { cas_disabled: options.cas_disabled, ..protocol::Options::default() });
     let Step::Command { command, framing, .. } = session.step(request.line) else { return false };
-    let mut command = Command { key: Key::new(&request.key), ..command };
+    let mut command = Command { key: travelling(&request.key), ..command };
     if let Verb::Store(store) = &mut command.verb {
         let bytes = request.value.len();
         let fits = limits::item_total_bytes(request.key.len(), bytes) <= options.item_bytes_max as usize;
@@ -91,4 +91,12 @@ fn submit(core: &mut Core, options: &Options, request: &Request, sender: Sender<
     protocol::encode(&framing, &request.key, &reply, &mut output);
     _ = sender.send(output.flatten());
     true
+}
+
+/// A stored key by database and name, for another node reads plain bytes as a name of database 0. Bytes that name no database are such a name.
+fn travelling(stored: &[u8]) -> Key<'_> {
+    let (place, name) = key::database_of(stored);
+    Key::named(name, place)
+        .filter(|_| place < key::TOGETHER + limits::DATABASES_MAX)
+        .unwrap_or_else(|| Key::from_client(stored))
 }

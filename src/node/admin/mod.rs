@@ -377,7 +377,8 @@ async fn healthz(State(app): State<Arc<App>>) -> Response {
 }
 
 async fn readyz(State(app): State<Arc<App>>) -> Response {
-    verdict(&app.facts.hindrances())
+    let reasons = api::asked(move || app.facts.readiness()).await;
+    verdict(&reasons.unwrap_or_else(|| vec!["the node is about to end".into()]))
 }
 
 /// `ok`, or the reasons why not, one a line.

@@ -284,7 +284,7 @@ pub const ROWS: &[Row] = &[
     row(RING, "removal_after", One("SECONDS"), "900")
         .bounds(Number(0, 30 * 24 * 3600))
         .note(", 0 for never")
-        .doc("A node that nobody has heard of for so long is removed by the others, if more than half of at least three are there and --redundancy is at least 2."),
+        .doc("A node that nobody has heard of for so long is removed by the others, if more than half of at least three are there and --redundancy is at least 2. Silent front nodes are removed after this time too."),
     row(RING, "front", Nothing, "").doc("Route requests and hold nothing: no share of the ring, as --weight 0; needs --join."),
     row(RING, "advertise", One("HOST:PORT"), "")
         .bounds(Form("HOST or HOST:PORT, an IPv6 address with a port in brackets"))

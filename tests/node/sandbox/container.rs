@@ -11,7 +11,7 @@ use pbcache::limits::LEAVE_DRAIN_MS_MAX;
 use super::namespace::inside;
 use super::{allowed_calls, allowing, filtered};
 use crate::process::output_of;
-use crate::server::{Client, Server, command};
+use crate::server::{Client, Server, command, free_port};
 
 /// Symptom: in a container no DNS name resolved, a node with `--data_dir` did not start, and `shutdown` did nothing. Cause: the profile
 /// lacked `sendmmsg`, `mkdir`, `fsync` and `kill`. Cure: it has them.
@@ -28,11 +28,7 @@ fn under_the_profile_nodes_join_by_name_keep_their_table_and_shut_down() {
             Server { child: node.stderr(Stdio::null()).spawn().unwrap(), port }
         };
         let mut nodes = [start(11211, &[]), start(11212, &["--join", "cache.test"])];
-        let end = Instant::now() + Duration::from_secs(30);
-        while nodes.iter().any(|node| std::net::TcpStream::connect(node.address()).is_err()) {
-            assert!(Instant::now() < end, "a node does not listen");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_for("both nodes listen", || nodes.iter().all(|node| std::net::TcpStream::connect(node.address()).is_ok()));
         for node in nodes.iter_mut().rev() {
             assert!(namespace.folder.join(node.port.to_string()).read_dir().unwrap().next().is_some());
             node.connect().send("shutdown\r\n");
@@ -82,7 +78,25 @@ fn cores_and_memory_are_those_of_the_cgroup() {
         let tasks = std::fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
         let masks: std::collections::BTreeSet<String> = tasks.flatten().filter_map(|task| cpus(task.path())).collect();
         assert_eq!(masks.len(), 1, "a core is pinned: {masks:?}");
-        assert_eq!(pbcache::node::preflight::memory_allowed(usize::MAX), 300 << 20);
+        let mut client = server.connect();
+        client.send("*2\r\n$4\r\nINFO\r\n$6\r\nmemory\r\n");
+        assert!(client.lines_until("").contains(&format!("total_system_memory:{}", 300 << 20)));
+    });
+}
+
+/// Symptom: in a ring far fewer clients than `--conn_limit` got in. Cause: the limit on open files was raised for clients alone, and links
+/// took their places. Cure: it is raised with each view.
+#[test]
+fn a_node_that_is_joined_has_descriptors_for_its_links() {
+    let port = free_port();
+    let node = command(port, &["--cores", "2", "--conn_limit", "100"]);
+    let mut limited = Command::new("prlimit");
+    limited.arg("--nofile=64:1000").arg(node.get_program()).args(node.get_args()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let server = Server::spawn(limited, port);
+    let _joiner = Server::start(&["--cores", "1", "--join", &server.address().to_string()]);
+    wait_for("the soft limit is the hard one", || {
+        let limits = std::fs::read_to_string(format!("/proc/{}/limits", server.pid())).unwrap();
+        limits.split_once("Max open files").unwrap().1.split_whitespace().next() == Some("1000")
     });
 }
 
@@ -98,5 +112,14 @@ fn the_shipped_files_give_a_folder_secrets_and_time_to_stop() {
     for (text, setting) in [(unit, "\nTimeoutStopSec="), (image, "--stop-timeout ")] {
         let seconds: u64 = text.split_once(setting).unwrap().1.split(['s', ' ']).next().unwrap().parse().unwrap();
         assert!(seconds > 5 + LEAVE_DRAIN_MS_MAX / 1000 + 5, "{setting}{seconds}");
+    }
+}
+
+#[track_caller]
+fn wait_for(state: &str, holds: impl Fn() -> bool) {
+    let end = Instant::now() + Duration::from_secs(30);
+    while !holds() {
+        assert!(Instant::now() < end, "never so: {state}");
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
