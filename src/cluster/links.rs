@@ -401,10 +401,11 @@ impl Links {
             return;
         }
         let known = &mut self.nodes[node.index()];
-        (known.refusal, known.agreement) = (Some((why.into(), at)), None);
-        if known.trouble.is_empty() {
+        // The two directions have different sentences: each change of the trouble would be logged.
+        if known.refusal.is_none() || known.trouble.is_empty() {
             known.trouble = why.into();
         }
+        (known.refusal, known.agreement) = (Some((why.into(), at)), None);
     }
 
     /// Every node of the view but this one.

@@ -260,3 +260,18 @@ const PULLS_MAX: usize = 8;
 const ANSWERS_MAX: usize = 64 << 10;
 /// Most bytes in one window: a piece ends with a page of elements, each of which may be as long as an item.
 const WINDOW_BYTES_MAX: usize = 4 * WINDOW_PIECES * limits::ITEM_BYTES_MAX;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The other released bytes are in `tests/cluster/releases`, which cannot reach these.
+    #[test]
+    fn steps_have_the_bytes_of_protocol_7() {
+        for (byte, step) in (1..).zip([OFFER, PULL, PIECE, LAST, GONE]) {
+            let mut output = Buffer::default();
+            write((0, 0), &meta(step, 0x0607), b"x", Stamp::default(), &mut output);
+            assert_eq!((output.bytes[8], &output.bytes[frame::HEAD_BYTES..]), (0x81, &[byte, 7, 6, 0, 0, b'x'][..]));
+        }
+    }
+}
