@@ -214,6 +214,19 @@ fn call_from(source: IpAddr, target: SocketAddr, change: impl FnOnce(&mut Identi
     }
 }
 
+/// Symptom: a node that refused a member said `trouble none`. Cause: only refusals of its own calls were kept. Cure: both are.
+#[test]
+fn a_member_that_is_refused_is_shown_with_the_reason() {
+    let ring = Ring::start(2, &["--cores", "1"]);
+    ring.kill(1);
+    let mut client = ring.connect(0);
+    let is_shown = |_| {
+        let why = call(&ring.id(0), |identity| (identity.id, identity.buckets) = (ring.id(1), 7)).unwrap_err();
+        client.stats("peers").iter().any(|(name, trouble)| name.ends_with(":trouble") && *trouble == why)
+    };
+    assert!((0..100).any(is_shown));
+}
+
 /// Symptom: without a secret any host that could connect was heard as a peer, and could put everything that a node stores out of the others'
 /// sight. Cause: a handshake names any id. Cure: without a secret only addresses of the table are believed.
 #[test]

@@ -1,0 +1,84 @@
+//! Released bytes stay as they are: `protocol-N.txt` holds what protocol N has brought.
+//!
+//! Symptom: two builds with one protocol number misread each other. Cause: nothing noticed that bytes had changed. Cure: these records.
+//! Never edit that of a released protocol. Raise `PROTOCOL`, keep writing the old bytes to nodes that agree on the old number, and add
+//! samples and a record for the new one; a failing test prints the lines.
+//!
+//! Lives here: the comparison, and the samples of protocol 7. Not here: those of protocol 6 (`samples`); steps of long answers and claims on
+//! keys, which are private and recorded beside their code (`peer::relay`, `types::holding`).
+
+use std::sync::Arc;
+
+use pbcache::call::{Registry, Spec};
+use pbcache::membership::file;
+use pbcache::peer::agreement::{Feature, Offer, PROTOCOL, PROTOCOL_MIN, protocol_6};
+use pbcache::peer::frame::{self, HEAD_BYTES, Head, Horizon, Kind, PutDone};
+use pbcache::peer::stream::Stream;
+use pbcache::types;
+
+use super::samples::{NOW, Samples, local};
+
+const RECORDS: [(u16, &str); 2] = [(6, include_str!("protocol-6.txt")), (7, include_str!("protocol-7.txt"))];
+
+fn samples_of(protocol: u16) -> Samples {
+    if protocol == 6 {
+        let mut samples = Samples::of_protocol_6();
+        let rows = protocol_6::COMMANDS.iter().flat_map(|(name, arity)| name.bytes().chain([*arity as u8]));
+        samples.add("commands", rows.collect());
+        return samples;
+    }
+    let mut registry = Registry::new();
+    registry.add(Some(types::hash::TYPE), &[Spec { name: "hset", arity: -4, ..types::hash::SPECS[0] }]);
+    let mut offer = Offer::new(Box::leak(Box::new(registry)), 1 << 20);
+    (offer.release, offer.protocols) = ("0.2.0", 6..=7);
+    let (offer, mut caller, mut samples) = (Arc::new(offer), Stream::silent(0), Samples::default());
+    caller.call_with(local("caller"), offer.clone());
+    samples.handshake([caller, Stream::called_with(local("called"), offer)]);
+    samples.add("features", vec![Feature::PulledReplies as u8, Feature::HeldKeys as u8]);
+    samples.frame("full", (Kind::PutDone, frame::FLAG_FULL), b"", |meta| PutDone::Busy.write(meta));
+    samples
+}
+
+/// The recorded samples whose names begin so, oldest protocol first.
+pub fn recorded(prefix: &str) -> Vec<Vec<u8>> {
+    let lines = RECORDS.iter().flat_map(|(_, text)| text.lines()).filter(|line| line.starts_with(prefix));
+    let bytes = |hex: &str| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    lines.map(|line| bytes(line.split_once(" = ").unwrap().1)).collect()
+}
+
+#[test]
+fn released_bytes_are_written_as_they_were_recorded() {
+    assert!(RECORDS.iter().map(|(protocol, _)| *protocol).eq(PROTOCOL_MIN..=PROTOCOL), "every protocol has its record");
+    for (protocol, record) in RECORDS {
+        let written = samples_of(protocol).text();
+        let changed: Vec<&str> = written.lines().filter(|line| !record.lines().any(|recorded| recorded == *line)).collect();
+        assert!(
+            written == record,
+            "bytes of protocol {protocol} have changed, which needs a new number:\n{}",
+            changed.join("\n")
+        );
+    }
+}
+
+#[test]
+fn every_kind_of_frame_has_a_record_that_is_read() {
+    let read = |bytes: &[u8]| Head::read(bytes.first_chunk().unwrap(), 1 << 20, Horizon::at(NOW));
+    let frames = recorded("frame");
+    frames.iter().for_each(|frame| assert_eq!(read(frame).unwrap().frame_bytes(), frame.len()));
+    for byte in 0..=u8::MAX {
+        let mut head = [0; HEAD_BYTES];
+        head[8] = byte;
+        assert_eq!(read(&head).is_ok(), frames.iter().any(|frame| frame[8] == byte), "the kind {byte:#x}");
+    }
+}
+
+#[test]
+fn released_member_files_and_values_open() {
+    for bytes in recorded("member file") {
+        let saved = file::decode(&bytes, NOW.unix_ms).unwrap();
+        assert_eq!((saved.id.as_str(), saved.table.records().len()), ("node-1", 6));
+    }
+    for bytes in recorded("packed") {
+        assert!((types::built_in().type_of(pbcache::call::Kind(bytes[0])).unwrap().check)(&bytes[1..]));
+    }
+}

@@ -1,0 +1,163 @@
+//! Rolling upgrades from the real program of the release before this one, which `PBCACHE_PREVIOUS` names.
+//!
+//! ```text
+//!   PBCACHE_PREVIOUS=path/to/pbcache cargo test --test cluster upgrade_ -- --ignored
+//! ```
+//!
+//! Lives here: rings of both programs. Not here: starting them (`nodes`).
+
+use super::nodes::{CURRENT, Membership, Nodes};
+use super::options::{RAISED, TOO_LARGE, expect_long, set_long};
+use crate::collections::ask;
+use crate::ring::value_of;
+
+/// Keys of each type; the first two collections are long enough to travel in parts.
+const KEYS_COUNT: usize = 6;
+/// Items of memcached clients that each round adds.
+const ITEMS_COUNT: usize = 200;
+
+fn previous() -> String {
+    std::env::var("PBCACHE_PREVIOUS").expect("PBCACHE_PREVIOUS names the program of the previous release")
+}
+
+/// What a round adds to the collections with this number. Elements sort in the order of their rounds.
+fn element(number: usize, round: usize) -> String {
+    format!("{round:03}{}", "x".repeat(if number < 2 { 9000 } else { 3 }))
+}
+
+/// Changes keys of every type through a node.
+fn write(nodes: &Nodes, node: usize, round: usize) {
+    let (mut memcached, mut redis) = (nodes.connect(node), nodes.connect(node));
+    for key in (0..ITEMS_COUNT).map(|number| format!("item{round}:{number}")) {
+        memcached.send(format!("set {key} 0 0 {}\r\n{}\r\n", value_of(&key).len(), value_of(&key)).as_bytes());
+    }
+    (0..ITEMS_COUNT).for_each(|_| assert_eq!(memcached.read_line(), "STORED"));
+    assert_eq!(memcached.line(&format!("delete item{round}:0\r\n")), "DELETED");
+    for n in 0..KEYS_COUNT {
+        let element = element(n, round);
+        let lines = format!(
+            "SELECT {};HSET hash{n} {element} v;SADD set{n} {element};ZADD zset{n} {round} {element};APPEND string{n} {element};\
+             RPUSH inbox{n} {element};LMOVE inbox{n} list{n} LEFT RIGHT;SETBIT bits{n} {round} 1;PFADD counts{n} {round};\
+             EXPIRE hash{n} 9000;MULTI;INCR {{{n}}}up;DECR {{{n}}}down;EXEC",
+            n % 2
+        );
+        lines.split(';').for_each(|line| _ = ask(&mut redis, &line.split(' ').collect::<Vec<_>>()));
+    }
+}
+
+/// A node shows all that so many rounds have written.
+fn expect(nodes: &Nodes, node: usize, rounds: usize) {
+    let (mut memcached, mut redis) = (nodes.connect(node), nodes.connect(node));
+    for round in 0..rounds {
+        let keys: Vec<String> = (0..ITEMS_COUNT).map(|number| format!("item{round}:{number}")).collect();
+        let expected: Vec<_> = keys[1..].iter().map(|key| (key.clone(), value_of(key))).collect();
+        let found = memcached.get_many(&keys);
+        assert!(found == expected, "node {node} has {} items of round {round} after {rounds}", found.len());
+    }
+    let mut check = |line: String, expected: &[String]| {
+        let mut found = ask(&mut redis, &line.split(' ').collect::<Vec<_>>());
+        if !line.contains("RANGE") {
+            found.sort();
+        }
+        assert!(found == expected, "node {node} after {rounds} rounds: {line}: {:.200}", found.join(" "));
+    };
+    for n in 0..KEYS_COUNT {
+        let elements: Vec<String> = (0..rounds).map(|round| element(n, round)).collect();
+        check(format!("SELECT {}", n % 2), &["OK".into()]);
+        for line in format!("HKEYS hash{n};SMEMBERS set{n};ZRANGE zset{n} 0 -1;LRANGE list{n} 0 -1").split(';') {
+            check(line.into(), &elements);
+        }
+        for line in format!("BITCOUNT bits{n};PFCOUNT counts{n};GET {{{n}}}up").split(';') {
+            check(line.into(), &[rounds.to_string()]);
+        }
+        check(format!("GET {{{n}}}down"), &[format!("-{rounds}")]);
+        check(format!("GET string{n}"), &[elements.concat()]);
+        check(format!("TYPE inbox{n}"), &["none".into()]);
+        check(format!("EXPIRE hash{n} 9000 XX"), &["1".into()]);
+    }
+}
+
+/// The control planes of all nodes, and the operator's command of both programs, are understood by all nodes.
+fn expect_control_connections(nodes: &Nodes, membership: Membership) {
+    let mut listeners = [0, 1, 2].map(|node| nodes.connect(node));
+    listeners.iter_mut().for_each(|listener| _ = ask(listener, &["SUBSCRIBE", "news"]));
+    for node in 0..3 {
+        let mut redis = nodes.connect(node);
+        assert_eq!(ask(&mut redis, &["KEYS", "zset*"]).len(), KEYS_COUNT / 2, "at node {node}");
+        ask(&mut redis, &["PUBLISH", "news", "heard"]);
+        listeners.iter_mut().for_each(|listener| assert_eq!([(); 7].map(|()| listener.read_line())[6], "heard"));
+        for program in [CURRENT, &previous()].into_iter().filter(|_| membership == Membership::Table) {
+            let status = nodes.operate(program, node, &["status"]);
+            assert!((0..3).all(|member| status.contains(&nodes.id(member))), "{status}");
+        }
+    }
+}
+
+/// Replaces the nodes in this order, then takes the first one back. Between the steps every node is written to and read from.
+fn upgrade(membership: Membership, order: [usize; 3]) {
+    println!("{membership:?}, {order:?}");
+    let previous = previous();
+    let mut nodes = Nodes::start(membership, &[(previous.as_str(), &[][..]); 3]);
+    (0..3).for_each(|node| write(&nodes, node, node));
+    let steps = order.map(|node| (node, CURRENT)).into_iter().chain([(order[0], previous.as_str())]);
+    for (step, (replaced, program)) in (1..).zip(steps) {
+        nodes.replace(replaced, program, &[]);
+        (0..3).for_each(|node| write(&nodes, node, 3 * step + node));
+        (0..3).for_each(|node| expect(&nodes, node, 3 * step + 3));
+        expect_control_connections(&nodes, membership);
+    }
+    nodes.expect_all_frames_read();
+}
+
+/// Symptom: an upgrade, node by node, lost every key. Cause: nodes of two protocols refused each other. Cure: they agree on the lesser.
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_of_a_list_in_any_order_loses_nothing() {
+    [[0, 1, 2], [1, 2, 0], [2, 0, 1]].into_iter().for_each(|order| upgrade(Membership::List, order));
+}
+
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_of_a_member_table_in_any_order_loses_nothing() {
+    [[0, 2, 1], [1, 0, 2], [2, 1, 0]].into_iter().for_each(|order| upgrade(Membership::Table, order));
+}
+
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_lets_nodes_of_either_release_join_the_other() {
+    let previous = previous();
+    for programs in [[CURRENT, &previous, CURRENT], [&previous, CURRENT, &previous]] {
+        let nodes = Nodes::start(Membership::Table, &programs.map(|program| (program, &[][..])));
+        (0..3).for_each(|node| write(&nodes, node, node));
+        (0..3).for_each(|node| expect(&nodes, node, 3));
+        nodes.expect_all_frames_read();
+    }
+}
+
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_that_raises_max_item_size_breaks_no_link() {
+    let mut nodes = Nodes::start(Membership::List, &[(CURRENT, RAISED), (&previous(), &[])]);
+    assert_eq!(set_long(&nodes, 0, &nodes.key_of(1, "long")), TOO_LARGE);
+    let key = nodes.key_of(0, "long");
+    assert_eq!(set_long(&nodes, 0, &key), TOO_LARGE, "it would have one copy only");
+    nodes.replace(1, CURRENT, RAISED);
+    assert_eq!(set_long(&nodes, 0, &key), "STORED");
+    nodes.replace(1, &previous(), &[]);
+    expect_long(&nodes, &key);
+    nodes.expect_all_frames_read();
+}
+
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_keeps_long_values_whatever_the_new_max_item_size() {
+    let previous = previous();
+    let mut nodes = Nodes::start(Membership::List, &[(previous.as_str(), RAISED); 2]);
+    let keys = [0, 1].map(|node| nodes.key_of(node, "long"));
+    keys.iter().for_each(|key| assert_eq!(set_long(&nodes, 0, key), "STORED"));
+    for (node, program, options) in [(0, CURRENT, &[][..]), (1, &previous, RAISED), (0, CURRENT, RAISED), (1, CURRENT, &[])] {
+        nodes.replace(node, program, options);
+        keys.iter().for_each(|key| expect_long(&nodes, key));
+    }
+    nodes.expect_all_frames_read();
+}
