@@ -21,7 +21,6 @@ use super::memcached_compat::{self, Crawl};
 use super::options::Options;
 use super::redis::{self, Door};
 use super::ring;
-use super::signals;
 use super::sockets;
 use super::stats::{self, CoreFigures, Lines, ProcessFigures};
 use super::status::Status;
@@ -31,6 +30,7 @@ use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::command::{Error, Reply};
 use crate::engine::{Cursor, Statistics};
+use crate::key::unescaped;
 use crate::metrics::Counters;
 use crate::observe::prefixes::Prefixes;
 use crate::protocol::{self, Framing, Head};
@@ -197,7 +197,7 @@ impl Control {
         let verbosity = options.verbosity as u32;
         let (dumping, totals_at_reset) = (Arc::default(), Vec::new());
         let watching = Watching::new(cores.clone());
-        let waits = Waits::default();
+        let waits = Waits::of(published.clone());
         Self {
             cores,
             memory,
@@ -278,7 +278,7 @@ impl Control {
             OwnedControl::Tune { line } => text_line(memcached_compat::tune(line)),
             OwnedControl::Shutdown { .. } if !self.options.shutdown_enabled => text_line("SERVER_ERROR: shutdown not enabled"),
             OwnedControl::Shutdown { mode } if mode.is_empty() || mode == b"graceful" => {
-                signals::raise();
+                self.published.end(super::Ending::Shutdown);
                 Answer::Close
             }
             OwnedControl::Shutdown { .. } => text_line("CLIENT_ERROR invalid shutdown mode"),
@@ -491,7 +491,7 @@ impl Control {
                     let (mut lines, now) = (Vec::new(), core.context.now);
                     let next = core.context.shard.engine.walk(from, now, DUMP_ITEMS, &mut |entry| {
                         let mut line = Vec::new();
-                        stats::cachedump_line(entry.key, &entry.item, &mut line);
+                        stats::cachedump_line(unescaped(entry.key), &entry.item, &mut line);
                         lines.extend(Some(line).filter(|line| !line.is_empty()));
                     });
                     (lines, next)
@@ -593,8 +593,8 @@ impl Dump {
                 let (bytes, next) = self.cores.ask_one(core, move |core| {
                     let (mut bytes, now) = (Vec::new(), core.context.now);
                     let next = core.context.shard.engine.walk(from, now, DUMP_ITEMS, &mut |entry| match short {
-                        true => stats::mgdump_line(entry.key, &mut bytes),
-                        false => stats::metadump_line(entry.key, &entry.item, now.seconds().0, &mut bytes),
+                        true => stats::mgdump_line(unescaped(entry.key), &mut bytes),
+                        false => stats::metadump_line(unescaped(entry.key), &entry.item, now.seconds().0, &mut bytes),
                     });
                     (bytes, next)
                 })?;

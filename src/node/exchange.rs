@@ -172,8 +172,7 @@ impl Caller {
         answer.ok_or_else(|| "no answer".into())
     }
 
-    /// A socket to this address, with the patience of this caller.
-    pub(super) fn connect(&self, place: SocketAddr) -> std::io::Result<TcpStream> {
+    fn connect(&self, place: SocketAddr) -> std::io::Result<TcpStream> {
         let socket = Socket::new(Domain::for_address(place), Type::STREAM, None)?;
         if let Some(source) = self.source.filter(|source| source.is_ipv4() == place.is_ipv4()) {
             socket.bind(&SocketAddr::new(source, 0).into())?;

@@ -138,7 +138,7 @@ fn single_get<'a>(session: &Session, bytes: &[u8; HEADER_BYTES], input: &'a [u8]
         return None;
     }
     let consumed = HEADER_BYTES + key_bytes;
-    let key = Key::new(input.get(HEADER_BYTES..consumed)?);
+    let key = Key::from_client(input.get(HEADER_BYTES..consumed)?);
     let head = Head { opcode, cas_disabled: session.options.cas_disabled, opaque: number32(bytes, 12) };
     Some(Step::Command {
         command: Command { key, verb: Verb::Get(Get::default()), value: Value::EMPTY },
@@ -285,7 +285,7 @@ fn command<'a>(
         }),
         _ => Verb::Get(Get::default()),
     };
-    Step::Command { command: Command { key: Key::new(key), verb, value }, framing: framing(session, header), consumed }
+    Step::Command { command: Command { key: Key::from_client(key), verb, value }, framing: framing(session, header), consumed }
 }
 
 /// Set, Add, Replace, Append, Prepend.

@@ -117,7 +117,7 @@ fn keyed<'a>(session: &Session, line: &'a [u8], letter: u8, consumed: usize) -> 
         && !letters.has(b'b')
     {
         return Step::Command {
-            command: Command { key: Key::new(key), verb: letters.get(), value: Value::EMPTY },
+            command: Command { key: Key::from_client(key), verb: letters.get(), value: Value::EMPTY },
             framing: framing(session, name, letters, words),
             consumed,
         };
@@ -167,7 +167,7 @@ fn inspect<'a>(session: &Session, line: &'a [u8], consumed: usize) -> Step<'a> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return refuse(BAD_FORMAT, consumed);
     }
-    let Some(key) = (if encoded { Key::from_base64(key) } else { Some(Key::new(key)) }) else {
+    let Some(key) = (if encoded { Key::from_base64(key) } else { Some(Key::from_client(key)) }) else {
         return refuse(BAD_FORMAT, consumed);
     };
     Step::Command {
@@ -436,7 +436,7 @@ impl Flags {
 
     /// The key of a line with these flags.
     fn key<'a>(&self, key: &'a [u8]) -> Result<Key<'a>, &'static str> {
-        if self.has(b'b') { Key::from_base64(key).ok_or("CLIENT_ERROR error decoding key") } else { Ok(Key::new(key)) }
+        if self.has(b'b') { Key::from_base64(key).ok_or("CLIENT_ERROR error decoding key") } else { Ok(Key::from_client(key)) }
     }
 
     fn get(&self) -> Verb {

@@ -99,7 +99,7 @@ fn single_get(input: &[u8]) -> Option<Step<'_>> {
         return None;
     }
     Some(Step::Command {
-        command: Command { key: Key::new(&rest[..end]), verb: Verb::Get(Get::default()), value: Value::EMPTY },
+        command: Command { key: Key::from_client(&rest[..end]), verb: Verb::Get(Get::default()), value: Value::EMPTY },
         framing: framing(Head { read: Read::Plain, end: true, noreply: false }),
         consumed: 4 + end + 2,
     })
@@ -266,7 +266,11 @@ fn next_key<'a>(session: &mut Session, input: &'a [u8], before: usize) -> Step<'
         keys.keys_bytes -= next as u32;
     }
     Step::Command {
-        command: Command { key: Key::new(&text[..end]), verb: Verb::Get(Get { touch, ..Get::default() }), value: Value::EMPTY },
+        command: Command {
+            key: Key::from_client(&text[..end]),
+            verb: Verb::Get(Get { touch, ..Get::default() }),
+            value: Value::EMPTY,
+        },
         framing: framing(Head { read, end: last, noreply: false }),
         consumed,
     }
@@ -394,7 +398,7 @@ fn store_line<'a>(session: &mut Session, input: &'a [u8], words: &Words<'a>, hea
 
 fn store<'a>(line: &StoreLine<'a>, value: Value<'a>, consumed: usize) -> Step<'a> {
     Step::Command {
-        command: Command { key: Key::new(line.key), verb: Verb::Store(line.store), value },
+        command: Command { key: Key::from_client(line.key), verb: Verb::Store(line.store), value },
         framing: framing(Head { noreply: line.noreply, ..Head::default() }),
         consumed,
     }
@@ -442,7 +446,7 @@ fn keyed<'a>(key: &'a [u8], verb: Verb, noreply: bool, consumed: usize) -> Step<
         return refuse(BAD_FORMAT, noreply, consumed);
     }
     Step::Command {
-        command: Command { key: Key::new(key), verb, value: Value::EMPTY },
+        command: Command { key: Key::from_client(key), verb, value: Value::EMPTY },
         framing: framing(Head { noreply, ..Head::default() }),
         consumed,
     }

@@ -44,7 +44,7 @@ pub fn read(options: Options, input: &[u8]) -> Option<Plain<'_>> {
     let at = end + VERSION.len();
     let head_bytes = at + LAST.with_borrow_mut(|last| last.length_of(options.http, &input[at..]))?;
     let fits = head_bytes <= HTTP_HEAD_BYTES_MAX;
-    fits.then(|| Plain { key: Key::new(key), answer: Head::of(options, Form::Get), head_bytes })
+    fits.then(|| Plain { key: Key::from_client(key), answer: Head::of(options, Form::Get), head_bytes })
 }
 
 thread_local!(static LAST: RefCell<Fields> = const { RefCell::new(Fields { rules: None, length: 0, bytes: [0; Fields::BYTES_MAX] }) });

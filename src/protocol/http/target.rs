@@ -135,7 +135,7 @@ fn key(text: &[u8]) -> Result<Key<'_>, Refusal> {
     }
     match text.len() {
         0 => Err((Status::BadRequest, "there is no key: /KEY is wanted; the admin page is at --admin_port, 11280 by default")),
-        1..=KEY_BYTES_MAX => Ok(Key::new(text)),
+        1..=KEY_BYTES_MAX => Ok(Key::from_client(text)),
         _ => Err((Status::BadRequest, "the key is longer than 250 bytes")),
     }
 }

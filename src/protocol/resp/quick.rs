@@ -97,7 +97,7 @@ fn is_short(session: &Session, bytes: usize) -> bool {
 
 #[inline]
 fn key_of(name: &[u8]) -> Option<Key<'_>> {
-    (name.len() <= RESP_KEY_BYTES_MAX).then(|| Key::new(name))
+    (name.len() <= RESP_KEY_BYTES_MAX).then(|| Key::from_client(name))
 }
 
 #[inline]

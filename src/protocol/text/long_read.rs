@@ -61,7 +61,8 @@ pub(in crate::protocol) fn step<'a>(session: &mut Session, LongRead { read, touc
             Step::Reply { reply: Reply::NotFound, framing, consumed: end + 1, close: false }
         }
         1..=KEY_BYTES_MAX => {
-            let command = Command { key: Key::new(key), verb: Verb::Get(Get { touch, ..Get::default() }), value: Value::EMPTY };
+            let command =
+                Command { key: Key::from_client(key), verb: Verb::Get(Get { touch, ..Get::default() }), value: Value::EMPTY };
             Step::Command { command, framing, consumed: end + usize::from(window[end] == b' ') }
         }
         _ => fail(BAD_FORMAT, WINDOW_BYTES),
