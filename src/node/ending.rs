@@ -20,7 +20,7 @@ use super::signals;
 pub enum Ending {
     /// It has left its ring, or an operator has removed it.
     Left,
-    /// The others have removed it for its silence: start a new node that joins [`Node::removed_by`](super::Node::removed_by).
+    /// It was removed for its silence, or founded a ring though it has one: start a new node that joins [`Node::removed_by`](super::Node::removed_by).
     Removed,
     /// A client has asked for it, and `--enable_shutdown` allows that.
     Shutdown,

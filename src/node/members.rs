@@ -15,6 +15,7 @@
 //! (`gossip`), orders of an operator (`orders`).
 
 mod folder;
+mod founder;
 mod fronts;
 mod places;
 mod published;
@@ -161,6 +162,9 @@ pub struct Members {
     asking: BTreeMap<String, bool>,
     answers: (Sender<Compared>, Receiver<Compared>),
     compared_at: Monotonic,
+    began_at: Monotonic,
+    /// When owners that are away were last told the table.
+    called_at: Monotonic,
     /// Gossip, once this node is not alone.
     gossip: Option<Arc<Handle>>,
     /// Gossip is to begin as soon as the own name is resolved.
@@ -192,6 +196,8 @@ impl Members {
         *published.questions.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         Self {
             begin,
+            began_at: cores.shared.clock.at(),
+            called_at: Monotonic::LONG_AGO,
             cores,
             published,
             wants_gossip: view.is_some(),
@@ -443,8 +449,13 @@ impl Members {
     }
 
     /// Figures have come for somebody who asks.
-    fn surveyed(&mut self, Surveyed { asker, survey, standing }: Surveyed) {
+    fn surveyed(&mut self, Surveyed { asker, mut survey, mut standing }: Surveyed) {
         self.surveys_count -= 1;
+        let age_ms = self.cores.shared.clock.at() - self.began_at;
+        if founder::expects_call(&self.begin.table, age_ms) || self.published.removed_by().is_some() {
+            standing.wait_for(format!("{} has just started, and may belong to a ring that runs already", self.begin.me));
+            survey.is_settled = false;
+        }
         match asker {
             Asker::Node(request, words) => self.obey(&request, &words, &survey, standing),
             Asker::Client(tell) => tell(Some(&status::of(self, &survey))),
@@ -482,6 +493,9 @@ impl Members {
     fn merge(&mut self, bytes: &[u8]) -> Result<(), String> {
         let now_ms = unix_ms();
         let table = codec::decode(bytes, now_ms).map_err(|refusal| refusal.to_string())?;
+        if founder::belongs_to(&self.begin.table, &table, &self.begin.me, self.cores.shared.clock.at() - self.began_at) {
+            self.begin_anew(&table, "this node was started without --join, and other nodes have it in their ring");
+        }
         let before = self.begin.table.clone();
         if self.begin.table.merge(&table, now_ms).map_err(|refusal| refusal.to_string())? {
             self.changed(&before, Source::Elsewhere);
@@ -531,7 +545,9 @@ impl Members {
         self.spread(before, source);
         let Some(own) = self.begin.table.get(self.begin.me.as_str()) else { return };
         match own.state {
-            State::Removed if !own.is_removed_by_order() => self.begin_anew(),
+            State::Removed if !own.is_removed_by_order() => {
+                self.begin_anew(&self.begin.table, "the others have removed this node while it could not be reached");
+            }
             State::Left | State::Removed if self.left_at.is_none() => {
                 if own.state == State::Removed {
                     let seed = self.others().next().map_or("HOST:PORT", |record| record.address.as_str());
@@ -562,13 +578,13 @@ impl Members {
         }
     }
 
-    /// The others have removed this node. What it has may be older than what they have deleted since, so that it begins anew, empty.
-    fn begin_anew(&self) {
-        let others =
-            self.others().filter(|record| !record.is_front).take(SEEDS_MAX).map(|record| record.address.clone()).collect();
+    /// Has this node begin anew and join the owners of a table. Empty: its items may be older than what they have deleted since.
+    fn begin_anew(&self, table: &Table, why: &str) {
+        let others = table.serving().filter(|record| record.id != self.begin.me);
+        let others = others.take(SEEDS_MAX).map(|record| record.address.clone()).collect();
         let mut removed_by = self.published.removed_by.lock().unwrap_or_else(PoisonError::into_inner);
         if removed_by.replace(others).is_none() {
-            log::warn!("the others have removed this node while it could not be reached; it starts anew, and joins them empty");
+            log::warn!("{why}; it starts anew, and joins them empty");
             self.published.end(Ending::Removed);
         }
     }
@@ -707,6 +723,7 @@ impl Members {
                 }
             }
         }
+        self.call_absent(at);
         self.look_for_gone(at);
         let own = self.begin.table.get(self.begin.me.as_str());
         let Some(head) = changes::queue(&self.begin.table).into_iter().next() else {
@@ -730,6 +747,16 @@ impl Members {
             log::warn!("the {} of {} is given up: it is away for {} s", head.kind.name(), head.node, away_ms / 1000);
             self.write_or_say(record);
         }
+    }
+
+    /// Tells the table to owners that are away: one of them may run again and know nobody.
+    fn call_absent(&mut self, at: Monotonic) {
+        let Some(view) = self.view.as_ref().filter(|view| !view.is_guest() && at >= self.called_at + founder::CALL_MS) else {
+            return;
+        };
+        let absent = founder::absent_owners(view, &self.cores.shared, |id| self.heard(id));
+        self.called_at = at;
+        absent.into_iter().for_each(|address| self.compare(address));
     }
 
     /// Removes a node that is gone for good, if it is for this one to do so.

@@ -105,6 +105,21 @@ fn a_node_that_owes_nothing_waits_for_the_debts_of_others() {
     settled(&ring, &[0]);
 }
 
+/// Symptom: the founder, started again with the same options, called an empty ring of its own settled. Cause: it knew nobody, and nobody told it.
+/// Cure: the others call owners that are away, and it joins them.
+#[test]
+fn a_founder_that_is_started_again_finds_its_ring() {
+    let mut ring = joined(2);
+    let keys = fill(&ring, 1);
+    settled(&ring, &[1]);
+    ring.kill(0);
+    ring.options_of_all(&TWO_COPIES);
+    ring.restart(0);
+    settled(&ring, &[1, 0]);
+    ring.kill(1);
+    ring.expect_all(&[0], &keys);
+}
+
 /// Symptom: `ring leave` right after a crash left one copy of everything. Cause: the links had not noticed yet. Cure: all owners are asked first.
 #[test]
 fn no_node_leaves_right_after_another_has_failed() {
