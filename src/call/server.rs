@@ -162,6 +162,11 @@ pub const SPECS: &[Spec] = &[
     keys("scan", -2, flag::READONLY, "2.8.0", "Shows some keys, and where to go on."),
     row("swapdb", 3, flag::WRITE | flag::FAST, "4.0.0", "Exchanges two databases."),
     keys("wait", 3, flag::NOSCRIPT, "3.0.0", "Shows how many copies on other nodes a write has."),
+    keys("waitaof", 4, flag::NOSCRIPT, "7.2.0", "Shows on how many disks a write is: on none."),
+    row("function", -2, 0, "7.0.0", "About libraries of functions; there are none."),
+    row("function|flush", -2, flag::WRITE | flag::NOSCRIPT, "7.0.0", "Removes all libraries."),
+    row("function|help", 2, PLAIN, "7.0.0", "Shows the subcommands."),
+    row("function|list", -2, flag::NOSCRIPT, "7.0.0", "Shows the libraries."),
 ];
 
 #[cfg(test)]

@@ -9,6 +9,8 @@
 //!
 //! Lives here: the numbers. Not here: which command has which number (`runtime`), how they are shown (`node::redis`).
 
+use std::collections::BTreeMap;
+
 use crate::latency::Histogram;
 
 /// What is known of one command.
@@ -28,14 +30,13 @@ pub struct Commands {
     counts: Vec<Count>,
     times: Vec<Option<Box<Histogram>>>,
     last: Option<u32>,
-    /// Refusals of commands that have no number.
-    unknown: u64,
+    errors: BTreeMap<String, u64>,
 }
 
 impl Commands {
     /// None so far, of so many.
     pub fn new(count: usize) -> Self {
-        Self { counts: vec![Count::default(); count], times: (0..count).map(|_| None).collect(), last: None, unknown: 0 }
+        Self { counts: vec![Count::default(); count], times: (0..count).map(|_| None).collect(), ..Self::default() }
     }
 
     /// One was executed.
@@ -51,15 +52,27 @@ impl Commands {
     /// One was refused.
     #[cold]
     pub fn reject(&mut self, number: usize) {
-        match self.counts.get_mut(number) {
-            Some(count) => count.rejected += 1,
-            None => self.unknown += 1,
+        if let Some(count) = self.counts.get_mut(number) {
+            count.rejected += 1;
         }
     }
 
-    /// How many have failed or were refused.
-    pub(crate) fn errors(&self) -> u64 {
-        self.unknown + self.counts.iter().map(|count| count.failed + count.rejected).sum::<u64>()
+    /// A client of this core is answered with this error. Its first word is the code; `ERR` stands in for a line without one.
+    #[cold]
+    pub(crate) fn count_error(&mut self, line: &[u8]) {
+        let word = line.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        let is_code = (1..=CODE_BYTES_MAX).contains(&word.len()) && word.iter().all(u8::is_ascii_uppercase);
+        let has_room = |code: &str| self.errors.len() < CODES_MAX || self.errors.contains_key(code);
+        let code = std::str::from_utf8(word).ok().filter(|code| is_code && has_room(code)).unwrap_or("ERR");
+        match self.errors.get_mut(code) {
+            Some(count) => *count += 1,
+            None => _ = self.errors.insert(code.into(), 1),
+        }
+    }
+
+    /// Error replies by code.
+    pub(crate) fn errors(&self) -> &BTreeMap<String, u64> {
+        &self.errors
     }
 
     /// A turn has ended, in which each command took so long.
@@ -81,6 +94,11 @@ impl Commands {
         there.map(|(number, count)| (number, *count, self.times[number].as_deref().copied().unwrap_or_default())).collect()
     }
 }
+
+/// Codes of errors that a core tells apart: commands that a program adds may make up any.
+const CODES_MAX: usize = 128;
+/// Longest code of an error, in bytes.
+const CODE_BYTES_MAX: usize = 32;
 
 #[cfg(test)]
 mod tests {

@@ -722,7 +722,7 @@ impl Connection {
                 let client = Client { descriptor: self.descriptor, meta: framing.head.is_meta() };
                 let number = context.number_of(&command.verb, &framing.head);
                 let reply = context.shard.execute(command, client, context.now);
-                let has_failed = reply.is_error();
+                let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
                 if let Reply::Busy = reply {
                     if !self.starved_too_long(context.at) {
                         return self.retry_overtaken(id, command, framing, context, output);

@@ -420,6 +420,14 @@ impl Core {
         if connection.generation != ticket.generation {
             return;
         }
+        let front = match &bytes {
+            ReplyBytes::Inline(bytes) => *bytes,
+            ReplyBytes::Carried(buffer) => &buffer.bytes[..],
+        };
+        // Only an error of RESP begins so.
+        if let [b'-', line @ ..] = front {
+            self.context.commands.count_error(line);
+        }
         if let Some(sent) = connection.fill(ticket.slot, bytes) {
             self.context.end_wait(sent, connection.descriptor);
         }

@@ -22,7 +22,7 @@ fn info(ring: &Ring, node: usize, name: &str) -> String {
     let mut client = ring.connect(node);
     let length = client.line("INFO\r\n")[1..].parse().unwrap();
     let text = String::from_utf8(client.read_bytes(length)).unwrap();
-    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().to_string()
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap_or_default().to_string()
 }
 
 #[track_caller]
@@ -99,4 +99,17 @@ fn stats_where_takes_any_bytes() {
         std::iter::repeat_with(|| client.read_line()).take_while(|line| line != "END").collect::<Vec<_>>()
     });
     assert_ne!(one, other);
+}
+
+#[test]
+fn the_keys_that_info_tells_add_up_over_the_ring() {
+    let ring = Ring::start(2, &["--cores", "1", "--redundancy", "2"]);
+    let mut client = ring.connect(0);
+    for count in [101, 5000] {
+        let sets: Vec<String> = (0..count).map(|number| format!("set {number} 0 0 0\r\n\r\n")).collect();
+        client.send(sets.concat().as_bytes());
+        (0..count).for_each(|_| assert_eq!(client.read_line(), "STORED"));
+        let keys = |node| info(&ring, node, "db0").split(['=', ',']).nth(1).map_or(0, |keys| keys.parse::<usize>().unwrap());
+        wait_until(|| keys(0) + keys(1) == count);
+    }
 }

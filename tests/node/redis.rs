@@ -85,17 +85,41 @@ fn a_timeout_that_is_set_closes_silent_clients() {
     }
 }
 
-/// Symptom: alerts on errors never fired. Cause: `INFO` told a constant. Cure: cores and control thread count them.
+/// Symptom: alerts on errors never fired. Cause: `INFO` told a constant. Cure: the core of the client counts them.
 #[test]
 fn info_counts_errors() {
     let server = Server::start(&["--cores", "2"]);
     let mut client = server.connect();
     client.ask(array(&["SET", "k", "v"]), "+OK\r\n");
-    for request in ["INCR k", "GET", "HGET k", "NOSUCH", "EXEC", "CONFIG SET hz x"] {
+    for request in ["INCR k", "LLEN k", "GET", "HGET k", "NOSUCH", "EXEC", "CONFIG SET hz x"] {
         client.send(format!("{request}\r\n"));
         assert!(client.line().starts_with('-'));
     }
-    assert_eq!(info(&server, "stats", "total_error_replies"), "6");
+    assert_eq!(info(&server, "stats", "total_error_replies"), "7");
+    assert_eq!(info(&server, "errorstats", "errorstat_WRONGTYPE"), "count=1");
     client.ask("CONFIG RESETSTAT\r\n", "+OK\r\n");
     assert_eq!(info(&server, "stats", "total_error_replies"), "0");
+}
+
+/// Symptom: `INFO` took half a second for a million keys, and the control plane waited. Cause: it walked over them. Cure: running counts.
+/// The measure is the node's own CPU time for a walk, so a busy machine changes nothing.
+#[test]
+fn info_and_dbsize_do_not_walk_over_the_keys() {
+    let server = Server::start(&["--cores", "1"]);
+    let (mut text, mut client) = (server.connect(), server.connect());
+    let sets: Vec<String> =
+        (0..100_000).map(|number| format!("set {number} 0 {} 0 noreply\r\n\r\n", number % 2 * 1000)).collect();
+    text.ask(sets.concat() + "mn\r\n", "MN\r\n");
+    let start = server.cpu_time();
+    (0..3).for_each(|_| client.ask("KEYS none\r\n", "*0\r\n"));
+    let walked = server.cpu_time();
+    for _ in 0..5 {
+        client.ask("DBSIZE\r\n", ":100000\r\n");
+        assert!(info(&server, "keyspace", "db0").starts_with("keys=100000,expires=50000,"));
+    }
+    assert!(server.cpu_time().saturating_sub(walked) < walked - start);
+    client.ask(
+        "SELECT 1\r\nFLUSHDB\r\nSELECT 0\r\nDBSIZE\r\nFLUSHDB\r\nDBSIZE\r\n",
+        "+OK\r\n+OK\r\n+OK\r\n:100000\r\n+OK\r\n:0\r\n",
+    );
 }

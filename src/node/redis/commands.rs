@@ -133,7 +133,7 @@ fn categories(row: &Spec) -> Vec<String> {
     let has = |bit: u32| row.flags & bit != 0;
     let is_container = row.arity == -2 && row.flags & !flag::SERVER == 0;
     let group = match (row.name.split('|').next().unwrap_or_default(), row.group) {
-        ("command" | "wait" | "readonly" | "readwrite", _) => "connection",
+        ("command" | "wait" | "waitaof" | "readonly" | "readwrite", _) => "connection",
         ("dbsize" | "flushall" | "flushdb" | "swapdb", _) => "keyspace",
         (_, "generic") => "keyspace",
         (_, "sorted-set") => "sortedset",

@@ -8,6 +8,7 @@
 //! Lives here: names and arithmetic. Not here: who counts (`metrics`, `engine`, `latency`).
 //! Names and sections are those of Redis 7.0, `genRedisInfoString`.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -54,8 +55,6 @@ pub(super) struct History {
     output: Pace,
     /// Most memory that any `INFO` has found in use.
     peak_bytes: u64,
-    /// Errors that the control thread has answered; the cores count their own.
-    pub errors: u64,
 }
 
 /// What all sections are made of.
@@ -142,6 +141,9 @@ fn section(figures: &Figures<'_>, name: &str, text: &mut String) {
         }
         "commandstats" => commandstats(figures),
         "latencystats" => latencystats(figures),
+        "errorstats" => {
+            errors(figures).iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}"))).collect()
+        }
         "cluster" => lines([("cluster_enabled", "0".into())]),
         "keyspace" => keyspace(figures),
         _ => Vec::new(),
@@ -255,7 +257,6 @@ fn stats(figures: &Figures<'_>) -> Lines {
     // All cores know the same prefixes.
     let prefixes = tracked.first().map_or(0, |counts| counts[2]);
     let (history, channels) = (&figures.control.redis.history, &figures.control.cores.shared.services.channels);
-    let errors: u64 = figures.control.cores.ask(|core| core.context.commands.errors()).iter().sum();
     let names = |kind: ChannelKind| channels.names[kind as usize].load(Ordering::Relaxed).to_string();
     let kbps = |pace: Pace| format!("{:.2}", pace.per_second as f64 / 1024.0);
     lines([
@@ -280,10 +281,19 @@ fn stats(figures: &Figures<'_>) -> Lines {
         ("tracking_total_keys", of_all(0)),
         ("tracking_total_items", of_all(1)),
         ("tracking_total_prefixes", prefixes.to_string()),
-        ("total_error_replies", (errors + history.errors).to_string()),
+        ("total_error_replies", errors(figures).values().sum::<u64>().to_string()),
         ("cross_node_commands", cross_node.executed.load(Ordering::Relaxed).to_string()),
         ("cross_node_commands_in_part", cross_node.in_part.load(Ordering::Relaxed).to_string()),
     ])
+}
+
+/// Error replies of all cores, by code.
+fn errors(figures: &Figures<'_>) -> BTreeMap<String, u64> {
+    let mut errors = BTreeMap::new();
+    for (code, count) in figures.control.cores.ask(|core| core.context.commands.errors().clone()).into_iter().flatten() {
+        *errors.entry(code).or_default() += count;
+    }
+    errors
 }
 
 fn replication(figures: &Figures<'_>) -> Lines {
@@ -319,9 +329,9 @@ fn latencystats(figures: &Figures<'_>) -> Lines {
 
 /// The databases that have keys: those that this node tells of.
 fn keyspace(figures: &Figures<'_>) -> Lines {
-    let tallies = figures.control.redis.keyspace.own_tallies();
+    let tallies = figures.control.redis.keyspace.quick_tallies();
     let line = |(database, tally): (&u8, &super::keyspace::Tally)| {
-        let average_ms = (tally.ttl_s * 1000).checked_div(tally.expires).unwrap_or(0);
+        let average_ms = tally.ttl_s.saturating_mul(1000).checked_div(tally.expires).unwrap_or(0);
         (
             format!("db{}", figures.control.cores.shared.databases.number_of(*database)),
             format!("keys={},expires={},avg_ttl={average_ms}", tally.keys, tally.expires),

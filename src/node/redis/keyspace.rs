@@ -20,6 +20,7 @@ use super::super::control::Cores;
 use super::super::exchange::{self, Caller};
 use super::super::members::Published;
 use super::super::ring;
+use super::census::Census;
 use super::{NO_INTEGER, Refusal, SYNTAX};
 use crate::call::words::split_first;
 use crate::call::{Answer, Protocol, Random, Registry, parse_integer};
@@ -175,8 +176,11 @@ impl Keyspace {
         Ok(())
     }
 
-    /// How many keys there are, by database.
+    /// How many keys there are, by database. Walks over them in a ring, and while expired keys wait for their removal.
     pub fn tallies(&self) -> Result<BTreeMap<u8, Tally>, Refusal> {
+        if let Some(census) = self.census_if_alone().filter(|census| census.is_exact) {
+            return Ok(census.tallies);
+        }
         let mut tallies = BTreeMap::new();
         self.look_at_all(&Look::default(), |found| {
             add(&mut tallies, &found.tallies);
@@ -194,6 +198,36 @@ impl Keyspace {
             let Some((core, spot)) = found.next else { return tallies };
             (look.core, look.spot) = (core, spot);
         }
+    }
+
+    /// As `own_tallies` in bounded time. Among many keys it may count expired ones, as Redis does, and in a ring it is an estimate.
+    pub(super) fn quick_tallies(&self) -> BTreeMap<u8, Tally> {
+        let Some(census) = Census::take(&self.cores) else { return BTreeMap::new() };
+        let Some(view) = self.published.view() else { return census.tallies };
+        if (1..=WALKED_KEYS_MAX).contains(&census.keys_count())
+            && let Found { tallies, next: None, .. } = self.look_here(&Look { budget: LOOKS_MAX, ..Look::default() })
+        {
+            return tallies;
+        }
+        census.share(view.ring.redundancy().min(view.nodes.len()) as u64)
+    }
+
+    fn census_if_alone(&self) -> Option<Census> {
+        self.is_alone().then(|| Census::take(&self.cores)).flatten()
+    }
+
+    /// Whether another database than this may have keys.
+    fn has_others(&self, database: u8) -> Result<bool, Refusal> {
+        let names_other = |tallies: &BTreeMap<u8, Tally>| tallies.keys().any(|place| *place != database);
+        if let Some(census) = self.census_if_alone() {
+            return Ok(names_other(&census.tallies));
+        }
+        let mut is_found = false;
+        self.look_at_all(&Look::default(), |found| {
+            is_found = names_other(&found.tallies);
+            !is_found
+        })?;
+        Ok(is_found)
     }
 
     /// Some key, from a place that nobody knows before.
@@ -235,12 +269,7 @@ impl Keyspace {
         {
             return Err(SYNTAX.into());
         }
-        let mut has_others = false;
-        self.look_at_all(&Look::default(), |found| {
-            has_others |= found.tallies.keys().any(|number| *number != database);
-            !has_others
-        })?;
-        if !has_others {
+        if !self.has_others(database)? {
             let is_flushed = match self.is_alone() {
                 true => self.cores.tell_all(|core| {
                     let now = core.context.now;
@@ -488,6 +517,8 @@ const KEYS_BYTES_MAX: usize = 64 << 20;
 /// Questions in one look, beside one to each core: where most of an index is empty or of other databases, it ends before it has found as much
 /// as is wanted.
 const PIECES_MAX: usize = 64;
+/// Most keys of a node of a ring that `INFO` counts one by one.
+const WALKED_KEYS_MAX: u64 = 4_000;
 const DELETED_AT_ONCE: usize = 200;
 const RANDOM_TRIES: usize = 32;
 

@@ -26,8 +26,10 @@ use crate::runtime::context::{Carry, ControlRequest, OwnedControl, OwnedQuestion
 use crate::runtime::core::{Core, ToCore};
 use crate::time::Exptime;
 
+mod absent;
 pub mod access;
 mod arguments;
+mod census;
 pub mod clients;
 pub mod commands;
 pub mod config;
@@ -120,7 +122,6 @@ pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &
         _ => plain(control, question.name, &words, &mut answer),
     };
     if let Err(refusal) = done {
-        control.redis.history.errors += 1;
         bytes.clear();
         call::Answer::new(&mut bytes, protocol).error(&refusal);
     }
@@ -152,6 +153,9 @@ fn plain(control: &Control, name: &str, words: &[&[u8]], answer: &mut call::Answ
             }
             answer.integer(info::copies_elsewhere(control) as i64);
         }
+        "waitaof" => return absent::wait_for_disks(&words[1..], answer),
+        "function|flush" => return absent::flush_functions(&words[2..], answer),
+        "function|list" => return absent::list_functions(&words[2..], answer),
         "debug" => return debug(words, answer),
         _ => return Err(format!("ERR unknown command '{name}'")),
     }

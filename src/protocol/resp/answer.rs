@@ -159,9 +159,21 @@ impl Head {
         if self.bits & BEGINS != 0 { MGET } else { self.number as usize }
     }
 
-    /// Whether the command is refused for its name or its arguments.
+    /// Whether the command is refused for its arguments.
     pub fn is_refusal(self) -> bool {
-        matches!(self.form, Form::Arity | Form::Unknown | Form::UnknownSubcommand)
+        self.form == Form::Arity
+    }
+
+    /// The beginning of the error that the client gets for a reply, if it gets one.
+    pub(crate) fn error_of<'r>(self, reply: &Reply<'r>) -> Option<&'r [u8]> {
+        match (self.form, *reply) {
+            // `MGET` and `TOUCH` take keys of any type.
+            (Form::ValueOrNull | Form::Flag, Reply::Error(Error::WrongType)) => None,
+            (_, Reply::Error(error)) => Some(error_line(error).as_bytes()),
+            (_, Reply::Encoded([b'-', line @ ..])) | (Form::Error, Reply::Text(line)) => Some(line),
+            (Form::Unknown | Form::UnknownSubcommand | Form::Arity | Form::Protocol, _) => Some(b"ERR"),
+            _ => None,
+        }
     }
 
     /// Whether the connection speaks RESP3.

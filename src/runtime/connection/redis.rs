@@ -21,6 +21,7 @@ use crate::call::{Answer, Protocol, batch};
 use crate::command::{Call, ChannelKind, Channels, Command, Control, Error, Question, Reply, Together, Value, Verb};
 use crate::key::Key;
 use crate::limits;
+use crate::observe::commands::Commands;
 use crate::protocol::resp::{ABORTED, ABORTED_COUNT, Tracks};
 use crate::protocol::{Framing, Head, Step};
 use crate::routing::Place;
@@ -82,9 +83,16 @@ fn names_database(call: Call, words: &[u8], context: &Context) -> bool {
     is_copy && with_words(words, call.is_line, has_option)
 }
 
+/// Counts a reply by its code if a Redis client gets it as an error. Returns whether it does.
+pub(super) fn count_error(reply: &Reply<'_>, framing: &Framing<'_>, commands: &mut Commands) -> bool {
+    let Head::Resp(head) = framing.head else { return false };
+    head.error_of(reply).inspect(|line| commands.count_error(line)).is_some()
+}
+
 /// Counts a command that was answered where it was read.
 pub(super) fn count(reply: &Reply<'_>, framing: &Framing<'_>, context: &mut Context) {
     let Head::Resp(head) = framing.head else { return };
+    count_error(reply, framing, &mut context.commands);
     let (registry, place) = (context.protocol.registry, head.command());
     match reply {
         Reply::Error(Error::Arity(name)) => {
@@ -289,6 +297,7 @@ pub(super) fn execute_transaction(
             context.forget_watched(id, connection.generation);
         }
         let line = if count == ABORTED_COUNT { ABORTED } else { transaction::TOO_LONG };
+        context.commands.count_error(line.as_bytes());
         connection.answer(framing, b"", &Reply::Error(Error::Line(line)), output);
         return Outcome::Done;
     };
