@@ -45,6 +45,8 @@ pub struct Arena {
     charged_bytes: AtomicUsize,
     used_bytes: AtomicUsize,
     limit_bytes: AtomicUsize,
+    first_limit_bytes: usize,
+    ceded_bytes: AtomicUsize,
     wanted_bytes: AtomicUsize,
     kept_bytes: AtomicUsize,
     answers_bytes: AtomicUsize,
@@ -86,6 +88,8 @@ impl Arena {
             charged_bytes: AtomicUsize::new(0),
             used_bytes: AtomicUsize::new(0),
             limit_bytes: AtomicUsize::new(limit_bytes),
+            first_limit_bytes: limit_bytes,
+            ceded_bytes: AtomicUsize::new(0),
             wanted_bytes: AtomicUsize::new(0),
             kept_bytes: AtomicUsize::new(0),
             answers_bytes: AtomicUsize::new(0),
@@ -252,6 +256,20 @@ impl Arena {
         self.limit_bytes.store(limit_bytes, Ordering::Relaxed);
         self.trim();
         true
+    }
+
+    /// Gives a part of the limit to another use within the node's memory: as much as would leave `left_bytes` of the first limit, and at most
+    /// half of the present one.
+    pub(crate) fn cede(&self, left_bytes: usize) {
+        let limit_bytes = self.limit_bytes();
+        let bytes = self.first_limit_bytes.saturating_sub(left_bytes + self.ceded_bytes()).min(limit_bytes / 2);
+        self.ceded_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.set_limit(limit_bytes - bytes);
+    }
+
+    /// Bytes that `cede` has taken from the limit.
+    pub(crate) fn ceded_bytes(&self) -> usize {
+        self.ceded_bytes.load(Ordering::Relaxed)
     }
 
     /// Bytes used above the limit, after the limit was lowered.

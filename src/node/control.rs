@@ -130,7 +130,12 @@ pub struct Memory {
 impl Memory {
     /// `--memory_size`, or what `cache_memlimit` made of it, in bytes.
     pub fn limit_bytes(&self) -> usize {
-        self.arena.limit_bytes() + self.reserve_bytes
+        self.arena.limit_bytes() + self.beside_bytes()
+    }
+
+    /// The part that is not for items. It grows when others join a lone node.
+    fn beside_bytes(&self) -> usize {
+        self.reserve_bytes + self.arena.ceded_bytes()
     }
 }
 
@@ -512,7 +517,8 @@ impl Control {
             return Answer::Text(b"MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m\r\n".to_vec());
         }
         let bytes = usize::try_from(megabytes << 20).unwrap_or(usize::MAX);
-        if bytes > self.memory.reserve_bytes && self.memory.arena.set_limit(bytes - self.memory.reserve_bytes) {
+        let beside_bytes = self.memory.beside_bytes();
+        if bytes > beside_bytes && self.memory.arena.set_limit(bytes - beside_bytes) {
             Answer::Reply(Reply::Ok)
         } else {
             Answer::Text(b"MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust\r\n".to_vec())

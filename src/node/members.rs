@@ -624,9 +624,7 @@ impl Members {
             Err(error) => return log::error!("the table makes no ring: {error}"),
         };
         let (arena, bytes) = &self.begin.arena;
-        if !arena.set_limit(*bytes) {
-            log::warn!("what is kept for other nodes does not fit into --memory_size; items are evicted for it");
-        }
+        arena.cede(*bytes);
         let options = ClusterOptions { handoff_rate: self.pace(), ..self.begin.options.clone() };
         let (replication, next) = (self.begin.replication, view.clone());
         self.cores.tell_all(move |core| {

@@ -116,6 +116,16 @@ fn keys_of_other_databases_are_shown_at_any_node_as_they_are_stored() {
     }
 }
 
+/// Symptom: with the same `--memory_size 64`, a founder showed 57.6 MiB and its joiners 64. Cause: the share for hints left the founder's
+/// arena and was counted nowhere. Cure: the arena remembers it.
+#[test]
+fn a_founder_shows_the_memory_that_it_was_given() {
+    let (founder, admin) = crate::admin::start(&["--cores", "1", "--memory_size", "64"]);
+    let _joiner = Server::start(&["--cores", "1", "--join", &founder.address().to_string()]);
+    until(admin, "/api/v1/ring", |answer| json(answer)["nodes"][1].is_object());
+    assert_eq!(founder.connect().stat("", "limit_maxbytes"), (64 << 20).to_string());
+}
+
 /// Symptom: the first visitors of `/api/v1/nodes` asked the whole ring one after the other. Cause: none looked again after its wait for the
 /// turn. Cure: they share the first answer.
 #[test]
