@@ -36,7 +36,6 @@ use crate::command::{Command, Effect, Error, Get, Reply, Value, Verb};
 use crate::key::Key;
 use crate::limits;
 use crate::observe::Client;
-use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Along, Frame, FrameError, Kind};
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
@@ -118,7 +117,7 @@ pub(super) fn take(
     framing: Head,
     words: &[u8],
 ) -> bool {
-    let has_claim = Claim::is_in(&command.verb);
+    let has_claim = Claim::is_in(&command.verb) && holds::is_heeded(turn, origin, words);
     // The requests that fill the table may be waiting for just this holder.
     if turn.cluster.operations.is_full() && !(has_claim && turn.cluster.operations.has_reserve()) {
         return false;
@@ -308,7 +307,7 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
     if !mixed::admit(turn, id, link) {
         return;
     }
-    if has_claim && would_ignore_claim(turn, id, next) {
+    if has_claim && holds::would_be_ignored(turn, id, next) {
         return holds::answer_lost(turn, id);
     }
     turn.cluster.operations.enter(id, OpState::Forwarded { link });
@@ -328,12 +327,6 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
     let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
     requests.execute(links, (link, id), command, moment);
     sharing::on_forwarded(turn, id, ahead_count);
-}
-
-/// Whether a node of an older release would execute a holder's request whatever its condition.
-fn would_ignore_claim(turn: &mut Turn<'_>, id: OperationId, node: PeerId) -> bool {
-    turn.cluster.links.agreement(node).is_some_and(|agreement| !agreement.has(Feature::HeldKeys))
-        && holds::claim_of(turn, id).is_some_and(|(_, claim)| !claim.may_be_ignored())
 }
 
 /// The node that a command was sent to has answered, or has refused it.

@@ -14,10 +14,12 @@ use std::collections::HashMap;
 
 use super::conclude::{self, with_command, with_plain_key};
 use super::operations::OperationId;
-use super::{Mistake, Turn};
+use super::view::PeerId;
+use super::{Mistake, Origin, PeerRequest, Turn};
 use crate::call::Fault;
 use crate::command::{Command, Error, Verb};
 use crate::key::Key;
+use crate::peer::agreement::Feature;
 use crate::time::Monotonic;
 use crate::types::holding::claim::{Claim, LOST};
 
@@ -70,6 +72,22 @@ impl Holds {
 /// The token and claim of a holder's request.
 pub(super) fn claim_of(turn: &mut Turn<'_>, id: OperationId) -> Option<(u64, Claim)> {
     Claim::from_words(turn.op(id).filter(|op| op.has_claim)?.stored.execute().ok()?.words)
+}
+
+/// Whether a node would execute a holder's request whatever its condition.
+pub(super) fn would_be_ignored(turn: &mut Turn<'_>, id: OperationId, node: PeerId) -> bool {
+    ignores_claims(turn, node) && claim_of(turn, id).is_some_and(|(_, claim)| !claim.may_be_ignored())
+}
+
+/// Whether the claim of a request counts. No hold is granted by way of a node that ignores claims: its release could not come the same way.
+#[cold]
+pub(super) fn is_heeded(turn: &Turn<'_>, origin: Origin, words: &[u8]) -> bool {
+    let Origin::Peer(PeerRequest { node: Some(node), .. }) = origin else { return true };
+    !(ignores_claims(turn, node) && Claim::from_words(words).is_some_and(|(_, claim)| claim.may_be_ignored()))
+}
+
+fn ignores_claims(turn: &Turn<'_>, node: PeerId) -> bool {
+    turn.cluster.links.agreement(node).is_some_and(|agreement| !agreement.has(Feature::HeldKeys))
 }
 
 /// Whether a request with this claim must wait for a hold.
