@@ -37,7 +37,7 @@ const WINDOW: usize = 24;
 /// What clients and the one who plays with the nodes share.
 pub struct Stage {
     begun: Instant,
-    addresses: Vec<SocketAddr>,
+    pub addresses: Vec<SocketAddr>,
     /// Nodes that clients may talk to.
     pub admitted: Vec<AtomicBool>,
     /// Clients that have a connection to each node.

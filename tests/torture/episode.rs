@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
+use self::jobs::Jobs;
 use super::clients::{self, CLIENTS, Client, Line, Notes, PATIENCE_US, Stage};
 use super::history::{Ask, Call, Micros, NEVER};
 use super::judge::{Judgement, Story, Violation, judge};
@@ -21,6 +22,8 @@ use super::plan::{Plan, Step};
 use super::speech::Dialect;
 use super::watch::Watch;
 use super::ways::Ways;
+
+mod jobs;
 
 /// How long the ring may take until everything has gone where it belongs.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
@@ -149,17 +152,21 @@ impl Episode<'_> {
     /// Everything from the first request to the last look. When a partition was over, and when everything was settled for good.
     fn play(&mut self) -> (Option<Micros>, Micros) {
         self.set_counters();
-        self.with_clients(0, |episode| episode.plan.steps.iter().for_each(|step| episode.step(step)));
+        // A partition or a flush loses elements by right.
+        let may_lose = self.plan.is_parted() || self.plan.steps.iter().any(|step| matches!(step, Step::Flush { .. }));
+        let jobs = (!may_lose).then(Jobs::default);
+        self.with_clients(0, jobs.as_ref(), |episode| episode.plan.steps.iter().for_each(|step| episode.step(step)));
         let parted = self.plan.is_parted().then(|| {
             self.settle();
             let healed = self.stage.now();
             self.read_everything(Some(0));
-            self.with_clients(CLIENTS, |_| std::thread::sleep(AFTER_PARTITION));
+            self.with_clients(CLIENTS, None, |_| std::thread::sleep(AFTER_PARTITION));
             healed
         });
         self.settle();
         let settled = self.stage.now();
         self.read_everything(None);
+        self.violations.extend(jobs.into_iter().flat_map(|jobs| jobs.judge(self.stage)));
         self.compare_owners();
         if self.plan.takes_turns && !self.plan.is_parted() {
             self.take_turns();
@@ -170,7 +177,7 @@ impl Episode<'_> {
     }
 
     /// Does something while clients are at work. They begin to count at `first`.
-    fn with_clients(&mut self, first: usize, act: impl FnOnce(&mut Self)) {
+    fn with_clients(&mut self, first: usize, jobs: Option<&Jobs>, act: impl FnOnce(&mut Self)) {
         let (stage, seed) = (self.stage, self.plan.seed);
         stage.over.store(false, Ordering::Relaxed);
         let notes: Vec<Notes> = std::thread::scope(|scope| {
@@ -178,6 +185,9 @@ impl Episode<'_> {
                 (first..first + CLIENTS).map(|number| scope.spawn(move || Client::new(stage, number, seed).run())).collect();
             // Whatever happens here, the clients must end, or the scope would wait for ever.
             let end = EndOfStage(stage);
+            if let Some(jobs) = jobs {
+                jobs.start(scope, stage, seed);
+            }
             act(self);
             drop(end);
             clients.into_iter().map(|client| client.join().expect("a client")).collect()

@@ -140,9 +140,13 @@ impl Nodes {
         let text = self.say(node, "lru_crawler metadump all\r\n", "END\r\n")?;
         let item = |line: &str| {
             let part = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name));
-            Some((part("key=")?.replace("%3A", ":"), part("cas=")?.parse().ok()?, part("exp=")?.parse().ok()?))
+            Some((
+                part("key=")?.replace("%3A", ":").replace("%7B", "{").replace("%7D", "}"),
+                part("cas=")?.parse().ok()?,
+                part("exp=")?.parse().ok()?,
+            ))
         };
-        let lines = text.lines().filter(|line| *line != "END");
+        let lines = text.lines().filter(|line| !matches!(*line, "OK" | "END"));
         lines.map(|line| item(line).ok_or_else(|| format!("node {node}: metadump: {line}"))).collect()
     }
 
