@@ -6,6 +6,8 @@
 //!
 //! Lives here: rings of both programs. Not here: starting them (`nodes`).
 
+use pbcache::call::batch::NOT_SHARED;
+
 use super::nodes::{CURRENT, Membership, Nodes};
 use super::options::{RAISED, TOO_LARGE, expect_long, set_long};
 use crate::collections::ask;
@@ -160,4 +162,16 @@ fn upgrade_keeps_long_values_whatever_the_new_max_item_size() {
         keys.iter().for_each(|key| expect_long(&nodes, key));
     }
     nodes.expect_all_frames_read();
+}
+
+/// A node of 0.1.0 would pass over the last word, and answer with the rank alone.
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_answers_a_newer_command_rightly_or_with_an_error() {
+    let nodes = Nodes::start(Membership::List, &[(CURRENT, &[]), (&previous(), &[])]);
+    let (key, mut client) = (nodes.key_of(1, "ranking"), nodes.connect(0));
+    ask(&mut client, &["ZADD", &key, "5", "member"]);
+    assert_eq!(ask(&mut client, &["ZRANK", &key, "member"]), ["0"]);
+    let answer = client.line(&format!("ZRANK {key} member WITHSCORE\r\n"));
+    assert!(answer == "*2" || answer == format!("-{NOT_SHARED}"), "{answer}");
 }
