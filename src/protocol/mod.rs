@@ -480,10 +480,14 @@ impl Session {
         }
     }
 
+    /// The name of a Redis client's last command.
+    pub(crate) fn command_name(&self) -> Option<&'static str> {
+        self.last.name(self.options.registry)
+    }
+
     /// What others are told of a conversation in RESP; `None` of any other.
     pub fn told(&self) -> Option<resp::Told> {
-        let command = self.last.name(self.options.registry);
-        let told = |told: resp::Told| resp::Told { database: self.options.numbers.number_of(told.database), command, ..told };
+        let told = |told: resp::Told| resp::Told { database: self.options.numbers.number_of(told.database), ..told };
         self.is_resp().then(|| told(self.conversation().told()))
     }
 

@@ -326,6 +326,11 @@ impl Connection {
         }
     }
 
+    /// The name of a Redis client's last command.
+    pub(crate) fn command_name(&self) -> Option<&'static str> {
+        self.session.command_name()
+    }
+
     /// What others are told of it, if it speaks RESP.
     pub fn told(&self) -> Option<Told> {
         self.session.told()
@@ -430,7 +435,7 @@ impl Connection {
         let held = if bytes > limits::INPUT_KEPT_BYTES_MAX { bytes } else { 0 };
         if held != self.held {
             context.held_bytes.update(|total| total + held - self.held);
-            context.input_bytes.update(|total| total + held - self.held);
+            crowding::count_input(self.held, held);
             self.held = held;
         }
     }
@@ -440,7 +445,7 @@ impl Connection {
         self.forget_others(id, context);
         waiting::withdraw(self, context);
         context.held_bytes.update(|total| total - self.held);
-        context.input_bytes.update(|total| total - self.held);
+        crowding::count_input(self.held, 0);
         self.held = 0;
     }
 

@@ -71,8 +71,6 @@ pub struct Context {
     pub facts: Option<Sender<MembersRequest>>,
     /// Bytes that this core holds for its connections: long unparsed requests, and output that readers have not taken.
     pub held_bytes: Rc<Cell<usize>>,
-    /// The unparsed requests among `held_bytes`.
-    pub(crate) input_bytes: Cell<usize>,
     /// What of `held_bytes`, and of what is held for other nodes, is charged to the memory of items.
     pub charged_bytes: usize,
     /// `CLIENT PAUSE`.

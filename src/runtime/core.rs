@@ -189,7 +189,6 @@ impl Core {
                 members,
                 facts,
                 held_bytes: Rc::default(),
-                input_bytes: 0.into(),
                 charged_bytes: 0,
                 pause: Pause::No,
                 serves_http: false,

@@ -328,7 +328,7 @@ pub const ROWS: &[Row] = &[
     row(LIMITS, "idle_timeout", One("SECONDS"), "0")
         .bounds(Number(0, i32::MAX as u64))
         .note(", 0 for never")
-        .doc("Close connections that were silent for so long."),
+        .doc("Close connections that were silent for so long, unless they wait for a key, subscribe or watch."),
     row(LIMITS, "disable_evictions", Nothing, "")
         .short('M')
         .doc("Answer stores with an error when memory is full, instead of removing items."),
@@ -357,7 +357,7 @@ pub const ROWS: &[Row] = &[
         .note("; 0 may be kept, not together")
         .doc("A database for queues: together, all of its keys lie on one core; keep, nothing in it is evicted."),
     row(PROTOCOL, "disable_cross_node", Nothing, "")
-        .doc("In a ring, refuse what Redis clients ask at once of keys that several nodes own: others may come between its parts."),
+        .doc("Refuse Redis commands whose keys are on different nodes: a node that fails in the middle of one may leave a part."),
     row(PROTOCOL, "disable_cas", Nothing, "").short('C').doc("Show every CAS value as 0."),
     row(PROTOCOL, "disable_flush_all", Nothing, "").short('F').doc("Refuse flush_all."),
     row(PROTOCOL, "disable_dumping", Nothing, "").short('X').doc("Refuse stats cachedump and lru_crawler metadump."),

@@ -34,6 +34,7 @@ struct Client {
     id: u64,
     said: Said,
     told: Told,
+    command: Option<&'static str>,
     tracking: Option<Tracking>,
     /// Channels, patterns, and channels of shards.
     listens: [usize; 3],
@@ -150,6 +151,7 @@ fn describe(core: &Core, index: usize, connection: &Connection) -> Option<Client
         id: connection.identity.id,
         said: connection.identity.said.as_deref().cloned().unwrap_or_default(),
         told: connection.told()?,
+        command: connection.command_name(),
         tracking: connection.identity.tracking.as_deref().cloned(),
         listens: redis::listens(connection),
         age_s: seconds(connection.identity.since),
@@ -211,7 +213,7 @@ fn list(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
     let command = |client: &Client| match client.key_waiter.and_then(|number| control.redis.registry.spec(number)) {
         _ if client.descriptor == own => "client|list",
         Some(spec) => spec.name,
-        None => client.told.command.unwrap_or("NULL"),
+        None => client.command.unwrap_or("NULL"),
     };
     answer.verbatim(&all.iter().map(|client| line(client, command(client))).collect::<String>());
     Ok(())

@@ -217,8 +217,6 @@ pub struct Told {
     pub database: u8,
     /// How many commands are queued; `None` outside of a transaction.
     pub queued: Option<u32>,
-    /// The name of its last command.
-    pub command: Option<&'static str>,
 }
 
 impl Conversation {
@@ -229,7 +227,7 @@ impl Conversation {
             Queue::Open(count) => Some(count),
             Queue::Broken => Some(0),
         };
-        Told { is_resp3: self.resp3, database: self.database, queued, command: None }
+        Told { is_resp3: self.resp3, database: self.database, queued }
     }
 
     /// The same in RESP3, or in RESP2.

@@ -2,17 +2,34 @@
 //!
 //! Lives here: which request is refused, and the words in each protocol. Not here: the count of buffered input (`connection`).
 
+use std::cell::Cell;
+
 use super::super::context::Context;
 use super::Connection;
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::protocol::http::GivenUp;
 
+thread_local! {
+    /// The unparsed requests among this core's `Context::held_bytes`. Not a field there: users may build a `Context` field by field.
+    static INPUT_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A connection's counted input has changed its length.
+pub(super) fn count_input(old_bytes: usize, new_bytes: usize) {
+    INPUT_BYTES.set((INPUT_BYTES.get() + new_bytes).saturating_sub(old_bytes));
+}
+
+/// Whether this core holds more unparsed requests than it may.
+pub(super) fn is_crowded() -> bool {
+    INPUT_BYTES.get() > limits::HELD_BYTES_MAX
+}
+
 /// A request that is long and not complete, on a core that holds too much already: it ends here, as on memcached.
 #[inline]
 pub(super) fn refuse_long_request(connection: &mut Connection, context: &Context, output: &mut Buffer) {
     connection.count_held(context);
-    if context.input_bytes.get() <= limits::HELD_BYTES_MAX {
+    if !is_crowded() {
         return;
     }
     // A head that is long and not whole carries no value: it is not waited for while others are.

@@ -114,7 +114,7 @@ pub(super) fn withdraw(connection: &mut Connection, context: &Context) {
 /// Ends a wait with an error when too much input has piled up behind it. To stop reading instead would hide the end of the socket.
 pub(super) fn bound_input(connection: &mut Connection, context: &Context, output: &mut Buffer) {
     let Some(KeyWait { ticket, is_parked: true, .. }) = connection.key_wait else { return };
-    let is_crowded = context.input_bytes.get() > limits::HELD_BYTES_MAX;
+    let is_crowded = super::crowding::is_crowded();
     if connection.input.len() > if is_crowded { limits::INPUT_PAUSE_BYTES } else { INPUT_BYTES_MAX } {
         withdraw(connection, context);
         connection.control_answered(false);
