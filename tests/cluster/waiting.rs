@@ -2,6 +2,8 @@
 //!
 //! Lives here: the rings for the stories of waiting clients, and the cost of a wait. Not here: moves between nodes (`moves`).
 
+use std::time::Duration;
+
 use self::stories::{Redis, until};
 use super::ring::Ring;
 
@@ -26,6 +28,29 @@ fn a_client_that_has_gone_gets_nothing() {
 #[test]
 fn an_element_is_sent_or_stays() {
     with_each_ring(stories::an_element_is_sent_or_stays);
+}
+
+/// Symptom: a job was gone. Cause: its client left while it was popped, and the full owner refused it back. Cure: it is offered again.
+#[test]
+fn an_element_that_a_full_owner_refuses_back_returns_when_there_is_room() {
+    let ring = Ring::start(2, &["--cores", "1", "--database", "0=keep"]);
+    assert_eq!(ring.connect(0).settled(30), "yes");
+    let owner = usize::from(ring.connect(0).stat("where {q}", "served_by") != ring.id(0));
+    let mut producer = Redis::connect(&ring.id(owner));
+    assert_eq!(producer.ask(&format!("RPUSH {{q}}{}", " job".repeat(200))), "200");
+    (0..40).for_each(|number| assert_eq!(producer.ask(&format!("SETRANGE {{q}}{number} 499999 x")), "500000"));
+    assert_eq!(producer.ask("CONFIG SET maxmemory 20mb"), "OK");
+    until(|| producer.ask("RPUSH {q}other job").contains("OOM"));
+    let is_sent = |round: &u64| {
+        let mut worker = Redis::connect(&ring.id(1 - owner));
+        worker.send("BLPOP {q} 0");
+        std::thread::sleep(Duration::from_micros(round * 10));
+        worker.leave() == "{q} job"
+    };
+    let sent = (0..200).filter(is_sent).count();
+    println!("{sent} of 200 were sent, {} are in the list", producer.ask("LLEN {q}"));
+    assert_eq!(producer.ask("CONFIG SET maxmemory 64mb"), "OK");
+    until(|| producer.ask("LLEN {q}") == (200 - sent).to_string());
 }
 
 #[test]

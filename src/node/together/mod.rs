@@ -41,6 +41,7 @@ mod lone;
 mod mixed;
 mod others;
 mod pause;
+mod put_back;
 pub mod ring;
 mod serving;
 mod waiters;
@@ -69,6 +70,7 @@ pub fn start(
         random,
         watches: Watches::default(),
         waiters: Waiters::default(),
+        refused: Default::default(),
         events: Vec::new(),
         look_at: Instant::now(),
         asking: None,
@@ -91,6 +93,7 @@ struct Together {
     /// What commands have told.
     events: Vec<Event>,
     waiters: Waiters,
+    refused: put_back::Refused,
     /// When the awaited keys of a ring are looked at next.
     look_at: Instant,
     /// Who asks for what is done now.
@@ -123,7 +126,7 @@ impl Together {
     fn run(&mut self, requests: &Receiver<ControlRequest>) {
         loop {
             let ends = [self.paused.map(|(_, until)| until), self.waiters.next_deadline().map(|(deadline, _)| deadline)];
-            let next = ends.into_iter().flatten().chain(self.next_look()).min();
+            let next = ends.into_iter().flatten().chain(self.next_look()).chain(self.refused.next_try()).min();
             let patience = next.map_or(PATIENCE, |next| next.saturating_duration_since(Instant::now()).min(PATIENCE));
             match requests.recv_timeout(patience) {
                 Ok(request) => self.handle(request),
@@ -131,6 +134,7 @@ impl Together {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             serving::end_overdue(self);
+            put_back::retry(self);
             if self.paused.is_some_and(|(_, until)| until <= Instant::now()) {
                 pause::end(self);
             }

@@ -15,6 +15,7 @@
 use std::time::{Duration, Instant};
 
 use super::blocking::{Blocking, framed};
+use super::put_back::put_back;
 use super::waiters::{Client, Turn, Waiter};
 use super::{Precedence, Ran, Together, by_core, lone, ring};
 use crate::call::Kind;
@@ -39,8 +40,8 @@ pub(super) fn begin(together: &mut Together, client: Client, batch: Batch) {
 }
 
 fn try_first(together: &mut Together, client: Client, command: Blocking) {
-    // A move is not undone, so its client is looked for first.
-    if command.is_move() && !is_there(together, client) {
+    // A move is not undone, and in a ring other nodes see a pop before it is undone: so the client is looked for first.
+    if (command.is_move() || together.is_ring()) && !is_there(together, client) {
         return;
     }
     match together.execute(&command.batch, &[], None, Precedence::Newcomer) {
@@ -139,12 +140,7 @@ fn deliver(together: &mut Together, client: Client, command: &Blocking, answer: 
     let delivered = together.cores.start(client.core.0.into(), move |core| waiting::deliver(core, client.ticket, answer));
     let Ok(Err(answer)) = delivered.recv() else { return };
     let Some(undo) = command.undo(&answer) else { return };
-    if let Ran::Answered(answer) = together.execute(&undo, &[], None, Precedence::Undo)
-        && let Some(error) = answer.strip_prefix(b"-")
-    {
-        let error = String::from_utf8_lossy(error.trim_ascii_end());
-        log::warn!("an element was popped for a client that had gone, and could not be put back: {error}");
-    }
+    put_back(together, undo);
     together.tell_events(client.core);
 }
 

@@ -69,7 +69,7 @@ impl Redis {
     }
 
     /// Leaves, as far as the node can tell, and returns what was sent to it all the same.
-    fn leave(mut self) -> String {
+    pub fn leave(mut self) -> String {
         self.0.get_ref().shutdown(Shutdown::Write).unwrap();
         self.answer()
     }

@@ -1,0 +1,55 @@
+//! Elements that were popped for a client that had gone, on their way back.
+//!
+//! Their key's node may be away or full just then. They wait here and are offered again: twice rather than lost, where an answer is missing.
+//!
+//! Lives here: the retries and their bound. Not here: the command that puts elements back (`blocking`).
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use super::{Precedence, Ran, Together, lone};
+use crate::call::batch::Batch;
+
+/// Commands that put elements back and were refused, each with the time of its next try.
+#[derive(Default)]
+pub(super) struct Refused {
+    commands: VecDeque<(Instant, Batch)>,
+    bytes: usize,
+}
+
+impl Refused {
+    pub(super) fn next_try(&self) -> Option<Instant> {
+        self.commands.front().map(|(at, _)| *at)
+    }
+}
+
+/// Executes a command that puts elements back, now or later.
+pub(super) fn put_back(together: &mut Together, command: Batch) {
+    let Ran::Answered(answer) = together.execute(&command, &[], None, Precedence::Undo) else { return };
+    let Some(error) = answer.strip_prefix(b"-") else { return };
+    let error = String::from_utf8_lossy(error.trim_ascii_end());
+    let may_pass =
+        answer == lone::FULL || ["CLUSTERDOWN", "TRYAGAIN", "may have been executed"].iter().any(|word| error.contains(word));
+    let refused = &mut together.refused;
+    if may_pass && refused.bytes < BYTES_MAX {
+        refused.bytes += command.bytes.len();
+        refused.commands.push_back((Instant::now() + PAUSE, command));
+    } else {
+        log::warn!("an element was popped for a client that had gone, and putting it back was answered: {error}");
+    }
+}
+
+/// Tries the oldest refused command again, if its pause is over.
+pub(super) fn retry(together: &mut Together) {
+    if together.refused.next_try().is_some_and(|at| at <= Instant::now())
+        && let Some((_, command)) = together.refused.commands.pop_front()
+    {
+        together.refused.bytes -= command.bytes.len();
+        together.asking = None;
+        put_back(together, command);
+    }
+}
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// Bytes of refused commands beyond which the next one is given up, with a line in the log.
+const BYTES_MAX: usize = 32 << 20;
