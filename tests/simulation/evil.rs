@@ -9,7 +9,9 @@
 //! it, and a node that flushes may flush. What is left must harm nobody: no panic, no hang, memory within its bounds, and all laws hold for
 //! the keys that it does not own.
 //!
-//! Lives here: what it says, and how an honest node takes that in. Not here: links (`world`).
+//! Lives here: what it says, and how an honest node takes that in. Not here: its calls (`calls`), links (`world`).
+
+mod calls;
 
 use pbcache::buffer::Buffer;
 use pbcache::cluster::links::LinkId;
@@ -247,6 +249,10 @@ impl World {
                     frame::write_lacking((self.random.draw(), Version::from_bits(1 + self.random.below(9))), &mut list);
                 }
                 frame::write(&mut output, (Kind::Missing, 0, 0, id), stamp, Value::Bytes(&list), |_| {});
+            }
+            6 => {
+                let stamp = Stamp { life: u8::MAX, heard_ms: (self.now + 1000) as u32, ..stamp };
+                calls::write_call(&mut self.random, &String::from_utf8_lossy(&bytes), (id, stamp), &mut output);
             }
             _ => {
                 let text = ["ms k 3 T9 c\r\nxyz\r\n", "mg k v c\r\n"][self.random.below(2) as usize];

@@ -114,7 +114,7 @@ impl<C> Holder<C> {
             let origin = Origin::Connection(Ticket { connection: connection as u32, generation: 0, slot, descriptor: 0 });
             let core = usize::from(world.nodes[self.node].cores[0].routes.core_of(key.hash).0);
             let head = Head::Resp(resp::Head::raw());
-            let taken = world.with_turn(self.node, core, |turn| turn.submit(origin, &command, head, &words));
+            let taken = world.submit((self.node, core), origin, &command, head, &words);
             assert!(taken, "too much under way for so few clients");
         }
         result

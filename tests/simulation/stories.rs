@@ -63,7 +63,11 @@ impl Story {
     }
 
     pub(super) fn of_plan(plan: Plan) -> Self {
-        Self { world: World::new(plan, 1), asked: 0 }
+        Self::of_world(World::new(plan, 1))
+    }
+
+    pub(super) fn of_world(world: World) -> Self {
+        Self { world, asked: 0 }
     }
 
     /// Nothing happens for a while but what nodes do by themselves.

@@ -27,26 +27,24 @@ use pbcache::engine::{Engine, Options, Replication};
 use pbcache::key;
 use pbcache::limits;
 use pbcache::peer::frame::{self, Frame, HEAD_BYTES, Head, Horizon, Stamp};
-use pbcache::peer::handshake::{Identity, Local, NONCE_BYTES};
 use pbcache::peer::stream::Stream;
 use pbcache::placement::{NodeId, OwnersCache};
 use pbcache::protocol::{self, Framing};
 use pbcache::routing::{Place, Routes, ShardId, Ticket};
 use pbcache::shard::Shard;
 use pbcache::time::{Monotonic, Timestamp};
-use pbcache::types::{self, several};
+use pbcache::types::several;
 use pbcache::version::Version;
 
 use super::Random;
 use super::evil::Evil;
+use super::releases::builds::{Build, admit, flushed, link_up};
 
 /// Virtual time begins here, in Unix milliseconds.
 pub const EPOCH_MS: u64 = 1_800_000_000_000;
 
-/// Largest item.
-const ITEM_BYTES_MAX: usize = 1 << 20;
-/// Largest value that a frame may carry.
-pub const VALUE_BYTES_MAX: usize = ITEM_BYTES_MAX + frame::VALUE_BYTES_SLACK;
+/// Largest value that a frame may carry, where nodes have the usual options.
+pub const VALUE_BYTES_MAX: usize = frame::value_bytes_max(1 << 20);
 /// What was sent when nothing was in its way has arrived after this time, in milliseconds.
 pub const ON_ITS_WAY_MS: u64 = 110;
 /// What a link carries in a millisecond.
@@ -107,6 +105,7 @@ pub struct Node {
     pub skew_ms: i64,
     pub(super) view: Arc<View>,
     pub arena: Arc<Arena>,
+    pub build: Build,
 }
 
 /// One direction of one link, as TCP keeps it.
@@ -159,6 +158,8 @@ enum Event {
 /// Everything.
 pub struct World {
     pub plan: Plan,
+    /// What each node runs from its next start on; empty where all are alike.
+    pub builds: Vec<Build>,
     pub now: u64,
     pub nodes: Vec<Node>,
     /// The nodes that are in the ring, by their places in `nodes`: what a node hears of by `switch`.
@@ -203,9 +204,14 @@ pub fn number_of(id: &NodeId) -> usize {
 
 impl World {
     pub fn new(plan: Plan, seed: u64) -> Self {
+        Self::of_builds(plan, Vec::new(), seed)
+    }
+
+    pub fn of_builds(plan: Plan, builds: Vec<Build>, seed: u64) -> Self {
         prefer_small_pages();
         let random = Random(seed ^ 0x5bd1_e995_97f4_a7c5);
         let mut world = Self {
+            builds,
             now: 0,
             nodes: Vec::new(),
             random,
@@ -255,12 +261,12 @@ impl World {
             Some(begin) => View::planned(begin, &id(node)).unwrap(),
             None => View::new(&self.entries(node), &id(node), plan.buckets, plan.redundancy).unwrap(),
         });
-        let cores = plan.cores[node];
+        let (cores, build, skew_ms) = (plan.cores[node], self.next_build(node), plan.skew_ms[node]);
         let arena = Arena::new(plan.memory_bytes, plan.memory_bytes, usize::from(cores)).unwrap();
         let tombstone_s = if plan.reap_early { 0 } else { plan.window_ms as u32 / 1000 + 600 };
         let core = |core: u16| {
             let options = Options {
-                item_bytes_max: ITEM_BYTES_MAX as u32,
+                item_bytes_max: build.item_bytes_max,
                 core,
                 cores,
                 eviction_disabled: false,
@@ -277,7 +283,7 @@ impl World {
                 mistake: plan.mistake,
             };
             let mut engine = Engine::with_secret(options, arena.clone(), [seed, u64::from(core)]);
-            engine.serve(types::built_in());
+            engine.serve(build.registry);
             let mut shard = Shard::new(ShardId(core), Routes::new(cores, plan.buckets), engine);
             shard.cluster = Some(Box::new(Cluster::new(view.clone(), ShardId(core), ring)));
             shard
@@ -285,7 +291,7 @@ impl World {
         let shards = (0..cores).map(core).collect();
         let incarnation = self.random.draw() | 1;
         let ticked = vec![(0, 0); usize::from(cores)];
-        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms: self.plan.skew_ms[node], view, arena }
+        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms, view, arena, build }
     }
 
     fn at(&mut self, time: u64, event: Event) {
@@ -442,6 +448,10 @@ impl World {
                 answer.write_response(request, &mut output);
                 let connection = request.connection as usize;
                 if self.connections[connection].generation == request.generation {
+                    if let Some(stream) = &mut self.connections[connection].streams[1] {
+                        stream.output.append(&mut output);
+                        stream.flush(&mut output);
+                    }
                     self.send(connection, true, output.flatten());
                 }
             }
@@ -480,7 +490,7 @@ impl World {
         assert!(taken, "too much under way for so few clients");
     }
 
-    /// Gives a command to a core, as the runtime would.
+    /// Gives a command to a core, as the runtime would. A call has that node's numbers.
     pub fn execute(&mut self, node: usize, core: usize, origin: Origin, command: &Command<'_>, framing: &Framing<'_>) {
         let place = self.with_turn(node, core, |turn| turn.place(command));
         match place {
@@ -510,8 +520,8 @@ impl World {
 
     /// A client's request at a node.
     pub fn request(&mut self, node: usize, core: usize, (client, generation): (usize, u32), number: u32, text: &[u8]) {
-        let mut session =
-            protocol::Session::new(protocol::Options { registry: types::built_in(), ..protocol::Options::default() });
+        let Build { registry, item_bytes_max, .. } = self.nodes[node].build;
+        let mut session = protocol::Session::new(protocol::Options { registry, item_bytes_max, ..Default::default() });
         match session.step(text) {
             protocol::Step::Command { command, framing, .. } => {
                 let ticket = Ticket { connection: client as u32, generation, slot: number, descriptor: client as i32 };
@@ -543,21 +553,6 @@ impl World {
     /// The second half of a flush: all cores of the node hear of the fence.
     pub fn raise_fences(&mut self, node: usize, fence: u64) {
         self.nodes[node].cores.iter_mut().for_each(|core| core.engine.raise_fence(Version::from_bits(fence)));
-    }
-
-    fn identity(&self, node: usize) -> Identity {
-        Identity {
-            cluster: "sim".into(),
-            id: id(node).as_str().into(),
-            incarnation: self.nodes[node].incarnation,
-            view: self.nodes[node].view.id().0,
-            buckets: self.plan.buckets,
-            redundancy: self.plan.redundancy as u8,
-            together: 0,
-            cores: self.plan.cores[node],
-            unix_ms: self.clock(node).unix_ms,
-            target_core: 0,
-        }
     }
 
     fn delay(&mut self) -> u64 {
@@ -608,21 +603,10 @@ impl World {
             self.at(self.now + 50, Event::Connected(connection));
             return;
         }
-        let (caller, called) = (self.local(from.0, to.1), self.local(to.0, to.1));
-        let mut calling = Box::new(Stream::silent(VALUE_BYTES_MAX));
-        calling.call(caller);
-        let hello = calling.output.flatten();
-        calling.output.clear();
-        self.connections[connection].streams = [Some(calling), Some(Box::new(Stream::called(called, VALUE_BYTES_MAX)))];
+        let mut streams = self.streams(from.0, to);
+        let hello = flushed(&mut streams[0]);
+        self.connections[connection].streams = streams.map(|stream| Some(Box::new(stream)));
         self.send(connection, false, hello);
-    }
-
-    /// What a node brings to a handshake.
-    fn local(&mut self, node: usize, target_core: u16) -> Local {
-        let mut nonce = [0; NONCE_BYTES];
-        nonce.chunks_mut(8).for_each(|chunk| chunk.copy_from_slice(&self.random.draw().to_le_bytes()[..chunk.len()]));
-        let identity = Identity { target_core, ..self.identity(node) };
-        Local { identity, key: None, nonce, is_known: true }
     }
 
     /// Sends bytes, now and then in two pieces.
@@ -676,8 +660,7 @@ impl World {
             }
             self.broken.push(format!("readable: node {} cannot read node {}: {why}", target.0, source.0));
         }
-        let output = stream.output.flatten();
-        stream.output.clear();
+        let output = flushed(&mut stream);
         self.connections[connection].streams[usize::from(!back)] = Some(stream);
         self.send(connection, !back, output);
     }
@@ -695,15 +678,16 @@ impl World {
             }
             match back {
                 _ if self.is_evil(target.0) => {}
-                true => self.with_turn(target.0, core, |turn| turn.handle_link_up(link, &identity)),
+                true => self.with_turn(target.0, core, |turn| link_up(turn, link, &identity, stream.agreement())),
                 false => {
-                    self.connections[connection].node = self.with_turn(target.0, core, |turn| turn.handle_inbound(&identity));
+                    self.connections[connection].node =
+                        self.with_turn(target.0, core, |turn| admit(turn, &identity, stream.agreement()));
                 }
             }
             fresh = &[];
         }
         let (node, horizon) = (self.connections[connection].node, Horizon::at(self.clock(target.0)));
-        let arena = self.nodes[target.0].arena.clone();
+        let (arena, agreement) = (self.nodes[target.0].arena.clone(), stream.agreement().cloned());
         let blocked = stream.frames(fresh, (&arena, horizon), &mut |frame, output| {
             self.trace(source, target, frame);
             if self.is_evil(target.0) {
@@ -715,10 +699,11 @@ impl World {
                 false => {
                     if !self.is_evil(source.0) {
                         self.duplicate(connection, frame);
+                        self.check_numbers((source.0, target.0), frame);
                     }
                     // It may have become a member since it called.
                     let caller = self.identity(from.0);
-                    let node = node.or_else(|| self.with_turn(target.0, core, |turn| turn.handle_inbound(&caller)));
+                    let node = node.or_else(|| self.with_turn(target.0, core, |turn| admit(turn, &caller, agreement.as_ref())));
                     self.connections[connection].node = node;
                     let deadline = frame.head.deadline(self.moment());
                     let id = frame.head.id;
