@@ -298,6 +298,7 @@ mod tests {
     use crate::call::Random;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the reader is on another core")]
     fn frozen_pages_stay_while_another_thread_changes_and_drops_the_live_ones() {
         let (mut pages, count) = (Pages::default(), CHUNK_PAGES + 3);
         (0..count).for_each(|number| pages.push(Page::new(&[number as u8], 1)));
