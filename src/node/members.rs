@@ -433,7 +433,9 @@ impl Members {
             };
             nodes.push(own);
             let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };
-            let _ = take(&taken).map(|asker| sender.send(Surveyed { asker, survey, standing }));
+            if let Some(asker) = take(&taken) {
+                let _ = sender.send(Surveyed { asker, survey, standing });
+            }
         };
         match std::thread::Builder::new().name("pbcache-survey".into()).spawn(run) {
             Ok(_) => self.surveys_count += 1,
