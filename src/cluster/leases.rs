@@ -179,8 +179,9 @@ impl Leases {
             return false;
         }
         let before = lease.missing_keys.insert(hash, version);
-        if let Some(before) = before.filter(|&before| before > version) {
-            lease.missing_keys.insert(hash, before);
+        // Keys with a common tag share the hash. No single arrival ends the doubt then: only `forget_all_missing` does.
+        if before.is_some_and(|before| before != version) {
+            lease.missing_keys.insert(hash, Version::MAX);
         }
         self.missing_count += usize::from(before.is_none());
         true
@@ -204,7 +205,8 @@ impl Leases {
         }
         let link = links.link_of(node, hash, buckets);
         let missing = &mut self.lease_mut(link).missing_keys;
-        if missing.get(&hash).is_some_and(|&lacking| lacking <= version) {
+        // A later version may be that of another key with the same tag.
+        if missing.get(&hash) == Some(&version) {
             missing.remove(&hash);
             if missing.is_empty() {
                 *missing = HashMap::default();

@@ -27,7 +27,7 @@ use pbcache::types::several::Trouble;
 use super::coordinators::Way;
 use super::several::{Ended, Holders, batch_of};
 use super::stories::{Story, plan_of};
-use super::world::World;
+use super::world::{Plan, World};
 use super::{Random, seeds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,7 +243,7 @@ fn run(seed: u64, mistakes: Mistakes) -> Vec<String> {
 /// the other, and nothing was held. Cure: holds, groups, and additions before removals.
 #[test]
 fn each_element_is_there_once_and_in_order_whoever_dies() {
-    let runs = seeds::sample(400).into_iter().map(|seed| (seed, run(seed, (None, None))));
+    let runs = seeds::sample(400).into_iter().chain([183]).map(|seed| (seed, run(seed, (None, None))));
     let failures: Vec<_> = runs.filter(|(_, broken)| !broken.is_empty()).collect();
     assert!(failures.is_empty(), "SIMULATION_SEED and what it breaks: {failures:?}");
 }
@@ -288,6 +288,27 @@ fn an_addition_that_is_not_undone_is_caught() {
 #[test]
 fn a_group_whose_second_key_is_not_copied_is_caught() {
     law_sees("whole", 5, (Some(Mistake::SecondKeyForgotten), None));
+}
+
+/// Symptom: a node that had stood still answered with old values of keys that share a tag, and a move wrote an old list over the new one. Cause:
+/// missing keys are announced by routing hash, and the arrival of the newest counted for all. Cure: such a hash is in doubt until all have come.
+#[test]
+fn a_node_that_is_back_asks_for_every_missing_key_of_a_tag() {
+    let mut story = Story::of_plan(Plan { handoff_rate: 10, ..plan_of(vec![1; 2], 2, None) });
+    let owner = story.world.owners_of("{tag}")[0];
+    let set_all = |story: &mut Story, value: &str| {
+        for number in 0..100 {
+            assert_eq!(story.ask(1 - owner, &format!("set {{tag}}{number} 0 0 3\r\n{value}\r\n")), "STORED");
+        }
+    };
+    set_all(&mut story, "old");
+    story.world.nodes[owner].paused_until = story.world.now + 2000;
+    set_all(&mut story, "new");
+    story.pause(story.world.nodes[owner].paused_until - story.world.now);
+    for number in [99; 20].into_iter().chain((0..99).rev()) {
+        story.pause(20);
+        assert!(story.ask(owner, &format!("get {{tag}}{number}\r\n")).contains("new"), "key {number}");
+    }
 }
 
 /// A ring with one copy, in which `hot` is `old`; its owner, and another node.
