@@ -294,11 +294,19 @@ pub trait Keys {
         Some(source)
     }
 
+    /// How many databases clients may choose from.
+    fn databases_count(&self) -> u8 {
+        DATABASES_USUAL
+    }
+
     /// The number by which clients know the database in which the keys lie.
     fn database(&self) -> u8 {
         0
     }
 }
+
+/// Databases of a Redis that was not told otherwise.
+const DATABASES_USUAL: u8 = 16;
 
 /// What is known of a key beside its value: for `OBJECT` and `MEMORY USAGE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

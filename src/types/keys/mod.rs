@@ -15,8 +15,7 @@ mod expiry;
 mod object;
 
 use super::string::{Run, is};
-use crate::call::{Done, Fault, KeyWords, Put, Spec, Stored, Work, flag, parse_integer};
-use crate::limits::DATABASES_MAX;
+use crate::call::{Done, Fault, KeyWords, Keys, Put, Spec, Stored, Work, flag, parse_integer};
 
 /// The commands.
 #[rustfmt::skip]
@@ -149,7 +148,7 @@ fn copy(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         match words.get(at + 1) {
             _ if is(word, "replace") => replaces = true,
             Some(number) if is(word, "db") => {
-                check_database(number, work.keys.database())?;
+                check_database(number, work.keys)?;
                 at += 1;
             }
             _ => return Err(Fault::SYNTAX),
@@ -168,10 +167,10 @@ fn copy(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 /// A command reaches the keys that it has named, and these lie in the database of its connection.
-fn check_database(number: &[u8], current: u8) -> Result<(), Fault> {
+fn check_database(number: &[u8], keys: &dyn Keys) -> Result<(), Fault> {
     match parse_integer(number).ok_or(Fault::NO_INTEGER)? {
-        number if number == i64::from(current) => Ok(()),
-        number if (0..i64::from(DATABASES_MAX)).contains(&number) => {
+        number if number == i64::from(keys.database()) => Ok(()),
+        number if (0..i64::from(keys.databases_count())).contains(&number) => {
             Err(Fault::Line("ERR COPY to another database is not possible within a transaction"))
         }
         _ => Err(Fault::Line("ERR DB index is out of range")),

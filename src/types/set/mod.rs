@@ -165,7 +165,10 @@ fn smove(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     };
     let (is_known, target_bytes) = see(work, target, |set, _| set.map_or((false, 0), size))?;
     if is_there && source != target {
-        work.keys.prepare(bytes + target_bytes + member.length())?;
+        // A large set changes where it lies.
+        work.keys.prepare(
+            bytes.min(collection::PACKED_BYTES_MAX) + target_bytes.min(collection::PACKED_BYTES_MAX) + member.length(),
+        )?;
         if !is_known {
             let mut edit = Edit::<Set>::open_or_new(work.keys, target)?;
             edit.form.write(&member, None);
