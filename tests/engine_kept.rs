@@ -211,7 +211,8 @@ fn run(mut node: Node, kept: Sizes, others: Sizes, seed: u64) {
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let (mut stored, mut number) = ([0, 0], 0u64);
     let wanted = memory_bytes * if thorough() { 4 } else { 2 };
-    while stored.iter().any(|bytes| *bytes < wanted) {
+    // Tiny items take longer to fill it: the memory of those that have expired is used again.
+    while stored.iter().any(|bytes| *bytes < wanted) || (node.refused == 0 && stored[0] < 2 * wanted) {
         if stored[0] <= stored[1] {
             let length = (kept.1)(&mut random).min(memory_bytes / 32);
             node.change_kept(length, &mut random);

@@ -180,6 +180,11 @@ impl Engine {
                 return self.get_absent(key, get, now);
             }
             if record.typing().kind != Kind::STRING {
+                // A use all the same, as in Redis: `TOUCH` comes this way.
+                if !get.peek {
+                    item::used(self.log.header_mut(location), seconds);
+                    self.index.touch(place, true);
+                }
                 return Reply::Error(Error::WrongType);
             }
         }

@@ -2,6 +2,8 @@
 //!
 //! Lives here: stories that need sockets. Not here: engines by themselves (`full`, `counts`, `values`).
 
+use std::io::Read;
+
 use super::shards::framed;
 use crate::server::Server;
 
@@ -53,4 +55,41 @@ fn a_counter_is_shared_by_the_protocols() {
     redis.ask(request(&[b"INCR", b"n"]), ":10\r\n");
     text.ask("decr n 1\r\n", "9\r\n");
     redis.ask(request(&[b"INCRBYFLOAT", b"n", b"0.5"]), "$3\r\n9.5\r\n");
+}
+
+/// Symptom: RESTORE refused the DUMP of a hash above `--max_item_size`. Cause: it was bounded as a string. Cure: the bound of collections.
+#[test]
+fn a_long_dump_is_restored_or_called_too_long() {
+    let server = Server::start(&["--cores", "1", "--memory_size", "64"]);
+    let mut redis = server.connect();
+    (0..15).for_each(|field| redis.ask(request(&[b"HSET", b"h", &[field], &vec![field; 100_000]]), ":1\r\n"));
+    redis.send(request(&[b"DUMP", b"h"]));
+    let mut dump = vec![0; redis.line()[1..].parse().unwrap()];
+    redis.stream.read_exact(&mut dump).unwrap();
+    redis.expect("\r\n");
+    let restore = request(&[b"RESTORE", b"again", b"0", &dump, b"REPLACE"]);
+    redis.ask(&restore, "+OK\r\n");
+    redis.ask(request(&[b"HLEN", b"again"]), ":15\r\n");
+    let strict = Server::start(&["--cores", "1", "--memory_size", "64", "--max_item_size", "64k"]);
+    strict.connect().ask(&restore, "-ERR string exceeds maximum allowed size");
+}
+
+/// Symptom: a packed id of database 0 was listed, read and flushed as a key of database 1. Cause and cure: see `counts`.
+#[test]
+fn a_key_that_begins_with_a_zero_byte_stays_in_its_database() {
+    let server = Server::start(&["--cores", "2"]);
+    let (mut zero, mut one, mut text, name) = (server.connect(), server.connect(), server.connect(), b"\0\x01ab");
+    one.ask([request(&[b"SELECT", b"1"]), request(&[b"SET", b"ab", b"one"])].concat(), "+OK\r\n+OK\r\n");
+    server.connect().ask(packet(2, &[0; 8], name, b"1"), [0x81, 2, 0, 0, 0, 0, 0, 0]);
+    zero.ask(request(&[b"INCR", name]), ":2\r\n");
+    text.ask("ma AAFhYg== b v\r\n", "VA 1\r\n3\r\n");
+    zero.ask(request(&[b"GET", name]), "$1\r\n3\r\n");
+    zero.ask(request(&[b"KEYS", b"*"]), request(&[name]));
+    let mut http = server.connect();
+    http.send("GET /%00%01ab HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    http.lines_until("");
+    http.expect("3");
+    one.ask([request(&[b"GET", b"ab"]), request(&[b"FLUSHDB"])].concat(), "$3\r\none\r\n+OK\r\n");
+    zero.ask(request(&[b"DBSIZE"]), ":1\r\n");
+    text.ask("lru_crawler metadump all\r\n", "OK\r\nkey=%00%01ab ");
 }

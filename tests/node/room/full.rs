@@ -49,6 +49,35 @@ fn a_full_node_holds_nine_tenths_of_any_mix() {
     }
 }
 
+/// Symptom: with `-M` a hash was refused though the memory was full of expired or deleted values. Cause: structures did not look for dead
+/// memory, and sleeping cores kept theirs. Cure: one way to make room for all writes, which wakes the cores that may have some.
+#[test]
+fn dead_memory_of_any_core_is_used_before_a_write_is_refused() {
+    for (policy, core) in [(Policy::Refuse, 0), (Policy::Refuse, 1), (Policy::Keep, 0), (Policy::Keep, 1)] {
+        for (end, bytes) in
+            ["expire", "flush", "delete"].into_iter().flat_map(|end| [2000, 20_000, 200_000].map(|bytes| (end, bytes)))
+        {
+            let mut shards = Shards::new(4, 2, policy);
+            // Every fourth string stays, so that no segment expires as a whole.
+            let count = (0..)
+                .take_while(|&number| set(&mut shards, number, bytes, if number % 4 == 0 { "9999" } else { "60" }).is_ok())
+                .count();
+            shards.rest();
+            match end {
+                "expire" => shards.now = shards.now.plus_ms(100_000),
+                "flush" => shards.engines[0].flush(shards.now),
+                _ => (0..count).filter(|number| number % 4 != 0).for_each(|number| _ = shards.ask(&format!("del s{number}"))),
+            }
+            shards.core = core;
+            for number in 0..30 {
+                assert_eq!(shards.fill_hash(&format!("h{number}"), 40_000), Ok(()), "{policy:?} {core} {end} {bytes} {number}");
+            }
+            assert!(shards.engines.iter().all(|engine| engine.evicted_count() == 0));
+            shards.verify();
+        }
+    }
+}
+
 /// Symptom: with `-M`, HSET right behind the DEL of a long hash was refused. Cause and cure: as for evicted structures.
 #[test]
 fn a_deleted_collection_is_free_memory_at_once() {
@@ -58,6 +87,18 @@ fn a_deleted_collection_is_free_memory_at_once() {
     let engine = &mut shards.engines[0];
     assert!(matches!(call(engine, 0, &[b"del", b"long"], shards.now), Some(Ok(_))));
     assert!(matches!(call(engine, 0, &[b"hset", b"new", b"field", &vec![0; 300_000]], shards.now), Some(Ok(_))));
+}
+
+/// Symptom: with `-M` long collections grew beyond the limit. Cause: their growth is charged afterwards, and no eviction followed. Cure: a node
+/// above its limit refuses commands that add.
+#[test]
+fn collections_stop_growing_where_nothing_is_evicted() {
+    let mut shards = Shards::new(8, 1, Policy::Refuse);
+    shards.fill_hash("long", 40_000).unwrap();
+    fill(&mut shards, 20_000);
+    assert_eq!(shards.fill_hash("long", 800_000), Err(Error::OutOfMemory));
+    assert!(shards.arena.excess_bytes() < 100_000);
+    assert_eq!(shards.ask("del long"), ":1");
 }
 
 #[test]

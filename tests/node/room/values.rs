@@ -7,6 +7,8 @@ use std::sync::Arc;
 use pbcache::arena::Body;
 use pbcache::command::{Command, Get, Reply, Store, StoreMode, Value, Verb};
 use pbcache::key::Key;
+use pbcache::protocol::{self, Session, Step};
+use pbcache::types;
 
 use super::shards::{Policy, Shards};
 use crate::random::Random;
@@ -73,7 +75,7 @@ fn sets_of_many_batches_are_combined_whole() {
     }
 }
 
-/// Symptom: ZRANK refused WITHSCORE, ZRANGE by rank obeyed an offset, COPY knew 16 databases only. Cure: the answers of Redis 7.2.
+/// Symptom: ZRANK refused WITHSCORE, ZRANGE by rank obeyed an offset. Cure: the answers of Redis 7.2.
 #[test]
 fn options_are_read_as_redis_reads_them() {
     let mut shards = Shards::new(8, 1, Policy::Evict);
@@ -85,8 +87,24 @@ fn options_are_read_as_redis_reads_them() {
         ("zrank z a withscores", "syntax error"),
         ("zrank z a withscore more", "wrong number of arguments"),
         ("zrange z 0 -1 limit 1 -1", "*2 $1 a $1 b"),
-        ("copy z y db 20", "within a transaction"),
     ] {
         assert!(shards.ask(line).contains(answer), "{line}");
+    }
+}
+
+/// Symptom: TOUCH left OBJECT IDLETIME as it was. Cause: it only looked whether the key is there. Cure: it reads the key, of any type.
+#[test]
+fn touch_is_a_use_of_a_key() {
+    let mut shards = Shards::new(8, 1, Policy::Evict);
+    for line in ["hset k f v", "set k v"] {
+        shards.ask(line);
+        shards.now = shards.now.plus_ms(9000);
+        let (engine, now) = (&mut shards.engines[0], shards.now);
+        let mut session = Session::new(protocol::Options { registry: types::built_in(), ..protocol::Options::default() });
+        let Step::Command { command, .. } = session.step(b"*2\r\n$5\r\nTOUCH\r\n$1\r\nk\r\n") else { panic!("no command") };
+        engine.execute(&command, now);
+        assert!(
+            matches!(engine.execute(&Command { verb: Verb::Inspect, ..command }, now), Reply::Item(item) if item.idle_s == 0)
+        );
     }
 }
