@@ -253,6 +253,13 @@ pub fn unescaped(key: &[u8]) -> &[u8] {
     }
 }
 
+/// The name in an escaped key that nodes of release 0.1.0 route by a part of that name only, up to its `}`.
+#[inline]
+pub(crate) fn name_if_misrouted(key: &[u8]) -> Option<&[u8]> {
+    let [b'{', name @ .., b'}'] = key.strip_prefix(&ESCAPE)? else { return None };
+    name.contains(&b'}').then_some(name)
+}
+
 /// Whether a name of database 0 would be read as another key if it were stored as it is.
 #[inline]
 fn needs_escape(name: &[u8]) -> bool {

@@ -22,6 +22,8 @@ pub struct Databases {
     places: [AtomicU8; COUNT_MAX],
     /// By place: its items stay until they are deleted or expire.
     kept: [bool; COUNT_MAX],
+    /// `--databases`.
+    pub(crate) count: u8,
 }
 
 /// What a database is for, beside caching: `--database`.
@@ -54,7 +56,7 @@ impl Databases {
             places[number] = AtomicU8::new(number as u8);
             number += 1;
         }
-        Self { places, kept: [false; COUNT_MAX] }
+        Self { places, kept: [false; COUNT_MAX], count: super::DATABASES_USUAL }
     }
 
     /// The same, but these numbers stand for databases with properties. They are below `limits::DATABASES_MAX`, and 0 is not together.
@@ -67,6 +69,11 @@ impl Databases {
             databases.kept[usize::from(place)] = is_kept;
         }
         databases
+    }
+
+    /// The same, of which clients may choose so many.
+    pub(crate) fn limited_to(self, count: u8) -> Self {
+        Self { count, ..self }
     }
 
     /// Whether the items at a place are never evicted.

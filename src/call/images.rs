@@ -121,6 +121,10 @@ impl Images {
 }
 
 impl Keys for Images {
+    fn databases_count(&self) -> u8 {
+        self.bounds.map_or(super::DATABASES_USUAL, |bounds| bounds.databases_count)
+    }
+
     fn database(&self) -> u8 {
         self.database
     }

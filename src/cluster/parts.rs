@@ -25,7 +25,7 @@ use super::view::PeerId;
 use super::{Cluster, PeerRequest, Turn, commit};
 use crate::command::{Replica, Value};
 use crate::engine::{Added, Arrival};
-use crate::key::Key;
+use crate::key::{Key, name_if_misrouted};
 use crate::limits;
 use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PART_FIRST, PART_LAST, Put, PutDone};
 use crate::placement::REDUNDANCY_MAX;
@@ -153,6 +153,15 @@ pub(super) fn send(
     let moment = turn.moment();
     let (replica, changes) = turn.engine.copy_with_changes(key, turn.now)?;
     let (version, purpose) = (replica.version, purpose(replica.version));
+    if let Some(name) = name_if_misrouted(key.bytes)
+        && turn.cluster.links.agreement(target.node).is_some_and(|agreement| agreement.protocol() == 6)
+    {
+        // That node cannot read the copy, and would refuse it for ever: the ring would never settle for its upgrade. It acknowledges a
+        // tombstone that deletes nothing instead.
+        let nothing = turn.engine.tombstone(Key::new(name), Version::NONE.next(), turn.now);
+        put(turn.cluster, &nothing, &Target { along: Along::default(), ..target }, moment, purpose);
+        return Some(version);
+    }
     let large = match replica.value {
         Value::Large(large) if large.goes_in_parts() => large,
         value => match turn.cluster.links.fit(target.node, value.len()) {

@@ -591,6 +591,10 @@ impl Keys for Here<'_> {
         self.engine.make_arena_room(limits::MADE_SPACE_BYTES_MAX / 16, self.now).is_ok()
     }
 
+    fn databases_count(&self) -> u8 {
+        self.engine.numbers.count
+    }
+
     fn database(&self) -> u8 {
         self.engine.numbers.number_of(self.database)
     }

@@ -298,7 +298,7 @@ fn shared(options: &Options, peers: usize, is_ring: bool) -> Arc<Shared> {
         cores: (0..options.cores).map(|_| CoreState::new(peers)).collect(),
         services: Services::new(options.incoming.clone().into(), options.conn_limit, is_ring),
         numbered: AtomicU64::new(0),
-        databases: Box::leak(Box::new(Databases::with(options.properties.iter().copied()))),
+        databases: Box::leak(Box::new(Databases::with(options.properties.iter().copied()).limited_to(options.databases))),
         listening: AtomicU32::new(options.cores.into()),
         leaving: AtomicBool::new(false),
     })

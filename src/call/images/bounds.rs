@@ -50,6 +50,8 @@ impl Growth {
 /// The bounds of an engine for one database.
 #[derive(Clone, Copy)]
 pub(crate) struct Bounds {
+    /// `--databases`.
+    pub databases_count: u8,
     /// Place of the database.
     pub database: u8,
     /// `--max_item_size`.

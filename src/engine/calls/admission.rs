@@ -35,6 +35,7 @@ impl Engine {
     /// The bounds for copies of keys in the database at this place, within which `take_back` cannot fail.
     pub(crate) fn bounds(&self, database: u8) -> Bounds {
         Bounds {
+            databases_count: self.numbers.count,
             database,
             item_bytes_max: self.options.item_bytes_max as usize,
             collection_bytes_max: self.collection_bytes_max(Kind::LIST),

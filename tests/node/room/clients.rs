@@ -93,3 +93,17 @@ fn a_key_that_begins_with_a_zero_byte_stays_in_its_database() {
     zero.ask(request(&[b"DBSIZE"]), ":1\r\n");
     text.ask("lru_crawler metadump all\r\n", "OK\r\nkey=%00%01ab ");
 }
+
+/// Symptom: within a transaction, COPY called database 20 of 32 out of range. Cause: it knew of 16. Cure: it asks for `--databases`.
+#[test]
+fn copy_knows_how_many_databases_there_are() {
+    let server = Server::start(&["--cores", "2", "--databases", "32"]);
+    let mut redis = server.connect();
+    for target in b'b'..b'h' {
+        for (database, error) in [(b"31", "within a transaction"), (b"32", "out of range")] {
+            let copy = request(&[b"COPY", b"a", &[target], b"DB", database]);
+            redis.ask([request(&[b"MULTI"]), copy, request(&[b"EXEC"])].concat(), "+OK\r\n+QUEUED\r\n*1\r\n");
+            assert!(redis.line().ends_with(error));
+        }
+    }
+}
