@@ -87,7 +87,7 @@ pub(super) fn is_heeded(turn: &Turn<'_>, origin: Origin, words: &[u8]) -> bool {
 }
 
 fn ignores_claims(turn: &Turn<'_>, node: PeerId) -> bool {
-    turn.cluster.links.agreement(node).is_some_and(|agreement| !agreement.has(Feature::HeldKeys))
+    turn.cluster.links.agreement(node).is_none_or(|agreement| !agreement.has(Feature::HeldKeys))
 }
 
 /// Whether a request with this claim must wait for a hold.

@@ -25,6 +25,7 @@ use pbcache::types::holding::{self, Failure, Job};
 use pbcache::types::several::Trouble;
 
 use super::coordinators::Way;
+use super::releases::builds::Build;
 use super::several::{Ended, Holders, batch_of};
 use super::stories::{Story, plan_of};
 use super::world::{Plan, World};
@@ -70,11 +71,11 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64, (planted, mistake): Mistakes) -> Self {
+    fn new(seed: u64, (planted, mistake): Mistakes, builds: Vec<Build>) -> Self {
         let mut random = Random(seed);
         let cores = (0..3 + random.below(2)).map(|_| 1 + random.below(2) as u16).collect();
         Self {
-            world: World::new(plan_of(cores, 2 + random.below(2) as usize, planted), seed),
+            world: World::of_builds(plan_of(cores, 2 + random.below(2) as usize, planted), builds, seed),
             holders: Holders::default(),
             mistake,
             prefix: if seed.is_multiple_of(2) { format!("{seed}:") } else { format!("{{{seed}}}") },
@@ -224,7 +225,10 @@ fn numbers(answer: &[u8]) -> Vec<usize> {
 
 /// Runs one seed; what is broken.
 fn run(seed: u64, mistakes: Mistakes) -> Vec<String> {
-    let mut run = Run::new(seed, mistakes);
+    play(Run::new(seed, mistakes, Vec::new()), seed)
+}
+
+fn play(mut run: Run, seed: u64) -> Vec<String> {
     (0..ROLES.len() - usize::from(!seed.is_multiple_of(3))).for_each(|client| run.world.wake_client(client, 10));
     run.advance(700);
     run.fault();
@@ -248,11 +252,11 @@ fn each_element_is_there_once_and_in_order_whoever_dies() {
     assert!(failures.is_empty(), "SIMULATION_SEED and what it breaks: {failures:?}");
 }
 
-/// So it is while nodes of peer protocol 6 coordinate the keys.
 #[test]
-fn without_holds_clients_come_between_and_nothing_is_lost() {
+fn with_nodes_of_protocol_6_clients_come_between_and_nothing_is_lost() {
     for seed in seeds::sample(60) {
-        let broken = run(seed, (Some(Mistake::HoldsForgotten), None));
+        let builds = [Build::of_protocol_6, Build::current, Build::current, Build::of_protocol_6].map(|build| build(1 << 20));
+        let broken = play(Run::new(seed, (None, None), builds.into()), seed);
         assert!(broken.iter().all(|sentence| sentence.starts_with("alone")), "SIMULATION_SEED={seed}: {broken:?}");
     }
 }
