@@ -25,7 +25,7 @@ use pbcache::protocol::{Options, Session, Step};
 /// Name, calls per repetition, what is repeated.
 type Line = (&'static str, fn(u64) -> u64);
 
-const LINES: [Line; 12] = [
+const LINES: [Line; 18] = [
     ("hash of a 16-byte key", |calls| {
         (0..calls).map(|_| Key::new(black_box(b"key:000000000007")).hash).fold(0, u64::wrapping_add)
     }),
@@ -39,6 +39,12 @@ const LINES: [Line; 12] = [
     ("core: set of 100 bytes, 16 at once", |calls| core(1, calls, 16, "set {} 0 0 100\r\nV\r\n")),
     ("core: HTTP get, alone", |calls| core(1, calls, 1, HTTP_GET)),
     ("core: HTTP get, 16 at once", |calls| core(1, calls, 16, HTTP_GET)),
+    ("core: Redis GET, 16 at once", |calls| core(1, calls, 16, &resp(&["get {}"]))),
+    ("core: Redis SET, 16 at once", |calls| core(1, calls, 16, &resp(&["set {} V"]))),
+    ("core: INCR, 16 at once", |calls| core(1, calls, 16, &resp(&["incr n{}"]))),
+    ("core: HSET and HGET, 16 at once", |calls| core(1, calls, 16, &resp(&["hset h{} field V", "hget h{} field"]))),
+    ("core: ZADD and ZSCORE, 16 at once", |calls| core(1, calls, 16, &resp(&["zadd z 1.5 {}", "zscore z {}"]))),
+    ("core: LPUSH on a long list, 16 at once", |calls| core(1, calls, 16, &resp(&["lpush list {}"]))),
     ("two cores: get, 16 at once", |calls| core(2, calls, 16, "get {}\r\n")),
 ];
 
@@ -93,13 +99,25 @@ fn engine(calls: u64, key: &[u8]) -> u64 {
         .count() as u64
 }
 
+/// The form of Redis commands for `core`.
+fn resp(commands: &[&str]) -> String {
+    let bulk = |word: &str| format!("${}\r\n{word}\r\n", filled(word, 0).len());
+    let array = |words: &&str| format!("*{}\r\n", words.split(' ').count()) + &words.split(' ').map(bulk).collect::<String>();
+    commands.iter().map(array).collect()
+}
+
+fn filled(form: &str, number: u64) -> String {
+    form.replace("{}", &key(number * 37 % 1_000)).replace('V', &"v".repeat(100))
+}
+
 fn core(count: u16, calls: u64, depth: u64, form: &str) -> u64 {
     let mut cores = cores(count, 16 << 20);
     fill(&mut cores, 1_000);
+    cores[0].context.protocol.registry = pbcache::types::built_in();
+    cores[0].context.shard.engine.serve(pbcache::types::built_in());
     let id = cores[0].open(None, Vec::new(), None);
     let mut output = Buffer::with_capacity(1 << 16);
-    let request = |number: u64| form.replace("{}", &key(number * 37 % 1_000)).replace('V', &"v".repeat(100));
-    let piece: String = (0..depth).map(request).collect();
+    let piece: String = (0..depth).map(|number| filled(form, number)).collect();
     let mut sum = 0;
     for _ in 0..calls / depth {
         output.clear();
@@ -107,5 +125,6 @@ fn core(count: u16, calls: u64, depth: u64, form: &str) -> u64 {
         bare::turn(&mut cores, id, &mut output);
         sum += output.bytes.len() as u64;
     }
+    assert!(!output.bytes.starts_with(b"-"), "{}", String::from_utf8_lossy(&output.bytes));
     sum
 }

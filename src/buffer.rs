@@ -107,7 +107,19 @@ impl Buffer {
 
     /// Appends a number in decimal. About 3 ns.
     #[inline]
-    pub fn put_number(&mut self, mut number: u64) {
+    pub fn put_number(&mut self, number: u64) {
+        // Most flags and lengths. A fixed length is stored without a call of `memcpy`.
+        let digit = |number: u64| b'0' + number as u8;
+        match number {
+            0..10 => self.bytes.push(digit(number)),
+            10..100 => self.put(&[digit(number / 10), digit(number % 10)]),
+            100..1000 => self.put(&[digit(number / 100), digit(number / 10 % 10), digit(number % 10)]),
+            _ => self.put_long_number(number),
+        }
+    }
+
+    #[inline(never)]
+    fn put_long_number(&mut self, mut number: u64) {
         let mut digits = [0u8; 20];
         let mut at = digits.len();
         // A CAS has 19 digits: two at a time.
@@ -178,7 +190,7 @@ mod tests {
 
     #[test]
     fn numbers_are_printed_in_decimal() {
-        for number in [0, 9, 10, 12345, u64::MAX] {
+        for number in [0, 9, 10, 99, 100, 507, 999, 1000, 12345, u64::MAX] {
             let mut buffer = Buffer::default();
             buffer.put_number(number);
             assert_eq!(buffer.bytes, number.to_string().into_bytes());

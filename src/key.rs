@@ -116,11 +116,14 @@ impl<'a> Key<'a> {
     /// The key that a client of database 0 means by this name. `new` takes bytes as they are stored, of any database.
     #[inline]
     pub fn from_client(name: &'a [u8]) -> Self {
-        if needs_escape(name) { Self::escaped(name) } else { Self::new(name) }
+        if name.first() == Some(&0) { Self::perhaps_escaped(name) } else { Self::new(name) }
     }
 
     #[cold]
-    fn escaped(name: &'a [u8]) -> Self {
+    fn perhaps_escaped(name: &'a [u8]) -> Self {
+        if !needs_escape(name) {
+            return Self::new(name);
+        }
         // A name too long for any key stays one that cannot be decoded.
         let encoding = Encoding::Database(0);
         Self::from_text(name, encoding).unwrap_or(Self { encoding, ..Self::new(name) })
