@@ -7,10 +7,7 @@
 use pbcache::cluster::{Ack, Mistake};
 
 use super::world::Plan;
-use super::{run, run_with_evil};
-
-/// Seeds that are tried for a mistake, unless `SIMULATION_TRIES` says otherwise: a seed that is out of date would cost minutes in silence.
-const TRIES: u64 = 50;
+use super::{run, run_with_evil, seeds};
 
 /// A planted mistake must be caught by the law that is there for it, on a seed that breaks no law without it. `base` changes both runs, in
 /// which owners do not compare what they have if it does not say so: that would mend what the mistake breaks.
@@ -26,13 +23,7 @@ pub fn is_caught(law: &str, seed: u64, base: impl Fn(&mut Plan), mistake: impl F
         });
         broken.iter().any(|sentence| sentence.starts_with(law))
     };
-    let tries = super::seeds::number("SIMULATION_TRIES").unwrap_or(TRIES);
-    let Some(seed) = (seed..seed + tries).find(|&seed| breaks(seed)) else {
-        panic!(
-            "none of {tries} seeds breaks the law {law}: search with SIMULATION_TRIES=3000 and --nocapture, and note the new seed"
-        );
-    };
-    println!("the law {law} is broken by seed {seed}");
+    let seed = seeds::first_that_breaks(law, seed, breaks);
     let without = run(seed, base);
     assert!(without.is_empty(), "seed {seed} breaks a law without the mistake, too: {without:?}");
 }
@@ -44,7 +35,7 @@ fn law_sees(law: &str, seed: u64, mistake: Mistake) {
 
 #[test]
 fn an_answer_before_the_copies_is_caught() {
-    law_sees("versions-rise", 438, Mistake::AckBeforeCopies);
+    law_sees("versions-rise", 688, Mistake::AckBeforeCopies);
 }
 
 #[test]
@@ -55,7 +46,7 @@ fn copies_that_are_not_sent_are_caught_where_nobody_waits_for_them() {
 
 #[test]
 fn hints_that_are_not_kept_are_caught() {
-    law_sees("owners-agree", 0, Mistake::NoHints);
+    law_sees("owners-agree", 3, Mistake::NoHints);
 }
 
 #[test]
@@ -80,33 +71,33 @@ fn a_flush_that_waits_for_nobody_is_caught() {
 
 #[test]
 fn a_tombstone_that_goes_early_is_caught() {
-    is_caught("nothing-lost", 22, |_| {}, |plan| plan.reap_early = true);
+    is_caught("nothing-lost", 29, |_| {}, |plan| plan.reap_early = true);
 }
 
 #[test]
 fn expiry_that_leaves_no_trace_is_caught() {
-    is_caught("versions-rise", 21, |_| {}, |plan| plan.expires_without_trace = true);
+    is_caught("versions-rise", 27, |_| {}, |plan| plan.expires_without_trace = true);
 }
 
 #[test]
 fn doubt_that_is_not_felt_is_caught() {
-    law_sees("versions-rise", 0, Mistake::NoPeerReads);
+    law_sees("versions-rise", 18, Mistake::NoPeerReads);
 }
 
 #[test]
 fn copies_that_nobody_settles_are_caught() {
     let base = |plan: &mut Plan| (plan.redundancy, plan.keys) = (3, 5000);
-    is_caught("owners-agree", 816, base, |plan| plan.mistake = Some(Mistake::AllCommitted));
+    is_caught("owners-agree", 1685, base, |plan| plan.mistake = Some(Mistake::AllCommitted));
 }
 
 #[test]
 fn lists_that_are_not_heeded_are_caught() {
-    law_sees("versions-rise", 0, Mistake::MissingIgnored);
+    law_sees("versions-rise", 178, Mistake::MissingIgnored);
 }
 
 #[test]
 fn sureness_without_everybodys_word_is_caught() {
-    law_sees("versions-rise", 112, Mistake::AlwaysAuthoritative);
+    law_sees("versions-rise", 132, Mistake::AlwaysAuthoritative);
 }
 
 #[test]
@@ -116,27 +107,27 @@ fn views_that_differ_by_a_rounding_are_caught() {
 
 #[test]
 fn requests_that_overtake_each_other_are_caught() {
-    law_sees("connection-order", 1, Mistake::OrderIgnored);
+    law_sees("connection-order", 2, Mistake::OrderIgnored);
 }
 
 #[test]
 fn a_command_that_is_executed_late_is_caught() {
-    law_sees("one-order", 1, Mistake::DeadlineIgnored);
+    law_sees("one-order", 2, Mistake::DeadlineIgnored);
 }
 
 #[test]
 fn a_command_that_is_repeated_over_what_others_wrote_is_caught() {
-    law_sees("connection-order", 558, Mistake::RepeatedBlindly);
+    law_sees("connection-order", 776, Mistake::RepeatedBlindly);
 }
 
 #[test]
 fn a_read_that_is_repeated_behind_later_writes_is_caught() {
-    law_sees("written-there", 414, Mistake::ReadsRepeated);
+    law_sees("written-there", 522, Mistake::ReadsRepeated);
 }
 
 #[test]
 fn a_command_that_follows_a_refused_one_is_caught() {
-    law_sees("connection-order", 376, Mistake::RefusalForgotten);
+    law_sees("connection-order", 544, Mistake::RefusalForgotten);
 }
 
 #[test]
@@ -147,13 +138,13 @@ fn items_that_stay_where_nobody_owns_them_are_caught() {
 #[test]
 fn what_nobody_knew_to_be_missing_is_found_by_repair() {
     let base = |plan: &mut Plan| plan.repair_ms = 2000;
-    is_caught("repair-finds-nothing", 0, base, |plan| plan.mistake = Some(Mistake::NoHints));
+    is_caught("repair-finds-nothing", 3, base, |plan| plan.mistake = Some(Mistake::NoHints));
 }
 
 /// An evil node must break nothing, and does where its numbers are believed.
 #[test]
 fn an_evil_node_breaks_no_law() {
-    for seed in 0..40 {
+    for seed in seeds::sample(40) {
         let broken = run_with_evil(seed, |_| {});
         assert!(broken.is_empty(), "seed {seed}: {broken:?}");
     }

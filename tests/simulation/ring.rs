@@ -522,28 +522,27 @@ fn the_laws_hold_after_a_fault_in_every_change() {
 }
 
 /// A planted mistake must be caught by the law that is there for it, on a seed that breaks none without it.
-fn is_caught(law: &str, mistake: Mistake) {
+fn is_caught(law: &str, seed: u64, mistake: Mistake) {
     let breaks = |seed: u64| {
         run_calm(seed, |plan| (plan.mistake, plan.repair_ms) = (Some(mistake), 0))
             .iter()
             .any(|sentence| sentence.starts_with(law))
     };
-    let seed = (0..500).find(|&seed| breaks(seed)).unwrap_or_else(|| panic!("no seed breaks the law {law}"));
-    println!("the law {law} is broken by seed {seed}");
+    let seed = seeds::first_that_breaks(law, seed, breaks);
     assert!(run_calm(seed, |_| {}).is_empty(), "seed {seed} breaks a law without the mistake, too");
 }
 
 #[test]
 fn writes_that_do_not_go_to_the_next_owners_are_caught() {
-    is_caught("written-there", Mistake::PendingForgotten);
+    is_caught("written-there", 1, Mistake::PendingForgotten);
 }
 
 #[test]
 fn words_that_were_said_under_another_view_are_caught() {
-    is_caught("counts-linear", Mistake::OtherViewHeard);
+    is_caught("counts-linear", 125, Mistake::OtherViewHeard);
 }
 
 #[test]
 fn links_that_are_cut_under_commands_are_caught() {
-    is_caught("no-errors", Mistake::LinksCut);
+    is_caught("no-errors", 3, Mistake::LinksCut);
 }

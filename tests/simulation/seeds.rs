@@ -24,7 +24,19 @@ pub fn sample(count: usize) -> Vec<u64> {
     (first..first + count).chain(FAILED_ONCE.iter().copied()).collect()
 }
 
-/// A number of the environment.
-pub fn number(name: &str) -> Option<u64> {
+/// The first seed from `noted` on with which a planted mistake breaks its law. Few are tried, unless `SIMULATION_TRIES` says otherwise: a noted
+/// seed that is out of date would cost minutes in silence.
+pub fn first_that_breaks(law: &str, noted: u64, breaks: impl Fn(u64) -> bool) -> u64 {
+    let tries = number("SIMULATION_TRIES").unwrap_or(50);
+    let Some(seed) = (noted..noted + tries).find(|&seed| breaks(seed)) else {
+        panic!(
+            "none of {tries} seeds breaks the law {law}: search with SIMULATION_TRIES=3000 and --show-output, and note the new seed"
+        );
+    };
+    println!("the law {law} is broken by seed {seed}");
+    seed
+}
+
+fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
 }

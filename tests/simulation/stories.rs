@@ -363,9 +363,11 @@ fn settles(seed: u64, mistake: Option<Mistake>) -> Result<(), String> {
 
 #[test]
 fn a_node_calls_itself_settled_soon_after_any_fault() {
-    let failed: Vec<String> =
-        (0..150).filter_map(|seed| Some(format!("seed {seed}: {}", settles(seed, None).err()?))).collect();
-    assert!(failed.is_empty(), "{} of 150 seeds: {}", failed.len(), failed[..failed.len().min(4)].join("\n"));
+    let failed: Vec<String> = super::seeds::sample(150)
+        .into_iter()
+        .filter_map(|seed| Some(format!("seed {seed}: {}", settles(seed, None).err()?)))
+        .collect();
+    assert!(failed.is_empty(), "{} seeds: {}", failed.len(), failed[..failed.len().min(4)].join("\n"));
     let seed = (0..150).find(|&seed| settles(seed, Some(Mistake::MissingKept)).is_err());
     assert!(seed.is_some(), "no seed sees keys that stay announced for ever");
 }
