@@ -59,6 +59,8 @@ def bmemcached(command):
         with Server(command, PORT + 1), Server(command, PORT + 2), Server(command, PORT + 3, path):
             # The archive lacks the part that starts servers, which the IPv6 and TLS tests want.
             arguments = ["test", "--ignore=test/test_ipv6.py", "--ignore=test/test_tls.py"]
+            # One case deletes 65,534 keys one by one.
+            arguments.append("--timeout=150")
             return pytest(scratch, arguments, {"MEMCACHED_HOST": "127.0.0.1"})
 
 

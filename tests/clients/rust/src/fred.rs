@@ -82,7 +82,8 @@ async fn channel(builder: &Builder, client: &Client) -> Result<(), Error> {
     listener.init().await?;
     let mut messages = listener.message_rx();
     listener.subscribe("news").await?;
-    client.publish::<(), _, _>("news", "hello").await?;
+    // fred does not wait for the answer to SUBSCRIBE.
+    while client.publish::<i64, _, _>("news", "hello").await? == 0 {}
     let message = messages.recv().await.expect("a message");
     assert_eq!((message.channel.to_string().as_str(), message.value.as_string().as_deref()), ("news", Some("hello")));
     listener.quit().await
