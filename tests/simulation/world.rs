@@ -699,7 +699,10 @@ impl World {
                 false => {
                     if !self.is_evil(source.0) {
                         self.duplicate(connection, frame);
-                        self.check_numbers((source.0, target.0), frame);
+                        // A frame of the sender's former life was numbered by its former build.
+                        if self.connections[connection].incarnations[0] == self.nodes[source.0].incarnation {
+                            self.check_numbers((source.0, target.0), frame);
+                        }
                     }
                     // It may have become a member since it called.
                     let caller = self.identity(from.0);
