@@ -118,7 +118,7 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, 
         return None;
     }
     let is_lost = match (claim, holder) {
-        (Claim::FinishIf { version }, Some(holder)) => holder != token || !is_unwritten(version, found),
+        (Claim::FinishIf { version }, Some(holder)) => holder != token || (version != found && !has_lapsed(turn, id, version)),
         (Claim::FinishIf { version }, None) => version != found,
         _ => false,
     };
@@ -137,9 +137,15 @@ fn is_full(turn: &mut Turn<'_>, command: &Command<'_>, claim: Claim) -> bool {
         || (room_bytes > 0 && turn.engine.ensure_room(room_bytes, call.database, turn.now) == Err(Fault::Full))
 }
 
-/// Whether nobody has written a key while it was held. It may have expired or been evicted.
-pub(super) fn is_unwritten(held: u64, found: u64) -> bool {
-    found == held || found == 0
+/// Whether a key that was held at this version has expired or been evicted. A later tombstone is a write: while this node stood still, another
+/// one may have coordinated the key.
+fn has_lapsed(turn: &mut Turn<'_>, id: OperationId, held: u64) -> bool {
+    let has_lapsed = with_command(turn, id, |turn, execute| {
+        with_plain_key(&execute.command, |key| {
+            turn.engine.copy_of(key, turn.now).is_none_or(|copy| copy.tombstone && copy.version.bits() <= held)
+        })
+    });
+    has_lapsed == Some(true)
 }
 
 /// The version of a key as holders know it: 0 where it has nothing.

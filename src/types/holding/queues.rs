@@ -125,7 +125,7 @@ async fn move_element(
                 popped => popped,
             };
             match removed.and_then(Reply::first) {
-                Ok(count) if count == ZERO => AGAIN,
+                Ok(taken) if taken == ZERO || replies::is_null(&taken) => AGAIN,
                 Ok(_) => return Ok(Some(answer)),
                 Err(Failure::Trouble(Trouble::Unknown)) => return Err(Trouble::Half.into()),
                 Err(failure) => failure,
