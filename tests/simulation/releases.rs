@@ -30,6 +30,7 @@ fn run(seed: u64) -> Vec<String> {
     let mut clients = Clients::new(4, world.plan.keys, 20, false);
     clients.writes_long = seed % 5 == 2;
     clients.use_types(&world.plan);
+    let mut all_hold_keys = world.builds.iter().all(Build::holds_keys);
     for episode in 1..=3 {
         settle(&mut world, &mut clients, &mut Vec::new());
         (clients.steady, clients.sound, clients.links_break, clients.calm) = (true, Some(episode), false, Some(episode));
@@ -38,12 +39,16 @@ fn run(seed: u64) -> Vec<String> {
         clients.calm = None;
         let node = random.below(world.nodes.len() as u64) as usize;
         world.builds[node] = any_build(&mut random);
+        all_hold_keys &= world.builds[node].holds_keys();
         match episode {
             2 => fault(&mut world, &mut clients, 1),
             _ => crash(&mut world, &mut clients, node, 1000),
         }
     }
-    conclude(&mut world, &mut clients, false)
+    let mut broken = conclude(&mut world, &mut clients, false);
+    // Beside a node of protocol 6, others may come between the steps of a transaction (RING.md, "While nodes differ").
+    broken.retain(|sentence| all_hold_keys || !sentence.starts_with("one-moment"));
+    broken
 }
 
 #[test]

@@ -59,6 +59,11 @@ impl Build {
         Self::offering(&REGISTRY, item_bytes_max)
     }
 
+    /// Whether it holds keys for commands on several of them.
+    pub fn holds_keys(&self) -> bool {
+        self.offer.is_some()
+    }
+
     fn offering(registry: &'static Registry, item_bytes_max: u32) -> Self {
         Self { registry, item_bytes_max, offer: Some(Arc::new(Offer::new(registry, frame::value_bytes_max(item_bytes_max)))) }
     }
