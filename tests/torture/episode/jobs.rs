@@ -21,6 +21,9 @@ use crate::clients::{PATIENCE_US, Stage};
 use crate::judge::Violation;
 use crate::random::Random;
 
+/// One round of a client.
+type Work<'s> = Box<dyn Fn(&mut Random) -> Option<()> + Send + 's>;
+
 /// In front of the keys of each queue.
 const PREFIXES: [&str; 2] = ["apart:", "{together}"];
 /// The long list has so many elements of so many bytes: more than `--max_item_size` together.
@@ -48,7 +51,7 @@ impl Jobs {
     /// Starts the clients, before the first fault. They end with the stage.
     pub fn start<'s>(&'s self, scope: &'s Scope<'s, '_>, stage: &'s Stage, seed: u64) {
         let mut seeds = Random(seed | 1 << 40);
-        let mut repeat = |pause_ms: u64, work: Box<dyn Fn(&mut Random) -> Option<()> + Send + 's>| {
+        let mut repeat = |pause_ms: u64, work: Work<'s>| {
             let mut random = Random(seeds.next());
             scope.spawn(move || {
                 while !stage.over.load(Ordering::Relaxed) {
