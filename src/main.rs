@@ -4,7 +4,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use pbcache::node::options::{Options, Refusal};
-use pbcache::node::{self, Node, StartError, log_level, log_lines, operator, preflight, process, signals, top};
+use pbcache::node::start::{log_lines, preflight, process, signals};
+use pbcache::node::{self, Node, StartError, log_level, operator, top};
 use sd_notify::NotifyState;
 
 fn main() -> ExitCode {

@@ -15,11 +15,10 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::StartError;
 use super::exchange::{Answer, Caller, NO_NODE};
-use super::members;
 use super::options::{self, Options};
-use super::signals;
+use super::start::signals;
+use super::{StartError, members};
 use crate::cluster::view::Entry;
 use crate::key;
 use crate::membership::codec;

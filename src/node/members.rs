@@ -33,15 +33,13 @@ pub use self::folder::{FILE_NAME, read_file, save};
 use self::fronts::Fronts;
 use self::places::{Places, Resolved};
 pub use self::published::{OnStatus, Published};
-use super::Ending;
 use super::control::Cores;
 use super::exchange::{Answer, BUSY, Caller};
 use super::gossip::{self, Handle, Notice};
 use super::orders::{self, Need, Words};
-use super::preflight;
 use super::settling::{Scope, Standing};
-use super::status;
 use super::survey::{self, Blocker, Last, NodeFigures, Survey};
+use super::{Ending, status};
 use crate::arena::Arena;
 use crate::cluster::view::{Entry, Plan, View};
 use crate::cluster::{Cluster, ClusterOptions};
@@ -53,6 +51,7 @@ use crate::membership::{
     changes::{self, ChangeKind},
     codec,
 };
+use crate::node::start::preflight;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::placement::NodeId;
 use crate::routing::ShardId;

@@ -9,32 +9,26 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod admin;
-pub mod budget;
 pub mod channels;
 pub mod control;
-mod ending;
 pub mod exchange;
 pub mod gossip;
-pub mod host;
 pub mod joining;
 mod listed;
-pub mod log_lines;
 pub mod members;
 pub mod memcached_compat;
 pub mod names;
 pub mod operator;
 pub mod options;
 pub mod orders;
-pub mod preflight;
 pub mod preview;
-pub mod process;
 pub mod redis;
 mod refusals;
 pub mod ring;
 pub mod secret;
 mod settling;
-pub mod signals;
 pub mod sockets;
+pub mod start;
 pub mod stats;
 pub mod status;
 pub mod survey;
@@ -57,16 +51,17 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use self::admin::Admin;
 use self::admin::actions::Ways;
 use self::admin::facts::Facts;
-use self::budget::Budget;
 use self::control::{Action, Control, Cores, Memory};
-pub use self::ending::Ending;
-use self::host::Finding;
 use self::listed::Listed;
 use self::members::{Members, Published};
 use self::options::Options;
 use self::redis::Door;
 use self::redis::keyspace::Keyspace;
 use self::ring::RingPlan;
+use self::start::budget::Budget;
+pub use self::start::ending::Ending;
+use self::start::host::Finding;
+use self::start::{host, preflight, process};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
@@ -88,6 +83,8 @@ use crate::runtime::{
 };
 use crate::shard::Shard;
 use crate::types;
+
+old_paths!(node);
 
 /// Version that `version` and `stats` tell: what clients compare is memcached's, the rest is ours.
 pub const VERSION: &str = protocol::VERSION;
@@ -230,12 +227,12 @@ impl Node {
 
     /// Tells when this node asks to be stopped; the host then calls [`Node::stop`].
     ///
-    /// A host that has called [`signals::block`] and not this function is woken in [`signals::wait`] instead. No other host gets a signal.
+    /// A host that has called [`start::signals::block`] and not this function is woken in [`start::signals::wait`] instead. No other host gets a signal.
     pub fn endings(&self) -> Receiver<Ending> {
         self.published.endings()
     }
 
-    /// Where the nodes are that have removed this one from their ring, if they have: `process::start_again` joins them.
+    /// Where the nodes are that have removed this one from their ring, if they have: `start::process::start_again` joins them.
     pub fn removed_by(&self) -> Option<Vec<String>> {
         self.published.removed_by()
     }

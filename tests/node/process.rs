@@ -127,15 +127,15 @@ fn a_supervisor_that_waits_is_told_of_the_start_and_of_the_end() {
 
 #[test]
 fn the_machine_is_one_line_at_the_start_or_none() {
-    let needs = pbcache::node::host::Needs { cores: 1, connections: 77 };
-    let findings = pbcache::node::host::check(&Default::default(), needs);
-    let line = pbcache::node::host::hint(&findings, needs);
+    let needs = pbcache::node::start::host::Needs { cores: 1, connections: 77 };
+    let findings = pbcache::node::start::host::check(&Default::default(), needs);
+    let line = pbcache::node::start::host::hint(&findings, needs);
     let log = log_of(&["--cores", "1", "--conn_limit", "77"]);
     assert_eq!(log.lines().count(), usize::from(line.is_some()), "{log}");
     assert!(line.is_none_or(|line| log.contains(&line) && line.contains("`pbtune --cores 1 --connections 77`")), "{log}");
     assert_eq!(log_of(&["--cores", "1", "--disable_tuning_hint"]), "");
     let log = log_of(&["--cores", "1", "-v", "--conn_limit", "77"]);
-    let wanting = findings.iter().filter(|finding| finding.state == pbcache::node::host::State::Wanting);
+    let wanting = findings.iter().filter(|finding| finding.state == pbcache::node::start::host::State::Wanting);
     assert!(wanting.clone().all(|finding| log.contains(&finding.sentence())), "{log}");
 }
 
@@ -151,9 +151,9 @@ fn the_end_of_a_node_is_quiet() {
 fn what_of_the_machine_wants_tuning_is_counted() {
     let server = Server::start(&["--cores", "1"]);
     let wanting: usize = server.connect().stat("settings", "pbcache_tuning_wanting").parse().unwrap();
-    let needs = pbcache::node::host::Needs { cores: 1, connections: 1024 };
-    let findings = pbcache::node::host::check(&Default::default(), needs);
-    assert_eq!(wanting, findings.iter().filter(|finding| finding.state == pbcache::node::host::State::Wanting).count());
+    let needs = pbcache::node::start::host::Needs { cores: 1, connections: 1024 };
+    let findings = pbcache::node::start::host::check(&Default::default(), needs);
+    assert_eq!(wanting, findings.iter().filter(|finding| finding.state == pbcache::node::start::host::State::Wanting).count());
 }
 
 /// What a node logs from its start to its end.

@@ -7,7 +7,7 @@
 //!   revert  -> the record, last entry first: write the old value; then remove the record
 //! ```
 //!
-//! Lives here: the command line and words for people. Not here: the check list (`pbcache::node::host`), the record (`record`).
+//! Lives here: the command line and words for people. Not here: the check list (`pbcache::node::start::host`), the record (`record`).
 
 mod record;
 
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use pbcache::node::host::{self, Finding, Machine, Needs, State};
+use pbcache::node::start::host::{self, Finding, Machine, Needs, State};
 use record::Record;
 
 /// Checks what of this machine is in the way of a fast cache, changes it, and changes it back.

@@ -10,7 +10,8 @@
 use std::process::ExitCode;
 
 use pbcache::node::options::{Options, Refusal};
-use pbcache::node::{Node, StartError, preflight, signals};
+use pbcache::node::start::{preflight, signals};
+use pbcache::node::{Node, StartError};
 
 fn main() -> ExitCode {
     let mut registry = pbcache::types::registry();

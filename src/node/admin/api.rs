@@ -67,7 +67,7 @@ async fn node(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
 
 async fn settings(State(app): State<Arc<App>>) -> Response {
     let facts = &app.facts;
-    let wanting = facts.findings.iter().filter(|finding| finding.state == crate::node::host::State::Wanting).count();
+    let wanting = facts.findings.iter().filter(|finding| finding.state == crate::node::start::host::State::Wanting).count();
     let verbosity = log::max_level() as u32;
     let lines = stats::settings(&facts.options, facts.memory.limit_bytes() as u64, verbosity.saturating_sub(2), wanting);
     json_of(&overview::object(lines))

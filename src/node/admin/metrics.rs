@@ -11,7 +11,7 @@ use super::families::{Families, Kind, Labels, Value};
 use crate::cluster::view::View;
 use crate::latency;
 use crate::metrics::ROWS;
-use crate::node::host;
+use crate::node::start::host;
 use crate::runtime::board::{PeerFigures, Snapshot};
 
 use Kind::{Counter, Gauge};
@@ -240,7 +240,7 @@ fn put_process(families: &mut Families, facts: &Facts) {
     gauge("process_start_time_seconds", "Start, in seconds since 1970", (facts.started.unix_ms as f64 / 1000.0).into());
     gauge("process_resident_memory_bytes", "Memory of the process that is resident", resident_bytes().into());
     gauge("process_open_fds", "Descriptors that are open", open_descriptors().into());
-    gauge("process_max_fds", "Most descriptors", crate::node::preflight::descriptors_max().into());
+    gauge("process_max_fds", "Most descriptors", crate::node::start::preflight::descriptors_max().into());
 }
 
 /// Resident memory of this process, in bytes; 0 where it cannot be read.

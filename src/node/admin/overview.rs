@@ -10,7 +10,7 @@ use super::metrics::resident_bytes;
 use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
-use crate::node::host;
+use crate::node::start::host;
 use crate::node::stats::Lines;
 use crate::node::words::{duration, grouped};
 use crate::placement::OwnersCache;

@@ -9,10 +9,10 @@ use crossbeam_channel::{Receiver, Sender};
 use super::Asker;
 use crate::cluster::view::View;
 use crate::node::control::Cores;
-use crate::node::ending::{Ending, Endings};
 use crate::node::exchange::Caller;
 use crate::node::gossip::Handle;
 use crate::node::refusals::Refusals;
+use crate::node::start::ending::{Ending, Endings};
 use crate::node::status::Status;
 
 /// What of the ring counts now, for whoever answers questions about it.

@@ -24,7 +24,8 @@ use serde_json::Value;
 use self::feed::{Feed, Sample};
 use self::screen::Screen;
 use self::terminal::Terminal;
-use super::{options, signals};
+use crate::node::options;
+use crate::node::start::signals;
 
 const USAGE: &str = "usage: pbcache top [HOST[:PORT]] [--once] [--json]\n\n\
     Shows the figures of a node and of its ring, once a second, from the admin listener of any node (127.0.0.1:11280 where no other\n\

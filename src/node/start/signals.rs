@@ -18,7 +18,7 @@ pub fn block() {
 }
 
 /// Whether the program has called `block`.
-pub(super) fn are_blocked() -> bool {
+pub(crate) fn are_blocked() -> bool {
     BLOCKED.load(Ordering::Acquire)
 }
 

@@ -19,9 +19,10 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::options::Options;
-use super::{StartError, preflight};
+use super::preflight;
 use crate::limits;
+use crate::node::options::Options;
+use crate::node::{NOT_STARTED, StartError};
 
 /// Blocks from this size on have pages of their own, in bytes.
 const LARGE_BLOCK_BYTES: i32 = limits::HEAP_MAPPED_BYTES as i32;
@@ -96,7 +97,7 @@ fn go_on_in_background() -> io::Result<Parent> {
     if child > 0 {
         drop(writer);
         let listens = File::from(reader).read(&mut [0]).is_ok_and(|count| count == 1);
-        std::process::exit(if listens { 0 } else { super::NOT_STARTED.into() });
+        std::process::exit(if listens { 0 } else { NOT_STARTED.into() });
     }
     // SAFETY: no pointers.
     check(unsafe { libc::setsid() })?;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::runtime::IoBackend;
 use crate::runtime::uring::Uring;
 
-use super::options::IoChoice;
+use crate::node::options::IoChoice;
 
 /// Limit on locked memory below which glommio starts no executor, in bytes.
 const MEMLOCK_BYTES_MIN: u64 = 512 << 10;

@@ -6,7 +6,7 @@
 //! Lives here: the list. Not here: reading files (`Machine`), what is done about it (`pbtune`).
 
 use super::{Finding, Machine, Needs, State, Write};
-use crate::node::preflight;
+use crate::node::start::preflight;
 
 /// One row.
 pub(super) struct Knob {

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::signals;
+use crate::node::Node;
 
 /// Why a node asks to be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,14 +21,14 @@ use super::signals;
 pub enum Ending {
     /// It has left its ring, or an operator has removed it.
     Left,
-    /// It was removed for its silence, or founded a ring though it has one: start a new node that joins [`Node::removed_by`](super::Node::removed_by).
+    /// It was removed for its silence, or founded a ring though it has one: start a new node that joins [`Node::removed_by`](Node::removed_by).
     Removed,
     /// A client has asked for it, and `--enable_shutdown` allows that.
     Shutdown,
 }
 
 /// The way from a node to its host.
-pub(super) struct Endings {
+pub(crate) struct Endings {
     sender: Sender<Ending>,
     receiver: Receiver<Ending>,
     is_taken: AtomicBool,
