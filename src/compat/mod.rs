@@ -9,11 +9,17 @@ pub mod node {
     pub mod budget {
         pub use crate::node::start::budget::Budget;
     }
+    pub mod exchange {
+        pub use crate::node::control::exchange::{Answer, BUSY, Caller, NO_NODE, PATIENCE, at_once};
+    }
     pub mod host {
         pub use crate::node::start::host::{Finding, Machine, Needs, State, Write, check, hint};
     }
     pub mod log_lines {
         pub use crate::node::start::log_lines::{LogLines, flush, start};
+    }
+    pub mod names {
+        pub use crate::node::control::resolver::start;
     }
     pub mod preflight {
         pub use crate::node::start::preflight::{
@@ -25,5 +31,11 @@ pub mod node {
     }
     pub mod signals {
         pub use crate::node::start::signals::{block, raise, wait, wait_at_most};
+    }
+    pub mod sockets {
+        pub use crate::node::control::sockets::{figures, list};
+    }
+    pub mod words {
+        pub use crate::node::control::units::{bytes, duration, grouped, short_time};
     }
 }

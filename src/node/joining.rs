@@ -15,7 +15,7 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::exchange::{Answer, Caller, NO_NODE};
+use super::control::exchange::{Answer, Caller, NO_NODE};
 use super::options::{self, Options};
 use super::start::signals;
 use super::{StartError, members};

@@ -12,7 +12,7 @@ use crossbeam_channel::Receiver;
 use serde_json::{Value, json};
 
 use super::control::Cores;
-use super::exchange::{BUSY, Caller};
+use super::control::exchange::{BUSY, Caller};
 use super::members::{Published, SURVEYS_MAX, reply};
 use super::orders::Words;
 use super::settling::{Scope, Standing};

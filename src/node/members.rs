@@ -34,7 +34,6 @@ use self::fronts::Fronts;
 use self::places::{Places, Resolved};
 pub use self::published::{OnStatus, Published};
 use super::control::Cores;
-use super::exchange::{Answer, BUSY, Caller};
 use super::gossip::{self, Handle, Notice};
 use super::orders::{self, Need, Words};
 use super::settling::{Scope, Standing};
@@ -51,6 +50,7 @@ use crate::membership::{
     changes::{self, ChangeKind},
     codec,
 };
+use crate::node::control::exchange::{Answer, BUSY, Caller};
 use crate::node::start::preflight;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::placement::NodeId;

@@ -11,13 +11,11 @@
 pub mod admin;
 pub mod channels;
 pub mod control;
-pub mod exchange;
 pub mod gossip;
 pub mod joining;
 mod listed;
 pub mod members;
 pub mod memcached_compat;
-pub mod names;
 pub mod operator;
 pub mod options;
 pub mod orders;
@@ -27,7 +25,6 @@ mod refusals;
 pub mod ring;
 pub mod secret;
 mod settling;
-pub mod sockets;
 pub mod start;
 pub mod stats;
 pub mod status;
@@ -38,7 +35,6 @@ pub mod top;
 pub mod tracking;
 pub mod waits;
 pub mod watch;
-pub mod words;
 
 use std::io;
 use std::net::SocketAddr;
@@ -51,7 +47,7 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use self::admin::Admin;
 use self::admin::actions::Ways;
 use self::admin::facts::Facts;
-use self::control::{Action, Control, Cores, Memory};
+use self::control::{Action, Control, Cores, Memory, resolver};
 use self::listed::Listed;
 use self::members::{Members, Published};
 use self::options::Options;
@@ -139,7 +135,7 @@ impl Node {
         let (channels_sender, channels_requests) = unbounded();
         let (members_sender, members_requests) = unbounded();
         let (facts_sender, facts_requests) = bounded(limits::FACTS_QUESTIONS_MAX);
-        let (questions, meet) = plan.as_ref().map(|plan| names::start(plan.setup.clone())).transpose()?.unzip();
+        let (questions, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
         let starter = Starter {
             options: &options,
             // Sessions hold it as long as they live, which nobody knows; there is one in a process.

@@ -14,12 +14,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::control::units::{duration, grouped};
 use super::members::{Members, Source};
 use super::preview::{self, Owners, Preview};
 use super::settling::{Scope, Standing};
 use super::status::{self, Explained, Status};
 use super::survey::Survey;
-use super::words::{duration, grouped};
 use crate::membership::changes::{self, ChangeKind};
 use crate::membership::driver::{self, Order};
 use crate::membership::table::{PACE_MAX, Record, State, Table};

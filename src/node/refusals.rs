@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::control::Cores;
-use super::exchange::{Caller, at_once};
+use super::control::exchange::{Caller, at_once};
 use crate::cluster::Turn;
 use crate::cluster::links::State;
 use crate::cluster::view::{Node, PeerId, View};

@@ -13,15 +13,13 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 
-use super::StartError;
+use super::control::exchange::{self, Caller};
 use super::control::{Cores, patiently};
-use super::exchange::{self, Caller};
 use super::joining::{self, Begun};
 use super::members::{self, Published};
 use super::options::{self, Options};
-use super::secret;
-use super::settling;
 use super::stats::Lines;
+use super::{StartError, secret, settling};
 use crate::arena::Arena;
 use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;

@@ -8,10 +8,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::StartError;
-use super::exchange::{self, Caller, at_once};
+use super::control::exchange::{self, Caller, at_once};
 use super::options::Options;
-use super::{members, operator, ring};
+use super::{StartError, members, operator, ring};
 use crate::peer::frame::MemberVerb;
 
 /// Shorter than this, a secret is refused: who once listens to a handshake tries all of them, a billion a second.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::control::Cores;
-use super::exchange::{Answer, Caller, at_once};
+use super::control::exchange::{Answer, Caller, at_once};
 use super::ring;
 use crate::cluster::TransferFigures;
 use crate::cluster::view::View;

@@ -16,11 +16,10 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::admin::facts::Facts;
 use super::admin::{items, overview};
-use super::channels;
 use super::control::Cores;
-use super::exchange::BUSY;
+use super::control::exchange::BUSY;
 use super::redis::keyspace::Keyspace;
-use super::{StartError, start_thread};
+use super::{StartError, channels, start_thread};
 use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::protocol::Head;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use pbcache::arena::Arena;
 use pbcache::membership::codec;
 use pbcache::membership::table::{Record, RingRecord, State, Table, Written};
-use pbcache::node::exchange::{Answer, Caller};
+use pbcache::node::control::exchange::{Answer, Caller};
 use pbcache::peer::frame::MemberVerb;
 use pbcache::peer::handshake::Identity;
 

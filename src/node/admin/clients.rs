@@ -15,7 +15,8 @@ use super::facts::Facts;
 use super::{App, problem};
 use crate::cluster::view::View;
 use crate::key;
-use crate::node::{sockets, stats};
+use crate::node::control::sockets;
+use crate::node::stats;
 use crate::observe::slow::SlowRequest;
 use crate::placement::OwnersCache;
 

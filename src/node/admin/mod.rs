@@ -63,7 +63,7 @@ use self::others::Others;
 use self::places::{Place, Places};
 use crate::limits;
 use crate::node::StartError;
-use crate::node::exchange::Caller;
+use crate::node::control::exchange::Caller;
 use crate::node::options::Options;
 
 /// Bytes of stack of the thread; little of it is touched.

@@ -21,7 +21,7 @@ use super::{App, overview};
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::view::{PeerId, View};
 use crate::limits;
-use crate::node::exchange::{Answer, Caller, at_once};
+use crate::node::control::exchange::{Answer, Caller, at_once};
 use crate::node::ring;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::board::{PeerFigures, RingFigures, Snapshot};

@@ -10,9 +10,9 @@ use super::metrics::resident_bytes;
 use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
+use crate::node::control::units::{duration, grouped};
 use crate::node::start::host;
 use crate::node::stats::Lines;
-use crate::node::words::{duration, grouped};
 use crate::placement::OwnersCache;
 use crate::runtime::board::{PeerFigures, Snapshot};
 

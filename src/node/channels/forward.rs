@@ -19,7 +19,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::cluster::view::View;
-use crate::node::exchange::{Answer, Caller, Connection};
+use crate::node::control::exchange::{Answer, Caller, Connection};
 use crate::node::members::Published;
 use crate::node::start_thread;
 use crate::peer::frame::MemberVerb;

@@ -13,7 +13,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use crate::node::exchange::at_once;
+use crate::node::control::exchange::at_once;
 
 /// A name and its addresses; none where it does not resolve.
 pub(super) type Resolved = (String, Vec<SocketAddr>);

@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, Sender};
 use super::Asker;
 use crate::cluster::view::View;
 use crate::node::control::Cores;
-use crate::node::exchange::Caller;
+use crate::node::control::exchange::Caller;
 use crate::node::gossip::Handle;
 use crate::node::refusals::Refusals;
 use crate::node::start::ending::{Ending, Endings};

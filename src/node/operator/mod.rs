@@ -21,14 +21,14 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::exchange::{self, Answer, Caller};
 use super::members::LogLine;
 use super::orders::Outcome;
 use super::settling::{self, Standing};
 use super::status::{Explained, NodeNow, Status};
-use super::words::grouped;
 use super::{options, secret};
 use crate::arena::Arena;
+use crate::node::control::exchange::{self, Answer, Caller};
+use crate::node::control::units::grouped;
 use crate::peer::frame::MemberVerb;
 use crate::peer::handshake::{Identity, key_of};
 

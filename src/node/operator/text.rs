@@ -4,12 +4,12 @@
 
 use std::fmt::Write;
 
+use crate::node::control::units::{bytes, duration, grouped};
 use crate::node::members::LogLine;
 use crate::node::orders::Outcome;
 use crate::node::preview::Preview;
 use crate::node::status::{ChangeNow, Explained, NodeNow, Status};
 use crate::node::survey::Transfer;
-use crate::node::words::{bytes, duration, grouped};
 use crate::runtime::clock::unix_ms;
 
 /// The ring on a screen, and the reasons why it is not settled.

@@ -12,9 +12,9 @@
 use std::cell::OnceCell;
 
 use super::super::control::Control;
-use super::super::sockets;
 use super::{Done, NO_INTEGER, SYNTAX};
 use crate::call::{Answer, parse_integer};
+use crate::node::control::sockets;
 use crate::protocol::resp::Told;
 use crate::routing::ShardId;
 use crate::runtime::client::{Said, shown};

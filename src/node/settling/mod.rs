@@ -20,12 +20,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::control::Cores;
-use super::exchange::{Answer, Caller, at_once};
 use super::members::Published;
 use super::ring;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::cluster::{Cluster, Turn};
 use crate::membership::driver::Report;
+use crate::node::control::exchange::{Answer, Caller, at_once};
 use crate::peer::frame::MemberVerb;
 use crate::runtime::core::Core;
 

@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
 use crate::limits::REPORT_BYTES_MAX;
-use crate::node::exchange::{Answer, Caller};
+use crate::node::control::exchange::{Answer, Caller};
 use crate::node::survey::NodeFigures;
 use crate::peer::frame::MemberVerb;
 

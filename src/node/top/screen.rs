@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::feed::Sample;
 use crate::latency;
-use crate::node::words::{bytes, duration, grouped, short_time};
+use crate::node::control::units::{bytes, duration, grouped, short_time};
 
 /// Rates that are kept for the line of bars: one a second.
 const BARS_MAX: usize = 300;

@@ -10,6 +10,11 @@
 //! Lives here: the questions to the cores and the answers to clients. Not here: the words of `stats` (`stats`), data commands.
 //! Unsafe lives here: one foreign call that reads the process's CPU time.
 
+pub mod exchange;
+pub mod resolver;
+pub mod sockets;
+pub mod units;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +26,6 @@ use super::memcached_compat::{self, Crawl};
 use super::options::Options;
 use super::redis::{self, Door};
 use super::ring;
-use super::sockets;
 use super::stats::{self, CoreFigures, Lines, ProcessFigures};
 use super::status::Status;
 use super::waits::Waits;

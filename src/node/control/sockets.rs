@@ -10,8 +10,8 @@ use std::os::fd::BorrowedFd;
 
 use socket2::{SockAddr, SockRef};
 
-use super::stats::SocketFigures;
 use crate::limits;
+use crate::node::stats::SocketFigures;
 
 /// The listeners and connections of this process, at most `limits::CONNECTIONS_LISTED_MAX`, in the order of their descriptors.
 pub fn list() -> Vec<SocketFigures> {

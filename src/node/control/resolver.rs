@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
-use super::StartError;
-use super::control::Cores;
+use super::Cores;
+use crate::node::StartError;
 use crate::runtime::bridge::Resolve;
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::peer_socket::PeerSetup;

@@ -66,7 +66,7 @@ pub enum Answer {
 }
 
 /// A connection to another node's control plane, between two questions.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     socket: TcpStream,
     stream: Stream,
 }
@@ -90,7 +90,7 @@ impl Caller {
     }
 
     /// As `ask`, over the connection in `kept` if it is still open. A connection that has answered is left there.
-    pub(super) fn ask_over(
+    pub(crate) fn ask_over(
         &self,
         kept: &mut Option<Connection>,
         address: &str,
