@@ -12,28 +12,55 @@ pub mod node {
     pub mod exchange {
         pub use crate::node::control::exchange::{Answer, BUSY, Caller, NO_NODE, PATIENCE, at_once};
     }
+    pub mod gossip {
+        pub use crate::node::ring::gossip::{Begin, Handle, Notice, Seen};
+    }
     pub mod host {
         pub use crate::node::start::host::{Finding, Machine, Needs, State, Write, check, hint};
+    }
+    pub mod joining {
+        pub use crate::node::ring::joining::{Begun, begin, own_address};
     }
     pub mod log_lines {
         pub use crate::node::start::log_lines::{LogLines, flush, start};
     }
+    pub mod members {
+        pub use crate::node::ring::members::{Begin, FILE_NAME, LogLine, Members, OnStatus, Published, read_file, save};
+    }
     pub mod names {
         pub use crate::node::control::resolver::start;
+    }
+    pub mod orders {
+        pub use crate::node::ring::orders::Outcome;
     }
     pub mod preflight {
         pub use crate::node::start::preflight::{
             assign_cpus, choose_io, cpus_count, descriptors_max, raise_limits, start_failure,
         };
     }
+    pub mod preview {
+        pub use crate::node::ring::preview::{NodeMoves, Owners, Preview, of};
+    }
     pub mod process {
         pub use crate::node::start::process::{Parent, clean_up, clean_up_unstarted, prepare, start_again, write_port_file};
+    }
+    pub mod secret {
+        pub use crate::node::ring::secret::{read, read_file};
     }
     pub mod signals {
         pub use crate::node::start::signals::{block, raise, wait, wait_at_most};
     }
     pub mod sockets {
         pub use crate::node::control::sockets::{figures, list};
+    }
+    pub mod status {
+        pub use crate::node::ring::status::{ChangeNow, NodeNow, Status};
+    }
+    pub mod survey {
+        pub use crate::node::ring::survey::{Blocker, Last, NodeFigures, Owed, PATIENCE, Survey, Transfer, own};
+    }
+    pub mod waits {
+        pub use crate::node::ring::settle_waiters::Waits;
     }
     pub mod words {
         pub use crate::node::control::units::{bytes, duration, grouped, short_time};

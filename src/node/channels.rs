@@ -21,12 +21,12 @@ use crossbeam_channel::Receiver;
 
 use self::forward::Forwarder;
 use super::control::Cores;
-use super::members::Published;
 use super::tracking::Trackers;
 use super::{StartError, start_thread};
 use crate::call::{Answer, Event, Protocol};
 use crate::command::ChannelKind;
 use crate::node::control::exchange::Caller;
+use crate::node::ring::members::Published;
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::runtime::core::{Core, ToCore};

@@ -20,7 +20,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::cluster::view::View;
 use crate::node::control::exchange::{Answer, Caller, Connection};
-use crate::node::members::Published;
+use crate::node::ring::members::Published;
 use crate::node::start_thread;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::mesh::Shared;

@@ -21,14 +21,11 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, after, bounded, never, select};
 
-use super::members::Published;
 use super::memcached_compat::{self, Crawl};
 use super::options::Options;
 use super::redis::{self, Door};
 use super::ring;
 use super::stats::{self, CoreFigures, Lines, ProcessFigures};
-use super::status::Status;
-use super::waits::Waits;
 use super::watch::{self, Refused, Watching};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
@@ -36,6 +33,9 @@ use crate::command::{Error, Reply};
 use crate::engine::{Cursor, Statistics};
 use crate::key::unescaped;
 use crate::metrics::Counters;
+use crate::node::ring::members::Published;
+use crate::node::ring::settle_waiters::Waits;
+use crate::node::ring::status::Status;
 use crate::observe::prefixes::Prefixes;
 use crate::protocol::{self, Framing, Head};
 use crate::routing::ShardId;

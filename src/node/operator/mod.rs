@@ -21,14 +21,15 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::members::LogLine;
-use super::orders::Outcome;
-use super::settling::{self, Standing};
-use super::status::{Explained, NodeNow, Status};
-use super::{options, secret};
 use crate::arena::Arena;
 use crate::node::control::exchange::{self, Answer, Caller};
 use crate::node::control::units::grouped;
+use crate::node::options;
+use crate::node::ring::members::LogLine;
+use crate::node::ring::orders::Outcome;
+use crate::node::ring::secret;
+use crate::node::ring::settling::{self, Standing};
+use crate::node::ring::status::{Explained, NodeNow, Status};
 use crate::peer::frame::MemberVerb;
 use crate::peer::handshake::{Identity, key_of};
 

@@ -5,11 +5,11 @@
 use std::fmt::Write;
 
 use crate::node::control::units::{bytes, duration, grouped};
-use crate::node::members::LogLine;
-use crate::node::orders::Outcome;
-use crate::node::preview::Preview;
-use crate::node::status::{ChangeNow, Explained, NodeNow, Status};
-use crate::node::survey::Transfer;
+use crate::node::ring::members::LogLine;
+use crate::node::ring::orders::Outcome;
+use crate::node::ring::preview::Preview;
+use crate::node::ring::status::{ChangeNow, Explained, NodeNow, Status};
+use crate::node::ring::survey::Transfer;
 use crate::runtime::clock::unix_ms;
 
 /// The ring on a screen, and the reasons why it is not settled.
@@ -171,7 +171,7 @@ fn amount(moves: &Preview) -> String {
 }
 
 fn plan(moves: &Preview) -> String {
-    let row = |node: &crate::node::preview::NodeMoves| {
+    let row = |node: &crate::node::ring::preview::NodeMoves| {
         vec![
             node.id.clone(),
             format!("{:.1} %", node.share),
@@ -245,7 +245,7 @@ mod tests {
         };
         (join.transfer, join.items_per_second, join.seconds_left) =
             (Some(transfer), transfer.items_per_second(), transfer.seconds_left());
-        join.blocked_by = vec![crate::node::survey::Blocker { node: "cc".into(), why: "lacks something".into() }];
+        join.blocked_by = vec![crate::node::ring::survey::Blocker { node: "cc".into(), why: "lacks something".into() }];
         let told = status(&Status {
             cluster: "pbcache".into(),
             redundancy: 2,

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::super::control::Cores;
-use super::super::members::Published;
 use super::super::ring;
 use super::census::Census;
 use super::{NO_INTEGER, Refusal, SYNTAX};
@@ -29,6 +28,7 @@ use crate::command::{Call, Command, Delete, Reply, Value, Verb};
 use crate::engine::Cursor;
 use crate::key::{Key, bucket_of, database_of};
 use crate::node::control::exchange::{self, Caller};
+use crate::node::ring::members::Published;
 use crate::peer::frame::MemberVerb;
 use crate::protocol::Head;
 use crate::runtime::context::{ChannelRequest, OwnedQuestion};

@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use pbcache::node::options::Options;
-use pbcache::node::{Ending, Node, secret};
+use pbcache::node::ring::secret;
+use pbcache::node::{Ending, Node};
 
 use super::{WAIT, until};
 use crate::changing::settled;

@@ -7,19 +7,31 @@
 //! Lives here: from options to a view, `stats ring | peers | handoff | where`. Not here: what the view leads to (`cluster`), names of nodes
 //! (`names`), the secret (`secret`).
 
+pub mod gossip;
+pub mod joining;
+pub(super) mod listed;
+pub mod members;
+pub mod orders;
+pub mod preview;
+pub(super) mod refusals;
+pub mod secret;
+pub mod settle_waiters;
+pub(super) mod settling;
+pub mod status;
+pub mod survey;
+
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 
+use self::joining::Begun;
+use self::members::Published;
 use super::control::exchange::{self, Caller};
 use super::control::{Cores, patiently};
-use super::joining::{self, Begun};
-use super::members::{self, Published};
 use super::options::{self, Options};
 use super::stats::Lines;
-use super::{StartError, secret, settling};
 use crate::arena::Arena;
 use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;
@@ -29,6 +41,7 @@ use crate::cluster::{Cluster, ClusterOptions, Turn};
 use crate::engine::Replication;
 use crate::key;
 use crate::limits;
+use crate::node::StartError;
 use crate::peer::frame;
 use crate::peer::handshake::{Identity, key_of};
 use crate::placement::{NodeId, OwnersCache};

@@ -19,13 +19,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::control::Cores;
 use super::members::Published;
-use super::ring;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::cluster::{Cluster, Turn};
 use crate::membership::driver::Report;
+use crate::node::control::Cores;
 use crate::node::control::exchange::{Answer, Caller, at_once};
+use crate::node::ring;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::core::Core;
 
@@ -36,7 +36,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(30);
 
 /// Whether a node is ready and its ring settled: the answer to the order `is`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Standing {
+pub(crate) struct Standing {
     /// The node has its share and no member refuses it. Members that are merely down do not count.
     pub ready: bool,
     /// There is nothing to wait for.
@@ -50,7 +50,7 @@ pub(super) struct Standing {
 
 /// Which nodes are asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     /// This node alone.
     Node,
     /// Every member.
@@ -75,7 +75,7 @@ impl Standing {
 }
 
 /// The reasons why the ring is not settled; none if it is.
-pub(super) fn waits_for(cores: &Cores, published: &Published, scope: Scope) -> Vec<String> {
+pub(crate) fn waits_for(cores: &Cores, published: &Published, scope: Scope) -> Vec<String> {
     let mut reasons = of_cores(cores);
     for _ in 1..LOOKS {
         if reasons.is_empty() {
@@ -94,7 +94,7 @@ pub(super) fn waits_for(cores: &Cores, published: &Published, scope: Scope) -> V
 }
 
 /// The reasons that another member gives, or why it gives none. `view` is the one that it should have.
-pub(super) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str) -> Vec<String> {
+pub(crate) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str) -> Vec<String> {
     let reason = match caller.ask(address, MemberVerb::Order, b"is --here") {
         Ok(Answer::Text(text)) => match serde_json::from_str::<Standing>(&text) {
             Ok(standing) if standing.view.is_none() => older::of_member(caller, address, standing.ready && standing.settled),
@@ -112,7 +112,7 @@ pub(super) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str
 }
 
 /// The reasons that this node's cores know at this moment.
-pub(super) fn of_cores(cores: &Cores) -> Vec<String> {
+pub(crate) fn of_cores(cores: &Cores) -> Vec<String> {
     let is_ending = is_ending(cores);
     let told = cores.ask(move |core| of_core(core, is_ending));
     let silent = (told.len() < cores.inboxes.len()).then(|| "a core does not answer".to_string());

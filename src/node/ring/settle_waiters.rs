@@ -10,12 +10,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::control::{Cores, reply_to};
 use super::members::Published;
-use super::ring;
 use super::settling::{self, Scope};
 use crate::cluster::view::View;
 use crate::command::Reply;
+use crate::node::control::{Cores, reply_to};
+use crate::node::ring;
 use crate::protocol::Head;
 use crate::routing::ShardId;
 use crate::routing::Ticket;

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::membership::gossip::Reach;
 use crate::membership::table::{Record, State, Table, Written};
-use crate::node::gossip::Handle;
+use crate::node::ring::gossip::Handle;
 use crate::placement::NodeId;
 use crate::runtime::clock::unix_ms;
 use crate::time::Monotonic;

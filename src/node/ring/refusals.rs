@@ -12,11 +12,11 @@
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::control::Cores;
-use super::control::exchange::{Caller, at_once};
 use crate::cluster::Turn;
 use crate::cluster::links::State;
 use crate::cluster::view::{Node, PeerId, View};
+use crate::node::control::Cores;
+use crate::node::control::exchange::{Caller, at_once};
 use crate::peer::frame::MemberVerb;
 use crate::peer::handshake::PROTOCOL;
 use crate::runtime::core::Core;
@@ -33,7 +33,7 @@ const LINK_LOOKS: u32 = 32;
 const LINK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of the last round of handshakes.
-pub(super) struct Refusals {
+pub(crate) struct Refusals {
     cores: Cores,
     pub caller: Caller,
     round: Mutex<Round>,

@@ -8,9 +8,10 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::control::exchange::{self, Caller, at_once};
-use super::options::Options;
-use super::{StartError, members, operator, ring};
+use super::members;
+use crate::node::control::exchange::{self, Caller, at_once};
+use crate::node::options::Options;
+use crate::node::{StartError, operator, ring};
 use crate::peer::frame::MemberVerb;
 
 /// Shorter than this, a secret is refused: who once listens to a handshake tries all of them, a billion a second.
@@ -38,7 +39,7 @@ pub fn read_file(path: Option<&Path>) -> Result<Option<Vec<u8>>, StartError> {
 }
 
 /// As `read`, but with all bytes of the file where a running member of the ring has read it so.
-pub(super) fn of_ring(options: &Options) -> Result<Option<Vec<u8>>, StartError> {
+pub(crate) fn of_ring(options: &Options) -> Result<Option<Vec<u8>>, StartError> {
     let Some(path) = &options.cluster_secret_file else { return Ok(None) };
     let (literal, place) = (read_literally(path)?, path.display());
     if path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o004 != 0) {
@@ -82,7 +83,7 @@ fn as_meant(literal: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The bytes of a file but for white space at its end: the secret of release 0.1.0.
-pub(super) fn read_literally(path: &Path) -> Result<Vec<u8>, StartError> {
+pub(crate) fn read_literally(path: &Path) -> Result<Vec<u8>, StartError> {
     let mut secret = std::fs::read(path)
         .map_err(|error| StartError(format!("--cluster_secret_file {} cannot be read: {error}.", path.display())))?;
     while secret.last().is_some_and(u8::is_ascii_whitespace) {

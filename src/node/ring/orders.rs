@@ -14,7 +14,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::control::units::{duration, grouped};
 use super::members::{Members, Source};
 use super::preview::{self, Owners, Preview};
 use super::settling::{Scope, Standing};
@@ -23,6 +22,7 @@ use super::survey::Survey;
 use crate::membership::changes::{self, ChangeKind};
 use crate::membership::driver::{self, Order};
 use crate::membership::table::{PACE_MAX, Record, State, Table};
+use crate::node::control::units::{duration, grouped};
 use crate::placement::{NodeId, REDUNDANCY_MAX, WEIGHT_MAX};
 use crate::runtime::clock::unix_ms;
 
@@ -31,7 +31,7 @@ const FULL_PERCENT_MAX: f64 = 85.0;
 
 /// An order, read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Words {
+pub(crate) struct Words {
     words: Vec<String>,
     is_forced: bool,
     is_plan: bool,
@@ -40,7 +40,7 @@ pub(super) struct Words {
 
 /// What must be known before an order can be obeyed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Need {
+pub(crate) enum Need {
     /// Nothing.
     Nothing,
     /// Whether these nodes are settled.
@@ -84,7 +84,7 @@ enum Write {
 
 impl Words {
     /// Reads the words of an order. Names of nodes have no spaces.
-    pub(super) fn parse(text: &str) -> Self {
+    pub(crate) fn parse(text: &str) -> Self {
         let mut read = Self::default();
         for word in text.split_whitespace() {
             match word {
@@ -98,12 +98,12 @@ impl Words {
     }
 
     /// The nodes that a question is about.
-    pub(super) fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         if self.is_here { Scope::Node } else { Scope::Ring }
     }
 
     /// The words without the options.
-    pub(super) fn words(&self) -> Vec<&str> {
+    pub(crate) fn words(&self) -> Vec<&str> {
         self.words.iter().map(String::as_str).collect()
     }
 
@@ -111,7 +111,7 @@ impl Words {
     ///
     /// # Errors
     /// It is about a node that is not in the ring, or that this one is not.
-    pub(super) fn need(&self, members: &Members) -> Result<Need, String> {
+    pub(crate) fn need(&self, members: &Members) -> Result<Need, String> {
         let table = &members.begin.table;
         let words = self.words();
         let subject = match words[..] {
@@ -146,7 +146,7 @@ impl Words {
 ///
 /// # Errors
 /// Why it does not: a sentence. Nothing changed.
-pub(super) fn obey(members: &mut Members, order: &Words, survey: &Survey, standing: Standing) -> Result<String, String> {
+pub(crate) fn obey(members: &mut Members, order: &Words, survey: &Survey, standing: Standing) -> Result<String, String> {
     let told = match order.words()[..] {
         ["status"] => {
             let status = status::of(members, survey);

@@ -33,12 +33,11 @@ pub use self::folder::{FILE_NAME, read_file, save};
 use self::fronts::Fronts;
 use self::places::{Places, Resolved};
 pub use self::published::{OnStatus, Published};
-use super::control::Cores;
 use super::gossip::{self, Handle, Notice};
 use super::orders::{self, Need, Words};
 use super::settling::{Scope, Standing};
+use super::status;
 use super::survey::{self, Blocker, Last, NodeFigures, Survey};
-use super::{Ending, status};
 use crate::arena::Arena;
 use crate::cluster::view::{Entry, Plan, View};
 use crate::cluster::{Cluster, ClusterOptions};
@@ -50,6 +49,8 @@ use crate::membership::{
     changes::{self, ChangeKind},
     codec,
 };
+use crate::node::Ending;
+use crate::node::control::Cores;
 use crate::node::control::exchange::{Answer, BUSY, Caller};
 use crate::node::start::preflight;
 use crate::peer::frame::{MemberVerb, ToldCode};
@@ -82,11 +83,11 @@ const ORDER_WAIT: Duration = Duration::from_secs(30);
 /// Nodes that one that begins anew is given to join.
 const SEEDS_MAX: usize = 8;
 /// Questions that may wait for figures of other nodes at once.
-pub(super) const SURVEYS_MAX: usize = 16;
+pub(crate) const SURVEYS_MAX: usize = 16;
 
 /// Where something new in the table comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(crate) enum Source {
     /// This node has written it, and tells all others.
     Here,
     /// It was heard: who has written it tells the others. If each did that with all that it hears, it would be told by the square of the nodes.
@@ -153,8 +154,8 @@ pub struct LogLine {
 
 /// The actor.
 pub struct Members {
-    pub(super) begin: Begin,
-    pub(super) cores: Cores,
+    pub(crate) begin: Begin,
+    pub(crate) cores: Cores,
     published: Arc<Published>,
     view: Option<Arc<View>>,
     /// Nodes that are being asked, and whether they are to be asked again behind that.
@@ -177,7 +178,7 @@ pub struct Members {
     head_absence: Absence,
     /// When this node had left, if it has; `NEVER` once it has said so.
     left_at: Option<Monotonic>,
-    pub(super) log: Vec<LogLine>,
+    pub(crate) log: Vec<LogLine>,
     /// Questions of clients.
     questions: Receiver<Asker>,
     surveyed: (Sender<Surveyed>, Receiver<Surveyed>),
@@ -285,7 +286,7 @@ impl Members {
     }
 
     /// What gossip knows of a node.
-    pub(super) fn heard(&self, id: &NodeId) -> Reach {
+    pub(crate) fn heard(&self, id: &NodeId) -> Reach {
         self.gossip.as_ref().map_or(Reach::Unknown, |gossip| gossip.reach(id))
     }
 
@@ -464,7 +465,7 @@ impl Members {
     }
 
     /// What this node tells of itself.
-    pub(super) fn own_figures(&self) -> NodeFigures {
+    pub(crate) fn own_figures(&self) -> NodeFigures {
         let limits = (self.begin.arena.0.limit_bytes(), self.pace());
         let reports = self.reports().unwrap_or_default();
         let blocker = |(node, block): (NodeId, Block)| Blocker { node: node.to_string(), why: block.sentence().into() };
@@ -473,7 +474,7 @@ impl Members {
     }
 
     /// Stands for the view that counts; 0 for a node that is alone.
-    pub(super) fn view_id(&self) -> u64 {
+    pub(crate) fn view_id(&self) -> u64 {
         self.view.as_ref().map_or(0, |view| view.id().0)
     }
 
@@ -505,7 +506,7 @@ impl Members {
     }
 
     /// Takes a record over, if it beats what is here.
-    pub(super) fn write(&mut self, record: Record, source: Source) -> Result<(), String> {
+    pub(crate) fn write(&mut self, record: Record, source: Source) -> Result<(), String> {
         let before = self.begin.table.clone();
         if self.begin.table.merge_record(record, unix_ms()).map_err(|refusal| refusal.to_string())? {
             self.changed(&before, source);
@@ -514,7 +515,7 @@ impl Members {
     }
 
     /// The table is another one: what follows from that.
-    pub(super) fn changed(&mut self, before: &Table, source: Source) {
+    pub(crate) fn changed(&mut self, before: &Table, source: Source) {
         for record in self.begin.table.records() {
             let old = before.get(record.id.as_str());
             let was = old.map_or("unknown", Record::state_name);
@@ -830,7 +831,7 @@ impl Members {
     }
 
     /// What the cores have heard under the view of the table, if all of them have that view.
-    pub(super) fn reports(&self) -> Option<Reports> {
+    pub(crate) fn reports(&self) -> Option<Reports> {
         let view = self.view.as_ref()?;
         let of_cores = self.cores.ask(|core| core.context.shard.cluster.as_ref().map(|cluster| cluster.reports()));
         let all = of_cores.len() == self.cores.inboxes.len();
@@ -840,7 +841,7 @@ impl Members {
 }
 
 /// Answers a question of another node or an operator.
-pub(super) fn reply(cores: &Cores, request: &MembersRequest, code: ToldCode, bytes: Vec<u8>) {
+pub(crate) fn reply(cores: &Cores, request: &MembersRequest, code: ToldCode, bytes: Vec<u8>) {
     let (connection, generation, id) = (request.connection, request.generation, request.id);
     let tell = move |core: &mut Core| core.answer_members(connection, generation, id, code, &bytes);
     cores.send(usize::from(request.core.0), ToCore::Run(Box::new(tell)));

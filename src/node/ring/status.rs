@@ -9,12 +9,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::members::Members;
-use super::stats::Lines;
 use super::survey::{Blocker, Survey, Transfer};
 use crate::membership::changes::{self, Change, Layouts};
 use crate::membership::driver::Reports;
 use crate::membership::gossip::Reach;
 use crate::membership::table::{Record, State, Table};
+use crate::node::stats::Lines;
 use crate::placement::{Member, NodeId};
 use crate::runtime::clock::unix_ms;
 
@@ -49,7 +49,7 @@ pub struct Status {
 
 /// A status with its reasons: the answer to the order `status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Explained {
+pub(crate) struct Explained {
     #[serde(flatten)]
     pub status: Status,
     /// Why the ring is not settled, a sentence each.
@@ -114,7 +114,7 @@ pub struct NodeNow {
 }
 
 /// The status as this node has it.
-pub(super) fn of(members: &Members, survey: &Survey) -> Status {
+pub(crate) fn of(members: &Members, survey: &Survey) -> Status {
     let (table, me) = (&members.begin.table, &members.begin.me);
     let reports = members.reports();
     let Layouts { serving, target } = changes::layouts(table);
@@ -161,7 +161,7 @@ pub(super) fn of(members: &Members, survey: &Survey) -> Status {
 }
 
 /// A node as far as a survey tells of it.
-pub(super) fn figures_of(id: &str, survey: &Survey) -> NodeNow {
+pub(crate) fn figures_of(id: &str, survey: &Survey) -> NodeNow {
     let figures = survey.of(id);
     let owed = survey.nodes.iter().flat_map(|node| &node.owes).filter(|owed| owed.to == id);
     let full = |used: u64, limit: u64| (1000.0 * used as f64 / limit.max(1) as f64).round() / 10.0;
@@ -177,7 +177,7 @@ pub(super) fn figures_of(id: &str, survey: &Survey) -> NodeNow {
 }
 
 /// Whether a change is that of the whole ring.
-pub(super) fn is_of_ring(change: &Change) -> bool {
+pub(crate) fn is_of_ring(change: &Change) -> bool {
     change.kind == changes::ChangeKind::Redundancy
 }
 
@@ -227,14 +227,14 @@ fn reach(record: &Record, members: &Members, reports: Option<&Reports>) -> &'sta
 }
 
 /// The share of a node, in percent.
-pub(super) fn share(members: &[Member], id: &NodeId) -> f64 {
+pub(crate) fn share(members: &[Member], id: &NodeId) -> f64 {
     let total: u64 = members.iter().map(|member| u64::from(member.weight)).sum();
     let own = members.iter().find(|member| member.id == *id).map_or(0, |member| member.weight);
     (10_000.0 * f64::from(own) / total.max(1) as f64).round() / 100.0
 }
 
 /// Whether copies lie in as many zones as they can: how many there are among those that own something.
-pub(super) fn zones_count(table: &Table) -> usize {
+pub(crate) fn zones_count(table: &Table) -> usize {
     let mut zones: Vec<&str> = table.serving().map(|record| record.zone.as_str()).collect();
     zones.sort_unstable();
     zones.dedup();

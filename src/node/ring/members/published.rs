@@ -10,10 +10,10 @@ use super::Asker;
 use crate::cluster::view::View;
 use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
-use crate::node::gossip::Handle;
-use crate::node::refusals::Refusals;
+use crate::node::ring::gossip::Handle;
+use crate::node::ring::refusals::Refusals;
+use crate::node::ring::status::Status;
 use crate::node::start::ending::{Ending, Endings};
-use crate::node::status::Status;
 
 /// What of the ring counts now, for whoever answers questions about it.
 #[derive(Default)]

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use crossbeam_channel::Receiver;
 use serde_json::{Value, json};
 
-use super::control::Cores;
-use super::control::exchange::{BUSY, Caller};
 use super::members::{Published, SURVEYS_MAX, reply};
 use super::orders::Words;
 use super::settling::{Scope, Standing};
 use super::status::{self, NodeNow, Status};
 use super::survey::{self, Last, NodeFigures, Survey};
 use crate::cluster::view::{Node, View};
+use crate::node::control::Cores;
+use crate::node::control::exchange::{BUSY, Caller};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::runtime::context::MembersRequest;
 
@@ -26,7 +26,7 @@ const UNCHANGEABLE: &str =
     "its ring is an explicit list of nodes (--ringnode): add --join on all nodes to change the ring while it runs";
 
 /// Answers orders at a node of an explicit list.
-pub(super) struct Listed {
+pub(crate) struct Listed {
     pub view: Arc<View>,
     pub cores: Cores,
     pub published: Arc<Published>,

@@ -12,7 +12,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 
 use crate::limits::REPORT_BYTES_MAX;
 use crate::node::control::exchange::{Answer, Caller};
-use crate::node::survey::NodeFigures;
+use crate::node::ring::survey::NodeFigures;
 use crate::peer::frame::MemberVerb;
 
 /// How a node of an explicit list begins its refusal of any order.
