@@ -27,6 +27,9 @@ pub mod node {
     pub mod members {
         pub use crate::node::ring::members::{Begin, FILE_NAME, LogLine, Members, OnStatus, Published, read_file, save};
     }
+    pub mod memcached_compat {
+        pub use crate::node::memcached::tuning::{CLASS_MAX, Crawl, crawl, number, tune, words};
+    }
     pub mod names {
         pub use crate::node::control::resolver::start;
     }
@@ -53,6 +56,12 @@ pub mod node {
     pub mod sockets {
         pub use crate::node::control::sockets::{figures, list};
     }
+    pub mod stats {
+        pub use crate::node::memcached::stats::{
+            ConnFigures, CoreFigures, Lines, ProcessFigures, SocketFigures, cachedump_line, connections, conns, general, items,
+            metadump_line, mgdump_line, prefixes, settings, shards, since, slabs, totals, uri_encode,
+        };
+    }
     pub mod status {
         pub use crate::node::ring::status::{ChangeNow, NodeNow, Status};
     }
@@ -61,6 +70,9 @@ pub mod node {
     }
     pub mod waits {
         pub use crate::node::ring::settle_waiters::Waits;
+    }
+    pub mod watch {
+        pub use crate::node::memcached::watch::{Refused, WatchFigures, Watching, kinds};
     }
     pub mod words {
         pub use crate::node::control::units::{bytes, duration, grouped, short_time};

@@ -11,18 +11,16 @@
 pub mod admin;
 pub mod channels;
 pub mod control;
-pub mod memcached_compat;
+pub mod memcached;
 pub mod operator;
 pub mod options;
 pub mod redis;
 pub mod ring;
 pub mod start;
-pub mod stats;
 pub mod telling;
 pub mod together;
 pub mod top;
 pub mod tracking;
-pub mod watch;
 
 use std::io;
 use std::net::SocketAddr;

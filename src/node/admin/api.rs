@@ -20,8 +20,9 @@ use serde_json::json;
 use super::{App, clients, events, history, items, others, overview, problem, typed};
 use crate::key;
 use crate::limits;
+use crate::node::memcached::stats;
 use crate::node::options::Options;
-use crate::node::{ring, stats};
+use crate::node::ring;
 use crate::protocol::Protocols;
 
 /// The description of this interface.

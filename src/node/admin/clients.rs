@@ -16,7 +16,7 @@ use super::{App, problem};
 use crate::cluster::view::View;
 use crate::key;
 use crate::node::control::sockets;
-use crate::node::stats;
+use crate::node::memcached::stats;
 use crate::observe::slow::SlowRequest;
 use crate::placement::OwnersCache;
 

@@ -8,7 +8,7 @@
 
 use super::facts::Facts;
 use super::families::{Families, Kind, Labels};
-use crate::node::stats::{self, Lines};
+use crate::node::memcached::stats::{self, Lines};
 use crate::runtime::board::Snapshot;
 
 use Kind::{BareCounter, Counter, Gauge};
@@ -208,8 +208,8 @@ fn put_slabs(families: &mut Families, lines: &Lines) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::memcached::stats::{CoreFigures, ProcessFigures};
     use crate::node::options::Options;
-    use crate::node::stats::{CoreFigures, ProcessFigures};
 
     #[test]
     fn stores_that_compare_are_told_once() {

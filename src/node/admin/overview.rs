@@ -11,8 +11,8 @@ use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
 use crate::node::control::units::{duration, grouped};
+use crate::node::memcached::stats::Lines;
 use crate::node::start::host;
-use crate::node::stats::Lines;
 use crate::placement::OwnersCache;
 use crate::runtime::board::{PeerFigures, Snapshot};
 

@@ -21,18 +21,18 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, after, bounded, never, select};
 
-use super::memcached_compat::{self, Crawl};
 use super::options::Options;
 use super::redis::{self, Door};
 use super::ring;
-use super::stats::{self, CoreFigures, Lines, ProcessFigures};
-use super::watch::{self, Refused, Watching};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::command::{Error, Reply};
 use crate::engine::{Cursor, Statistics};
 use crate::key::unescaped;
 use crate::metrics::Counters;
+use crate::node::memcached::stats::{self, CoreFigures, Lines, ProcessFigures};
+use crate::node::memcached::tuning::{self, Crawl};
+use crate::node::memcached::watch::{self, Refused, Watching};
 use crate::node::ring::members::Published;
 use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
@@ -284,7 +284,7 @@ impl Control {
             OwnedControl::CacheMemlimit { megabytes } => self.set_limit(*megabytes),
             OwnedControl::LruCrawler { words } => self.crawl(words, request),
             OwnedControl::Watch { words } => self.watch(words, request),
-            OwnedControl::Tune { line } => text_line(memcached_compat::tune(line)),
+            OwnedControl::Tune { line } => text_line(tuning::tune(line)),
             OwnedControl::Shutdown { .. } if !self.options.shutdown_enabled => text_line("SERVER_ERROR: shutdown not enabled"),
             OwnedControl::Shutdown { mode } if mode.is_empty() || mode == b"graceful" => {
                 self.published.end(super::Ending::Shutdown);
@@ -373,8 +373,8 @@ impl Control {
     /// Answers `stats handoff wait` when everything has gone where it belongs, or the time is over.
     fn wait_handoff(&self, seconds: Option<&str>, request: &ControlRequest) -> Answer {
         let Some(view) = &self.published.view() else { return Answer::Stats(vec![("settled".into(), "yes".into())]) };
-        let seconds = seconds
-            .map_or(Some(WAIT_DEFAULT_S), |text| memcached_compat::number(text).filter(|&seconds| seconds <= WAIT_MAX_S));
+        let seconds =
+            seconds.map_or(Some(WAIT_DEFAULT_S), |text| tuning::number(text).filter(|&seconds| seconds <= WAIT_MAX_S));
         let Some(seconds) = seconds else {
             return Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats handoff wait [SECONDS], at most 3600")));
         };
@@ -389,7 +389,7 @@ impl Control {
         if self.options.watch_disabled {
             return text_line("CLIENT_ERROR watch commands not allowed");
         }
-        let Some(kinds) = watch::kinds(memcached_compat::words(words)) else { return text_line("ERROR") };
+        let Some(kinds) = watch::kinds(tuning::words(words)) else { return text_line("ERROR") };
         match self.watching.add(request.core, request.ticket, kinds) {
             Ok(()) => Answer::Later,
             Err(Refused::TooMany) => text_line("WATCHER_TOO_MANY log watcher limit reached"),
@@ -402,7 +402,7 @@ impl Control {
     }
 
     fn stats(&mut self, group: &[u8], request: &ControlRequest) -> Answer {
-        let mut words = memcached_compat::words(group);
+        let mut words = tuning::words(group);
         match words.next().unwrap_or("") {
             "" => Answer::Stats(stats::general(&self.figures(), &self.process(), &self.options)),
             "settings" => Answer::Stats(self.settings()),
@@ -485,10 +485,10 @@ impl Control {
         let (Some(class), Some(limit)) = (class, limit) else {
             return Answer::Text(b"CLIENT_ERROR bad command line\r\n".to_vec());
         };
-        let (Some(class), Some(limit)) = (memcached_compat::number(class), memcached_compat::number(limit)) else {
+        let (Some(class), Some(limit)) = (tuning::number(class), tuning::number(limit)) else {
             return Answer::Text(b"CLIENT_ERROR bad command line format\r\n".to_vec());
         };
-        if class > memcached_compat::CLASS_MAX {
+        if class > tuning::CLASS_MAX {
             return Answer::Text(b"CLIENT_ERROR Illegal slab id\r\n".to_vec());
         }
         let mut text = Vec::new();
@@ -530,7 +530,7 @@ impl Control {
     }
 
     fn crawl(&self, words: &[u8], request: &ControlRequest) -> Answer {
-        match memcached_compat::crawl(words, self.options.dump_disabled) {
+        match tuning::crawl(words, self.options.dump_disabled) {
             Crawl::Line(line) => text_line(line),
             Crawl::Dump { short } => self.dump(short, request),
         }

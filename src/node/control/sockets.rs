@@ -11,7 +11,7 @@ use std::os::fd::BorrowedFd;
 use socket2::{SockAddr, SockRef};
 
 use crate::limits;
-use crate::node::stats::SocketFigures;
+use crate::node::memcached::stats::SocketFigures;
 
 /// The listeners and connections of this process, at most `limits::CONNECTIONS_LISTED_MAX`, in the order of their descriptors.
 pub fn list() -> Vec<SocketFigures> {

@@ -14,13 +14,13 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::super::control::Control;
-use super::super::stats::{CoreFigures, ProcessFigures, totals};
 use super::{Done, clients, config, slow};
 use crate::call::Answer;
 use crate::command::ChannelKind;
 use crate::engine::Statistics;
 use crate::latency::Histogram;
 use crate::metrics::Counters;
+use crate::node::memcached::stats::{CoreFigures, ProcessFigures, totals};
 use crate::observe::commands::Count;
 use crate::runtime::client::REDIS_VERSION;
 

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
-use super::control::Cores;
 use super::stats::uri_encode;
 use crate::command::StoreMode;
 use crate::limits;
+use crate::node::control::Cores;
 use crate::observe::events::{self, Batch, CloseReason, Event, Found, Kinds, Stored, What};
 use crate::routing::ShardId;
 use crate::routing::Ticket;

@@ -13,12 +13,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
+use super::watch::WatchFigures;
 use crate::engine::Statistics;
 use crate::limits;
 use crate::metrics::{Counters, ROWS};
+use crate::node::VERSION;
 use crate::node::control::cpu_time_us;
 use crate::node::options::{Options, table};
-use crate::node::watch::WatchFigures;
 use crate::observe::prefixes::{Counts, Prefixes};
 use crate::protocol::http;
 use crate::runtime::connection::State;
@@ -114,7 +115,7 @@ pub fn general(cores: &[CoreFigures], process: &ProcessFigures, options: &Option
         number.to_string()
     };
     let special = |name: &str| match name {
-        "version" => super::VERSION.to_string(),
+        "version" => VERSION.to_string(),
         "libevent" => "none-io_uring".to_string(),
         "slab_reassign_last_busy_status" => "none".to_string(),
         "rusage_user" => seconds(process.user_us),
