@@ -9,6 +9,9 @@ pub mod node {
     pub mod budget {
         pub use crate::node::start::budget::Budget;
     }
+    pub mod channels {
+        pub use crate::node::redis::channels::{heard, start};
+    }
     pub mod exchange {
         pub use crate::node::control::exchange::{Answer, BUSY, Caller, NO_NODE, PATIENCE, at_once};
     }
@@ -67,6 +70,15 @@ pub mod node {
     }
     pub mod survey {
         pub use crate::node::ring::survey::{Blocker, Last, NodeFigures, Owed, PATIENCE, Survey, Transfer, own};
+    }
+    pub mod together {
+        pub use crate::node::redis::transactions::{GONE, start};
+        pub mod ring {
+            pub use crate::node::redis::transactions::ring::{CrossNode, REFUSED, have_one_owner, keep, send, take};
+        }
+    }
+    pub mod tracking {
+        pub use crate::node::redis::tracking::KEYS_MAX;
     }
     pub mod waits {
         pub use crate::node::ring::settle_waiters::Waits;

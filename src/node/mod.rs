@@ -9,7 +9,6 @@
 #![allow(clippy::disallowed_methods)]
 
 pub mod admin;
-pub mod channels;
 pub mod control;
 pub mod memcached;
 pub mod operator;
@@ -18,9 +17,7 @@ pub mod redis;
 pub mod ring;
 pub mod start;
 pub mod telling;
-pub mod together;
 pub mod top;
-pub mod tracking;
 
 use std::io;
 use std::net::SocketAddr;
@@ -35,8 +32,8 @@ use self::admin::actions::Ways;
 use self::admin::facts::Facts;
 use self::control::{Action, Control, Cores, Memory, resolver};
 use self::options::Options;
-use self::redis::Door;
 use self::redis::keyspace::Keyspace;
+use self::redis::{Door, channels, transactions};
 use self::ring::listed::Listed;
 use self::ring::members::{self, Members, Published};
 use self::ring::{RingPlan, survey};
@@ -152,7 +149,7 @@ impl Node {
         channels::start(channels_requests, cores.clone(), published.clone(), caller.clone())?;
         let (actions_sender, actions) = unbounded();
         let ways = Ways { cores: cores.clone(), actions: actions_sender };
-        let cross_node = together::start(together_requests, ways.clone(), registry, published.clone(), &options)?;
+        let cross_node = transactions::start(together_requests, ways.clone(), registry, published.clone(), &options)?;
         let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
         start_members(members_requests, begin, cores.clone(), published.clone(), &options)?;
         let facts = Arc::new(Facts {

@@ -15,9 +15,9 @@ use std::sync::atomic::AtomicUsize;
 use self::config::Parameters;
 use self::info::{History, Pace};
 use self::keyspace::Keyspace;
+use self::transactions::ring::CrossNode;
 use self::workers::Workers;
 use super::control::{Answer, Control, reply_to};
-use super::together::ring::CrossNode;
 use crate::call::{self, Protocol, Registry};
 use crate::command::Reply;
 use crate::key::KeyName;
@@ -30,6 +30,7 @@ mod absent;
 pub mod access;
 mod arguments;
 mod census;
+pub mod channels;
 pub mod clients;
 pub mod commands;
 pub mod config;
@@ -37,6 +38,8 @@ pub mod info;
 pub mod keyspace;
 pub mod sample;
 pub mod slow;
+pub mod tracking;
+pub mod transactions;
 mod workers;
 
 /// Why a command is refused: the line of the error, its code first.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 
 use super::super::control::{Answer, Control, Cores, patiently};
-use super::super::together::ring;
+use super::transactions::ring;
 use crate::call::{Registry, parse_integer};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{Key, KeyName};

@@ -12,17 +12,17 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::control::Cores;
 use crate::call::Answer;
 use crate::call::Protocol;
 use crate::engine::{Change, Wanted};
+use crate::node::control::Cores;
 use crate::routing::{Reader, Ticket};
 use crate::runtime::context::ChannelRequest;
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::tracking::{NO_CLIENT, Tracking};
 
 /// The clients that want to hear.
-pub(super) struct Trackers {
+pub(crate) struct Trackers {
     cores: Cores,
     clients: HashMap<Reader, Tracker, ahash::RandomState>,
     /// Those that hear of prefixes.

@@ -20,13 +20,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use crossbeam_channel::Receiver;
 
 use self::forward::Forwarder;
-use super::control::Cores;
 use super::tracking::Trackers;
-use super::{StartError, start_thread};
 use crate::call::{Answer, Event, Protocol};
 use crate::command::ChannelKind;
+use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
 use crate::node::ring::members::Published;
+use crate::node::{StartError, start_thread};
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::runtime::core::{Core, ToCore};
