@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use pbcache::node::options::{Options, Refusal};
 use pbcache::node::start::{log_lines, preflight, process, signals};
-use pbcache::node::{self, Node, StartError, log_level, operator, top};
+use pbcache::node::tools::{operator, top};
+use pbcache::node::{self, Node, StartError, log_level};
 use sd_notify::NotifyState;
 
 fn main() -> ExitCode {

@@ -36,6 +36,9 @@ pub mod node {
     pub mod names {
         pub use crate::node::control::resolver::start;
     }
+    pub mod operator {
+        pub use crate::node::tools::operator::{Done, run};
+    }
     pub mod orders {
         pub use crate::node::ring::orders::Outcome;
     }
@@ -76,6 +79,9 @@ pub mod node {
         pub mod ring {
             pub use crate::node::redis::transactions::ring::{CrossNode, REFUSED, have_one_owner, keep, send, take};
         }
+    }
+    pub mod top {
+        pub use crate::node::tools::top::run;
     }
     pub mod tracking {
         pub use crate::node::redis::tracking::KEYS_MAX;

@@ -11,13 +11,12 @@
 pub mod admin;
 pub mod control;
 pub mod memcached;
-pub mod operator;
 pub mod options;
 pub mod redis;
 pub mod ring;
 pub mod start;
 pub mod telling;
-pub mod top;
+pub mod tools;
 
 use std::io;
 use std::net::SocketAddr;

@@ -163,7 +163,7 @@ fn an_explicit_list_tells_its_status() {
 #[test]
 fn a_node_is_named_without_option_and_port() {
     let ring = joined(2);
-    let done = pbcache::node::operator::run(["status".into(), ring.id(1)].into_iter());
+    let done = pbcache::node::tools::operator::run(["status".into(), ring.id(1)].into_iter());
     assert!(done.text.contains(&format!("\n{} is ", ring.id(1))), "{done:?}");
     let (text, code) = ring.operate(0, &["weight", ring.id(1).split(':').next().unwrap(), "3", "--force"]);
     assert!(code == 0 && text.starts_with(&format!("{} is to weigh 3", ring.id(1))), "{text}");

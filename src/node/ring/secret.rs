@@ -11,7 +11,8 @@ use std::path::Path;
 use super::members;
 use crate::node::control::exchange::{self, Caller, at_once};
 use crate::node::options::Options;
-use crate::node::{StartError, operator, ring};
+use crate::node::tools::operator;
+use crate::node::{StartError, ring};
 use crate::peer::frame::MemberVerb;
 
 /// Shorter than this, a secret is refused: who once listens to a handshake tries all of them, a billion a second.

@@ -194,7 +194,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Words, String> {
 }
 
 /// A caller that is no node.
-pub(super) fn caller(cluster: String, secret: Option<&[u8]>) -> Result<Caller, String> {
+pub(crate) fn caller(cluster: String, secret: Option<&[u8]>) -> Result<Caller, String> {
     let identity = Identity {
         cluster,
         id: format!("operator-{}", std::process::id()),
