@@ -74,6 +74,9 @@ pub mod node {
     pub mod survey {
         pub use crate::node::ring::survey::{Blocker, Last, NodeFigures, Owed, PATIENCE, Survey, Transfer, own};
     }
+    pub mod telling {
+        pub use crate::node::admin::peer_questions::start;
+    }
     pub mod together {
         pub use crate::node::redis::transactions::{GONE, start};
         pub mod ring {

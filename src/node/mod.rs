@@ -15,7 +15,6 @@ pub mod options;
 pub mod redis;
 pub mod ring;
 pub mod start;
-pub mod telling;
 pub mod tools;
 
 use std::io;
@@ -26,9 +25,9 @@ use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
-use self::admin::Admin;
 use self::admin::actions::Ways;
 use self::admin::facts::Facts;
+use self::admin::{Admin, peer_questions};
 use self::control::{Action, Control, Cores, Memory, resolver};
 use self::options::Options;
 use self::redis::keyspace::Keyspace;
@@ -162,7 +161,7 @@ impl Node {
         });
         let keyspace = Keyspace { cores: cores.clone(), published: published.clone(), caller: caller.clone(), registry };
         if plan.is_some() {
-            telling::start(facts_requests, facts.clone(), keyspace.clone(), channels_sender)?;
+            peer_questions::start(facts_requests, facts.clone(), keyspace.clone(), channels_sender)?;
         }
         let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
         let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());

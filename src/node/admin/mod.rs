@@ -28,6 +28,7 @@ pub mod items;
 pub mod metrics;
 pub mod others;
 pub mod overview;
+pub mod peer_questions;
 pub mod places;
 
 use std::future::poll_fn;

@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::admin::facts::Facts;
-use super::admin::{items, overview};
-use super::control::Cores;
-use super::control::exchange::BUSY;
-use super::redis::channels;
-use super::redis::keyspace::Keyspace;
-use super::{StartError, start_thread};
+use super::facts::Facts;
+use super::{items, overview};
 use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
+use crate::node::control::Cores;
+use crate::node::control::exchange::BUSY;
+use crate::node::redis::channels;
+use crate::node::redis::keyspace::Keyspace;
+use crate::node::{StartError, start_thread};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::protocol::Head;
 use crate::routing::Ticket;
