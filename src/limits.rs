@@ -271,7 +271,7 @@ pub const STASH_KEPT_BYTES_MAX: usize = 16 << 10;
 /// | input, output and requests that it holds for others, before it counts as items | 256 | [`HELD_BYTES_FREE`] |
 ///
 /// and the rest, 64 KiB, is for its stack. All that it holds for clients and nodes beyond [`HELD_BYTES_FREE`] is charged to the memory of
-/// items, which make room for it. What is kept for nodes that are away has a part of `--memory_size` (`node::budget`). The code of the
+/// items, which make room for it. What is kept for nodes that are away has a part of `--memory_size` (`node::start::budget`). The code of the
 /// program, the tables of its connections, its control plane and what the arena has free at the wrong place are [`PROCESS_BYTES`].
 pub const fn beside_memory_bytes(cores: usize) -> usize {
     PROCESS_BYTES + cores * CORE_BYTES

@@ -6,7 +6,7 @@
 //!
 //! Plain 64-bit fields of one core: counting is an addition to a line that the core owns. The control plane adds the cores up.
 //!
-//! Lives here: counters and what a reply counts as. Not here: printing (`node::stats`), gauges (`engine::Statistics`).
+//! Lives here: counters and what a reply counts as. Not here: printing (`node::memcached::stats`), gauges (`engine::Statistics`).
 //! Names and meaning follow memcached's doc/protocol.txt, *General-purpose statistics*.
 
 use crate::command::{Error, Get, Reply, StoreMode, Verb};

@@ -8,7 +8,7 @@
 //! A database whose keys lie together (`--database N=together`) has a place from 128 on: see `key`. Whether a place is kept, that is never
 //! evicted, its cores are told here.
 //!
-//! Lives here: which number stands for which place. Not here: who is told that they are exchanged (`node::together`).
+//! Lives here: which number stands for which place. Not here: who is told that they are exchanged (`node::redis::transactions`).
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};

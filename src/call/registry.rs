@@ -16,7 +16,7 @@ use std::sync::OnceLock;
 use super::{Content, Done, Fault, Kind, Large, New, Work};
 
 /// Runs a command on its keys: with its words, the name first.
-pub type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
+pub type Handler = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
 
 /// One command.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub struct Spec {
     /// Which words are keys.
     pub keys: Keys,
     /// What it does. The words are those of the request, the name first.
-    pub run: Run,
+    pub run: Handler,
     /// Heading in the documentation: `string`, `hash`, `generic`, ..
     pub group: &'static str,
     /// The release of Redis that has it first.

@@ -11,7 +11,7 @@
 //! Lives here: the rows. Not here: the answers (`runtime::client`, `node::redis`).
 //! Names, arities and flags are those of Redis 7.0 (`src/commands/*.json`), and of 7.2 where the row says so.
 
-use super::registry::{Keys, Run, Spec, flag};
+use super::registry::{Handler, Keys, Spec, flag};
 use super::{Done, Fault, Work};
 
 const fn row(name: &'static str, arity: i8, flags: u32, since: &'static str, summary: &'static str) -> Spec {
@@ -35,7 +35,7 @@ const fn channels(name: &'static str, arity: i8, flags: u32, since: &'static str
 }
 
 /// A row about the connection that every core runs: behind `MULTI`, for `protocol::resp` answers it otherwise.
-const fn queued(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
+const fn queued(name: &'static str, arity: i8, flags: u32, run: Handler, since: &'static str, summary: &'static str) -> Spec {
     let spec = own(name, arity, flags, since, summary);
     Spec { flags: spec.flags & !flag::SERVER, run, ..spec }
 }

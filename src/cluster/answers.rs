@@ -11,7 +11,7 @@
 use super::links::LinkId;
 use super::operations::OpState;
 use super::requests::{InFlight, Purpose};
-use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, parts, repair, replicate, sharing};
+use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, repair, replicate, send_copy, sharing};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone};
@@ -150,7 +150,7 @@ fn pass_on(
         Purpose::Replay(sent) => return handoff::on_replayed(turn, &sent, frame, sent_at),
         Purpose::Stream(sent) => return handoff::on_streamed(turn, &sent, frame, sent_at),
         Purpose::Part(serial) => {
-            for purpose in parts::on_answer(turn, serial, frame)? {
+            for purpose in send_copy::on_answer(turn, serial, frame)? {
                 pass_on(turn, purpose, sent_at, frame, false)?;
             }
         }
@@ -210,7 +210,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
         Purpose::Replay(sent) => handoff::on_replay_lost(turn, &sent),
         Purpose::Stream(sent) => handoff::on_stream_lost(turn, &sent),
         Purpose::Part(serial) => {
-            parts::on_lost(turn, serial).into_iter().for_each(|purpose| lost(turn, purpose, sent, until));
+            send_copy::on_lost(turn, serial).into_iter().for_each(|purpose| lost(turn, purpose, sent, until));
         }
         Purpose::Begin(node, generation) => handoff::on_begin_answer(turn, node, generation, false),
         // The link is lost, and with it what was said over it.
@@ -222,7 +222,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
 /// Goes on with what was parked, and ends what is too old.
 pub(super) fn retry(turn: &mut Turn<'_>) {
     let at = turn.at;
-    for purpose in parts::take_failed(turn) {
+    for purpose in send_copy::take_failed(turn) {
         lost(turn, purpose, true, at);
     }
     for id in turn.cluster.operations.take_parked() {

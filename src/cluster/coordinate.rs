@@ -23,13 +23,13 @@ use arrayvec::ArrayVec;
 use super::conclude::{self, with_command, with_plain_key};
 use super::drain::Drain;
 use super::links::{LinkId, Reach};
-use super::merge::Found;
+use super::merge::Fetched;
 use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
-use super::parts::Target;
 use super::requests::{Forward, Purpose};
+use super::send_copy::Target;
 use super::view::PeerId;
 use super::{
-    Cluster, Mistake, Origin, PeerRequest, Turn, groups, holds, leases, merge, mixed, parts, refuse, replicate, sharing,
+    Cluster, Mistake, Origin, PeerRequest, Turn, groups, holds, leases, merge, mixed, refuse, replicate, send_copy, sharing,
 };
 use crate::buffer::Buffer;
 use crate::command::{Command, Effect, Error, Get, Reply, Value, Verb};
@@ -508,8 +508,8 @@ pub(super) fn on_found(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, fram
     let found = merge::take_over(turn, node, frame)?;
     let Some(op) = turn.cluster.operations.at(attempt) else { return Ok(()) };
     match found {
-        Found::Here(version) => _ = op.write_state().found.try_push((node, version)),
-        Found::Busy => op.scope = ReadScope::Nobody,
+        Fetched::Here(version) => _ = op.write_state().found.try_push((node, version)),
+        Fetched::Busy => op.scope = ReadScope::Nobody,
     }
     if is_authoritative && op.scope == ReadScope::One {
         op.scope = ReadScope::All;
@@ -751,7 +751,7 @@ fn repair(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
         with_plain_key(command, |key| {
             if turn.engine.copy_of(key, turn.now).is_some_and(|replica| replica.version > version) {
                 turn.cluster.figures.repaired += 1;
-                parts::send(turn, key, Target::new(node, link, Along::default()), |_| Purpose::Repair);
+                send_copy::send(turn, key, Target::new(node, link, Along::default()), |_| Purpose::Repair);
             }
         });
     }

@@ -14,7 +14,7 @@
 use super::conclude::{self, with_command};
 use super::holds::{self, Hold};
 use super::operations::{NewOperation, OpState, OperationId, Passage};
-use super::{Mistake, Origin, Turn, parts, replicate};
+use super::{Mistake, Origin, Turn, replicate, send_copy};
 use crate::buffer::Buffer;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::key::{Key, KeyBuffer, KeyName};
@@ -132,7 +132,7 @@ fn written(turn: &mut Turn<'_>, member: &Member) -> Option<(Version, bool)> {
     let mut buffer = KeyBuffer::new();
     let key = Key::in_database(&member.name.name, member.name.database, &mut buffer)?;
     let (copy, changes) = turn.engine.copy_with_changes(&key, turn.now)?;
-    (Some(copy.version) != member.version).then(|| (copy.version, changes.is_none() && parts::is_apart(&copy)))
+    (Some(copy.version) != member.version).then(|| (copy.version, changes.is_none() && send_copy::is_apart(&copy)))
 }
 
 /// Makes a request that has written this version of a key, and that nobody waits for but its group.

@@ -19,7 +19,7 @@ use crate::peer::frame::{self, Frame, FrameError, Kind};
 use crate::version::Version;
 
 /// What a node that was asked for a key has told.
-pub(super) enum Found {
+pub(super) enum Fetched {
     /// This version of it, which is here now or was already; 0 for nothing.
     Here(Version),
     /// Something newer, and there is no memory for it.
@@ -30,20 +30,20 @@ pub(super) enum Found {
 ///
 /// # Errors
 /// It cannot be read.
-pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) -> Result<Found, FrameError> {
+pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) -> Result<Fetched, FrameError> {
     if frame.head.kind != Kind::Found || frame.meta.is_empty() {
-        return Ok(Found::Here(Version::NONE));
+        return Ok(Fetched::Here(Version::NONE));
     }
     let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
     let (version, key, buckets) = (put.replica.version, put.replica.key, turn.buckets());
     if frame.head.flags & frame::FLAG_APART != 0 {
         // Asked again until it has come.
         let is_here = turn.engine.copy_of(&key, turn.now).is_some_and(|here| here.version >= version);
-        return Ok(if is_here { Found::Here(version) } else { Found::Busy });
+        return Ok(if is_here { Fetched::Here(version) } else { Fetched::Busy });
     }
     let taken = merge_past(turn, &put.replica, false);
     if taken == Merge::Busy {
-        return Ok(Found::Busy);
+        return Ok(Fetched::Busy);
     }
     turn.cluster.leases.forget_missing((node, &turn.cluster.links), (key.hash, version), buckets);
     if taken == Merge::Taken {
@@ -53,7 +53,7 @@ pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) ->
         }
         turn.cluster.operations.overtaken(key.whole_hash());
     }
-    Ok(Found::Here(version))
+    Ok(Fetched::Here(version))
 }
 
 /// Asks for what the core at the other end of a link has of a command's key.

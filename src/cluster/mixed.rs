@@ -10,7 +10,7 @@
 //! it stores nothing, and answers "too large" or "out of memory".
 //!
 //! Lives here: these decisions, and that question. Not here: the agreement (`peer::agreement`), the search (`links::capacity`), copies
-//! that are too long all the same (`parts`).
+//! that are too long all the same (`send_copy`).
 
 use super::links::{Capacity, Fit, LinkId, State};
 use super::operations::OperationId;

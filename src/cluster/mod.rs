@@ -32,7 +32,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 mod answers;
-mod change;
 mod commit;
 mod conclude;
 mod coordinate;
@@ -48,14 +47,15 @@ mod mixed;
 mod operations;
 mod origin;
 mod output;
-mod parts;
 pub mod progress;
 mod refuse;
 mod repair;
 mod replicate;
 mod requests;
+mod send_copy;
 mod serve;
 mod sharing;
+mod switch;
 pub mod view;
 
 use self::commit::{Uncommitted, Writes};
@@ -71,11 +71,11 @@ use self::links::{Known, LinkId, Links, State};
 use self::mixed::Mixed;
 use self::operations::{OpState, Operation, Operations, Passage};
 use self::output::Outbox;
-use self::parts::Parts;
 use self::progress::Progress;
 use self::refuse::Refused;
 use self::repair::Repair;
 use self::requests::{InFlight, Moment, Request, Requests};
+use self::send_copy::Parts;
 use self::sharing::Sharing;
 use self::view::{Owners, PeerId, View};
 use crate::buffer::Buffer;
@@ -97,7 +97,9 @@ use crate::version::Version;
 pub use self::handoff::filling::TransferFigures;
 pub use self::operations::{Moved, OperationId, StoredCommand};
 pub use self::origin::{Origin, PeerRequest};
-pub use self::output::{Answer, Output, Outputs};
+pub use self::output::{EncodedReply, Output, Outputs};
+
+old_paths!(cluster);
 
 /// When a write is answered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -529,7 +531,7 @@ impl Turn<'_> {
     /// key without asking. While nodes differ in their views, a key may have two coordinators, as in a partition: a read may be stale, and
     /// of two writes the later one stays. What was acknowledged is not lost, if a node that goes leaves another copy behind.
     pub fn handle_view(&mut self, view: Arc<View>) {
-        change::install(self, view);
+        switch::install(self, view);
         answers::retry(self);
         coordinate::advance_woken(self);
     }
@@ -546,7 +548,7 @@ impl Turn<'_> {
     /// A connection of a peer has ended.
     pub fn handle_inbound_end(&mut self, connection: u32, generation: u32) {
         self.cluster.refused.forget(connection, generation);
-        parts::on_inbound_end(self, (connection, generation));
+        send_copy::on_inbound_end(self, (connection, generation));
     }
 
     /// Handles a request of a peer; what can be answered at once goes to `output`.
@@ -607,7 +609,7 @@ impl Turn<'_> {
         let why = match state {
             State::Removed => return,
             State::Draining(_) if !self.cluster.view.has(node) => {
-                change::end_drain(self, link);
+                switch::end_drain(self, link);
                 return answers::retry(self);
             }
             State::Draining(_) => {
@@ -705,7 +707,7 @@ impl Turn<'_> {
         }
         answers::retry(self);
         commit::hint_timed_out(self);
-        parts::tick(self);
+        send_copy::tick(self);
         mixed::tick(self);
         purge::purge_slice(self);
         purge::unowned_slice(self);

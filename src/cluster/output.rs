@@ -29,13 +29,13 @@ pub enum Output<'a> {
     /// This link has frames to be sent: `Turn::take_frames`.
     Ready(LinkId),
     /// Somebody is answered.
-    Answer(Origin, Answer<'a>),
+    Answer(Origin, EncodedReply<'a>),
     /// Another core of this node is to go on with this request: `Turn::take_moved`.
     ToCore(ShardId, OperationId),
 }
 
 /// The bytes of an answer.
-pub struct Answer<'a> {
+pub struct EncodedReply<'a> {
     /// They are a whole frame for a peer, and not the reply of a client's protocol.
     is_frame: bool,
     stamp: Stamp,
@@ -43,7 +43,7 @@ pub struct Answer<'a> {
     carried: Option<Box<Buffer>>,
 }
 
-impl<'a> Answer<'a> {
+impl<'a> EncodedReply<'a> {
     /// The bytes, or where they are many, the buffer that they are in.
     pub fn into_parts(self) -> (&'a [u8], Option<Box<Buffer>>) {
         (self.bytes, self.carried)
@@ -140,7 +140,7 @@ impl Outputs {
             return Some(Output::Ready(link));
         }
         if let Some(Finished { origin, is_frame, bytes, carried }) = self.outbox.finished.pop_front() {
-            let answer = Answer { is_frame, stamp: self.stamp, bytes: &self.outbox.bytes[bytes], carried };
+            let answer = EncodedReply { is_frame, stamp: self.stamp, bytes: &self.outbox.bytes[bytes], carried };
             return Some(Output::Answer(origin, answer));
         }
         self.outbox.bytes.clear();

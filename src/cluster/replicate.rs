@@ -1,7 +1,7 @@
 //! What a command wrote, on its way to the other nodes that are to have it.
 //!
 //! ```text
-//!   executed --> the first `redundancy` nodes of the ranking that are there get the item (`parts`)   owners that are away: hints, here
+//!   executed --> the first `redundancy` nodes of the ranking that are there get the item (`send_copy`)   owners that are away: hints, here
 //!                  taken: one less is awaited        failed: the next in the ranking, and a hint     and with every copy
 //!                  lost to something newer: fetch that, execute again, with all that was executed on the same key meanwhile
 //! ```
@@ -12,10 +12,10 @@ use arrayvec::ArrayVec;
 
 use super::conclude::{self, with_command, with_plain_key};
 use super::links::{LinkId, Reach};
-use super::merge::{self, Found};
+use super::merge::{self, Fetched};
 use super::operations::{Attempt, Conflict, OpState, OperationId};
-use super::parts::{self, Target};
 use super::requests::{Purpose, SentItem};
+use super::send_copy::{self, Target};
 use super::view::PeerId;
 use super::{Ack, Cluster, Mistake, Turn, commit};
 use crate::command::{Command, Error, Verb};
@@ -155,7 +155,7 @@ fn put(
     let along = Along { missing: &node_hashes, committed_through, ..Along::default() };
     let target = Target::new(node, link, along).with_base(has_base);
     // It may have been evicted since; then there is nothing to copy, and a hint says so.
-    let sent = with_plain_key(command, |key| parts::send(turn, key, target, |_| Purpose::Copy(attempt, node)));
+    let sent = with_plain_key(command, |key| send_copy::send(turn, key, target, |_| Purpose::Copy(attempt, node)));
     let Some((version, op)) = sent.zip(turn.op(id)) else { return };
     op.write_state().sent_version = version;
     turn.cluster.figures.copies_sent += 1;
@@ -201,7 +201,7 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
             };
             let target = Target::new(node, link, Along::default()).with_base(true);
             let sent = |version| Purpose::Pending(SentItem { node, key: key.bytes.into(), version, generation: 0 });
-            if parts::send(turn, key, target, sent).is_some() {
+            if send_copy::send(turn, key, target, sent).is_some() {
                 turn.cluster.figures.copies_sent += 1;
                 turn.cluster.handoffs[node.index()].add_copy();
             }
@@ -361,8 +361,8 @@ pub(super) fn on_refetched(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, 
     if turn.cluster.operations.at(attempt).is_some() {
         match found {
             // Fetched again, when there is memory.
-            Found::Busy => turn.cluster.operations.park(attempt.id),
-            Found::Here(version) => begin_anew(turn, attempt.id, version),
+            Fetched::Busy => turn.cluster.operations.park(attempt.id),
+            Fetched::Here(version) => begin_anew(turn, attempt.id, version),
         }
     }
     Ok(())

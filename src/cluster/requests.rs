@@ -48,7 +48,7 @@ pub enum Purpose {
     Replay(SentItem),
     /// Items of dirty partitions.
     Stream(SentCopies),
-    /// A part of a copy, or changes that came between two: see `parts`.
+    /// A part of a copy, or changes that came between two: see `send_copy`.
     Part(u32),
     /// Digests of these partitions.
     Digests(PeerId, Box<[u32]>),

@@ -19,11 +19,11 @@ use super::handoff::transfer;
 use super::links::{Fit, Reach};
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
 use super::operations::Passage;
-use super::parts::Came;
 use super::refuse::{refuse, refuse_key};
 use super::requests::REPLAYED;
+use super::send_copy::Came;
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, parts, repair};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, repair, send_copy};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
@@ -315,7 +315,7 @@ fn serve_part(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output:
         refuse(turn, from, output);
         return Ok(());
     }
-    let done = match parts::take(turn, from, frame, (bytes, &put))? {
+    let done = match send_copy::take(turn, from, frame, (bytes, &put))? {
         Came::Answer(done) => done,
         Came::Whole(arrival) => {
             let merge = |turn: &mut Turn<'_>, put: &Put<'_>| Some(merge_arrival(turn, &put.replica, arrival, put.exempt));
@@ -420,19 +420,19 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     let head = (Kind::Found, flags, 0, from.id);
     let lacks = from.node.and_then(|node| lacked_by(turn, node, &key));
     let copy = turn.engine.copy_of(&key, turn.now);
-    let whole = from.node.zip(copy.as_ref().filter(|replica| !parts::is_apart(replica)));
+    let whole = from.node.zip(copy.as_ref().filter(|replica| !send_copy::is_apart(replica)));
     let fit = whole.map_or(Fit::Fits, |(node, replica)| turn.cluster.links.fit(node, replica.value.len()));
     if let Some((node, replica)) = whole.filter(|_| fit == Fit::TooLong) {
         let version = replica.version;
-        let tombstone = parts::tombstone_instead(turn, node, &key, version);
+        let tombstone = send_copy::tombstone_instead(turn, node, &key, version);
         frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&tombstone, Along::default(), meta));
         return Ok(());
     }
     match copy {
-        Some(replica) if parts::is_apart(&replica) || fit == Fit::Unknown => {
+        Some(replica) if send_copy::is_apart(&replica) || fit == Fit::Unknown => {
             let head = (Kind::Found, flags | frame::FLAG_APART, 0, from.id);
             frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&replica, Along::default(), meta));
-            parts::send_to_asker(turn, from, &key);
+            send_copy::send_to_asker(turn, from, &key);
         }
         Some(replica) => {
             frame::write(output, head, stamp, replica.value, |meta| frame::write_replica(&replica, Along::default(), meta));

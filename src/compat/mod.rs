@@ -5,7 +5,21 @@
 //!
 //! Lives here: re-exports. Not here: the list of promised paths (`tests/released`).
 
+pub mod cluster {
+    pub use crate::cluster::EncodedReply as Answer;
+}
+pub mod engine {
+    pub use crate::engine::Invalidated as Change;
+}
 pub mod node {
+    pub mod admin {
+        pub mod actions {
+            pub use crate::node::admin::actions::ControlHandle as Ways;
+        }
+        pub mod places {
+            pub use crate::node::admin::permits::{Permit as Place, Permits as Places};
+        }
+    }
     pub mod budget {
         pub use crate::node::start::budget::Budget;
     }
@@ -13,22 +27,24 @@ pub mod node {
         pub use crate::node::redis::channels::{heard, start};
     }
     pub mod exchange {
-        pub use crate::node::control::exchange::{Answer, BUSY, Caller, NO_NODE, PATIENCE, at_once};
+        pub use crate::node::control::exchange::{BUSY, Caller, NO_NODE, PATIENCE, PeerReply as Answer, at_once};
     }
     pub mod gossip {
-        pub use crate::node::ring::gossip::{Begin, Handle, Notice, Seen};
+        pub use crate::node::ring::gossip::{GossipConfig as Begin, Handle, Notice, Seen};
     }
     pub mod host {
         pub use crate::node::start::host::{Finding, Machine, Needs, State, Write, check, hint};
     }
     pub mod joining {
-        pub use crate::node::ring::joining::{Begun, begin, own_address};
+        pub use crate::node::ring::joining::{JoinedTable as Begun, begin, own_address};
     }
     pub mod log_lines {
         pub use crate::node::start::log_lines::{LogLines, flush, start};
     }
     pub mod members {
-        pub use crate::node::ring::members::{Begin, FILE_NAME, LogLine, Members, OnStatus, Published, read_file, save};
+        pub use crate::node::ring::members::{
+            FILE_NAME, LogLine, Members, MembersConfig as Begin, OnStatus, RingState as Published, read_file, save,
+        };
     }
     pub mod memcached_compat {
         pub use crate::node::memcached::tuning::{CLASS_MAX, Crawl, crawl, number, tune, words};
@@ -52,6 +68,12 @@ pub mod node {
     }
     pub mod process {
         pub use crate::node::start::process::{Parent, clean_up, clean_up_unstarted, prepare, start_again, write_port_file};
+    }
+    pub mod redis {
+        pub use crate::node::redis::RedisState as Door;
+        pub mod keyspace {
+            pub use crate::node::redis::keyspace::Matches as Found;
+        }
     }
     pub mod secret {
         pub use crate::node::ring::secret::{read, read_file};
@@ -97,5 +119,30 @@ pub mod node {
     }
     pub mod words {
         pub use crate::node::control::units::{bytes, duration, grouped, short_time};
+    }
+}
+pub mod observe {
+    pub use crate::observe::ItemBefore as Glance;
+    pub mod events {
+        pub use crate::observe::events::Lookup as Found;
+    }
+}
+pub mod types {
+    pub mod collection {
+        pub mod sequence {
+            pub use crate::types::collection::sequence::Position as Place;
+        }
+        pub mod table {
+            pub use crate::types::collection::table::Address as Place;
+        }
+        pub mod words {
+            pub use crate::types::collection::arguments::{Several, bounds, count, patience_ms, range};
+        }
+    }
+    pub mod kit {
+        pub use crate::types::type_laws::{Bench, Met, Words, check, check_footprint, large_forms};
+    }
+    pub mod passing {
+        pub use crate::types::transfer::{SPECS, read, write};
     }
 }

@@ -18,7 +18,7 @@
 use std::cmp::Ordering;
 
 use super::execute::{Found, Refusal, TRIES_MAX};
-use super::index::{Place, Slot};
+use super::index::{IndexPlace, Slot};
 use super::item::{Shape, Stamp, TypeField};
 use super::segment::{Location, Queue};
 use super::versions::VersionBits;
@@ -355,7 +355,7 @@ impl Engine {
     }
 
     /// The record of a key, tombstone or not. One that is out of its time is removed.
-    pub(super) fn locate(&mut self, hash: u64, key: &[u8], now: Seconds) -> Option<(Place, Location)> {
+    pub(super) fn locate(&mut self, hash: u64, key: &[u8], now: Seconds) -> Option<(IndexPlace, Location)> {
         let log = &self.log;
         let place = self.index.find(hash, |location| log.record(location).key() == key)?;
         let location = self.index.slot(place).location();

@@ -33,7 +33,7 @@
 //! Segcache (NSDI'21).
 
 use super::execute::Found;
-use super::index::{Ghost, Place};
+use super::index::{Ghost, IndexPlace};
 use super::segment::{Location, Queue};
 use super::{Engine, segment};
 use crate::key::Key;
@@ -228,12 +228,12 @@ impl Engine {
 
     /// The slot of the record with this hash at a location, if the record is live.
     #[inline]
-    pub(super) fn place_of(&self, location: Location, hash: u64) -> Option<Place> {
+    pub(super) fn place_of(&self, location: Location, hash: u64) -> Option<IndexPlace> {
         self.index.find(hash, |candidate| candidate == location)
     }
 
     /// Removes an item to make room. `ghost`: the hash is its own, so that a ghost may stay.
-    pub(super) fn evict(&mut self, place: Place, hash: u64, ghost: bool) {
+    pub(super) fn evict(&mut self, place: IndexPlace, hash: u64, ghost: bool) {
         let slot = self.index.slot(place);
         self.note_eviction(slot);
         let location = slot.location();

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use super::index::{Ghost, Place, Slot};
+use super::index::{Ghost, IndexPlace, Slot};
 use super::item::{self, Record, Stamp};
 use super::segment::{self, Location, Queue};
 use super::write::{Source, Write};
@@ -22,7 +22,7 @@ use crate::version::Version;
 /// An item that is there and readable.
 #[derive(Clone, Copy)]
 pub(super) struct Found {
-    pub place: Place,
+    pub place: IndexPlace,
     pub location: Location,
 }
 

@@ -58,7 +58,7 @@ pub(super) struct Index {
 
 /// Where a slot is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct IndexPlace {
     /// Line number; overflow lines count down from the top.
     line: u32,
     slot: u32,
@@ -252,7 +252,7 @@ impl Index {
 
     /// The live slot with this hash whose location `is_it`.
     #[inline]
-    pub fn find(&self, hash: u64, mut is_it: impl FnMut(Location) -> bool) -> Option<Place> {
+    pub fn find(&self, hash: u64, mut is_it: impl FnMut(Location) -> bool) -> Option<IndexPlace> {
         let (mut number, depth) = self.line_of(hash);
         let wanted = wanted(hash, depth);
         for _ in 0..=CHAIN_LINES_MAX {
@@ -261,7 +261,7 @@ impl Index {
             while found != 0 {
                 let slot = found.trailing_zeros();
                 if is_it(Slot(line.0[slot as usize]).location()) {
-                    return Some(Place { line: number, slot });
+                    return Some(IndexPlace { line: number, slot });
                 }
                 found &= found - 1;
             }
@@ -272,13 +272,13 @@ impl Index {
 
     /// The slot at a place.
     #[inline]
-    pub fn slot(&self, place: Place) -> Slot {
+    pub fn slot(&self, place: IndexPlace) -> Slot {
         Slot(self.line(place.line).0[place.slot as usize])
     }
 
     /// Puts location, frequency and mark of `slot` at the place of a live slot. The hash stays.
     #[inline]
-    pub fn update(&mut self, place: Place, slot: Slot) {
+    pub fn update(&mut self, place: IndexPlace, slot: Slot) {
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
         debug_assert_eq!(Slot(*word).kind(), LIVE);
         *word = *word & HASH_MASK | slot.0 & !HASH_MASK;
@@ -286,7 +286,7 @@ impl Index {
 
     /// Counts a use: once 3 are counted, nothing is written.
     #[inline]
-    pub fn touch(&mut self, place: Place, fetched: bool) {
+    pub fn touch(&mut self, place: IndexPlace, fetched: bool) {
         let word = self.line(place.line).0[place.slot as usize];
         let mut slot = word;
         if Slot(word).frequency() < 3 {
@@ -382,7 +382,7 @@ impl Index {
     }
 
     /// Removes the live slot of a key with this hash. An overflow line that it leaves nearly empty is given back.
-    pub fn remove(&mut self, place: Place, hash: u64) {
+    pub fn remove(&mut self, place: IndexPlace, hash: u64) {
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
         debug_assert_eq!(Slot(*word).kind(), LIVE);
         *word = 0;
@@ -393,7 +393,7 @@ impl Index {
     }
 
     /// Removes a live slot and leaves a ghost of it, where there is room for one.
-    pub fn remove_to_ghost(&mut self, place: Place, hash: u64, ghost: Ghost) {
+    pub fn remove_to_ghost(&mut self, place: IndexPlace, hash: u64, ghost: Ghost) {
         self.epoch += 1;
         if place.line >= OVERFLOW_BASE {
             return self.remove(place, hash);
@@ -449,15 +449,15 @@ impl Index {
     }
 
     /// A live slot of the chain that can best be missed, for when an insertion found it full.
-    pub fn weakest(&self, hash: u64, may_go: impl Fn(Location) -> bool) -> Option<Place> {
-        let mut weakest: Option<(u32, Place)> = None;
+    pub fn weakest(&self, hash: u64, may_go: impl Fn(Location) -> bool) -> Option<IndexPlace> {
+        let mut weakest: Option<(u32, IndexPlace)> = None;
         let mut number = self.line_of(hash).0;
         for _ in 0..=CHAIN_LINES_MAX {
             let line = self.line(number);
             for (at, slot) in line.0.iter().map(|&word| Slot(word)).enumerate() {
                 let is_weaker = weakest.is_none_or(|(frequency, _)| slot.frequency() < frequency);
                 if slot.kind() == LIVE && is_weaker && may_go(slot.location()) {
-                    weakest = Some((slot.frequency(), Place { line: number, slot: at as u32 }));
+                    weakest = Some((slot.frequency(), IndexPlace { line: number, slot: at as u32 }));
                 }
             }
             match link_of(line) {

@@ -40,7 +40,7 @@
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `number`, `write`, `calls`, `changes`. Not here: bytes of a protocol, other cores.
+//! `number`, `write`, `calls`, `deltas`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -59,10 +59,10 @@ use crate::version::Version;
 mod append;
 mod calls;
 mod census;
-mod changes;
 mod compaction;
 mod copies;
 mod crawl;
+mod deltas;
 mod eviction;
 mod execute;
 mod hasher;
@@ -83,19 +83,21 @@ mod versions;
 mod watch;
 mod write;
 
+pub use self::deltas::{Added, Arrival};
+pub use self::news::{Invalidated, Wanted};
 use census::Counts;
 pub use census::{Census, KeyCount};
-pub use changes::{Added, Arrival};
 pub use copies::Walk;
 use crawl::Crawl;
 use eviction::Drain;
 use index::{Index, Probe, Probed};
-pub use news::{Change, Wanted};
 use news::{Readers, Reaping};
 use queue_size::QueueSize;
 use segment::Log;
 use upkeep::Sweep;
 use versions::VersionBits;
+
+old_paths!(engine);
 
 /// What an engine must know of the node.
 #[derive(Clone, Copy, Debug)]
@@ -185,7 +187,7 @@ pub struct Engine {
     /// A structure on its way into the log.
     given: Option<Box<dyn Large>>,
     /// What the last command has changed in one.
-    noted: changes::Noted,
+    noted: deltas::Noted,
     /// What commands have told, and whether anybody listens.
     events: Vec<Event>,
     has_listeners: bool,
@@ -337,7 +339,7 @@ impl Engine {
             random: Random(secret[0] ^ secret[1].rotate_left(32)),
             lent: calls::Lent::default(),
             given: None,
-            noted: changes::Noted::default(),
+            noted: deltas::Noted::default(),
             events: Vec::new(),
             has_listeners: false,
             is_told: false,

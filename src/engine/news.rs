@@ -10,7 +10,7 @@
 //!
 //! Keys end when somebody comes upon them, or with all others of their segment. While somebody wants to hear of it, the engine looks for them.
 //!
-//! Lives here: what is told, and who has read which key. Not here: who hears it (`node::channels`, `node::tracking`).
+//! Lives here: what is told, and who has read which key. Not here: who hears it (`node::redis::channels`, `node::redis::tracking`).
 //! Events and their names are those of redis.io, *Redis keyspace notifications*; the table of readers follows *Client-side caching*.
 
 use std::collections::HashMap;
@@ -27,7 +27,7 @@ use crate::time::{Exptime, Timestamp};
 
 /// Something that clients have read has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct Invalidated {
     /// The key.
     pub key: KeyName,
     /// Who has read it since it last changed.
@@ -59,7 +59,7 @@ pub(super) struct Readers {
     /// What the entries take, and what of it is charged to the memory of items.
     bytes: usize,
     charged_bytes: usize,
-    changes: Vec<Change>,
+    changes: Vec<Invalidated>,
 }
 
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Readers {
         self.count -= readers.len();
         self.bytes -= ENTRY_BYTES + key.len() + readers.len() * size_of::<Reader>();
         let (database, name) = database_of(&key);
-        self.changes.push(Change { key: KeyName { database, name: name.into() }, readers, writer });
+        self.changes.push(Invalidated { key: KeyName { database, name: name.into() }, readers, writer });
     }
 
     /// A key has changed.
@@ -125,7 +125,7 @@ impl Readers {
         match place.filter(|place| *self.entries[*place as usize].key == *key) {
             Some(place) => self.change(place, writer),
             None if self.wanted.prefixes.iter().any(|prefix| name.starts_with(prefix)) => {
-                self.changes.push(Change { key: KeyName { database, name: name.into() }, readers: Vec::new(), writer });
+                self.changes.push(Invalidated { key: KeyName { database, name: name.into() }, readers: Vec::new(), writer });
             }
             None => {}
         }
@@ -187,7 +187,7 @@ impl Engine {
     }
 
     /// What has changed since this was last asked.
-    pub fn take_changes(&mut self) -> Option<Vec<Change>> {
+    pub fn take_changes(&mut self) -> Option<Vec<Invalidated>> {
         let changes = &mut self.readers.as_mut()?.changes;
         (!changes.is_empty()).then(|| std::mem::take(changes))
     }

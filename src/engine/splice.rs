@@ -154,7 +154,8 @@ mod tests {
     use crate::engine::{Engine, Options};
     use crate::key::Key;
     use crate::time::Timestamp;
-    use crate::types::{self, kit::Bench};
+    use crate::types;
+    use crate::types::type_laws::Bench;
 
     /// A word of one of three lengths, so that elements keep theirs, or do not, and collections come to be large.
     fn word(random: &mut Random) -> Vec<u8> {

@@ -6,8 +6,8 @@ use super::Engine;
 use super::index::Slot;
 use crate::command::Command;
 use crate::key::{Key, KeyBuffer, unescaped};
-use crate::observe::events::{Batch, Events, Found, Kinds, What};
-use crate::observe::{Glance, Observer};
+use crate::observe::events::{Batch, Events, Kinds, Lookup, What};
+use crate::observe::{ItemBefore, Observer};
 use crate::time::Timestamp;
 
 impl Engine {
@@ -51,33 +51,33 @@ impl Engine {
 
     /// What a command is about to find, for who watches; nothing where nobody does.
     #[inline]
-    pub fn glance_for(&mut self, observer: &Observer, command: &Command<'_>, now: Timestamp) -> Glance {
-        if observer.wants_glance() { self.glance(&command.key, now) } else { Glance::default() }
+    pub fn glance_for(&mut self, observer: &Observer, command: &Command<'_>, now: Timestamp) -> ItemBefore {
+        if observer.wants_glance() { self.glance(&command.key, now) } else { ItemBefore::default() }
     }
 
     /// What a command on this key would come upon now. Changes nothing and counts as no use.
     #[cold]
-    fn glance(&mut self, key: &Key<'_>, now: Timestamp) -> Glance {
+    fn glance(&mut self, key: &Key<'_>, now: Timestamp) -> ItemBefore {
         if now != self.now {
             self.advance(now);
         }
         let mut buffer = KeyBuffer::new();
-        let Some(key) = key.decode(&mut buffer) else { return Glance::default() };
+        let Some(key) = key.decode(&mut buffer) else { return ItemBefore::default() };
         let log = &self.log;
         let place = self.index.find(self.index.hash(&key), |location| log.record(location).key() == key.bytes);
-        let Some(place) = place else { return Glance::default() };
+        let Some(place) = place else { return ItemBefore::default() };
         let slot = self.index.slot(place);
         let record = self.log.record(slot.location());
         let found = match () {
-            () if record.is_tombstone() => Found::Nothing,
-            () if record.expiry().expired(now.seconds()) => Found::Expired,
-            () if record.unreadable(now.seconds(), self.fence) => Found::Flushed,
-            () => Found::Item,
+            () if record.is_tombstone() => Lookup::Nothing,
+            () if record.expiry().expired(now.seconds()) => Lookup::Expired,
+            () if record.unreadable(now.seconds(), self.fence) => Lookup::Flushed,
+            () => Lookup::Item,
         };
-        if found != Found::Item {
-            return Glance { found, ..Glance::default() };
+        if found != Lookup::Item {
+            return ItemBefore { found, ..ItemBefore::default() };
         }
         let item = self.item(slot, now.seconds());
-        Glance { found, value_bytes: item.value.len() as u32, remaining_s: item.remaining_s }
+        ItemBefore { found, value_bytes: item.value.len() as u32, remaining_s: item.remaining_s }
     }
 }

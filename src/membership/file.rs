@@ -4,7 +4,7 @@
 //!   "pbcache members 1\n" | own id | incarnation u64 | table bytes u32 | table | digest of all before it u64
 //! ```
 //!
-//! Lives here: the bytes of the file and what is wrong with it. Not here: writing it whole or not at all (`node::members`).
+//! Lives here: the bytes of the file and what is wrong with it. Not here: writing it whole or not at all (`node::ring::members`).
 
 use super::codec::{self, Reader};
 use super::table::{Refusal, Table};

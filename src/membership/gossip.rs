@@ -14,7 +14,7 @@
 //!
 //! Inputs have an order: datagrams that wait first, then `handle_time`. A process that stood still else accuses those that it did not hear.
 //!
-//! Lives here: foca with its codec, its timers, its random numbers; courting; digests. Not here: envelopes (`seal`), sockets (`node::gossip`),
+//! Lives here: foca with its codec, its timers, its random numbers; courting; digests. Not here: envelopes (`seal`), sockets (`node::ring::gossip`),
 //! what records mean (`table`). SWIM (DSN 2002) by [foca](https://github.com/caio/foca); the stretching of suspicion by own lag after Lifeguard
 //! (arXiv 1707.00788).
 

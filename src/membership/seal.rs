@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The mac is keyed with what is derived from the secret of the cluster, over all but itself. Without a secret its key is no secret either: it
-//! keeps other clusters and bits that have flipped out, and who may send at all is told by addresses (`node::gossip`). A datagram that was
+//! keeps other clusters and bits that have flipped out, and who may send at all is told by addresses (`node::ring::gossip`). A datagram that was
 //! recorded counts for `SENT_MS_MAX`; what it says then is no news to who has heard it before.
 //!
 //! Lives here: sealing, and the reasons not to open. Not here: bodies (`gossip`), sockets.

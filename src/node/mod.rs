@@ -25,15 +25,15 @@ use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
-use self::admin::actions::Ways;
+use self::admin::actions::ControlHandle;
 use self::admin::facts::Facts;
 use self::admin::{Admin, peer_questions};
 use self::control::{Action, Control, Cores, Memory, resolver};
 use self::options::Options;
 use self::redis::keyspace::Keyspace;
-use self::redis::{Door, channels, transactions};
+use self::redis::{RedisState, channels, transactions};
 use self::ring::listed::Listed;
-use self::ring::members::{self, Members, Published};
+use self::ring::members::{self, Members, RingState};
 use self::ring::{RingPlan, survey};
 use self::start::budget::Budget;
 pub use self::start::ending::Ending;
@@ -75,7 +75,7 @@ pub struct Node {
     threads: Vec<JoinHandle<Result<(), String>>>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     is_front: bool,
     /// Its ring is an explicit list.
     is_listed: bool,
@@ -143,10 +143,10 @@ impl Node {
         let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting).count();
         let memory = Memory { arena, reserve_bytes };
         let caller = plan.as_ref().map(|plan| plan.caller(&memory.arena));
-        let published = Arc::new(Published::new(view).with_caller(caller.clone(), &cores));
+        let published = Arc::new(RingState::new(view).with_caller(caller.clone(), &cores));
         channels::start(channels_requests, cores.clone(), published.clone(), caller.clone())?;
         let (actions_sender, actions) = unbounded();
-        let ways = Ways { cores: cores.clone(), actions: actions_sender };
+        let ways = ControlHandle { cores: cores.clone(), actions: actions_sender };
         let cross_node = transactions::start(together_requests, ways.clone(), registry, published.clone(), &options)?;
         let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
         start_members(members_requests, begin, cores.clone(), published.clone(), &options)?;
@@ -165,8 +165,14 @@ impl Node {
         }
         let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
         let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
-        let control =
-            Control::new(cores.clone(), memory, options, published.clone(), Door::new(registry, keyspace, cross_node), wanting);
+        let control = Control::new(
+            cores.clone(),
+            memory,
+            options,
+            published.clone(),
+            RedisState::new(registry, keyspace, cross_node),
+            wanting,
+        );
         let control = Some(start_control((requests, actions), control)?);
         Ok(Self { cores, threads, control, admin, published, is_front, is_listed, listening, tuning_hint })
     }
@@ -371,9 +377,9 @@ fn start_control(
 /// Starts the thread that takes orders: the actor of the member table, or its stand-in where the ring is an explicit list.
 fn start_members(
     requests: Receiver<MembersRequest>,
-    begin: Option<members::Begin>,
+    begin: Option<members::MembersConfig>,
     cores: Cores,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     options: &Options,
 ) -> Result<(), StartError> {
     if let Some(begin) = begin {

@@ -7,7 +7,7 @@
 //! Nobody watches most of the time: then a buffer is empty, and asking it costs one load and a branch.
 //!
 //! Lives here: events and the buffer of one core. Not here: when something is noted (`observe`, `engine`, `runtime`), lines of `watch`
-//! (`node::watch`).
+//! (`node::memcached::watch`).
 //! Kinds and what they tell follow memcached's doc/protocol.txt, *Watchers*, and its release 1.6.45.
 
 use core::net::SocketAddr;
@@ -16,6 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::command::StoreMode;
 use crate::limits;
 use crate::time::Timestamp;
+
+old_paths!(observe::events);
 
 /// A set of kinds of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,7 +64,7 @@ impl Kinds {
 
 /// What a command came upon.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Found {
+pub enum Lookup {
     /// No item.
     #[default]
     Nothing,
@@ -110,7 +112,7 @@ pub enum What {
     /// A key was looked for.
     Get {
         /// What was there.
-        found: Found,
+        found: Lookup,
         /// Length of its value.
         value_bytes: u32,
     },
@@ -258,7 +260,7 @@ impl Events {
 mod tests {
     use super::*;
 
-    const GET: What = What::Get { found: Found::Nothing, value_bytes: 0 };
+    const GET: What = What::Get { found: Lookup::Nothing, value_bytes: 0 };
     const DELETE: What = What::Delete { meta: false, value_bytes: 1 };
 
     #[test]

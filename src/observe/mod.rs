@@ -10,7 +10,7 @@
 //! Off unless asked for; a sample switches it on for a few commands, so that those between cost nothing. Each core notes what it executes;
 //! the control plane puts the cores together.
 //!
-//! Lives here: what is noted of a command. Not here: who asked (`node::control`), how it is printed (`node::stats`, `node::watch`).
+//! Lives here: what is noted of a command. Not here: who asked (`node::control`), how it is printed (`node::memcached::stats`, `node::memcached::watch`).
 
 use crate::command::{Command, Error, Reply, Store, StoreMode, Verb};
 use crate::key::KeyBuffer;
@@ -22,9 +22,11 @@ pub mod prefixes;
 pub mod slow;
 pub mod top;
 
-use events::{Events, Found, Kinds, Stored, What};
+use self::events::{Events, Kinds, Lookup, Stored, What};
 use prefixes::Prefixes;
 use top::TopKeys;
+
+old_paths!(observe);
 
 /// What one core notes.
 #[derive(Debug, Default)]
@@ -55,9 +57,9 @@ pub struct Client {
 
 /// What a command is about to find.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Glance {
+pub struct ItemBefore {
     /// Whether there is an item.
-    pub found: Found,
+    pub found: Lookup,
     /// Length of its value; 0 where there is none.
     pub value_bytes: u32,
     /// Seconds that it has left; `None` for no end.
@@ -113,7 +115,7 @@ impl Observer {
     /// Notes an executed command: what it came upon, if that was looked at, and its reply. `Reply::Busy` is not noted: the command
     /// comes again.
     #[cold]
-    pub fn record(&mut self, command: &Command<'_>, client: Client, before: Glance, reply: &Reply<'_>, now: Timestamp) {
+    pub fn record(&mut self, command: &Command<'_>, client: Client, before: ItemBefore, reply: &Reply<'_>, now: Timestamp) {
         if matches!(reply, Reply::Busy) {
             return;
         }
@@ -160,7 +162,7 @@ impl Observer {
     }
 
     /// Every command looks for its key first; a store, a number that is created and a delete are told besides.
-    fn note(&mut self, command: &Command<'_>, client: Client, before: Glance, reply: &Reply<'_>, now: Timestamp) {
+    fn note(&mut self, command: &Command<'_>, client: Client, before: ItemBefore, reply: &Reply<'_>, now: Timestamp) {
         let (key, descriptor) = (command.key.bytes, client.descriptor);
         self.events.note(What::Get { found: before.found, value_bytes: before.value_bytes }, key, descriptor, now);
         let what = match (&command.verb, reply) {
@@ -182,7 +184,7 @@ impl Observer {
 }
 
 /// The event of a store.
-fn stored(command: &Command<'_>, store: &Store, before: Glance, reply: &Reply<'_>, now: Timestamp) -> What {
+fn stored(command: &Command<'_>, store: &Store, before: ItemBefore, reply: &Reply<'_>, now: Timestamp) -> What {
     let joins = matches!(store.mode, StoreMode::Append | StoreMode::Prepend);
     let sent_bytes = command.value.len() as u32;
     let (outcome, value_bytes) = match reply {
@@ -195,7 +197,7 @@ fn stored(command: &Command<'_>, store: &Store, before: Glance, reply: &Reply<'_
     };
     let ttl_s = match (joins, outcome) {
         (_, Stored::TooLarge | Stored::NoMemory) => 0,
-        (true, Stored::Stored) if before.found == Found::Item => before.remaining_s.unwrap_or(0),
+        (true, Stored::Stored) if before.found == Lookup::Item => before.remaining_s.unwrap_or(0),
         (true, _) => ttl_s(store.vivify.unwrap_or_default(), now),
         (false, _) => ttl_s(store.exptime, now),
     };
@@ -224,7 +226,7 @@ mod tests {
 
     fn note(observer: &mut Observer, key: Key<'_>, verb: Verb, reply: &Reply<'_>) {
         let command = Command { key, verb, value: Value::EMPTY };
-        observer.record(&command, Client::default(), Glance::default(), reply, Timestamp::default());
+        observer.record(&command, Client::default(), ItemBefore::default(), reply, Timestamp::default());
     }
 
     #[test]
@@ -274,9 +276,9 @@ mod tests {
         let set = Store { exptime: Exptime(60), ..Store::default() };
         let command = Command { key: Key::new(b"k"), verb: Verb::Store(set), value: Value::Bytes(b"abc") };
         let stored = Reply::Stored(Item { stored_bytes: 3, ..Item::with_cas(1) });
-        observer.record(&command, client, Glance { found: Found::Expired, ..Glance::default() }, &stored, now);
+        observer.record(&command, client, ItemBefore { found: Lookup::Expired, ..ItemBefore::default() }, &stored, now);
         let delete = Command { verb: Verb::Delete(Delete::default()), ..command };
-        let glance = Glance { found: Found::Item, value_bytes: 3, remaining_s: Some(60) };
+        let glance = ItemBefore { found: Lookup::Item, value_bytes: 3, remaining_s: Some(60) };
         observer.record(&delete, client, glance, &Reply::Deleted, now);
         let batch = observer.events.take();
         let whats: Vec<What> = batch.events.iter().map(|event| event.what).collect();
@@ -284,9 +286,9 @@ mod tests {
         assert_eq!(
             whats,
             [
-                What::Get { found: Found::Expired, value_bytes: 0 },
+                What::Get { found: Lookup::Expired, value_bytes: 0 },
                 What::Store { outcome, mode, compares: false, ttl_s: 60, value_bytes: 3 },
-                What::Get { found: Found::Item, value_bytes: 3 },
+                What::Get { found: Lookup::Item, value_bytes: 3 },
                 What::Delete { meta: true, value_bytes: 3 },
             ]
         );

@@ -6,7 +6,7 @@
 //!
 //! Bounded twice, in prefixes and in their bytes; keys with a prefix that found no place any more are counted together.
 //!
-//! Lives here: one table. Not here: what counts as what (`observe`), lines of `stats detail dump` (`node::stats`).
+//! Lives here: one table. Not here: what counts as what (`observe`), lines of `stats detail dump` (`node::memcached::stats`).
 //! Names and meaning follow memcached's doc/protocol.txt and `stats detail`.
 
 use std::collections::HashMap;

@@ -20,7 +20,7 @@ use super::peer_socket::{Peer, lose_link};
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
-use crate::cluster::{Answer, Moved, OperationId, Origin, Output, Outputs};
+use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs};
 use crate::command::Value;
 use crate::peer::frame::{self, Kind, Stamp, ToldCode};
 use crate::protocol::{Framing, Head};
@@ -252,7 +252,7 @@ impl Core {
     }
 
     /// Puts an answer where it belongs.
-    fn deliver(&mut self, origin: Origin, answer: Answer<'_>) {
+    fn deliver(&mut self, origin: Origin, answer: EncodedReply<'_>) {
         match origin {
             Origin::Connection(ticket) => match answer.into_parts() {
                 (_, Some(buffer)) => self.place(ticket, ReplyBytes::Carried(buffer)),

@@ -18,7 +18,7 @@ use crate::call::batch::Batch;
 use crate::call::words::{split_first, with_words};
 use crate::cluster::Turn;
 use crate::command::{ChannelKind, Command, Control, Question, Together, Value, Verb};
-use crate::engine::Change;
+use crate::engine::Invalidated;
 use crate::key::KeyName;
 use crate::latency::Latency;
 use crate::limits;
@@ -240,7 +240,7 @@ pub enum ChannelRequest {
     /// Keys have changed.
     Changes {
         /// In their order.
-        changes: Vec<Change>,
+        changes: Vec<Invalidated>,
     },
     /// Everything may have changed.
     Flushed,

@@ -5,7 +5,7 @@
 //!   a message for a  -->  [message, a, hello]                          arrays in RESP2, pushes in RESP3
 //! ```
 //!
-//! Lives here: the channels of one connection, the bytes of what it hears. Not here: who else listens (`node::channels`).
+//! Lives here: the channels of one connection, the bytes of what it hears. Not here: who else listens (`node::redis::channels`).
 
 pub(crate) mod queue;
 

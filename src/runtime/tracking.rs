@@ -6,7 +6,7 @@
 //!   another client: SET k         --> [invalidate, [k]]        a push; or a message, to the client that REDIRECT names
 //! ```
 //!
-//! Lives here: what was asked for, and how it is told. Not here: who is told when (`node::tracking`).
+//! Lives here: what was asked for, and how it is told. Not here: who is told when (`node::redis::tracking`).
 //! Options, their order and the words of errors are those of Redis 7.0, `networking.c` and `tracking.c`.
 
 use crate::call::{Answer, Protocol, parse_integer};

@@ -3,7 +3,7 @@
 //! ```text
 //!   MULTI  SET a 1  INCR a  EXEC      queued here --> all keys on one core, none watched: that core executes them
 //!                                                     (in a ring: if it is this one, and no other node has a part in any of them)
-//!                                                 --> else: the thread of `node::together`
+//!                                                 --> else: the thread of `node::redis::transactions`
 //! ```
 //!
 //! Lives here: the queue of one connection. Not here: which commands are queued (`protocol::resp`), how they take effect.

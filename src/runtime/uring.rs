@@ -129,7 +129,7 @@ impl Uring {
     /// Sets the io_uring up.
     ///
     /// # Errors
-    /// The kernel's: not allowed, too old, or out of memory. `node::preflight` has words for them.
+    /// The kernel's: not allowed, too old, or out of memory. `node::start::preflight` has words for them.
     pub fn new() -> io::Result<Self> {
         let mut builder = Self::builder();
         builder.setup_submit_all();

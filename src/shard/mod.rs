@@ -14,7 +14,7 @@ use crate::engine::Engine;
 use crate::key::Key;
 use crate::metrics::Counters;
 use crate::observe::events::{Batch, Kinds};
-use crate::observe::{Client, Glance, Observer};
+use crate::observe::{Client, ItemBefore, Observer};
 use crate::routing::{Place, Routes, ShardId};
 use crate::time::{Monotonic, Timestamp};
 
@@ -92,7 +92,7 @@ impl Shard {
 
 /// What an observed command is about to find.
 #[cold]
-fn glance(engine: &mut Engine, observer: &Observer, command: &Command<'_>, client: Client, now: Timestamp) -> Glance {
+fn glance(engine: &mut Engine, observer: &Observer, command: &Command<'_>, client: Client, now: Timestamp) -> ItemBefore {
     engine.set_writer(client.descriptor);
     engine.glance_for(observer, command, now)
 }

@@ -1,6 +1,6 @@
 //! `PUBLISH`, as far as it is a command among others: within a transaction, where it takes effect with them.
 //!
-//! Lives here: what a transaction says to channels. Not here: who hears it (`node::channels`).
+//! Lives here: what a transaction says to channels. Not here: who hears it (`node::redis::channels`).
 
 use crate::call::{Done, Event, Fault, KeyWords, Spec, Work, flag};
 

@@ -20,13 +20,15 @@ pub mod glob;
 pub mod hash;
 pub mod holding;
 pub mod keys;
-pub mod kit;
 pub mod list;
-pub mod passing;
 pub mod set;
 pub mod several;
 pub mod string;
+pub mod transfer;
+pub mod type_laws;
 pub mod zset;
+
+old_paths!(types);
 
 /// All types and commands that are built in, made once.
 pub fn built_in() -> &'static Registry {
@@ -42,7 +44,7 @@ pub fn registry() -> Registry {
     registry.add(None, bits::SPECS);
     registry.add(None, counts::SPECS);
     registry.add(None, keys::SPECS);
-    registry.add(None, passing::SPECS);
+    registry.add(None, transfer::SPECS);
     registry.add(None, channel::SPECS);
     registry.add(Some(hash::TYPE), hash::SPECS);
     registry.add(Some(list::TYPE), list::SPECS);

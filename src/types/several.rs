@@ -11,12 +11,12 @@
 //! client may come between two of the writes: its write stays, and the command says that it was done in part. Keys that shrink or go are written
 //! last, so such a part leaves an element twice and loses none.
 //!
-//! Lives here: the steps, and what answers mean. Not here: how a question reaches its node (`node::together`), its words there (`passing`).
+//! Lives here: the steps, and what answers mean. Not here: how a question reaches its node (`node::redis::transactions`), its words there (`transfer`).
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::holding::claim::NOT_COPIED;
-use super::passing;
+use super::transfer;
 use crate::call::images::{Form, Image, Images, Value};
 use crate::call::{Kind, Registry};
 use crate::command::Call;
@@ -160,7 +160,7 @@ impl Several {
         let before = self.keys.get(&key).copied().unwrap_or(0).to_le_bytes().to_vec();
         Some(match image.value {
             Some(value) => {
-                let (head, packed) = passing::write(&value);
+                let (head, packed) = transfer::write(&value);
                 Question { key, command: "pass|keep", more: vec![before, head, packed] }
             }
             None => Question { key, command: "pass|drop", more: vec![before] },
@@ -211,7 +211,7 @@ fn read_one(key: &KeyName, answer: &[u8]) -> Option<Taken> {
         [b'$', b'-', ..] | [b'_', ..] => Some((key.clone(), 0, None)),
         [b'$', rest @ ..] => {
             let start = rest.iter().position(|&byte| byte == b'\n')? + 1;
-            let (value, version) = passing::read(rest.get(start..rest.len().saturating_sub(2))?)?;
+            let (value, version) = transfer::read(rest.get(start..rest.len().saturating_sub(2))?)?;
             Some((key.clone(), version, Some(value)))
         }
         _ => None,

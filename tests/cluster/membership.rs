@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use pbcache::arena::Arena;
 use pbcache::membership::codec;
 use pbcache::membership::table::{Record, RingRecord, State, Table, Written};
-use pbcache::node::control::exchange::{Answer, Caller};
+use pbcache::node::control::exchange::{Caller, PeerReply};
 use pbcache::peer::frame::MemberVerb;
 use pbcache::peer::handshake::Identity;
 
@@ -412,7 +412,7 @@ fn impossible_tables_and_orders_are_refused_and_named() {
     let caller = Caller { identity, key: None, source: None, arena, patience: WAIT };
     let ask = |verb, bytes: &[u8]| caller.ask(&ring.id(0), verb, bytes).unwrap();
     let table = || match ask(MemberVerb::Compare, b"") {
-        Answer::Table(bytes) => bytes,
+        PeerReply::Table(bytes) => bytes,
         answer => panic!("{answer:?}"),
     };
     let (before, far_ms) = (table(), 1 << 45);
@@ -435,11 +435,11 @@ fn impossible_tables_and_orders_are_refused_and_named() {
     ];
     for (bytes, why) in cases {
         let answer = ask(MemberVerb::Compare, &bytes);
-        assert!(matches!(&answer, Answer::Refused(said) if said.contains(why)), "{why}: {answer:?}");
+        assert!(matches!(&answer, PeerReply::Refused(said) if said.contains(why)), "{why}: {answer:?}");
     }
     for order in [&b""[..], b"\xff\xfe leave", b"leave somebody", b"remove --force", b"weight 1 2 3 4", &[b'x'; 100_000]] {
         let answer = ask(MemberVerb::Order, order);
-        assert!(matches!(&answer, Answer::Refused(said) if said.len() < 500), "{answer:?}");
+        assert!(matches!(&answer, PeerReply::Refused(said) if said.len() < 500), "{answer:?}");
     }
     assert_eq!(table(), before);
     assert_eq!(ring.connect(0).set("k"), "STORED");

@@ -2,7 +2,7 @@
 //!
 //! Every expectation is checked against memcached as well where one is installed.
 //!
-//! Lives here: names and counters over the wire. Not here: arithmetic on figures (`node::stats`).
+//! Lives here: names and counters over the wire. Not here: arithmetic on figures (`node::memcached::stats`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

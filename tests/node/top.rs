@@ -1,6 +1,6 @@
 //! `pbcache top` before a running node: once, as JSON, and in a terminal.
 //!
-//! Lives here: what its user sees. Not here: its lines (`node::top::screen`).
+//! Lives here: what its user sees. Not here: its lines (`node::tools::top::screen`).
 
 use std::fs::File;
 use std::io::{Read, Write};

@@ -2,7 +2,7 @@
 //!
 //! Expectations about single commands are checked against memcached as well where one is installed.
 //!
-//! Lives here: lines over the wire. Not here: buffers (`observe`), the words of a line (`node::watch`).
+//! Lives here: lines over the wire. Not here: buffers (`observe`), the words of a line (`node::memcached::watch`).
 
 use std::collections::BTreeSet;
 use std::io::Read;

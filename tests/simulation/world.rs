@@ -20,7 +20,7 @@ use pbcache::buffer::Buffer;
 use pbcache::cluster::links::LinkId;
 use pbcache::cluster::view::{self, Entry, PeerId, View};
 use pbcache::cluster::{
-    Ack, Answer, Cluster, ClusterOptions, Mistake, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn,
+    Ack, Cluster, ClusterOptions, EncodedReply, Mistake, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn,
 };
 use pbcache::command::{Command, Reply, Value};
 use pbcache::engine::{Engine, Options, Replication};
@@ -435,8 +435,8 @@ impl World {
         self.nodes[node].cores[core].turn(now, at).unwrap()
     }
 
-    fn deliver(&mut self, node: usize, origin: Origin, answer: Answer<'_>) {
-        let body = |answer: Answer<'_>| match answer.into_parts() {
+    fn deliver(&mut self, node: usize, origin: Origin, answer: EncodedReply<'_>) {
+        let body = |answer: EncodedReply<'_>| match answer.into_parts() {
             (_, Some(buffer)) => buffer.flatten(),
             (bytes, None) => bytes.to_vec(),
         };

@@ -1,12 +1,12 @@
 //! What every type of pbcache keeps to, tried on this one; and its answers.
 //!
-//! Lives here: which commands are tried. Not here: the laws (`pbcache::types::kit`).
+//! Lives here: which commands are tried. Not here: the laws (`pbcache::types::type_laws`).
 
 #[path = "../../../tests/counting/mod.rs"]
 mod counting;
 
 use pbcache::call::{Random, Registry};
-use pbcache::types::kit::{self, Bench, Words};
+use pbcache::types::type_laws::{self, Bench, Words};
 
 fn registry() -> Registry {
     let mut registry = pbcache::types::registry();
@@ -33,7 +33,7 @@ fn command(random: &mut Random) -> Words {
 #[test]
 fn filters_keep_the_laws() {
     for seed in 1..5 {
-        let met = kit::check(&registry(), seed, 2_000, command);
+        let met = type_laws::check(&registry(), seed, 2_000, command);
         assert!(met.answered > 1_000 && met.large > 100 && met.taken > 50, "{met:?}");
     }
 }
@@ -46,9 +46,9 @@ fn filters_take_as_much_memory_as_they_say() {
         bench.ask(&format!("bf.reserve {size} 0.01 {size}")).unwrap();
         bench.ask(&format!("bf.add {size} x")).unwrap();
     }
-    let forms = kit::large_forms(&mut bench);
+    let forms = type_laws::large_forms(&mut bench);
     assert_eq!(forms.len(), 3);
-    forms.into_iter().for_each(|form| kit::check_footprint(form, counting::allocated_bytes));
+    forms.into_iter().for_each(|form| type_laws::check_footprint(form, counting::allocated_bytes));
 }
 
 #[test]

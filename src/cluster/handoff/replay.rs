@@ -13,8 +13,8 @@ use arrayvec::ArrayVec;
 use super::hints::End;
 use super::{purge, transfer};
 use crate::cluster::links::{LinkId, Reach};
-use crate::cluster::parts::{self, Target};
 use crate::cluster::requests::{Purpose, Request, SentItem};
+use crate::cluster::send_copy::{self, Target};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::Value;
@@ -89,7 +89,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
             Purpose::Replay(SentItem { node, key: key.clone(), version, generation })
         };
         let target = Target::new(node, link, along).replayed(0);
-        if parts::send(turn, &plain, target, purpose).is_none() {
+        if send_copy::send(turn, &plain, target, purpose).is_none() {
             // What was here and has gone is a miss everywhere, not what the owner had before.
             let gone = turn.engine.tombstone(plain, hint.version.previous(), turn.now);
             let (moment, request) = (turn.moment(), Request::new(link, Kind::Put, purpose(gone.version)));

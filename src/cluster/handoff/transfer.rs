@@ -20,8 +20,8 @@ use super::hints::{ALL, GAINED, PURGED};
 use super::partitions::{PartitionLists, links_of};
 use super::purge::WALK_BUDGET;
 use crate::cluster::links::{LinkId, Reach};
-use crate::cluster::parts::{self, Target};
 use crate::cluster::requests::{Purpose, Request, SentCopies};
+use crate::cluster::send_copy::{self, Target};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::{Replica, Value};
@@ -230,7 +230,7 @@ impl Outgoing {
             let Some(replica) = turn.engine.copy_of(&key, turn.now) else { continue };
             let bytes = (key.bytes.len() + replica.value.len()) as u64;
             let purpose = |_| Purpose::Stream(SentCopies { node, generation, partitions: [partition].into(), bytes });
-            parts::send(turn, &key, Target::new(node, link, EXEMPT).replayed(uses), purpose);
+            send_copy::send(turn, &key, Target::new(node, link, EXEMPT).replayed(uses), purpose);
             turn.cluster.handoffs[index].window.spend(1);
             turn.cluster.figures.streamed += 1;
         }

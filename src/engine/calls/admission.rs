@@ -8,7 +8,7 @@
 //! Structures change in place, so there is no way back after the first write. The overdraft is bounded: a transaction that makes far more than
 //! its words tell (`COPY`, `SETRANGE`) gets an error for each growing command beyond the bound.
 //!
-//! Lives here: the estimate, the bound, transactions of one core. Not here: making room (`room`), several cores (`node::together`).
+//! Lives here: the estimate, the bound, transactions of one core. Not here: making room (`room`), several cores (`node::redis::transactions`).
 
 use super::Here;
 use crate::call::batch::{self, Runner};

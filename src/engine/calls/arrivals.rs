@@ -7,7 +7,7 @@
 //! The hold puts waiters ahead of every later client. A ring's engine tells arrivals and holds nothing, because waiters reach their keys by
 //! ordinary commands there.
 //!
-//! Lives here: which keys are awaited and held. Not here: the waiters themselves (`node::together`).
+//! Lives here: which keys are awaited and held. Not here: the waiters themselves (`node::redis::transactions`).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

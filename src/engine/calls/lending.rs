@@ -4,7 +4,7 @@
 //!   lend --> every command that names the key is `Busy` --> take_back
 //! ```
 //!
-//! Lives here: these claims, and a value's way out and back. Not here: when a key is held (`arrivals`), the borrower (`node::together`).
+//! Lives here: these claims, and a value's way out and back. Not here: when a key is held (`arrivals`), the borrower (`node::redis::transactions`).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

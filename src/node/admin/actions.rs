@@ -32,9 +32,11 @@ use crate::node::control::{Action, Cores, patiently};
 use crate::runtime::context::OwnedControl;
 use crate::time::Exptime;
 
+old_paths!(node::admin::actions);
+
 /// Ways from a thread to the rest of the node.
 #[derive(Clone)]
-pub struct Ways {
+pub struct ControlHandle {
     /// To the cores.
     pub cores: Cores,
     /// To the control thread.

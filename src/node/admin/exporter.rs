@@ -3,7 +3,7 @@
 //! The exporter reads `stats`, `stats settings`, `stats items` and `stats slabs`; so does this, from the same lines that clients get, so
 //! that the figures cannot differ.
 //!
-//! Lives here: which stat has which name. Not here: what the stats say (`node::stats`), writing (`families`).
+//! Lives here: which stat has which name. Not here: what the stats say (`node::memcached::stats`), writing (`families`).
 //! Names, types and labels: prometheus/memcached_exporter, pkg/exporter/exporter.go.
 
 use super::facts::Facts;

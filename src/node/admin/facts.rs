@@ -11,7 +11,7 @@ use crate::node::control::Memory;
 use crate::node::memcached::stats::{CoreFigures, ProcessFigures};
 use crate::node::memcached::watch::WatchFigures;
 use crate::node::options::Options;
-use crate::node::ring::members::Published;
+use crate::node::ring::members::RingState;
 use crate::node::start::host::Finding;
 use crate::runtime::IoBackend;
 use crate::runtime::board::Snapshot;
@@ -27,7 +27,7 @@ pub struct Facts {
     /// What it was started with.
     pub options: Options,
     /// Who is in the ring.
-    pub published: Arc<Published>,
+    pub published: Arc<RingState>,
     /// How it was found to serve.
     pub io: IoBackend,
     /// The machine at the start.

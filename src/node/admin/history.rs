@@ -42,12 +42,12 @@ impl History {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct HistoryReport<'a> {
     period_s: u64,
     samples: &'a VecDeque<Sample>,
 }
 
 /// `/api/v1/history`.
 pub(super) async fn history(Extension(history): Extension<Arc<History>>) -> Response {
-    json_of(&Answer { period_s: PERIOD_S, samples: &*history.0.lock().await })
+    json_of(&HistoryReport { period_s: PERIOD_S, samples: &*history.0.lock().await })
 }

@@ -239,7 +239,7 @@ pub async fn key(State(app): State<Arc<App>>, RawQuery(query): RawQuery, headers
     // The copies first: the question of a client may repair them.
     let found = asked(move || Some((others::copies(&asking, &key), read_item(&commands::get(&asking, &key)?[..]))));
     match found.await.flatten() {
-        Some((copies, Ok(Some(item)))) => json_of(&Found { item, copies }),
+        Some((copies, Ok(Some(item)))) => json_of(&KeyReport { item, copies }),
         Some((_, Ok(None))) => problem(StatusCode::NOT_FOUND, "there is no such key"),
         Some((_, Err(error))) => problem(StatusCode::BAD_GATEWAY, &format!("the key cannot be read: {error}")),
         None => silent(),
@@ -248,7 +248,7 @@ pub async fn key(State(app): State<Arc<App>>, RawQuery(query): RawQuery, headers
 
 /// The answer to `key`.
 #[derive(Debug, Serialize)]
-struct Found {
+struct KeyReport {
     #[serde(flatten)]
     item: Item,
     copies: Vec<Value>,

@@ -8,7 +8,7 @@
 //!
 //! While nobody is connected the thread wakes only for a sample of `history`. Data cores know nothing of tokio.
 //!
-//! Reading order: [`facts`] (what is known), [`places`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
+//! Reading order: [`facts`] (what is known), [`permits`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
 //! [`overview`] and [`api`] (JSON), [`items`], [`clients`], [`others`] (what the boards do not tell), [`events`] (once a second), [`actions`]
 //! (what changes something).
 //!
@@ -29,7 +29,7 @@ pub mod metrics;
 pub mod others;
 pub mod overview;
 pub mod peer_questions;
-pub mod places;
+pub mod permits;
 
 use std::future::poll_fn;
 use std::io;
@@ -55,17 +55,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
 
-use self::actions::Ways;
+use self::actions::ControlHandle;
 use self::facts::Facts;
 use self::families::Families;
 use self::guard::Guard;
 use self::history::History;
 use self::others::Others;
-use self::places::{Place, Places};
+use self::permits::{Permit, Permits};
 use crate::limits;
 use crate::node::StartError;
 use crate::node::control::exchange::Caller;
 use crate::node::options::Options;
+
+old_paths!(node::admin);
 
 /// Bytes of stack of the thread; little of it is touched.
 const STACK_BYTES: usize = 512 << 10;
@@ -93,7 +95,7 @@ pub struct App {
     /// Who may ask for what.
     pub guard: Guard,
     /// To the cores and the control thread, for what no board tells.
-    pub ways: Ways,
+    pub ways: ControlHandle,
     /// What other nodes tell.
     pub others: Others,
     /// Places for those who watch events.
@@ -159,7 +161,7 @@ impl Prepared {
     ///
     /// # Errors
     /// No thread.
-    pub fn start(self, facts: Arc<Facts>, ways: Ways, caller: Option<Caller>) -> Result<Admin, StartError> {
+    pub fn start(self, facts: Arc<Facts>, ways: ControlHandle, caller: Option<Caller>) -> Result<Admin, StartError> {
         let watchers = Arc::new(Semaphore::new(limits::ADMIN_WATCHERS_MAX));
         let address = facts.options.admin.address;
         let app = Arc::new(App { facts, guard: self.guard, ways, others: Others::new(caller), watchers });
@@ -205,7 +207,7 @@ fn run(listener: TcpListener, app: Arc<App>, stopped: oneshot::Receiver<()>) -> 
 }
 
 async fn accept(listener: tokio::net::TcpListener, app: Arc<App>, history: Arc<History>) {
-    let places = Places::new(limits::ADMIN_CONNECTIONS_MAX);
+    let places = Permits::new(limits::ADMIN_CONNECTIONS_MAX);
     let leaving = Arc::new(Semaphore::new(limits::ADMIN_LEAVING_MAX));
     let router = router(app.clone()).route_layer(Extension(history));
     loop {
@@ -226,7 +228,7 @@ async fn accept(listener: tokio::net::TcpListener, app: Arc<App>, history: Arc<H
 }
 
 /// One connection, for as long as its client asks in time, and nobody else needs its place more.
-async fn serve(stream: TcpStream, address: SocketAddr, router: Router, place: Arc<Place>, leaving: Arc<Semaphore>) {
+async fn serve(stream: TcpStream, address: SocketAddr, router: Router, place: Arc<Permit>, leaving: Arc<Semaphore>) {
     let _ = stream.set_nodelay(true);
     let service = TowerToHyperService::new(router.layer(Extension(Visitor(address))).layer(Extension(place.clone())));
     let mut connection = http1::Builder::new()
@@ -287,7 +289,12 @@ fn router(app: Arc<App>) -> Router {
 }
 
 /// In front of every route, those that do not exist included.
-async fn admit(State(app): State<Arc<App>>, Extension(place): Extension<Arc<Place>>, request: Request, next: Next) -> Response {
+async fn admit(
+    State(app): State<Arc<App>>,
+    Extension(place): Extension<Arc<Permit>>,
+    request: Request,
+    next: Next,
+) -> Response {
     place.is_answered();
     let mut response = match app.guard.admit(request.headers()) {
         Ok(()) => next.run(request).await,
@@ -298,16 +305,16 @@ async fn admit(State(app): State<Arc<App>>, Extension(place): Extension<Arc<Plac
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    response.map(|body| Body::new(Answer { body, place }))
+    response.map(|body| Body::new(ResponseBody { body, place }))
 }
 
 /// The body of an answer. When it is written, or its client lost, the connection waits for the next request.
-struct Answer {
+struct ResponseBody {
     body: Body,
-    place: Arc<Place>,
+    place: Arc<Permit>,
 }
 
-impl HttpBody for Answer {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -324,7 +331,7 @@ impl HttpBody for Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
         self.place.waits(Instant::now());
     }

@@ -8,7 +8,7 @@
 //!
 //! Asked only while somebody looks; whoever looks meanwhile is told what came last. A node that is away is not asked.
 //!
-//! Lives here: who is asked, what is kept. Not here: how a question travels (`exchange`), the answering side (`telling`).
+//! Lives here: who is asked, what is kept. Not here: how a question travels (`exchange`), the answering side (`peer_questions`).
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use super::{App, overview};
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::view::{PeerId, View};
 use crate::limits;
-use crate::node::control::exchange::{Answer, Caller, at_once};
+use crate::node::control::exchange::{Caller, PeerReply, at_once};
 use crate::node::ring;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::board::{PeerFigures, RingFigures, Snapshot};
@@ -193,10 +193,10 @@ fn all_nodes(app: &App) -> Value {
 fn question(app: &App, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<Value, String> {
     let Some(caller) = &app.others.caller else { return Err("this node has no way to others".into()) };
     match caller.ask(address, verb, bytes)? {
-        Answer::Text(text) if text.len() > limits::REPORT_BYTES_MAX => Err("it tells too much".into()),
-        Answer::Text(text) => serde_json::from_str(&text).map_err(|_| "what it tells cannot be read".into()),
-        Answer::Refused(why) => Err(why),
-        Answer::Table(_) => Err("it answers something else".into()),
+        PeerReply::Text(text) if text.len() > limits::REPORT_BYTES_MAX => Err("it tells too much".into()),
+        PeerReply::Text(text) => serde_json::from_str(&text).map_err(|_| "what it tells cannot be read".into()),
+        PeerReply::Refused(why) => Err(why),
+        PeerReply::Table(_) => Err("it answers something else".into()),
     }
 }
 

@@ -56,7 +56,7 @@ pub struct Caller {
 
 /// What came of a question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum PeerReply {
     /// The table of the node that was asked.
     Table(Vec<u8>),
     /// It does not do what was asked: a sentence.
@@ -85,7 +85,7 @@ impl Caller {
     ///
     /// # Errors
     /// It could not be asked: a sentence.
-    pub fn ask(&self, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<Answer, String> {
+    pub fn ask(&self, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<PeerReply, String> {
         self.ask_over(&mut None, address, verb, bytes)
     }
 
@@ -96,7 +96,7 @@ impl Caller {
         address: &str,
         verb: MemberVerb,
         bytes: &[u8],
-    ) -> Result<Answer, String> {
+    ) -> Result<PeerReply, String> {
         let usable = kept.take().filter(Connection::is_usable);
         let mut ask =
             |mut connection: Connection| self.converse(&mut connection, verb, bytes).inspect(|_| *kept = Some(connection));
@@ -128,7 +128,7 @@ impl Caller {
         Connection { socket, stream }: &mut Connection,
         verb: MemberVerb,
         bytes: &[u8],
-    ) -> Result<Answer, String> {
+    ) -> Result<PeerReply, String> {
         let put_question = |output: &mut Buffer| {
             frame::write(output, (Kind::Members, 0, 0, 1), Stamp::default(), Value::Bytes(bytes), |meta| meta.push(verb as u8));
         };
@@ -237,14 +237,14 @@ fn is_closed(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted | ErrorKind::BrokenPipe)
 }
 
-fn answer_of(frame: &Frame<'_>) -> Option<Answer> {
+fn answer_of(frame: &Frame<'_>) -> Option<PeerReply> {
     let bytes = frame.value.to_vec();
     let text = || String::from_utf8_lossy(&bytes).into_owned();
     match (frame.head.kind, ToldCode::of(frame.meta)) {
-        (Kind::Told, Some(ToldCode::Table)) => Some(Answer::Table(bytes)),
-        (Kind::Told, Some(ToldCode::Refused)) => Some(Answer::Refused(text())),
-        (Kind::Told, Some(ToldCode::Text)) => Some(Answer::Text(text())),
-        (Kind::Refused, _) => Some(Answer::Refused(BUSY.into())),
+        (Kind::Told, Some(ToldCode::Table)) => Some(PeerReply::Table(bytes)),
+        (Kind::Told, Some(ToldCode::Refused)) => Some(PeerReply::Refused(text())),
+        (Kind::Told, Some(ToldCode::Text)) => Some(PeerReply::Text(text())),
+        (Kind::Refused, _) => Some(PeerReply::Refused(BUSY.into())),
         _ => None,
     }
 }

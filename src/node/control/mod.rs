@@ -22,7 +22,6 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, after, bounded, never, select};
 
 use super::options::Options;
-use super::redis::{self, Door};
 use super::ring;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
@@ -33,7 +32,8 @@ use crate::metrics::Counters;
 use crate::node::memcached::stats::{self, CoreFigures, Lines, ProcessFigures};
 use crate::node::memcached::tuning::{self, Crawl};
 use crate::node::memcached::watch::{self, Refused, Watching};
-use crate::node::ring::members::Published;
+use crate::node::redis::{self, RedisState};
+use crate::node::ring::members::RingState;
 use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
 use crate::observe::prefixes::Prefixes;
@@ -157,9 +157,9 @@ pub struct Control {
     pub(super) memory: Memory,
     pub(super) options: Options,
     /// Who is in the ring.
-    pub(super) published: Arc<Published>,
+    pub(super) published: Arc<RingState>,
     /// What Redis clients ask for.
-    pub(super) redis: Door,
+    pub(super) redis: RedisState,
     /// The delayed flush; a later `flush_all` replaces it. A node that ends takes its plan with it.
     planned_flush: Option<PlannedFlush>,
     /// Knobs of the machine that are not as wanted.
@@ -182,7 +182,7 @@ struct PlannedFlush {
 }
 
 /// What a request is answered with.
-pub(super) enum Answer {
+pub(super) enum Response {
     Reply(Reply<'static>),
     Stats(Lines),
     Text(Vec<u8>),
@@ -198,8 +198,8 @@ impl Control {
         cores: Cores,
         memory: Memory,
         options: Options,
-        published: Arc<Published>,
-        redis: Door,
+        published: Arc<RingState>,
+        redis: RedisState,
         tuning_wanting: usize,
     ) -> Self {
         let started = cores.shared.clock.now();
@@ -244,13 +244,13 @@ impl Control {
                 }
             };
             let answer = self.answer(&request);
-            let close = matches!(answer, Answer::Close);
+            let close = matches!(answer, Response::Close);
             let reply = match &answer {
-                Answer::Reply(reply) => *reply,
-                Answer::Stats(lines) => Reply::Stats(lines),
-                Answer::Text(text) => Reply::Text(text),
-                Answer::Close => Reply::Text(b""),
-                Answer::Later => continue,
+                Response::Reply(reply) => *reply,
+                Response::Stats(lines) => Reply::Stats(lines),
+                Response::Text(text) => Reply::Text(text),
+                Response::Close => Reply::Text(b""),
+                Response::Later => continue,
             };
             reply_to(&self.cores, request.core, request.ticket, request.framing, &reply, close);
         }
@@ -263,23 +263,23 @@ impl Control {
         let is_question = matches!(action.control, OwnedControl::Server(_));
         let answer = self.answer(&ControlRequest { core: ShardId(0), ticket, control: action.control, framing });
         let text = match answer {
-            Answer::Text(text) if is_question => Ok(text),
-            Answer::Reply(Reply::Ok | Reply::Reset) | Answer::Close => Ok(Vec::new()),
-            Answer::Reply(Reply::Error(Error::Line(line))) => Err(line.to_string()),
-            Answer::Text(text) => Err(String::from_utf8_lossy(&text).trim_end().to_string()),
+            Response::Text(text) if is_question => Ok(text),
+            Response::Reply(Reply::Ok | Reply::Reset) | Response::Close => Ok(Vec::new()),
+            Response::Reply(Reply::Error(Error::Line(line))) => Err(line.to_string()),
+            Response::Text(text) => Err(String::from_utf8_lossy(&text).trim_end().to_string()),
             _ => Err("this cannot be done".into()),
         };
         let _ = action.done.send(text);
     }
 
-    fn answer(&mut self, request: &ControlRequest) -> Answer {
+    fn answer(&mut self, request: &ControlRequest) -> Response {
         match &request.control {
             OwnedControl::FlushAll { delay } => self.flush(*delay),
             OwnedControl::Stats { group } => self.stats(group, request),
             OwnedControl::Verbosity { level } => {
                 self.verbosity = *level;
                 log::set_max_level(super::log_level(*level));
-                Answer::Reply(Reply::Ok)
+                Response::Reply(Reply::Ok)
             }
             OwnedControl::CacheMemlimit { megabytes } => self.set_limit(*megabytes),
             OwnedControl::LruCrawler { words } => self.crawl(words, request),
@@ -288,7 +288,7 @@ impl Control {
             OwnedControl::Shutdown { .. } if !self.options.shutdown_enabled => text_line("SERVER_ERROR: shutdown not enabled"),
             OwnedControl::Shutdown { mode } if mode.is_empty() || mode == b"graceful" => {
                 self.published.end(super::Ending::Shutdown);
-                Answer::Close
+                Response::Close
             }
             OwnedControl::Shutdown { .. } => text_line("CLIENT_ERROR invalid shutdown mode"),
             OwnedControl::Together(_) | OwnedControl::Channels(_) => text_line("ERR no such request"),
@@ -297,7 +297,7 @@ impl Control {
         }
     }
 
-    pub(super) fn flush(&mut self, delay: Exptime) -> Answer {
+    pub(super) fn flush(&mut self, delay: Exptime) -> Response {
         self.flush_if_due();
         let now = self.cores.shared.clock.now();
         let at = match delay.expiry(now.seconds()).0 {
@@ -315,8 +315,8 @@ impl Control {
             self.cores.tell_channels(ChannelRequest::Flushed);
         }
         match flushed {
-            true => Answer::Reply(Reply::Ok),
-            false => Answer::Reply(Reply::Error(Error::Line("SERVER_ERROR not everything could be flushed; flush again"))),
+            true => Response::Reply(Reply::Ok),
+            false => Response::Reply(Reply::Error(Error::Line("SERVER_ERROR not everything could be flushed; flush again"))),
         }
     }
 
@@ -336,7 +336,7 @@ impl Control {
     }
 
     /// `stats ring | transfer` of a ring with a table, once all nodes have told their figures.
-    fn ring_status(&self, group: &str, request: &ControlRequest) -> Answer {
+    fn ring_status(&self, group: &str, request: &ControlRequest) -> Response {
         let (cores, core, ticket, framing) = (self.cores.clone(), request.core, request.ticket, request.framing);
         let is_ring = group == "ring";
         let tell = move |status: Option<&Status>| {
@@ -345,53 +345,55 @@ impl Control {
             reply_to(&cores, core, ticket, framing, &lines.as_ref().map_or(busy, |lines| Reply::Stats(lines)), false);
         };
         match self.published.ask_status(Box::new(tell)) {
-            Ok(()) => Answer::Later,
+            Ok(()) => Response::Later,
             Err(_) => self.ring_stats(group, b""),
         }
     }
 
     /// `stats ring | peers | handoff [wait [SECONDS]] | where KEY`; on a lone node there is little to tell.
-    fn ring_stats(&self, group: &str, rest: &[u8]) -> Answer {
+    fn ring_stats(&self, group: &str, rest: &[u8]) -> Response {
         if group == "transfer" {
             // The ring is an explicit list, or none: it never changes.
-            return Answer::Stats(vec![("changes".into(), "0".into())]);
+            return Response::Stats(vec![("changes".into(), "0".into())]);
         }
         let Some(view) = &self.published.view() else {
-            return Answer::Stats(vec![("nodes".into(), "1".into()), ("buckets".into(), self.options.buckets.to_string())]);
+            return Response::Stats(vec![("nodes".into(), "1".into()), ("buckets".into(), self.options.buckets.to_string())]);
         };
         match group {
-            "ring" => Answer::Stats(ring::stats_ring(view, &self.options)),
-            "peers" => Answer::Stats(ring::stats_peers(view, &self.cores)),
+            "ring" => Response::Stats(ring::stats_ring(view, &self.options)),
+            "peers" => Response::Stats(ring::stats_peers(view, &self.cores)),
             "where" => match rest.split(|byte| *byte == b' ').find(|word| !word.is_empty()) {
-                Some(key) => Answer::Stats(ring::stats_where(view, &self.cores, &self.options, key)),
-                None => Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats where KEY"))),
+                Some(key) => Response::Stats(ring::stats_where(view, &self.cores, &self.options, key)),
+                None => Response::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats where KEY"))),
             },
-            _ => Answer::Stats(ring::stats_handoff(view, &self.cores)),
+            _ => Response::Stats(ring::stats_handoff(view, &self.cores)),
         }
     }
 
     /// Answers `stats handoff wait` when everything has gone where it belongs, or the time is over.
-    fn wait_handoff(&self, seconds: Option<&str>, request: &ControlRequest) -> Answer {
-        let Some(view) = &self.published.view() else { return Answer::Stats(vec![("settled".into(), "yes".into())]) };
+    fn wait_handoff(&self, seconds: Option<&str>, request: &ControlRequest) -> Response {
+        let Some(view) = &self.published.view() else { return Response::Stats(vec![("settled".into(), "yes".into())]) };
         let seconds =
             seconds.map_or(Some(WAIT_DEFAULT_S), |text| tuning::number(text).filter(|&seconds| seconds <= WAIT_MAX_S));
         let Some(seconds) = seconds else {
-            return Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats handoff wait [SECONDS], at most 3600")));
+            return Response::Reply(Reply::Error(Error::Line(
+                "CLIENT_ERROR usage: stats handoff wait [SECONDS], at most 3600",
+            )));
         };
         match self.waits.add(&self.cores, view, (request.core, request.ticket, request.framing), seconds) {
-            true => Answer::Later,
-            false => Answer::Reply(Reply::Error(Error::Line("SERVER_ERROR too many clients wait already"))),
+            true => Response::Later,
+            false => Response::Reply(Reply::Error(Error::Line("SERVER_ERROR too many clients wait already"))),
         }
     }
 
     /// `watch fetchers mutations ...`.
-    fn watch(&self, words: &[u8], request: &ControlRequest) -> Answer {
+    fn watch(&self, words: &[u8], request: &ControlRequest) -> Response {
         if self.options.watch_disabled {
             return text_line("CLIENT_ERROR watch commands not allowed");
         }
         let Some(kinds) = watch::kinds(tuning::words(words)) else { return text_line("ERROR") };
         match self.watching.add(request.core, request.ticket, kinds) {
-            Ok(()) => Answer::Later,
+            Ok(()) => Response::Later,
             Err(Refused::TooMany) => text_line("WATCHER_TOO_MANY log watcher limit reached"),
             Err(Refused::Failed) => text_line("WATCHER_FAILED failed to add log watcher"),
         }
@@ -401,53 +403,53 @@ impl Control {
         stats::settings(&self.options, self.memory.limit_bytes() as u64, self.verbosity, self.tuning_wanting)
     }
 
-    fn stats(&mut self, group: &[u8], request: &ControlRequest) -> Answer {
+    fn stats(&mut self, group: &[u8], request: &ControlRequest) -> Response {
         let mut words = tuning::words(group);
         match words.next().unwrap_or("") {
-            "" => Answer::Stats(stats::general(&self.figures(), &self.process(), &self.options)),
-            "settings" => Answer::Stats(self.settings()),
-            "items" => Answer::Stats(stats::items(&self.figures())),
-            "slabs" => Answer::Stats(stats::slabs(&self.figures(), self.memory.arena.segment_bytes() as u64)),
-            "shards" => Answer::Stats(stats::shards(&self.figures(), &self.options)),
+            "" => Response::Stats(stats::general(&self.figures(), &self.process(), &self.options)),
+            "settings" => Response::Stats(self.settings()),
+            "items" => Response::Stats(stats::items(&self.figures())),
+            "slabs" => Response::Stats(stats::slabs(&self.figures(), self.memory.arena.segment_bytes() as u64)),
+            "shards" => Response::Stats(stats::shards(&self.figures(), &self.options)),
             "handoff" if group.starts_with(b"handoff wait") => self.wait_handoff(words.nth(1), request),
             name @ ("ring" | "transfer") => self.ring_status(name, request),
             name @ ("peers" | "handoff" | "where") => self.ring_stats(name, &group[name.len().min(group.len())..]),
-            "sizes" => Answer::Stats(vec![("sizes_status".into(), "disabled".into())]),
+            "sizes" => Response::Stats(vec![("sizes_status".into(), "disabled".into())]),
             "conns" => {
                 let connections: Vec<_> = self.cores.ask(|core| core.describe_connections()).concat();
                 let now = self.cores.shared.clock.now();
-                Answer::Stats(stats::conns(&stats::connections(&sockets::list(), &connections, now, self.started)))
+                Response::Stats(stats::conns(&stats::connections(&sockets::list(), &connections, now, self.started)))
             }
-            "extstore" => Answer::Stats(Lines::new()),
+            "extstore" => Response::Stats(Lines::new()),
             "reset" => {
                 self.reset();
-                Answer::Reply(Reply::Reset)
+                Response::Reply(Reply::Reset)
             }
             "detail" => self.detail(words.next()),
             "cachedump" => self.cachedump(words.next(), words.next()),
-            _ => Answer::Reply(Reply::Error(Error::Line("ERROR"))),
+            _ => Response::Reply(Reply::Error(Error::Line("ERROR"))),
         }
     }
 
     /// `stats detail on | off | dump`: counters by prefix of the key.
-    fn detail(&mut self, word: Option<&str>) -> Answer {
+    fn detail(&mut self, word: Option<&str>) -> Response {
         match word {
             _ if self.options.dump_disabled => {
-                Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR stats detail not allowed")))
+                Response::Reply(Reply::Error(Error::Line("CLIENT_ERROR stats detail not allowed")))
             }
             Some(switch @ ("on" | "off")) => {
                 let on = switch == "on";
                 self.options.detail = on;
                 self.cores.ask(move |core| core.context.shard.observer.count_prefixes(on));
-                Answer::Reply(Reply::Ok)
+                Response::Reply(Reply::Ok)
             }
             Some("dump") => {
                 let mut node = Prefixes::of_node();
                 let tables = self.cores.ask(|core| core.context.shard.observer.prefixes.pack());
                 tables.iter().for_each(|table| node.add(table));
-                Answer::Text(stats::prefixes(&node))
+                Response::Text(stats::prefixes(&node))
             }
-            _ => Answer::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats detail on|off|dump"))),
+            _ => Response::Reply(Reply::Error(Error::Line("CLIENT_ERROR usage: stats detail on|off|dump"))),
         }
     }
 
@@ -478,18 +480,18 @@ impl Control {
         ProcessFigures::take(now, self.started, self.memory.limit_bytes(), self.watching.figures())
     }
 
-    fn cachedump(&self, class: Option<&str>, limit: Option<&str>) -> Answer {
+    fn cachedump(&self, class: Option<&str>, limit: Option<&str>) -> Response {
         if self.options.dump_disabled {
-            return Answer::Text(b"CLIENT_ERROR stats cachedump not allowed\r\n".to_vec());
+            return Response::Text(b"CLIENT_ERROR stats cachedump not allowed\r\n".to_vec());
         }
         let (Some(class), Some(limit)) = (class, limit) else {
-            return Answer::Text(b"CLIENT_ERROR bad command line\r\n".to_vec());
+            return Response::Text(b"CLIENT_ERROR bad command line\r\n".to_vec());
         };
         let (Some(class), Some(limit)) = (tuning::number(class), tuning::number(limit)) else {
-            return Answer::Text(b"CLIENT_ERROR bad command line format\r\n".to_vec());
+            return Response::Text(b"CLIENT_ERROR bad command line format\r\n".to_vec());
         };
         if class > tuning::CLASS_MAX {
-            return Answer::Text(b"CLIENT_ERROR Illegal slab id\r\n".to_vec());
+            return Response::Text(b"CLIENT_ERROR Illegal slab id\r\n".to_vec());
         }
         let mut text = Vec::new();
         let mut left = if limit == 0 { u32::MAX } else { limit };
@@ -513,23 +515,23 @@ impl Control {
             }
         }
         text.extend_from_slice(b"END\r\n");
-        Answer::Text(text)
+        Response::Text(text)
     }
 
-    pub(super) fn set_limit(&self, megabytes: u64) -> Answer {
+    pub(super) fn set_limit(&self, megabytes: u64) -> Response {
         if megabytes < 8 {
-            return Answer::Text(b"MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m\r\n".to_vec());
+            return Response::Text(b"MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m\r\n".to_vec());
         }
         let bytes = usize::try_from(megabytes << 20).unwrap_or(usize::MAX);
         let beside_bytes = self.memory.beside_bytes();
         if bytes > beside_bytes && self.memory.arena.set_limit(bytes - beside_bytes) {
-            Answer::Reply(Reply::Ok)
+            Response::Reply(Reply::Ok)
         } else {
-            Answer::Text(b"MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust\r\n".to_vec())
+            Response::Text(b"MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust\r\n".to_vec())
         }
     }
 
-    fn crawl(&self, words: &[u8], request: &ControlRequest) -> Answer {
+    fn crawl(&self, words: &[u8], request: &ControlRequest) -> Response {
         match tuning::crawl(words, self.options.dump_disabled) {
             Crawl::Line(line) => text_line(line),
             Crawl::Dump { short } => self.dump(short, request),
@@ -537,9 +539,9 @@ impl Control {
     }
 
     /// Starts a dump of all keys on a thread of its own.
-    fn dump(&self, short: bool, request: &ControlRequest) -> Answer {
+    fn dump(&self, short: bool, request: &ControlRequest) -> Response {
         if self.dumping.swap(true, Ordering::AcqRel) {
-            return Answer::Text(b"BUSY currently processing crawler request\r\n".to_vec());
+            return Response::Text(b"BUSY currently processing crawler request\r\n".to_vec());
         }
         let dump = Dump {
             cores: self.cores.clone(),
@@ -550,27 +552,27 @@ impl Control {
             dumping: self.dumping.clone(),
         };
         match std::thread::Builder::new().name("pbcache-dump".into()).spawn(move || dump.run()) {
-            Ok(_) => Answer::Later,
+            Ok(_) => Response::Later,
             Err(_) => {
                 self.dumping.store(false, Ordering::Release);
-                Answer::Text(b"ERROR failed to start lru crawler thread\r\n".to_vec())
+                Response::Text(b"ERROR failed to start lru crawler thread\r\n".to_vec())
             }
         }
     }
 
-    fn debug_time(&self, words: &[u8]) -> Answer {
+    fn debug_time(&self, words: &[u8]) -> Response {
         let clock = &self.cores.shared.clock;
         match words {
             b"p" => clock.pause(),
             b"r" => clock.resume(),
             _ => match std::str::from_utf8(words).ok().and_then(|text| text.parse().ok()) {
                 Some(seconds) => clock.advance(seconds),
-                None => return Answer::Reply(Reply::Error(Error::Line("ERROR"))),
+                None => return Response::Reply(Reply::Error(Error::Line("ERROR"))),
             },
         }
         // A turn that began before may still have the old time; the next one has the new.
         self.cores.ask(|core| core.begin_turn());
-        Answer::Reply(Reply::Ok)
+        Response::Reply(Reply::Ok)
     }
 }
 
@@ -633,8 +635,8 @@ pub(super) fn reply_to(cores: &Cores, core: ShardId, ticket: Ticket, framing: He
 }
 
 /// A line of text as an answer.
-fn text_line(line: &str) -> Answer {
-    Answer::Text(format!("{line}\r\n").into_bytes())
+fn text_line(line: &str) -> Response {
+    Response::Text(format!("{line}\r\n").into_bytes())
 }
 
 /// CPU time of the process in user mode and in the kernel.

@@ -23,7 +23,7 @@ use super::stats::uri_encode;
 use crate::command::StoreMode;
 use crate::limits;
 use crate::node::control::Cores;
-use crate::observe::events::{self, Batch, CloseReason, Event, Found, Kinds, Stored, What};
+use crate::observe::events::{self, Batch, CloseReason, Event, Kinds, Lookup, Stored, What};
 use crate::routing::ShardId;
 use crate::routing::Ticket;
 use crate::runtime::core::ToCore;
@@ -284,7 +284,7 @@ fn write_line(event: &Event, key: &[u8], line: &mut Vec<u8>) {
     let _ = match event.what {
         What::Get { found, value_bytes } => {
             put_key(line, "item_get", key);
-            let (status, class) = (found_text(found), class(found == Found::Item));
+            let (status, class) = (found_text(found), class(found == Lookup::Item));
             writeln!(line, " status={status} clsid={class} cfd={cfd} size={value_bytes}")
         }
         What::Store { outcome, mode, compares, ttl_s, value_bytes } => {
@@ -326,12 +326,12 @@ fn put_address(line: &mut Vec<u8>, name: &str, address: Option<SocketAddr>) {
     };
 }
 
-fn found_text(found: Found) -> &'static str {
+fn found_text(found: Lookup) -> &'static str {
     match found {
-        Found::Nothing => "not_found",
-        Found::Item => "found",
-        Found::Flushed => "flushed",
-        Found::Expired => "expired",
+        Lookup::Nothing => "not_found",
+        Lookup::Item => "found",
+        Lookup::Flushed => "flushed",
+        Lookup::Expired => "expired",
     }
 }
 

@@ -11,10 +11,10 @@
 
 use std::collections::BTreeMap;
 
-use super::super::control::{Answer as Told, Control};
 use super::{Done, Refusal, SYNTAX};
 use crate::call::{Answer, parse_integer};
 use crate::command::Reply;
+use crate::node::control::{Control, Response as Told};
 use crate::runtime::client::shown;
 use crate::runtime::context::{ChannelRequest, OwnedQuestion};
 use crate::types::glob;

@@ -28,7 +28,7 @@ use crate::command::{Call, Command, Delete, Reply, Value, Verb};
 use crate::engine::Cursor;
 use crate::key::{Key, bucket_of, database_of};
 use crate::node::control::exchange::{self, Caller};
-use crate::node::ring::members::Published;
+use crate::node::ring::members::RingState;
 use crate::peer::frame::MemberVerb;
 use crate::protocol::Head;
 use crate::runtime::context::{ChannelRequest, OwnedQuestion};
@@ -37,13 +37,15 @@ use crate::shard::Shard;
 use crate::time::Timestamp;
 use crate::types::glob;
 
+old_paths!(node::redis::keyspace);
+
 /// The keys of a node, and of its ring.
 #[derive(Clone)]
 pub struct Keyspace {
     /// The cores of this node.
     pub cores: Cores,
     /// Who is in the ring.
-    pub published: Arc<Published>,
+    pub published: Arc<RingState>,
     /// How other nodes are asked; `None` where there can be none.
     pub caller: Option<Caller>,
     /// Who knows the types.
@@ -68,7 +70,7 @@ pub struct Look {
 
 /// What was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct Matches {
     names: Vec<Vec<u8>>,
     /// By database.
     tallies: BTreeMap<u8, Tally>,
@@ -144,12 +146,12 @@ impl Keyspace {
                 return Err(SYNTAX.into());
             }
         }
-        let place = Place::of_cursor(cursor);
+        let place = RingCursor::of_cursor(cursor);
         (look.core, look.spot) = (place.core, place.spot);
         let found = self.look(place.node, &look)?;
         let next = match found.next {
-            Some((core, spot)) => Place { node: place.node, core, spot }.cursor(),
-            None if place.node + 1 < self.nodes() => Place { node: place.node + 1, core: 0, spot: 0 }.cursor(),
+            Some((core, spot)) => RingCursor { node: place.node, core, spot }.cursor(),
+            None if place.node + 1 < self.nodes() => RingCursor { node: place.node + 1, core: 0, spot: 0 }.cursor(),
             None => 0,
         };
         answer.array(2);
@@ -205,7 +207,7 @@ impl Keyspace {
         let Some(census) = Census::take(&self.cores) else { return BTreeMap::new() };
         let Some(view) = self.published.view() else { return census.tallies };
         if (1..=WALKED_KEYS_MAX).contains(&census.keys_count())
-            && let Found { tallies, next: None, .. } = self.look_here(&Look { budget: LOOKS_MAX, ..Look::default() })
+            && let Matches { tallies, next: None, .. } = self.look_here(&Look { budget: LOOKS_MAX, ..Look::default() })
         {
             return tallies;
         }
@@ -317,7 +319,7 @@ impl Keyspace {
     }
 
     /// Looks at everything, in pieces, until `take` has enough.
-    fn look_at_all(&self, look: &Look, mut take: impl FnMut(Found) -> bool) -> Result<(), Refusal> {
+    fn look_at_all(&self, look: &Look, mut take: impl FnMut(Matches) -> bool) -> Result<(), Refusal> {
         for node in 0..self.nodes() {
             let mut look = Look { budget: LOOKS_MAX, ..look.clone() };
             loop {
@@ -334,9 +336,9 @@ impl Keyspace {
     }
 
     /// Looks at a piece of the keys of a node: the one in this place among all. One that is away has nothing that others do not tell of.
-    fn look(&self, node: usize, look: &Look) -> Result<Found, Refusal> {
+    fn look(&self, node: usize, look: &Look) -> Result<Matches, Refusal> {
         let Some(view) = self.published.view() else { return Ok(self.look_here(look)) };
-        let Some(node) = view.nodes.get(node) else { return Ok(Found::default()) };
+        let Some(node) = view.nodes.get(node) else { return Ok(Matches::default()) };
         if node.peer == view.me {
             return Ok(self.look_here(look));
         }
@@ -348,19 +350,19 @@ impl Keyspace {
                 .as_ref()
                 .is_some_and(|cluster| cluster.links.is_away(peer, 0, cluster.view.ring.buckets()))
         });
-        let Some(caller) = self.caller.as_ref().filter(|_| is_away == Some(false)) else { return Ok(Found::default()) };
+        let Some(caller) = self.caller.as_ref().filter(|_| is_away == Some(false)) else { return Ok(Matches::default()) };
         let asked = serde_json::to_vec(look).map_err(|error| format!("ERR {error}"))?;
         let unclear = |why: String| format!("ERR the node {} does not tell of its keys: {why}", node.entry.id.as_str());
         match caller.ask(&node.entry.address, MemberVerb::Keys, &asked) {
-            Ok(exchange::Answer::Text(text)) => serde_json::from_str(&text).map_err(|error| unclear(error.to_string())),
-            Ok(exchange::Answer::Refused(why)) | Err(why) => Err(unclear(why)),
-            Ok(exchange::Answer::Table(_)) => Err(unclear("it answers something else".into())),
+            Ok(exchange::PeerReply::Text(text)) => serde_json::from_str(&text).map_err(|error| unclear(error.to_string())),
+            Ok(exchange::PeerReply::Refused(why)) | Err(why) => Err(unclear(why)),
+            Ok(exchange::PeerReply::Table(_)) => Err(unclear("it answers something else".into())),
         }
     }
 
     /// Looks at a piece of the keys of this node.
-    pub fn look_here(&self, look: &Look) -> Found {
-        let (mut all, mut left, mut bytes) = (Found::default(), look.budget.clamp(1, LOOKS_MAX), 0);
+    pub fn look_here(&self, look: &Look) -> Matches {
+        let (mut all, mut left, mut bytes) = (Matches::default(), look.budget.clamp(1, LOOKS_MAX), 0);
         let (mut core, mut spot) = (look.core, look.spot);
         for _ in 0..self.cores.inboxes.len() + PIECES_MAX {
             if core >= self.cores.inboxes.len() {
@@ -461,14 +463,14 @@ fn add(all: &mut BTreeMap<u8, Tally>, more: &BTreeMap<u8, Tally>) {
 
 /// Where a walk over all nodes stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct RingCursor {
     node: usize,
     core: usize,
     /// A line of an index and the lowest bits of its merges, as `spot_of` gives them.
     spot: u64,
 }
 
-impl Place {
+impl RingCursor {
     fn cursor(self) -> u64 {
         (self.node as u64 & NODE_MAX) << (SPOT_BITS + CORE_BITS) | (self.core as u64) << SPOT_BITS | self.spot
     }
@@ -529,12 +531,12 @@ mod tests {
     #[test]
     fn a_cursor_tells_its_place_and_is_a_whole_number_to_a_double() {
         for place in [
-            Place { node: 0, core: 0, spot: 1 },
-            Place { node: 1023, core: 255, spot: (1 << SPOT_BITS) - 1 },
-            Place { node: 3, core: 0, spot: 0 },
+            RingCursor { node: 0, core: 0, spot: 1 },
+            RingCursor { node: 1023, core: 255, spot: (1 << SPOT_BITS) - 1 },
+            RingCursor { node: 3, core: 0, spot: 0 },
         ] {
             let cursor = place.cursor();
-            assert_eq!((Place::of_cursor(cursor), cursor as f64 as u64), (place, cursor));
+            assert_eq!((RingCursor::of_cursor(cursor), cursor as f64 as u64), (place, cursor));
             assert!(0 < cursor && cursor < 1 << 53);
         }
     }

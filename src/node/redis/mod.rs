@@ -17,10 +17,10 @@ use self::info::{History, Pace};
 use self::keyspace::Keyspace;
 use self::transactions::ring::CrossNode;
 use self::workers::Workers;
-use super::control::{Answer, Control, reply_to};
 use crate::call::{self, Protocol, Registry};
 use crate::command::Reply;
 use crate::key::KeyName;
+use crate::node::control::{Control, Response, reply_to};
 use crate::routing::Ticket;
 use crate::runtime::context::{Carry, ControlRequest, OwnedControl, OwnedQuestion, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
@@ -42,13 +42,15 @@ pub mod tracking;
 pub mod transactions;
 mod workers;
 
+old_paths!(node::redis);
+
 /// Why a command is refused: the line of the error, its code first.
 pub type Refusal = String;
 /// An answer that is written, or why not.
 pub type Done = Result<(), Refusal>;
 
 /// What is kept for these commands.
-pub struct Door {
+pub struct RedisState {
     /// The commands that there are.
     pub registry: &'static Registry,
     /// The keys of the node and of its ring.
@@ -70,7 +72,7 @@ pub struct Door {
     busy: Arc<AtomicUsize>,
 }
 
-impl Door {
+impl RedisState {
     /// For a node that was just started.
     pub fn new(registry: &'static Registry, keyspace: Keyspace, cross_node: Arc<CrossNode>) -> Self {
         let mut bytes = [0; 20];
@@ -83,7 +85,7 @@ impl Door {
 }
 
 /// Answers a question, or lets a thread do so.
-pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &ControlRequest) -> Answer {
+pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &ControlRequest) -> Response {
     if keyspace::is_about_keys(question.name) {
         return look_at_keys(control, question, request);
     }
@@ -113,7 +115,7 @@ pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &
         name if name.starts_with("client|") => match clients::answer(control, question, request, &words[2..], &mut answer) {
             Ok(true) => {
                 reply_to(&control.cores, request.core, request.ticket, request.framing, &Reply::Text(&bytes), true);
-                return Answer::Later;
+                return Response::Later;
             }
             Ok(false) => Ok(()),
             Err(refusal) => Err(refusal),
@@ -128,7 +130,7 @@ pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &
         bytes.clear();
         call::Answer::new(&mut bytes, protocol).error(&refusal);
     }
-    Answer::Text(bytes)
+    Response::Text(bytes)
 }
 
 /// Commands of one line.
@@ -188,7 +190,7 @@ fn debug(_: &[&[u8]], _: &mut call::Answer<'_>) -> Done {
 }
 
 /// Lets the thread answer that holds keys of several cores, and those who wait for keys.
-fn hand_over(control: &Control, question: &OwnedQuestion, request: &ControlRequest) -> Answer {
+fn hand_over(control: &Control, question: &OwnedQuestion, request: &ControlRequest) -> Response {
     let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
     let order = match question.name {
         "move" => shift(control, question.database, &words[1..]).map(Some),
@@ -200,7 +202,7 @@ fn hand_over(control: &Control, question: &OwnedQuestion, request: &ControlReque
     };
     let order = match order {
         Ok(Some(order)) => order,
-        Ok(None) => return Answer::Text(b":0\r\n".to_vec()),
+        Ok(None) => return Response::Text(b":0\r\n".to_vec()),
         Err(refusal) => return refused(&refusal),
     };
     let (core, ticket, framing) = (request.core, request.ticket, request.framing);
@@ -208,11 +210,11 @@ fn hand_over(control: &Control, question: &OwnedQuestion, request: &ControlReque
         asked.context.ask(ControlRequest { core, ticket, control: OwnedControl::Together(order), framing })
     };
     control.cores.send(core.0.into(), ToCore::Run(Box::new(ask)));
-    Answer::Later
+    Response::Later
 }
 
-fn refused(line: &str) -> Answer {
-    Answer::Text(format!("-{line}\r\n").into_bytes())
+fn refused(line: &str) -> Response {
+    Response::Text(format!("-{line}\r\n").into_bytes())
 }
 
 /// `MOVE key database`.
@@ -277,7 +279,7 @@ fn swap(control: &Control, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
 }
 
 /// Lets a thread look at the keys, unless the answer is quick or needed here.
-fn look_at_keys(control: &mut Control, question: &OwnedQuestion, request: &ControlRequest) -> Answer {
+fn look_at_keys(control: &mut Control, question: &OwnedQuestion, request: &ControlRequest) -> Response {
     match question.name {
         "flushdb" if control.options.flush_disabled => return refused(FLUSH_DISABLED),
         "keys" | "randomkey" | "scan" if control.options.dump_disabled => {
@@ -288,14 +290,14 @@ fn look_at_keys(control: &mut Control, question: &OwnedQuestion, request: &Contr
     let keyspace = control.redis.keyspace.clone();
     let is_awaited = request.ticket == Ticket::NOBODY;
     if is_awaited || question.name == "scan" && keyspace.is_alone() {
-        return Answer::Text(keyspace.answer(question));
+        return Response::Text(keyspace.answer(question));
     }
     let (core, ticket, framing, question) = (request.core, request.ticket, request.framing, question.clone());
     control.redis.workers.run(move || {
         let bytes = keyspace.answer(&question);
         reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
     });
-    Answer::Later
+    Response::Later
 }
 
 const FLUSH_DISABLED: &str = "ERR flushing is disabled on this node";

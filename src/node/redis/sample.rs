@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use crossbeam_channel::bounded;
 
-use super::super::control::{Answer, Control, Cores, patiently};
 use super::transactions::ring;
 use crate::call::{Registry, parse_integer};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{Key, KeyName};
 use crate::limits::SAMPLE_COUNT_MAX;
+use crate::node::control::{Control, Cores, Response, patiently};
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedQuestion};
 use crate::runtime::core::{Core, ToCore};
@@ -30,7 +30,7 @@ pub fn may_be_long(name: &str) -> bool {
 }
 
 /// Lets a thread answer, unless too many do so already.
-pub(super) fn start(control: &Control, question: &OwnedQuestion, request: &ControlRequest) -> Answer {
+pub(super) fn start(control: &Control, question: &OwnedQuestion, request: &ControlRequest) -> Response {
     let busy = control.redis.busy.clone();
     if busy.load(Ordering::Acquire) >= super::THREADS_MAX {
         return super::refused("ERR others are being sent as much; ask again");
@@ -51,7 +51,7 @@ pub(super) fn start(control: &Control, question: &OwnedQuestion, request: &Contr
         done.fetch_sub(1, Ordering::AcqRel);
     };
     match std::thread::Builder::new().name("pbcache-sample".into()).spawn(run) {
-        Ok(_) => Answer::Later,
+        Ok(_) => Response::Later,
         Err(_) => {
             busy.fetch_sub(1, Ordering::AcqRel);
             super::refused("ERR no thread for so long an answer; ask again")

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::control::Control;
-use super::{Done, Door, clients};
+use super::{Done, RedisState, clients};
 use crate::call::{Answer, parse_integer};
 use crate::latency::{BUCKETS, Histogram, bound_s};
 use crate::observe::commands::Count;
@@ -65,7 +65,7 @@ fn forget(control: &mut Control) {
 /// The slow ones of all cores with their numbers, the last one first. Those below a millisecond, which a low threshold of SLOWLOG brings,
 /// are not told: LATENCY counts in milliseconds.
 fn list(control: &Control) -> Vec<(u64, SlowRequest)> {
-    let Door { slow_since_ms, .. } = control.redis;
+    let RedisState { slow_since_ms, .. } = control.redis;
     let cores = control.cores.ask(|core| (core.context.slow.count, core.context.slow.list()));
     let count: u64 = cores.iter().map(|(count, _)| count).sum();
     let mut all: Vec<SlowRequest> = cores.into_iter().flat_map(|(_, list)| list).collect();

@@ -14,7 +14,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use crate::call::Answer;
 use crate::call::Protocol;
-use crate::engine::{Change, Wanted};
+use crate::engine::{Invalidated, Wanted};
 use crate::node::control::Cores;
 use crate::routing::{Reader, Ticket};
 use crate::runtime::context::ChannelRequest;
@@ -101,9 +101,9 @@ impl Trackers {
     }
 
     /// Tells who must know that keys have changed.
-    pub fn tell(&self, changes: Vec<Change>) {
+    pub fn tell(&self, changes: Vec<Invalidated>) {
         let mut broadcast: HashMap<(Reader, &[u8]), BTreeSet<&[u8]>> = HashMap::new();
-        for Change { key, readers, writer } in &changes {
+        for Invalidated { key, readers, writer } in &changes {
             let is_own = |tracker: &Tracker| tracker.skips_own && tracker.descriptor == *writer;
             for reader in readers {
                 if let Some(tracker) = self.clients.get(reader).filter(|tracker| !is_own(tracker)) {

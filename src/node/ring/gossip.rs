@@ -40,7 +40,7 @@ const LEAVE_WAIT: Duration = Duration::from_millis(500);
 const SEEN_MS_MAX: u64 = 5000;
 
 /// What a thread of gossip is started with.
-pub struct Begin {
+pub struct GossipConfig {
     /// This node, as others will know it.
     pub own: Life,
     /// Where it listens: TCP there, UDP too.
@@ -54,7 +54,7 @@ pub struct Begin {
 }
 
 /// What gossip is told.
-enum Told {
+enum GossipInput {
     Record(Box<Record>),
     Table { contacts: Vec<Contact>, digest: u64 },
     Leave(Sender<()>),
@@ -81,7 +81,7 @@ pub struct Seen {
 
 /// The ways to the thread of gossip.
 pub struct Handle {
-    told: UnboundedSender<Told>,
+    told: UnboundedSender<GossipInput>,
     /// What it has found out.
     pub notices: Receiver<Notice>,
     seen: Arc<Mutex<Seen>>,
@@ -93,7 +93,7 @@ impl Handle {
     ///
     /// # Errors
     /// The port is taken, or the system refuses a socket or a thread.
-    pub fn start(begin: Begin) -> io::Result<Self> {
+    pub fn start(begin: GossipConfig) -> io::Result<Self> {
         let socket = std::net::UdpSocket::bind(begin.bind)?;
         socket.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
@@ -107,7 +107,8 @@ impl Handle {
                 let now = clock(&begin.shared);
                 let seal = Seal::new(begin.setup.key, &begin.setup.identity.cluster, begin.ring_id);
                 let swim = Swim::new(begin.own, seal, u64::from_le_bytes(seed), now);
-                let mut talk = Talk { begin, swim, socket, notices, seen: theirs, contacts: Vec::new(), said: BTreeMap::new() };
+                let mut talk =
+                    GossipTask { begin, swim, socket, notices, seen: theirs, contacts: Vec::new(), said: BTreeMap::new() };
                 talk.serve(tellings).await
             });
             if let Err(error) = served {
@@ -120,18 +121,18 @@ impl Handle {
 
     /// A record of the table has changed.
     pub fn tell(&self, record: &Record) {
-        let _ = self.told.send(Told::Record(Box::new(record.clone())));
+        let _ = self.told.send(GossipInput::Record(Box::new(record.clone())));
     }
 
     /// The table is another one: these are the other nodes, this stands for it.
     pub fn table(&self, contacts: Vec<Contact>, digest: u64) {
-        let _ = self.told.send(Told::Table { contacts, digest });
+        let _ = self.told.send(GossipInput::Table { contacts, digest });
     }
 
     /// Says that this node goes.
     pub fn leave(&self) {
         let (done, is_done) = bounded(1);
-        if self.told.send(Told::Leave(done)).is_ok() {
+        if self.told.send(GossipInput::Leave(done)).is_ok() {
             let _ = is_done.recv_timeout(LEAVE_WAIT);
         }
     }
@@ -165,8 +166,8 @@ fn clock(shared: &Shared) -> Now {
 }
 
 /// The thread's state.
-struct Talk {
-    begin: Begin,
+struct GossipTask {
+    begin: GossipConfig,
     swim: Swim,
     socket: tokio::net::UdpSocket,
     notices: Sender<Notice>,
@@ -176,8 +177,8 @@ struct Talk {
     said: BTreeMap<IpAddr, Monotonic>,
 }
 
-impl Talk {
-    async fn serve(&mut self, mut tellings: UnboundedReceiver<Told>) -> io::Result<()> {
+impl GossipTask {
+    async fn serve(&mut self, mut tellings: UnboundedReceiver<GossipInput>) -> io::Result<()> {
         loop {
             let wait = Duration::from_millis(self.swim.poll_timeout() - clock(&self.begin.shared).at).min(LOOK);
             tokio::select! {
@@ -223,20 +224,20 @@ impl Talk {
         self.begin.shared.services.nodes.admits(ip) && is_known()
     }
 
-    fn handle(&mut self, told: Told) {
+    fn handle(&mut self, told: GossipInput) {
         let now = clock(&self.begin.shared);
         match told {
-            Told::Record(record) => {
+            GossipInput::Record(record) => {
                 if let Err(why) = self.swim.tell(&record, now) {
                     log::warn!("gossip does not carry the record of {}: {why}", record.id);
                 }
             }
-            Told::Table { contacts, digest } => {
+            GossipInput::Table { contacts, digest } => {
                 self.contacts.clone_from(&contacts);
                 self.swim.set_digest(digest);
                 self.swim.know(contacts, now);
             }
-            Told::Leave(done) => {
+            GossipInput::Leave(done) => {
                 self.swim.leave(now);
                 self.act();
                 let _ = done.send(());

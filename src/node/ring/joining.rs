@@ -23,7 +23,7 @@ use crate::membership::driver::{self, Start};
 use crate::membership::file::Saved;
 use crate::membership::table::{Record, RingRecord, State, Table, Written};
 use crate::node::StartError;
-use crate::node::control::exchange::{Answer, Caller, NO_NODE};
+use crate::node::control::exchange::{Caller, NO_NODE, PeerReply};
 use crate::node::options::{self, Options};
 use crate::node::start::signals;
 use crate::peer::frame::MemberVerb;
@@ -38,7 +38,7 @@ const STRANGE_MAX: u32 = 5;
 
 /// What a node begins with.
 #[derive(Clone)]
-pub struct Begun {
+pub struct JoinedTable {
     /// Who it is.
     pub me: NodeId,
     /// With its own record in it.
@@ -56,7 +56,7 @@ pub fn begin(
     me: &NodeId,
     (address, listed): (&str, &[Entry]),
     caller: &Caller,
-) -> Result<Begun, StartError> {
+) -> Result<JoinedTable, StartError> {
     let saved = match &options.data_dir {
         Some(folder) => members::read_file(folder)?,
         None => None,
@@ -119,7 +119,7 @@ pub fn begin(
             StartError(format!("the member table cannot be written to --data_dir {}: {error}.", folder.display()))
         })?;
     }
-    Ok(Begun { me: me.clone(), table, seeds })
+    Ok(JoinedTable { me: me.clone(), table, seeds })
 }
 
 /// A ring of its own.
@@ -215,13 +215,13 @@ fn ask_once(seeds: &[String], options: &Options, own: &str, caller: &Caller) -> 
     let mut worst = Unasked::Nobody;
     for seed in seeds.iter().take_while(|_| !signals::is_pending()).filter(|seed| *seed != own && !is_own(seed, options)) {
         let unasked = match caller.ask(seed, MemberVerb::Compare, b"") {
-            Ok(Answer::Table(bytes)) => match codec::decode(&bytes, unix_ms()) {
+            Ok(PeerReply::Table(bytes)) => match codec::decode(&bytes, unix_ms()) {
                 Ok(table) => return Ok(table),
                 Err(refusal) => Unasked::Refused(format!("--join {seed}: its member table is refused: {refusal}.")),
             },
-            Ok(Answer::Refused(why)) if why.ends_with("ask again") => Unasked::Away(format!("{seed}: {why}")),
-            Ok(Answer::Refused(why)) => Unasked::Refused(format!("--join {seed} refuses: {why}.")),
-            Ok(Answer::Text(_)) => Unasked::Away(format!("{seed} answers something else")),
+            Ok(PeerReply::Refused(why)) if why.ends_with("ask again") => Unasked::Away(format!("{seed}: {why}")),
+            Ok(PeerReply::Refused(why)) => Unasked::Refused(format!("--join {seed} refuses: {why}.")),
+            Ok(PeerReply::Text(_)) => Unasked::Away(format!("{seed} answers something else")),
             // What two nodes say that do not belong together does not become better by waiting.
             Err(why) if why.ends_with('.') => {
                 Unasked::Refused(format!("--join: {}", why.split_once(": ").map_or(why.as_str(), |(_, why)| why)))

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crossbeam_channel::Receiver;
 use serde_json::{Value, json};
 
-use super::members::{Published, SURVEYS_MAX, reply};
+use super::members::{RingState, SURVEYS_MAX, reply};
 use super::orders::Words;
 use super::settling::{Scope, Standing};
 use super::status::{self, NodeNow, Status};
@@ -29,7 +29,7 @@ const UNCHANGEABLE: &str =
 pub(crate) struct Listed {
     pub view: Arc<View>,
     pub cores: Cores,
-    pub published: Arc<Published>,
+    pub published: Arc<RingState>,
     pub caller: Caller,
     /// `--handoff_rate`.
     pub pace: u32,

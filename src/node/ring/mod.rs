@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Lives here: from options to a view, `stats ring | peers | handoff | where`. Not here: what the view leads to (`cluster`), names of nodes
-//! (`names`), the secret (`secret`).
+//! (`control::resolver`), the secret (`secret`).
 
 pub mod gossip;
 pub mod joining;
@@ -26,8 +26,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 
-use self::joining::Begun;
-use self::members::Published;
+use self::joining::JoinedTable;
+use self::members::RingState;
 use super::control::exchange::{self, Caller};
 use super::control::{Cores, patiently};
 use super::options::{self, Options};
@@ -56,7 +56,7 @@ pub struct RingPlan {
     /// Who is in the ring; `None` for a node that is alone so far.
     pub view: Option<Arc<View>>,
     /// Its member table; `None` where the ring is an explicit list.
-    pub begun: Option<Begun>,
+    pub begun: Option<JoinedTable>,
     /// How to speak with them.
     pub setup: Arc<PeerSetup>,
     /// How a core takes part.
@@ -88,14 +88,26 @@ impl RingPlan {
     }
 
     /// What the actor of the member table is started with; `arena` is what items may have in a ring.
-    pub fn begin(&self, options: &Options, arena: (Arc<Arena>, usize)) -> Option<members::Begin> {
-        let Begun { me, table, seeds } = self.begun.clone()?;
+    pub fn begin(&self, options: &Options, arena: (Arc<Arena>, usize)) -> Option<members::MembersConfig> {
+        let JoinedTable { me, table, seeds } = self.begun.clone()?;
         let setup = self.setup.clone();
         let caller = self.caller(&arena.0);
         let (replication, data_dir) = (self.replication(options), options.data_dir.clone());
         let (bind, removal_after_ms) = (*options.addresses.first()?, u64::from(options.removal_after_s) * 1000);
         let options = self.options.clone();
-        Some(members::Begin { me, table, caller, setup, options, replication, arena, data_dir, seeds, bind, removal_after_ms })
+        Some(members::MembersConfig {
+            me,
+            table,
+            caller,
+            setup,
+            options,
+            replication,
+            arena,
+            data_dir,
+            seeds,
+            bind,
+            removal_after_ms,
+        })
     }
 }
 
@@ -564,7 +576,7 @@ pub fn go_away(cores: &Cores) {
 }
 
 /// Whether this node has all that it is to own, and serves; a front node has nothing to own. Members that are down are not waited for.
-pub fn is_whole(published: &Published, cores: &Cores, is_front: bool) -> bool {
+pub fn is_whole(published: &RingState, cores: &Cores, is_front: bool) -> bool {
     let Some(view) = published.view() else { return true };
     (is_front || view.me_index.is_some())
         && has_share(cores)

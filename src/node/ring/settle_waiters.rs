@@ -10,7 +10,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::members::Published;
+use super::members::RingState;
 use super::settling::{self, Scope};
 use crate::cluster::view::View;
 use crate::command::Reply;
@@ -42,12 +42,12 @@ struct Waiting {
 #[derive(Clone, Default)]
 pub struct Waits {
     list: Arc<Mutex<Vec<Waiting>>>,
-    published: Arc<Published>,
+    published: Arc<RingState>,
 }
 
 impl Waits {
     /// Those of a node that asks the other members too.
-    pub fn of(published: Arc<Published>) -> Self {
+    pub fn of(published: Arc<RingState>) -> Self {
         Self { list: Arc::default(), published }
     }
 

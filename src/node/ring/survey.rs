@@ -17,7 +17,7 @@ use crate::cluster::TransferFigures;
 use crate::cluster::view::View;
 use crate::limits;
 use crate::node::control::Cores;
-use crate::node::control::exchange::{Answer, Caller, at_once};
+use crate::node::control::exchange::{Caller, PeerReply, at_once};
 use crate::node::ring;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::board::{PeerFigures, Snapshot};
@@ -219,7 +219,7 @@ impl Last {
 /// The figures of those among these nodes, ids and addresses, that answer now.
 pub(crate) fn ask_now(caller: &Caller, others: &[(String, String)]) -> Vec<NodeFigures> {
     let told = at_once(others, |(_, address)| match caller.ask(address, MemberVerb::Order, b"tell") {
-        Ok(Answer::Text(text)) if text.len() <= limits::REPORT_BYTES_MAX => serde_json::from_str(&text).ok(),
+        Ok(PeerReply::Text(text)) if text.len() <= limits::REPORT_BYTES_MAX => serde_json::from_str(&text).ok(),
         _ => None,
     });
     told.into_iter().flatten().collect()

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::signals;
-use crate::node::Node;
 
 /// Why a node asks to be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +20,7 @@ use crate::node::Node;
 pub enum Ending {
     /// It has left its ring, or an operator has removed it.
     Left,
-    /// It was removed for its silence, or founded a ring though it has one: start a new node that joins [`Node::removed_by`](Node::removed_by).
+    /// It was removed for its silence, or founded a ring though it has one: start a new node that joins [`Node::removed_by`](crate::node::Node::removed_by).
     Removed,
     /// A client has asked for it, and `--enable_shutdown` allows that.
     Shutdown,

@@ -146,7 +146,7 @@ pub enum MemberVerb {
     Facts = 16,
     /// What has this node of a key, as its own copy? The key's bytes. Any node answers, with JSON.
     Copy = 17,
-    /// Here are messages for those who listen to channels: see `node::channels`.
+    /// Here are messages for those who listen to channels: see `node::redis::channels`.
     Messages = 18,
     /// Which keys are you the first to tell of? JSON: what is looked for, and from where on. Any node answers, with JSON.
     Keys = 19,

@@ -601,14 +601,14 @@ fn next_key<'a>(session: &mut Session, conversation: Conversation, keys: Keys, f
         return step;
     }
     match value_at(session, &front, key_end, key.len()) {
-        Found::Stop(stop) => broken(conversation, stop),
-        Found::Body(step) => step,
-        Found::Value(value, end) => {
+        ValueStart::Stop(stop) => broken(conversation, stop),
+        ValueStart::Body(step) => step,
+        ValueStart::Value(value, end) => {
             let step = key_step(session, conversation, (row, keys, left == 0), (key, value), end);
             session.state = State::Resp(conversation.behind(behind));
             step
         }
-        Found::Dropped(bytes, start, rest) => {
+        ValueStart::Dropped(bytes, start, rest) => {
             let value = Value::Dropped { bytes };
             let step = key_step(session, conversation, (row, keys, left == 0), (key, value), start);
             session.swallow(rest, Door::Resp(conversation.behind(behind)));
@@ -681,7 +681,7 @@ fn key_step<'a>(
 }
 
 /// What is where a value should be.
-enum Found<'a> {
+enum ValueStart<'a> {
     /// The value, and where the next argument starts.
     Value(Value<'a>, usize),
     /// It is longer than an item may be, or there is no memory for it: its length, where it starts, and how much is to be dropped.
@@ -692,26 +692,26 @@ enum Found<'a> {
 }
 
 /// The value at `at`, of a key of so many bytes.
-fn value_at<'a>(session: &Session, front: &Front<'a>, at: usize, key_bytes: usize) -> Found<'a> {
+fn value_at<'a>(session: &Session, front: &Front<'a>, at: usize, key_bytes: usize) -> ValueStart<'a> {
     let (start, length) = match wire::bulk(front.input, at) {
-        Bulk::Part(needed) => return Found::Stop(Stop::Incomplete(needed)),
-        Bulk::Wrong(fault, behind) => return Found::Stop(Stop::Broken(fault, behind)),
+        Bulk::Part(needed) => return ValueStart::Stop(Stop::Incomplete(needed)),
+        Bulk::Wrong(fault, behind) => return ValueStart::Stop(Stop::Broken(fault, behind)),
         Bulk::Known(start, length) => (start, length),
     };
     if item_total_bytes(key_bytes, length) > session.options.item_bytes_max as usize {
-        return Found::Dropped(length, start, length as u64 + 2);
+        return ValueStart::Dropped(length, start, length as u64 + 2);
     }
     if length > INLINE_VALUE_BYTES_MAX {
         return match front.long {
-            Long::Ahead => Found::Body(Step::Body { head: start, body: length, tail: 2 }),
-            Long::Here(value, _) => Found::Value(value, start),
+            Long::Ahead => ValueStart::Body(Step::Body { head: start, body: length, tail: 2 }),
+            Long::Here(value, _) => ValueStart::Value(value, start),
             // What is to be dropped is known to who has found no memory.
-            Long::Lost => Found::Dropped(0, start, 0),
+            Long::Lost => ValueStart::Dropped(0, start, 0),
         };
     }
     match front.input.get(start..start + length + 2) {
-        Some(value) => Found::Value(Value::Bytes(&value[..length]), start + length + 2),
-        None => Found::Stop(Stop::Incomplete(start + length + 2)),
+        Some(value) => ValueStart::Value(Value::Bytes(&value[..length]), start + length + 2),
+        None => ValueStart::Stop(Stop::Incomplete(start + length + 2)),
     }
 }
 
@@ -726,10 +726,10 @@ fn whole<'a>(session: &mut Session, conversation: Conversation, row: &'static Ro
         if index == u32::from(row.value) && !is_line {
             let key_bytes = words.first().map_or(0, |key: &&[u8]| key.len());
             match value_at(session, &front, at, key_bytes) {
-                Found::Stop(stop) => return broken(conversation, stop),
-                Found::Body(step) => return step,
-                Found::Value(found, end) => (value, at) = (found, end),
-                Found::Dropped(bytes, start, rest) => {
+                ValueStart::Stop(stop) => return broken(conversation, stop),
+                ValueStart::Body(step) => return step,
+                ValueStart::Value(found, end) => (value, at) = (found, end),
+                ValueStart::Dropped(bytes, start, rest) => {
                     let left = front.count - index;
                     let dropped = Value::Dropped { bytes };
                     let step = perform(session, conversation, row, (words, index - 1, dropped), (b"", is_line), start);

@@ -1,8 +1,8 @@
 //! What only Redis clients ask of a connection: transactions, channels, and commands that concern several cores.
 //!
 //! ```text
-//!   queued --> transaction --EXEC--> one core, or the thread of `node::together`
-//!   SUBSCRIBE --> what it listens to <-- messages of `node::channels`
+//!   queued --> transaction --EXEC--> one core, or the thread of `node::redis::transactions`
+//!   SUBSCRIBE --> what it listens to <-- messages of `node::redis::channels`
 //! ```
 //!
 //! Apart from the rest, so that what every client needs stays on one screen.

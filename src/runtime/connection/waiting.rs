@@ -10,7 +10,7 @@
 //!
 //! A closed socket and one that has only ended its output look the same from here. Both count as gone, as in Redis.
 //!
-//! Lives here: the connection's side of a wait. Not here: the order of waiters and their deadlines (`node::together`).
+//! Lives here: the connection's side of a wait. Not here: the order of waiters and their deadlines (`node::redis::transactions`).
 
 use super::super::context::{Context, OwnedControl, OwnedTogether};
 use super::super::core::Core;

@@ -7,7 +7,7 @@
 //!                      invalidations               become one invalidation of all keys
 //! ```
 //!
-//! Lives here: the bound, and the figures of that thread. Not here: the thread (`node::channels`).
+//! Lives here: the bound, and the figures of that thread. Not here: the thread (`node::redis::channels`).
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};

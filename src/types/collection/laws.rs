@@ -12,7 +12,7 @@ use std::collections::HashSet;
 
 use super::entry::{Packed, hash};
 use super::run::{Members, Run};
-use super::sequence::{Place, Sequence};
+use super::sequence::{Position, Sequence};
 use super::table::Table;
 use crate::call::images::{Form, Images, Value};
 use crate::call::{Answer, Content, Done, Fault, Keys as _, Kind, Protocol, Random, Registry, Work};
@@ -313,7 +313,7 @@ fn a_sequence_is_a_vector_and_knows_what_it_takes() {
         let place = sequence.seek(index);
         match random.below(if step / 10_000 % 2 == 0 { 9 } else { 16 }) {
             0 => {
-                sequence.insert(Place::default(), &[&element], untold);
+                sequence.insert(Position::default(), &[&element], untold);
                 model.insert(0, element);
             }
             1..=3 => {

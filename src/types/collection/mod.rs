@@ -16,6 +16,7 @@ use std::cell::Cell;
 
 use crate::call::{Content, Deadline, Fault, Keys, Kind, Large, New, Put};
 
+pub mod arguments;
 pub mod changes;
 pub mod entry;
 #[cfg(test)]
@@ -31,12 +32,13 @@ pub mod scan;
 pub mod sequence;
 pub(crate) mod snapshot;
 pub mod table;
-pub mod words;
 
 use changes::Changes;
 pub use entry::{Entry, Packed};
 use page::Page;
 use run::{Layout, Run};
+
+old_paths!(types::collection);
 
 /// Longest collection that is packed, in bytes.
 pub const PACKED_BYTES_MAX: usize = 4096;

@@ -20,6 +20,8 @@ use super::page::{Page, Pages, heap_bytes};
 use super::run::{Layout, Run};
 use super::snapshot::{self, Snapshot};
 
+old_paths!(types::collection::sequence);
+
 /// Most slots of a group.
 const GROUP_SLOTS_MAX: usize = 64;
 
@@ -49,7 +51,7 @@ impl Group {
 
 /// Where an element lies, or would.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Place {
+pub struct Position {
     group: usize,
     slot: usize,
     at: usize,
@@ -100,7 +102,7 @@ impl<L: Layout> Sequence<L> {
                 break; // what is left is no element
             }
             let (page, behind) = elements.bytes.split_at(length);
-            let end = Place { slot: sequence.end().slot + usize::from(sequence.count > 0), ..sequence.end() };
+            let end = Position { slot: sequence.end().slot + usize::from(sequence.count > 0), ..sequence.end() };
             let place = sequence.add_slot(end, Page::new(page, count));
             filled(page, sequence.groups[place.group].slots[place.slot].page);
             elements = Run::new(behind);
@@ -137,37 +139,37 @@ impl<L: Layout> Sequence<L> {
         Run::new(self.pages.get(number as usize).bytes())
     }
 
-    fn run(&self, place: Place) -> Run<'_, L> {
+    fn run(&self, place: Position) -> Run<'_, L> {
         self.page(self.groups[place.group].slots[place.slot].page)
     }
 
     /// The element at a place.
-    pub fn at(&self, place: Place) -> Option<&[u8]> {
+    pub fn at(&self, place: Position) -> Option<&[u8]> {
         let group = self.groups.get(place.group)?;
         let bytes = &self.page(group.slots.get(place.slot)?.page).bytes[place.at..];
         Some(&bytes[..L::length(bytes)?])
     }
 
     /// The place behind all elements.
-    pub fn end(&self) -> Place {
-        let Some(group) = self.groups.len().checked_sub(1) else { return Place::default() };
-        let place = Place { group, slot: self.groups[group].slots.len() - 1, at: 0 };
-        Place { at: self.run(place).bytes.len(), ..place }
+    pub fn end(&self) -> Position {
+        let Some(group) = self.groups.len().checked_sub(1) else { return Position::default() };
+        let place = Position { group, slot: self.groups[group].slots.len() - 1, at: 0 };
+        Position { at: self.run(place).bytes.len(), ..place }
     }
 
     /// The place of the element that lies at a place, or behind it at the start of the next page.
-    pub fn element_at(&self, place: Place) -> Option<Place> {
+    pub fn element_at(&self, place: Position) -> Option<Position> {
         let group = self.groups.get(place.group)?;
         if place.at < self.page(group.slots.get(place.slot)?.page).bytes.len() {
             return Some(place);
         }
-        let next = Place { slot: place.slot + 1, at: 0, ..place };
-        let next = if next.slot < group.slots.len() { next } else { Place { group: place.group + 1, slot: 0, at: 0 } };
+        let next = Position { slot: place.slot + 1, at: 0, ..place };
+        let next = if next.slot < group.slots.len() { next } else { Position { group: place.group + 1, slot: 0, at: 0 } };
         (next.group < self.groups.len()).then_some(next)
     }
 
     /// The place of the element with this number.
-    pub fn seek(&self, index: usize) -> Option<Place> {
+    pub fn seek(&self, index: usize) -> Option<Position> {
         if index >= self.count {
             return None;
         }
@@ -191,12 +193,12 @@ impl<L: Layout> Sequence<L> {
             rest -= slots[slot].count as usize;
             slot += 1;
         }
-        Some(Place { group, slot, at: self.page(slots[slot].page).offset(rest) })
+        Some(Position { group, slot, at: self.page(slots[slot].page).offset(rest) })
     }
 
     /// The first place whose element is not before a bound, and how many elements are. `by_least` compares the least score of a page with
     /// that of the bound, `is_before` an element that has the same.
-    pub fn partition(&self, by_least: impl Fn(f64) -> Ordering, is_before: impl Fn(&[u8]) -> bool) -> (usize, Place) {
+    pub fn partition(&self, by_least: impl Fn(f64) -> Ordering, is_before: impl Fn(&[u8]) -> bool) -> (usize, Position) {
         let begins_before = |slot: &Slot| match by_least(slot.least) {
             Ordering::Equal => self.page(slot.page).next().is_some_and(&is_before),
             order => order == Ordering::Less,
@@ -205,7 +207,7 @@ impl<L: Layout> Sequence<L> {
             Ordering::Equal => begins_before(&group.slots[0]),
             order => order == Ordering::Less,
         });
-        let Some(group) = group.checked_sub(1) else { return (0, Place::default()) };
+        let Some(group) = group.checked_sub(1) else { return (0, Position::default()) };
         let slots = &self.groups[group].slots;
         let slot = slots.partition_point(begins_before).saturating_sub(1);
         let mut before = self.groups[..group].iter().map(|group| group.count).sum::<usize>();
@@ -222,7 +224,7 @@ impl<L: Layout> Sequence<L> {
             at += element.len();
             before += 1;
         }
-        (before, Place { group, slot, at })
+        (before, Position { group, slot, at })
     }
 
     /// Shows the elements page by page.
@@ -284,7 +286,7 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Adds an element at a place, and gives the number of its page.
-    pub fn insert(&mut self, mut place: Place, pieces: &[&[u8]], moved: Moved<'_>) -> u32 {
+    pub fn insert(&mut self, mut place: Position, pieces: &[&[u8]], moved: Moved<'_>) -> u32 {
         let length: usize = pieces.iter().map(|piece| piece.len()).sum();
         if self.groups.is_empty() {
             place = self.add_slot(place, Page::default());
@@ -301,9 +303,9 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Finds or makes a page for an element that its own has no room for.
-    fn make_room(&mut self, place: Place, length: usize, moved: Moved<'_>) -> Place {
+    fn make_room(&mut self, place: Position, length: usize, moved: Moved<'_>) -> Position {
         let bytes = self.run(place).bytes.len();
-        let next = Place { slot: place.slot + 1, at: 0, ..place };
+        let next = Position { slot: place.slot + 1, at: 0, ..place };
         let has_room = |slot: &Slot| self.page(slot.page).bytes.len() + length <= L::SEQUENCE_PAGE_BYTES_MAX;
         if place.at == bytes {
             let next_slot = self.groups[place.group].slots.get(next.slot);
@@ -312,7 +314,7 @@ impl<L: Layout> Sequence<L> {
         if place.at == 0 {
             let slots = &self.groups[place.group].slots;
             return match place.slot.checked_sub(1) {
-                Some(slot) if has_room(&slots[slot]) => Place { slot, at: self.page(slots[slot].page).bytes.len(), ..place },
+                Some(slot) if has_room(&slots[slot]) => Position { slot, at: self.page(slots[slot].page).bytes.len(), ..place },
                 _ => self.add_slot(place, Page::default()),
             };
         }
@@ -328,21 +330,21 @@ impl<L: Layout> Sequence<L> {
             count += 1;
         }
         let number = self.groups[place.group].slots[place.slot].page;
-        let rest = self.edit(Place { at, ..place }, |page, at| page.split_off(at, page.count - count));
+        let rest = self.edit(Position { at, ..place }, |page, at| page.split_off(at, page.count - count));
         let added = self.add_slot(next, rest);
         let added_number = self.groups[added.group].slots[added.slot].page;
         moved(self.run(added).bytes, number, added_number);
         // The group may have been divided.
-        let first = if added.slot > 0 { Place { slot: added.slot - 1, ..added } } else { place };
+        let first = if added.slot > 0 { Position { slot: added.slot - 1, ..added } } else { place };
         match place.at.checked_sub(at) {
             _ if is_long => self.add_slot(added, Page::default()),
-            Some(behind) if behind > 0 => Place { at: behind, ..added },
-            _ => Place { at: place.at, ..first },
+            Some(behind) if behind > 0 => Position { at: behind, ..added },
+            _ => Position { at: place.at, ..first },
         }
     }
 
     /// Writes another element in the place of one.
-    pub fn replace(&mut self, place: Place, pieces: &[&[u8]], moved: Moved<'_>) {
+    pub fn replace(&mut self, place: Position, pieces: &[&[u8]], moved: Moved<'_>) {
         let length: usize = pieces.iter().map(|piece| piece.len()).sum();
         let is_lodged = self.edit(place, |page, at| {
             let own = L::length(&page.bytes()[at..]).unwrap_or(0);
@@ -358,7 +360,7 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Takes so many elements away from a place on, but not beyond the end of its page. Tells how many, and shows them.
-    pub fn remove(&mut self, place: Place, count: usize, gone: &mut dyn FnMut(&[u8], u32), moved: Moved<'_>) -> usize {
+    pub fn remove(&mut self, place: Position, count: usize, gone: &mut dyn FnMut(&[u8], u32), moved: Moved<'_>) -> usize {
         let number = self.groups[place.group].slots[place.slot].page;
         let mut removed = 0;
         self.edit(place, |page, at| {
@@ -390,25 +392,25 @@ impl<L: Layout> Sequence<L> {
     pub fn retain(&mut self, keep: &mut dyn FnMut(&[u8]) -> bool) {
         for group in 0..self.groups.len() {
             for slot in 0..self.groups[group].slots.len() {
-                let kept: Vec<&[u8]> = self.run(Place { group, slot, at: 0 }).filter(|element| keep(element)).collect();
+                let kept: Vec<&[u8]> = self.run(Position { group, slot, at: 0 }).filter(|element| keep(element)).collect();
                 let count = kept.len() as u32;
                 if count < self.groups[group].slots[slot].count {
                     let page = Page::new(&kept.concat(), count);
-                    self.edit(Place { group, slot, at: 0 }, |own, _| *own = page);
+                    self.edit(Position { group, slot, at: 0 }, |own, _| *own = page);
                 }
             }
         }
         for group in (0..self.groups.len()).rev() {
             for slot in (0..self.groups.get(group).map_or(0, |group| group.slots.len())).rev() {
                 if self.groups[group].slots[slot].count == 0 {
-                    self.remove_slot(Place { group, slot, at: 0 });
+                    self.remove_slot(Position { group, slot, at: 0 });
                 }
             }
         }
     }
 
     /// Changes a page, and what is known of it.
-    fn edit<R>(&mut self, place: Place, change: impl FnOnce(&mut Page, usize) -> R) -> R {
+    fn edit<R>(&mut self, place: Position, change: impl FnOnce(&mut Page, usize) -> R) -> R {
         let group = &mut self.groups[place.group];
         let slot = &mut group.slots[place.slot];
         let (mut before, mut after) = (0, 0);
@@ -429,7 +431,7 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Puts a page at the place of a slot; what is there moves behind it. Divides a group that is full.
-    fn add_slot(&mut self, mut place: Place, page: Page) -> Place {
+    fn add_slot(&mut self, mut place: Position, page: Page) -> Position {
         place.at = 0;
         if self.groups.is_empty() {
             self.groups.push(Group::default());
@@ -460,7 +462,7 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Makes room in a group that is full, and tells where a place of it is then.
-    fn divide_group(&mut self, place: &mut Place) {
+    fn divide_group(&mut self, place: &mut Position) {
         // At an end, a group of its own: the full one stays so.
         let middle = match place.slot {
             0 => return self.groups.insert(place.group, Group::default()),
@@ -478,7 +480,7 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Takes a slot away whose page is empty, or joins it with the one behind it if both are short.
-    fn close_gap(&mut self, place: Place, moved: Moved<'_>) {
+    fn close_gap(&mut self, place: Position, moved: Moved<'_>) {
         let slots = &self.groups[place.group].slots;
         let short = |slot: &Slot| self.page(slot.page).bytes.len();
         let own = short(&slots[place.slot]);
@@ -494,13 +496,13 @@ impl<L: Layout> Sequence<L> {
         if short(&target) + short(&source) > L::SEQUENCE_PAGE_BYTES_MAX / 2 {
             return;
         }
-        let page = self.edit(Place { slot: first + 1, at: 0, ..place }, |page, _| std::mem::take(page));
+        let page = self.edit(Position { slot: first + 1, at: 0, ..place }, |page, _| std::mem::take(page));
         moved(page.bytes(), source.page, target.page);
-        self.edit(Place { slot: first, at: 0, ..place }, |target, _| target.append(&page));
-        self.remove_slot(Place { slot: first + 1, ..place });
+        self.edit(Position { slot: first, at: 0, ..place }, |target, _| target.append(&page));
+        self.remove_slot(Position { slot: first + 1, ..place });
     }
 
-    fn remove_slot(&mut self, place: Place) {
+    fn remove_slot(&mut self, place: Position) {
         let group = &mut self.groups[place.group];
         let slot = group.slots.remove(place.slot);
         self.pages.change(slot.page as usize, |page| *page = Page::default());

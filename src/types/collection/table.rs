@@ -21,6 +21,8 @@ use super::run::{Layout, Run};
 use super::snapshot::{self, Snapshot};
 use crate::call::Random;
 
+old_paths!(types::collection::table);
+
 /// Long elements have pages of a few.
 const PAGE_ELEMENTS_MIN: usize = 2;
 /// Bits of a cursor: some clients keep it as a fraction.
@@ -30,7 +32,7 @@ const TRIES_MAX: usize = 500;
 
 /// Where an element lies.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Address {
     page: usize,
     at: usize,
     length: usize,
@@ -88,13 +90,13 @@ impl<L: Layout> Table<L> {
 
     /// Finds an element by its hash and its looks.
     #[inline]
-    pub fn find(&self, hash: u64, is_it: impl Fn(&[u8]) -> bool) -> Option<Place> {
+    pub fn find(&self, hash: u64, is_it: impl Fn(&[u8]) -> bool) -> Option<Address> {
         let page = Self::page_of(hash, self.pages.count());
         let bytes = self.pages.get(page).bytes();
         let mut at = 0;
         while let Some(length) = L::length(&bytes[at..]) {
             if is_it(&bytes[at..at + length]) {
-                return Some(Place { page, at, length });
+                return Some(Address { page, at, length });
             }
             at += length;
         }
@@ -103,7 +105,7 @@ impl<L: Layout> Table<L> {
 
     /// The element at a place.
     #[inline]
-    pub fn at(&self, place: Place) -> &[u8] {
+    pub fn at(&self, place: Address) -> &[u8] {
         &self.pages.get(place.page).bytes()[place.at..][..place.length]
     }
 
@@ -125,7 +127,7 @@ impl<L: Layout> Table<L> {
     }
 
     /// Writes another element with the same hash in the place of one.
-    pub fn replace(&mut self, place: Place, pieces: &[&[u8]]) {
+    pub fn replace(&mut self, place: Address, pieces: &[&[u8]]) {
         let length: usize = pieces.iter().map(|piece| piece.len()).sum();
         self.pages.change(place.page, |page| {
             page.splice(place.at, place.length, pieces);
@@ -135,7 +137,7 @@ impl<L: Layout> Table<L> {
     }
 
     /// Takes an element away.
-    pub fn remove(&mut self, place: Place) {
+    pub fn remove(&mut self, place: Address) {
         self.pages.change(place.page, |page| {
             page.splice(place.at, place.length, &[]);
             page.count -= 1;
@@ -234,7 +236,7 @@ impl<L: Layout> Table<L> {
     }
 
     /// One of all elements, each as likely as the others.
-    pub fn pick(&self, random: &mut Random) -> Option<Place> {
+    pub fn pick(&self, random: &mut Random) -> Option<Address> {
         for _ in 0..TRIES_MAX {
             let number = random.below(self.pages.count());
             let page = self.pages.get(number);
@@ -247,10 +249,10 @@ impl<L: Layout> Table<L> {
         Some(Self::place(number, self.pages.get(number), 0))
     }
 
-    fn place(number: usize, page: &Page, index: usize) -> Place {
+    fn place(number: usize, page: &Page, index: usize) -> Address {
         let run = Run::<L>::new(page.bytes());
         let at = run.offset(index);
-        Place { page: number, at, length: L::length(&run.bytes[at..]).unwrap_or(0) }
+        Address { page: number, at, length: L::length(&run.bytes[at..]).unwrap_or(0) }
     }
 
     /// Walks over everything: each element lies where it is looked for, and all sums are right.

@@ -182,18 +182,18 @@ fn dense_set(registers: &mut [u8], register: usize, count: u8) {
 
 /// Where a run of the sparse form begins: its first byte, and its first register.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct RunStart {
     at: usize,
     register: usize,
 }
 
-const START: Place = Place { at: HEAD_BYTES, register: 0 };
+const START: RunStart = RunStart { at: HEAD_BYTES, register: 0 };
 
 /// A count that is being changed.
 pub(super) struct Registers {
     bytes: Vec<u8>,
     /// Some runs in front of the last change: who raises registers in their order need not begin at the start.
-    near: Place,
+    near: RunStart,
 }
 
 impl Registers {
@@ -247,7 +247,7 @@ impl Registers {
                 break (run, bytes);
             }
             before = [before[1], place];
-            place = Place { at: place.at + bytes, register: place.register + run.length };
+            place = RunStart { at: place.at + bytes, register: place.register + run.length };
         };
         self.near = before[0];
         if run.count >= count {

@@ -13,7 +13,7 @@
 //! The steps are `async` only so that the simulator can interleave holders; a node's thread blocks in [`Nodes::ask`].
 //!
 //! Lives here: the choice of a way, and new attempts. Not here: the steps (`transaction`, `queues`, `attempt`), requests and replies (`claim`,
-//! `replies`), the coordinator's side (`cluster::holds`), how a request travels (`node::together`).
+//! `replies`), the coordinator's side (`cluster::holds`), how a request travels (`node::redis::transactions`).
 //! Two-phase locking (Eswaran et al., CACM 1976) with locks that expire.
 
 use std::collections::HashMap;

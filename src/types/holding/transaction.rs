@@ -20,8 +20,8 @@ use crate::call::batch::Batch;
 use crate::call::images::{Image, Images};
 use crate::call::{Answer, Protocol, Registry};
 use crate::key::KeyName;
-use crate::types::passing;
 use crate::types::several::{Question, Several, Trouble};
+use crate::types::transfer;
 
 /// Sends a job that watches nothing to the coordinator of all its keys.
 pub(super) async fn at_once(attempt: &mut Attempt<'_, impl Nodes>, plan: &Plan) -> Result<Outcome, Failure> {
@@ -178,7 +178,7 @@ fn take(several: &mut Several, registry: &Registry, values: &[Vec<u8>]) -> Resul
         return Err(Failure::Refused(TOO_LONG.to_vec()));
     }
     let images = several.take(values)?;
-    let is_sound = |(_, image): (_, &Image)| image.value.iter().all(|value| passing::is_sound(registry, value));
+    let is_sound = |(_, image): (_, &Image)| image.value.iter().all(|value| transfer::is_sound(registry, value));
     if images.values().flat_map(Images::iter).all(is_sound) { Ok(images) } else { Err(Trouble::Away.into()) }
 }
 

@@ -14,7 +14,7 @@ use crate::call::{Kind, Large};
 use crate::types::collection::changes::{self, Change, Changes, Deed};
 use crate::types::collection::page::Page;
 use crate::types::collection::run::{Members, Run};
-use crate::types::collection::sequence::{Place, Sequence};
+use crate::types::collection::sequence::{Position, Sequence};
 use crate::types::collection::{Form, Packed, Structure, View, head_bytes};
 
 /// The large form of a list.
@@ -200,7 +200,7 @@ impl ListEdit for Form<Elements> {
             Self::Large(sequence, changes) => {
                 note(changes, Deed::Insert, index.min(sequence.count()), &element.parts());
                 let place = match index {
-                    0 => Place::default(),
+                    0 => Position::default(),
                     _ => sequence.seek(index).unwrap_or_else(|| sequence.end()),
                 };
                 sequence.insert(place, &element.parts(), &mut untold);

@@ -9,8 +9,8 @@
 
 use crate::call::{Answer, Content, Done, Fault, KeyWords, Kind, Spec, Type, Work, flag, parse_integer};
 
+use super::collection::arguments::{Several, bounds, count, patience_ms, range};
 use super::collection::run::Members;
-use super::collection::words::{Several, bounds, count, patience_ms, range};
 use super::collection::{self, Edit, Entry, Packed, View, entry, one};
 use elements::{Elements, List as _, ListEdit as _};
 

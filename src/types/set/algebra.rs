@@ -26,12 +26,12 @@ enum Wanted {
 
 /// Members one behind another, and how many there are.
 #[derive(Default)]
-struct Found {
+struct MemberList {
     members: Vec<u8>,
     count: usize,
 }
 
-impl Found {
+impl MemberList {
     fn push(&mut self, member: &[u8]) {
         self.members.extend_from_slice(member);
         self.count += 1;
@@ -44,11 +44,11 @@ fn see<R>(work: &mut Work<'_>, key: &[u8], see: impl FnOnce(Option<View<'_, Set>
 }
 
 /// The members that are asked for.
-fn find(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted) -> Result<Found, Fault> {
+fn find(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted) -> Result<MemberList, Fault> {
     if wanted == Wanted::Any {
         return union(work, keys);
     }
-    let mut found = Found::default();
+    let mut found = MemberList::default();
     sift(work, keys, wanted, |batch| {
         found.members.extend_from_slice(&batch.members);
         found.count += batch.count;
@@ -58,7 +58,7 @@ fn find(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted) -> Result<Found, Fa
 }
 
 /// Gives the members of an intersection or a difference in batches, for as long as `take` wants more.
-fn sift(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted, mut take: impl FnMut(&Found) -> bool) -> Result<(), Fault> {
+fn sift(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted, mut take: impl FnMut(&MemberList) -> bool) -> Result<(), Fault> {
     let mut counts = Vec::with_capacity(keys.len());
     for key in keys {
         counts.push(see(work, key, |set| set.map_or(0, |set| set.count()))?);
@@ -67,7 +67,7 @@ fn sift(work: &mut Work<'_>, keys: &[&[u8]], wanted: Wanted, mut take: impl FnMu
     let first = if wanted == Wanted::Common { smallest } else { 0 };
     let mut cursor = 0;
     loop {
-        let mut batch = Found::default();
+        let mut batch = MemberList::default();
         cursor = see(work, keys[first], |set| {
             set.map_or(0, |set| set.scan(cursor, BATCH_MEMBERS, &mut |member| batch.push(member)))
         })?;
@@ -87,15 +87,15 @@ fn has(set: &View<'_, Set>, member: &[u8]) -> bool {
     set.find(&Packed::of(Entry::read(member).text(&mut entry::Digits::default()))).is_some()
 }
 
-fn keep(found: &Found, is_kept: impl Fn(&[u8]) -> bool) -> Found {
-    let mut kept = Found::default();
+fn keep(found: &MemberList, is_kept: impl Fn(&[u8]) -> bool) -> MemberList {
+    let mut kept = MemberList::default();
     for member in Run::<Members>::new(&found.members).filter(|member| is_kept(member)) {
         kept.push(member);
     }
     kept
 }
 
-fn union(work: &mut Work<'_>, keys: &[&[u8]]) -> Result<Found, Fault> {
+fn union(work: &mut Work<'_>, keys: &[&[u8]]) -> Result<MemberList, Fault> {
     let mut edit = Edit::<Set>::new();
     for key in keys {
         see(work, key, |set| {
@@ -107,7 +107,7 @@ fn union(work: &mut Work<'_>, keys: &[&[u8]]) -> Result<Found, Fault> {
             }
         })?;
     }
-    let mut found = Found { members: Vec::new(), count: edit.form.count() };
+    let mut found = MemberList { members: Vec::new(), count: edit.form.count() };
     edit.form.view().each(&mut |element| found.members.extend_from_slice(element));
     Ok(found)
 }

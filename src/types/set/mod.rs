@@ -13,7 +13,7 @@ use super::collection::one::{self, One};
 use super::collection::run::{Members, Run as Elements};
 use super::collection::scan::{self, Scan};
 use super::collection::table::Table;
-use super::collection::{self, Edit, Entry, Packed, Structure, View, entry, sample, words};
+use super::collection::{self, Edit, Entry, Packed, Structure, View, arguments, entry, sample};
 
 mod algebra;
 
@@ -217,7 +217,7 @@ fn smembers(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn spop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let most = match words {
         [_, _] => None,
-        [_, _, count] => Some(words::count(count)?),
+        [_, _, count] => Some(arguments::count(count)?),
         _ => return Err(Fault::SYNTAX),
     };
     let Some(mut edit) = Edit::<Set>::open(work.keys, words[1], |_| most != Some(0))? else {

@@ -7,9 +7,9 @@
 //! Lives here: the commands. Not here: who waits where for a member (the runtime).
 
 use crate::call::{Done, Fault, Protocol, Work};
+use crate::types::collection::arguments::{Several, count, patience_ms};
 use crate::types::collection::keyed::Keyed as _;
 use crate::types::collection::run::second;
-use crate::types::collection::words::{Several, count, patience_ms};
 use crate::types::collection::{Edit, Entry};
 
 use super::ranking::{Ranked as _, RankedEdit as _, Ranking};

@@ -13,9 +13,9 @@
 use std::ops::Range;
 
 use crate::call::{Answer, Done, Fault, Work, parse_integer};
+use crate::types::collection::arguments::{bounds, range};
 use crate::types::collection::keyed::Keyed as _;
 use crate::types::collection::run::Run;
-use crate::types::collection::words::{bounds, range};
 use crate::types::collection::{Edit, View};
 
 use super::ranking::{Bound, Edge, Ranked as _, RankedEdit as _, Ranking};

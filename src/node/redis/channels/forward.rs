@@ -8,7 +8,7 @@
 //! A node that is slow or away delays only its own messages. As in Redis, a message arrives at most once: a batch is sent again only if
 //! the node has refused it. All queues share one copy of a message.
 //!
-//! Lives here: the queues and their bounds. Not here: the bytes of a batch (`channels`), the receiving side (`telling`).
+//! Lives here: the queues and their bounds. Not here: the bytes of a batch (`channels`), the receiving side (`peer_questions`).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::cluster::view::View;
-use crate::node::control::exchange::{Answer, Caller, Connection};
-use crate::node::ring::members::Published;
+use crate::node::control::exchange::{Caller, Connection, PeerReply};
+use crate::node::ring::members::RingState;
 use crate::node::start_thread;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::mesh::Shared;
@@ -28,7 +28,7 @@ use crate::runtime::mesh::Shared;
 /// The queues to all other nodes.
 pub(super) struct Forwarder {
     caller: Caller,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     shared: Arc<Shared>,
     /// The view that the queues were made for.
     view: Option<Arc<View>>,
@@ -44,7 +44,7 @@ struct Queue {
 
 impl Forwarder {
     /// Starts no thread before the first message.
-    pub fn new(caller: Caller, published: Arc<Published>, shared: Arc<Shared>) -> Self {
+    pub fn new(caller: Caller, published: Arc<RingState>, shared: Arc<Shared>) -> Self {
         Self { caller, published, shared, view: None, queues: HashMap::new() }
     }
 
@@ -135,8 +135,8 @@ impl Worker {
     fn deliver(&mut self, batch: &[u8]) -> Result<(), String> {
         for _ in 0..TRIES_MAX {
             match self.caller.ask_over(&mut self.connection, &self.address, MemberVerb::Messages, batch)? {
-                Answer::Refused(_) => std::thread::sleep(RETRY_PAUSE),
-                Answer::Text(_) | Answer::Table(_) => return Ok(()),
+                PeerReply::Refused(_) => std::thread::sleep(RETRY_PAUSE),
+                PeerReply::Text(_) | PeerReply::Table(_) => return Ok(()),
             }
         }
         Err("the node is busy".into())

@@ -25,7 +25,7 @@ use crate::call::{Answer, Event, Protocol};
 use crate::command::ChannelKind;
 use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
-use crate::node::ring::members::Published;
+use crate::node::ring::members::RingState;
 use crate::node::{StartError, start_thread};
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
@@ -57,7 +57,7 @@ struct Channels {
 pub fn start(
     requests: Receiver<ControlRequest>,
     cores: Cores,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     caller: Option<Caller>,
 ) -> Result<(), StartError> {
     let forwarder = caller.map(|caller| Forwarder::new(caller, published, cores.shared.clone()));

@@ -8,7 +8,7 @@
 //! In their order, each run of commands on keys as one. Between the runs others may come: the control plane asks the cores, and could not while
 //! their keys are held. What is watched is looked at before the first of them.
 //!
-//! Lives here: where a transaction is cut, and its answer put together. Not here: how a run takes effect (`together`), what the node answers
+//! Lives here: where a transaction is cut, and its answer put together. Not here: how a run takes effect (`transactions`), what the node answers
 //! (`node::redis`).
 
 use crossbeam_channel::bounded;

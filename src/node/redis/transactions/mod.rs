@@ -28,9 +28,9 @@ use crate::call::images::Images;
 use crate::call::{Answer, Done, Event, Protocol, Random, Registry};
 use crate::engine::Engine;
 use crate::key::KeyName;
-use crate::node::admin::actions::Ways;
+use crate::node::admin::actions::ControlHandle;
 use crate::node::control::{Action, Cores};
-use crate::node::ring::members::Published;
+use crate::node::ring::members::RingState;
 use crate::node::{Options, StartError, start_thread};
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedControl, OwnedTogether, Pause};
@@ -53,9 +53,9 @@ mod watches;
 /// No thread.
 pub fn start(
     requests: Receiver<ControlRequest>,
-    Ways { cores, actions }: Ways,
+    ControlHandle { cores, actions }: ControlHandle,
     registry: &'static Registry,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     options: &Options,
 ) -> Result<Arc<CrossNode>, StartError> {
     let cross_node = Arc::new(CrossNode { is_disabled: options.cross_node_disabled, ..CrossNode::default() });
@@ -87,7 +87,7 @@ struct Together {
     cross_node: Arc<CrossNode>,
     registry: &'static Registry,
     routes: Routes,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     random: Random,
     watches: Watches,
     /// What commands have told.

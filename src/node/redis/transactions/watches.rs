@@ -6,7 +6,7 @@
 //!
 //! A refused `WATCH` makes the next `EXEC` fail: a client that pipelines has sent its transaction before it reads the refusal.
 //!
-//! Lives here: the table and its bounds. Not here: the comparison (`together`).
+//! Lives here: the table and its bounds. Not here: the comparison (`transactions`).
 
 use std::collections::HashMap;
 

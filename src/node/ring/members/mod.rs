@@ -14,11 +14,11 @@
 //! Lives here: the actor. Not here: the file (`folder`), the rules (`membership`), how a question travels (`exchange`), datagrams
 //! (`gossip`), orders of an operator (`orders`).
 
+mod addresses;
 mod folder;
 mod founder;
 mod fronts;
-mod places;
-mod published;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,10 +29,10 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, never, select};
 use serde::{Deserialize, Serialize};
 
+use self::addresses::{Places, Resolved};
 pub use self::folder::{FILE_NAME, read_file, save};
 use self::fronts::Fronts;
-use self::places::{Places, Resolved};
-pub use self::published::{OnStatus, Published};
+pub use self::state::{OnStatus, RingState};
 use super::gossip::{self, Handle, Notice};
 use super::orders::{self, Need, Words};
 use super::settling::{Scope, Standing};
@@ -51,7 +51,7 @@ use crate::membership::{
 };
 use crate::node::Ending;
 use crate::node::control::Cores;
-use crate::node::control::exchange::{Answer, BUSY, Caller};
+use crate::node::control::exchange::{BUSY, Caller, PeerReply};
 use crate::node::start::preflight;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::placement::NodeId;
@@ -95,7 +95,7 @@ pub(crate) enum Source {
 }
 
 /// What the actor is started with.
-pub struct Begin {
+pub struct MembersConfig {
     /// Who this node is.
     pub me: NodeId,
     /// With the record of this node in it.
@@ -123,7 +123,7 @@ pub struct Begin {
 /// What has come back from a node that was asked.
 struct Compared {
     address: String,
-    result: Result<Answer, String>,
+    result: Result<PeerReply, String>,
 }
 
 /// Who waits for an answer that needs more than the table.
@@ -154,9 +154,9 @@ pub struct LogLine {
 
 /// The actor.
 pub struct Members {
-    pub(crate) begin: Begin,
+    pub(crate) begin: MembersConfig,
     pub(crate) cores: Cores,
-    published: Arc<Published>,
+    published: Arc<RingState>,
     view: Option<Arc<View>>,
     /// Nodes that are being asked, and whether they are to be asked again behind that.
     asking: BTreeMap<String, bool>,
@@ -190,7 +190,7 @@ pub struct Members {
 
 impl Members {
     /// An actor over the cores of a node that was just started with the view of its table, if there are others in it.
-    pub fn new(begin: Begin, cores: Cores, published: Arc<Published>) -> Self {
+    pub fn new(begin: MembersConfig, cores: Cores, published: Arc<RingState>) -> Self {
         let view = published.view();
         let (sender, questions) = crossbeam_channel::unbounded();
         *published.questions.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
@@ -264,7 +264,7 @@ impl Members {
         let Some(places) = self.places.of(&own.address) else { return };
         let place = places.first().copied().unwrap_or(self.begin.bind);
         self.wants_gossip = false;
-        let begin = gossip::Begin {
+        let begin = gossip::GossipConfig {
             own: Life { tag: tag_of(&own.id), incarnation: own.incarnation, place },
             bind: self.begin.bind,
             ring_id: self.begin.table.ring().ring_id,
@@ -396,9 +396,9 @@ impl Members {
         let (caller, cores) = (Caller { patience: ORDER_WAIT, ..self.begin.caller.clone() }, self.cores.clone());
         let run = move || {
             let (code, text) = match caller.ask(&address, MemberVerb::Order, words.as_bytes()) {
-                Ok(Answer::Text(text)) => (ToldCode::Text, text),
-                Ok(Answer::Refused(why)) => (ToldCode::Refused, why),
-                Ok(Answer::Table(_)) => (ToldCode::Refused, format!("{address} answers something else")),
+                Ok(PeerReply::Text(text)) => (ToldCode::Text, text),
+                Ok(PeerReply::Refused(why)) => (ToldCode::Refused, why),
+                Ok(PeerReply::Table(_)) => (ToldCode::Refused, format!("{address} answers something else")),
                 Err(why) => (ToldCode::Refused, why),
             };
             reply(&cores, &request, code, text.into_bytes());
@@ -681,9 +681,9 @@ impl Members {
     fn compared(&mut self, Compared { address, result }: Compared) {
         let again = self.asking.remove(&address).unwrap_or(false);
         let trouble = match result {
-            Ok(Answer::Table(bytes)) => self.merge(&bytes).err(),
-            Ok(Answer::Refused(why)) => Some(why),
-            Ok(Answer::Text(_)) => None,
+            Ok(PeerReply::Table(bytes)) => self.merge(&bytes).err(),
+            Ok(PeerReply::Refused(why)) => Some(why),
+            Ok(PeerReply::Text(_)) => None,
             Err(why) => Some(why),
         };
         match trouble {

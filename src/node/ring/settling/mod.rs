@@ -9,7 +9,7 @@
 //! cached, and silence is a no. Front nodes hold nothing and are not waited for.
 //!
 //! Lives here: the definition, and the question to other members. Not here: nodes of release 0.1.0 (`older`), refused handshakes (`refusals`),
-//! waiting (`waits`, `operator`).
+//! waiting (`settle_waiters`, `operator`).
 
 mod older;
 
@@ -19,12 +19,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::members::Published;
+use super::members::RingState;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::cluster::{Cluster, Turn};
 use crate::membership::driver::Report;
 use crate::node::control::Cores;
-use crate::node::control::exchange::{Answer, Caller, at_once};
+use crate::node::control::exchange::{Caller, PeerReply, at_once};
 use crate::node::ring;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::core::Core;
@@ -59,7 +59,7 @@ pub(crate) enum Scope {
 
 impl Standing {
     /// Finds out. Blocks for a quarter of a second, and for the caller's patience where a member stands still.
-    pub fn find(cores: &Cores, published: &Published, scope: Scope) -> Self {
+    pub fn find(cores: &Cores, published: &RingState, scope: Scope) -> Self {
         let waits_for = waits_for(cores, published, scope);
         let settled = waits_for.is_empty();
         let refusals = if settled { Vec::new() } else { published.check_refusals() };
@@ -75,7 +75,7 @@ impl Standing {
 }
 
 /// The reasons why the ring is not settled; none if it is.
-pub(crate) fn waits_for(cores: &Cores, published: &Published, scope: Scope) -> Vec<String> {
+pub(crate) fn waits_for(cores: &Cores, published: &RingState, scope: Scope) -> Vec<String> {
     let mut reasons = of_cores(cores);
     for _ in 1..LOOKS {
         if reasons.is_empty() {
@@ -96,16 +96,16 @@ pub(crate) fn waits_for(cores: &Cores, published: &Published, scope: Scope) -> V
 /// The reasons that another member gives, or why it gives none. `view` is the one that it should have.
 pub(crate) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str) -> Vec<String> {
     let reason = match caller.ask(address, MemberVerb::Order, b"is --here") {
-        Ok(Answer::Text(text)) => match serde_json::from_str::<Standing>(&text) {
+        Ok(PeerReply::Text(text)) => match serde_json::from_str::<Standing>(&text) {
             Ok(standing) if standing.view.is_none() => older::of_member(caller, address, standing.ready && standing.settled),
             Ok(standing) if !standing.waits_for.is_empty() => return standing.waits_for,
             Ok(standing) if standing.settled && standing.view.as_deref() == Some(view) => None,
             Ok(_) => Some("has another list of members".into()),
             Err(_) => Some("gives an answer that cannot be read".into()),
         },
-        Ok(Answer::Refused(why)) if why.starts_with(older::TAKES_NO_ORDERS) => older::of_listed(caller, address),
-        Ok(Answer::Refused(why)) => Some(format!("gives no answer: {why}")),
-        Ok(Answer::Table(_)) => Some("gives an answer that cannot be read".into()),
+        Ok(PeerReply::Refused(why)) if why.starts_with(older::TAKES_NO_ORDERS) => older::of_listed(caller, address),
+        Ok(PeerReply::Refused(why)) => Some(format!("gives no answer: {why}")),
+        Ok(PeerReply::Table(_)) => Some("gives an answer that cannot be read".into()),
         Err(why) => Some(format!("cannot be reached: {}", why.strip_prefix(&format!("{address}: ")).unwrap_or(&why))),
     };
     reason.map(|reason| format!("{id} {reason}")).into_iter().collect()

@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
 use crate::limits::REPORT_BYTES_MAX;
-use crate::node::control::exchange::{Answer, Caller};
+use crate::node::control::exchange::{Caller, PeerReply};
 use crate::node::ring::survey::NodeFigures;
 use crate::peer::frame::MemberVerb;
 
@@ -25,7 +25,7 @@ pub(super) fn of_member(caller: &Caller, address: &str, says_yes: bool) -> Optio
         return Some(UNSETTLED.into());
     }
     let figures = match caller.ask(address, MemberVerb::Order, b"tell") {
-        Ok(Answer::Text(text)) => serde_json::from_str::<NodeFigures>(&text).ok(),
+        Ok(PeerReply::Text(text)) => serde_json::from_str::<NodeFigures>(&text).ok(),
         _ => None,
     };
     let Some(figures) = figures else { return Some("does not tell its figures".into()) };

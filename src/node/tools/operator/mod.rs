@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::arena::Arena;
-use crate::node::control::exchange::{self, Answer, Caller};
+use crate::node::control::exchange::{self, Caller, PeerReply};
 use crate::node::control::units::grouped;
 use crate::node::options;
 use crate::node::ring::members::LogLine;
@@ -232,10 +232,10 @@ fn ask(words: &Words, order: &str) -> Result<Value, Trouble> {
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
     let ask = |caller: &Caller| Caller { patience, ..caller.clone() }.ask(&words.node, MemberVerb::Order, order.as_bytes());
     match ask(&words.caller).or_else(|why| second_caller(words, &why, is_question).map_or(Err(why), |caller| ask(&caller))) {
-        Ok(Answer::Text(text)) => serde_json::from_str(&text)
+        Ok(PeerReply::Text(text)) => serde_json::from_str(&text)
             .map_err(|_| Trouble::Silent("the node is of another version; use the pbcache that it runs".into())),
-        Ok(Answer::Refused(why)) => Err(Trouble::Refused(why)),
-        Ok(Answer::Table(_)) => Err(Trouble::Silent(format!("{} answers something else", words.node))),
+        Ok(PeerReply::Refused(why)) => Err(Trouble::Refused(why)),
+        Ok(PeerReply::Table(_)) => Err(Trouble::Silent(format!("{} answers something else", words.node))),
         Err(why) => Err(Trouble::Silent(why)),
     }
 }

@@ -15,7 +15,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
-use super::packed::{Found, Reader, intset, listpack, ziplist};
+use super::packed::{Reader, Visit, intset, listpack, ziplist};
 use crate::call::{Fault, Kind, Registry, parse_double, print_double};
 use crate::types::collection::entry::{self, Digits, Entry, Packed};
 
@@ -112,7 +112,7 @@ pub(super) fn read(body: &[u8], bytes_max: impl Fn(Kind) -> usize, registry: &Re
 }
 
 /// Gives the texts of a collection: those of a hash behind their fields, scores behind their members.
-fn read_texts(form: u8, input: &mut Reader<'_>, found: Found<'_>) -> Option<()> {
+fn read_texts(form: u8, input: &mut Reader<'_>, found: Visit<'_>) -> Option<()> {
     match form {
         10 | 12 | 13 => return ziplist(&input.text()?, found),
         16 | 17 | 20 => return listpack(&input.text()?, found),

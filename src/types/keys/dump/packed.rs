@@ -28,7 +28,7 @@ pub(super) struct Reader<'a> {
 }
 
 /// Is given the texts of a collection, one by one. False if it wants no more.
-pub(super) type Found<'f> = &'f mut dyn FnMut(&[u8]) -> bool;
+pub(super) type Visit<'f> = &'f mut dyn FnMut(&[u8]) -> bool;
 
 /// A length, or the form of a text without one.
 enum Length {
@@ -127,7 +127,7 @@ fn unpack(packed: &[u8], length: usize) -> Option<Vec<u8>> {
 }
 
 /// Gives the texts of a listpack. `None` if it is none, or more than is wanted.
-pub(super) fn listpack(bytes: &[u8], found: Found<'_>) -> Option<()> {
+pub(super) fn listpack(bytes: &[u8], found: Visit<'_>) -> Option<()> {
     let mut input = Reader { rest: bytes, ..Reader::default() };
     let total = u32::from_le_bytes(input.array()?);
     input.take(2)?;
@@ -167,7 +167,7 @@ pub(super) fn listpack(bytes: &[u8], found: Found<'_>) -> Option<()> {
     }
 }
 
-fn give(text: Result<&[u8], i64>, found: Found<'_>) -> Option<()> {
+fn give(text: Result<&[u8], i64>, found: Visit<'_>) -> Option<()> {
     let is_wanted = match text {
         Ok(text) => found(text),
         Err(number) => found(number.to_string().as_bytes()),
@@ -176,7 +176,7 @@ fn give(text: Result<&[u8], i64>, found: Found<'_>) -> Option<()> {
 }
 
 /// Gives the texts of a ziplist.
-pub(super) fn ziplist(bytes: &[u8], found: Found<'_>) -> Option<()> {
+pub(super) fn ziplist(bytes: &[u8], found: Visit<'_>) -> Option<()> {
     let mut input = Reader { rest: bytes, ..Reader::default() };
     let total = u32::from_le_bytes(input.array()?);
     input.take(6)?;
@@ -210,7 +210,7 @@ pub(super) fn ziplist(bytes: &[u8], found: Found<'_>) -> Option<()> {
 }
 
 /// Gives the numbers of an intset as texts.
-pub(super) fn intset(bytes: &[u8], found: Found<'_>) -> Option<()> {
+pub(super) fn intset(bytes: &[u8], found: Visit<'_>) -> Option<()> {
     let mut input = Reader { rest: bytes, ..Reader::default() };
     let width = u32::from_le_bytes(input.array()?) as usize;
     let count = u32::from_le_bytes(input.array()?) as usize;

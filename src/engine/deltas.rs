@@ -14,9 +14,8 @@ use std::sync::Arc;
 
 use super::calls::Here;
 use super::execute::Found;
-use super::item;
 use super::segment::Location;
-use super::{Engine, Merge};
+use super::{Engine, Merge, item};
 use crate::arena::Arena;
 use crate::call::{Kind, Large, New};
 use crate::command::{Replica, Value};
@@ -28,9 +27,9 @@ use crate::version::Version;
 #[derive(Debug, Default)]
 pub(super) struct Noted {
     /// In the structure that it has written last.
-    last: Change,
+    last: Delta,
     /// In the others, while those are asked for.
-    others: Option<Vec<Change>>,
+    others: Option<Vec<Delta>>,
 }
 
 impl Noted {
@@ -47,7 +46,7 @@ impl Noted {
 
 /// What has changed in one structure.
 #[derive(Debug, Default)]
-struct Change {
+struct Delta {
     /// The version before it, and the one that it gave; that one is 0 where nothing is known.
     base: Version,
     version: Version,

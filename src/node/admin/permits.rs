@@ -17,7 +17,7 @@ use std::time::Instant;
 use tokio::sync::Notify;
 
 /// All places.
-pub struct Places {
+pub struct Permits {
     most: usize,
     holders: Mutex<Vec<Holder>>,
 }
@@ -31,12 +31,12 @@ struct Holder {
 }
 
 /// A place; free again when dropped.
-pub struct Place {
-    places: Arc<Places>,
+pub struct Permit {
+    places: Arc<Permits>,
     gives_up: Arc<Notify>,
 }
 
-impl Places {
+impl Permits {
     /// So many places.
     pub fn new(most: usize) -> Arc<Self> {
         Arc::new(Self { most, holders: Mutex::new(Vec::with_capacity(most)) })
@@ -47,7 +47,7 @@ impl Places {
     }
 
     /// A place for who comes now: a free one, or that of who waits longest. `None` if all others are being answered.
-    pub fn take(self: &Arc<Self>, now: Instant) -> Option<Place> {
+    pub fn take(self: &Arc<Self>, now: Instant) -> Option<Permit> {
         let mut holders = self.holders();
         if holders.len() >= self.most {
             let waiting = holders.iter().enumerate().filter_map(|(index, holder)| Some((holder.waits_since?, index)));
@@ -56,11 +56,11 @@ impl Places {
         }
         let gives_up = Arc::new(Notify::new());
         holders.push(Holder { gives_up: gives_up.clone(), waits_since: Some(now) });
-        Some(Place { places: self.clone(), gives_up })
+        Some(Permit { places: self.clone(), gives_up })
     }
 }
 
-impl Place {
+impl Permit {
     /// Ends when the place was given to somebody else.
     pub async fn given_up(&self) {
         self.gives_up.notified().await;
@@ -84,7 +84,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.places.holders().retain(|holder| !Arc::ptr_eq(&holder.gives_up, &self.gives_up));
     }
@@ -98,13 +98,13 @@ mod tests {
 
     use super::*;
 
-    fn goes(place: &Place) -> bool {
+    fn goes(place: &Permit) -> bool {
         block_on(poll_once(place.given_up())).is_some()
     }
 
     #[test]
     fn who_waits_longest_goes_first_and_who_is_answered_stays() {
-        let (places, start) = (Places::new(3), Instant::now());
+        let (places, start) = (Permits::new(3), Instant::now());
         let take = |seconds| places.take(start + Duration::from_secs(seconds));
         let [first, second, third] = [1, 2, 3].map(|second| take(second).unwrap());
         first.is_answered();
@@ -117,7 +117,7 @@ mod tests {
         // Who has gone changes nothing any more.
         second.waits(start);
         drop((second, third));
-        [&first, &fourth, &fifth].into_iter().for_each(Place::is_answered);
+        [&first, &fourth, &fifth].into_iter().for_each(Permit::is_answered);
         assert!(take(7).is_none(), "all are being answered");
         drop(fourth);
         assert!(take(8).is_some() && !goes(&first));

@@ -6,7 +6,7 @@
 //!
 //! The actor gives views to the cores, and the other nodes wait only `VIEW_HOLD_MS_MAX` for that: it must never wait for a name.
 //!
-//! Lives here: names for gossip and for admitting callers. Not here: names for links (`names`).
+//! Lives here: names for gossip and for admitting callers. Not here: names for links (`control::resolver`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};

@@ -17,7 +17,7 @@ use crate::node::start::ending::{Ending, Endings};
 
 /// What of the ring counts now, for whoever answers questions about it.
 #[derive(Default)]
-pub struct Published {
+pub struct RingState {
     view: Mutex<Option<Arc<View>>>,
     gossip: Mutex<Option<Arc<Handle>>>,
     /// The way to the actor, where the ring has a table.
@@ -32,7 +32,7 @@ pub struct Published {
 /// Told the status when it is known; `None` if it cannot be told now.
 pub type OnStatus = Box<dyn FnOnce(Option<&Status>) + Send>;
 
-impl Published {
+impl RingState {
     /// Before anything has changed.
     pub fn new(view: Option<Arc<View>>) -> Self {
         Self { view: Mutex::new(view), ..Self::default() }
