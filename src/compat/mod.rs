@@ -14,7 +14,10 @@ pub mod engine {
 pub mod node {
     pub mod admin {
         pub mod actions {
-            pub use crate::node::admin::actions::ControlHandle as Ways;
+            pub use crate::node::control::ControlHandle as Ways;
+        }
+        pub mod metrics {
+            pub use crate::node::control::figures::resident_bytes;
         }
         pub mod places {
             pub use crate::node::admin::permits::{Permit as Place, Permits as Places};
@@ -25,6 +28,9 @@ pub mod node {
     }
     pub mod channels {
         pub use crate::node::redis::channels::{heard, start};
+    }
+    pub mod control {
+        pub use crate::node::control_thread::Control;
     }
     pub mod exchange {
         pub use crate::node::control::exchange::{BUSY, Caller, NO_NODE, PATIENCE, PeerReply as Answer, at_once};
@@ -85,9 +91,11 @@ pub mod node {
         pub use crate::node::control::sockets::{figures, list};
     }
     pub mod stats {
+        pub use crate::node::control::figures::{CoreFigures, Lines, ProcessFigures, since, totals};
+        pub use crate::node::control::sockets::SocketFigures;
         pub use crate::node::memcached::stats::{
-            ConnFigures, CoreFigures, Lines, ProcessFigures, SocketFigures, cachedump_line, connections, conns, general, items,
-            metadump_line, mgdump_line, prefixes, settings, shards, since, slabs, totals, uri_encode,
+            ConnFigures, cachedump_line, connections, conns, general, items, metadump_line, mgdump_line, prefixes, settings,
+            shards, slabs, uri_encode,
         };
     }
     pub mod status {
@@ -115,7 +123,8 @@ pub mod node {
         pub use crate::node::ring::settle_waiters::Waits;
     }
     pub mod watch {
-        pub use crate::node::memcached::watch::{Refused, WatchFigures, Watching, kinds};
+        pub use crate::node::control::figures::WatchFigures;
+        pub use crate::node::memcached::watch::{Refused, Watching, kinds};
     }
     pub mod words {
         pub use crate::node::control::units::{bytes, duration, grouped, short_time};

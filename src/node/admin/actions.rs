@@ -19,7 +19,7 @@ use axum::extract::{Extension, FromRequest, Path, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use axum::routing::post;
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::bounded;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::timeout;
@@ -27,21 +27,12 @@ use tokio::time::timeout;
 use super::api::{asked, json_of};
 use super::{App, Visitor, commands, problem};
 use crate::limits;
-use crate::node::Ending;
-use crate::node::control::{Action, Cores, patiently};
+use crate::node::control::{Action, patiently};
+use crate::node::start::ending::Ending;
 use crate::runtime::context::OwnedControl;
 use crate::time::Exptime;
 
 old_paths!(node::admin::actions);
-
-/// Ways from a thread to the rest of the node.
-#[derive(Clone)]
-pub struct ControlHandle {
-    /// To the cores.
-    pub cores: Cores,
-    /// To the control thread.
-    pub actions: Sender<Action>,
-}
 
 /// The route.
 pub fn routes() -> Router<Arc<App>> {

@@ -8,7 +8,8 @@
 
 use super::facts::Facts;
 use super::families::{Families, Kind, Labels};
-use crate::node::memcached::stats::{self, Lines};
+use crate::node::control::figures::Lines;
+use crate::node::memcached::stats;
 use crate::runtime::board::Snapshot;
 
 use Kind::{BareCounter, Counter, Gauge};
@@ -208,7 +209,7 @@ fn put_slabs(families: &mut Families, lines: &Lines) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::memcached::stats::{CoreFigures, ProcessFigures};
+    use crate::node::control::figures::{CoreFigures, ProcessFigures};
     use crate::node::options::Options;
 
     #[test]

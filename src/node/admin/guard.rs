@@ -15,8 +15,8 @@ use std::path::Path;
 
 use axum::http::{HeaderMap, StatusCode, header};
 
-use crate::node::StartError;
 use crate::node::options::Options;
+use crate::node::start::StartError;
 use crate::protocol::http;
 
 /// Shorter than this, a token can be guessed.

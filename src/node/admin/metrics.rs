@@ -11,10 +11,13 @@ use super::families::{Families, Kind, Labels, Value};
 use crate::cluster::view::View;
 use crate::latency;
 use crate::metrics::ROWS;
+use crate::node::control::figures;
 use crate::node::start::host;
 use crate::runtime::board::{PeerFigures, Snapshot};
 
 use Kind::{Counter, Gauge};
+
+old_paths!(node::admin::metrics);
 
 /// Where a counter has another name than its field: the field, the name, the label that tells it from the others of that name. An empty
 /// name: it is the sum of others, and left out.
@@ -220,7 +223,7 @@ fn put_node(families: &mut Families, facts: &Facts) {
     }
     let labels = vec![
         ("version", env!("CARGO_PKG_VERSION").to_string()),
-        ("memcached", crate::node::VERSION.to_string()),
+        ("memcached", crate::protocol::VERSION.to_string()),
         ("commit", option_env!("PBCACHE_COMMIT").unwrap_or("unknown").to_string()),
         ("io", format!("{:?}", facts.io).to_lowercase()),
     ];
@@ -238,16 +241,9 @@ fn put_process(families: &mut Families, facts: &Facts) {
     families.put("process_cpu_seconds", Counter, "CPU time in user mode and in the kernel", vec![], cpu_s);
     let mut gauge = |name: &str, help: &str, value: Value| families.put(name, Gauge, help, vec![], value);
     gauge("process_start_time_seconds", "Start, in seconds since 1970", (facts.started.unix_ms as f64 / 1000.0).into());
-    gauge("process_resident_memory_bytes", "Memory of the process that is resident", resident_bytes().into());
+    gauge("process_resident_memory_bytes", "Memory of the process that is resident", figures::resident_bytes().into());
     gauge("process_open_fds", "Descriptors that are open", open_descriptors().into());
     gauge("process_max_fds", "Most descriptors", crate::node::start::preflight::descriptors_max().into());
-}
-
-/// Resident memory of this process, in bytes; 0 where it cannot be read.
-pub fn resident_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or(0) << 10
 }
 
 /// Open descriptors. Since Linux 6.2 the folder tells their number as its size; before, they are counted.

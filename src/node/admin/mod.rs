@@ -55,7 +55,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
 
-use self::actions::ControlHandle;
 use self::facts::Facts;
 use self::families::Families;
 use self::guard::Guard;
@@ -63,9 +62,10 @@ use self::history::History;
 use self::others::Others;
 use self::permits::{Permit, Permits};
 use crate::limits;
-use crate::node::StartError;
+use crate::node::control::ControlHandle;
 use crate::node::control::exchange::Caller;
 use crate::node::options::Options;
+use crate::node::start::StartError;
 
 old_paths!(node::admin);
 
@@ -174,7 +174,7 @@ impl Prepared {
             }
         };
         let thread = std::thread::Builder::new().name("pbcache-admin".into()).stack_size(STACK_BYTES).spawn(run);
-        let thread = thread.map_err(|error| StartError(format!("a thread cannot be started: {error}.")))?;
+        let thread = thread.map_err(StartError::no_thread)?;
         Ok(Admin { stop, thread })
     }
 }

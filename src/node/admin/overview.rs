@@ -6,12 +6,12 @@
 use serde::Serialize;
 
 use super::facts::Facts;
-use super::metrics::resident_bytes;
 use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
+use crate::node::control::figures::Lines;
+use crate::node::control::figures::resident_bytes;
 use crate::node::control::units::{duration, grouped};
-use crate::node::memcached::stats::Lines;
 use crate::node::start::host;
 use crate::placement::OwnersCache;
 use crate::runtime::board::{PeerFigures, Snapshot};
@@ -278,7 +278,7 @@ pub fn node(facts: &Facts, actions_allowed: bool, keys_shown: bool) -> NodeFacts
     NodeFacts {
         id: facts.id(),
         version: env!("CARGO_PKG_VERSION"),
-        memcached_version: crate::node::VERSION,
+        memcached_version: crate::protocol::VERSION,
         pid: process.pid,
         started_unix_s: facts.started.unix_ms / 1000,
         uptime_s: process.uptime_s,

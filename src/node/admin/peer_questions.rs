@@ -21,7 +21,7 @@ use crate::node::control::Cores;
 use crate::node::control::exchange::BUSY;
 use crate::node::redis::channels;
 use crate::node::redis::keyspace::Keyspace;
-use crate::node::{StartError, start_thread};
+use crate::node::start::{StartError, start_thread};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::protocol::Head;
 use crate::routing::Ticket;

@@ -20,8 +20,9 @@ use socket2::{Domain, SockRef, Socket, Type};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::command::Value;
+use crate::node::options::Options;
 use crate::peer::frame::{self, Frame, Horizon, Kind, MemberVerb, Stamp, ToldCode};
-use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
+use crate::peer::handshake::{Identity, Local, NONCE_BYTES, key_of};
 use crate::peer::stream::Stream;
 use crate::runtime::clock::unix_ms;
 use crate::time::Timestamp;
@@ -247,6 +248,32 @@ fn answer_of(frame: &Frame<'_>) -> Option<PeerReply> {
         (Kind::Refused, _) => Some(PeerReply::Refused(BUSY.into())),
         _ => None,
     }
+}
+
+/// The address that this node calls others from: the one that it listens on, so that they know it by their tables.
+pub(in crate::node) fn source(options: &Options) -> Option<IpAddr> {
+    match options.addresses[..] {
+        [address] if !address.ip().is_unspecified() => Some(address.ip()),
+        _ => None,
+    }
+}
+
+/// A caller that is no node.
+pub(in crate::node) fn visitor(cluster: String, secret: Option<&[u8]>, patience: Duration) -> Result<Caller, String> {
+    let identity = Identity {
+        cluster,
+        id: format!("operator-{}", std::process::id()),
+        incarnation: 1,
+        view: 0,
+        buckets: 0,
+        redundancy: 0,
+        together: 0,
+        cores: 1,
+        unix_ms: 0,
+        target_core: 0,
+    };
+    let arena = Arena::new(8 << 20, 8 << 20, 1).map_err(|error| format!("no memory: {error}"))?;
+    Ok(Caller { identity, key: secret.map(key_of), source: None, arena, patience })
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::Cores;
-use crate::node::StartError;
+use crate::node::start::{StartError, start_thread};
 use crate::runtime::bridge::Resolve;
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::peer_socket::PeerSetup;
@@ -39,9 +39,6 @@ pub fn start(setup: Arc<PeerSetup>) -> Result<(Sender<Resolve>, Sender<Cores>), 
             }
         }
     };
-    std::thread::Builder::new()
-        .name("pbcache-names".into())
-        .spawn(run)
-        .map_err(|error| StartError(format!("a thread cannot be started: {error}.")))?;
+    start_thread("pbcache-names", run)?;
     Ok((questions, cores_sender))
 }

@@ -11,7 +11,17 @@ use std::os::fd::BorrowedFd;
 use socket2::{SockAddr, SockRef};
 
 use crate::limits;
-use crate::node::memcached::stats::SocketFigures;
+
+/// One socket of the process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SocketFigures {
+    /// Its descriptor.
+    pub descriptor: i32,
+    /// Where the client is, or where a listener listens: `tcp:1.2.3.4:5`, `tcp6:[::1]:5`, `unix:/path`.
+    pub address: String,
+    /// Where the client connected to; empty for a listener.
+    pub listener: String,
+}
 
 /// The listeners and connections of this process, at most `limits::CONNECTIONS_LISTED_MAX`, in the order of their descriptors.
 pub fn list() -> Vec<SocketFigures> {

@@ -4,7 +4,7 @@
 //! with ours at its end): tools check for names, and unknown ones confuse them. Our own figures have their own sub-commands.
 //! Where a name has no meaning here its value is 0, or what a memcached without that feature says.
 //!
-//! Lives here: names, order, arithmetic. Not here: asking the cores (`control`).
+//! Lives here: names, order, arithmetic. Not here: asking the cores (`node::state`).
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -13,67 +13,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
-use super::watch::WatchFigures;
 use crate::engine::Statistics;
 use crate::limits;
 use crate::metrics::{Counters, ROWS};
-use crate::node::VERSION;
-use crate::node::control::cpu_time_us;
+use crate::node::control::figures::{CoreFigures, Lines, ProcessFigures, totals};
+use crate::node::control::sockets::SocketFigures;
 use crate::node::options::{Options, table};
 use crate::observe::prefixes::{Counts, Prefixes};
-use crate::protocol::http;
+use crate::protocol::{VERSION, http};
 use crate::runtime::connection::State;
 use crate::runtime::core::Described;
 use crate::time::Timestamp;
-
-/// Names and values, in order.
-pub type Lines = Vec<(String, String)>;
-
-/// The figures of one core at one moment.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CoreFigures {
-    /// Its counters.
-    pub counters: Counters,
-    /// Its engine's figures.
-    pub engine: Statistics,
-    /// Connections now.
-    pub connections: u32,
-}
-
-/// The figures of the process at one moment.
-#[derive(Clone, Debug, Default)]
-pub struct ProcessFigures {
-    /// Process id.
-    pub pid: u32,
-    /// Seconds since start.
-    pub uptime_s: u64,
-    /// Unix time in seconds.
-    pub time_s: u64,
-    /// CPU time in user mode, in microseconds.
-    pub user_us: u64,
-    /// CPU time in the kernel, in microseconds.
-    pub system_us: u64,
-    /// Memory limit now, in bytes.
-    pub limit_bytes: u64,
-    /// What was noted for those who watch.
-    pub watch: WatchFigures,
-}
-
-impl ProcessFigures {
-    /// The figures of this process at this moment, started at `started`, with this memory limit. One system call.
-    pub fn take(now: Timestamp, started: Timestamp, limit_bytes: usize, watch: WatchFigures) -> Self {
-        let (user_us, system_us) = cpu_time_us();
-        Self {
-            pid: std::process::id(),
-            uptime_s: now.unix_ms.saturating_sub(started.unix_ms) / 1000,
-            time_s: now.unix_ms / 1000,
-            user_us,
-            system_us,
-            limit_bytes: limit_bytes as u64,
-            watch,
-        }
-    }
-}
 
 /// `stats`.
 pub fn general(cores: &[CoreFigures], process: &ProcessFigures, options: &Options) -> Lines {
@@ -131,52 +81,6 @@ const POINTER_BYTES: u64 = 8;
 /// Microseconds as memcached prints them: seconds and six digits.
 fn seconds(us: u64) -> String {
     format!("{}.{:06}", us / 1_000_000, us % 1_000_000)
-}
-
-/// The figures of all cores together.
-pub fn totals(cores: &[CoreFigures]) -> (Counters, Statistics) {
-    let (mut counters, mut engine) = (Counters::default(), Statistics::default());
-    for core in cores {
-        counters.add(&core.counters);
-        add(&mut engine, &core.engine);
-    }
-    (counters, engine)
-}
-
-/// Adds one engine's figures to a total.
-fn add(total: &mut Statistics, other: &Statistics) {
-    total.items_count += other.items_count;
-    total.items_total += other.items_total;
-    total.item_bytes += other.item_bytes;
-    total.index_bytes += other.index_bytes;
-    total.segment_bytes += other.segment_bytes;
-    total.kept_bytes += other.kept_bytes;
-    total.evicted += other.evicted;
-    total.evicted_unfetched += other.evicted_unfetched;
-    total.evicted_nonzero += other.evicted_nonzero;
-    total.evicted_time_s = total.evicted_time_s.max(other.evicted_time_s);
-    total.expired += other.expired;
-    total.expired_unfetched += other.expired_unfetched;
-    total.out_of_memory += other.out_of_memory;
-    total.found_expired += other.found_expired;
-    total.found_flushed += other.found_flushed;
-}
-
-/// The figures of an engine counted from an earlier moment on; what is now stays as it is.
-pub fn since(now: &Statistics, before: &Statistics) -> Statistics {
-    Statistics {
-        items_total: now.items_total - before.items_total,
-        evicted: now.evicted - before.evicted,
-        evicted_unfetched: now.evicted_unfetched - before.evicted_unfetched,
-        evicted_nonzero: now.evicted_nonzero - before.evicted_nonzero,
-        evicted_time_s: if now.evicted > before.evicted { now.evicted_time_s } else { 0 },
-        expired: now.expired - before.expired,
-        expired_unfetched: now.expired_unfetched - before.expired_unfetched,
-        out_of_memory: now.out_of_memory - before.out_of_memory,
-        found_expired: now.found_expired - before.found_expired,
-        found_flushed: now.found_flushed - before.found_flushed,
-        ..*now
-    }
 }
 
 /// `stats settings`: memcached's names, then every option of ours, then how many knobs of the machine want turning.
@@ -328,17 +232,6 @@ pub fn slabs(cores: &[CoreFigures], segment_bytes: u64) -> Lines {
     lines.push(("active_slabs".into(), (has_class(&counters, &engine) as u8).to_string()));
     lines.push(("total_malloced".into(), engine.segment_bytes.to_string()));
     lines
-}
-
-/// One socket of the process.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SocketFigures {
-    /// Its descriptor.
-    pub descriptor: i32,
-    /// Where the client is, or where a listener listens: `tcp:1.2.3.4:5`, `tcp6:[::1]:5`, `unix:/path`.
-    pub address: String,
-    /// Where the client connected to; empty for a listener.
-    pub listener: String,
 }
 
 /// A connection, or a listener.

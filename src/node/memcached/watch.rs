@@ -23,6 +23,8 @@ use super::stats::uri_encode;
 use crate::command::StoreMode;
 use crate::limits;
 use crate::node::control::Cores;
+use crate::node::control::figures::{WatchFigures, WatchTotals};
+use crate::node::start::start_thread;
 use crate::observe::events::{self, Batch, CloseReason, Event, Kinds, Lookup, Stored, What};
 use crate::routing::ShardId;
 use crate::routing::Ticket;
@@ -60,34 +62,11 @@ pub enum Refused {
     Failed,
 }
 
-/// Totals of what was noted and sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WatchFigures {
-    /// Events taken from the cores.
-    pub written: u64,
-    /// Events for which a core had no room.
-    pub dropped: u64,
-    /// Lines sent to watchers.
-    pub sent: u64,
-    /// Lines that watchers did not take in time.
-    pub skipped: u64,
-    /// Watchers now.
-    pub watchers: u64,
-}
-
-#[derive(Default)]
-struct Totals {
-    written: AtomicU64,
-    dropped: AtomicU64,
-    sent: AtomicU64,
-    skipped: AtomicU64,
-}
-
 /// Everybody who watches.
 pub struct Watching {
     cores: Cores,
     watchers: Mutex<Watchers>,
-    totals: Totals,
+    pub(super) totals: Arc<WatchTotals>,
 }
 
 #[derive(Default)]
@@ -117,7 +96,7 @@ struct Watcher {
 impl Watching {
     /// Nobody watches yet.
     pub fn new(cores: Cores) -> Arc<Self> {
-        Arc::new(Self { cores, watchers: Mutex::default(), totals: Totals::default() })
+        Arc::new(Self { cores, watchers: Mutex::default(), totals: Arc::default() })
     }
 
     /// Adds the connection with this ticket. It is answered, and sees all that happens after its answer.
@@ -130,7 +109,7 @@ impl Watching {
         let (lines, skipped) = (b"OK\r\n".to_vec(), 0);
         if !watchers.running {
             let watching = self.clone();
-            let thread = std::thread::Builder::new().name("pbcache-watch".into()).spawn(move || watching.run());
+            let thread = start_thread("pbcache-watch", move || watching.run());
             thread.map_err(|_| Refused::Failed)?;
             watchers.running = true;
         }
@@ -155,15 +134,14 @@ impl Watching {
         }
     }
 
+    /// Counts from here on.
+    pub fn reset(&self) {
+        self.totals.reset();
+    }
+
     fn lock(&self) -> MutexGuard<'_, Watchers> {
         // Whoever panicked with it left a list that is whole: it is changed by single calls.
         self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Counts from here on.
-    pub fn reset(&self) {
-        let Totals { written, dropped, sent, skipped } = &self.totals;
-        [written, dropped, sent, skipped].into_iter().for_each(|total| total.store(0, Ordering::Relaxed));
     }
 
     /// Lets the cores note what anybody wants.

@@ -11,10 +11,10 @@
 
 use std::cell::OnceCell;
 
-use super::super::control::Control;
 use super::{Done, NO_INTEGER, SYNTAX};
 use crate::call::{Answer, parse_integer};
 use crate::node::control::sockets;
+use crate::node::control_thread::Control;
 use crate::protocol::resp::Told;
 use crate::routing::ShardId;
 use crate::runtime::client::{Said, shown};
@@ -86,8 +86,10 @@ pub fn answer(
     match question.name {
         "client|info" => {
             let index = request.ticket.connection as usize;
-            let found =
-                control.cores.ask_one(request.core.0.into(), move |core| describe(core, index, core.connections.get(index)?));
+            let found = control
+                .node
+                .cores
+                .ask_one(request.core.0.into(), move |core| describe(core, index, core.connections.get(index)?));
             answer.verbatim(&found.flatten().map(|client| line(&client, "client|info")).unwrap_or_default());
         }
         "client|list" => list(control, own, words, answer)?,
@@ -110,6 +112,7 @@ pub(super) fn names_of(control: &Control, is_wanted: impl Fn(i32) -> bool) -> Ve
 /// How many wait for a key, or for the node: who asks is one of them.
 pub fn waiting(control: &Control) -> usize {
     control
+        .node
         .cores
         .ask(|core| core.connections.iter().filter(|(_, connection)| connection.waits_for_control()).count())
         .iter()
@@ -119,18 +122,18 @@ pub fn waiting(control: &Control) -> usize {
 /// How many wait for a key, or for the end of `CLIENT PAUSE`.
 pub(super) fn blocked(control: &Control) -> usize {
     let is_blocked = |(_, client): &(usize, &Connection)| client.is_owed_nothing() && !client.is_watching();
-    control.cores.ask(move |core| core.connections.iter().filter(is_blocked).count()).iter().sum()
+    control.node.cores.ask(move |core| core.connections.iter().filter(is_blocked).count()).iter().sum()
 }
 
 /// How many want to be told of keys.
 pub fn tracking(control: &Control) -> usize {
     let count = |core: &mut Core| core.connections.iter().filter(|(_, client)| client.identity.tracking.is_some()).count();
-    control.cores.ask(count).iter().sum()
+    control.node.cores.ask(count).iter().sum()
 }
 
 /// All clients in the order of their numbers.
 fn clients(control: &Control) -> Vec<Client> {
-    let mut all: Vec<Client> = control.cores.ask(of_core).into_iter().flatten().collect();
+    let mut all: Vec<Client> = control.node.cores.ask(of_core).into_iter().flatten().collect();
     all.sort_unstable_by_key(|client| client.id);
     all
 }
@@ -263,7 +266,7 @@ fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
     for client in all.iter().filter(|client| client.descriptor != own) {
         let (connection, id, descriptor) = (client.connection, client.id, client.descriptor);
         // It may have gone meanwhile, and its descriptor be another's.
-        control.cores.ask_one(client.core, move |core| {
+        control.node.cores.ask_one(client.core, move |core| {
             if core.connections.get(connection).is_some_and(|connection| connection.identity.id == id) {
                 sys::shutdown(descriptor);
             }

@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 
 use super::{Done, Refusal, SYNTAX};
 use crate::call::{Answer, parse_integer};
-use crate::command::Reply;
-use crate::node::control::{Control, Response as Told};
+use crate::node::control_thread::Control;
 use crate::runtime::client::shown;
 use crate::runtime::context::{ChannelRequest, OwnedQuestion};
 use crate::types::glob;
@@ -116,9 +115,9 @@ pub fn answer(control: &mut Control, question: &OwnedQuestion, words: &[&[u8]], 
         }
         "config|set" => set(control, words)?,
         "config|resetstat" => {
-            control.reset();
+            control.node.reset();
             control.redis.history = Default::default();
-            control.cores.tell_all(|core| core.context.commands.clear());
+            control.node.cores.tell_all(|core| core.context.commands.clear());
         }
         _ => return Err("ERR The server is running without a config file".into()),
     }
@@ -128,7 +127,7 @@ pub fn answer(control: &mut Control, question: &OwnedQuestion, words: &[&[u8]], 
 
 /// What a parameter is now, for a client whose database is at this place.
 fn value(control: &Control, place: u8, name: &str, default: &str) -> String {
-    let options = &control.options;
+    let options = &control.node.options;
     if let Some(value) = control.redis.parameters.set.get(name) {
         return value.clone();
     }
@@ -137,7 +136,7 @@ fn value(control: &Control, place: u8, name: &str, default: &str) -> String {
         "databases" => options.databases.to_string(),
         "dir" => std::env::current_dir().map_or(String::new(), |folder| folder.display().to_string()),
         "maxclients" => options.conn_limit.to_string(),
-        "maxmemory" => control.memory.limit_bytes().to_string(),
+        "maxmemory" => control.node.memory.limit_bytes().to_string(),
         "maxmemory-policy" => policy(control, place).into(),
         "port" => options.redis_port.unwrap_or(options.port).to_string(),
         "proto-max-bulk-len" => options.item_bytes_max.to_string(),
@@ -150,7 +149,7 @@ fn value(control: &Control, place: u8, name: &str, default: &str) -> String {
 
 /// What Redis would call it, in the database at this place.
 pub fn policy(control: &Control, place: u8) -> &'static str {
-    if control.options.evictions_disabled || control.cores.shared.databases.is_kept(place) {
+    if control.node.options.evictions_disabled || control.node.cores.shared.databases.is_kept(place) {
         "noeviction"
     } else {
         "allkeys-lfu"
@@ -247,7 +246,7 @@ fn check(control: &Control, name: &str, value: &str) -> Result<(), &'static str>
     const NOT_SAVED: &str = "nothing is saved to disk; to outlive a node, keep copies in a ring with --redundancy";
     match name {
         "maxmemory-policy"
-            if value.starts_with("volatile-") || (value == "noeviction") != control.options.evictions_disabled =>
+            if value.starts_with("volatile-") || (value == "noeviction") != control.node.options.evictions_disabled =>
         {
             Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database")
         }
@@ -265,34 +264,34 @@ fn apply(control: &mut Control, name: &str, value: &str) -> Result<(), &'static 
     match name {
         "maxmemory" => {
             let bytes = value.parse::<u64>().unwrap_or(0);
-            let megabytes = if bytes == 0 { control.options.memory_mb } else { bytes >> 20 };
-            match control.set_limit(megabytes) {
-                Told::Reply(Reply::Ok) => Ok(()),
+            let megabytes = if bytes == 0 { control.node.options.memory_mb } else { bytes >> 20 };
+            match control.node.set_limit(megabytes) {
+                Ok(()) => Ok(()),
                 _ => Err("argument must be at least 8mb, and not more than the machine has"),
             }
         }
         "timeout" => {
-            control.options.idle_timeout_s = value.parse().unwrap_or(0);
-            control.cores.shared.services.set_idle_timeout_s(control.options.idle_timeout_s);
+            control.node.options.idle_timeout_s = value.parse().unwrap_or(0);
+            control.node.cores.shared.services.set_idle_timeout_s(control.node.options.idle_timeout_s);
             Ok(())
         }
         "slowlog-log-slower-than" => {
             let us = value.parse::<i64>().unwrap_or(-1);
             let least_ns = u64::try_from(us).map_or(u64::MAX, |us| us.saturating_mul(1000));
-            control.cores.tell_all(move |core| core.context.slow.least_ns = least_ns);
+            control.node.cores.tell_all(move |core| core.context.slow.least_ns = least_ns);
             Ok(())
         }
         "notify-keyspace-events" => {
             let classes = value.replace('A', CLASSES).into_bytes();
             let listens = classes.contains(&b'K') || classes.contains(&b'E');
             let reaps = listens && classes.contains(&b'x');
-            control.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
-            control.cores.tell_channels(ChannelRequest::Notify { classes });
+            control.node.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
+            control.node.cores.tell_channels(ChannelRequest::Notify { classes });
             Ok(())
         }
         "tracking-table-max-keys" => {
             let keys_max = value.parse().unwrap_or(usize::MAX);
-            control.cores.tell_channels(ChannelRequest::TrackAtMost { keys_max });
+            control.node.cores.tell_channels(ChannelRequest::TrackAtMost { keys_max });
             Ok(())
         }
         _ => Ok(()),

@@ -13,14 +13,16 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::super::control::Control;
 use super::{Done, clients, config, slow};
 use crate::call::Answer;
 use crate::command::ChannelKind;
 use crate::engine::Statistics;
 use crate::latency::Histogram;
 use crate::metrics::Counters;
-use crate::node::memcached::stats::{CoreFigures, ProcessFigures, totals};
+use crate::node::control::figures::resident_bytes;
+use crate::node::control::figures::{CoreFigures, ProcessFigures, totals};
+use crate::node::control_thread::Control;
+use crate::node::start::physical_memory_bytes;
 use crate::observe::commands::Count;
 use crate::runtime::client::REDIS_VERSION;
 
@@ -90,7 +92,7 @@ const SECTIONS: [(&str, bool); 12] = [
 pub fn info(control: &mut Control, place: u8, names: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let is = |name: &str| names.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
     let (everything, default) = (is("all") || is("everything"), names.is_empty() || is("default"));
-    let cores = control.figures();
+    let cores = control.node.figures();
     let (counters, engine) = totals(&cores);
     let per_second = control.redis.pace.take(commands(&counters));
     let history = &mut control.redis.history;
@@ -100,7 +102,7 @@ pub fn info(control: &mut Control, place: u8, names: &[&[u8]], answer: &mut Answ
     let figures = Figures {
         counters,
         engine,
-        process: control.process(),
+        process: control.node.process(),
         connections: cores.iter().map(|core: &CoreFigures| u64::from(core.connections)).sum(),
         resident_bytes: resident_bytes(),
         per_second,
@@ -158,7 +160,7 @@ fn lines<const N: usize>(rows: [(&str, String); N]) -> Lines {
 }
 
 fn server(figures: &Figures<'_>) -> Lines {
-    let (process, options) = (&figures.process, &figures.control.options);
+    let (process, options) = (&figures.process, &figures.control.node.options);
     lines([
         ("redis_version", REDIS_VERSION.into()),
         ("redis_mode", "standalone".into()),
@@ -183,7 +185,7 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
     lines([
         ("connected_clients", figures.connections.to_string()),
         ("cluster_connections", "0".into()),
-        ("maxclients", figures.control.options.conn_limit.to_string()),
+        ("maxclients", figures.control.node.options.conn_limit.to_string()),
         ("blocked_clients", clients::blocked(figures.control).to_string()),
         ("tracking_clients", clients::tracking(figures.control).to_string()),
     ])
@@ -193,8 +195,8 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
     let used = figures.engine.segment_bytes + figures.engine.index_bytes;
     let (limit, resident) = (figures.process.limit_bytes, figures.resident_bytes);
     let peak = figures.control.redis.history.peak_bytes;
-    let held: usize = figures.control.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
-    let machine = super::super::physical_memory_bytes() as u64;
+    let held: usize = figures.control.node.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
+    let machine = physical_memory_bytes() as u64;
     lines([
         ("used_memory", used.to_string()),
         ("used_memory_human", human(used)),
@@ -252,11 +254,11 @@ fn commands(counters: &Counters) -> u64 {
 
 fn stats(figures: &Figures<'_>) -> Lines {
     let (counters, engine, cross_node) = (&figures.counters, &figures.engine, &figures.control.redis.cross_node);
-    let tracked = figures.control.cores.ask(|core| core.context.shard.engine.tracked_counts());
+    let tracked = figures.control.node.cores.ask(|core| core.context.shard.engine.tracked_counts());
     let of_all = |index: usize| tracked.iter().map(|counts| counts[index]).sum::<usize>().to_string();
     // All cores know the same prefixes.
     let prefixes = tracked.first().map_or(0, |counts| counts[2]);
-    let (history, channels) = (&figures.control.redis.history, &figures.control.cores.shared.services.channels);
+    let (history, channels) = (&figures.control.redis.history, &figures.control.node.cores.shared.services.channels);
     let names = |kind: ChannelKind| channels.names[kind as usize].load(Ordering::Relaxed).to_string();
     let kbps = |pace: Pace| format!("{:.2}", pace.per_second as f64 / 1024.0);
     lines([
@@ -290,7 +292,7 @@ fn stats(figures: &Figures<'_>) -> Lines {
 /// Error replies of all cores, by code.
 fn errors(figures: &Figures<'_>) -> BTreeMap<String, u64> {
     let mut errors = BTreeMap::new();
-    for (code, count) in figures.control.cores.ask(|core| core.context.commands.errors().clone()).into_iter().flatten() {
+    for (code, count) in figures.control.node.cores.ask(|core| core.context.commands.errors().clone()).into_iter().flatten() {
         *errors.entry(code).or_default() += count;
     }
     errors
@@ -333,7 +335,7 @@ fn keyspace(figures: &Figures<'_>) -> Lines {
     let line = |(database, tally): (&u8, &super::keyspace::Tally)| {
         let average_ms = tally.ttl_s.saturating_mul(1000).checked_div(tally.expires).unwrap_or(0);
         (
-            format!("db{}", figures.control.cores.shared.databases.number_of(*database)),
+            format!("db{}", figures.control.node.cores.shared.databases.number_of(*database)),
             format!("keys={},expires={},avg_ttl={average_ms}", tally.keys, tally.expires),
         )
     };
@@ -349,29 +351,22 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// Memory that the process has from the system now, in bytes.
-fn resident_bytes() -> u64 {
-    let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).map_or(0, |kib| kib << 10)
-}
-
 /// On how many other nodes a write is when it is answered: for `WAIT`.
 pub fn copies_elsewhere(control: &Control) -> usize {
-    let Some(view) = control.published.view() else { return 0 };
-    if control.options.ack == crate::cluster::Ack::One { 0 } else { view.ring.redundancy().min(view.nodes.len()) - 1 }
+    let Some(view) = control.node.ring.view() else { return 0 };
+    if control.node.options.ack == crate::cluster::Ack::One { 0 } else { view.ring.redundancy().min(view.nodes.len()) - 1 }
 }
 
 /// `MEMORY STATS | DOCTOR | PURGE | MALLOC-STATS`.
 pub fn memory(control: &mut Control, name: &str, answer: &mut Answer<'_>) -> Done {
-    let (_, engine) = totals(&control.figures());
+    let (_, engine) = totals(&control.node.figures());
     let used = engine.segment_bytes + engine.index_bytes;
     match name {
         "memory|purge" => answer.ok(),
         "memory|doctor" => answer.verbatim(&format!(
             "Items and indexes have {} of {}; {} keys were evicted to make room.\n",
             human(used),
-            human(control.memory.limit_bytes() as u64),
+            human(control.node.memory.limit_bytes() as u64),
             engine.evicted
         )),
         "memory|malloc-stats" => answer.verbatim(&format!(

@@ -20,7 +20,8 @@ use self::workers::Workers;
 use crate::call::{self, Protocol, Registry};
 use crate::command::Reply;
 use crate::key::KeyName;
-use crate::node::control::{Control, Response, reply_to};
+use crate::node::control::{Response, reply_to};
+use crate::node::control_thread::Control;
 use crate::routing::Ticket;
 use crate::runtime::context::{Carry, ControlRequest, OwnedControl, OwnedQuestion, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
@@ -91,7 +92,11 @@ pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &
     }
     // Alone, it is the same as that of other doors.
     if question.name == "flushall" {
-        return if control.options.flush_disabled { refused(FLUSH_DISABLED) } else { control.flush(Exptime::NEVER) };
+        return if control.node.options.flush_disabled {
+            refused(FLUSH_DISABLED)
+        } else {
+            control.node.flush(Exptime::NEVER).into()
+        };
     }
     if sample::may_be_long(question.name) {
         return sample::start(control, question, request);
@@ -114,7 +119,7 @@ pub(super) fn answer(control: &mut Control, question: &OwnedQuestion, request: &
         name if name.starts_with("config|") => config::answer(control, question, &words[2..], &mut answer),
         name if name.starts_with("client|") => match clients::answer(control, question, request, &words[2..], &mut answer) {
             Ok(true) => {
-                reply_to(&control.cores, request.core, request.ticket, request.framing, &Reply::Text(&bytes), true);
+                reply_to(&control.node.cores, request.core, request.ticket, request.framing, &Reply::Text(&bytes), true);
                 return Response::Later;
             }
             Ok(false) => Ok(()),
@@ -209,7 +214,7 @@ fn hand_over(control: &Control, question: &OwnedQuestion, request: &ControlReque
     let ask = move |asked: &mut Core| {
         asked.context.ask(ControlRequest { core, ticket, control: OwnedControl::Together(order), framing })
     };
-    control.cores.send(core.0.into(), ToCore::Run(Box::new(ask)));
+    control.node.cores.send(core.0.into(), ToCore::Run(Box::new(ask)));
     Response::Later
 }
 
@@ -220,8 +225,8 @@ fn refused(line: &str) -> Response {
 /// `MOVE key database`.
 fn shift(control: &Control, from: u8, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
     let number = call::parse_integer(words[1]).ok_or(NO_INTEGER)?;
-    let to = u8::try_from(number).ok().filter(|to| *to < control.options.databases).ok_or(OUT_OF_RANGE)?;
-    let to = control.cores.shared.databases.place_of(to);
+    let to = u8::try_from(number).ok().filter(|to| *to < control.node.options.databases).ok_or(OUT_OF_RANGE)?;
+    let to = control.node.cores.shared.databases.place_of(to);
     if to == from {
         return Err("ERR source and destination objects are the same".into());
     }
@@ -240,8 +245,8 @@ fn copy(control: &Control, from: u8, words: &[&[u8]]) -> Result<OwnedTogether, R
             }
             [number, behind @ ..] if option.eq_ignore_ascii_case(b"db") => {
                 let number = call::parse_integer(number).ok_or(NO_INTEGER)?;
-                let number = u8::try_from(number).ok().filter(|number| *number < control.options.databases);
-                to = control.cores.shared.databases.place_of(number.ok_or(OUT_OF_RANGE)?);
+                let number = u8::try_from(number).ok().filter(|number| *number < control.node.options.databases);
+                to = control.node.cores.shared.databases.place_of(number.ok_or(OUT_OF_RANGE)?);
                 behind
             }
             _ => return Err(SYNTAX.into()),
@@ -263,12 +268,12 @@ fn swap(control: &Control, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
         number.ok_or_else(|| format!("ERR invalid {which} DB index"))
     };
     let numbers = [number(words[0], "first")?, number(words[1], "second")?];
-    let database = |number| u8::try_from(number).ok().filter(|number| *number < control.options.databases);
+    let database = |number| u8::try_from(number).ok().filter(|number| *number < control.node.options.databases);
     let [Some(one), Some(other)] = numbers.map(database) else { return Err(OUT_OF_RANGE.into()) };
     if one != other && !control.redis.keyspace.is_alone() {
         return Err("ERR SWAPDB is not possible in a ring: other nodes would go on with the old numbers".into());
     }
-    let databases = control.cores.shared.databases;
+    let databases = control.node.cores.shared.databases;
     if databases.properties_of(one) != databases.properties_of(other) {
         let [one_how, other_how] = [one, other].map(|number| databases.properties_of(number));
         return Err(format!(
@@ -281,8 +286,8 @@ fn swap(control: &Control, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
 /// Lets a thread look at the keys, unless the answer is quick or needed here.
 fn look_at_keys(control: &mut Control, question: &OwnedQuestion, request: &ControlRequest) -> Response {
     match question.name {
-        "flushdb" if control.options.flush_disabled => return refused(FLUSH_DISABLED),
-        "keys" | "randomkey" | "scan" if control.options.dump_disabled => {
+        "flushdb" if control.node.options.flush_disabled => return refused(FLUSH_DISABLED),
+        "keys" | "randomkey" | "scan" if control.node.options.dump_disabled => {
             return refused("ERR telling names of keys is disabled on this node");
         }
         _ => {}

@@ -19,7 +19,9 @@ use crate::call::{Registry, parse_integer};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{Key, KeyName};
 use crate::limits::SAMPLE_COUNT_MAX;
-use crate::node::control::{Control, Cores, Response, patiently};
+use crate::node::control::{Cores, Response, patiently};
+use crate::node::control_thread::Control;
+use crate::node::start::start_thread;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedQuestion};
 use crate::runtime::core::{Core, ToCore};
@@ -37,9 +39,9 @@ pub(super) fn start(control: &Control, question: &OwnedQuestion, request: &Contr
     }
     busy.fetch_add(1, Ordering::AcqRel);
     let sample = Sample {
-        cores: control.cores.clone(),
+        cores: control.node.cores.clone(),
         registry: control.redis.registry,
-        routes: Routes::new(control.options.cores, control.options.buckets),
+        routes: Routes::new(control.node.options.cores, control.node.options.buckets),
         is_alone: control.redis.keyspace.is_alone(),
         question: question.clone(),
         core: request.core,
@@ -50,7 +52,7 @@ pub(super) fn start(control: &Control, question: &OwnedQuestion, request: &Contr
         sample.run();
         done.fetch_sub(1, Ordering::AcqRel);
     };
-    match std::thread::Builder::new().name("pbcache-sample".into()).spawn(run) {
+    match start_thread("pbcache-sample", run) {
         Ok(_) => Response::Later,
         Err(_) => {
             busy.fetch_sub(1, Ordering::AcqRel);

@@ -12,10 +12,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::control::Control;
 use super::{Done, RedisState, clients};
 use crate::call::{Answer, parse_integer};
 use crate::latency::{BUCKETS, Histogram, bound_s};
+use crate::node::control_thread::Control;
 use crate::observe::commands::Count;
 use crate::observe::slow::{SlowCall, SlowRequest};
 use crate::protocol::resp::table::ROWS;
@@ -27,7 +27,7 @@ pub fn answer(control: &mut Control, name: &str, words: &[&[u8]], answer: &mut A
         "slowlog|get" => return get(control, words, answer),
         "slowlog|len" => answer.integer(calls(control).len() as i64),
         "slowlog|reset" => {
-            control.cores.tell_all(|core| core.context.slow.calls.clear());
+            control.node.cores.tell_all(|core| core.context.slow.calls.clear());
             answer.ok();
         }
         "latency|graph" => match list(control) {
@@ -59,14 +59,14 @@ pub fn answer(control: &mut Control, name: &str, words: &[&[u8]], answer: &mut A
 }
 
 fn forget(control: &mut Control) {
-    control.redis.slow_since_ms = control.cores.shared.clock.now().unix_ms + 1;
+    control.redis.slow_since_ms = control.node.cores.shared.clock.now().unix_ms + 1;
 }
 
 /// The slow ones of all cores with their numbers, the last one first. Those below a millisecond, which a low threshold of SLOWLOG brings,
 /// are not told: LATENCY counts in milliseconds.
 fn list(control: &Control) -> Vec<(u64, SlowRequest)> {
     let RedisState { slow_since_ms, .. } = control.redis;
-    let cores = control.cores.ask(|core| (core.context.slow.count, core.context.slow.list()));
+    let cores = control.node.cores.ask(|core| (core.context.slow.count, core.context.slow.list()));
     let count: u64 = cores.iter().map(|(count, _)| count).sum();
     let mut all: Vec<SlowRequest> = cores.into_iter().flat_map(|(_, list)| list).collect();
     all.sort_by_key(|request| std::cmp::Reverse(request.unix_ms));
@@ -76,7 +76,7 @@ fn list(control: &Control) -> Vec<(u64, SlowRequest)> {
 
 /// The commands that took long, of all cores, with their numbers, the last one first.
 fn calls(control: &Control) -> Vec<(u64, SlowCall)> {
-    let cores = control.cores.ask(|core| (core.context.slow.calls_count, core.context.slow.calls.clone()));
+    let cores = control.node.cores.ask(|core| (core.context.slow.calls_count, core.context.slow.calls.clone()));
     let count: u64 = cores.iter().map(|(count, _)| count).sum();
     let mut all: Vec<SlowCall> = cores.into_iter().flat_map(|(_, calls)| calls).collect();
     // Of the same moment, the one that was noted last comes first.
@@ -167,7 +167,7 @@ pub fn commands(control: &Control) -> Vec<(&'static str, Count, Histogram)> {
         None => ROWS[number - specs.len()].name,
     };
     let mut all: BTreeMap<&'static str, (Count, Histogram)> = BTreeMap::new();
-    for (number, count, histogram) in control.cores.ask(|core| core.context.commands.list()).into_iter().flatten() {
+    for (number, count, histogram) in control.node.cores.ask(|core| core.context.commands.list()).into_iter().flatten() {
         let (counts, times) = all.entry(name(number)).or_default();
         counts.calls += count.calls;
         counts.failed += count.failed;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::THREADS_MAX;
-use crate::node::start_thread;
+use crate::node::start::start_thread;
 
 type Job = Box<dyn FnOnce() + Send>;
 

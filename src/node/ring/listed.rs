@@ -19,6 +19,7 @@ use super::survey::{self, Last, NodeFigures, Survey};
 use crate::cluster::view::{Node, View};
 use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, Caller};
+use crate::node::start::start_thread;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::runtime::context::MembersRequest;
 
@@ -48,7 +49,7 @@ impl Listed {
                 Some(told) => reply(&answering.cores, &asked, ToldCode::Text, told.to_string().into_bytes()),
                 None => reply(&answering.cores, &asked, ToldCode::Refused, UNCHANGEABLE.into()),
             };
-            if !has_room || std::thread::Builder::new().name("pbcache-survey".into()).spawn(run).is_err() {
+            if !has_room || start_thread("pbcache-survey", run).is_err() {
                 reply(&listed.cores, &request, ToldCode::Refused, BUSY.into());
             }
         }

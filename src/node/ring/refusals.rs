@@ -17,6 +17,7 @@ use crate::cluster::links::State;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::node::control::Cores;
 use crate::node::control::exchange::{Caller, at_once};
+use crate::node::start::start_thread;
 use crate::peer::frame::MemberVerb;
 use crate::peer::handshake::PROTOCOL;
 use crate::runtime::core::Core;
@@ -85,7 +86,7 @@ impl Refusals {
             *refusals.round() = Round { sentences, ended_at: Some(Instant::now()), is_running: false };
             refusals.ended.notify_all();
         };
-        round.is_running = std::thread::Builder::new().name("pbcache-greet".into()).spawn(run).is_ok();
+        round.is_running = start_thread("pbcache-greet", run).is_ok();
         round
     }
 

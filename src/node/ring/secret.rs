@@ -11,8 +11,7 @@ use std::path::Path;
 use super::members;
 use crate::node::control::exchange::{self, Caller, at_once};
 use crate::node::options::Options;
-use crate::node::tools::operator;
-use crate::node::{StartError, ring};
+use crate::node::start::StartError;
 use crate::peer::frame::MemberVerb;
 
 /// Shorter than this, a secret is refused: who once listens to a handshake tries all of them, a billion a second.
@@ -63,8 +62,9 @@ fn is_in_use(secret: &[u8], options: &Options) -> Result<bool, StartError> {
     let owners = saved.iter().flat_map(|saved| saved.table.serving()).map(|record| &record.address);
     let addresses: Vec<&String> =
         options.ringnodes.iter().map(|node| &node.address).chain(&options.joins).chain(owners).collect();
-    let caller = operator::caller(options.cluster_name.clone(), Some(secret)).map_err(|why| StartError(format!("{why}.")))?;
-    let caller = Caller { source: ring::source(options), patience: exchange::PATIENCE, ..caller };
+    let caller = exchange::visitor(options.cluster_name.clone(), Some(secret), exchange::PATIENCE)
+        .map_err(|why| StartError(format!("{why}.")))?;
+    let caller = Caller { source: exchange::source(options), ..caller };
     Ok(at_once(&addresses, |address| caller.ask(address, MemberVerb::Order, b"log").is_ok()).contains(&true))
 }
 

@@ -16,6 +16,7 @@ use crate::cluster::view::View;
 use crate::command::Reply;
 use crate::node::control::{Cores, reply_to};
 use crate::node::ring;
+use crate::node::start::start_thread;
 use crate::protocol::Head;
 use crate::routing::ShardId;
 use crate::routing::Ticket;
@@ -60,7 +61,7 @@ impl Waits {
         }
         if list.is_empty() {
             let (waits, cores, view) = (self.clone(), cores.clone(), view.clone());
-            let thread = std::thread::Builder::new().name("pbcache-wait".into()).spawn(move || waits.run(&cores, &view));
+            let thread = start_thread("pbcache-wait", move || waits.run(&cores, &view));
             if thread.is_err() {
                 return false;
             }

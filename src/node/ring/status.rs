@@ -14,7 +14,7 @@ use crate::membership::changes::{self, Change, Layouts};
 use crate::membership::driver::Reports;
 use crate::membership::gossip::Reach;
 use crate::membership::table::{Record, State, Table};
-use crate::node::memcached::stats::Lines;
+use crate::node::control::figures::Lines;
 use crate::placement::{Member, NodeId};
 use crate::runtime::clock::unix_ms;
 

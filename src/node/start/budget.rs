@@ -8,8 +8,8 @@
 //!
 //! Lives here: the division, and when there is too little. Not here: who takes what of its part (`arena`, `cluster::handoff`).
 
+use super::StartError;
 use crate::limits;
-use crate::node::StartError;
 use crate::node::options::Options;
 
 /// The parts, in bytes.

@@ -5,7 +5,49 @@
 pub mod budget;
 pub(super) mod ending;
 pub mod host;
+pub(super) mod listeners;
 pub mod log_lines;
 pub mod preflight;
 pub mod process;
 pub mod signals;
+
+use std::io;
+
+use crate::limits;
+
+/// Exit code of a process whose node was not started.
+pub const NOT_STARTED: u8 = 2;
+
+/// Why a node did not start: one sentence with the remedy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StartError(pub String);
+
+impl StartError {
+    /// The system has refused a thread.
+    pub(super) fn no_thread(error: io::Error) -> Self {
+        Self(format!("a thread cannot be started: {error}; raise the limit of processes (`ulimit -u`, `TasksMax`)."))
+    }
+}
+
+/// Starts a thread that ends by itself, at the latest with the cores.
+pub(super) fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), StartError> {
+    std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(StartError::no_thread)
+}
+
+/// The level of the log for a verbosity: warnings, then what happens to the node, then everything.
+pub fn log_level(verbosity: u32) -> log::LevelFilter {
+    match verbosity {
+        0 => log::LevelFilter::Warn,
+        1 => log::LevelFilter::Info,
+        2 => log::LevelFilter::Debug,
+        _ => log::LevelFilter::Trace,
+    }
+}
+
+/// Memory of this machine or container, in bytes: the ceiling of `cache_memlimit`.
+pub(super) fn physical_memory_bytes() -> usize {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
+    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
+    preflight::memory_allowed(kib.map_or(limits::ITEM_BYTES_MAX, |kib| kib << 10))
+}

@@ -20,9 +20,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use super::preflight;
+use super::{NOT_STARTED, StartError};
 use crate::limits;
 use crate::node::options::Options;
-use crate::node::{NOT_STARTED, StartError};
 
 /// Blocks from this size on have pages of their own, in bytes.
 const LARGE_BLOCK_BYTES: i32 = limits::HEAP_MAPPED_BYTES as i32;

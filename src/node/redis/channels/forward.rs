@@ -21,7 +21,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use crate::cluster::view::View;
 use crate::node::control::exchange::{Caller, Connection, PeerReply};
 use crate::node::ring::members::RingState;
-use crate::node::start_thread;
+use crate::node::start::start_thread;
 use crate::peer::frame::MemberVerb;
 use crate::runtime::mesh::Shared;
 

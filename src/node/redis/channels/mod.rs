@@ -26,7 +26,7 @@ use crate::command::ChannelKind;
 use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
 use crate::node::ring::members::RingState;
-use crate::node::{StartError, start_thread};
+use crate::node::start::{StartError, start_thread};
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::runtime::core::{Core, ToCore};

@@ -14,6 +14,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::node::control::exchange::at_once;
+use crate::node::start::start_thread;
 
 /// A name and its addresses; none where it does not resolve.
 pub(super) type Resolved = (String, Vec<SocketAddr>);
@@ -50,7 +51,7 @@ impl Places {
         }
         let (resolve, sender, list) = (self.resolve, self.sender.clone(), wanted.clone());
         let run = move || drop(at_once(&list, |name| sender.send((name.clone(), resolve(name))).is_ok()));
-        if !wanted.is_empty() && std::thread::Builder::new().name("pbcache-places".into()).spawn(run).is_ok() {
+        if !wanted.is_empty() && start_thread("pbcache-places", run).is_ok() {
             self.asked.extend(wanted);
         }
     }

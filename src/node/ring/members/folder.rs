@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::membership::file::{self, Saved};
 use crate::membership::table::Table;
-use crate::node::StartError;
+use crate::node::start::StartError;
 use crate::placement::NodeId;
 use crate::runtime::clock::unix_ms;
 

@@ -49,10 +49,11 @@ use crate::membership::{
     changes::{self, ChangeKind},
     codec,
 };
-use crate::node::Ending;
 use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, Caller, PeerReply};
+use crate::node::start::ending::Ending;
 use crate::node::start::preflight;
+use crate::node::start::start_thread;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::placement::NodeId;
 use crate::routing::ShardId;
@@ -403,7 +404,7 @@ impl Members {
             };
             reply(&cores, &request, code, text.into_bytes());
         };
-        if std::thread::Builder::new().name("pbcache-order".into()).spawn(run).is_err() {
+        if start_thread("pbcache-order", run).is_err() {
             log::warn!("no thread to pass an order on; give it to the node itself");
         }
     }
@@ -437,7 +438,7 @@ impl Members {
                 let _ = sender.send(Surveyed { asker, survey, standing });
             }
         };
-        match std::thread::Builder::new().name("pbcache-survey".into()).spawn(run) {
+        match start_thread("pbcache-survey", run) {
             Ok(_) => self.surveys_count += 1,
             Err(_) => take(&asker).into_iter().for_each(|asker| self.refuse(asker)),
         }
@@ -672,7 +673,7 @@ impl Members {
             let result = caller.ask(&address, MemberVerb::Compare, &bytes);
             let _ = sender.send(Compared { address, result });
         };
-        if std::thread::Builder::new().name("pbcache-compare".into()).spawn(run).is_err() {
+        if start_thread("pbcache-compare", run).is_err() {
             log::warn!("no thread to tell other nodes of the ring; it is tried again");
         }
     }

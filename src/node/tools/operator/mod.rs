@@ -21,7 +21,6 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::arena::Arena;
 use crate::node::control::exchange::{self, Caller, PeerReply};
 use crate::node::control::units::grouped;
 use crate::node::options;
@@ -31,7 +30,7 @@ use crate::node::ring::secret;
 use crate::node::ring::settling::{self, Standing};
 use crate::node::ring::status::{Explained, NodeNow, Status};
 use crate::peer::frame::MemberVerb;
-use crate::peer::handshake::{Identity, key_of};
+use crate::peer::handshake::key_of;
 
 /// Said where somebody asks for help, and where the words make no sense.
 const USAGE: &str = "\
@@ -189,26 +188,8 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Words, String> {
     if matches!(&plain[..], [order, _] if order == "status" || order == "log") {
         node = plain.remove(1);
     }
-    let (caller, literal_key) = (caller(cluster, secret.as_deref())?, literal.as_deref().map(key_of));
+    let (caller, literal_key) = (exchange::visitor(cluster, secret.as_deref(), PATIENCE)?, literal.as_deref().map(key_of));
     Ok(Words { words: plain, node: options::with_port(&node, PORT_DEFAULT), is_forced, is_plan, is_json, caller, literal_key })
-}
-
-/// A caller that is no node.
-pub(crate) fn caller(cluster: String, secret: Option<&[u8]>) -> Result<Caller, String> {
-    let identity = Identity {
-        cluster,
-        id: format!("operator-{}", std::process::id()),
-        incarnation: 1,
-        view: 0,
-        buckets: 0,
-        redundancy: 0,
-        together: 0,
-        cores: 1,
-        unix_ms: 0,
-        target_core: 0,
-    };
-    let arena = Arena::new(8 << 20, 8 << 20, 1).map_err(|error| format!("no memory: {error}"))?;
-    Ok(Caller { identity, key: secret.map(key_of), source: None, arena, patience: PATIENCE })
 }
 
 /// Asks the node, and shows what it tells.

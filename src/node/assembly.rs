@@ -1,0 +1,312 @@
+//! A node is put together, in the order of its start.
+//!
+//! ```text
+//!   Options -> preflight -> ring, memory -> one thread per core, each says that it listens -> threads of the control plane -> Node
+//! ```
+//!
+//! Lives here: the order, and the channels between the threads. Not here: the checks themselves (`start`), the stop (`Node::stop`).
+
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Arc, Once};
+use std::thread::JoinHandle;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+
+use super::Node;
+use super::admin::facts::Facts;
+use super::admin::{self, peer_questions};
+use super::control::{ControlHandle, Cores, Memory, resolver};
+use super::control_thread::Control;
+use super::options::Options;
+use super::redis::keyspace::Keyspace;
+use super::redis::{RedisState, channels, transactions};
+use super::ring::listed::Listed;
+use super::ring::members::{self, Members, RingState};
+use super::ring::{self, RingPlan, survey};
+use super::start::budget::Budget;
+use super::start::host::{self, Finding};
+use super::start::{StartError, listeners, physical_memory_bytes, preflight, process, start_thread};
+use crate::arena::Arena;
+use crate::call::Registry;
+use crate::call::databases::Databases;
+use crate::cluster::Cluster;
+use crate::observe::Observer;
+use crate::routing::{Routes, ShardId};
+use crate::runtime::bridge::Resolve;
+use crate::runtime::clock::Clock;
+use crate::runtime::context::{ControlRequest, MembersRequest};
+use crate::runtime::core::{CoreDeps, ToCore};
+use crate::runtime::mesh::{CoreState, Mesh, Shared};
+use crate::runtime::service::Services;
+use crate::runtime::{self, CoreOptions, IoBackend};
+use crate::shard::Shard;
+use crate::{engine, limits, protocol};
+
+/// Returns when every core listens.
+pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result<Node, StartError> {
+    preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
+    let io = preflight::choose_io(options.io).map_err(StartError)?;
+    listeners::resolve_ports(&mut options)?;
+    let admin = admin::prepare(&options)?;
+    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
+    let arena = map_memory(&options, arena_bytes)?;
+    let view = plan.as_ref().and_then(|plan| plan.view.clone());
+    let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some());
+    let (control_sender, requests) = unbounded();
+    let (together_sender, together_requests) = unbounded();
+    let (channels_sender, channels_requests) = unbounded();
+    let (members_sender, members_requests) = unbounded();
+    let (facts_sender, facts_requests) = bounded(limits::FACTS_QUESTIONS_MAX);
+    let (questions, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
+    let starter = Starter {
+        options: &options,
+        // Sessions hold it as long as they live, which nobody knows; there is one in a process.
+        http: Box::leak(Box::new(options.http_rules())),
+        registry,
+        arena: &arena,
+        shared: &shared,
+        control: control_sender,
+        together: together_sender,
+        channels: channels_sender.clone(),
+        members: members_sender,
+        facts: facts_sender,
+        io,
+        plan: plan.as_ref(),
+        resolver: questions,
+    };
+    let (inboxes, threads) = starter.start_cores(&preflight::assign_cpus(options.cores))?;
+    drop(starter);
+    let cores = Cores { inboxes, shared };
+    meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
+    let listening = listeners::announcement(&options);
+    process::write_port_file(&options);
+    let (tuning_hint, findings) = look_at_machine(&options);
+    let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting).count();
+    let memory = Memory { arena, reserve_bytes };
+    let caller = plan.as_ref().map(|plan| plan.caller(&memory.arena));
+    let published = Arc::new(RingState::new(view).with_caller(caller.clone(), &cores));
+    channels::start(channels_requests, cores.clone(), published.clone(), caller.clone())?;
+    let (actions_sender, actions) = unbounded();
+    let ways = ControlHandle { cores: cores.clone(), actions: actions_sender };
+    let cross_node = transactions::start(together_requests, ways.clone(), registry, published.clone(), &options)?;
+    let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
+    start_members(members_requests, begin, cores.clone(), published.clone(), &options)?;
+    let facts = Arc::new(Facts {
+        shared: cores.shared.clone(),
+        memory: memory.clone(),
+        options: options.clone(),
+        published: published.clone(),
+        io,
+        findings,
+        started: cores.shared.clock.now(),
+    });
+    let keyspace = Keyspace { cores: cores.clone(), published: published.clone(), caller: caller.clone(), registry };
+    if plan.is_some() {
+        peer_questions::start(facts_requests, facts.clone(), keyspace.clone(), channels_sender)?;
+    }
+    let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
+    let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
+    let mut control = Control::new(
+        cores.clone(),
+        memory,
+        options,
+        published.clone(),
+        RedisState::new(registry, keyspace, cross_node),
+        wanting,
+    );
+    let control = std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests, &actions));
+    let control = Some(control.map_err(StartError::no_thread)?);
+    Ok(Node { cores, threads, control, admin, published, is_front, is_listed, listening, tuning_hint })
+}
+
+/// The ring of a node, how its memory is divided, and how that would be in a ring.
+fn plan_ring(options: &Options, io: IoBackend) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
+    let plan = ring::plan(options)?;
+    seed_collections(options, plan.as_ref());
+    let is_ring = plan.as_ref().is_some_and(|plan| plan.view.is_some());
+    if is_ring && io == IoBackend::Streams {
+        return Err(StartError(
+            "a ring of nodes needs Linux 6.1 or later and io_uring; start without --ringnode and --join, or leave --io at auto."
+                .into(),
+        ));
+    }
+    if let Some(view) = plan.as_ref().and_then(|plan| plan.view.as_ref()) {
+        preflight::allow_links(options.cores, options.conn_limit, view.others().count());
+    }
+    let budget = Budget::new(options, is_ring)?;
+    // What it becomes when others join.
+    let in_ring = if is_ring { budget } else { Budget::new(options, plan.is_some()).unwrap_or(budget) };
+    let plan = plan.map(|plan| plan.with_memory(in_ring.handoff_bytes)).filter(|_| io != IoBackend::Streams);
+    Ok((plan, budget, in_ring))
+}
+
+/// Keeps clients from choosing elements that all lie in one page of a large collection.
+///
+/// The nodes of a ring share the number, or one of them would not understand the cursors of another: so only with a secret is it one that
+/// clients cannot know there. A node that starts alone takes any; whoever lets others join it later gives it a secret, or scans a collection
+/// by one node.
+fn seed_collections(options: &Options, plan: Option<&RingPlan>) {
+    let mut number = [0; 8];
+    if let Some(key) = plan.and_then(|plan| plan.setup.key) {
+        number.copy_from_slice(&blake3::derive_key("pbcache elements of collections 1", &key)[..8]);
+    } else if options.ringnodes.is_empty() && options.joins.is_empty() {
+        // Without random numbers they lie where they always do.
+        _ = getrandom::fill(&mut number);
+    }
+    // The number is the process's: a second node that changed it would hide the elements of the first node's collections.
+    static SEEDED: Once = Once::new();
+    SEEDED.call_once(|| crate::types::collection::entry::seed(u64::from_le_bytes(number)));
+}
+
+/// Room for all items, and for more of them should the limit be raised.
+fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, StartError> {
+    let ceiling_bytes = ((options.memory_mb as usize) << 20).max(physical_memory_bytes());
+    Arena::new(arena_bytes, ceiling_bytes, options.cores as usize)
+        .map_err(|error| StartError(format!("memory for --memory_size {} cannot be had: {error}.", options.memory_mb)))
+}
+
+/// What the cores share, with room for what is known of so many other nodes.
+fn shared(options: &Options, peers: usize, is_ring: bool) -> Arc<Shared> {
+    Arc::new(Shared {
+        clock: Clock::default(),
+        cores: (0..options.cores).map(|_| CoreState::new(peers)).collect(),
+        services: Services::new(options.incoming.clone().into(), options.conn_limit, is_ring),
+        numbered: AtomicU64::new(0),
+        databases: Box::leak(Box::new(Databases::with(options.properties.iter().copied()).limited_to(options.databases))),
+        listening: AtomicU32::new(options.cores.into()),
+        leaving: AtomicBool::new(false),
+    })
+}
+
+/// What is said of the machine at the start, and its knobs. Each that is wanting is a line for those who want more lines.
+fn look_at_machine(options: &Options) -> (Option<String>, Vec<Finding>) {
+    let needs = host::Needs { cores: options.cores, connections: options.conn_limit };
+    let findings = host::check(&host::Machine::default(), needs);
+    let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting);
+    wanting.for_each(|finding| log::info!("{}", finding.sentence()));
+    (host::hint(&findings, needs).filter(|_| !options.tuning_hint_disabled), findings)
+}
+
+/// Starts the thread that takes orders: the actor of the member table, or its stand-in where the ring is an explicit list.
+fn start_members(
+    requests: Receiver<MembersRequest>,
+    begin: Option<members::MembersConfig>,
+    cores: Cores,
+    published: Arc<RingState>,
+    options: &Options,
+) -> Result<(), StartError> {
+    if let Some(begin) = begin {
+        let mut members = Members::new(begin, cores, published);
+        return start_thread("pbcache-members", move || members.run(&requests));
+    }
+    let Some((view, caller)) = published.view().zip(published.caller().cloned()) else { return Ok(()) };
+    let listed = Listed { view, cores, published, caller, pace: options.handoff_rate, last: survey::Last::default() };
+    start_thread("pbcache-members", move || listed.run(&requests))
+}
+
+type Started = (Vec<Sender<ToCore>>, Vec<JoinHandle<Result<(), String>>>);
+
+struct Starter<'a> {
+    options: &'a Options,
+    http: &'static protocol::http::Rules,
+    registry: &'static Registry,
+    arena: &'a Arc<Arena>,
+    shared: &'a Arc<Shared>,
+    control: Sender<ControlRequest>,
+    together: Sender<ControlRequest>,
+    channels: Sender<ControlRequest>,
+    members: Sender<MembersRequest>,
+    facts: Sender<MembersRequest>,
+    io: IoBackend,
+    plan: Option<&'a RingPlan>,
+    resolver: Option<Sender<Resolve>>,
+}
+
+impl Starter<'_> {
+    fn start_cores(&self, cpus: &[Option<usize>]) -> Result<Started, StartError> {
+        let count = self.options.cores as usize;
+        let (ready_sender, ready) = bounded(count);
+        let (mut inboxes, mut threads) = (Vec::new(), Vec::new());
+        for (index, mesh) in Mesh::of_node(self.shared).into_iter().enumerate() {
+            let (inbox_sender, inbox) = unbounded();
+            inboxes.push(inbox_sender);
+            let listeners = listeners::of_core(self.options, index as u16)?;
+            let deps = self.deps(index as u16, mesh, inbox);
+            let core_options =
+                CoreOptions { cpu: cpus[index], io: self.io, idle_timeout_s: self.options.idle_timeout_s, listeners };
+            let ready = ready_sender.clone();
+            let started = runtime::start_core(deps, core_options, index as u16, move |result| drop(ready.send(result)));
+            threads.push(started.map_err(StartError::no_thread)?);
+        }
+        drop(ready_sender);
+        for _ in 0..count {
+            match ready.recv() {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => return Err(StartError(preflight::start_failure(&error))),
+                Err(_) => return Err(StartError("a core ended before it listened; the log tells why.".into())),
+            }
+        }
+        Ok((inboxes, threads))
+    }
+
+    fn deps(&self, index: u16, mesh: Mesh, inbox: Receiver<ToCore>) -> impl FnOnce() -> CoreDeps + Send + 'static {
+        let options = self.options;
+        let engine_options = engine::Options {
+            item_bytes_max: options.item_bytes_max,
+            core: index,
+            cores: options.cores,
+            eviction_disabled: options.evictions_disabled,
+            replication: self.plan.filter(|plan| plan.view.is_some()).map(|plan| plan.replication(options)),
+        };
+        let protocol = protocol::Options {
+            item_bytes_max: options.item_bytes_max,
+            protocols: options.protocols,
+            flush_disabled: options.flush_disabled,
+            dump_disabled: options.dump_disabled,
+            cas_disabled: options.cas_disabled,
+            databases: options.databases,
+            numbers: self.shared.databases,
+            registry: self.registry,
+            http: self.http,
+        };
+        let routes = Routes::new(options.cores, options.buckets);
+        let (arena, control) = (self.arena.clone(), self.control.clone());
+        let (together, channels) = (self.together.clone(), self.channels.clone());
+        let members = self.plan.is_some().then(|| self.members.clone());
+        let facts = self.plan.is_some().then(|| self.facts.clone());
+        let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
+        let (delimiter, detail) = (options.delimiter, options.detail);
+        let (registry, numbers) = (self.registry, self.shared.databases);
+        let engine = move || {
+            let mut engine = engine::Engine::new(engine_options, arena.clone());
+            engine.serve(registry);
+            engine.number(numbers);
+            (engine, arena)
+        };
+        move || {
+            let (engine, arena) = engine();
+            CoreDeps {
+                shard: Shard {
+                    cluster: plan.as_ref().and_then(|plan| {
+                        let view = plan.view.clone()?;
+                        Some(Box::new(Cluster::new(view, ShardId(index), plan.options.clone())))
+                    }),
+                    observer: Observer::new(delimiter, detail),
+                    ..Shard::new(ShardId(index), routes, engine)
+                },
+                peer_setup: plan.map(|plan| plan.setup),
+                resolver,
+                mesh,
+                arena,
+                protocol,
+                control,
+                together,
+                channels,
+                members,
+                facts,
+                slow_ms,
+                inbox,
+            }
+        }
+    }
+}

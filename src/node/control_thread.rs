@@ -1,0 +1,108 @@
+//! The control thread: answers the requests that concern the node and not a key.
+//!
+//! ```text
+//!   core --ControlRequest--> control thread --Run(closure)--> every core --answer--> control thread --Answer--> core
+//! ```
+//!
+//! One request at a time; the thread may allocate and be slow. Cores never wait for it, only the asking client does.
+//!
+//! Lives here: the loop, and which room takes a request. Not here: the answers (`memcached`, `redis`), their effects (`state`).
+
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, after, never, select};
+
+use super::control::{Action, Cores, Memory, Response, reply_to};
+use super::memcached::MemcachedState;
+use super::options::Options;
+use super::redis::{self, RedisState};
+use super::ring::members::RingState;
+use super::start::ending::Ending;
+use super::state::{NodeState, Refused};
+use crate::command::{Error, Reply};
+use crate::protocol::{self, Head};
+use crate::routing::{ShardId, Ticket};
+use crate::runtime::context::{ControlRequest, OwnedControl};
+
+/// The state of the control thread.
+pub struct Control {
+    pub(crate) node: NodeState,
+    memcached: MemcachedState,
+    pub(crate) redis: RedisState,
+}
+
+impl Control {
+    /// For a node that was just started.
+    pub fn new(
+        cores: Cores,
+        memory: Memory,
+        options: Options,
+        ring: Arc<RingState>,
+        redis: RedisState,
+        tuning_wanting: usize,
+    ) -> Self {
+        let memcached = MemcachedState::new(cores.clone(), ring.clone(), tuning_wanting);
+        Self { node: NodeState::new(cores, memory, options, ring, memcached.watch_totals()), memcached, redis }
+    }
+
+    /// Answers requests until every core has ended.
+    pub fn run(&mut self, requests: &Receiver<ControlRequest>, actions: &Receiver<Action>) {
+        loop {
+            let flush_timer = self.node.flush_if_due().map_or_else(never, after);
+            let request = select! {
+                recv(flush_timer) -> _ => continue,
+                recv(requests) -> request => match request {
+                    Ok(request) => request,
+                    Err(_) => return,
+                },
+                recv(actions) -> action => {
+                    match action {
+                        Ok(Action { control, done }) => drop(done.send(self.act(control))),
+                        // There is no admin listener: nobody else sends any.
+                        Err(_) => return self.run(requests, &never()),
+                    }
+                    continue;
+                }
+            };
+            let answer = self.answer(&request);
+            let close = matches!(answer, Response::Close);
+            let reply = match &answer {
+                Response::Reply(reply) => *reply,
+                Response::Stats(lines) => Reply::Stats(lines),
+                Response::Text(text) => Reply::Text(text),
+                Response::Close => Reply::Text(b""),
+                Response::Later => continue,
+            };
+            reply_to(&self.node.cores, request.core, request.ticket, request.framing, &reply, close);
+        }
+    }
+
+    fn answer(&mut self, request: &ControlRequest) -> Response {
+        match &request.control {
+            OwnedControl::Server(question) => redis::answer(self, question, request),
+            _ => self.memcached.answer(&mut self.node, request),
+        }
+    }
+
+    /// Carries out the [`Action`] of another thread.
+    fn act(&mut self, control: OwnedControl) -> Result<Vec<u8>, String> {
+        match control {
+            OwnedControl::FlushAll { delay } => self.node.flush(delay).map_err(Refused::line)?,
+            OwnedControl::CacheMemlimit { megabytes } => self.node.set_limit(megabytes).map_err(Refused::line)?,
+            OwnedControl::Verbosity { level } => self.node.set_verbosity(level),
+            OwnedControl::Stats { group } if group == b"reset" => self.node.reset(),
+            OwnedControl::Shutdown { .. } if self.node.options.shutdown_enabled => self.node.ring.end(Ending::Shutdown),
+            OwnedControl::Server(_) => {
+                let framing = Head::Text(protocol::text::Head::default());
+                match self.answer(&ControlRequest { core: ShardId(0), ticket: Ticket::NOBODY, control, framing }) {
+                    Response::Text(text) => return Ok(text),
+                    Response::Reply(Reply::Ok) => {}
+                    Response::Reply(Reply::Error(Error::Line(line))) => return Err(line.into()),
+                    _ => return Err("this cannot be done".into()),
+                }
+            }
+            _ => return Err("this cannot be done".into()),
+        }
+        Ok(Vec::new())
+    }
+}
