@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use super::agreement::{Agreement, OFFER_BYTES_MAX, Offer, PROTOCOL_MIN};
 use super::frame::{FrameError, Reader};
+use super::refusal::{DOUBLE_ID, GARBLED, UNKNOWN_ADDRESS, WRONG_SECRET};
 use crate::limits::{CORES_MAX, PEER_CLOCK_SKEW_MS_MAX, PEER_HANDSHAKE_BYTES_MAX};
 
 pub use super::agreement::PROTOCOL;
@@ -37,8 +38,6 @@ pub const NONCE_BYTES: usize = 16;
 const IDENTITY_PROTOCOL: u16 = 6;
 /// Leaves 96 random bits to a nonce. One handshake in 2^32 of an older node has it by chance, fails, and is made again.
 const OFFER_MARK: [u8; 4] = *b"\xb5pb7";
-/// How nodes of every release begin to refuse a hello of another protocol; the number of their own follows.
-const GARBLED: &str = "what came is no handshake of protocol ";
 const MAC_BYTES: usize = 32;
 const OK: u8 = 1;
 const NO: u8 = 0;
@@ -259,7 +258,7 @@ fn check(local: &Identity, peer: &Identity) -> Result<(), String> {
         return Err(format!("{a} belongs to the cluster {}, {b} to {}; check --ringnode.", local.cluster, peer.cluster));
     }
     if a == b && local.incarnation != peer.incarnation {
-        return Err(format!("two nodes have the id {a}; give one of them another --node_id or --advertise."));
+        return Err(format!("{DOUBLE_ID} {a}; give one of them another --node_id or --advertise."));
     }
     if local.buckets != peer.buckets && local.buckets != 0 && peer.buckets != 0 {
         return Err(format!("{a} has --buckets {}, {b} has {}; they must be equal.", local.buckets, peer.buckets));
@@ -291,13 +290,11 @@ fn check(local: &Identity, peer: &Identity) -> Result<(), String> {
 }
 
 fn wrong_secret(id: &str) -> String {
-    format!("{id} does not know the secret of this cluster; give all nodes the same --cluster_secret_file.")
+    format!("{id} {WRONG_SECRET} of this cluster; give all nodes the same --cluster_secret_file.")
 }
 
 fn stranger(own: &str, id: &str) -> String {
-    format!(
-        "{id} does not call {own} from the address of a --ringnode; list it on all nodes, or give all the same --cluster_secret_file."
-    )
+    format!("{id} does not call {own} {UNKNOWN_ADDRESS}; list it on all nodes, or give all the same --cluster_secret_file.")
 }
 
 fn garbled() -> String {
@@ -308,7 +305,7 @@ fn garbled() -> String {
 fn too_old(node: &str, protocol: u16, own: &str) -> String {
     format!(
         "{node} runs pbcache 0.1.0 with peer protocol {protocol}, which cannot share a ring with {own} (pbcache {}, protocols \
-         {PROTOCOL_MIN} to {PROTOCOL}); move the data to a new ring, see \"Upgrades\" in RING.md.",
+         {PROTOCOL_MIN} to {PROTOCOL}); move the data to a new ring, see \"Upgrades\" in docs/ring-operations.md.",
         env!("CARGO_PKG_VERSION")
     )
 }

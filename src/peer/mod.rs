@@ -12,5 +12,6 @@
 pub mod agreement;
 pub mod frame;
 pub mod handshake;
+pub(crate) mod refusal;
 pub(crate) mod relay;
 pub mod stream;

@@ -23,6 +23,7 @@ use crate::command::Value;
 use crate::node::options::Options;
 use crate::peer::frame::{self, Frame, Horizon, Kind, MemberVerb, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES, key_of};
+use crate::peer::refusal::Cause;
 use crate::peer::stream::Stream;
 use crate::runtime::clock::unix_ms;
 use crate::time::Timestamp;
@@ -33,7 +34,7 @@ pub const PATIENCE: Duration = Duration::from_secs(2);
 const ASKED_AT_ONCE: usize = 8;
 /// What is said of one that does not answer as a node does.
 pub const NO_NODE: &str = "what answers there is no node of a ring, or not of this version";
-/// What is said of one that has too much to do.
+/// The refusal of a node that has too much to do. Callers of every release know it by these words.
 pub const BUSY: &str = "it is busy; ask again";
 /// Longest wait for what another kind of server says to an empty line.
 const EMPTY_LINE_WAIT: Duration = Duration::from_millis(300);
@@ -66,6 +67,45 @@ pub enum PeerReply {
     Text(String),
 }
 
+impl PeerReply {
+    /// Whether the node has refused only for now.
+    pub(in crate::node) fn is_busy(&self) -> bool {
+        matches!(self, Self::Refused(why) if why == BUSY)
+    }
+}
+
+/// Why a node could not be asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::node) enum AskError {
+    /// It cannot be reached, or does not answer. Asking again may succeed.
+    Away(String),
+    /// Something listens there that does not answer as a node does.
+    NoNode,
+    /// One side has refused the handshake with this sentence. Asking again does not help.
+    Handshake(Cause, String),
+}
+
+impl AskError {
+    /// The reason, for people.
+    pub fn reason(&self) -> &str {
+        match self {
+            Self::Away(why) | Self::Handshake(_, why) => why,
+            Self::NoNode => NO_NODE,
+        }
+    }
+
+    /// The reason behind the address that was asked.
+    pub fn at(&self, address: &str) -> String {
+        format!("{address}: {}", self.reason())
+    }
+}
+
+impl From<String> for AskError {
+    fn from(why: String) -> Self {
+        Self::Away(why)
+    }
+}
+
 /// A connection to another node's control plane, between two questions.
 pub(crate) struct Connection {
     socket: TcpStream,
@@ -87,36 +127,41 @@ impl Caller {
     /// # Errors
     /// It could not be asked: a sentence.
     pub fn ask(&self, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<PeerReply, String> {
+        self.try_ask(address, verb, bytes).map_err(|error| error.at(address))
+    }
+
+    /// As `ask`, for callers that act on the kind of error.
+    pub(in crate::node) fn try_ask(&self, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<PeerReply, AskError> {
         self.ask_over(&mut None, address, verb, bytes)
     }
 
     /// As `ask`, over the connection in `kept` if it is still open. A connection that has answered is left there.
-    pub(crate) fn ask_over(
+    pub(in crate::node) fn ask_over(
         &self,
         kept: &mut Option<Connection>,
         address: &str,
         verb: MemberVerb,
         bytes: &[u8],
-    ) -> Result<PeerReply, String> {
+    ) -> Result<PeerReply, AskError> {
         let usable = kept.take().filter(Connection::is_usable);
         let mut ask =
             |mut connection: Connection| self.converse(&mut connection, verb, bytes).inspect(|_| *kept = Some(connection));
         if let Some(connection) = usable {
-            return ask(connection).map_err(|error| format!("{address}: {error}"));
+            return ask(connection);
         }
-        let found: Vec<SocketAddr> = address.to_socket_addrs().map_err(|error| format!("{address}: {error}"))?.collect();
-        let mut why = format!("{address} does not resolve");
+        let found: Vec<SocketAddr> = address.to_socket_addrs().map_err(|error| error.to_string())?.collect();
+        let mut why = AskError::Away("the name has no address".into());
         for place in found {
             match self.open(place).and_then(&mut ask) {
                 Ok(answer) => return Ok(answer),
-                Err(error) => why = format!("{address}: {error}"),
+                Err(error) => why = error,
             }
         }
         Err(why)
     }
 
     /// Connects, and begins the handshake.
-    fn open(&self, place: SocketAddr) -> Result<Connection, String> {
+    fn open(&self, place: SocketAddr) -> Result<Connection, AskError> {
         let socket = self.connect(place).map_err(|error| error.to_string())?;
         let mut stream = Stream::silent(ANSWER_BYTES_MAX);
         stream.call(self.local()?);
@@ -129,7 +174,7 @@ impl Caller {
         Connection { socket, stream }: &mut Connection,
         verb: MemberVerb,
         bytes: &[u8],
-    ) -> Result<PeerReply, String> {
+    ) -> Result<PeerReply, AskError> {
         let put_question = |output: &mut Buffer| {
             frame::write(output, (Kind::Members, 0, 0, 1), Stamp::default(), Value::Bytes(bytes), |meta| meta.push(verb as u8));
         };
@@ -142,19 +187,19 @@ impl Caller {
             let count = match socket.read(&mut received) {
                 Ok(count) if count > 0 => count,
                 Err(error) if !is_closed(error.kind()) && (asked || !speaks_lines(socket)) => {
-                    return Err(match error.kind() {
+                    return Err(AskError::Away(match error.kind() {
                         ErrorKind::WouldBlock | ErrorKind::TimedOut => {
                             format!("no answer in {:.1} s", self.patience.as_secs_f64())
                         }
                         _ => format!("no answer: {error}"),
-                    });
+                    }));
                 }
-                _ if asked => return Err("it has closed the connection".into()),
-                _ => return Err(NO_NODE.into()),
+                _ if asked => return Err(AskError::Away("the node has closed the connection".into())),
+                _ => return Err(AskError::NoNode),
             };
             let mut fresh = &received[..count];
             if !stream.is_open() {
-                let is_over = stream.handshake(fresh)?.is_some();
+                let is_over = stream.handshake(fresh).map_err(|why| AskError::Handshake(Cause::decode(&why), why))?.is_some();
                 fresh = &[];
                 if is_over && !std::mem::replace(&mut asked, true) {
                     put_question(&mut stream.output);
@@ -170,7 +215,7 @@ impl Caller {
             }
             send(socket, &mut stream.output)?;
         }
-        answer.ok_or_else(|| "no answer".into())
+        answer.ok_or_else(|| AskError::Away("no answer".into()))
     }
 
     fn connect(&self, place: SocketAddr) -> std::io::Result<TcpStream> {

@@ -22,10 +22,11 @@ use crate::membership::codec;
 use crate::membership::driver::{self, Start};
 use crate::membership::file::Saved;
 use crate::membership::table::{Record, RingRecord, State, Table, Written};
-use crate::node::control::exchange::{Caller, NO_NODE, PeerReply};
+use crate::node::control::exchange::{AskError, Caller, PeerReply};
 use crate::node::options::{self, Options};
 use crate::node::start::{StartError, signals};
 use crate::peer::frame::MemberVerb;
+use crate::peer::refusal::Cause;
 use crate::placement::NodeId;
 use crate::runtime::clock::unix_ms;
 
@@ -33,7 +34,7 @@ use crate::runtime::clock::unix_ms;
 const ASK_PAUSE: Duration = Duration::from_millis(500);
 const SAY_PAUSE: Duration = Duration::from_secs(10);
 /// How often all seeds may show that they are no nodes, before the node gives up: one that ends closes its connections, too.
-const STRANGE_MAX: u32 = 5;
+const NO_NODE_ROUNDS_MAX: u32 = 5;
 
 /// What a node begins with.
 #[derive(Clone)]
@@ -75,8 +76,8 @@ pub fn begin(
                 [] => ask_seeds(&seeds, options, address, caller)?,
                 _ => match ask_once(&seeds, options, address, caller) {
                     Ok(table) => table,
-                    Err(Unasked::Refused(sentence)) => return Err(StartError(sentence)),
-                    Err(Unasked::Strange(_) | Unasked::Away(_) | Unasked::Nobody) => found_listed(options, listed)?,
+                    Err(SeedError::Refused(sentence)) => return Err(StartError(sentence)),
+                    Err(SeedError::NoNode(_) | SeedError::Away(_) | SeedError::Nobody) => found_listed(options, listed)?,
                 },
             };
             let adopted = match &saved {
@@ -159,11 +160,11 @@ fn found_listed(options: &Options, listed: &[Entry]) -> Result<Table, StartError
 }
 
 /// Why no seed has given its table.
-enum Unasked {
+enum SeedError {
     /// A node has said why it does not, or this one is not to join it: a sentence.
     Refused(String),
     /// What listens there is no node, as far as it shows: a sentence.
-    Strange(String),
+    NoNode(String),
     /// It cannot be reached.
     Away(String),
     /// There is no other node among the seeds.
@@ -172,23 +173,23 @@ enum Unasked {
 
 /// The table of the first seed that answers. Waits for one.
 fn ask_seeds(seeds: &[String], options: &Options, own: &str, caller: &Caller) -> Result<Table, StartError> {
-    let (mut said, mut strange): (Option<Instant>, u32) = (None, 0);
+    let (mut said, mut no_node_rounds): (Option<Instant>, u32) = (None, 0);
     loop {
         let asked = ask_once(seeds, options, own, caller);
         check_signals()?;
         let trouble = match asked {
             Ok(table) => return Ok(table),
-            Err(Unasked::Refused(sentence)) => return Err(StartError(sentence)),
-            Err(Unasked::Nobody) => {
+            Err(SeedError::Refused(sentence)) => return Err(StartError(sentence)),
+            Err(SeedError::Nobody) => {
                 return Err(StartError(format!("--join names only this node itself ({own}); name another one.")));
             }
-            Err(Unasked::Strange(sentence)) if strange + 1 >= STRANGE_MAX => return Err(StartError(sentence)),
-            Err(Unasked::Strange(sentence)) => {
-                strange += 1;
+            Err(SeedError::NoNode(sentence)) if no_node_rounds + 1 >= NO_NODE_ROUNDS_MAX => return Err(StartError(sentence)),
+            Err(SeedError::NoNode(sentence)) => {
+                no_node_rounds += 1;
                 sentence
             }
-            Err(Unasked::Away(trouble)) => {
-                strange = 0;
+            Err(SeedError::Away(trouble)) => {
+                no_node_rounds = 0;
                 trouble
             }
         };
@@ -210,26 +211,23 @@ fn check_signals() -> Result<(), StartError> {
 }
 
 /// Asks each seed once. What is worth waiting for counts before what is not.
-fn ask_once(seeds: &[String], options: &Options, own: &str, caller: &Caller) -> Result<Table, Unasked> {
-    let mut worst = Unasked::Nobody;
+fn ask_once(seeds: &[String], options: &Options, own: &str, caller: &Caller) -> Result<Table, SeedError> {
+    let mut worst = SeedError::Nobody;
     for seed in seeds.iter().take_while(|_| !signals::is_pending()).filter(|seed| *seed != own && !is_own(seed, options)) {
-        let unasked = match caller.ask(seed, MemberVerb::Compare, b"") {
+        let error = match caller.try_ask(seed, MemberVerb::Compare, b"") {
             Ok(PeerReply::Table(bytes)) => match codec::decode(&bytes, unix_ms()) {
                 Ok(table) => return Ok(table),
-                Err(refusal) => Unasked::Refused(format!("--join {seed}: its member table is refused: {refusal}.")),
+                Err(refusal) => SeedError::Refused(format!("--join {seed}: its member table is refused: {refusal}.")),
             },
-            Ok(PeerReply::Refused(why)) if why.ends_with("ask again") => Unasked::Away(format!("{seed}: {why}")),
-            Ok(PeerReply::Refused(why)) => Unasked::Refused(format!("--join {seed} refuses: {why}.")),
-            Ok(PeerReply::Text(_)) => Unasked::Away(format!("{seed} answers something else")),
-            // What two nodes say that do not belong together does not become better by waiting.
-            Err(why) if why.ends_with('.') => {
-                Unasked::Refused(format!("--join: {}", why.split_once(": ").map_or(why.as_str(), |(_, why)| why)))
-            }
-            Err(why) if why.ends_with(NO_NODE) => Unasked::Strange(format!("--join {why}; name a node of the ring.")),
-            Err(why) => Unasked::Away(why),
+            Ok(reply) if reply.is_busy() => SeedError::Away(format!("{seed} is busy")),
+            Ok(PeerReply::Refused(why)) => SeedError::Refused(format!("--join {seed} refuses: {why}.")),
+            Ok(PeerReply::Text(_)) => SeedError::Away(format!("{seed} answers something else")),
+            Err(AskError::Handshake(_, why)) => SeedError::Refused(format!("--join: {why}")),
+            Err(error @ AskError::NoNode) => SeedError::NoNode(format!("--join {}; name a node of the ring.", error.at(seed))),
+            Err(error @ AskError::Away(_)) => SeedError::Away(error.at(seed)),
         };
-        worst = match (worst, unasked) {
-            (Unasked::Nobody, unasked) | (Unasked::Refused(_) | Unasked::Strange(_), unasked @ Unasked::Away(_)) => unasked,
+        worst = match (worst, error) {
+            (SeedError::Nobody, error) | (SeedError::Refused(_) | SeedError::NoNode(_), error @ SeedError::Away(_)) => error,
             (worst, _) => worst,
         };
     }
@@ -270,8 +268,8 @@ fn check_file(options: &Options, me: &NodeId, saved: &Saved) -> Result<(), Start
 /// Two processes with one id would take each other's place without end.
 fn check_double(me: &NodeId, address: &str, table: &Table, caller: &Caller) -> Result<(), StartError> {
     let Some(before) = table.get(me.as_str()).filter(|before| before.address != address) else { return Ok(()) };
-    match caller.ask(&before.address, MemberVerb::Compare, b"") {
-        Err(why) if why.contains("two nodes have the id") => Err(StartError(format!(
+    match caller.try_ask(&before.address, MemberVerb::Compare, b"") {
+        Err(AskError::Handshake(Cause::DoubleId, _)) => Err(StartError(format!(
             "the node {me} is running at {}; give this one another --node_id or --data_dir, or end that one.",
             before.address
         ))),

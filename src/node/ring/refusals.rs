@@ -16,10 +16,10 @@ use crate::cluster::Turn;
 use crate::cluster::links::State;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::node::control::Cores;
-use crate::node::control::exchange::{Caller, at_once};
+use crate::node::control::exchange::{AskError, Caller, at_once};
 use crate::node::start::start_thread;
 use crate::peer::frame::MemberVerb;
-use crate::peer::handshake::PROTOCOL;
+use crate::peer::refusal::Cause;
 use crate::runtime::core::Core;
 use crate::runtime::mesh::Shared;
 
@@ -92,9 +92,11 @@ impl Refusals {
 
     fn of_member(&self, member: &Node) -> Option<String> {
         // Any answer shows that the handshake has succeeded.
-        let why = match self.caller.ask(&member.entry.address, MemberVerb::Order, b"log") {
+        let why = match self.caller.try_ask(&member.entry.address, MemberVerb::Order, b"log") {
             Ok(_) => self.of_link(member.peer)?,
-            Err(trouble) => trouble.split_once(": ").filter(|(_, why)| is_refusal(why))?.1.into(),
+            // Another kind of server means that the member is not there.
+            Err(AskError::Away(_) | AskError::NoNode | AskError::Handshake(Cause::Garbled, _)) => return None,
+            Err(AskError::Handshake(_, why)) => why,
         };
         Some(format!("the handshake with {} is refused: {why}", member.entry.id))
     }
@@ -126,9 +128,4 @@ fn unlinked(view: &View, shared: &Shared) -> Vec<Node> {
     let is_linked =
         |node: &Node| boards.iter().filter_map(|core| core.peers.get(node.peer.index())).any(|peer| peer.links_up > 0);
     view.nodes.iter().filter(|node| node.peer != view.me && !is_linked(node)).cloned().collect()
-}
-
-/// Whether a call has failed by a refusal: only a handshake ends in a whole sentence. Another kind of server means that the member is not there.
-fn is_refusal(why: &str) -> bool {
-    why.ends_with('.') && !why.contains(&format!("no handshake of protocol {PROTOCOL}"))
 }

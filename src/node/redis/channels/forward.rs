@@ -134,7 +134,8 @@ impl Worker {
 
     fn deliver(&mut self, batch: &[u8]) -> Result<(), String> {
         for _ in 0..TRIES_MAX {
-            match self.caller.ask_over(&mut self.connection, &self.address, MemberVerb::Messages, batch)? {
+            let reply = self.caller.ask_over(&mut self.connection, &self.address, MemberVerb::Messages, batch);
+            match reply.map_err(|error| error.at(&self.address))? {
                 PeerReply::Refused(_) => std::thread::sleep(RETRY_PAUSE),
                 PeerReply::Text(_) | PeerReply::Table(_) => return Ok(()),
             }

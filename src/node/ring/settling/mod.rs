@@ -95,7 +95,7 @@ pub(crate) fn waits_for(cores: &Cores, published: &RingState, scope: Scope) -> V
 
 /// The reasons that another member gives, or why it gives none. `view` is the one that it should have.
 pub(crate) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str) -> Vec<String> {
-    let reason = match caller.ask(address, MemberVerb::Order, b"is --here") {
+    let reason = match caller.try_ask(address, MemberVerb::Order, b"is --here") {
         Ok(PeerReply::Text(text)) => match serde_json::from_str::<Standing>(&text) {
             Ok(standing) if standing.view.is_none() => older::of_member(caller, address, standing.ready && standing.settled),
             Ok(standing) if !standing.waits_for.is_empty() => return standing.waits_for,
@@ -106,7 +106,7 @@ pub(crate) fn of_member(caller: &Caller, (id, address): (&str, &str), view: &str
         Ok(PeerReply::Refused(why)) if why.starts_with(older::TAKES_NO_ORDERS) => older::of_listed(caller, address),
         Ok(PeerReply::Refused(why)) => Some(format!("gives no answer: {why}")),
         Ok(PeerReply::Table(_)) => Some("gives an answer that cannot be read".into()),
-        Err(why) => Some(format!("cannot be reached: {}", why.strip_prefix(&format!("{address}: ")).unwrap_or(&why))),
+        Err(error) => Some(format!("cannot be reached: {}", error.reason())),
     };
     reason.map(|reason| format!("{id} {reason}")).into_iter().collect()
 }

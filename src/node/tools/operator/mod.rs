@@ -21,7 +21,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::node::control::exchange::{self, Caller, PeerReply};
+use crate::node::control::exchange::{self, AskError, Caller, PeerReply};
 use crate::node::control::units::grouped;
 use crate::node::options;
 use crate::node::ring::members::LogLine;
@@ -31,6 +31,7 @@ use crate::node::ring::settling::{self, Standing};
 use crate::node::ring::status::{Explained, NodeNow, Status};
 use crate::peer::frame::MemberVerb;
 use crate::peer::handshake::key_of;
+use crate::peer::refusal::Cause;
 
 /// Said where somebody asks for help, and where the words make no sense.
 const USAGE: &str = "\
@@ -211,24 +212,25 @@ fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Trouble> {
 fn ask(words: &Words, order: &str) -> Result<Value, Trouble> {
     let is_question = words.words.first().is_some_and(|word| ["status", "log", "wait"].contains(&word.as_str()));
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
-    let ask = |caller: &Caller| Caller { patience, ..caller.clone() }.ask(&words.node, MemberVerb::Order, order.as_bytes());
+    let ask = |caller: &Caller| Caller { patience, ..caller.clone() }.try_ask(&words.node, MemberVerb::Order, order.as_bytes());
     match ask(&words.caller).or_else(|why| second_caller(words, &why, is_question).map_or(Err(why), |caller| ask(&caller))) {
         Ok(PeerReply::Text(text)) => serde_json::from_str(&text)
             .map_err(|_| Trouble::Silent("the node is of another version; use the pbcache that it runs".into())),
         Ok(PeerReply::Refused(why)) => Err(Trouble::Refused(why)),
         Ok(PeerReply::Table(_)) => Err(Trouble::Silent(format!("{} answers something else", words.node))),
-        Err(why) => Err(Trouble::Silent(why)),
+        Err(error) => Err(Trouble::Silent(error.at(&words.node))),
     }
 }
 
 /// A caller that may pass a handshake which was refused for this reason.
-fn second_caller(words: &Words, why: &str, is_question: bool) -> Option<Caller> {
-    if why.contains("does not know the secret") && words.literal_key != words.caller.key {
+fn second_caller(words: &Words, error: &AskError, is_question: bool) -> Option<Caller> {
+    let &AskError::Handshake(cause, _) = error else { return None };
+    if cause == Cause::WrongSecret && words.literal_key != words.caller.key {
         return Some(Caller { key: words.literal_key, ..words.caller.clone() });
     }
     // An explicit list admits only its own addresses, and the system calls all of 127/8 from 127.0.0.1.
     let ip = words.node.parse::<SocketAddr>().ok()?.ip();
-    let is_stranger = is_question && ip.is_loopback() && why.contains("from the address of a --ringnode");
+    let is_stranger = is_question && ip.is_loopback() && cause == Cause::UnknownAddress;
     is_stranger.then(|| Caller { source: Some(ip), ..words.caller.clone() })
 }
 
