@@ -118,7 +118,9 @@ fn dangerous_steps_are_refused_with_a_sentence() {
     let begun = Instant::now();
     let change = loop {
         let change = ring.json(2, &["status"])["changes"][0].clone();
-        if change["transfer"]["items_done"].as_u64().is_some_and(|items| items > 0) {
+        // A rate over the first moments tells of the first batch, not of the pace.
+        let has_reached = |name: &str, least| change["transfer"][name].as_u64().is_some_and(|figure| figure >= least);
+        if has_reached("items_done", 1) && has_reached("ms", 1000) {
             break change;
         }
         assert!(begun.elapsed() < Duration::from_secs(20), "{}", ring.operate(2, &["status"]).0);
