@@ -5,6 +5,9 @@
 //! Lives here: rules that the compiler and clippy do not know. Not here: style that formatting settles.
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
+#[path = "tidy/rooms.rs"]
+mod rooms;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -52,6 +55,7 @@ type Rule = fn(&Source) -> Vec<String>;
 
 const RULES: &[(&str, Rule)] = &[
     ("floors", floors),
+    ("rooms", rooms::rooms),
     ("head", head),
     ("function length", function_length),
     ("file length", file_length),
@@ -67,8 +71,8 @@ const RULES: &[(&str, Rule)] = &[
 const SPREAD: &[(&str, &str)] =
     &[("Ring", "src/placement/"), ("Engine", "src/engine/"), ("Core", "src/runtime/"), ("Pump", "src/runtime/pump/")];
 
-/// A folder whose files, but for its door `mod.rs`, use each other in one direction only.
-const WITHOUT_CIRCLES: &str = "src/cluster/";
+/// Folders whose files, but for the topmost, use each other in one direction only; each with its path in a `use`.
+const WITHOUT_CIRCLES: [(&str, &str); 2] = [("src/cluster/", "crate::cluster::"), ("loadgen/src/", "crate::")];
 
 #[test]
 fn the_sources_are_tidy() {
@@ -311,18 +315,16 @@ fn one_home(source: &Source) -> Vec<String> {
     complaints
 }
 
-/// Files of `WITHOUT_CIRCLES` that use each other in a circle, by the first and the last of it.
-fn circles(sources: &[Source]) -> Vec<String> {
-    let stem = |path: &str| {
-        path.strip_prefix(WITHOUT_CIRCLES)?.strip_suffix(".rs").map(|stem| stem.trim_end_matches("/mod").to_string())
-    };
+/// Files of a folder that use each other in a circle, by the first and the last of it.
+fn circles((top, prefix): (&str, &str), sources: &[Source]) -> Vec<String> {
+    let stem = |path: &str| path.strip_prefix(top)?.strip_suffix(".rs").map(|stem| stem.trim_end_matches("/mod").to_string());
     let files: Vec<(String, &Source)> =
         sources.iter().filter_map(|source| Some((stem(&source.path)?, source))).filter(|(stem, _)| stem != "mod").collect();
     let uses = |from: &str, source: &Source| -> Vec<usize> {
         let text: String = product(&source.text).flat_map(|(_, line)| [code(line), "\n"]).collect();
         let folder = from.rsplit_once('/').map_or("", |(folder, _)| folder);
         let mut targets = Vec::new();
-        for (start, base) in [("super::", folder), ("crate::cluster::", ""), ("self::", from)] {
+        for (start, base) in [("super::", folder), (prefix, ""), ("self::", from)] {
             // `super` of a folder's `mod.rs` is the folder above it.
             let base = if start == "super::" && source.path.ends_with("/mod.rs") { "" } else { base };
             for (at, found) in text.match_indices(start) {
@@ -352,21 +354,24 @@ fn circles(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn the_files_of_the_cluster_use_each_other_in_one_direction() {
+fn the_files_of_the_cluster_and_of_loadgen_use_each_other_in_one_direction() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |path: PathBuf| Source {
         text: fs::read_to_string(&path).unwrap(),
         path: path.strip_prefix(root).unwrap().to_string_lossy().into_owned(),
     };
-    let sources: Vec<Source> = rust_files(&root.join(WITHOUT_CIRCLES)).into_iter().map(read).collect();
-    assert!(sources.len() > 10, "the folder has moved");
-    let found = circles(&sources);
-    assert!(found.is_empty(), "{}", found.join("\n"));
+    for folder in WITHOUT_CIRCLES {
+        let sources: Vec<Source> = rust_files(&root.join(folder.0)).into_iter().map(read).collect();
+        assert!(sources.len() > 10, "the folder has moved");
+        let found = circles(folder, &sources);
+        assert!(found.is_empty(), "{}", found.join("\n"));
+    }
 }
 
 #[test]
 fn a_circle_is_found_however_it_is_written() {
-    let plant = |path: &str, text: &str| Source { path: format!("{WITHOUT_CIRCLES}{path}"), text: text.into() };
+    let circles = |sources: &[Source]| circles(WITHOUT_CIRCLES[0], sources);
+    let plant = |path: &str, text: &str| Source { path: format!("src/cluster/{path}"), text: text.into() };
     let one_way = [plant("serve.rs", "use super::merge::take;\n"), plant("merge.rs", "use super::{Turn, links};\n")];
     assert!(circles(&one_way).is_empty());
     let pairs = [
@@ -397,6 +402,10 @@ fn every_rule_catches_what_it_is_for() {
         ("floors", "src/peer/frame/mod.rs", "use crate::engine::Cursor;\n"),
         ("floors", "src/routing.rs", "use crate::cluster::Origin;\n"),
         ("floors", "src/key.rs", "fn f() { crate::engine::g() }\n"),
+        ("rooms", "src/node/ring/status.rs", "use crate::node::admin::App;\n"),
+        ("rooms", "src/node/ring/mod.rs", "use super::{control, redis};\n"),
+        ("rooms", "src/node/start/budget.rs", "use super::super::Node;\n"),
+        ("rooms", "src/node/loose.rs", ""),
         ("head", "src/engine/index.rs", "use std::mem;\n"),
         ("head", "src/engine/index.rs", "//! An index.\n"),
         ("head", "src/engine/index.rs", "//! An index. Lives here: lines.\n"),

@@ -115,16 +115,7 @@ fn dangerous_steps_are_refused_with_a_sentence() {
     refused(&ring, 0, &["leave", &id(2)], "the weight of");
     assert_eq!(ring.member(0, 1)["weight_next"], 3);
     // Any node tells how far it is, and who holds it up.
-    let begun = Instant::now();
-    let change = loop {
-        let change = ring.json(2, &["status"])["changes"][0].clone();
-        // A rate over the first moments tells of the first batch, not of the pace.
-        let has_reached = |name: &str, least| change["transfer"][name].as_u64().is_some_and(|figure| figure >= least);
-        if has_reached("items_done", 1) && has_reached("ms", 1000) {
-            break change;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(20), "{}", ring.operate(2, &["status"]).0);
-    };
+    let change = change_under_way(&ring);
     let figure = |name: &str| change["transfer"][name].as_u64().unwrap();
     assert!(
         figure("items_done") < figure("items") && figure("bytes") > figure("items") && figure("partitions") > 0,
@@ -182,4 +173,18 @@ fn a_node_that_would_be_too_full_is_named() {
     let full = plan["moves"]["nodes"][0]["full_percent"].as_f64().unwrap();
     assert!(full > 85.0 && plan["against"].to_string().contains("full, and evict items"), "{plan}");
     refused(&ring, 1, &["leave"], "% full, and evict items");
+}
+
+/// The first change of the ring as the third node tells it, once items have been moving for a second.
+fn change_under_way(ring: &Ring) -> serde_json::Value {
+    let begun = Instant::now();
+    loop {
+        let change = ring.json(2, &["status"])["changes"][0].clone();
+        // A rate over the first moments tells of the first batch, not of the pace.
+        let has_reached = |name: &str, least| change["transfer"][name].as_u64().is_some_and(|figure| figure >= least);
+        if has_reached("items_done", 1) && has_reached("ms", 1000) {
+            break change;
+        }
+        assert!(begun.elapsed() < Duration::from_secs(20), "{}", ring.operate(2, &["status"]).0);
+    }
 }
