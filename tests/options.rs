@@ -1,7 +1,10 @@
 //! The command line as data: words in, options or one exact sentence out.
 //!
-//! Lives here: names, bounds, relations, help, the table in the README. Not here: what a node does with its options (`node`).
+//! Lives here: names, bounds, relations, help, the table in the manual. Not here: what a node does with its options (`node`).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
+
+#[path = "options/config.rs"]
+mod config;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -140,8 +143,7 @@ fn memory_is_given_in_mb_or_with_a_unit() {
     {
         means(&format!("-t 2 --memory_size {text}"), |options| (options.cores, options.memory_mb) = (2, mb));
     }
-    let allowed =
-        "allowed is a whole number of MB, or with k, m or g, at most 16384g; less than 8m, or 1m per core, becomes that.";
+    let allowed = "expected a whole number of MB, or with k, m or g, at most 16384g.";
     for wrong in ["1t", "g", "1b", "1gi", "1,024", "1.5g", "16385g", "17592186044416g"] {
         refused(&format!("--memory_size {wrong}"), &format!("option --memory_size has the value '{wrong}'; {allowed}"));
     }
@@ -155,17 +157,13 @@ fn what_a_ring_is_told_has_an_effect_or_a_sentence() {
         options.joins = ["a:11211", "b:5", "[::1]:11211"].map(String::from).to_vec();
         options.data_dir = Some("/x".into());
     });
-    let both = "option --ringnode makes a ring that is an explicit list for good, --data_dir belongs to one that changes; add --join, or leave \
-                one of them out.";
+    let both = "option --ringnode without --join makes a fixed ring, which has no use for --data_dir; add --join, or remove --data_dir.";
     refused("--ringnode a --data_dir /x", both);
     assert!(parse("--ringnode a --join b --data_dir /x").is_ok(), "the list is what the table begins with");
     means("--front --removal_after 0", |options| (options.weight, options.removal_after_s) = (Some(0), 0));
     means("--front --weight 0", |options| options.weight = Some(0));
-    refused("--front --weight 2", "option --front holds nothing, --weight asks for a share; give one of them.");
-    refused(
-        "--join a/weight=3",
-        "option --join has the value 'a/weight=3'; allowed is HOST or HOST:PORT, an IPv6 address with a port in brackets.",
-    );
+    refused("--front --weight 2", "option --front means --weight 0, but another weight is given; remove one of them.");
+    refused("--join a/weight=3", "option --join has the value 'a/weight=3'; expected HOST, HOST:PORT or [IPv6]:PORT.");
     refused("--redudancy 2 --redundancy 3 --ringnode a", "option --redundancy is given as 2 and as 3; give it once.");
     refused("--zone a --zone b --ringnode a", "option --zone is given as a and as b; give it once.");
     assert!(parse("--redudancy 2 --redundancy 2 --ringnode a").is_ok());
@@ -187,13 +185,12 @@ fn databases_are_told_what_they_are_for() {
         (options.databases, options.properties) = (112, vec![(111, how(true, false))]);
     });
     for word in ["keep", "1", "1=", "=keep", "x=keep", "256=keep", "1=kept"] {
-        let allowed = "a number below --databases with together, keep or both: 1=together,keep; 0 may be kept, not together";
-        refused(&format!("--database {word}"), &format!("option --database has the value '{word}'; allowed is {allowed}."));
+        let allowed = "a number below --databases with together, keep or both: 1=together,keep";
+        refused(&format!("--database {word}"), &format!("option --database has the value '{word}'; expected {allowed}."));
     }
     refused(
         "--database 0=keep,together",
-        "option --database 0=together is refused: memcached and HTTP clients use database 0, too, whose keys are spread over all cores; give \
-         another number.",
+        "option --database 0=together is refused: memcached and HTTP clients need database 0 on all cores; give another number.",
     );
     refused(
         "--databases 4 --database 4=keep",
@@ -232,7 +229,7 @@ fn addresses_come_alone_in_lists_and_with_ports() {
     listens("-l [::]", &["[::]:11211"]);
     listens("-l localhost:9,*", &["127.0.0.1:9", "0.0.0.0:11211"]);
     listens("-l 127.0.0.1,127.0.0.1", &["127.0.0.1:11211"]);
-    let allowed = "allowed is an IPv4 or IPv6 address, with a port if wanted: 10.0.0.1, 10.0.0.1:11212, [::1]:11212.";
+    let allowed = "expected an IPv4 or IPv6 address, with an optional port: 10.0.0.1, 10.0.0.1:11212, [::1]:11212.";
     for wrong in ["300.0.0.1", "example.org", "127.0.0.1:70000", "proto[ascii]:127.0.0.1", "notls:127.0.0.1:1", "[::1", ","] {
         refused(&format!("-l {wrong}"), &format!("option --ip has the value '{wrong}'; {allowed}"));
     }
@@ -343,14 +340,14 @@ fn start_lines_of_memcached_start_with_a_remark_where_they_mean_less_here() {
     };
     for given in ["0", "1", "7", "4096k"] {
         let mb = if given == "4096k" { "4" } else { given };
-        let remark = format!("--memory_size is {mb} MB: it becomes 8 MB, the least with --cores 4");
+        let remark = format!("--memory_size is {mb} MB: raised to 8 MB, the minimum for --cores 4");
         remarked(&format!("-m {given}"), &|options| options.memory_mb = 8, &remark);
     }
     assert!(parse("-m 8").unwrap().remarks.is_empty());
     let change = |options: &mut Options| (options.cores, options.memory_mb) = (200, 200);
-    remarked("-t 200 -m 100", &change, "--memory_size is 100 MB: it becomes 200 MB, the least with --cores 200");
-    remarked("-t 200", &change, "--memory_size is 100 MB: it becomes 200 MB, the least with --cores 200");
-    let remark = "UDP is not served: --udp_port 11211 has no effect";
+    remarked("-t 200 -m 100", &change, "--memory_size is 100 MB: raised to 200 MB, the minimum for --cores 200");
+    remarked("-t 200", &change, "--memory_size is 100 MB: raised to 200 MB, the minimum for --cores 200");
+    let remark = "UDP is not supported: --udp_port 11211 has no effect";
     remarked("-U 11211", &|_| (), remark);
     remarked("-U 11211 -p 11211", &|_| (), remark);
     remarked(
@@ -360,7 +357,7 @@ fn start_lines_of_memcached_start_with_a_remark_where_they_mean_less_here() {
         },
         remark,
     );
-    let alone = "option --udp_port 11211 with --port 0 asks for UDP alone, which is not served; give a --port.";
+    let alone = "option --udp_port 11211 with --port 0 asks for UDP alone, which is not supported; give a --port.";
     refused("-U 11211 -p 0", alone);
     refused("-p 0 -U 11211 -l 127.0.0.1", alone);
     assert!(parse("-p 0 -U 0").is_ok());
@@ -389,32 +386,32 @@ fn every_setting_that_memcached_knows_is_accepted() {
 
 #[test]
 fn extended_settings_are_held_against_bounds_or_refused() {
-    refused("-o idle_timeout", "option -o idle_timeout needs a value; allowed is 0 to 2147483647.");
-    refused("-o idle_timeout=x", "option -o idle_timeout has the value 'x'; allowed is 0 to 2147483647.");
-    refused("-o hashpower=99", "option -o hashpower has the value '99'; allowed is 12 to 32.");
-    refused("-o hash_algorithm=md5", "option -o hash_algorithm has the value 'md5'; allowed is jenkins, murmur3 or xxh3.");
-    refused("-o slab_automove_ratio=0", "option -o slab_automove_ratio has the value '0'; allowed is a number above 0.");
-    refused("-o ext_path=/x:1G", "option -o ext_path is refused: there is no storage on flash yet.");
-    refused("-o modern,ssl_key=/x", "option -o ssl_key is refused: TLS is not served yet.");
+    refused("-o idle_timeout", "option -o idle_timeout needs a value; expected 0 to 2147483647.");
+    refused("-o idle_timeout=x", "option -o idle_timeout has the value 'x'; expected 0 to 2147483647.");
+    refused("-o hashpower=99", "option -o hashpower has the value '99'; expected 12 to 32.");
+    refused("-o hash_algorithm=md5", "option -o hash_algorithm has the value 'md5'; expected jenkins, murmur3 or xxh3.");
+    refused("-o slab_automove_ratio=0", "option -o slab_automove_ratio has the value '0'; expected a number above 0.");
+    refused("-o ext_path=/x:1G", "option -o ext_path is refused: storage on flash is not supported.");
+    refused("-o modern,ssl_key=/x", "option -o ssl_key is refused: TLS is not supported.");
     refused(
         "-o proxy_config=/x",
         "option -o proxy_config is refused: there is no proxy; any node of a ring answers for every key.",
     );
-    refused("-o nonsense", "option -o has no setting 'nonsense'; see memcached's manual for those that it has.");
+    refused("-o nonsense", "option -o has no setting 'nonsense'; `memcached --help` lists the settings.");
 }
 
 #[test]
 fn what_is_not_there_yet_is_refused() {
     refused(
         "-S",
-        "option -S (--enable_sasl) is refused: SASL authentication is not served yet; bind to a private address or use --incoming_ip.",
+        "option -S (--enable_sasl) is refused: SASL authentication is not supported; bind to a private address or use --incoming_ip.",
     );
     refused(
         "--auth-file=/x",
-        "option -Y (--auth_file) is refused: text authentication is not served yet; bind to a private address or use --incoming_ip.",
+        "option -Y (--auth_file) is refused: text authentication is not supported; bind to a private address or use --incoming_ip.",
     );
-    refused("-Z", "option -Z (--enable_ssl) is refused: TLS is not served yet; put a TLS proxy in front.");
-    refused("-e /x", "option -e (--memory_file) is refused: warm restart is not there yet.");
+    refused("-Z", "option -Z (--enable_ssl) is refused: TLS is not supported; put a TLS proxy in front.");
+    refused("-e /x", "option -e (--memory_file) is refused: warm restart is not supported; remove the option.");
 }
 
 #[test]
@@ -436,9 +433,9 @@ fn the_admin_listener_is_on_loopback_unless_there_is_a_token() {
         "option --admin_ip 10.0.0.1 is not loopback, and there is no --admin_token_file; give one, or listen on 127.0.0.1.";
     refused("--admin_ip 10.0.0.1", open);
     assert!(parse("--admin_ip 10.0.0.1 --admin_port 0").is_ok());
-    let form = "an IPv4 or IPv6 address; one that is not loopback needs --admin_token_file";
-    refused("--admin_ip host", &format!("option --admin_ip has the value 'host'; allowed is {form}."));
-    refused("--metrics_compat yes", "option --metrics_compat has the value 'yes'; allowed is on or off.");
+    let form = "an IPv4 or IPv6 address";
+    refused("--admin_ip host", &format!("option --admin_ip has the value 'host'; expected {form}."));
+    refused("--metrics_compat yes", "option --metrics_compat has the value 'yes'; expected on or off.");
 }
 
 #[test]
@@ -473,7 +470,7 @@ fn bounds_are_allowed_and_one_beyond_is_not() {
         }
         let allowed = table::find(name).allowed();
         for outside in [below, above, "x", "1x", "+5", "99999999999999999999"] {
-            let sentence = format!("option --{name} has the value '{outside}'; allowed is {allowed}.");
+            let sentence = format!("option --{name} has the value '{outside}'; expected {allowed}.");
             if (name, outside) != ("slab_growth_factor", "+5")
                 && (name, outside) != ("slab_growth_factor", "99999999999999999999")
             {
@@ -485,29 +482,29 @@ fn bounds_are_allowed_and_one_beyond_is_not() {
 
 #[test]
 fn a_wrong_value_is_one_sentence_with_option_value_and_range() {
-    refused("-t 0", "option --cores has the value '0'; allowed is 1 to 256.");
+    refused("-t 0", "option --cores has the value '0'; expected 1 to 256.");
     refused(
         "-m x",
-        "option --memory_size has the value 'x'; allowed is a whole number of MB, or with k, m or g, at most 16384g; less than 8m, or 1m per core, becomes that.",
+        "option --memory_size has the value 'x'; expected a whole number of MB, or with k, m or g, at most 16384g.",
     );
-    refused("-p 70000", "option --port has the value '70000'; allowed is 0 to 65535, 0 for any free one.");
+    refused("-p 70000", "option --port has the value '70000'; expected 0 to 65535, 0 for any free port.");
     refused(
         "-I 1g",
-        "option --max_item_size has the value '1g'; allowed is a whole number of bytes, or with k, m or g, from 1k to 128m, at most half of --memory_size.",
+        "option --max_item_size has the value '1g'; expected a whole number of bytes, or with k, m or g, from 1k to 128m, at most half of --memory_size.",
     );
-    refused("--io fast", "option --io has the value 'fast'; allowed is auto, pump or streams.");
-    refused("-B udp", "option --protocol has the value 'udp'; allowed is auto, ascii or binary.");
-    refused("-D ab", "option --delimiter has the value 'ab'; allowed is one character.");
+    refused("--io fast", "option --io has the value 'fast'; expected auto, pump or streams.");
+    refused("-B udp", "option --protocol has the value 'udp'; expected auto, ascii or binary.");
+    refused("-D ab", "option --delimiter has the value 'ab'; expected one character.");
     refused(
         "--incoming_ip 10.0.0.0/33",
-        "option --incoming_ip has the value '10.0.0.0/33'; allowed is a network such as 10.0.0.0/8 or fd00::/8, or an address.",
+        "option --incoming_ip has the value '10.0.0.0/33'; expected a network such as 10.0.0.0/8 or fd00::/8, or an address.",
     );
     let attributes = ["a/weight", "a/weight=x", "a/weight=65536", "a/size=1", "a/id=", "a/zone=b c"];
     let addresses = ["a:0", "a:70000", ":5", "a b", "-a", "a..b", "1.2.3", "[::1", "[a]:5", "a:b:c"];
     for node in addresses.into_iter().chain(attributes) {
         let words = ["pbcache", "--ringnode", node].map(String::from);
         let sentence = format!(
-            "option --ringnode has the value '{node}'; allowed is HOST or HOST:PORT, an IPv6 address with a port in brackets, then /weight=, /zone= or /id= where that node has them."
+            "option --ringnode has the value '{node}'; expected HOST, HOST:PORT or [IPv6]:PORT, optionally followed by that node's /weight=N, /zone=NAME and /id=ID."
         );
         assert_eq!(Options::parse(words, CPUS), Err(Refusal::Wrong(sentence)), "{node}");
     }
@@ -587,8 +584,9 @@ fn memory_beyond_the_reach_of_the_index_is_a_remark() {
 fn a_mistake_is_told_with_its_likely_remedy() {
     refused("-m 1 GB", "option --memory_size is followed by two words, '1' and 'GB'; give one value, without a space.");
     refused("--join a b", "option --join is followed by two words, 'a' and 'b'; separate values by a comma, without a space.");
+    refused("my.conf", "'my.conf' is not an option; did you mean --config my.conf?");
     refused("--memroy-size 5", "option --memroy-size is unknown; did you mean --memory_size?");
-    refused("--idle_timeout 5m", "option --idle_timeout has the value '5m'; allowed is 0 to 2147483647 seconds, 0 for never.");
+    refused("--idle_timeout 5m", "option --idle_timeout has the value '5m'; expected 0 to 2147483647 seconds, 0 for never.");
     for option in ["--port", "-p"] {
         assert_eq!(Options::parse([option, "5000"].map(String::from), CPUS), parse("-p 5000"), "without a program's name");
     }
@@ -638,12 +636,12 @@ fn every_row_is_whole() {
 
 /// Run with `PBCACHE_WRITE=1` to write the table anew.
 #[test]
-fn the_readme_shows_every_option() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
+fn the_manual_shows_every_option() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/options.md");
     let text = std::fs::read_to_string(path).unwrap();
     let (start, end) = ("<!-- options -->\n", "<!-- /options -->");
-    let from = text.find(start).expect("README.md has the mark of the options") + start.len();
-    let to = text.find(end).expect("README.md has the mark behind the options");
+    let from = text.find(start).expect("docs/options.md has the mark of the options") + start.len();
+    let to = text.find(end).expect("docs/options.md has the mark behind the options");
     if std::env::var_os("PBCACHE_WRITE").is_some() {
         std::fs::write(path, format!("{}{}{}", &text[..from], table::markdown(), &text[to..])).unwrap();
         return;

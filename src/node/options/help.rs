@@ -7,22 +7,27 @@ use super::table::{Row, Takes};
 /// Columns for the text of an option: clap indents it by 10.
 const COLUMNS: usize = 70;
 
-pub(super) const ABOUT: &str = "A thread-per-core cache node for memcached, Redis and HTTP clients.";
+pub(crate) const ABOUT: &str = "A thread-per-core cache node for memcached, Redis and HTTP clients.";
 
-pub(super) const USAGE: &str = "pbcache [OPTIONS]
-       pbcache ring status | leave | ..   the ring that a running node is in
-       pbcache top [HOST[:PORT]]          figures of a running node";
+pub(crate) const USAGE: &str = "pbcache [OPTIONS]
+       pbcache ring ORDER           show or change the ring of a running node
+       pbcache top [HOST[:PORT]]    show live statistics of a running node
+       pbcache man                  print the man page
+       pbcache completions SHELL    print completions for bash, zsh or fish";
 
-pub(super) const EXAMPLES: &str = "Examples:
-  pbcache --memory_size 4g                 one node, on port 11211
-  pbcache --ip 10.0.0.1 --redundancy 2     the first node of a ring
-  pbcache --ip 10.0.0.2 --join 10.0.0.1    each further node
+pub(crate) const EXAMPLES: &str = "Examples:
+  pbcache --memory_size 4g
+      One node, on port 11211.
+  pbcache --ip 10.0.0.1 --cluster_secret_file secret --redundancy 2
+      The first node of a ring.
+  pbcache --ip 10.0.0.2 --cluster_secret_file secret --join 10.0.0.1
+      Each further node.
 
 Names may be written with dashes: --memory-size. memcached's long names work
 too: --memory-limit, --listen. No option is read from the environment.";
 
 /// The text below an option's name.
-pub(super) fn of(row: &Row) -> String {
+pub(crate) fn of(row: &Row) -> String {
     let mut help = row.doc.to_string();
     if matches!(row.takes, Takes::Many(_)) {
         help += " Repeatable.";
@@ -34,10 +39,10 @@ pub(super) fn of(row: &Row) -> String {
     if !row.default.is_empty() {
         help += &format!(" [default: {}]", row.default);
     }
-    wrap(&help)
+    help
 }
 
-fn wrap(text: &str) -> String {
+pub(crate) fn wrap(text: &str) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
         match lines.last_mut() {

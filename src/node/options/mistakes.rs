@@ -1,11 +1,34 @@
-//! A command line that the parser cannot read: forgiven where the meaning is plain, else one sentence with the likely remedy.
+//! Mistakes in options: forgiven where the meaning is plain, else one sentence with the likely remedy.
 //!
-//! Lives here: mistakes in the words themselves. Not here: wrong values and their relations (`options`).
+//! Lives here: sentences for wrong words and values. Not here: relations of options (`options`), line numbers (`file`).
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::Refusal;
-use super::table::{ROWS, Row, Takes};
+use super::table::{self, ROWS, Row, Takes};
+
+/// A wrong value or a conflict, with enough about its cause to find the line in a file.
+pub(super) struct Mistake {
+    pub sentence: String,
+    /// The options that take part, the likeliest culprit first.
+    pub options: Vec<&'static str>,
+    /// The wrong one among the values of a repeated option.
+    pub value: Option<String>,
+}
+
+pub(super) fn wrong(name: &str, value: &str) -> Mistake {
+    let row = table::find(name);
+    let sentence = format!("option --{name} has the value '{value}'; expected {}.", row.allowed());
+    Mistake { sentence, options: vec![row.name], value: Some(value.into()) }
+}
+
+pub(super) fn conflict<T>(options: &[&'static str], sentence: String) -> Result<T, Mistake> {
+    Err(Mistake { sentence, options: options.into(), value: None })
+}
+
+pub(super) fn check_bounds(name: &str, value: &str) -> Result<(), Mistake> {
+    table::find(name).bounds.read(value).map(drop).ok_or_else(|| wrong(name, value))
+}
 
 /// Adds the program's name where an embedding program gave options only, and reads `help` and `version` as those options.
 pub(super) fn forgive(mut words: Vec<String>) -> Vec<String> {
@@ -50,12 +73,13 @@ fn stray(word: &str, words: &[String]) -> String {
                 "option --{name} is followed by two words, '{value}' and '{word}'; separate values by a comma, without a space."
             )
         }
+        _ if word.ends_with(".conf") => format!("'{word}' is not an option; did you mean --config {word}?"),
         _ => format!("'{word}' is not an option; `pbcache --help` lists the options."),
     }
 }
 
 /// The option that a word names, in any of its spellings.
-fn row_of(word: &str) -> Option<&'static Row> {
+pub(super) fn row_of(word: &str) -> Option<&'static Row> {
     let name = word.strip_prefix("--").unwrap_or_default().replace('-', "_");
     let is_short = |short: char| word.chars().eq(['-', short]);
     ROWS.iter().find(|row| row.name == name || row.aliases.contains(&name.as_str()) || row.short.is_some_and(is_short))

@@ -1,11 +1,18 @@
-//! The command line: from words to [`Options`], or one sentence that says what is wrong.
+//! From the command line and its configuration file to [`Options`], or to one sentence that names the mistake.
 //!
-//! Lives here: values, their bounds and relations. Not here: names (`table`), help (`help`), lines that cannot be read
-//! (`mistakes`), what options do (`node`).
+//! ```text
+//!   words ---------------------+
+//!                              +--> `settings` --> `values` --> Options --> relations
+//!   --config --> `file`: lines-+
+//! ```
+//!
+//! Lives here: the options and their relations. Not here: names and bounds (`table`), help (`help`), the effect of options (`node`).
 
 mod addresses;
-mod help;
+mod file;
+pub(super) mod help;
 mod mistakes;
+mod settings;
 pub mod table;
 mod values;
 
@@ -15,7 +22,9 @@ use std::path::PathBuf;
 use ipnet::IpNet;
 
 pub use self::addresses::with_port;
-use self::values::{Values, extended};
+use self::file::ConfigFile;
+use self::mistakes::{Mistake, conflict};
+use self::values::Values;
 use crate::arena::SEGMENTS_BYTES_MAX;
 use crate::call::databases::Properties;
 use crate::cluster::Ack;
@@ -188,22 +197,28 @@ pub enum Refusal {
 }
 
 impl Options {
-    /// Reads a command line; the first word is the program, unless it is an option. `cpus` bounds the default of `--cores`.
+    /// Reads a command line and its `--config`; the first word is the program, unless it is an option. `cpus` bounds the default of `--cores`.
     ///
     /// # Errors
     /// [`Refusal`]: the first thing that is wrong, or text that was asked for.
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
         let words = mistakes::forgive(words.into_iter().collect());
-        let matches = table::parser().try_get_matches_from(&words).map_err(|error| mistakes::refusal(&error, &words))?;
-        for &(short, name, reason) in table::REFUSED {
-            if matches.value_source(name).is_some() {
-                return refuse(format!("option -{short} (--{name}) is refused: {reason}."));
-            }
-        }
-        let values = Values { matches: &matches, extended: extended(&matches)? };
-        if values.is_set("license") {
+        let mut parser = table::parser();
+        let given = settings::parse(&mut parser, &words)?;
+        if given.iter().any(|setting| setting.name == "license") {
             return Err(Refusal::Print(LICENSE.into()));
         }
+        let file = match given.iter().rfind(|setting| setting.name == "config") {
+            Some(config) => ConfigFile::read(&config.value, &mut parser, &given)?,
+            None => ConfigFile::default(),
+        };
+        let values = Values(file.settings.iter().chain(&given).collect());
+        let mut options = Self::checked(&values, cpus).map_err(|mistake| file.refusal(mistake))?;
+        options.notices.extend(file.notices);
+        Ok(options)
+    }
+
+    fn checked(values: &Values<'_>, cpus: usize) -> Result<Self, Mistake> {
         values.check()?;
         let mut options = values.options(cpus)?;
         values.check_udp(&mut options)?;
@@ -228,12 +243,12 @@ impl Options {
         if self.memory_mb < least_mb {
             let (given_mb, cores) = (self.memory_mb, self.cores);
             self.remarks
-                .push(format!("--memory_size is {given_mb} MB: it becomes {least_mb} MB, the least with --cores {cores}"));
+                .push(format!("--memory_size is {given_mb} MB: raised to {least_mb} MB, the minimum for --cores {cores}"));
             self.memory_mb = least_mb;
         }
     }
 
-    fn check_memory(&mut self) -> Result<(), Refusal> {
+    fn check_memory(&mut self) -> Result<(), Mistake> {
         if self.memory_mb << 20 > SEGMENTS_BYTES_MAX as u64 {
             self.remarks.push(format!(
                 "--memory_size above {}g serves only values longer than 64 KiB and long collections; for shorter ones run several nodes on \
@@ -242,35 +257,42 @@ impl Options {
             ));
         }
         if self.item_bytes_max as u64 > (self.memory_mb << 20) / 2 {
-            return refuse(format!(
-                "option --max_item_size is {} bytes, more than half of --memory_size ({} MB); give a smaller one or more memory.",
-                self.item_bytes_max, self.memory_mb
-            ));
+            return conflict(
+                &["max_item_size", "memory_size"],
+                format!(
+                    "option --max_item_size is {} bytes, more than half of --memory_size ({} MB); give a smaller one or more memory.",
+                    self.item_bytes_max, self.memory_mb
+                ),
+            );
         }
         Ok(())
     }
 
-    fn check_ring(&self) -> Result<(), Refusal> {
+    fn check_ring(&self) -> Result<(), Mistake> {
         if self.data_dir.is_some() && !self.ringnodes.is_empty() && self.joins.is_empty() {
-            return refuse(
-                "option --ringnode makes a ring that is an explicit list for good, --data_dir belongs to one that changes; add --join, or \
-                 leave one of them out."
-                    .into(),
+            return conflict(&["data_dir", "ringnode"], 
+                "option --ringnode without --join makes a fixed ring, which has no use for --data_dir; add --join, or remove --data_dir.".into(),
             );
         }
         Ok(())
     }
 
     /// Listeners share their ports (SO_REUSEPORT), so the kernel would not refuse the second one: it would deal clients between both.
-    fn check_redis_port(&self) -> Result<(), Refusal> {
+    fn check_redis_port(&self) -> Result<(), Mistake> {
         let Some(port) = self.redis_port else { return Ok(()) };
         if self.addresses.iter().any(|address| address.port() == port) {
-            return refuse(format!(
-                "option --redis_port {port} is also the port of --port or --ip, which serves Redis clients too; leave it out, or choose another."
-            ));
+            return conflict(
+                &["redis_port", "port", "ip"],
+                format!(
+                    "option --redis_port {port} is also the port of --port or --ip, which serves Redis clients too; leave it out, or choose another."
+                ),
+            );
         }
         if self.is_shard_port(port) {
-            return refuse(format!("option --redis_port {port} is one of --shard_ports; choose another port or another base."));
+            return conflict(
+                &["redis_port", "shard_ports"],
+                format!("option --redis_port {port} is one of --shard_ports; choose another port or another base."),
+            );
         }
         Ok(())
     }
@@ -289,21 +311,27 @@ impl Options {
         self.addresses.iter().any(needs) || (is_redis_port && self.addresses.is_empty())
     }
 
-    fn check_shard_ports(&self) -> Result<(), Refusal> {
+    fn check_shard_ports(&self) -> Result<(), Mistake> {
         let Some(base) = self.shard_ports else { return Ok(()) };
         let last = base as u32 + self.cores as u32 - 1;
         if last > u16::MAX as u32 {
-            return refuse(format!(
-                "option --shard_ports {base} leaves no room for {} cores below 65536; give at most {}.",
-                self.cores,
-                u16::MAX as u32 + 1 - self.cores as u32
-            ));
+            return conflict(
+                &["shard_ports", "cores"],
+                format!(
+                    "option --shard_ports {base} leaves no room for {} cores below 65536; give at most {}.",
+                    self.cores,
+                    u16::MAX as u32 + 1 - self.cores as u32
+                ),
+            );
         }
         match self.addresses.iter().find(|address| self.is_shard_port(address.port())) {
-            Some(taken) => refuse(format!(
-                "option --shard_ports {base} to {last} contains the port {} of --port or --ip; choose another base.",
-                taken.port()
-            )),
+            Some(taken) => conflict(
+                &["shard_ports", "port", "ip"],
+                format!(
+                    "option --shard_ports {base} to {last} contains the port {} of --port or --ip; choose another base.",
+                    taken.port()
+                ),
+            ),
             None => Ok(()),
         }
     }
@@ -311,7 +339,3 @@ impl Options {
 
 /// What `--license` prints.
 const LICENSE: &str = concat!("pbcache ", env!("CARGO_PKG_VERSION"), ", licensed under ", env!("CARGO_PKG_LICENSE"), "\n");
-
-fn refuse<T>(sentence: String) -> Result<T, Refusal> {
-    Err(Refusal::Wrong(sentence))
-}

@@ -1,10 +1,10 @@
-//! Every option, declared once: help, `stats settings`, the README and the errors derive from these rows.
+//! Every option, declared once: help, man page, completions, `stats settings`, the manual and the errors derive from these rows.
 //!
 //! ```text
 //!   row:  name | memcached's short and long form | value, unit | default | bounds | what it means
 //! ```
 //!
-//! Lives here: the rows and what is derived from them alone. Not here: parsing of values (`options`).
+//! Lives here: the rows and what is derived from them alone. Not here: parsing of values (`values`).
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub enum Takes {
     Many(&'static str),
 }
 
-/// Which values an option may have. Errors, help and the README print it by `Display`.
+/// Which values an option may have. Errors, help and the manual print it by `Display`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bounds {
     /// Any text.
@@ -77,7 +77,7 @@ const LIMITS: &str = "Limits";
 const PROTOCOL: &str = "Protocol";
 const ADMIN: &str = "Administration";
 const PROCESS: &str = "Process";
-const MEMCACHED: &str = "Accepted for memcached's sake";
+const MEMCACHED: &str = "For compatibility with memcached";
 
 const fn row(group: &'static str, name: &'static str, takes: Takes, default: &'static str) -> Row {
     Row { name, short: None, aliases: &[], takes, default, bounds: Bounds::Any, note: "", doc: "", group }
@@ -222,203 +222,202 @@ use Takes::{Count, Many, Nothing, One};
 
 /// All options in the order of the help.
 pub const ROWS: &[Row] = &[
+    row(NODE, "config", One("FILE"), "")
+        .doc("Read options from a file of `name = value` lines, or from a memcached.conf. The command line overrides the file."),
     row(NODE, "cores", One("COUNT"), "all CPUs")
         .short('t')
         .also(&["threads"])
         .bounds(Number(1, limits::CORES_MAX as u64))
-        .doc("Data cores: each has its own executor, sockets and part of the keys. The default keeps to a container's CPU quota."),
+        .doc("Threads that serve requests, each with its own part of the keys. The default respects a container's CPU quota."),
     row(NODE, "memory_size", One("MB"), "100")
         .short('m')
         .also(&["memory_limit"])
         .bounds(Megabytes(1 << 24))
-        .note("; less than 8m, or 1m per core, becomes that")
-        .doc("Memory for items, indexes and buffers of the whole node; 1g, 1GB and 1GiB are the same."),
+        .doc("Memory for items, indexes and buffers of the whole node. 1g, 1GB and 1GiB are the same. Raised to at least 8m, and 1m per core."),
     row(NODE, "io", One("NAME"), "auto")
         .also(&["engine"])
         .bounds(Words(&["auto", "pump", "streams"]))
-        .doc("I/O of the cores: an own io_uring each (Linux 6.1), stock glommio streams, or what the kernel allows."),
+        .doc("I/O backend. `pump` is faster and needs Linux 6.1; `streams` runs on older kernels, but not in a ring; `auto` takes `pump` if it can."),
     row(NETWORK, "port", One("PORT"), "11211")
         .short('p')
         .bounds(Number(0, 65535))
-        .note(", 0 for any free one")
+        .note(", 0 for any free port")
         .doc("TCP port for all protocols."),
     row(NETWORK, "redis_port", One("PORT"), "")
         .bounds(Number(1, 65535))
-        .note(", none of the other ports")
-        .doc("TCP port for Redis clients alone, where every line is a command of theirs."),
+        .note(", different from the node's other ports")
+        .doc("Additional TCP port that speaks only the Redis protocol."),
     row(NETWORK, "ip", Many("ADDRESS[:PORT]"), "0.0.0.0")
         .short('l')
         .also(&["listen", "interface"])
-        .bounds(Form("an IPv4 or IPv6 address, with a port if wanted: 10.0.0.1, 10.0.0.1:11212, [::1]:11212"))
+        .bounds(Form("an IPv4 or IPv6 address, with an optional port: 10.0.0.1, 10.0.0.1:11212, [::1]:11212"))
         .doc("Addresses to listen on."),
     row(NETWORK, "incoming_ip", Many("CIDR"), "loopback and private ranges")
         .bounds(Form("a network such as 10.0.0.0/8 or fd00::/8, or an address"))
-        .doc("Who may connect; others are closed before a byte is read."),
+        .doc("Networks that may connect. Other connections are closed unread."),
     row(NETWORK, "unix_socket", One("PATH"), "")
         .short('s')
-        .doc("Listen on this unix socket; on TCP as well only if --port, --ip or --shard_ports is given."),
+        .doc("Listen on this unix socket. Turns TCP off unless --port, --ip or --shard_ports is given."),
     row(NETWORK, "unix_mask", One("OCTAL"), "700").short('a').bounds(Octal(0o777)).doc("Permissions of the unix socket."),
     row(NETWORK, "shard_ports", One("BASE"), "")
         .bounds(Number(1, 65535))
         .note(", with room for all cores")
-        .doc("Core i listens on BASE + i too, so that a client that asks `stats shards` reaches it directly."),
+        .doc("Give core i the additional port BASE + i, so that clients can reach a key's core directly. `stats shards` shows the map."),
     row(NETWORK, "listen_backlog", One("COUNT"), "1024")
         .short('b')
         .bounds(Number(1, i32::MAX as u64))
         .doc("Connections that may wait to be accepted, per core."),
     row(RING, "buckets", One("COUNT"), "10000000")
         .bounds(Number(1, u32::MAX as u64))
-        .doc("Virtual buckets of the ring; the same on all nodes."),
+        .doc("Number of hash buckets that the ring divides among its nodes. Must be the same on all nodes."),
     row(RING, "redundancy", One("COPIES"), "1")
         .also(&["redudancy"])
         .bounds(Number(1, 16))
-        .doc("Copies of every item, on as many nodes; the same on all nodes."),
+        .doc("Number of nodes that hold each item. Must be the same on all nodes."),
     row(RING, "ringnode", Many("HOST[:PORT]"), "")
-        .bounds(Form("HOST or HOST:PORT, an IPv6 address with a port in brackets, then /weight=, /zone= or /id= where that node has them"))
-        .doc("A node of the ring, this one too if you like: the same list on all nodes. With --join, the ring that others may join later."),
+        .bounds(Form("HOST, HOST:PORT or [IPv6]:PORT, optionally followed by that node's /weight=N, /zone=NAME and /id=ID"))
+        .doc("Member of a fixed ring. Give all nodes the same list; it may include this node. With --join, the first members of a ring that can change."),
     row(RING, "join", Many("HOST[:PORT]"), "")
-        .bounds(Form("HOST or HOST:PORT, an IPv6 address with a port in brackets"))
-        .doc("A node of a running ring that this one joins; several are asked in turn."),
+        .bounds(Form("HOST, HOST:PORT or [IPv6]:PORT"))
+        .doc("Join the ring of this running node. Several addresses are tried in turn."),
     row(RING, "data_dir", One("DIR"), "")
-        .doc("Folder for what this node must know after a restart: who is in its ring."),
+        .doc("Folder for the list of ring members, so that a restarted node finds its ring. Items are not stored there."),
     row(RING, "removal_after", One("SECONDS"), "900")
         .bounds(Number(0, 30 * 24 * 3600))
         .note(", 0 for never")
-        .doc("A node that nobody has heard of for so long is removed by the others, if more than half of at least three are there and --redundancy is at least 2. Silent front nodes are removed after this time too."),
-    row(RING, "front", Nothing, "").doc("Route requests and hold nothing: no share of the ring, as --weight 0; needs --join."),
+        .doc("Remove a node from the ring after it has been down this long. Needs --redundancy 2 or more, at least three nodes, and a majority of them up. Front nodes are removed after this time too."),
+    row(RING, "front", Nothing, "").doc("Forward requests to the ring and store no items, like --weight 0. Needs --join."),
     row(RING, "advertise", One("HOST:PORT"), "")
-        .bounds(Form("HOST or HOST:PORT, an IPv6 address with a port in brackets"))
-        .doc("Where other nodes reach this one; needed where --ip does not tell."),
+        .bounds(Form("HOST, HOST:PORT or [IPv6]:PORT"))
+        .doc("Address at which other nodes reach this node. Needed if --ip does not give it."),
     row(RING, "node_id", One("ID"), "the advertised address")
         .bounds(Form("1 to 255 printable characters without spaces, commas and slashes"))
-        .doc("Who this node is, for good: its keys follow it to another address."),
+        .doc("Permanent name of this node. With the same name, a node owns the same keys at a new address."),
     row(RING, "weight", One("SHARE"), "1")
         .bounds(Number(0, 65_535))
-        .doc("Share of the keys that this node holds, against the others'."),
+        .doc("Relative share of the keys. A node of weight 2 holds twice as many as a node of weight 1."),
     row(RING, "zone", One("NAME"), "")
         .bounds(Form("at most 255 printable characters without spaces, commas and slashes"))
-        .doc("Nodes of one zone fail together: copies go to different zones while there are some."),
+        .doc("Failure zone of this node, such as a rack. Copies of an item go to different zones where possible."),
     row(RING, "ack", One("WHEN"), "live")
         .bounds(Words(&["live", "one"]))
-        .doc("A write is answered when every owner that is there has it, or when one has."),
+        .doc("When to acknowledge a write. `live` waits for all of the key's nodes that are up, `one` for the first."),
     row(RING, "handoff_memory", One("PERCENT"), "10")
         .bounds(Number(0, 50))
-        .doc("Share of --memory_size for the keys that absent nodes lack."),
+        .doc("Part of --memory_size used to remember writes for nodes that are down."),
     row(RING, "handoff_window", One("SECONDS"), "3600")
         .bounds(Number(1, 7 * 24 * 3600))
-        .doc("How long such a key is remembered; then its part of the ring is sent whole."),
+        .doc("How long to remember each write for a node that is down. After that, the node gets the key's whole partition when it returns."),
     row(RING, "handoff_rate", One("ITEMS"), "5000")
         .bounds(Number(0, 10_000_000))
-        .note("; 0 for no bound")
-        .doc("Items that a core sends to a returning node in a second."),
+        .note(", 0 for no limit")
+        .doc("Items per second that each core sends to a returning or joining node."),
     row(RING, "cluster_name", One("NAME"), "pbcache")
-        .bounds(Form("1 to 255 printable characters without spaces"))
-        .doc("Nodes of other clusters are refused."),
+        .bounds(Form("1 to 255 printable characters without spaces, commas and slashes"))
+        .doc("Name of the ring. Nodes with another name are refused."),
     row(RING, "cluster_secret_file", One("FILE"), "")
-        .doc("File with a secret that all nodes of the ring must know."),
+        .doc("File with the secret that the nodes of a ring share. Needed for --join between machines."),
     row(LIMITS, "max_item_size", One("BYTES"), "1m")
         .short('I')
         .bounds(Size(1 << 10, limits::ITEM_BYTES_MAX as u64))
         .note(", at most half of --memory_size")
-        .doc("Largest item, with key and header."),
+        .doc("Maximum size of an item, including key and header."),
     row(LIMITS, "conn_limit", One("COUNT"), "1024")
         .short('c')
         .bounds(Number(1, 1_000_000))
-        .doc("Most client connections; more are told so and closed."),
+        .doc("Maximum number of client connections. Further clients get an error and are disconnected."),
     row(LIMITS, "idle_timeout", One("SECONDS"), "0")
         .bounds(Number(0, i32::MAX as u64))
         .note(", 0 for never")
-        .doc("Close connections that were silent for so long, unless they wait for a key, subscribe or watch."),
+        .doc("Close connections that have been idle this long. Blocked, subscribed and watching clients stay connected."),
     row(LIMITS, "disable_evictions", Nothing, "")
         .short('M')
-        .doc("Answer stores with an error when memory is full, instead of removing items."),
+        .doc("Refuse writes when memory is full, instead of evicting items."),
     row(PROTOCOL, "protocol", One("NAME"), "auto")
         .short('B')
         .bounds(Words(&["auto", "ascii", "binary"]))
-        .doc("Protocols that are spoken; auto tells them apart by the first byte."),
-    row(PROTOCOL, "http", One("WHAT"), "on")
+        .doc("Protocols to accept. `auto` recognises all of them by their first bytes; the others allow one memcached protocol."),
+    row(PROTOCOL, "http", One("MODE"), "on")
         .bounds(Words(&["on", "readonly", "off"]))
-        .note("; without effect where --protocol names one")
-        .doc("HTTP on the same port: all of it, only what changes nothing, or none."),
+        .doc("HTTP access to items on the clients' port. Needs --protocol auto."),
     row(PROTOCOL, "http_miss", One("STATUS"), "204")
         .bounds(Words(&["204", "404"]))
-        .doc("What HTTP answers to a read of a key that is not there."),
-    row(PROTOCOL, "http_max_age", One("WHETHER"), "off")
+        .doc("HTTP status for reading a missing key."),
+    row(PROTOCOL, "http_max_age", One("SWITCH"), "off")
         .bounds(Words(&["off", "on"]))
-        .doc("Answers of HTTP with an item that will expire let caches keep it until then (`Cache-Control: max-age`)."),
+        .doc("Send an item's remaining lifetime as `Cache-Control: max-age`, so that HTTP caches may keep it."),
     row(PROTOCOL, "http_host", Many("NAME"), "")
         .bounds(Form("a host name without a port, such as cache.example.org"))
-        .doc("Names by which HTTP clients call this node, beside addresses, --advertise, --ringnode and names that are nobody's: others are refused."),
+        .doc("Additional name to accept in the HTTP Host header. Always accepted are IP addresses, the names in --advertise and --ringnode, names without a dot, and private suffixes such as .internal."),
     row(PROTOCOL, "databases", One("COUNT"), "16")
         .bounds(Number(1, limits::DATABASES_MAX as u64))
-        .doc("Databases that Redis clients may choose from; the other protocols see database 0."),
-    row(PROTOCOL, "database", Many("N=HOW"), "")
+        .doc("Number of Redis databases. memcached and HTTP clients use database 0."),
+    row(PROTOCOL, "database", Many("N=FLAGS"), "")
         .bounds(Form("a number below --databases with together, keep or both: 1=together,keep"))
-        .note("; 0 may be kept, not together")
-        .doc("A database for queues: together, all of its keys lie on one core; keep, nothing in it is evicted."),
+        .doc("Set up Redis database N for queues. `together` puts all its keys on one core; `keep` turns eviction off. Database 0 allows only `keep`."),
     row(PROTOCOL, "disable_cross_node", Nothing, "")
-        .doc("Refuse Redis commands whose keys are on different nodes: a node that fails in the middle of one may leave a part."),
+        .doc("Refuse Redis commands whose keys are on different nodes. A node failure can leave such a command half done."),
     row(PROTOCOL, "disable_cas", Nothing, "").short('C').doc("Show every CAS value as 0."),
-    row(PROTOCOL, "disable_flush_all", Nothing, "").short('F').doc("Refuse flush_all."),
-    row(PROTOCOL, "disable_dumping", Nothing, "").short('X').doc("Refuse stats cachedump and lru_crawler metadump."),
-    row(PROTOCOL, "disable_watch", Nothing, "").short('W').doc("Refuse watch."),
-    row(PROTOCOL, "enable_shutdown", Nothing, "").short('A').doc("Let clients end the node with shutdown."),
+    row(PROTOCOL, "disable_flush_all", Nothing, "").short('F').doc("Refuse `flush_all`, FLUSHDB and FLUSHALL."),
+    row(PROTOCOL, "disable_dumping", Nothing, "").short('X').doc("Refuse commands that list keys, such as `stats cachedump`, `lru_crawler metadump`, KEYS and SCAN."),
+    row(PROTOCOL, "disable_watch", Nothing, "").short('W').doc("Refuse memcached's `watch` command."),
+    row(PROTOCOL, "enable_shutdown", Nothing, "").short('A').doc("Let clients stop the node with the `shutdown` command."),
     row(ADMIN, "admin_ip", One("ADDRESS"), "127.0.0.1")
-        .bounds(Form("an IPv4 or IPv6 address; one that is not loopback needs --admin_token_file"))
-        .doc("Address of the admin page, its JSON, metrics and health."),
+        .bounds(Form("an IPv4 or IPv6 address"))
+        .doc("Address of the admin listener: page, JSON API, metrics and health checks. Any address but loopback needs --admin_token_file."),
     row(ADMIN, "admin_port", One("PORT"), "11280")
         .bounds(Number(0, 65535))
         .note(", 0 for none")
-        .doc("Their port. Where the default cannot be had, the node goes on without them."),
+        .doc("Port of the admin listener. If the default port is unavailable, the node runs without the listener."),
     row(ADMIN, "admin_token_file", One("FILE"), "")
-        .doc("File with the token that allows actions, keys and values; without one, there is only reading of figures."),
-    row(ADMIN, "admin_keys", Nothing, "").doc("Show keys and values without a token too."),
-    row(ADMIN, "metrics_compat", One("WHETHER"), "on")
+        .doc("File with the token for admin actions and for viewing keys and values. Statistics never need the token."),
+    row(ADMIN, "admin_keys", Nothing, "").doc("Show keys and values on the admin listener without the token."),
+    row(ADMIN, "metrics_compat", One("SWITCH"), "on")
         .bounds(Words(&["on", "off"]))
-        .doc("Metrics have memcached_exporter's names too, for its dashboards and alerts."),
+        .doc("Also export metrics under memcached_exporter's names, for existing dashboards and alerts."),
     row(ADMIN, "slow_ms", One("MILLISECONDS"), "10")
         .bounds(Number(0, 60_000))
         .note(", 0 for never")
-        .doc("From how long on a request is remembered as slow."),
+        .doc("Record requests that take at least this long in the slow log."),
     row(ADMIN, "drain_delay", One("SECONDS"), "0")
         .bounds(Number(0, 3600))
-        .doc("After a signal to end, not to be ready for so long while serving on: what load balancers need to notice."),
-    row(PROCESS, "pidfile", One("PATH"), "").short('P').doc("Write the process id here."),
-    row(PROCESS, "daemon", Nothing, "").short('d').also(&["daemonize"]).doc("Go on in the background."),
-    row(PROCESS, "user", One("NAME"), "").short('u').doc("Become this user when started as root."),
+        .doc("After SIGTERM, keep serving this long while reporting not ready, so that load balancers can move away."),
+    row(PROCESS, "pidfile", One("PATH"), "").short('P').doc("Write the process id to this file."),
+    row(PROCESS, "daemon", Nothing, "").short('d').also(&["daemonize"]).doc("Run in the background."),
+    row(PROCESS, "user", One("NAME"), "").short('u').doc("Switch to this user when started as root."),
     row(PROCESS, "lock_memory", Nothing, "").short('k').doc("Keep all memory out of swap."),
     row(PROCESS, "enable_coredumps", Nothing, "").short('r').doc("Allow core files of any size."),
-    row(PROCESS, "disable_tuning_hint", Nothing, "").doc("Start without the line that tells what of the machine wants tuning."),
+    row(PROCESS, "disable_tuning_hint", Nothing, "").doc("Do not log the hint about kernel settings at the start."),
     row(PROCESS, "verbose", Count, "")
         .short('v')
-        .doc("Log more: what happens to the node; twice and three times for finding faults."),
+        .doc("Log the node's events. Give it two or three times for debugging."),
     row(PROCESS, "license", Nothing, "").short('i').doc("Print the licence and exit."),
     row(MEMCACHED, "udp_port", One("PORT"), "0")
         .short('U')
         .bounds(Number(0, 65535))
-        .doc("Without effect, and told so: UDP is not served. Refused where it is all that is asked for (--port 0)."),
+        .doc("No effect: UDP is not supported. Refused with --port 0, which would leave only UDP."),
     row(MEMCACHED, "max_reqs_per_event", One("COUNT"), "20")
         .short('R')
         .bounds(Number(1, 1_000_000))
-        .doc("Without effect: a turn is bounded in bytes."),
+        .doc("No effect: work per connection is limited in bytes."),
     row(MEMCACHED, "delimiter", One("CHARACTER"), ":")
         .short('D')
         .bounds(Form("one character"))
-        .doc("What ends the prefix of a key; given, `stats detail` is on from the start."),
+        .doc("Character that ends a key's prefix in `stats detail`. Giving it turns these statistics on."),
     row(MEMCACHED, "slab_min_size", One("BYTES"), "48")
         .short('n')
         .bounds(Number(1, 1 << 20))
-        .doc("Without effect: there are no slabs."),
+        .doc("No effect: there are no slabs."),
     row(MEMCACHED, "slab_growth_factor", One("FACTOR"), "1.25")
         .short('f')
         .bounds(Above(1))
-        .doc("Without effect: there are no slabs."),
-    row(MEMCACHED, "enable_largepages", Nothing, "").short('L').doc("Without effect: large pages are always asked for."),
-    row(MEMCACHED, "napi_ids", One("COUNT"), "").short('N').bounds(Number(0, 1 << 16)).doc("Without effect."),
+        .doc("No effect: there are no slabs."),
+    row(MEMCACHED, "enable_largepages", Nothing, "").short('L').doc("No effect: huge pages are always requested."),
+    row(MEMCACHED, "napi_ids", One("COUNT"), "").short('N').bounds(Number(0, 1 << 16)).doc("No effect."),
     row(MEMCACHED, "extended", Many("NAME[=VALUE],..."), "")
         .short('o')
         .bounds(Form("the settings of memcached's -o"))
-        .doc("memcached's -o settings: taken over, without effect, or refused."),
+        .doc("memcached's -o settings. `idle_timeout` works, tuning settings have no effect, and `ext_*`, `proxy_*` and `ssl_*` are refused."),
 ];
 
 /// What one of memcached's `-o` settings means here.
@@ -496,17 +495,17 @@ const EXTENDED: &[(&str, Extended)] = &[
 
 /// Families of settings that mean something that pbcache does not do yet.
 const EXTENDED_REFUSED: &[(&str, &str)] = &[
-    ("ext_", "there is no storage on flash yet"),
+    ("ext_", "storage on flash is not supported"),
     ("proxy_", "there is no proxy; any node of a ring answers for every key"),
-    ("ssl_", "TLS is not served yet"),
+    ("ssl_", "TLS is not supported"),
 ];
 
 /// memcached options that mean something that pbcache does not do yet: refused, so that nobody relies on them.
 pub const REFUSED: &[(char, &str, &str)] = &[
-    ('S', "enable_sasl", "SASL authentication is not served yet; bind to a private address or use --incoming_ip"),
-    ('Y', "auth_file", "text authentication is not served yet; bind to a private address or use --incoming_ip"),
-    ('Z', "enable_ssl", "TLS is not served yet; put a TLS proxy in front"),
-    ('e', "memory_file", "warm restart is not there yet"),
+    ('S', "enable_sasl", "SASL authentication is not supported; bind to a private address or use --incoming_ip"),
+    ('Y', "auth_file", "text authentication is not supported; bind to a private address or use --incoming_ip"),
+    ('Z', "enable_ssl", "TLS is not supported; put a TLS proxy in front"),
+    ('e', "memory_file", "warm restart is not supported; remove the option"),
 ];
 
 /// The parser that the rows describe.
@@ -532,8 +531,8 @@ pub fn parser() -> Command {
     command.arg(help.help("Print this help and exit.")).arg(version.help("Print the version and exit."))
 }
 
-fn argument(row: &Row) -> Arg {
-    let mut argument = Arg::new(row.name).long(row.name).help(help::of(row)).help_heading(row.group);
+pub(in crate::node) fn argument(row: &Row) -> Arg {
+    let mut argument = Arg::new(row.name).long(row.name).help(help::wrap(&help::of(row))).help_heading(row.group);
     argument = match row.takes {
         Nothing => argument.action(ArgAction::SetTrue).overrides_with(row.name),
         Count => argument.action(ArgAction::Count),
@@ -549,15 +548,20 @@ fn argument(row: &Row) -> Arg {
     argument.aliases(names.filter(|name| name.contains('_')).map(|name| name.replace('_', "-")))
 }
 
-/// The options as a table for the README.
+/// The options for `docs/options.md`: a table for each group.
 pub fn markdown() -> String {
-    let mut text = String::from("| option | memcached | default | allowed | meaning |\n|---|---|---|---|---|\n");
-    for row in ROWS {
-        let value = if row.value().is_empty() { String::new() } else { format!(" {}", row.value()) };
-        let short = row.short.map_or(String::new(), |short| format!("`-{short}`"));
-        let repeatable = if matches!(row.takes, Many(_)) { " Repeatable." } else { "" };
-        let (default, allowed) = (row.default, row.allowed());
-        text += &format!("| `--{}{value}` | {short} | {default} | {allowed} | {}{repeatable} |\n", row.name, row.doc);
+    let mut text = String::new();
+    for group in ROWS.chunk_by(|one, next| one.group == next.group) {
+        text += &format!("## {}\n\n| option | default | meaning | allowed |\n|---|---|---|---|\n", group[0].group);
+        for row in group {
+            let long = format!("--{} {}", row.name, row.value());
+            let short = row.short.map_or(String::new(), |short| format!(", `-{short}`"));
+            let aliases: String = row.aliases.iter().map(|alias| format!(", `--{alias}`")).collect();
+            let repeatable = if matches!(row.takes, Many(_)) { " Repeatable." } else { "" };
+            let (default, allowed) = (row.default, row.allowed());
+            text += &format!("| `{}`{short}{aliases} | {default} | {}{repeatable} | {allowed} |\n", long.trim_end(), row.doc);
+        }
+        text.push('\n');
     }
     text
 }

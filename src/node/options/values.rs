@@ -6,41 +6,42 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::ArgMatches;
 use ipnet::IpNet;
 
 use super::addresses::{PORT_DEFAULT, address, is_address, with_port};
-use super::table::{self, Extended, ROWS, Takes};
-use super::{Admin, IoChoice, Options, Refusal, RingNode, refuse};
+use super::mistakes::{Mistake, check_bounds, conflict, wrong};
+use super::settings::Setting;
+use super::table::{self, ROWS, Takes};
+use super::{Admin, IoChoice, Options, RingNode};
 use crate::call::databases::Properties;
 use crate::cluster::Ack;
 use crate::limits;
 use crate::protocol::{Protocols, http};
 
-pub(super) struct Values<'a> {
-    pub(super) matches: &'a ArgMatches,
-    /// The settings of all `-o`, in their order: option or setting, and value.
-    pub(super) extended: Vec<(&'a str, Option<&'a str>)>,
-}
+/// The settings of the file and of the command line.
+pub(super) struct Values<'a>(pub Vec<&'a Setting>);
 
-impl Values<'_> {
+impl<'a> Values<'a> {
     /// Holds every value that was given against the bounds of its row, also where nothing reads it.
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), Mistake> {
         for row in ROWS.iter().filter(|row| matches!(row.takes, Takes::One(_))) {
-            if let Some(text) = self.text(row.name).filter(|text| row.bounds.read(text).is_none()) {
-                return Err(wrong(row.name, text));
+            if let Some(text) = self.text(row.name) {
+                check_bounds(row.name, text)?;
             }
-            let mut given = self.matches.get_many::<String>(row.name).into_iter().flatten();
+            let mut given = self.all(row.name);
             if let (true, Some(first)) = (row.is_of_ring(), given.next())
                 && let Some(other) = given.find(|other| *other != first)
             {
-                return refuse(format!("option --{} is given as {first} and as {other}; give it once.", row.name));
+                return conflict(
+                    &[row.name],
+                    format!("option --{} is given as {first} and as {other}; give it once.", row.name),
+                );
             }
         }
         Ok(())
     }
 
-    pub(super) fn options(&self, cpus: usize) -> Result<Options, Refusal> {
+    pub(super) fn options(&self, cpus: usize) -> Result<Options, Mistake> {
         let port = self.number("port") as u16;
         let memory_mb = self.number("memory_size");
         let cores_default = cpus.clamp(1, limits::CORES_MAX).min(memory_mb.max(limits::MEMORY_MB_MIN) as usize) as u16;
@@ -95,7 +96,7 @@ impl Values<'_> {
             lock_memory: self.is_set("lock_memory"),
             core_dumps: self.is_set("enable_coredumps"),
             tuning_hint_disabled: self.is_set("disable_tuning_hint"),
-            verbosity: self.matches.get_count("verbose"),
+            verbosity: self.count("verbose"),
             requests_per_event: self.number("max_reqs_per_event") as u32,
             delimiter: self.delimiter()?,
             detail: self.text("delimiter").is_some(),
@@ -105,34 +106,42 @@ impl Values<'_> {
     }
 
     /// UDP beside TCP is left out with a sentence: clients that need it alone are few, start lines that name it are many.
-    pub(super) fn check_udp(&self, options: &mut Options) -> Result<(), Refusal> {
+    pub(super) fn check_udp(&self, options: &mut Options) -> Result<(), Mistake> {
         let port = self.number("udp_port");
         if port == 0 {
             return Ok(());
         }
         let asks_for_no_tcp = self.text("port").is_some() && options.addresses.iter().all(|address| address.port() == 0);
         if asks_for_no_tcp && options.unix_socket.is_none() {
-            return refuse(format!(
-                "option --udp_port {port} with --port 0 asks for UDP alone, which is not served; give a --port."
-            ));
+            return conflict(
+                &["udp_port", "port"],
+                format!("option --udp_port {port} with --port 0 asks for UDP alone, which is not supported; give a --port."),
+            );
         }
-        options.remarks.push(format!("UDP is not served: --udp_port {port} has no effect"));
+        options.remarks.push(format!("UDP is not supported: --udp_port {port} has no effect"));
         Ok(())
+    }
+
+    fn all(&self, name: &str) -> impl DoubleEndedIterator<Item = &'a str> {
+        self.0.iter().copied().filter(move |setting| setting.name == name).map(|setting| setting.value.as_str())
     }
 
     /// The last value given, `-o` included.
     fn text(&self, name: &str) -> Option<&str> {
-        let extended = self.extended.iter().rev().find(|(key, _)| *key == name).and_then(|&(_, value)| value);
-        extended.or_else(|| self.matches.get_many::<String>(name)?.next_back().map(String::as_str))
+        self.all(name).next_back()
     }
 
     fn list(&self, name: &str) -> Vec<&str> {
-        let values = self.matches.get_many::<String>(name).into_iter().flatten();
-        values.flat_map(|value| value.split(',')).map(str::trim).filter(|value| !value.is_empty()).collect()
+        self.all(name).flat_map(|value| value.split(',')).map(str::trim).filter(|value| !value.is_empty()).collect()
     }
 
-    pub(super) fn is_set(&self, name: &str) -> bool {
-        self.matches.get_flag(name)
+    /// How often a switch was given since it was last turned off.
+    fn count(&self, name: &str) -> u8 {
+        self.all(name).rev().map_while(|value| value.parse().ok().filter(|count| *count > 0)).fold(0, u8::saturating_add)
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        self.count(name) > 0
     }
 
     /// The value of an option that `check` let pass, or its default; 0 for one that has none.
@@ -141,7 +150,7 @@ impl Values<'_> {
         row.bounds.read(self.text(name).unwrap_or(row.default)).unwrap_or(0)
     }
 
-    fn http(&self) -> Result<http::Rules, Refusal> {
+    fn http(&self) -> Result<http::Rules, Mistake> {
         let mut hosts = Vec::new();
         for word in self.list("http_host") {
             match http::parse_host(word.as_bytes()) {
@@ -158,42 +167,41 @@ impl Values<'_> {
     }
 
     /// `1=together,keep,2=keep`: a word without a number belongs to the last one.
-    fn properties(&self) -> Result<Vec<(u8, Properties)>, Refusal> {
+    fn properties(&self) -> Result<Vec<(u8, Properties)>, Mistake> {
         let mut all: BTreeMap<u8, Properties> = BTreeMap::new();
         let (mut last, databases) = (None, self.number("databases"));
         for word in self.list("database") {
             let how = match word.split_once('=') {
                 Some((number, how)) => {
-                    last = Some(number.parse::<u8>().map_err(|_| wrong("database", word))?);
+                    last = Some((number.parse::<u8>().map_err(|_| wrong("database", word))?, word));
                     how
                 }
                 None => word,
             };
-            let number = last.ok_or_else(|| wrong("database", word))?;
+            let (number, numbered) = last.ok_or_else(|| wrong("database", word))?;
             let properties = all.entry(number).or_default();
             match how {
                 "together" if number == 0 => {
-                    return refuse(
-                        "option --database 0=together is refused: memcached and HTTP clients use database 0, too, whose keys are spread over \
-                         all cores; give another number."
-                            .into(),
-                    );
+                    let sentence = "option --database 0=together is refused: memcached and HTTP clients need database 0 on all cores; \
+                                    give another number.";
+                    return Err(Mistake { sentence: sentence.into(), ..wrong("database", numbered) });
                 }
                 "together" => properties.is_together = true,
                 "keep" => properties.is_kept = true,
                 _ => return Err(wrong("database", word)),
             }
             if u64::from(number) >= databases {
-                return refuse(format!(
+                let sentence = format!(
                     "option --database names database {number}, and --databases {databases} ends at {}; give a smaller number, or more databases.",
                     databases - 1
-                ));
+                );
+                return Err(Mistake { sentence, ..wrong("database", numbered) });
             }
         }
         Ok(all.into_iter().collect())
     }
 
-    fn delimiter(&self) -> Result<char, Refusal> {
+    fn delimiter(&self) -> Result<char, Mistake> {
         let text = self.text("delimiter").unwrap_or(table::find("delimiter").default);
         let mut characters = text.chars();
         match (characters.next(), characters.next()) {
@@ -203,7 +211,7 @@ impl Values<'_> {
     }
 
     /// Where to listen. A unix socket alone turns TCP off, as in memcached, where nothing asks for TCP.
-    fn addresses(&self, port: u16) -> Result<Vec<SocketAddr>, Refusal> {
+    fn addresses(&self, port: u16) -> Result<Vec<SocketAddr>, Mistake> {
         let words = self.list("ip");
         let asks_for_tcp = ["ip", "port", "shard_ports"].iter().any(|name| self.text(name).is_some());
         if self.text("unix_socket").is_some() && !asks_for_tcp {
@@ -225,7 +233,7 @@ impl Values<'_> {
         Ok(addresses)
     }
 
-    fn admin(&self) -> Result<Admin, Refusal> {
+    fn admin(&self) -> Result<Admin, Mistake> {
         let text = self.text("admin_ip").unwrap_or(table::find("admin_ip").default);
         let ip: IpAddr = text.trim_matches(['[', ']']).parse().map_err(|_| wrong("admin_ip", text))?;
         let admin = Admin {
@@ -236,14 +244,17 @@ impl Values<'_> {
             metrics_compat: self.number("metrics_compat") == 0,
         };
         if !ip.is_loopback() && admin.token_file.is_none() && admin.address.port() != 0 {
-            return refuse(format!(
-                "option --admin_ip {ip} is not loopback, and there is no --admin_token_file; give one, or listen on 127.0.0.1."
-            ));
+            return conflict(
+                &["admin_ip"],
+                format!(
+                    "option --admin_ip {ip} is not loopback, and there is no --admin_token_file; give one, or listen on 127.0.0.1."
+                ),
+            );
         }
         Ok(admin)
     }
 
-    fn networks(&self) -> Result<Vec<IpNet>, Refusal> {
+    fn networks(&self) -> Result<Vec<IpNet>, Mistake> {
         let mut words = self.list("incoming_ip");
         if words.is_empty() {
             if let Some(text) = self.text("incoming_ip") {
@@ -255,32 +266,35 @@ impl Values<'_> {
         words.into_iter().map(|word| network(word).ok_or_else(|| wrong("incoming_ip", word))).collect()
     }
 
-    fn ringnodes(&self) -> Result<Vec<RingNode>, Refusal> {
+    fn ringnodes(&self) -> Result<Vec<RingNode>, Mistake> {
         let words = self.list("ringnode");
         words.into_iter().map(|word| ring_node(word).ok_or_else(|| wrong("ringnode", word))).collect()
     }
 
-    fn joins(&self) -> Result<Vec<String>, Refusal> {
+    fn joins(&self) -> Result<Vec<String>, Mistake> {
         let seed = |word: &str| is_address(word).then(|| with_port(word, PORT_DEFAULT)).ok_or_else(|| wrong("join", word));
         self.list("join").into_iter().map(seed).collect()
     }
 
-    fn weight(&self) -> Result<Option<u32>, Refusal> {
+    fn weight(&self) -> Result<Option<u32>, Mistake> {
         let given = self.text("weight").map(|_| self.number("weight") as u32);
         match (self.is_set("front"), given) {
-            (true, Some(1..)) => refuse("option --front holds nothing, --weight asks for a share; give one of them.".into()),
+            (true, Some(1..)) => conflict(
+                &["weight", "front"],
+                "option --front means --weight 0, but another weight is given; remove one of them.".into(),
+            ),
             (true, _) => Ok(Some(0)),
             (false, given) => Ok(given),
         }
     }
 
-    fn advertise(&self) -> Result<Option<String>, Refusal> {
+    fn advertise(&self) -> Result<Option<String>, Mistake> {
         let Some(word) = self.text("advertise") else { return Ok(None) };
         // Without a port it is this node's own, which is known when it listens.
         if is_address(word) { Ok(Some(word.into())) } else { Err(wrong("advertise", word)) }
     }
 
-    fn name(&self, option: &str, bytes_min: usize) -> Result<Option<String>, Refusal> {
+    fn name(&self, option: &str, bytes_min: usize) -> Result<Option<String>, Mistake> {
         match self.text(option) {
             Some(text) if !is_name(text) || text.len() < bytes_min => Err(wrong(option, text)),
             text => Ok(text.map(String::from)),
@@ -292,8 +306,7 @@ impl Values<'_> {
         let inert = ["max_reqs_per_event", "slab_min_size", "slab_growth_factor", "napi_ids"];
         let options = inert.iter().filter(|name| self.text(name).is_some()).map(|name| format!("--{name}"));
         let pages = self.is_set("enable_largepages").then(|| "--enable_largepages".to_string());
-        let is_inert = |name: &str| matches!(table::extended(name), Some(Extended::Inert | Extended::InertValue(_)));
-        let extended = self.extended.iter().filter(|(name, _)| is_inert(name)).map(|(name, _)| format!("-o {name}"));
+        let extended = self.all("extended").map(|name| format!("-o {name}"));
         options.chain(pages).chain(extended).collect()
     }
 }
@@ -322,32 +335,4 @@ fn ring_node(word: &str) -> Option<RingNode> {
 /// Whether a text is the name of a node, a zone or a cluster.
 fn is_name(text: &str) -> bool {
     text.len() <= 255 && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',' && byte != b'/')
-}
-
-/// The settings of all `-o`: the option that one stands for or its own name, and its value.
-pub(super) fn extended(matches: &ArgMatches) -> Result<Vec<(&str, Option<&str>)>, Refusal> {
-    let words = matches.get_many::<String>("extended").into_iter().flatten().flat_map(|text| text.split(','));
-    let mut found = Vec::new();
-    for word in words.filter(|word| !word.is_empty()) {
-        let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
-        let bounds = match table::extended(name) {
-            Some(Extended::Option(option)) => Some(table::find(option).bounds),
-            Some(Extended::InertValue(bounds)) => Some(bounds),
-            Some(Extended::Inert) => None,
-            Some(Extended::Refused(reason)) => return refuse(format!("option -o {name} is refused: {reason}.")),
-            None => return refuse(format!("option -o has no setting '{name}'; see memcached's manual for those that it has.")),
-        };
-        match (bounds, value) {
-            (Some(bounds), None) => return refuse(format!("option -o {name} needs a value; allowed is {bounds}.")),
-            (Some(bounds), Some(text)) if bounds.read(text).is_none() => {
-                return refuse(format!("option -o {name} has the value '{text}'; allowed is {bounds}."));
-            }
-            _ => found.push((if let Some(Extended::Option(option)) = table::extended(name) { option } else { name }, value)),
-        }
-    }
-    Ok(found)
-}
-
-fn wrong(name: &str, value: &str) -> Refusal {
-    Refusal::Wrong(format!("option --{name} has the value '{value}'; allowed is {}.", table::find(name).allowed()))
 }

@@ -1,0 +1,233 @@
+//! `--config FILE`: options in the forms in which people keep them.
+//!
+//! ```text
+//!   memory_size = 1GB      memory-size 1g      --memory_size=1g      a name and its value
+//!   -m 1024 -v                                                       a piece of a command line: Debian's memcached.conf
+//!   CACHESIZE="1024"       OPTIONS="-l ::1"                          Red Hat's sysconfig/memcached
+//! ```
+//!
+//! Each line becomes words for the parser of the command line, so both know the same names and give the same errors.
+//!
+//! Lives here: encodings, the syntax of lines, line numbers in errors. Not here: words to settings (`settings`), values (`values`).
+
+use std::io::{self, Read};
+
+use clap::Command;
+
+use super::Refusal;
+use super::mistakes::{self, Mistake};
+use super::settings::{self, Setting};
+use super::table::{Bounds, Row, Takes};
+
+/// A configuration file that has been read. The default stands for no file.
+#[derive(Default)]
+pub(super) struct ConfigFile {
+    path: String,
+    pub settings: Vec<Setting>,
+    /// Lines that were accepted without effect, for the log.
+    pub notices: Vec<String>,
+}
+
+impl ConfigFile {
+    /// Reads a file, and leaves out the options that the command line has.
+    pub fn read(path: &str, parser: &mut Command, command_line: &[Setting]) -> Result<Self, Refusal> {
+        let text = read_text(path).map_err(|why| Refusal::Wrong(format!("--config {path} {why}.")))?;
+        let mut file = Self { path: path.into(), ..Self::default() };
+        for (number, line) in (1..).zip(text.lines()) {
+            match parse_line(parser, line.trim()).map_err(|sentence| file.refusal_at(number, &sentence))? {
+                Line::Ignored(name) => file.notices.push(format!("{name} ({path}:{number})")),
+                Line::Settings(found) => {
+                    file.settings.extend(found.into_iter().map(|setting| Setting { line: Some(number), ..setting }));
+                }
+            }
+        }
+        file.settings.retain(|setting| command_line.iter().all(|given| given.name != setting.name));
+        Ok(file)
+    }
+
+    /// The sentence of a mistake, with the line that caused it if that is in this file.
+    pub fn refusal(&self, mistake: Mistake) -> Refusal {
+        let has_value = |setting: &&Setting| {
+            mistake
+                .value
+                .as_ref()
+                .is_none_or(|value| setting.value == *value || setting.value.split(',').any(|word| word.trim() == value))
+        };
+        let line_of = |name: &&str| self.settings.iter().filter(has_value).rfind(|setting| setting.name == *name)?.line;
+        match mistake.options.iter().find_map(line_of) {
+            Some(number) => self.refusal_at(number, &mistake.sentence),
+            None => Refusal::Wrong(mistake.sentence),
+        }
+    }
+
+    fn refusal_at(&self, number: usize, sentence: &str) -> Refusal {
+        Refusal::Wrong(format!("{}, line {number}: {sentence}", self.path))
+    }
+}
+
+/// The text of a file with plain line ends, spaces and quotes, or the end of a sentence about the file.
+fn read_text(path: &str) -> Result<String, String> {
+    let unreadable = |error: io::Error| format!("cannot be read: {error}; check the path and its permissions");
+    // Before it is opened: opening a pipe waits for a writer.
+    match std::fs::metadata(path).map_err(unreadable)? {
+        kind if kind.is_dir() => return Err("is a folder; name the file in it".into()),
+        kind if !kind.is_file() => return Err("is a pipe, socket or device; name a regular file".into()),
+        _ => {}
+    }
+    let mut bytes = Vec::new();
+    std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(format!("is larger than {} KiB; name a text file with one option on each line", FILE_BYTES_MAX >> 10));
+    }
+    let text = decode(&bytes);
+    if text.contains(|letter: char| letter.is_control() && !letter.is_whitespace()) {
+        return Err("holds binary data; name a text file with one option on each line".into());
+    }
+    // Lines that were copied from a web page or a word processor bring its typography along.
+    let plain = |letter| match letter {
+        '\u{feff}' | '\u{200b}' => None,
+        '\r' => Some('\n'),
+        '\u{a0}' => Some(' '),
+        '“' | '”' => Some('"'),
+        '‘' | '’' => Some('\''),
+        _ => Some(letter),
+    };
+    Ok(text.replace("\r\n", "\n").chars().filter_map(plain).collect())
+}
+
+/// UTF-8, or UTF-16 as Windows writes it. Lossy, because a comment may be in any encoding.
+fn decode(bytes: &[u8]) -> String {
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
+    let utf16 = |unit: fn([u8; 2]) -> u16| String::from_utf16_lossy(&pairs.iter().copied().map(unit).collect::<Vec<_>>());
+    match (pairs.first(), odd_byte) {
+        (Some([0xff, 0xfe] | [1..=0x7f, 0]), []) => utf16(u16::from_le_bytes),
+        (Some([0xfe, 0xff] | [0, 1..=0x7f]), []) => utf16(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into(),
+    }
+}
+
+enum Line {
+    Settings(Vec<Setting>),
+    /// `-d` and `logfile`: Debian's memcached.conf has both, and its systemd unit skips both.
+    Ignored(&'static str),
+}
+
+fn parse_line(parser: &mut Command, line: &str) -> Result<Line, String> {
+    let words = if line.starts_with(';') { Vec::new() } else { split(line)? };
+    let is_option = |word: &String| word.starts_with('-');
+    let settings = match &words[..] {
+        [] => Vec::new(),
+        [word] if word == "[pbcache]" => Vec::new(),
+        [word] if word == "-d" => return Ok(Line::Ignored("-d")),
+        [first, rest @ ..] if is_option(first) && (!first.starts_with("--") || rest.iter().any(is_option)) => {
+            parse_words(parser, words)?
+        }
+        _ => match name_and_values(line)? {
+            (name, _) if name == "logfile" => return Ok(Line::Ignored("logfile")),
+            (name, values) => parse_named(parser, &name, &values)?,
+        },
+    };
+    for setting in &settings {
+        if ["config", "license"].contains(&setting.name) {
+            return Err(format!("option --{} works only on the command line; remove it.", setting.name));
+        }
+        mistakes::check_bounds(setting.name, &setting.value).map_err(|mistake| mistake.sentence)?;
+    }
+    Ok(Line::Settings(settings))
+}
+
+/// Words as a shell splits them, without the comment. Nothing is expanded.
+fn split(text: &str) -> Result<Vec<String>, String> {
+    let words = shlex::split(text).ok_or("the line ends inside quotes or with a backslash; keep each option on one line.")?;
+    if words.iter().any(|word| word.contains(char::REPLACEMENT_CHARACTER)) {
+        return Err("the line is not valid UTF-8; save the file as UTF-8.".into());
+    }
+    Ok(words)
+}
+
+/// The name is spelled as in the table. A colon separates only if it touches the name: `ip ::1` is an address.
+fn name_and_values(line: &str) -> Result<(String, Vec<String>), String> {
+    let line = line.strip_prefix("--").unwrap_or(line);
+    let (name, rest) = line.split_at(line.find([' ', '\t', '=', ':']).unwrap_or(line.len()));
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Err("the line does not begin with an option; write `name = value`, or put # before a comment.".into());
+    }
+    let values = rest.strip_prefix(':').or_else(|| rest.trim_start().strip_prefix('=')).unwrap_or(rest);
+    let words = split(values)?;
+    // A template whose variable was not set must not turn a switch on.
+    if values != rest && words.is_empty() && !name.eq_ignore_ascii_case("options") {
+        return Err(format!("option --{name} needs a value."));
+    }
+    Ok((name.to_ascii_lowercase().replace('-', "_"), words))
+}
+
+fn parse_named(parser: &mut Command, name: &str, values: &[String]) -> Result<Vec<Setting>, String> {
+    let option = match name {
+        "options" => return parse_words(parser, split(&values.join(" "))?),
+        "cachesize" => "--memory_size".into(),
+        "maxconn" => "--conn_limit".into(),
+        _ if REDIS_NAMES.split(' ').any(|known| known == name) => {
+            return Err(format!(
+                "'{}' belongs to a redis.conf, which pbcache cannot read; use the options of `pbcache --help`, such as ip and memory_size.",
+                name.replace('_', "-")
+            ));
+        }
+        _ => format!("--{name}"),
+    };
+    match mistakes::row_of(&option) {
+        Some(row) if row.value().is_empty() => Ok(vec![Setting::new(row.name, switch_count(row, values)?)]),
+        Some(row) if !values.is_empty() => parse_words(parser, vec![format!("{option}={}", one_value(row, values)?)]),
+        // The parser has the sentences for an unknown name and a missing value.
+        _ => parse_words(parser, vec![option]),
+    }
+}
+
+fn parse_words(parser: &mut Command, mut words: Vec<String>) -> Result<Vec<Setting>, String> {
+    words.insert(0, "pbcache".into());
+    settings::parse(parser, &words).map_err(|refusal| match refusal {
+        Refusal::Wrong(sentence) => sentence,
+        Refusal::Print(_) => "--help and --version work only on the command line; remove them.".into(),
+    })
+}
+
+/// The words behind a name as the one value that the command line would have.
+fn one_value(row: &Row, values: &[String]) -> Result<String, String> {
+    match (row.takes, row.bounds, values) {
+        (Takes::Many(_), ..) => Ok(values.join(",")),
+        (_, Bounds::Words(words), [value]) => Ok(match boolean(value).filter(|_| words.contains(&"on")) {
+            Some(is_on) => if is_on { "on" } else { "off" }.into(),
+            None => value.to_ascii_lowercase(),
+        }),
+        (_, Bounds::Size(..) | Bounds::Megabytes(_), [_, unit]) if unit.chars().all(char::is_alphabetic) => Ok(values.concat()),
+        (_, _, [value]) => Ok(value.clone()),
+        _ => Err(format!(
+            "option --{} takes one value; put quotes around a value with spaces, and # before a comment.",
+            row.name
+        )),
+    }
+}
+
+fn switch_count(row: &Row, values: &[String]) -> Result<u8, String> {
+    let value = values.join(" ");
+    let count = if values.is_empty() { Some(1) } else { boolean(&value).map(u8::from) };
+    count
+        .or_else(|| value.parse().ok().filter(|_| row.takes == Takes::Count))
+        .ok_or_else(|| format!("option --{} has the value '{value}'; expected yes or no.", row.name))
+}
+
+fn boolean(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "yes" | "true" | "on" | "1" => Some(true),
+        "no" | "false" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+/// Twice a redis.conf with all its comments, so that such a file gets its own sentence.
+const FILE_BYTES_MAX: u64 = 256 << 10;
+/// A longer word is no mistyped option, and is not repeated in an error.
+const NAME_BYTES_MAX: usize = 64;
+/// Directives that come early in a redis.conf, or that short ones consist of.
+const REDIS_NAMES: &str = "appendonly bind dbfilename loadmodule loglevel maxclients maxmemory maxmemory_policy protected_mode \
+    replicaof requirepass save supervised tcp_backlog tcp_keepalive";

@@ -1,0 +1,69 @@
+//! The options that were given, one by one, each with the line of the file that it came from.
+//!
+//! ```text
+//!   -vv -m 1g -o idle_timeout=5,modern   -->   verbose "2" | memory_size "1g" | idle_timeout "5" | extended "modern"
+//! ```
+//!
+//! Lives here: words to settings, memcached's `-o`. Not here: lines to words (`file`), the meaning of values (`values`).
+
+use clap::Command;
+
+use super::table::{self, Extended, ROWS, Takes};
+use super::{Refusal, mistakes};
+
+/// One option with one value.
+pub(super) struct Setting {
+    /// The name of its row.
+    pub name: &'static str,
+    /// For a switch, how often it was given; 0 turns it off.
+    pub value: String,
+    /// Counted from 1; `None` on the command line.
+    pub line: Option<usize>,
+}
+
+impl Setting {
+    pub fn new(name: &'static str, value: impl ToString) -> Self {
+        Self { name, value: value.to_string(), line: None }
+    }
+}
+
+/// The settings of a command line, whose first word is the program.
+pub(super) fn parse(parser: &mut Command, words: &[String]) -> Result<Vec<Setting>, Refusal> {
+    let matches = parser.try_get_matches_from_mut(words).map_err(|error| mistakes::refusal(&error, words))?;
+    if let Some((short, name, reason)) = table::REFUSED.iter().find(|(_, name, _)| matches.value_source(name).is_some()) {
+        return Err(Refusal::Wrong(format!("option -{short} (--{name}) is refused: {reason}.")));
+    }
+    let mut settings = Vec::new();
+    for row in ROWS {
+        let switch = |count: u8| (count > 0).then(|| Setting::new(row.name, count));
+        let values = || matches.get_many::<String>(row.name).into_iter().flatten();
+        match row.takes {
+            Takes::Nothing => settings.extend(switch(matches.get_flag(row.name).into())),
+            Takes::Count => settings.extend(switch(matches.get_count(row.name))),
+            Takes::Many(_) if row.name == "extended" => {
+                for word in values().flat_map(|value| value.split(',')).filter(|word| !word.is_empty()) {
+                    settings.push(extended(word).map_err(Refusal::Wrong)?);
+                }
+            }
+            Takes::One(_) | Takes::Many(_) => settings.extend(values().map(|value| Setting::new(row.name, value))),
+        }
+    }
+    Ok(settings)
+}
+
+/// One `NAME[=VALUE]` of `-o`: the option that it stands for, or only its name if it has no effect.
+fn extended(word: &str) -> Result<Setting, String> {
+    let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+    let within = |bounds: table::Bounds| match value {
+        Some(text) if bounds.read(text).is_some() => Ok(text),
+        Some(text) => Err(format!("option -o {name} has the value '{text}'; expected {bounds}.")),
+        None => Err(format!("option -o {name} needs a value; expected {bounds}.")),
+    };
+    match table::extended(name) {
+        Some(Extended::Option(option)) => Ok(Setting::new(option, within(table::find(option).bounds)?)),
+        Some(Extended::InertValue(bounds)) => within(bounds).map(|_| Setting::new("extended", name)),
+        Some(Extended::Inert) => Ok(Setting::new("extended", name)),
+        Some(Extended::Refused(reason)) => Err(format!("option -o {name} is refused: {reason}.")),
+        None => Err(format!("option -o has no setting '{name}'; `memcached --help` lists the settings.")),
+    }
+}
