@@ -7,7 +7,15 @@ use std::collections::VecDeque;
 
 use fastrand::Rng;
 
-use crate::worker::Arrival;
+/// How requests of an open loop arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Arrival {
+    /// One after the other at equal distances
+    Constant,
+    /// At random, independent of each other
+    Poisson,
+}
 
 /// When requests of an open loop are due.
 pub struct Arrivals {

@@ -14,20 +14,19 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use clap::ValueEnum;
-use serde::Serialize;
 
 use crate::doors::{Protocol, raw::Raw};
 use crate::interrupt;
 use crate::options::{Compare, LoadOptions, Over, Table, WorkOptions};
-use crate::report::{self, Comparison, ComparisonRow, Context};
+use crate::report::comparison::{Column, Comparison, ComparisonRow, Sample};
+use crate::report::{self, Context};
 use crate::run::UNJUDGED;
 use crate::server::Server;
 use crate::session::{Client, Outcome, Session};
-use crate::shards;
 use crate::stats;
 use crate::tally::{INVALID_SHARE, Tally};
 use crate::target::Target;
-use crate::verify::Ledger;
+use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
 use crate::work::mix::{Kind, Mix};
 
@@ -41,51 +40,6 @@ struct Row {
     stored: Option<Mix>,
 }
 
-/// A figure of a sample.
-pub type Figure = fn(&Sample) -> f64;
-
-/// What one server did in one round.
-#[derive(Clone, Debug, Serialize)]
-pub struct Sample {
-    /// Requests per second of wall time.
-    pub rate: f64,
-    /// CPU time of the server per request, in microseconds.
-    pub server_cpu_us: f64,
-    /// CPU time of the server by wall time, 1 is one CPU.
-    pub server_busy: f64,
-    /// CPU time of the client per request, in microseconds.
-    pub client_cpu_us: f64,
-    /// CPU time of the client by wall time.
-    pub client_busy: f64,
-    /// Requests per turn of the client.
-    pub batch: f64,
-    /// Median latency, in microseconds.
-    pub p50_us: f64,
-    /// 99th percentile of the latency, in microseconds.
-    pub p99_us: f64,
-    /// Found keys among keys asked for.
-    pub hit_ratio: Option<f64>,
-    /// Resident memory of the server, in bytes.
-    pub resident_bytes: u64,
-    /// Growth of the resident memory since before any key was stored, per item that the server says it holds.
-    pub bytes_per_item: Option<f64>,
-    /// Share of the requests that were refused.
-    pub refused: f64,
-    /// Share of the requests that got no answer.
-    pub unanswered: f64,
-}
-
-/// The samples of one server in one row.
-#[derive(Serialize)]
-pub struct Column {
-    /// The server's name.
-    pub name: String,
-    /// One per round.
-    pub samples: Vec<Sample>,
-    /// Why the samples are not to be compared: the server did not do the work.
-    pub invalid: Option<String>,
-}
-
 struct Contestant {
     name: String,
     command: String,
@@ -96,33 +50,6 @@ struct Contestant {
     resident_empty: u64,
     /// Why its keys are not all stored; holds for every row until they are stored anew.
     unloaded: Option<String>,
-}
-
-impl Column {
-    /// Lowest, median and highest of a figure.
-    pub fn spread(&self, figure: Figure) -> (f64, f64, f64) {
-        spread(self.samples.iter().map(figure).collect())
-    }
-
-    /// Median of the rounds' ratios to another server. A machine that changes its speed between rounds moves the medians of two
-    /// servers apart, but hardly a ratio within one round. Not a number where one of them is invalid.
-    pub fn ratio(&self, other: &Self, figure: Figure) -> f64 {
-        if self.invalid.is_some() || other.invalid.is_some() {
-            return f64::NAN;
-        }
-        let pairs = self.samples.iter().zip(&other.samples);
-        spread(pairs.map(|(own, others)| figure(own) / figure(others)).collect()).1
-    }
-}
-
-/// Lowest, median and highest.
-fn spread(mut values: Vec<f64>) -> (f64, f64, f64) {
-    values.retain(|value| !value.is_nan());
-    values.sort_by(f64::total_cmp);
-    match values[..] {
-        [] => (f64::NAN, f64::NAN, f64::NAN),
-        [first, ..] => (first, values[values.len() / 2], values[values.len() - 1]),
-    }
 }
 
 /// Compares and prints; gives the exit code.
@@ -234,18 +161,18 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
     }
     let Some(server) = &contestant.server else { return Err("the server is not running".into()) };
     let base = row.load.client(vec![Target::Tcp(server.address)]);
-    let client = Client {
+    let mut client = Client {
         protocol: if contestant.echo { Protocol::Raw } else { contestant.protocol },
         raw: contestant.echo.then_some(raw),
         cpus: place.client_cpus.to_vec(),
         ..base
     };
-    let client = match (row.load.shard_aware, contestant.echo) {
-        (true, false) => adopted(client),
-        _ => client,
-    };
+    if row.load.shard_aware && !contestant.echo {
+        // A server that does not tell its cores is asked like any other.
+        let _ = client.use_shard_ports();
+    }
     if row.stored.is_some() {
-        contestant.ledger = Arc::new(Ledger::new(row.work.keys, crate::writer_name(), row.load.shared));
+        contestant.ledger = Arc::new(Ledger::new(row.work.keys, writer_name(), row.load.shared));
     }
     if let Some(mix) = row.stored.as_ref().filter(|_| !contestant.echo) {
         let few = Client { connections: client.connections.min(LOAD_CONNECTIONS_MAX), ..client.clone() };
@@ -255,12 +182,6 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
         contestant.unloaded = tally.unserved("load", INVALID_SHARE);
     }
     Session::open(&client, work, &contestant.ledger)
-}
-
-/// A server that does not tell its cores is asked like any other.
-fn adopted(client: Client) -> Client {
-    let mut aware = client.clone();
-    if shards::adopt(&mut aware).is_ok() { aware } else { client }
 }
 
 fn sample(outcome: &Outcome, edges: &[(Instant, u64)], resident_bytes: u64) -> Sample {
@@ -312,7 +233,7 @@ fn contestant(command: &str, options: &Compare) -> Contestant {
     } else {
         command.to_owned()
     };
-    let ledger = Arc::new(Ledger::new(options.work.keys, crate::writer_name(), options.load.shared));
+    let ledger = Arc::new(Ledger::new(options.work.keys, writer_name(), options.load.shared));
     Contestant { name, command, echo, protocol, server: None, ledger, resident_empty: 0, unloaded: None }
 }
 

@@ -25,7 +25,6 @@ mod options;
 mod presets;
 mod pump;
 mod report;
-mod request;
 mod run;
 mod server;
 mod session;
@@ -83,10 +82,4 @@ fn act(action: &Action) -> Result<u8, String> {
             Ok(0)
         }
     }
-}
-
-/// A number that tells this process's values from those of earlier ones.
-fn writer_name() -> u32 {
-    let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
-    (since.as_nanos() as u32 ^ std::process::id().rotate_left(16)).max(1)
 }

@@ -10,78 +10,15 @@
 //! Equal is the resident memory of the whole process when it is full, not what a server counts as its items. The memory stays the same
 //! over all shares and traces, so that what a process needs beside its items weighs the same in each point.
 
-use std::path::Path;
-
-use serde::Serialize;
-
 use crate::interrupt;
 use crate::lookaside::{Client, Counts};
 use crate::options::MissesOptions;
+use crate::report::curves::{Curve, CurvePoint, CurveServer, Curves};
 use crate::report::{self, Context};
 use crate::server::Server;
 use crate::work::lru::Lru;
 use crate::work::mix::Kind;
-use crate::work::trace::Trace;
-
-/// Everything that was measured.
-#[derive(Serialize)]
-pub struct Curves {
-    /// How and where.
-    pub context: Context,
-    /// The servers' command lines.
-    pub commands: Vec<String>,
-    /// The servers' names.
-    pub names: Vec<String>,
-    /// Resident memory of each server when full, in MiB.
-    pub memory_mib: u64,
-    /// By how many percent values are shorter or longer than the mean, at most.
-    pub spread: u32,
-    /// One per trace.
-    pub traces: Vec<Curve>,
-}
-
-/// Miss ratios on one trace.
-#[derive(Serialize)]
-pub struct Curve {
-    /// Name of the file without its endings.
-    pub trace: String,
-    /// Reads.
-    pub reads: u64,
-    /// Distinct objects.
-    pub objects: u32,
-    /// Share of reads that are the first of their object: these miss in any cache.
-    pub first_reads: f64,
-    /// One per share.
-    pub points: Vec<CurvePoint>,
-}
-
-/// Miss ratios at one share.
-#[derive(Serialize)]
-pub struct CurvePoint {
-    /// Memory as a share of the bytes of all keys and values, in percent.
-    pub share: f64,
-    /// Mean length of a value, in bytes.
-    pub value_bytes: f64,
-    /// Misses per read of a simulated LRU with as many bytes of keys and values, and no overhead.
-    pub lru: f64,
-    /// One per server, in the order of the commands.
-    pub servers: Vec<CurveServer>,
-}
-
-/// One server at one share.
-#[derive(Serialize)]
-pub struct CurveServer {
-    /// Misses per read.
-    pub misses: f64,
-    /// What the server was told as {mib}.
-    pub told_mib: u64,
-    /// Resident memory at the end of the trace, in MiB.
-    pub resident_mib: f64,
-    /// Stores that it refused.
-    pub refused: u64,
-    /// The first refusal.
-    pub refusal: Option<String>,
-}
+use crate::work::trace::{Trace, trace_name};
 
 /// Measures and prints; gives the exit code.
 pub fn misses(options: &MissesOptions) -> Result<u8, String> {
@@ -212,12 +149,6 @@ fn first_reads(trace: &Trace) -> f64 {
 fn name_of(command: &str) -> String {
     let program = command.split_whitespace().next().unwrap_or(command);
     program.rsplit('/').next().unwrap_or(program).to_owned()
-}
-
-/// The name of a file up to its first dot.
-pub fn trace_name(path: &Path) -> String {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.split('.').next().unwrap_or_default().to_owned()
 }
 
 const MIB: f64 = 1_048_576.0;

@@ -10,16 +10,16 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use serde::Serialize;
 
+use crate::arrivals::Arrival;
 use crate::doors::Protocol;
-use crate::misses;
 use crate::session::{Client, Pace};
 use crate::target::Target;
 use crate::topics;
 use crate::work::Work;
 use crate::work::keys::{Distribution, KEY_BYTES_MIN, KeySpace};
 use crate::work::mix::{Kind, Mix, Ttls};
+use crate::work::trace::trace_name;
 use crate::work::values::{Sizes, VALUE_BYTES_MAX, bytes};
-use crate::worker::Arrival;
 
 /// Load generator and checker for cache servers.
 ///
@@ -401,7 +401,7 @@ pub struct MissesOptions {
 impl MissesOptions {
     /// The pictures to be written, one per trace.
     pub fn svg_files(&self) -> Vec<PathBuf> {
-        let file = |folder: &PathBuf, trace: &PathBuf| folder.join(format!("{}.svg", misses::trace_name(trace)));
+        let file = |folder: &PathBuf, trace: &PathBuf| folder.join(format!("{}.svg", trace_name(trace)));
         self.svg.iter().flat_map(|folder| self.trace.iter().map(move |trace| file(folder, trace))).collect()
     }
 }

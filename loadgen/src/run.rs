@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::interrupt;
 use crate::options::{Misses, OutputOptions, Replay, Run};
 use crate::report::{self, Context, Report};
 use crate::session::{Outcome, Pace, Session};
-use crate::shards;
 use crate::stats::{self, Stats};
 use crate::tally::{INVALID_SHARE, Tally, UNJUDGED_SHARE};
 use crate::target::Target;
-use crate::verify::Ledger;
+use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
 use crate::work::trace::Trace;
-use crate::{interrupt, writer_name};
 
 /// Runs and prints; gives the exit code.
 pub fn run(options: &Run) -> Result<u8, String> {
@@ -64,7 +63,7 @@ fn measure_work(
     let mut client = options.load.client(options.target.clone());
     let before = server_stats(&options.target);
     if options.load.shard_aware {
-        shards::adopt(&mut client)?;
+        client.use_shard_ports()?;
     }
     let session = Session::open(&client, &work, ledger)?;
     // Each phase by itself: a long measurement of misses must not hide that no key was stored.

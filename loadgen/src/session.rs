@@ -11,13 +11,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::arrivals::Arrival;
 use crate::doors::{Door, Protocol, raw::Raw};
-use crate::shards::ShardMap;
+use crate::lane::Setup;
+use crate::shards::{self, ShardMap};
 use crate::tally::{Interval, Tally, merge_interval};
 use crate::target::Target;
 use crate::verify::Ledger;
 use crate::work::Work;
-use crate::worker::{self, Arrival, Line, Message, Order, Plan, Setup};
+use crate::worker::{self, Line, Message, Order, Plan};
 
 /// How the client reaches the server, apart from what it asks.
 #[derive(Clone, Debug)]
@@ -73,6 +75,15 @@ pub struct Outcome {
     pub tally: Tally,
     /// Why the measurement is not whole.
     pub failure: Option<String>,
+}
+
+impl Client {
+    /// Replaces the one target by the ports of the server's cores. An error changes nothing.
+    pub fn use_shard_ports(&mut self) -> Result<(), String> {
+        let (map, targets) = shards::discover(&self.targets)?;
+        (self.shards, self.targets) = (Some(map), targets);
+        Ok(())
+    }
 }
 
 impl Session {

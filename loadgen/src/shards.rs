@@ -10,7 +10,6 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::session::Client;
 use crate::stats;
 use crate::target::Target;
 
@@ -33,10 +32,10 @@ impl ShardMap {
     }
 }
 
-/// Replaces the one target of a client by the ports of the server's cores.
-pub fn adopt(client: &mut Client) -> Result<(), String> {
-    let [Target::Tcp(address)] = client.targets[..] else { return Err("--shard_aware wants one TCP target".into()) };
-    let stats = stats::read(&client.targets[0], "shards").ok_or(format!("{address} does not answer `stats shards`"))?;
+/// Asks the one server for its map, and for the ports of its cores in their order.
+pub fn discover(servers: &[Target]) -> Result<(ShardMap, Vec<Target>), String> {
+    let [Target::Tcp(address)] = servers[..] else { return Err("--shard_aware wants one TCP target".into()) };
+    let stats = stats::read(&servers[0], "shards").ok_or(format!("{address} does not answer `stats shards`"))?;
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u32>().ok()).filter(|number| *number > 0);
     let missing = || format!("`stats shards` of {address} lacks cores, buckets or ports");
     let map = ShardMap { cores: number("cores").ok_or_else(missing)?, buckets: number("buckets").ok_or_else(missing)? };
@@ -49,9 +48,7 @@ pub fn adopt(client: &mut Client) -> Result<(), String> {
     if map.cores > 1 && same > 1 {
         return Err(format!("the cores of {address} share one port: start it with --shard_ports"));
     }
-    client.targets = targets;
-    client.shards = Some(map);
-    Ok(())
+    Ok((map, targets))
 }
 
 fn routing_part(key: &[u8]) -> &[u8] {

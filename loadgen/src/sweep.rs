@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 
 use crate::options::{Run, Search, SweepOptions};
 use crate::report::{self, Context, Point, Report, Sweep};
-use crate::verify::Ledger;
-use crate::{interrupt, run, writer_name};
+use crate::verify::{Ledger, writer_name};
+use crate::{interrupt, run};
 
 /// Measures at each value and prints; gives the exit code.
 pub fn sweep(options: &SweepOptions) -> Result<u8, String> {

@@ -85,6 +85,12 @@ pub enum Fault {
     Garbled,
 }
 
+/// A number that tells this process's values from those of earlier ones.
+pub fn writer_name() -> u32 {
+    let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap_or_default();
+    (since.as_nanos() as u32 ^ std::process::id().rotate_left(16)).max(1)
+}
+
 impl Ledger {
     /// A ledger of so many keys, none written.
     pub fn new(keys: u32, writer: u32, shared: bool) -> Self {

@@ -11,50 +11,15 @@
 //! (`verify`), threads and phases of all (`session`).
 
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use crate::arrivals::Arrivals;
-use crate::doors::Door;
+use crate::arrivals::{Arrival, Arrivals};
 use crate::interrupt;
-use crate::lane::{Connection, Lane};
+use crate::lane::{Connection, Lane, Setup, Times};
 use crate::pump::{Event, Pump};
-use crate::request::Times;
-use crate::shards::ShardMap;
 use crate::tally::{Interval, Tally};
-use crate::target::Target;
-use crate::verify::Ledger;
-use crate::work::Work;
-
-/// What a thread is made from.
-pub struct Setup {
-    /// Number of this thread among `threads_count`.
-    pub thread: u32,
-    /// How many threads there are.
-    pub threads_count: u32,
-    /// What to ask for.
-    pub work: Arc<Work>,
-    /// What was written.
-    pub ledger: Arc<Ledger>,
-    /// The protocol.
-    pub door: Door,
-    /// Where each connection leads.
-    pub targets: Vec<Target>,
-    /// A request without an answer for so long ends its connection.
-    pub timeout: Duration,
-    /// Whether values are read and judged.
-    pub verify: bool,
-    /// Requests after which a connection is closed and opened again, 0: never.
-    pub churn: u64,
-    /// Open loop: poll shortly before a request is due.
-    pub spin: bool,
-    /// Which core owns a key: connections to target i are for the keys of core i.
-    pub shards: Option<ShardMap>,
-    /// Target of the first connection; the next ones follow in turn.
-    pub first_target: usize,
-}
 
 /// What a thread is told to do.
 pub enum Order {
@@ -77,16 +42,6 @@ pub struct Plan {
     pub depth: usize,
     /// Open loop: requests per second of this thread, and whether they arrive at random.
     pub rate: Option<(f64, Arrival)>,
-}
-
-/// How requests of an open loop arrive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
-#[serde(rename_all = "snake_case")]
-pub enum Arrival {
-    /// One after the other at equal distances
-    Constant,
-    /// At random, independent of each other
-    Poisson,
 }
 
 /// What a thread tells.

@@ -5,9 +5,10 @@
 
 use std::fmt::Write;
 
+use super::comparison::Comparison;
+use super::curves::Curves;
 use super::text::FIGURES;
-use super::{Comparison, Report, Sweep};
-use crate::misses::Curves;
+use super::{Report, Sweep};
 use crate::tally::Latency;
 
 /// The seconds of a run.

@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
+use super::comparison::{Comparison, Figure};
+use super::curves::{Curve, CurvePoint, Curves};
 use super::plot::{Plot, escape, short};
-use super::{Comparison, Report, Sweep};
-use crate::compare::Figure;
-use crate::misses::{Curve, Curves};
+use super::{Report, Sweep};
 
 /// The page of a run.
 pub fn run(report: &Report) -> String {
@@ -131,7 +131,7 @@ pub fn curves(curves: &Curves) -> String {
 
 /// The miss ratios on one trace, as a picture by itself.
 pub fn curve_picture(curve: &Curve, all: &Curves) -> String {
-    let line = |value: &dyn Fn(&crate::misses::CurvePoint) -> f64| -> Vec<(f64, f64)> {
+    let line = |value: &dyn Fn(&CurvePoint) -> f64| -> Vec<(f64, f64)> {
         curve.points.iter().map(|point| (point.share, value(point))).collect()
     };
     let mut series: Vec<(String, Vec<(f64, f64)>)> = all

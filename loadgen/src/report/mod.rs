@@ -5,7 +5,9 @@
 //!         -> hgrm (the whole histogram)
 //! ```
 
+pub mod comparison;
 pub mod csv;
+pub mod curves;
 pub mod files;
 pub mod html;
 pub mod plot;
@@ -15,7 +17,6 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::compare::Column;
 use crate::machine::Machine;
 use crate::tally::{Latency, Tally};
 
@@ -165,32 +166,6 @@ pub struct Point {
     pub x: f64,
     /// What was measured.
     pub report: Report,
-}
-
-/// Several servers, the same work.
-#[derive(Serialize)]
-pub struct Comparison {
-    /// How and where.
-    pub context: Context,
-    /// The servers' command lines.
-    pub commands: Vec<String>,
-    /// The parameter that the rows differ in, if it is one.
-    pub over: Option<String>,
-    /// One load each.
-    pub rows: Vec<ComparisonRow>,
-    /// Faults of all servers.
-    pub faults: BTreeMap<String, u64>,
-}
-
-/// One load of a comparison.
-#[derive(Serialize)]
-pub struct ComparisonRow {
-    /// The load in words.
-    pub name: String,
-    /// The parameter's value.
-    pub x: f64,
-    /// One per server.
-    pub columns: Vec<Column>,
 }
 
 impl Context {

@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use super::{Comparison, ComparisonRow, Quantiles, Report, Sweep, Totals};
-use crate::compare::{Figure, Sample};
-use crate::misses::{Curve, CurvePoint, Curves};
+use super::comparison::{Comparison, ComparisonRow, Figure, Sample};
+use super::curves::{Curve, CurvePoint, Curves};
+use super::{Quantiles, Report, Sweep, Totals};
 use crate::tally::Interval;
 
 /// The report of a run.

@@ -12,7 +12,7 @@
 //! is a set, `delete` is a delete; `incr` and `decr` look an item up and count as reads. What a read misses is stored again,
 //! with the largest size that the trace gives the key, if `--fill_misses` is set.
 //!
-//! Lives here: reading the file, keys and sizes. Not here: sending (`request`).
+//! Lives here: reading the file, keys and sizes. Not here: sending (`lane`).
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -44,6 +44,12 @@ pub struct Operation {
     pub exptime: u32,
     /// Get, Set or Delete.
     pub kind: Kind,
+}
+
+/// The name of a file up to its first dot.
+pub fn trace_name(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.split('.').next().unwrap_or_default().to_owned()
 }
 
 impl Trace {

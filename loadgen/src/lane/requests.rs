@@ -3,31 +3,16 @@
 //! A write is begun in the ledger before its bytes are made; where another write of the key is in flight, a get is sent in
 //! its place, so that the order of writes stays certain.
 
+use std::time::Duration;
+
+use super::{Flight, FollowUp, Lane, Times, Wanted};
+use crate::arrivals::Arrivals;
 use crate::doors::collections::{self, Call};
 use crate::doors::{Get, Store, resp};
-use crate::lane::{Flight, Lane, Wanted};
 use crate::verify::Expectation;
 use crate::work::keys::COLLECTIONS_MAX;
 use crate::work::mix::{Kind, Subject};
 use crate::work::values::{self, Label};
-
-/// When a request was meant to start and when it starts, in nanoseconds of the lane's clock.
-#[derive(Clone, Copy)]
-pub struct Times {
-    /// Its latency counts from here.
-    pub intended: u64,
-    /// Its service time counts from here.
-    pub sent: u64,
-}
-
-/// A store that follows an answer: of a miss, or after a get with CAS unique.
-#[derive(Clone, Copy)]
-pub enum FollowUp {
-    /// Store the key again.
-    Fill(u32),
-    /// Store if unchanged: key, serial, CAS unique.
-    Cas(u32, u32, u64),
-}
 
 /// Size and time to live of an item that is stored.
 #[derive(Clone, Copy)]
@@ -37,6 +22,35 @@ struct Shape {
 }
 
 impl Lane {
+    /// Open loop: sends what is due, and says how long nothing will be due.
+    pub fn dispatch(&mut self, arrivals: &mut Arrivals, depth: usize, end: u64) -> Duration {
+        let now = self.read_clock();
+        arrivals.advance(now, end, &mut self.rng);
+        while let Some((intended, fresh)) = arrivals.front() {
+            let Some(number) = self.free_connection(depth) else { break };
+            arrivals.pop();
+            if fresh {
+                self.tally.lag.get_or_insert_default().record(now - intended);
+            }
+            self.next_request(number, Times { intended, sent: now });
+            self.touch(number);
+        }
+        arrivals.mark_waiting();
+        Duration::from_nanos(arrivals.next().saturating_sub(now).clamp(1000, 20_000_000))
+    }
+
+    fn free_connection(&mut self, depth: usize) -> Option<usize> {
+        let count = self.connections.len();
+        for _ in 0..count {
+            let number = self.next_connection;
+            self.next_connection = if number + 1 == count { 0 } else { number + 1 };
+            if self.connections[number].free(depth, self.setup.churn) {
+                return Some(number);
+            }
+        }
+        None
+    }
+
     /// Appends the next request of the work to the outbox of a connection; false if there is nothing left to do.
     #[inline]
     pub fn next_request(&mut self, number: usize, times: Times) -> bool {
@@ -135,7 +149,7 @@ impl Lane {
     }
 
     /// Sends what an answer asks for.
-    pub fn follow_up(&mut self, number: usize, follow_up: FollowUp, now: u64) {
+    pub(super) fn follow_up(&mut self, number: usize, follow_up: FollowUp, now: u64) {
         let times = Times { intended: now, sent: now };
         match follow_up {
             FollowUp::Fill(index) => {
