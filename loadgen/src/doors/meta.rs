@@ -2,17 +2,17 @@
 //!
 //! Get with one key: `mg`, answered by VA or EN. Get with more: `mg` with the quiet flag for each, and `mn` behind them.
 
-use super::{Answer, Get, Step, Store, decimal, garbage, line, number};
+use super::frame::{self, Request};
+use super::{Answer, Get, Step, Store, first_line, number};
 use crate::work::mix::Kind;
 
 pub fn get_key(get: Get, key: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"mg ");
-    output.extend_from_slice(key);
-    output.extend_from_slice(match (get.single, get.cas) {
-        (true, false) => b" k v\r\n".as_slice(),
-        (true, true) => b" k v c\r\n",
-        (false, _) => b" k v q\r\n",
-    });
+    let flags = match (get.single, get.cas) {
+        (true, false) => b"k v".as_slice(),
+        (true, true) => b"k v c",
+        (false, _) => b"k v q",
+    };
+    Request::new(b"mg", key, output).word(flags).end();
 }
 
 pub fn get_end(get: Get, output: &mut Vec<u8>) {
@@ -22,48 +22,28 @@ pub fn get_end(get: Get, output: &mut Vec<u8>) {
 }
 
 pub fn store_begin(store: Store<'_>, output: &mut Vec<u8>) {
-    output.extend_from_slice(b"ms ");
-    output.extend_from_slice(store.key);
-    output.push(b' ');
-    decimal(store.value_bytes as u64, output);
-    if store.exptime != 0 {
-        output.extend_from_slice(b" T");
-        decimal(store.exptime as u64, output);
-    }
-    if let Some(cas) = store.cas {
-        output.extend_from_slice(b" C");
-        decimal(cas, output);
-    }
-    output.extend_from_slice(b"\r\n");
+    let exptime = (store.exptime != 0).then_some(store.exptime as u64);
+    Request::new(b"ms", store.key, output).number(store.value_bytes as u64).flag(b"T", exptime).flag(b"C", store.cas).end();
 }
 
 pub fn delete(key: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"md ");
-    output.extend_from_slice(key);
-    output.extend_from_slice(b"\r\n");
+    Request::new(b"md", key, output).end();
 }
 
 pub fn touch(key: &[u8], exptime: u32, output: &mut Vec<u8>) {
-    output.extend_from_slice(b"mg ");
-    output.extend_from_slice(key);
-    output.extend_from_slice(b" T");
-    decimal(exptime as u64, output);
-    output.extend_from_slice(b"\r\n");
+    Request::new(b"mg", key, output).flag(b"T", exptime as u64).end();
 }
 
 pub fn incr(key: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"ma ");
-    output.extend_from_slice(key);
-    output.extend_from_slice(b" v\r\n");
+    Request::new(b"ma", key, output).word(b"v").end();
 }
 
 /// The first answer in the input, to a request of this kind.
 #[inline]
 pub fn step(kind: Kind, input: &[u8]) -> Step<'_> {
-    let first = match line(input) {
-        Ok(Some(first)) => first,
-        Ok(None) => return Step::Incomplete,
-        Err(()) => return garbage(&input[..input.len().min(80)]),
+    let first = match first_line(input) {
+        Ok(first) => first,
+        Err(step) => return step,
     };
     let consumed = first.len() + 2;
     if let Some(rest) = first.strip_prefix(b"VA ")
@@ -79,8 +59,7 @@ pub fn step(kind: Kind, input: &[u8]) -> Step<'_> {
         b"EN" | b"NF" => Answer::NotFound,
         b"NS" | b"EX" if !get => Answer::NotStored,
         b"HD" if !get => Answer::Ok,
-        b"ERROR" => Answer::Error(first),
-        _ if first.starts_with(b"SERVER_ERROR") || first.starts_with(b"CLIENT_ERROR") => Answer::Error(first),
+        _ if code == b"ERROR" || frame::is_error(first) => Answer::Error(first),
         _ => Answer::Garbage(first),
     };
     Step::Done { consumed, answer }
@@ -90,19 +69,13 @@ pub fn step(kind: Kind, input: &[u8]) -> Step<'_> {
 #[inline]
 fn value<'a>(kind: Kind, fields: &'a [u8], first: &'a [u8], input: &'a [u8]) -> Step<'a> {
     let mut parts = fields.split(|byte| *byte == b' ');
-    let length = parts.next().and_then(number).filter(|length| *length < u32::MAX as u64);
-    let Some(length) = length else { return garbage(first) };
-    let (start, end) = (first.len() + 2, first.len() + 2 + length as usize);
-    if input.len() < end + 2 {
-        return Step::Incomplete;
-    }
-    if input[end..end + 2] != *b"\r\n" {
-        return garbage(first);
-    }
-    let value = &input[start..end];
+    let (value, consumed) = match frame::data(first, parts.next(), input) {
+        Ok(data) => data,
+        Err(step) => return step,
+    };
     if kind == Kind::Incr {
         let answer = number(value).map_or(Answer::Garbage(value), Answer::Number);
-        return Step::Done { consumed: end + 2, answer };
+        return Step::Done { consumed, answer };
     }
     let (mut key, mut cas) = (b"".as_slice(), 0);
     for part in parts {
@@ -112,7 +85,7 @@ fn value<'a>(kind: Kind, fields: &'a [u8], first: &'a [u8], input: &'a [u8]) -> 
             _ => {}
         }
     }
-    Step::Hit { consumed: end + 2, key, value, cas }
+    Step::Hit { consumed, key, value, cas }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 
 pub mod binary;
 pub mod collections;
+mod frame;
 pub mod http;
 pub mod meta;
 pub mod raw;
@@ -291,6 +292,12 @@ pub(crate) fn line(input: &[u8]) -> Result<Option<&[u8]>, ()> {
         None if input.len() >= LINE_BYTES_MAX => Err(()),
         None => Ok(None),
     }
+}
+
+/// The line that begins an answer; else the step that says why there is none.
+#[inline]
+fn first_line(input: &[u8]) -> Result<&[u8], Step<'_>> {
+    line(input).map_err(|()| garbage(&input[..input.len().min(80)]))?.ok_or(Step::Incomplete)
 }
 
 /// Longest line of an answer: a key, three numbers and words.

@@ -3,7 +3,7 @@
 //!
 //! Answers carry no keys: they come in the order of the keys asked for, and a request is over with its last key.
 
-use super::{Answer, Get, Step, Store, decimal, garbage, line, number};
+use super::{Answer, Get, Step, Store, decimal, first_line, garbage, line, number};
 use crate::work::mix::{Kind, Subject};
 
 pub fn get_begin(get: Get, keys: usize, output: &mut Vec<u8>) {
@@ -100,10 +100,9 @@ pub(super) fn number_word(value: u32, output: &mut Vec<u8>) {
 /// The first answer in the input, to a request of this kind.
 #[inline]
 pub fn step(kind: Kind, input: &[u8]) -> Step<'_> {
-    let first = match line(input) {
-        Ok(Some(first)) => first,
-        Ok(None) => return Step::Incomplete,
-        Err(()) => return garbage(&input[..input.len().min(80)]),
+    let first = match first_line(input) {
+        Ok(first) => first,
+        Err(step) => return step,
     };
     let consumed = first.len() + 2;
     let get = kind.reads();

@@ -1,6 +1,7 @@
 //! memcached's text protocol (protocol.txt), as a client speaks it.
 
-use super::{Answer, Get, Step, Store, decimal, line, number};
+use super::frame::{self, Request};
+use super::{Answer, Get, Step, Store, first_line, number};
 use crate::work::mix::Kind;
 
 pub fn get_begin(get: Get, output: &mut Vec<u8>) {
@@ -17,37 +18,20 @@ pub fn get_end(output: &mut Vec<u8>) {
 }
 
 pub fn store_begin(store: Store<'_>, output: &mut Vec<u8>) {
-    output.extend_from_slice(if store.cas.is_some() { b"cas " } else { b"set " });
-    output.extend_from_slice(store.key);
-    output.extend_from_slice(b" 0 ");
-    decimal(store.exptime as u64, output);
-    output.push(b' ');
-    decimal(store.value_bytes as u64, output);
-    if let Some(cas) = store.cas {
-        output.push(b' ');
-        decimal(cas, output);
-    }
-    output.extend_from_slice(b"\r\n");
+    let request = Request::new(if store.cas.is_some() { b"cas" } else { b"set" }, store.key, output);
+    request.word(b"0").number(store.exptime as u64).number(store.value_bytes as u64).number(store.cas).end();
 }
 
 pub fn delete(key: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"delete ");
-    output.extend_from_slice(key);
-    output.extend_from_slice(b"\r\n");
+    Request::new(b"delete", key, output).end();
 }
 
 pub fn touch(key: &[u8], exptime: u32, output: &mut Vec<u8>) {
-    output.extend_from_slice(b"touch ");
-    output.extend_from_slice(key);
-    output.push(b' ');
-    decimal(exptime as u64, output);
-    output.extend_from_slice(b"\r\n");
+    Request::new(b"touch", key, output).number(exptime as u64).end();
 }
 
 pub fn incr(key: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(b"incr ");
-    output.extend_from_slice(key);
-    output.extend_from_slice(b" 1\r\n");
+    Request::new(b"incr", key, output).word(b"1").end();
 }
 
 /// The first answer in the input, to a request of this kind.
@@ -57,34 +41,25 @@ pub fn step(kind: Kind, input: &[u8]) -> Step<'_> {
     if get && input.starts_with(b"END\r\n") {
         return Step::Done { consumed: 5, answer: Answer::End };
     }
-    let first = match line(input) {
-        Ok(Some(first)) => first,
-        Ok(None) => return Step::Incomplete,
-        Err(()) => return done(input, input.len(), Answer::Garbage(&input[..input.len().min(80)])),
+    let first = match first_line(input) {
+        Ok(first) => first,
+        Err(step) => return step,
     };
     if get && let Some(rest) = first.strip_prefix(b"VALUE ") {
-        return hit(rest, first, input, first.len() + 2);
+        return hit(rest, first, input);
     }
-    done(input, first.len() + 2, answer(kind, first))
+    Step::Done { consumed: first.len() + 2, answer: answer(kind, first) }
 }
 
 /// `key flags bytes [cas]`, then the value.
 #[inline]
-fn hit<'a>(fields: &'a [u8], line: &'a [u8], input: &'a [u8], start: usize) -> Step<'a> {
+fn hit<'a>(fields: &'a [u8], line: &'a [u8], input: &'a [u8]) -> Step<'a> {
     let mut parts = fields.split(|byte| *byte == b' ');
     let (key, _flags) = (parts.next().unwrap_or(b""), parts.next());
-    let Some(length) = parts.next().and_then(number) else { return done(input, start, Answer::Garbage(line)) };
-    let cas = parts.next().and_then(number).unwrap_or(0);
-    let Some(end) = (start as u64).checked_add(length).map(|end| end as usize) else {
-        return done(input, start, Answer::Garbage(line));
-    };
-    if input.len() < end.saturating_add(2) {
-        return Step::Incomplete;
+    match frame::data(line, parts.next(), input) {
+        Ok((value, consumed)) => Step::Hit { consumed, key, value, cas: parts.next().and_then(number).unwrap_or(0) },
+        Err(step) => step,
     }
-    if input[end..end + 2] != *b"\r\n" {
-        return done(input, start, Answer::Garbage(line));
-    }
-    Step::Hit { consumed: end + 2, key, value: &input[start..end], cas }
 }
 
 fn answer<'a>(kind: Kind, line: &'a [u8]) -> Answer<'a> {
@@ -94,15 +69,10 @@ fn answer<'a>(kind: Kind, line: &'a [u8]) -> Answer<'a> {
         }
         (Kind::Set | Kind::CounterSet | Kind::Cas, b"NOT_STORED" | b"EXISTS") => Answer::NotStored,
         (Kind::Cas | Kind::Delete | Kind::Touch | Kind::Incr, b"NOT_FOUND") => Answer::NotFound,
-        (_, b"ERROR") => Answer::Error(line),
-        _ if line.starts_with(b"SERVER_ERROR") || line.starts_with(b"CLIENT_ERROR") => Answer::Error(line),
+        _ if frame::is_error(line) => Answer::Error(line),
         (Kind::Incr, _) => number(line).map_or(Answer::Garbage(line), Answer::Number),
         _ => Answer::Garbage(line),
     }
-}
-
-fn done<'a>(input: &'a [u8], consumed: usize, answer: Answer<'a>) -> Step<'a> {
-    Step::Done { consumed: consumed.min(input.len()), answer }
 }
 
 #[cfg(test)]
@@ -127,6 +97,7 @@ mod tests {
             assert_eq!(step(Kind::Gets, &input[..cut]), Step::Incomplete, "{cut}");
         }
         assert_eq!(step(Kind::Gets, input), Step::Hit { consumed: 20, key: b"k", value: b"abc", cas: 9 });
+        assert!(matches!(step(Kind::Get, b"VALUE k 0 4294967295\r\n"), Step::Done { answer: Answer::Garbage(_), .. }));
         let longer = b"VALUE k 0 3\r\nabcd\r\n";
         assert!(matches!(step(Kind::Get, longer), Step::Done { answer: Answer::Garbage(_), .. }));
     }
