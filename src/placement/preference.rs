@@ -67,7 +67,7 @@ struct Weighted(u128);
 impl Ring {
     /// The nodes that hold a bucket, in the order in which they coordinate.
     ///
-    /// With equal weights and one copy 9 ns for 3 nodes, 20 ns for 10; `benches/record` has more. [`super::OwnersCache`] serves large rings.
+    /// With equal weights and one copy 9 ns for 3 nodes, 20 ns for 10; `benches/placement.rs` measures it. [`super::OwnersCache`] serves large rings.
     #[inline]
     pub fn owners_of(&self, bucket: u32) -> Owners {
         let listed = self.assigned_to(bucket);
