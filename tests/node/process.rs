@@ -56,6 +56,20 @@ fn a_daemon_returns_when_it_listens_and_tells_what_is_wrong_in_the_foreground() 
 }
 
 #[test]
+fn only_a_daemon_needs_its_pid_file_and_a_foreign_one_stays() {
+    let (code, _, errors) = output_of(command(free_port(), &["--cores", "1", "-d", "-P", "/no/such/pid"]));
+    assert!(code == Some(2) && errors.contains("/no/such/pid cannot be written"), "{errors}");
+    Server::start(&["--cores", "1", "-P", "/no/such/pid"]).connect().ask("mn\r\n", "MN\r\n");
+
+    let pidfile = path("foreign.pid");
+    let mut server = Server::start(&["--cores", "1", "-P", pidfile.to_str().unwrap()]);
+    std::fs::write(&pidfile, "1\n").unwrap();
+    server.signal(libc::SIGTERM);
+    assert_eq!(server.wait(Duration::from_secs(30)), Some(0));
+    std::fs::remove_file(pidfile).expect("the node has left the file");
+}
+
+#[test]
 fn ports_are_written_for_those_who_ask_in_the_environment() {
     let file = path("ports");
     let mut server = Command::new(env!("CARGO_BIN_EXE_pbcache"));
@@ -97,7 +111,7 @@ fn too_little_locked_memory_is_one_sentence_with_the_remedy() {
 fn locked_memory_is_asked_for_by_the_core() {
     let (code, _, errors) = output_of(with_limit(&["--cores", "8"], libc::RLIMIT_MEMLOCK, 512 << 10));
     assert_eq!(code, Some(2), "{errors}");
-    let sentence = "pbcache: locked memory is limited to 512 KiB, and the rings of --cores 8 need 3840 KiB; ";
+    let sentence = "pbcache: locked memory is limited to 512 KiB, and --cores 8 needs 3840 KiB; ";
     assert!(errors.starts_with(sentence) && errors.lines().count() == 1, "{errors}");
 }
 

@@ -36,7 +36,7 @@ impl Budget {
         let handoff_bytes = if is_ring { asked_bytes.min(left_bytes / 2) } else { 0 };
         if is_ring && handoff_bytes < asked_bytes {
             log::warn!(
-                "--handoff_memory {} is more than --memory_size {} has for it: {} KiB are used",
+                "--handoff_memory {} would leave too little of --memory_size {} for items: reduced to {} KiB",
                 options.handoff_percent,
                 options.memory_mb,
                 handoff_bytes >> 10

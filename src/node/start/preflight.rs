@@ -37,12 +37,10 @@ pub fn choose_io(choice: IoChoice) -> Result<IoBackend, String> {
         (_, Err(error)) if error.raw_os_error() == Some(libc::ENOMEM) => Err(start_failure(&error)),
         (_, Ok(())) => Ok(IoBackend::Pump),
         (IoChoice::Auto, Err(error)) => {
-            log::warn!("the kernel lacks what --io pump needs ({error}); serving with stock glommio streams");
+            log::warn!("--io pump needs Linux 6.1 or later ({error}); using the slower --io streams");
             Ok(IoBackend::Streams)
         }
-        (IoChoice::Pump, Err(error)) => Err(format!(
-            "--io pump needs multishot receives, buffer rings and DEFER_TASKRUN, that is Linux 6.1 or later ({error}); use --io streams."
-        )),
+        (IoChoice::Pump, Err(error)) => Err(format!("--io pump needs Linux 6.1 or later ({error}); use --io streams.")),
     }
 }
 
@@ -131,7 +129,7 @@ pub(crate) fn memlock_bytes(cores: u16) -> u64 {
 fn too_little_locked_memory(cores: u16) -> String {
     let hard = limit_of(libc::RLIMIT_MEMLOCK).map_or(0, |(_, hard)| hard);
     format!(
-        "locked memory is limited to {} KiB, and the rings of --cores {cores} need {} KiB; raise it with `ulimit -l` or LimitMEMLOCK=infinity.",
+        "locked memory is limited to {} KiB, and --cores {cores} needs {} KiB; raise it with `ulimit -l` or LimitMEMLOCK=infinity.",
         hard >> 10,
         memlock_bytes(cores) >> 10
     )
@@ -171,7 +169,7 @@ fn raise(resource: libc::__rlimit_resource_t, needed: u64) -> Result<(), u64> {
 pub fn assign_cpus(cores: u16) -> Vec<Option<usize>> {
     let (cpus, allowed) = (core_affinity::get_core_ids().unwrap_or_default(), cpus_count());
     if cores as usize > allowed {
-        log::warn!("{cores} cores share {allowed} CPUs: nothing is pinned, and throughput is that of the CPUs");
+        log::warn!("{cores} cores share {allowed} CPUs: they are not pinned, and the extra cores add no speed");
     }
     if cores as usize > allowed || allowed != cpus.len() {
         return vec![None; cores as usize];

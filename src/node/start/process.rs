@@ -45,10 +45,13 @@ pub fn prepare(options: &Options) -> Result<Parent, StartError> {
     give_memory_back();
     preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
     if options.core_dumps {
-        raise_core_limit().map_err(|error| StartError(format!("option --enable_coredumps cannot be met: {error}.")))?;
+        raise_core_limit().map_err(|error| {
+            StartError(format!("option --enable_coredumps: cannot raise the limit: {error}; raise `ulimit -c`."))
+        })?;
     }
     let parent = match options.daemon && std::env::var_os(AGAIN).is_none() {
-        true => go_on_in_background().map_err(|error| StartError(format!("option --daemon cannot be met: {error}.")))?,
+        true => go_on_in_background()
+            .map_err(|error| StartError(format!("option --daemon: cannot start the background process: {error}.")))?,
         false => Parent(None),
     };
     if let Some(user) = &options.user {
@@ -58,13 +61,23 @@ pub fn prepare(options: &Options) -> Result<Parent, StartError> {
         // Only what is touched: the reserved address space is larger than memory.
         // SAFETY: no pointers.
         check(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) })
-            .map_err(|error| StartError(format!("option --lock_memory cannot be met: {error}; raise `ulimit -l`.")))?;
+            .map_err(|error| StartError(format!("option --lock_memory: cannot lock memory: {error}; raise `ulimit -l`.")))?;
     }
-    if let Some(path) = &options.pidfile {
-        std::fs::write(path, format!("{}\n", std::process::id()))
-            .map_err(|error| StartError(format!("option --pidfile: {} cannot be written: {error}.", path.display())))?;
-    }
+    write_pidfile(options)?;
     Ok(parent)
+}
+
+/// Only a daemon depends on the file. In the foreground the node goes on without it, as memcached does: Debian's memcached.conf names a
+/// folder that only memcached's user can write to.
+fn write_pidfile(options: &Options) -> Result<(), StartError> {
+    let Some(path) = &options.pidfile else { return Ok(()) };
+    let Err(error) = std::fs::write(path, format!("{}\n", std::process::id())) else { return Ok(()) };
+    let failure = format!("option --pidfile: {} cannot be written: {error}", path.display());
+    if options.daemon {
+        return Err(StartError(format!("{failure}; choose a folder that the node's user can write to.")));
+    }
+    log::warn!("{failure}; running without the file");
+    Ok(())
 }
 
 impl Parent {
@@ -141,19 +154,25 @@ pub fn start_again(seeds: &[String]) -> StartError {
     command.args(words).env(AGAIN, "1");
     seeds.iter().for_each(|seed| _ = command.args(["--join", seed]));
     let error = command.exec();
-    StartError(format!("this node was removed from its ring, and cannot be started again: {error}; start it to let it join."))
+    StartError(format!(
+        "this node was removed from its ring, and its automatic restart failed: {error}; start it again with --join."
+    ))
 }
 
 /// Removes what `prepare` left in the file system.
 pub fn clean_up(options: &Options) {
-    for path in options.pidfile.iter().chain(&options.unix_socket) {
+    clean_up_unstarted(options);
+    if let Some(path) = &options.unix_socket {
         let _ = std::fs::remove_file(path);
     }
 }
 
 /// Removes the file with the process id of a node that did not start. A unix socket may be another node's and stays.
 pub fn clean_up_unstarted(options: &Options) {
-    if let Some(path) = &options.pidfile {
+    let is_own = |path: &&PathBuf| {
+        path.is_file() && std::fs::read_to_string(path).is_ok_and(|text| text.trim().parse() == Ok(std::process::id()))
+    };
+    if let Some(path) = options.pidfile.as_ref().filter(is_own) {
         let _ = std::fs::remove_file(path);
     }
 }
@@ -173,7 +192,7 @@ fn become_user(user: &str) -> Result<(), StartError> {
     if unsafe { libc::geteuid() } != 0 {
         return Ok(());
     }
-    let unknown = || StartError(format!("option --user: there is no user '{user}'."));
+    let unknown = || StartError(format!("option --user: there is no user '{user}'; create the user or name another."));
     let name = CString::new(user).map_err(|_| unknown())?;
     // SAFETY: a C string; the answer is read before any other call of the family.
     let (uid, gid) = unsafe {
