@@ -5,26 +5,45 @@ use std::process::ExitCode;
 
 use pbcache::node::options::{Options, Refusal};
 use pbcache::node::start::{log_lines, preflight, process, signals};
-use pbcache::node::tools::{operator, top};
+use pbcache::node::tools::{operator, reference, top};
 use pbcache::node::{self, Node, StartError, log_level};
 use sd_notify::NotifyState;
 
 fn main() -> ExitCode {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let mut words = words.peekable();
-    let program = words.next();
-    if words.peek().is_some_and(|word| word == "ring") {
-        let done = operator::run(words.skip(1));
-        match done.is_answer {
-            true => say(&format!("{}\n", done.text.trim_end())),
-            false => eprintln!("{}", done.text.trim_end()),
+    let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let arguments = words.iter().skip(2).cloned();
+    match words.get(1).map(String::as_str) {
+        Some("ring") => {
+            let done = operator::run(arguments);
+            match done.is_answer {
+                true => say(&format!("{}\n", done.text.trim_end())),
+                false => eprintln!("{}", done.text.trim_end()),
+            }
+            ExitCode::from(done.code)
         }
-        return ExitCode::from(done.code);
+        Some("top") => ExitCode::from(top::run(arguments)),
+        Some("man" | "completions") => print_reference(&words[1..]),
+        _ => run_node(words),
     }
-    if words.peek().is_some_and(|word| word == "top") {
-        return ExitCode::from(top::run(words.skip(1)));
-    }
-    let words = program.into_iter().chain(words);
+}
+
+fn print_reference(words: &[String]) -> ExitCode {
+    let usage = "usage: pbcache man, or pbcache completions bash|zsh|fish\n";
+    let text = match words {
+        [.., last] if last == "--help" || last == "-h" => Some(usage.into()),
+        [command] if command == "man" => Some(reference::man_page()),
+        [command, shell] if command == "completions" => reference::completions(shell),
+        _ => None,
+    };
+    let Some(text) = text else {
+        eprint!("{usage}");
+        return ExitCode::from(node::NOT_STARTED);
+    };
+    say(&text);
+    ExitCode::SUCCESS
+}
+
+fn run_node(words: Vec<String>) -> ExitCode {
     let options = match Options::parse(words, preflight::cpus_count()) {
         Ok(options) => options,
         Err(Refusal::Print(text)) => {
@@ -99,7 +118,7 @@ fn ask_for_time(seconds: u64) {
 /// Tells systemd, where it started this process and waits for it. Where it did not, nothing happens.
 fn tell_supervisor(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        log::warn!("NOTIFY_SOCKET: systemd cannot be told: {error}");
+        log::warn!("cannot notify systemd at NOTIFY_SOCKET: {error}");
     }
 }
 

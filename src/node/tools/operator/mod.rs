@@ -4,26 +4,27 @@
 //!   words --> one node, any will do --> JSON --> a screen for people (`text`), or as it came (--json)
 //! ```
 //!
-//! What is about another node is passed on by the one that is asked, at the address that its table has. Exit codes: 0 done or so, 1 refused or
-//! not in time, 2 the words make no sense or nobody answers.
+//! A node passes an order about another node on to that node.
 //!
-//! Lives here: words of the command line, waiting. Not here: what a node does (`orders`), how it is asked (`exchange`).
+//! Lives here: sending orders, waiting, exit codes. Not here: the command line (`arguments`), the node's part (`orders`), the link (`exchange`).
 
+mod arguments;
 mod copy;
 mod text;
 
 use std::io::IsTerminal;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::arguments::Arguments;
+pub(super) use self::arguments::command;
 use crate::node::control::exchange::{self, AskError, Caller, PeerReply};
 use crate::node::control::units::grouped;
-use crate::node::options;
+use crate::node::options::{self, Refusal};
 use crate::node::ring::members::LogLine;
 use crate::node::ring::orders::Outcome;
 use crate::node::ring::secret;
@@ -33,30 +34,6 @@ use crate::peer::frame::MemberVerb;
 use crate::peer::handshake::key_of;
 use crate::peer::refusal::Cause;
 
-/// Said where somebody asks for help, and where the words make no sense.
-const USAGE: &str = "\
-pbcache ring: look at a ring of nodes while it runs, and change it. Any node will do.
-
-  status [HOST]            every node with its share and figures, and the change under way
-  log [HOST]               the last changes
-  wait settled [SECONDS]   until every member is there, nothing changes and nobody lacks anything (60 s)
-  wait ready [SECONDS]     until the node has all that it is to own, and no member refuses it
-  leave [ID]               hand everything over, and end
-  remove ID                write a node off that is gone for good
-  weight [ID] N            own N times as much as a node of weight 1
-  zone [ID] NAME           keep copies apart from those of the same zone; - for none
-  redundancy N             copies of every item
-  pace N                   items that each core hands over in a second; 0 for no bound, default for --handoff_rate
-  cancel [ID]              take back the change under way, or that of a node
-  copy HOST[:PORT]         add the items of memcached clients from the ring of HOST, of any release, to this one
-
-  --node HOST[:PORT]       which node is asked (127.0.0.1:11211)
-  --plan                   tell what would move, how long that takes and what speaks against it; change nothing
-  --force                  in spite of what speaks against it
-  --json                   for programs
-  --cluster_name NAME, --cluster_secret_file FILE      as the node was started with
-
-Exit codes: 0 done, or so; 1 refused, or not in time; 2 nobody answers, or the words make no sense.";
 /// What `wait` waits where no time is given, in seconds.
 const WAIT_DEFAULT_S: u64 = 60;
 /// How often it asks.
@@ -79,12 +56,9 @@ pub struct Done {
     pub is_answer: bool,
 }
 
-struct Words {
-    words: Vec<String>,
-    node: String,
-    is_forced: bool,
-    is_plan: bool,
-    is_json: bool,
+/// An order with the means to send it.
+struct Request {
+    arguments: Arguments,
     caller: Caller,
     /// Of the secret as release 0.1.0 reads its file.
     literal_key: Option<[u8; 32]>,
@@ -94,111 +68,70 @@ struct Words {
 enum Trouble {
     /// The node does not do it.
     Refused(String),
-    /// Nobody answers as a node.
+    /// No node answers, or none was asked.
     Silent(String),
 }
 
-/// Does what the words behind `pbcache ring` say.
+/// Runs `pbcache ring` with the words that follow it.
 pub fn run(words: impl Iterator<Item = String>) -> Done {
     let words: Vec<String> = words.collect();
-    if words.is_empty() || words.iter().any(|word| word == "--help" || word == "-h") {
-        return Done { text: USAGE.into(), code: 0, is_answer: true };
-    }
-    let parsed = match parse(words.into_iter()) {
-        Ok(parsed) => parsed,
-        Err(sentence) => return Done { text: format!("pbcache ring: {sentence}"), code: 2, is_answer: false },
+    let request = match Arguments::parse(&words).and_then(|arguments| prepare(arguments).map_err(Refusal::Wrong)) {
+        Ok(request) => request,
+        Err(Refusal::Print(text)) => return Done { text, code: 0, is_answer: true },
+        Err(Refusal::Wrong(sentence)) => return failure(words.iter().any(|word| word == "--json"), Trouble::Silent(sentence)),
     };
-    let words: Vec<&str> = parsed.words.iter().map(String::as_str).collect();
-    let told = match words[..] {
-        ["wait", what @ ("ready" | "settled")] => return wait(&parsed, what, WAIT_DEFAULT_S),
-        ["wait", what @ ("ready" | "settled"), seconds] => match seconds.parse() {
-            Ok(seconds) => return wait(&parsed, what, seconds),
-            Err(_) => return senseless(&parsed, &format!("{seconds} is no number of seconds")),
-        },
-        ["status"] => told(&parsed, text::explained),
-        ["copy", _] if parsed.is_plan => return senseless(&parsed, "copy has no --plan"),
-        ["copy", source] => copied(&parsed, source),
-        ["log"] => told(&parsed, |log: &Vec<LogLine>| text::log(log)),
-        ["leave" | "cancel"]
-        | ["leave" | "cancel" | "weight" | "zone" | "redundancy" | "pace" | "remove", _]
-        | ["weight" | "zone", _, _] => told(&parsed, |outcome: &Outcome| text::outcome(outcome)),
-        _ => {
-            return senseless(
-                &parsed,
-                &format!("there is no order '{}'; pbcache ring --help tells which there are", words.join(" ")),
-            );
+    let order: Vec<&str> = request.arguments.order.iter().map(String::as_str).collect();
+    let told = match order[..] {
+        ["wait", state, ref seconds @ ..] => {
+            return wait(&request, state, seconds.first().and_then(|text| text.parse().ok()).unwrap_or(WAIT_DEFAULT_S));
         }
+        ["status"] => told(&request, text::explained),
+        ["log"] => told(&request, |log: &Vec<LogLine>| text::log(log)),
+        ["copy", _] if request.arguments.is_plan => Err(Trouble::Silent("copy has no --plan".into())),
+        ["copy", source] => copied(&request, source),
+        _ => told::<Outcome>(&request, text::outcome),
     };
     match told {
         Ok(text) => Done { text, code: 0, is_answer: true },
-        Err(trouble) => sad(&parsed, trouble),
+        Err(trouble) => failure(request.arguments.is_json, trouble),
     }
 }
 
+fn prepare(mut arguments: Arguments) -> Result<Request, String> {
+    arguments.node = options::with_port(&arguments.node, PORT_DEFAULT);
+    let file = arguments.secret_file.as_deref();
+    let secret = secret::read_file(file).map_err(|error| error.0)?;
+    let literal_key = file.and_then(|file| secret::read_literally(file).ok()).as_deref().map(key_of);
+    let caller = exchange::visitor(arguments.cluster_name.clone(), secret.as_deref(), PATIENCE)?;
+    Ok(Request { arguments, caller, literal_key })
+}
+
 /// Copies another ring into that of the node, and tells the counts.
-fn copied(words: &Words, source: &str) -> Result<String, Trouble> {
-    let counts = copy::run(&options::with_port(source, PORT_DEFAULT), &words.node)
+fn copied(request: &Request, source: &str) -> Result<String, Trouble> {
+    let counts = copy::run(&options::with_port(source, PORT_DEFAULT), &request.arguments.node)
         .map_err(|why| Trouble::Refused(format!("{why}; the copy is not complete, and may be run again")))?;
     let [copied, present, skipped] = [counts.copied, counts.present, counts.skipped].map(grouped);
-    Ok(match words.is_json {
+    Ok(match request.arguments.is_json {
         true => json!(counts).to_string(),
         false => format!("{copied} items copied, {present} there already, {skipped} gone or not readable by memcached clients"),
     })
 }
 
-fn senseless(words: &Words, why: &str) -> Done {
-    sad(words, Trouble::Silent(why.into()))
-}
-
-fn sad(words: &Words, trouble: Trouble) -> Done {
-    let (name, why, code) = match trouble {
-        Trouble::Refused(why) => ("refused", why, 1),
-        Trouble::Silent(why) => ("trouble", why, 2),
+fn failure(is_json: bool, trouble: Trouble) -> Done {
+    let (field, prefix, why, code) = match trouble {
+        Trouble::Refused(why) => ("refused", "refused", why, 1),
+        Trouble::Silent(why) => ("trouble", "pbcache ring", why, 2),
     };
-    match (words.is_json, name) {
-        (true, _) => Done { text: json!({ name: why }).to_string(), code, is_answer: true },
-        (false, "refused") => Done { text: format!("refused: {why}"), code, is_answer: false },
-        (false, _) => Done { text: format!("pbcache ring: {why}"), code, is_answer: false },
-    }
-}
-
-fn parse(words: impl Iterator<Item = String>) -> Result<Words, String> {
-    let (mut plain, mut node) = (Vec::new(), "127.0.0.1".to_string());
-    let (mut is_forced, mut is_plan, mut is_json) = (false, false, false);
-    let (mut cluster, mut file) = ("pbcache".to_string(), None);
-    let mut words = words.into_iter();
-    while let Some(word) = words.next() {
-        let (name, given) = word.split_once('=').map_or((word.as_str(), None), |(name, value)| (name, Some(value.to_string())));
-        let mut value = || given.clone().or_else(|| words.next()).ok_or_else(|| format!("{name} needs a value"));
-        match name.replace('-', "_").as_str() {
-            "__node" => node = value()?,
-            "__cluster_name" => cluster = value()?,
-            "__cluster_secret_file" => file = Some(PathBuf::from(value()?)),
-            "__force" => is_forced = true,
-            "__plan" => is_plan = true,
-            "__json" => is_json = true,
-            _ if name.starts_with("--") => {
-                return Err(format!("there is no option {name}; pbcache ring --help tells which there are"));
-            }
-            _ if word.split_whitespace().count() != 1 => return Err(format!("'{word}' is no name: it has spaces, or nothing")),
-            _ => plain.push(word),
-        }
-    }
-    let secret = secret::read_file(file.as_deref()).map_err(|error| error.0)?;
-    let literal = file.as_deref().and_then(|file| secret::read_literally(file).ok());
-    if matches!(&plain[..], [order, _] if order == "status" || order == "log") {
-        node = plain.remove(1);
-    }
-    let (caller, literal_key) = (exchange::visitor(cluster, secret.as_deref(), PATIENCE)?, literal.as_deref().map(key_of));
-    Ok(Words { words: plain, node: options::with_port(&node, PORT_DEFAULT), is_forced, is_plan, is_json, caller, literal_key })
+    let text = if is_json { json!({ field: why }).to_string() } else { format!("{prefix}: {why}") };
+    Done { text, code, is_answer: is_json }
 }
 
 /// Asks the node, and shows what it tells.
-fn told<T: DeserializeOwned>(words: &Words, show: impl Fn(&T) -> String) -> Result<String, Trouble> {
-    let flags = [(words.is_forced, " --force"), (words.is_plan, " --plan")];
+fn told<T: DeserializeOwned>(request: &Request, show: impl Fn(&T) -> String) -> Result<String, Trouble> {
+    let flags = [(request.arguments.is_forced, " --force"), (request.arguments.is_plan, " --plan")];
     let flags: String = flags.iter().filter(|(is, _)| *is).map(|(_, flag)| *flag).collect();
-    let answer = ask(words, &format!("{}{flags}", words.words.join(" ")))?;
-    match words.is_json {
+    let answer = ask(request, &format!("{}{flags}", request.arguments.order.join(" ")))?;
+    match request.arguments.is_json {
         true => Ok(answer.to_string()),
         false => read(answer).map(|told| show(&told)),
     }
@@ -206,44 +139,49 @@ fn told<T: DeserializeOwned>(words: &Words, show: impl Fn(&T) -> String) -> Resu
 
 fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Trouble> {
     serde_json::from_value(answer)
-        .map_err(|_| Trouble::Silent("the node is of another version; use the pbcache that it runs".into()))
+        .map_err(|_| Trouble::Silent("the node runs another version; use the pbcache program of that version".into()))
 }
 
-fn ask(words: &Words, order: &str) -> Result<Value, Trouble> {
-    let is_question = words.words.first().is_some_and(|word| ["status", "log", "wait"].contains(&word.as_str()));
+fn ask(request: &Request, order: &str) -> Result<Value, Trouble> {
+    let is_question = request.arguments.order.first().is_some_and(|word| ["status", "log", "wait"].contains(&word.as_str()));
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
-    let ask = |caller: &Caller| Caller { patience, ..caller.clone() }.try_ask(&words.node, MemberVerb::Order, order.as_bytes());
-    match ask(&words.caller).or_else(|why| second_caller(words, &why, is_question).map_or(Err(why), |caller| ask(&caller))) {
+    let ask = |caller: &Caller| {
+        Caller { patience, ..caller.clone() }.try_ask(&request.arguments.node, MemberVerb::Order, order.as_bytes())
+    };
+    match ask(&request.caller).or_else(|why| second_caller(request, &why, is_question).map_or(Err(why), |caller| ask(&caller)))
+    {
         Ok(PeerReply::Text(text)) => serde_json::from_str(&text)
-            .map_err(|_| Trouble::Silent("the node is of another version; use the pbcache that it runs".into())),
+            .map_err(|_| Trouble::Silent("the node runs another version; use the pbcache program of that version".into())),
         Ok(PeerReply::Refused(why)) => Err(Trouble::Refused(why)),
-        Ok(PeerReply::Table(_)) => Err(Trouble::Silent(format!("{} answers something else", words.node))),
-        Err(error) => Err(Trouble::Silent(error.at(&words.node))),
+        Ok(PeerReply::Table(_)) => {
+            Err(Trouble::Silent(format!("{} sent an unexpected answer; check its version", request.arguments.node)))
+        }
+        Err(error) => Err(Trouble::Silent(error.at(&request.arguments.node))),
     }
 }
 
 /// A caller that may pass a handshake which was refused for this reason.
-fn second_caller(words: &Words, error: &AskError, is_question: bool) -> Option<Caller> {
+fn second_caller(request: &Request, error: &AskError, is_question: bool) -> Option<Caller> {
     let &AskError::Handshake(cause, _) = error else { return None };
-    if cause == Cause::WrongSecret && words.literal_key != words.caller.key {
-        return Some(Caller { key: words.literal_key, ..words.caller.clone() });
+    if cause == Cause::WrongSecret && request.literal_key != request.caller.key {
+        return Some(Caller { key: request.literal_key, ..request.caller.clone() });
     }
     // An explicit list admits only its own addresses, and the system calls all of 127/8 from 127.0.0.1.
-    let ip = words.node.parse::<SocketAddr>().ok()?.ip();
+    let ip = request.arguments.node.parse::<SocketAddr>().ok()?.ip();
     let is_stranger = is_question && ip.is_loopback() && cause == Cause::UnknownAddress;
-    is_stranger.then(|| Caller { source: Some(ip), ..words.caller.clone() })
+    is_stranger.then(|| Caller { source: Some(ip), ..request.caller.clone() })
 }
 
 /// Whether the node is ready, and for `settled` whether its ring is settled.
-fn standing(words: &Words, what: &str) -> Result<Standing, Trouble> {
-    let mut standing: Standing = read(ask(words, if what == "ready" { "is --here" } else { "is" })?)?;
+fn standing(request: &Request, what: &str) -> Result<Standing, Trouble> {
+    let mut standing: Standing = read(ask(request, if what == "ready" { "is --here" } else { "is" })?)?;
     if what == "settled" && standing.settled && standing.view.is_none() {
         // A node of release 0.1.0 says yes while a member is down: the members are asked from here.
-        let status: Status = read(ask(words, "status")?)?;
+        let status: Status = read(ask(request, "status")?)?;
         let owners: Vec<&NodeNow> = status.nodes.iter().filter(|node| node.state == "normal").collect();
-        let caller = Caller { key: words.literal_key, patience: exchange::PATIENCE, ..words.caller.clone() };
+        let caller = Caller { key: request.literal_key, patience: exchange::PATIENCE, ..request.caller.clone() };
         let reasons = exchange::at_once(&owners, |node| {
-            let address = if node.id == status.me { &words.node } else { &node.address };
+            let address = if node.id == status.me { &request.arguments.node } else { &node.address };
             settling::of_member(&caller, (&node.id, address), &status.view)
         });
         reasons.into_iter().flatten().for_each(|reason| standing.wait_for(reason));
@@ -252,39 +190,39 @@ fn standing(words: &Words, what: &str) -> Result<Standing, Trouble> {
 }
 
 /// Asks until it is so. Where somebody looks at it, with a bar.
-fn wait(words: &Words, what: &str, seconds: u64) -> Done {
+fn wait(request: &Request, what: &str, seconds: u64) -> Done {
     let (begun, limit) = (Instant::now(), Duration::from_secs(seconds));
-    let bar = (std::io::stdout().is_terminal() && !words.is_json).then(bar);
-    let done = |text: String, code| Done { text, code, is_answer: code == 0 || words.is_json };
+    let bar = (std::io::stdout().is_terminal() && !request.arguments.is_json).then(bar);
+    let done = |text: String, code| Done { text, code, is_answer: code == 0 || request.arguments.is_json };
     loop {
-        let asked = standing(words, what);
+        let asked = standing(request, what);
         if asked.as_ref().is_ok_and(|told| if what == "ready" { told.ready } else { told.settled }) {
             bar.iter().for_each(ProgressBar::finish_and_clear);
-            return done(if words.is_json { json!({ what: true }).to_string() } else { what.into() }, 0);
+            return done(if request.arguments.is_json { json!({ what: true }).to_string() } else { what.into() }, 0);
         }
         if let Err(Trouble::Refused(why)) = &asked
             && *why != exchange::BUSY
         {
             bar.iter().for_each(ProgressBar::finish_and_clear);
-            return sad(words, Trouble::Refused(why.clone()));
+            return failure(request.arguments.is_json, Trouble::Refused(why.clone()));
         }
         let waits_for = asked.map_or_else(|(Trouble::Refused(why) | Trouble::Silent(why))| vec![why], |told| told.waits_for);
         if begun.elapsed() >= limit {
             bar.iter().for_each(ProgressBar::finish_and_clear);
-            if words.is_json {
+            if request.arguments.is_json {
                 return done(json!({ what: false, "waits_for": waits_for }).to_string(), 1);
             }
-            return match ask(words, "status").and_then(read::<Status>) {
+            return match ask(request, "status").and_then(read::<Status>) {
                 Ok(status) => {
                     let status = Status { settled: status.settled && waits_for.is_empty(), ..status };
                     done(format!("not {what} after {seconds} s\n{}", text::explained(&Explained { status, waits_for })), 1)
                 }
-                Err(trouble) => Done { code: 1, ..sad(words, trouble) },
+                Err(trouble) => Done { code: 1, ..failure(request.arguments.is_json, trouble) },
             };
         }
         if let Some(bar) = &bar {
             let reason = waits_for.into_iter().next().unwrap_or_else(|| format!("not {what} yet"));
-            show(bar, &ask(words, "status").and_then(read::<Status>), reason);
+            show(bar, &ask(request, "status").and_then(read::<Status>), reason);
         }
         std::thread::sleep(WAIT_LOOK);
     }

@@ -10,6 +10,7 @@ use crate::node::ring::orders::Outcome;
 use crate::node::ring::preview::Preview;
 use crate::node::ring::status::{ChangeNow, Explained, NodeNow, Status};
 use crate::node::ring::survey::Transfer;
+use crate::node::tools::columns::align;
 use crate::runtime::clock::unix_ms;
 
 /// The ring on a screen, and the reasons why it is not settled.
@@ -30,8 +31,8 @@ pub fn status(status: &Status) -> String {
     };
     let pace = match status.pace {
         None => String::new(),
-        Some(0) => ", handed over as fast as they go".into(),
-        Some(pace) => format!(", {} a second and core handed over", grouped(pace.into())),
+        Some(0) => ", transfers unlimited".into(),
+        Some(pace) => format!(", transfers limited to {} items per second and core", grouped(pace.into())),
     };
     let yes = |is: bool, what: &str| if is { what.into() } else { format!("not {what}") };
     let mut text = format!(
@@ -184,27 +185,15 @@ fn plan(moves: &Preview) -> String {
     let rows: Vec<Vec<String>> = moves.nodes.iter().map(row).collect();
     let lost = match moves.items_lost {
         0 => String::new(),
-        items => format!("about {} items are lost: nobody else has them\n", grouped(items)),
+        items => format!("about {} items are lost: no other node has a copy\n", grouped(items)),
     };
     format!("{}\n{lost}\n{}", amount(moves), columns(&["node", "share", "then", "gets", "drops", "full"], 1, &rows))
 }
 
 /// Rows under their heads: the first `left` columns and the zones begin at the left, numbers end at the right.
 fn columns(heads: &[&str], left: usize, rows: &[Vec<String>]) -> String {
-    let heads: Vec<String> = heads.iter().map(|head| head.to_string()).collect();
-    let all: Vec<&Vec<String>> = std::iter::once(&heads).chain(rows).collect();
-    let width = |column: usize| all.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..heads.len()).map(width).collect();
-    let mut text = String::new();
-    for row in all {
-        let cell = |(column, cell): (usize, &String)| match column {
-            column if column < left || heads[column] == "zone" => format!("{cell:<width$}", width = widths[column]),
-            column => format!("{cell:>width$}", width = widths[column]),
-        };
-        let line: Vec<String> = row.iter().enumerate().map(cell).collect();
-        let _ = writeln!(text, "{}", line.join("  ").trim_end());
-    }
-    text
+    let rows = [&[heads.iter().map(|head| head.to_string()).collect()], rows].concat();
+    align(&rows, |column| column < left || heads[column] == "zone").join("\n") + "\n"
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl Feed {
         // The rest of the head is skipped with all lines that are no event.
         match code {
             "200" => Ok(feed),
-            "503" => Err(format!("too many watch {address} already")),
+            "503" => Err(format!("{address} has too many viewers; close an admin page or another `pbcache top`")),
             "403" | "421" => Err(format!("{address} gives no events: {status}; name the node by its address")),
             _ => Err(format!("{address} gives no events: {status}; name the node's --admin_port, {PORT_DEFAULT} by default")),
         }
@@ -94,7 +94,7 @@ impl Feed {
         let Some(name) = line.strip_prefix("event: ") else { return Ok(None) };
         let data = self.line()?;
         let told = data.strip_prefix("data: ").and_then(|text| serde_json::from_str(text).ok());
-        told.map(|told| Some((name.into(), told))).ok_or_else(|| format!("what {} tells cannot be read", self.address))
+        told.map(|told| Some((name.into(), told))).ok_or_else(|| format!("{} sent an event that is not JSON", self.address))
     }
 
     fn line(&mut self) -> Result<String, String> {

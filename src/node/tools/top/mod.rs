@@ -18,19 +18,17 @@ mod terminal;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
+use clap::{Arg, Command, ValueHint};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use serde_json::Value;
 
 use self::feed::{Feed, Sample};
 use self::screen::Screen;
 use self::terminal::Terminal;
-use crate::node::options;
+use super::usage;
+use crate::node::options::{self, Refusal};
 use crate::node::start::signals;
 
-const USAGE: &str = "usage: pbcache top [HOST[:PORT]] [--once] [--json]\n\n\
-    Shows the figures of a node and of its ring, once a second, from the admin listener of any node (127.0.0.1:11280 where no other\n\
-    is named). q ends it.\n\n  --once    Print once and end; so it does where there is no terminal.\n  \
-    --json    Print what the node tells as JSON, an object a second.\n";
 /// The admin listener's port.
 const PORT_DEFAULT: u16 = 11280;
 /// Exit codes.
@@ -58,13 +56,13 @@ enum News {
 /// Does what the words behind `pbcache top` say; returns the exit code.
 pub fn run(words: impl Iterator<Item = String>) -> u8 {
     let words = match parse(words) {
-        Ok(Some(words)) => words,
-        Ok(None) => {
-            print(USAGE);
+        Ok(words) => words,
+        Err(Refusal::Print(text)) => {
+            print(&text);
             return 0;
         }
-        Err(sentence) => {
-            eprintln!("pbcache: {sentence}\n\n{USAGE}");
+        Err(Refusal::Wrong(sentence)) => {
+            eprintln!("pbcache: {sentence}");
             return WRONG_WORDS;
         }
     };
@@ -81,20 +79,24 @@ pub fn run(words: impl Iterator<Item = String>) -> u8 {
     }
 }
 
-fn parse(words: impl Iterator<Item = String>) -> Result<Option<Words>, String> {
-    let (mut address, mut once, mut json) = (None, false, false);
-    for word in words {
-        match word.as_str() {
-            "--once" => once = true,
-            "--json" => json = true,
-            "--help" | "-h" => return Ok(None),
-            _ if word.starts_with('-') => return Err(format!("top has no option {word}")),
-            _ if address.is_some() => return Err("top looks at one node".into()),
-            _ => address = Some(options::with_port(&word, PORT_DEFAULT)),
-        }
-    }
-    let address = address.unwrap_or_else(|| format!("127.0.0.1:{PORT_DEFAULT}"));
-    Ok(Some(Words { address, once, json }))
+pub(super) fn command() -> Command {
+    let detail = "HOST and PORT are those of the node's admin listener, 127.0.0.1:11280 by default. Press q to quit.";
+    usage::command("top", "pbcache top [HOST[:PORT]] [OPTIONS]", "Show live statistics of a node and its ring.", detail)
+        .arg(Arg::new("HOST").value_hint(ValueHint::Hostname))
+        .arg(usage::switch("once", "Print once and exit. Without a terminal, text is always printed once."))
+        .arg(usage::switch("json", "Print one JSON object each second."))
+        .after_help("Exit codes: 0 success, 1 no answer, 2 wrong arguments.")
+}
+
+fn parse(words: impl Iterator<Item = String>) -> Result<Words, Refusal> {
+    let matches = command().no_binary_name(true).try_get_matches_from(words);
+    let matches = matches.map_err(|error| usage::refusal(&error, "see `pbcache top --help`"))?;
+    let host = matches.get_one::<String>("HOST").map_or("127.0.0.1", String::as_str);
+    Ok(Words {
+        address: options::with_port(host, PORT_DEFAULT),
+        once: matches.get_flag("once"),
+        json: matches.get_flag("json"),
+    })
 }
 
 /// Prints to standard output. False where its reader has gone.
@@ -157,7 +159,7 @@ fn draw(terminal: &Terminal, address: &str, news: &Receiver<News>) {
             Ok(News::Sample(sample)) => screen.take(*sample),
             Ok(News::Trouble(sentence)) => screen.trouble = Some(sentence),
             Ok(News::End) | Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) => screen.trouble = Some(format!("{address} says nothing")),
+            Err(RecvTimeoutError::Timeout) => screen.trouble = Some(format!("{address} does not answer")),
         }
         let (columns, rows) = terminal.size();
         terminal.show(&screen.lines(columns, rows));
@@ -188,17 +190,16 @@ fn follow(feed: Feed, address: &str, news: &Sender<News>) {
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Option<(String, bool, bool)>, String> {
-        let words = parse(line.split_whitespace().map(String::from))?;
-        Ok(words.map(|words| (words.address, words.once, words.json)))
+    fn parsed(line: &str) -> Result<(String, bool, bool), Refusal> {
+        parse(line.split_whitespace().map(String::from)).map(|words| (words.address, words.once, words.json))
     }
 
     #[test]
     fn a_node_is_named_by_its_host_or_not_at_all() {
-        assert_eq!(parsed(""), Ok(Some(("127.0.0.1:11280".into(), false, false))));
-        assert_eq!(parsed("10.0.0.5 --once"), Ok(Some(("10.0.0.5:11280".into(), true, false))));
-        assert_eq!(parsed("--json cache-1:80"), Ok(Some(("cache-1:80".into(), false, true))));
-        assert_eq!(parsed("--help"), Ok(None));
+        assert_eq!(parsed(""), Ok(("127.0.0.1:11280".into(), false, false)));
+        assert_eq!(parsed("10.0.0.5 --once"), Ok(("10.0.0.5:11280".into(), true, false)));
+        assert_eq!(parsed("--json cache-1:80"), Ok(("cache-1:80".into(), false, true)));
+        assert!(matches!(parsed("--help"), Err(Refusal::Print(_))));
         assert!(parsed("--often").is_err() && parsed("a b").is_err());
     }
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::feed::Sample;
 use crate::latency;
 use crate::node::control::units::{bytes, duration, grouped, short_time};
+use crate::node::tools::columns;
 
 /// Rates that are kept for the line of bars: one a second.
 const BARS_MAX: usize = 300;
@@ -258,17 +259,7 @@ const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '
 
 /// Rows as lines: the first column to the left, others to the right where they are numbers.
 fn align(rows: &[Vec<String>]) -> Vec<String> {
-    let columns = rows.first().map_or(0, Vec::len);
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let is_text = |column: usize| column == 0 || rows.iter().skip(1).any(|row| row[column].starts_with(char::is_alphabetic));
-    let texts: Vec<bool> = (0..columns).map(is_text).collect();
-    let cell = |(column, cell): (usize, &String)| match texts[column] {
-        true => format!("{cell:<width$}", width = widths[column]),
-        false => format!("{cell:>width$}", width = widths[column]),
-    };
-    let line = |row: &Vec<String>| row.iter().enumerate().map(cell).collect::<Vec<_>>().join("  ").trim_end().to_string();
-    rows.iter().map(line).collect()
+    columns::align(rows, |column| column == 0 || rows.iter().skip(1).any(|row| row[column].starts_with(char::is_alphabetic)))
 }
 
 #[cfg(test)]

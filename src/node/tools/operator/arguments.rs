@@ -1,0 +1,187 @@
+//! The command line of `pbcache ring`. Parser, help, man page and completions come from one table of orders.
+//!
+//! Lives here: orders, options, their descriptions. Not here: sending an order (`operator`), the bounds of its numbers (`ring::orders`).
+
+use std::path::PathBuf;
+
+use clap::{Arg, Command, ValueHint, value_parser};
+
+use crate::node::options::Refusal;
+use crate::node::tools::usage;
+
+/// A command line that has been read.
+pub(super) struct Arguments {
+    /// The order and its arguments, as the node gets them.
+    pub order: Vec<String>,
+    pub node: String,
+    pub cluster_name: String,
+    pub secret_file: Option<PathBuf>,
+    pub is_forced: bool,
+    pub is_plan: bool,
+    pub is_json: bool,
+}
+
+impl Arguments {
+    pub fn parse(words: &[String]) -> Result<Self, Refusal> {
+        let (options, mut order) = separate(words)?;
+        let wants_help = order.first().is_some_and(|word| word == "help");
+        let row = ORDERS.iter().find(|row| order.get(usize::from(wants_help)).is_some_and(|word| word == row.name()));
+        let mut line = vec!["ring"];
+        if wants_help || words.is_empty() || words.iter().any(|word| word == "--help" || word == "-h") {
+            line.extend(row.map(Order::name).into_iter().chain(["--help"]));
+        } else {
+            line.extend(options.iter().chain(order.first()).map(String::as_str));
+            line.extend(["--"].into_iter().chain(order.iter().skip(1).map(String::as_str)));
+        }
+        let hint = row.map_or("see `pbcache ring --help`".into(), |row| format!("usage: pbcache ring {}", row.usage));
+        let matches = command().try_get_matches_from(line).map_err(|error| usage::refusal(&error, &hint))?;
+        // The node splits an order at white space.
+        if let Some(word) = order.iter().find(|word| word.split_whitespace().count() != 1) {
+            return Err(Refusal::Wrong(format!("'{word}' is empty or has spaces; {hint}")));
+        }
+        let value = |name| matches.get_one::<String>(name).cloned();
+        let names_node = matches!(&order[..], [name, _] if name == "status" || name == "log");
+        Ok(Self {
+            node: if names_node { order.pop() } else { value("node") }.unwrap_or_default(),
+            order,
+            cluster_name: value("cluster_name").unwrap_or_default(),
+            secret_file: value("cluster_secret_file").map(PathBuf::from),
+            is_forced: matches.get_flag("force"),
+            is_plan: matches.get_flag("plan"),
+            is_json: matches.get_flag("json"),
+        })
+    }
+}
+
+/// The options in the parser's spelling, and the other words. The parser alone would take a zone or node named `-a` for an option.
+fn separate(words: &[String]) -> Result<(Vec<String>, Vec<String>), Refusal> {
+    let (mut options, mut others) = (Vec::new(), Vec::new());
+    let mut words = words.iter().map(String::as_str);
+    while let Some(word) = words.next() {
+        let Some(option) = word.strip_prefix("--") else {
+            others.push(word.into());
+            continue;
+        };
+        let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
+        let name = name.replace('-', "_");
+        let value = match options_with_values().iter().any(|option| option.get_id() == name.as_str()) {
+            true => Some(value.or_else(|| words.next()).ok_or_else(|| Refusal::Wrong(format!("{word} needs a value")))?),
+            false => value.filter(|value| !["true", "yes", "on", "1"].contains(&value.to_ascii_lowercase().as_str())),
+        };
+        options.push(value.map_or(format!("--{name}"), |value| format!("--{name}={value}")));
+    }
+    Ok((options, others))
+}
+
+pub(in crate::node::tools) fn command() -> Command {
+    let orders: String = ORDERS.iter().map(|order| format!("  {:<30}{}\n", order.usage, order.summary)).collect();
+    let switches = [
+        usage::switch("plan", "Show a change's transfers, duration and risks, and change nothing."),
+        usage::switch("force", "Make a change in spite of its risks."),
+        usage::switch("json", "Print JSON."),
+    ];
+    let detail = "Any node of the ring will do. `pbcache ring ORDER --help` describes an order.";
+    usage::command("ring", "pbcache ring ORDER [OPTIONS]", "Show or change the ring of a running node.", detail)
+        .help_template(format!("usage: {{usage}}\n\n{{before-help}}Orders:\n{orders}\nOptions:\n{{options}}{{after-help}}"))
+        .after_help("Exit codes: 0 success, 1 refused or timed out, 2 no answer or wrong arguments.")
+        .args(options_with_values().into_iter().chain(switches).map(|option| option.global(true)))
+        .subcommands(ORDERS.iter().map(Order::command))
+        .subcommand_required(true)
+        .disable_help_subcommand(true)
+}
+
+fn options_with_values() -> [Arg; 3] {
+    let option =
+        |name: &'static str, value: &'static str, hint: ValueHint| Arg::new(name).long(name).value_name(value).value_hint(hint);
+    [
+        option("node", "HOST[:PORT]", ValueHint::Hostname).default_value("127.0.0.1:11211").help("The node to ask."),
+        option("cluster_name", "NAME", ValueHint::Other).default_value("pbcache").help("The node's --cluster_name."),
+        option("cluster_secret_file", "FILE", ValueHint::FilePath).help("File with the ring's secret."),
+    ]
+}
+
+struct Order {
+    /// The name, then the arguments; optional ones in brackets.
+    usage: &'static str,
+    summary: &'static str,
+    detail: &'static str,
+}
+
+impl Order {
+    fn name(&self) -> &'static str {
+        self.usage.split(' ').next().unwrap_or_default()
+    }
+
+    /// The parser only counts `[ID] N`; the node decides by their number which is which.
+    fn command(&self) -> Command {
+        let names = || self.usage.split(' ').skip(1);
+        let required_count = names().filter(|name| !name.starts_with('[')).count();
+        let argument = |name: &'static str| match name {
+            "settled|ready" => Arg::new(name).value_parser(["settled", "ready"]),
+            "[SECONDS]" => Arg::new("SECONDS").value_parser(value_parser!(u64)),
+            _ => Arg::new(name.trim_matches(['[', ']'])).value_hint(ValueHint::Other),
+        };
+        usage::command(self.name(), &format!("pbcache ring {}", self.usage), self.summary, self.detail)
+            .args(names().enumerate().map(|(index, name)| argument(name).required(index < required_count)))
+    }
+}
+
+const ORDERS: &[Order] = &[
+    Order {
+        usage: "status [HOST]",
+        summary: "Show the nodes and the change in progress.",
+        detail: "The column `owed` counts the writes that other nodes keep for a node. HOST is short for --node HOST.",
+    },
+    Order {
+        usage: "log [HOST]",
+        summary: "Show the latest changes of the ring.",
+        detail: "A node knows the changes since its own start. HOST is short for --node HOST.",
+    },
+    Order {
+        usage: "wait settled|ready [SECONDS]",
+        summary: "Wait for a settled ring or a ready node.",
+        detail: "A ring is settled when all members are up, none lacks data and no change is in progress; only then stop the next node. \
+                 A node is ready when it has its share of the items and no member refuses it. Gives up after SECONDS, 60 by default.",
+    },
+    Order {
+        usage: "leave [ID]",
+        summary: "Move a node's items to the others, then stop it.",
+        detail: "Without ID, the node of --node leaves.",
+    },
+    Order {
+        usage: "remove ID",
+        summary: "Remove a node that is permanently down.",
+        detail: "Items without a copy on another node are lost. For a running node, use `leave`.",
+    },
+    Order {
+        usage: "weight [ID] N",
+        summary: "Set a node's relative share of the keys.",
+        detail: "The node gets N times as many keys as a node of weight 1. Without ID, the node of --node changes.",
+    },
+    Order {
+        usage: "zone [ID] NAME",
+        summary: "Set a node's failure zone; - for none.",
+        detail: "Copies of an item go to different zones where possible. Without ID, the node of --node changes.",
+    },
+    Order {
+        usage: "redundancy N",
+        summary: "Set the number of nodes that hold each item.",
+        detail: "New copies count only when all of them have been made.",
+    },
+    Order {
+        usage: "pace N",
+        summary: "Limit the speed of transfers between nodes.",
+        detail: "N is items per second and core: 0 for no limit, `default` for each node's --handoff_rate.",
+    },
+    Order {
+        usage: "cancel [ID]",
+        summary: "Cancel the change in progress.",
+        detail: "With ID, cancel the change of that node.",
+    },
+    Order {
+        usage: "copy HOST",
+        summary: "Copy the items of another ring into this ring.",
+        detail: "HOST, with an optional port, is a node of the other ring, of any release. Only items that memcached clients can read are \
+                 copied, and existing keys keep their values. There is no --plan.",
+    },
+];
