@@ -21,6 +21,7 @@ mod memory;
 #[path = "../original/mod.rs"]
 mod original;
 mod others;
+mod packages;
 mod process;
 mod prometheus;
 mod queues;
@@ -35,6 +36,7 @@ mod server;
 mod skip;
 mod stats;
 mod steering;
+mod subcommands;
 mod top;
 mod tracking;
 mod watch;
