@@ -116,7 +116,7 @@ pub const RECORDS_PER_SEGMENT_MIN: usize = 16;
 /// Blocks of the heap from this size on are mapped by themselves, in bytes: given back to the system when they are freed.
 pub const HEAP_MAPPED_BYTES: usize = 64 << 10;
 
-/// Smallest and largest segment, in bytes. At least 256 segments per shard are needed for a good hit ratio (engine.md 2c).
+/// Smallest and largest segment, in bytes. At least 256 segments per shard are needed for a good hit ratio.
 pub const SEGMENT_BYTES_MIN: usize = 64 << 10;
 /// See [`SEGMENT_BYTES_MIN`].
 pub const SEGMENT_BYTES_MAX: usize = 1 << 20;
@@ -124,8 +124,8 @@ pub const SEGMENT_BYTES_MAX: usize = 1 << 20;
 /// Most data cores of a node.
 pub const CORES_MAX: usize = 256;
 
-/// Requests of one connection that are parsed and prefetched before the first is executed. The gain of prefetching stops
-/// at 32, the line-fill buffers (engine.md 3, *Batches*).
+/// Requests of one connection that are parsed and prefetched before the first is executed. 32 gains nothing on uniform keys,
+/// and doubles the parsed requests on the stack.
 pub const BATCH_COMMANDS_MAX: usize = 16;
 
 /// Output of one connection in one turn after which its further requests wait, in bytes: a slow reader holds at most this and one

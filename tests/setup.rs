@@ -27,6 +27,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("valgrind", "valgrind"),
     ("promtool", "prometheus"),
     ("venv", "python3-venv"),
+    ("dpkg-shlibdeps", "dpkg-dev"),
     ("curl", "curl"),
     ("memccapable", "libmemcached-tools"),
     ("node", "nodejs"),

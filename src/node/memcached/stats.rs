@@ -644,7 +644,7 @@ mod tests {
             slab_growth_factor slab_min_size";
         // Of the process, seen in the system; or without effect.
         let elsewhere =
-            "pidfile daemon user lock_memory enable_coredumps disable_tuning_hint license enable_largepages napi_ids extended";
+            "config pidfile daemon user lock_memory enable_coredumps disable_tuning_hint license enable_largepages napi_ids extended";
         let mut expected: Vec<&str> = by_memcached.split_whitespace().chain(elsewhere.split_whitespace()).collect();
         let mut hidden: Vec<&str> = hidden.collect();
         expected.sort_unstable();

@@ -1,7 +1,7 @@
 //! The knobs, one row each: where it is, what is wanted, why.
 //!
 //! Values are those that ScyllaDB's perftune, tuned's profiles for latency and throughput, Aerospike and memcached's documents agree
-//! on; where they differ, the harmless one. What a knob brings is told in `tuning/README.md`, as far as it was measured.
+//! on; where they differ, the harmless one. What a knob brings is told in `docs/deployment.md`, as far as it was measured.
 //!
 //! Lives here: the list. Not here: reading files (`Machine`), what is done about it (`pbtune`).
 
