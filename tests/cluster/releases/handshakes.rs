@@ -110,11 +110,14 @@ fn a_node_of_protocol_1_is_named_in_both_directions() {
     let hello = [&[1, 0][..], &[7; NONCE_BYTES], b"\x07\0pbcache\x05\0elder", &[1; 33]].concat();
     let mut side = called(offer());
     let why = side.handshake(&[&MAGIC[..], &message(1, &hello)].concat()).unwrap_err();
-    assert!(why.starts_with("elder runs pbcache 0.1.0 with peer protocol 1,") && why.contains("RING.md"), "{why}");
+    assert!(
+        why.starts_with("elder runs pbcache 0.1.0 with peer protocol 1,") && why.contains("docs/ring-operations.md"),
+        "{why}"
+    );
     assert_eq!(side.output.bytes, message(0, why.as_bytes()), "that node shows the sentence as its trouble");
     let refusal = b"what came is no handshake of protocol 1; run the same version of pbcache on all nodes.";
     let why = calling(offer()).handshake(&message(0, refusal)).unwrap_err();
-    assert!(why.contains("runs pbcache 0.1.0 with peer protocol 1,") && why.contains("RING.md"), "{why}");
+    assert!(why.contains("runs pbcache 0.1.0 with peer protocol 1,") && why.contains("docs/ring-operations.md"), "{why}");
 }
 
 /// Symptom: a peer that named 65,535 cores got as many links on every core. Cause: only 0 was refused. Cure: `CORES_MAX`.
