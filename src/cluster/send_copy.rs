@@ -154,7 +154,7 @@ pub(super) fn send(
     let (replica, changes) = turn.engine.copy_with_changes(key, turn.now)?;
     let (version, purpose) = (replica.version, purpose(replica.version));
     if let Some(name) = name_if_misrouted(key.bytes)
-        && turn.cluster.links.agreement(target.node).is_some_and(|agreement| agreement.protocol() == 6)
+        && turn.cluster.links.agreement(target.node).is_some_and(|agreement| agreement.misroutes_keys())
     {
         // That node cannot read the copy, and would refuse it for ever: the ring would never settle for its upgrade. It acknowledges a
         // tombstone that deletes nothing instead.

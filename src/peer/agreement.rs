@@ -1,4 +1,8 @@
-//! What two nodes must agree on: each makes an offer in the handshake, and both keep to the lesser of the two.
+//! Everything that two nodes must agree on.
+//!
+//! Cluster name, buckets, redundancy and `together` databases must be equal, and the clocks near: `identity` checks them. Abilities may
+//! differ: each node makes an offer in the handshake, and both keep to the lesser of the two. The protocol number stands for the layout,
+//! kinds and flags of frames (`frame`), and for the routing of keys.
 //!
 //! ```text
 //!   offer:   protocol u16 | oldest protocol u16 | release | features u64 | longest value u32 | tables' bytes u32 | tables | ..
@@ -15,6 +19,7 @@
 //! Lives here: offers, and the agreement of two. Not here: when they travel (`handshake`), what a core does about a command or a value
 //! that another node cannot take (`cluster::mixed`, `cluster::send_copy`).
 
+pub(super) mod identity;
 pub mod protocol_6;
 
 use super::frame::{FrameError, Reader};
@@ -181,6 +186,11 @@ impl Agreement {
     /// Whether both have a feature.
     pub fn has(&self, feature: Feature) -> bool {
         self.features >> feature as u8 & 1 == 1
+    }
+
+    /// Whether the other node routes the keys of `key::name_if_misrouted` to another core than this one does.
+    pub(crate) fn misroutes_keys(&self) -> bool {
+        self.protocol == 6
     }
 
     /// Whether both have a command of this name, such as `hset` or `object|encoding`.

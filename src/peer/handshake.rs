@@ -18,54 +18,26 @@
 //! an offer (`agreement`) says so where such a node does not look: its nonce ends in `OFFER_MARK`. Offers travel only where both sides have
 //! one. The macs cover the mark and both offers: nobody in between can talk two nodes down to an older protocol.
 //!
-//! Lives here: both sides as state machines over bytes, and the reasons to refuse. Not here: sockets, random numbers, links.
+//! Lives here: both sides as state machines over bytes. Not here: the settings that are compared (`agreement`), sockets, random numbers, links.
 
 use std::sync::Arc;
 
-use super::agreement::{Agreement, OFFER_BYTES_MAX, Offer, PROTOCOL_MIN};
-use super::frame::{FrameError, Reader};
-use super::refusal::{DOUBLE_ID, GARBLED, UNKNOWN_ADDRESS, WRONG_SECRET};
-use crate::limits::{CORES_MAX, PEER_CLOCK_SKEW_MS_MAX, PEER_HANDSHAKE_BYTES_MAX};
+use super::agreement::{Agreement, OFFER_BYTES_MAX, Offer, PROTOCOL_MIN, identity};
+use super::frame::Reader;
+use super::refusal::{GARBLED, UNKNOWN_ADDRESS, WRONG_SECRET};
+use crate::limits::PEER_HANDSHAKE_BYTES_MAX;
 
 pub use super::agreement::PROTOCOL;
+pub use super::agreement::identity::{Identity, NONCE_BYTES};
 
 /// What a peer sends first. No memcached client begins like this: its first byte is neither text nor binary.
 pub const MAGIC: [u8; 8] = [0xb5, b'p', b'b', b'c', b'a', b'c', b'h', b'e'];
-/// Bytes of a nonce.
-pub const NONCE_BYTES: usize = 16;
 
-/// The protocol that every identity names: that of its layout.
-const IDENTITY_PROTOCOL: u16 = 6;
 /// Leaves 96 random bits to a nonce. One handshake in 2^32 of an older node has it by chance, fails, and is made again.
 const OFFER_MARK: [u8; 4] = *b"\xb5pb7";
 const MAC_BYTES: usize = 32;
 const OK: u8 = 1;
 const NO: u8 = 0;
-
-/// Who a node is, as it says so.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
-    /// Nodes of other clusters are refused.
-    pub cluster: String,
-    /// Its id.
-    pub id: String,
-    /// Drawn at its start: another one means that it has lost its memory.
-    pub incarnation: u64,
-    /// Digest of its member table.
-    pub view: u64,
-    /// Buckets of its ring; 0 for an operator, who has none.
-    pub buckets: u32,
-    /// Copies of every item, where an explicit list of nodes says so; 0 where the member table does.
-    pub redundancy: u8,
-    /// Databases whose keys lie together, a bit for each number: their keys have other names.
-    pub together: u128,
-    /// Its cores.
-    pub cores: u16,
-    /// Its clock.
-    pub unix_ms: u64,
-    /// The core that is connected to, of the accepting side.
-    pub target_core: u16,
-}
 
 /// What a side needs of its own.
 #[derive(Clone, Debug)]
@@ -134,7 +106,7 @@ impl Connecting {
             local.nonce[NONCE_BYTES - OFFER_MARK.len()..].copy_from_slice(&OFFER_MARK);
         }
         let mut hello = Vec::new();
-        write_identity(&local.identity, &local.nonce, &mut hello);
+        identity::write(&local.identity, &local.nonce, &mut hello);
         output.extend_from_slice(&MAGIC);
         put(OK, &hello, output);
         Self { local, offer, hello, answered: None, agreement: None }
@@ -150,8 +122,8 @@ impl Connecting {
             if let Some((ready, peer)) = self.answered.take() {
                 return if is_mac(&payload, ready) { Ok(Progress::Done(peer)) } else { Err(wrong_secret(&peer.id)) };
             }
-            let (peer, offered) = read_identity(&payload).map_err(|_| garbled())?;
-            check(own, &peer)?;
+            let (peer, offered) = identity::read(&payload).map_err(|_| garbled())?;
+            identity::check(own, &peer)?;
             let mut own_offer = Vec::new();
             if let Some(offer) = &self.offer {
                 self.agreement = Some(offer.agree(offered, (&own.id, &peer.id))?);
@@ -228,20 +200,20 @@ impl Accepting {
 
     fn answer(&mut self, hello: Vec<u8>, output: &mut Vec<u8>) -> Result<(), String> {
         let own = &self.local.identity;
-        let opening = read_opening(&mut Reader(&hello)).map_err(|_| garbled())?;
+        let opening = identity::read_opening(&mut Reader(&hello)).map_err(|_| garbled())?;
         self.caller = Some(opening.id.into());
         if (1..PROTOCOL_MIN).contains(&opening.protocol) {
             return Err(too_old(opening.id, opening.protocol, &own.id));
         }
         let offer = self.offer.as_ref().filter(|_| opening.nonce.ends_with(&OFFER_MARK));
         self.exchanges_offers = offer.is_some();
-        let Ok((peer, [])) = read_identity(&hello) else { return Err(garbled()) };
-        check(own, &peer)?;
+        let Ok((peer, [])) = identity::read(&hello) else { return Err(garbled()) };
+        identity::check(own, &peer)?;
         if self.local.key.is_none() && !self.local.is_known {
             return Err(stranger(&own.id, &peer.id));
         }
         let mut answer = Vec::new();
-        write_identity(own, &self.local.nonce, &mut answer);
+        identity::write(own, &self.local.nonce, &mut answer);
         if let Some(offer) = offer {
             offer.write(&mut answer);
         }
@@ -249,44 +221,6 @@ impl Accepting {
         self.answered = Some((hello, answer, peer));
         Ok(())
     }
-}
-
-/// Whether two nodes belong together, or the sentence why not.
-fn check(local: &Identity, peer: &Identity) -> Result<(), String> {
-    let (a, b) = (&local.id, &peer.id);
-    if local.cluster != peer.cluster {
-        return Err(format!("{a} belongs to the cluster {}, {b} to {}; check --ringnode.", local.cluster, peer.cluster));
-    }
-    if a == b && local.incarnation != peer.incarnation {
-        return Err(format!("{DOUBLE_ID} {a}; give one of them another --node_id or --advertise."));
-    }
-    if local.buckets != peer.buckets && local.buckets != 0 && peer.buckets != 0 {
-        return Err(format!("{a} has --buckets {}, {b} has {}; they must be equal.", local.buckets, peer.buckets));
-    }
-    let has_list = |identity: &Identity| identity.redundancy != 0;
-    if has_list(local) != has_list(peer) && local.buckets != 0 && peer.buckets != 0 {
-        let (list, table) = if has_list(local) { (a, b) } else { (b, a) };
-        return Err(format!(
-            "{list} has an explicit list of nodes (--ringnode), {table} joins rings (--join); start both alike."
-        ));
-    }
-    if has_list(local) && has_list(peer) && local.redundancy != peer.redundancy {
-        return Err(format!("{a} has --redundancy {}, {b} has {}; they must be equal.", local.redundancy, peer.redundancy));
-    }
-    if local.together != peer.together && local.buckets != 0 && peer.buckets != 0 {
-        let differs = (local.together ^ peer.together).trailing_zeros();
-        let (with, without) = if local.together >> differs & 1 == 1 { (a, b) } else { (b, a) };
-        return Err(format!("{with} has --database {differs}=together, {without} has not; start both alike."));
-    }
-    let skew_ms = local.unix_ms.abs_diff(peer.unix_ms);
-    if skew_ms > PEER_CLOCK_SKEW_MS_MAX {
-        return Err(format!(
-            "the clocks of {a} and {b} differ by {} s; set them (at most {} s).",
-            skew_ms / 1000,
-            PEER_CLOCK_SKEW_MS_MAX / 1000
-        ));
-    }
-    Ok(())
 }
 
 fn wrong_secret(id: &str) -> String {
@@ -356,61 +290,6 @@ fn take(input: &mut Vec<u8>, may_have_offer: bool) -> Result<Option<Vec<u8>>, St
         OK => Ok(Some(payload)),
         _ => Err(String::from_utf8_lossy(&payload).chars().filter(|character| !character.is_control()).collect()),
     }
-}
-
-fn write_identity(identity: &Identity, nonce: &[u8], output: &mut Vec<u8>) {
-    output.extend_from_slice(&IDENTITY_PROTOCOL.to_le_bytes());
-    output.extend_from_slice(nonce);
-    for text in [&identity.cluster, &identity.id] {
-        output.extend_from_slice(&(text.len() as u16).to_le_bytes());
-        output.extend_from_slice(text.as_bytes());
-    }
-    output.extend_from_slice(&identity.incarnation.to_le_bytes());
-    output.extend_from_slice(&identity.view.to_le_bytes());
-    output.extend_from_slice(&identity.unix_ms.to_le_bytes());
-    output.extend_from_slice(&identity.buckets.to_le_bytes());
-    output.extend_from_slice(&identity.cores.to_le_bytes());
-    output.extend_from_slice(&identity.target_core.to_le_bytes());
-    output.push(identity.redundancy);
-    output.extend_from_slice(&identity.together.to_le_bytes());
-}
-
-/// The front of an identity, which is the same in every protocol so far.
-struct Opening<'a> {
-    protocol: u16,
-    nonce: &'a [u8],
-    cluster: &'a str,
-    id: &'a str,
-}
-
-fn read_opening<'a>(reader: &mut Reader<'a>) -> Result<Opening<'a>, FrameError> {
-    let (protocol, nonce) = (reader.u16()?, reader.take(NONCE_BYTES)?);
-    let mut text = || {
-        let bytes = usize::from(reader.u16()?);
-        let text = std::str::from_utf8(reader.take(bytes)?).map_err(|_| FrameError("a name that is no text"))?;
-        let printable = text.bytes().all(|byte| byte.is_ascii_graphic()) && text.len() <= 255;
-        if printable { Ok(text) } else { Err(FrameError("a name that cannot be shown")) }
-    };
-    Ok(Opening { protocol, nonce, cluster: text()?, id: text()? })
-}
-
-/// An identity, and the bytes behind it.
-fn read_identity(payload: &[u8]) -> Result<(Identity, &[u8]), FrameError> {
-    let mut reader = Reader(payload);
-    let opening = read_opening(&mut reader)?;
-    if opening.protocol != IDENTITY_PROTOCOL {
-        return Err(FrameError("another version"));
-    }
-    let (cluster, id) = (opening.cluster.into(), opening.id.into());
-    let (incarnation, view, unix_ms) = (reader.u64()?, reader.u64()?, reader.u64()?);
-    let (buckets, cores, target_core) = (reader.u32()?, reader.u16()?, reader.u16()?);
-    let redundancy = reader.u8()?;
-    let together = u128::from(reader.u64()?) | u128::from(reader.u64()?) << 64;
-    // Every core keeps a link for each of them.
-    if !(1..=CORES_MAX).contains(&usize::from(cores)) {
-        return Err(FrameError("a number of cores that no node has"));
-    }
-    Ok((Identity { cluster, id, incarnation, view, buckets, redundancy, together, cores, unix_ms, target_core }, reader.0))
 }
 
 #[cfg(test)]
