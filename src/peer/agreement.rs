@@ -90,8 +90,9 @@ impl Offer {
     pub(super) fn agree(&self, offered: &[u8], (own_id, peer_id): (&str, &str)) -> Result<Agreement, String> {
         let peer = match offered {
             [] => PeerOffer::of_protocol_6(),
-            _ => PeerOffer::read(offered, &self.tables)
-                .map_err(|garbled| format!("the offer of {peer_id} cannot be read ({}); check its program.", garbled.0))?,
+            _ => PeerOffer::read(offered, &self.tables).map_err(|garbled| {
+                format!("the handshake of {peer_id} cannot be read ({}); check which release it runs.", garbled.0)
+            })?,
         };
         let protocol = peer.protocol.min(*self.protocols.end());
         if protocol < peer.protocol_min.max(*self.protocols.start()) {

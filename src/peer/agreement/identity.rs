@@ -43,7 +43,10 @@ pub struct Identity {
 pub(in crate::peer) fn check(local: &Identity, peer: &Identity) -> Result<(), String> {
     let (a, b) = (&local.id, &peer.id);
     if local.cluster != peer.cluster {
-        return Err(format!("{a} belongs to the cluster {}, {b} to {}; check --ringnode.", local.cluster, peer.cluster));
+        return Err(format!(
+            "{a} belongs to the cluster {}, {b} to {}; check --cluster_name and the addresses of --join or --ringnode.",
+            local.cluster, peer.cluster
+        ));
     }
     if a == b && local.incarnation != peer.incarnation {
         return Err(format!("{DOUBLE_ID} {a}; give one of them another --node_id or --advertise."));
@@ -55,7 +58,7 @@ pub(in crate::peer) fn check(local: &Identity, peer: &Identity) -> Result<(), St
     if has_list(local) != has_list(peer) && local.buckets != 0 && peer.buckets != 0 {
         let (list, table) = if has_list(local) { (a, b) } else { (b, a) };
         return Err(format!(
-            "{list} has an explicit list of nodes (--ringnode), {table} joins rings (--join); start both alike."
+            "{list} has an explicit list of nodes (--ringnode), {table} joins rings (--join); use the same option on both."
         ));
     }
     if has_list(local) && has_list(peer) && local.redundancy != peer.redundancy {
@@ -64,12 +67,14 @@ pub(in crate::peer) fn check(local: &Identity, peer: &Identity) -> Result<(), St
     if local.together != peer.together && local.buckets != 0 && peer.buckets != 0 {
         let differs = (local.together ^ peer.together).trailing_zeros();
         let (with, without) = if local.together >> differs & 1 == 1 { (a, b) } else { (b, a) };
-        return Err(format!("{with} has --database {differs}=together, {without} has not; start both alike."));
+        return Err(format!(
+            "{with} has --database {differs}=together, {without} has not; give both the same --database options."
+        ));
     }
     let skew_ms = local.unix_ms.abs_diff(peer.unix_ms);
     if skew_ms > PEER_CLOCK_SKEW_MS_MAX {
         return Err(format!(
-            "the clocks of {a} and {b} differ by {} s; set them (at most {} s).",
+            "the clocks of {a} and {b} differ by {} s; synchronize them to within {} s.",
             skew_ms / 1000,
             PEER_CLOCK_SKEW_MS_MAX / 1000
         ));
