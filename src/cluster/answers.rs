@@ -14,7 +14,7 @@ use super::requests::{InFlight, Purpose};
 use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, repair, replicate, send_copy, sharing};
 use crate::command::{Error, Value};
 use crate::limits;
-use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone};
+use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone, ReplyFlags, ReportFlags};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -34,7 +34,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
     }
     let waited_for_clock = !turn.cluster.links.may_execute(link, turn.at);
     turn.cluster.links.heard(link, frame.head.sent_ms, turn.at);
-    if frame.head.kind == Kind::Reply && frame.head.flags & frame::FLAG_MORE != 0 {
+    if frame.head.kind == Kind::Reply && ReplyFlags::MORE.is_in(&frame.head) {
         return reply_in_part(turn, link, frame);
     }
     let shares_view = turn.shares_view(&frame.head);
@@ -51,7 +51,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
         };
         if matches!(frame.head.kind, Kind::Found | Kind::Done) {
             if shares_view || turn.cluster.options.has(Mistake::OtherViewHeard) {
-                turn.cluster.progress.note(link, frame.head.flags);
+                turn.cluster.progress.note(link, ReportFlags::of(&frame.head));
                 may_coordinate = turn.cluster.progress.end_former(&turn.cluster.links, turn.at);
             }
             hear_of_lease(turn, link, frame, (&in_flight, shares_view));
@@ -69,7 +69,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
 
 /// A response of a node that ends, or is not in the ring any more. Of what it promises nothing counts.
 fn respond_late(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
-    if frame.head.kind == Kind::Reply && frame.head.flags & frame::FLAG_MORE != 0 {
+    if frame.head.kind == Kind::Reply && ReplyFlags::MORE.is_in(&frame.head) {
         reply_in_part(turn, link, frame)?;
     } else if frame.head.kind == Kind::Replies {
         reply_all(turn, link, frame)?;
@@ -113,9 +113,9 @@ fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(),
 /// What an answer says of the lease of its core.
 fn hear_of_lease(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, (in_flight, shares_view): (&InFlight, bool)) {
     // A lease under another view is none: its holder may own other keys than who granted it knows of.
-    if frame.head.flags & frame::FLAG_SYNCED != 0 && shares_view {
+    if ReportFlags::LEASE.is_in(&frame.head) && shares_view {
         turn.cluster.leases.granted(link, &turn.cluster.links, in_flight.sent_at, turn.at);
-        let is_clean = frame.head.flags & frame::FLAG_CLEAN != 0;
+        let is_clean = ReportFlags::CLEAN.is_in(&frame.head);
         if is_clean && !turn.cluster.options.has(Mistake::MissingKept) {
             turn.cluster.leases.forget_all_missing(link, in_flight.sent_at);
         }

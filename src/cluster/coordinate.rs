@@ -36,7 +36,7 @@ use crate::command::{Command, Effect, Error, Get, Reply, Value, Verb};
 use crate::key::Key;
 use crate::limits;
 use crate::observe::Client;
-use crate::peer::frame::{self, Along, Frame, FrameError, Kind};
+use crate::peer::frame::{self, Along, FoundFlags, Frame, FrameError, Kind, RefusedFlags};
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::time::Monotonic;
@@ -333,7 +333,7 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
 pub(super) fn on_reply(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) {
     let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
     if frame.head.kind != Kind::Reply {
-        if frame.head.flags & frame::FLAG_OVERTAKEN != 0 && turn.cluster.operations.is_read_before_writes(id) {
+        if RefusedFlags::OVERTAKEN.is_in(&frame.head) && turn.cluster.operations.is_read_before_writes(id) {
             return end_overtaken(turn, id);
         }
         turn.cluster.operations.enter(id, OpState::Waiting);
@@ -398,7 +398,7 @@ fn end_overtaken(turn: &mut Turn<'_>, id: OperationId) {
     let Some(op) = turn.op(id) else { return };
     let Origin::Peer(from) = op.origin else { return conclude::fail(turn, id, Error::Interrupted) };
     let mut frame = Buffer::default();
-    refuse::refuse_with(turn, from, frame::FLAG_OVERTAKEN, &mut frame);
+    refuse::refuse_with(turn, from, RefusedFlags::OVERTAKEN, &mut frame);
     turn.cluster.outbox.put_frame(from, frame);
     conclude::end(turn, id);
 }
@@ -504,7 +504,7 @@ fn choose_read_peers(
 
 /// A node has told what it has of a key, before the command is executed.
 pub(super) fn on_found(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, frame: &Frame<'_>) -> Result<(), FrameError> {
-    let is_authoritative = frame.head.flags & frame::FLAG_AUTHORITATIVE != 0 && turn.shares_view(&frame.head);
+    let is_authoritative = FoundFlags::AUTHORITATIVE.is_in(&frame.head) && turn.shares_view(&frame.head);
     let found = merge::take_over(turn, node, frame)?;
     let Some(op) = turn.cluster.operations.at(attempt) else { return Ok(()) };
     match found {

@@ -15,7 +15,7 @@ use super::view::PeerId;
 use crate::call;
 use crate::command::{Command, Replica, Value};
 use crate::engine::{Arrival, Merge};
-use crate::peer::frame::{self, Frame, FrameError, Kind};
+use crate::peer::frame::{self, FoundFlags, Frame, FrameError, Kind};
 use crate::version::Version;
 
 /// What a node that was asked for a key has told.
@@ -36,7 +36,7 @@ pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) ->
     }
     let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
     let (version, key, buckets) = (put.replica.version, put.replica.key, turn.buckets());
-    if frame.head.flags & frame::FLAG_APART != 0 {
+    if FoundFlags::APART.is_in(&frame.head) {
         // Asked again until it has come.
         let is_here = turn.engine.copy_of(&key, turn.now).is_some_and(|here| here.version >= version);
         return Ok(if is_here { Fetched::Here(version) } else { Fetched::Busy });

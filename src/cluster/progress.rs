@@ -22,14 +22,14 @@ use super::operations::{OperationId, Operations};
 use super::view::{PeerId, View};
 use crate::limits;
 use crate::membership::driver::{Report, Reports};
-use crate::peer::frame::{FLAG_DROPPED, FLAG_GAVE_ALL, FLAG_SETTLED, FLAG_WHOLE};
+use crate::peer::frame::ReportFlags;
 use crate::time::Monotonic;
 
 /// How far a core and those it talks to are with the view.
 #[derive(Debug, Default)]
 pub struct Progress {
-    /// By link: the flags of its last report under this view; 0 before.
-    reports: Vec<u8>,
+    /// By link: the flags of its last report under this view.
+    reports: Vec<ReportFlags>,
     /// Requests that were coordinated here when the view changed.
     unsettled: Vec<OperationId>,
     /// The view before, until all that are there have settled, and since when this one counts.
@@ -45,7 +45,7 @@ pub struct Progress {
 impl Progress {
     /// Another view counts: nobody has reported under it. These requests are coordinated here.
     pub(super) fn on_view(&mut self, before: Arc<View>, coordinated: Vec<OperationId>, at: Monotonic) {
-        self.reports.fill(0);
+        self.reports.fill(ReportFlags::NONE);
         self.unsettled.extend(coordinated);
         // Of those with the same owners, one stands for all.
         if self.earlier.back().is_some_and(|(view, _)| view.ring.view() == before.ring.view()) {
@@ -65,22 +65,22 @@ impl Progress {
     }
 
     /// A core has reported, under this view.
-    pub(super) fn note(&mut self, link: LinkId, flags: u8) {
+    pub(super) fn note(&mut self, link: LinkId, flags: ReportFlags) {
         let index = link.0 as usize;
         if index >= self.reports.len() {
-            self.reports.resize(index + 1, 0);
+            self.reports.resize(index + 1, ReportFlags::NONE);
         }
         self.reports[index] = flags;
     }
 
     /// A link is lost, and what came over it counts no more.
     pub(super) fn on_link_lost(&mut self, link: LinkId, was_up: bool, at: Monotonic) {
-        if was_up && !self.says(link, FLAG_GAVE_ALL) {
+        if was_up && !self.says(link, ReportFlags::GAVE_ALL) {
             self.on_link_up(link);
             self.lost.push((Some(link), at));
         }
         if let Some(flags) = self.reports.get_mut(link.0 as usize) {
-            *flags = 0;
+            *flags = ReportFlags::NONE;
         }
     }
 
@@ -95,12 +95,12 @@ impl Progress {
         self.lost.push((None, at));
     }
 
-    fn says(&self, link: LinkId, flag: u8) -> bool {
-        self.reports.get(link.0 as usize).is_some_and(|flags| flags & flag != 0)
+    fn says(&self, link: LinkId, flag: ReportFlags) -> bool {
+        self.reports.get(link.0 as usize).is_some_and(|flags| flags.contains(flag))
     }
 
     /// Whether all cores that overlap with this one, of nodes that are there, say this.
-    fn all_say(&self, links: &Links, flag: u8) -> bool {
+    fn all_say(&self, links: &Links, flag: ReportFlags) -> bool {
         let mut overlapping = links.others().flat_map(|node| links.overlapping(node));
         overlapping.all(|link| links.is_given_up(link) || self.says(link, flag))
     }
@@ -113,22 +113,22 @@ impl Progress {
 
     /// Whether nobody holds what he does not own: older copies of what is deleted here, perhaps.
     pub(super) fn have_dropped(&self, links: &Links) -> bool {
-        self.all_say(links, FLAG_DROPPED)
+        self.all_say(links, ReportFlags::DROPPED)
     }
 
     /// Whether each core of a node that overlaps with this one has said that it has all that it is to own.
     pub(super) fn is_node_whole(&self, links: &Links, node: PeerId) -> bool {
-        links.overlapping(node).all(|link| self.says(link, FLAG_WHOLE))
+        links.overlapping(node).all(|link| self.says(link, ReportFlags::WHOLE))
     }
 
     /// Whether each core of a node that overlaps with this one has taken the view over, and has ended what it coordinated before.
     pub(super) fn has_node_settled(&self, links: &Links, node: PeerId) -> bool {
-        links.overlapping(node).all(|link| self.says(link, FLAG_SETTLED))
+        links.overlapping(node).all(|link| self.says(link, ReportFlags::SETTLED))
     }
 
     /// Whether this core has all that it is to own.
     pub(super) fn is_whole(&self, links: &Links) -> bool {
-        self.lost.is_empty() && self.all_say(links, FLAG_GAVE_ALL)
+        self.lost.is_empty() && self.all_say(links, ReportFlags::GAVE_ALL)
     }
 
     /// By now everybody knows of a node that was lost, and says so if there is something to bring in its place.
@@ -138,9 +138,8 @@ impl Progress {
     }
 
     /// What this core reports.
-    pub(super) fn flags(&mut self, links: &Links, operations: &mut Operations) -> u8 {
-        let settled = if self.is_settled(operations) { FLAG_SETTLED } else { 0 };
-        settled | if self.is_whole(links) { FLAG_WHOLE } else { 0 }
+    pub(super) fn flags(&mut self, links: &Links, operations: &mut Operations) -> ReportFlags {
+        ReportFlags::SETTLED.when(self.is_settled(operations)) | ReportFlags::WHOLE.when(self.is_whole(links))
     }
 
     /// The view before, while one of those that are there may still coordinate under it.
@@ -151,7 +150,7 @@ impl Progress {
     /// Looks whether the view before is over. True if it has just ended.
     pub(super) fn end_former(&mut self, links: &Links, at: Monotonic) -> bool {
         let Some((_, since)) = &self.former else { return false };
-        let is_over = self.all_say(links, FLAG_SETTLED) || at >= *since + limits::VIEW_HOLD_MS_MAX;
+        let is_over = self.all_say(links, ReportFlags::SETTLED) || at >= *since + limits::VIEW_HOLD_MS_MAX;
         if is_over {
             self.former = None;
         }
@@ -164,7 +163,10 @@ impl Progress {
             let overlapping: Vec<LinkId> = links.overlapping(node).collect();
             let all = |flag| overlapping.iter().all(|&link| self.says(link, flag));
             let is_there = !overlapping.iter().all(|&link| links.is_given_up(link));
-            (view.id_of(node).clone(), Report { is_there, shares_view: all(FLAG_SETTLED), is_whole: all(FLAG_WHOLE) })
+            (
+                view.id_of(node).clone(),
+                Report { is_there, shares_view: all(ReportFlags::SETTLED), is_whole: all(ReportFlags::WHOLE) },
+            )
         };
         let (others, is_whole) = (links.others().map(report).collect(), self.is_whole(links));
         Reports { view: view.id().0, others, is_whole, has_leftovers: false }

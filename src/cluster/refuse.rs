@@ -13,7 +13,7 @@ use super::{PeerRequest, Turn};
 use crate::buffer::Buffer;
 use crate::command::Value;
 use crate::limits;
-use crate::peer::frame::{self, Kind};
+use crate::peer::frame::{self, Kind, RefusedFlags};
 use crate::time::Monotonic;
 
 /// By connection of a peer, the commands that were refused.
@@ -78,10 +78,10 @@ pub(super) fn refuse_key(turn: &mut Turn<'_>, from: PeerRequest, key_hash: u64, 
 
 /// Refuses a request.
 pub(super) fn refuse(turn: &mut Turn<'_>, from: PeerRequest, output: &mut Buffer) {
-    refuse_with(turn, from, 0, output);
+    refuse_with(turn, from, RefusedFlags::NONE, output);
 }
 
 /// As `refuse`, with a flag that says why.
-pub(super) fn refuse_with(turn: &mut Turn<'_>, from: PeerRequest, flags: u8, output: &mut Buffer) {
-    frame::write(output, (Kind::Refused, flags, 0, from.id), turn.stamp(), Value::EMPTY, |_| {});
+pub(super) fn refuse_with(turn: &mut Turn<'_>, from: PeerRequest, flags: RefusedFlags, output: &mut Buffer) {
+    frame::write(output, (Kind::Refused, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |_| {});
 }

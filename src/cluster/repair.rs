@@ -31,7 +31,7 @@ use crate::command::{Replica, Value};
 use crate::engine::Cursor;
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of};
 use crate::limits;
-use crate::peer::frame::{self, Digest, Frame, FrameError, Kind};
+use crate::peer::frame::{self, Digest, Frame, FrameError, Kind, VersionsFlags};
 use crate::time::{Monotonic, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -313,7 +313,7 @@ impl Lists {
     }
 
     fn send(self, turn: &mut Turn<'_>, through: Version) {
-        let flags = if turn.engine.evicted_count() == 0 { KEEPS_ALL } else { 0 };
+        let flags = VersionsFlags::KEEPS_ALL.when(turn.engine.evicted_count() == 0).bits();
         for (node, link, list) in self.0 {
             let (moment, purpose) = (turn.moment(), Purpose::Versions(node, list.clone().into()));
             let request = Request::with_value(link, Kind::Versions, Value::Bytes(&list), purpose).with_flags(flags);
@@ -360,7 +360,7 @@ pub(super) fn serve_versions(
     let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
     let (horizon, now) = (turn.horizon(), turn.now);
     let through = frame::read_version(frame.meta, horizon)?;
-    let keeps_all = frame.head.flags & KEEPS_ALL != 0 && turn.engine.evicted_count() == 0;
+    let keeps_all = VersionsFlags::KEEPS_ALL.is_in(&frame.head) && turn.engine.evicted_count() == 0;
     let is_purging = turn.cluster.purges.is_purging();
     let brings_missing = (keeps_all && !is_purging) || turn.cluster.options.has(Mistake::MissingRepaired);
     let (mut places, is_at_rest) = (Vec::new(), is_at_rest(turn));
@@ -434,8 +434,6 @@ pub(super) fn on_versions_answer(
     Ok(())
 }
 
-/// Of a `Versions`: its sender has never evicted anything.
-const KEEPS_ALL: u8 = 1;
 /// Partitions that are compared at a time where something was evicted: all of them in 64 times.
 const SLICE_PARTITIONS: u32 = 64;
 /// What was written so lately is on its way, perhaps, in milliseconds.

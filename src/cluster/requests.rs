@@ -19,7 +19,7 @@ use crate::call::batch;
 use crate::command::{Call, Value};
 use crate::limits;
 use crate::peer::agreement::Agreement;
-use crate::peer::frame::{self, Kind, OpenBatch, Stamp};
+use crate::peer::frame::{self, ExecuteFlags, Kind, OpenBatch, Stamp};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -126,7 +126,11 @@ impl<'a> Request<'a> {
 
     /// An item that the node lacks: no new write.
     pub(super) fn replayed(self) -> Self {
-        self.with_hops(REPLAYED)
+        self.replayed_if(true)
+    }
+
+    pub(super) fn replayed_if(self, is_replayed: bool) -> Self {
+        self.with_hops(if is_replayed { frame::HOPS_REPLAYED } else { 0 })
     }
 
     /// With this number in the place of the nodes that it has passed.
@@ -139,9 +143,6 @@ impl<'a> Request<'a> {
         Self { flags, ..self }
     }
 }
-
-/// `hops` of a `Put` that replays a hint or repairs: told apart from a new write only by tests.
-pub(super) const REPLAYED: u8 = 1;
 
 /// What a frame says of the moment at which it is sent.
 #[derive(Clone, Copy)]
@@ -238,10 +239,10 @@ impl Requests {
                 target.batch = Some(batch);
             }
             _ => {
-                let follows = if follows { frame::FLAG_FOLLOWS } else { 0 };
-                let repeated = if repeated_since.is_some() { frame::FLAG_REPEATED } else { 0 };
-                let passed = if passed_on.is_some() { frame::FLAG_PASSED_ON } else { 0 };
-                frame::write(output, (Kind::Execute, follows | repeated | passed, hops, id), stamp, value, |output| {
+                let flags = ExecuteFlags::FOLLOWS.when(follows)
+                    | ExecuteFlags::REPEATED.when(repeated_since.is_some())
+                    | ExecuteFlags::PASSED_ON.when(passed_on.is_some());
+                frame::write(output, (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
                     if repeated_since.is_some() {
                         frame::write_version(repeated_since, output);
                     }

@@ -20,14 +20,14 @@
 use arrayvec::ArrayVec;
 
 use super::links::{Fit, LinkId, Reach};
-use super::requests::{Moment, Purpose, REPLAYED, Request};
+use super::requests::{Moment, Purpose, Request};
 use super::view::PeerId;
 use super::{Cluster, PeerRequest, Turn, commit};
 use crate::command::{Replica, Value};
 use crate::engine::{Added, Arrival};
 use crate::key::{Key, name_if_misrouted};
 use crate::limits;
-use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PART_FIRST, PART_LAST, Put, PutDone};
+use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PartFlags, Put, PutDone};
 use crate::placement::REDUNDANCY_MAX;
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -39,14 +39,14 @@ pub(super) struct Target<'a> {
     link: LinkId,
     along: Along<'a>,
     has_base: bool,
-    hops: u8,
+    is_replayed: bool,
     uses: u8,
 }
 
 impl<'a> Target<'a> {
     /// A node.
     pub(super) fn new(node: PeerId, link: LinkId, along: Along<'a>) -> Self {
-        Self { node, link, along, has_base: false, hops: 0, uses: 0 }
+        Self { node, link, along, has_base: false, is_replayed: false, uses: 0 }
     }
 
     /// One that has what was there before the last command, as far as is known, or not.
@@ -56,7 +56,7 @@ impl<'a> Target<'a> {
 
     /// One that lacks the copy, which is used here so often: no new write.
     pub(super) fn replayed(self, uses: u8) -> Self {
-        Self { hops: REPLAYED, uses, ..self }
+        Self { is_replayed: true, uses, ..self }
     }
 }
 
@@ -116,7 +116,7 @@ struct AlongAll {
     exempt: bool,
     missing: ArrayVec<u64, REDUNDANCY_MAX>,
     is_tracked: bool,
-    hops: u8,
+    is_replayed: bool,
     uses: u8,
 }
 
@@ -124,7 +124,7 @@ impl AlongAll {
     fn add(&mut self, target: &Target<'_>) {
         self.exempt |= target.along.exempt;
         self.is_tracked |= target.along.committed_through.is_some();
-        self.hops = self.hops.max(target.hops);
+        self.is_replayed |= target.is_replayed;
         self.uses = self.uses.max(target.uses);
         for &missing in target.along.missing {
             if !self.missing.contains(&missing) {
@@ -211,7 +211,7 @@ pub(super) fn send(
 /// Sends a copy in one piece.
 fn put(cluster: &mut Cluster, replica: &Replica<'_>, target: &Target<'_>, moment: Moment, purpose: Purpose) -> Option<Version> {
     let request = Request::with_value(target.link, Kind::Put, replica.value, purpose);
-    let request = request.with_flags(target.uses).with_hops(target.hops);
+    let request = request.with_flags(target.uses).replayed_if(target.is_replayed);
     cluster.send(request, moment, |output| frame::write_replica(replica, target.along, output));
     Some(replica.version)
 }
@@ -323,11 +323,11 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
             Stage::Begins => Stage::Asks,
             stage => stage,
         };
-        let AlongAll { exempt, ref missing, is_tracked, hops, uses } = outgoing.along;
+        let AlongAll { exempt, ref missing, is_tracked, is_replayed, uses } = outgoing.along;
         let along = Along { exempt, missing, committed_through: (is_tracked && is_last).then_some(committed_through) };
-        let flags = if is_first { PART_FIRST } else { 0 } | if is_last { PART_LAST | uses << 2 } else { 0 };
+        let flags = PartFlags::FIRST.when(is_first) | PartFlags::LAST.with_uses(uses).when(is_last);
         let request = Request::with_value(outgoing.link, Kind::Part, Value::Bytes(&parts.space), Purpose::Part(serial));
-        let request = request.with_flags(flags).with_hops(hops);
+        let request = request.with_flags(flags.bits()).replayed_if(is_replayed);
         requests.send(links, request, moment, |output| frame::write_part(large.packed_bytes(), &replica, along, output));
         outgoing.under_way += 1;
     }
@@ -388,9 +388,9 @@ pub(super) fn take(
     frame: &Frame<'_>,
     (bytes, put): (usize, &Put<'_>),
 ) -> Result<Came, FrameError> {
-    let (connection, replica, flags) = ((from.connection, from.generation), &put.replica, frame.head.flags);
+    let (connection, replica, flags) = ((from.connection, from.generation), &put.replica, PartFlags::of(&frame.head));
     let is_same = |other: &Arriving| other.connection == connection && *other.key == *replica.key.bytes;
-    if flags & PART_FIRST != 0 {
+    if flags.contains(PartFlags::FIRST) {
         turn.cluster.parts.arriving.retain(|other| !is_same(other));
         if let Some(here) = turn.engine.copy_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
             return Ok(Came::Answer(PutDone::Kept(here.version)));
@@ -410,7 +410,7 @@ pub(super) fn take(
     }
     arriving[place].since = turn.at;
     match turn.engine.add_part(&mut arriving[place].arrival, replica.typing.kind, frame.value, turn.now) {
-        Added::Taken if flags & PART_LAST != 0 => Ok(Came::Whole(arriving.swap_remove(place).arrival)),
+        Added::Taken if flags.contains(PartFlags::LAST) => Ok(Came::Whole(arriving.swap_remove(place).arrival)),
         Added::Taken => Ok(Came::Answer(PutDone::Taken)),
         Added::Full => {
             arriving.swap_remove(place);

@@ -20,7 +20,6 @@ use super::links::{Fit, Reach};
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
 use super::operations::Passage;
 use super::refuse::{refuse, refuse_key};
-use super::requests::REPLAYED;
 use super::send_copy::Came;
 use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, repair, send_copy};
@@ -31,7 +30,10 @@ use crate::engine::Merge;
 use crate::key::Key;
 use crate::limits;
 use crate::observe::Client;
-use crate::peer::frame::{self, Along, Element, Execute, Frame, FrameError, Kind, OpenReplies, Put, PutDone};
+use crate::peer::frame::{
+    self, Along, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, Put, PutDone, PutDoneFlags,
+    ReportFlags,
+};
 use crate::protocol::{self, Framing, Head};
 use crate::routing::Place;
 use crate::time::Monotonic;
@@ -52,7 +54,7 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
                 turn.on_contact(node);
             }
             let execute = frame::read_execute(meta, frame.value)?;
-            let follows = frame.head.flags & frame::FLAG_FOLLOWS != 0;
+            let follows = ExecuteFlags::FOLLOWS.is_in(&frame.head);
             let passage = Passage { hops: frame.head.hops, deadline: from.deadline, follows, repeated_since };
             serve_command(turn, from, passage, &execute, (output, None))
         }
@@ -282,8 +284,8 @@ fn is_full(turn: &Turn<'_>, frame: &Frame<'_>, refused_before: u64) -> bool {
 }
 
 fn put_done(turn: &Turn<'_>, from: PeerRequest, done: PutDone, is_full: bool, output: &mut Buffer) {
-    let flags = if done == PutDone::Busy && is_full { frame::FLAG_FULL } else { 0 };
-    frame::write(output, (Kind::PutDone, flags, 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
+    let flags = PutDoneFlags::FULL.when(done == PutDone::Busy && is_full);
+    frame::write(output, (Kind::PutDone, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
 }
 
 fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
@@ -356,7 +358,7 @@ fn take_copy(
     uses: u8,
     merge: impl FnOnce(&mut Turn<'_>, &Put<'_>) -> Option<Merge>,
 ) -> PutDone {
-    if head.hops == REPLAYED && turn.cluster.options.has(Mistake::HintWithoutVersion) {
+    if head.is_replayed() && turn.cluster.options.has(Mistake::HintWithoutVersion) {
         put.replica.version = turn.engine.new_version(turn.now);
     }
     if let Some(committed_through) = put.committed_through {
@@ -391,7 +393,7 @@ fn take_copy(
             true if !turn.keeps(me, hash) => hint_owners(turn, &put.replica),
             _ => hint_node_hashes(turn, &put.replica, &put.missing),
         }
-        if head.hops == REPLAYED && turn.owns(me, hash) {
+        if head.is_replayed() && turn.owns(me, hash) {
             hint_pending(turn, &put.replica);
             transfer::on_refilled(turn, from.node, hash);
         }
@@ -416,7 +418,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     }
     // What is still on its way to others is read now: executed again, it would count twice.
     turn.cluster.operations.written(key.whole_hash()).into_iter().for_each(|id| turn.cluster.operations.note_seen(id));
-    let (flags, stamp) = (grant_lease(turn, from) | authority_flag(turn, &key), turn.stamp());
+    let (flags, stamp) = (grant_lease(turn, from).bits() | authority_flag(turn, &key).bits(), turn.stamp());
     let head = (Kind::Found, flags, 0, from.id);
     let lacks = from.node.and_then(|node| lacked_by(turn, node, &key));
     let copy = turn.engine.copy_of(&key, turn.now);
@@ -430,7 +432,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     }
     match copy {
         Some(replica) if send_copy::is_apart(&replica) || fit == Fit::Unknown => {
-            let head = (Kind::Found, flags | frame::FLAG_APART, 0, from.id);
+            let head = (Kind::Found, flags | FoundFlags::APART.bits(), 0, from.id);
             frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&replica, Along::default(), meta));
             send_copy::send_to_asker(turn, from, &key);
         }
@@ -450,13 +452,13 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
 }
 
 /// The flag that says that this node's answer is authoritative: what it has of a key is the newest there is.
-fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> u8 {
+fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> FoundFlags {
     let me = turn.me();
     let authoritative = turn.cluster.leases.all_peers_up(turn.at)
         && !turn.cluster.leases.is_missing(&turn.cluster.links, key.hash, turn.buckets())
         && turn.owns(me, key.hash)
         && (coordinate::has_lost_nothing(turn) || turn.engine.copy_of(key, turn.now).is_some());
-    if authoritative || turn.cluster.options.has(Mistake::AlwaysAuthoritative) { frame::FLAG_AUTHORITATIVE } else { 0 }
+    FoundFlags::AUTHORITATIVE.when(authoritative || turn.cluster.options.has(Mistake::AlwaysAuthoritative))
 }
 
 /// Version of this key that a node lacks, or may lack, as far as is known here.
@@ -470,11 +472,11 @@ fn lacked_by(turn: &Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
 
 /// What this core reports to a node, and the flags that grant it a lease, if it can be granted: nothing is held for it that it does not know of, and it is not
 /// away for us.
-fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> u8 {
-    let Some(node) = from.node else { return 0 };
+fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
+    let Some(node) = from.node else { return ReportFlags::NONE };
     let Cluster { progress, links, operations, options, .. } = &mut *turn.cluster;
     let mut flags = progress.flags(links, operations);
-    flags |= if options.has(Mistake::SettledEarly) { frame::FLAG_SETTLED } else { 0 };
+    flags |= ReportFlags::SETTLED.when(options.has(Mistake::SettledEarly));
     let index = node.index();
     let (target, handoff) = (turn.cluster.hints.target(node), &turn.cluster.handoffs[index]);
     let clean = turn.cluster.hints.is_clean(node) && handoff.is_idle();
@@ -482,9 +484,9 @@ fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> u8 {
     let goes = turn.cluster.view.target.as_ref().is_some_and(|target| !target.has(turn.cluster.view.me));
     let has_tried = target.pending() == 0 && turn.at >= handoff.filled_at() + limits::LEAVE_DRAIN_MS_MAX;
     let gave_all = !handoff.is_filling() && (!goes || clean || has_tried);
-    flags |= if gave_all { frame::FLAG_GAVE_ALL } else { 0 };
-    flags |= if turn.cluster.purges.has_dropped() { frame::FLAG_DROPPED } else { 0 };
-    if flags & frame::FLAG_SETTLED == 0 || !handoff.has_no_copies() {
+    flags |= ReportFlags::GAVE_ALL.when(gave_all);
+    flags |= ReportFlags::DROPPED.when(turn.cluster.purges.has_dropped());
+    if !flags.contains(ReportFlags::SETTLED) || !handoff.has_no_copies() {
         return flags;
     }
     let announced = target.all_announced() && target.dirty_count() == 0 && handoff.has_announced_missing();
@@ -493,12 +495,12 @@ fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> u8 {
         return flags;
     }
     turn.cluster.leases.note_grant(node, turn.at);
-    flags | frame::FLAG_SYNCED | if clean { frame::FLAG_CLEAN } else { 0 }
+    flags | ReportFlags::LEASE | ReportFlags::CLEAN.when(clean)
 }
 
 fn done(turn: &mut Turn<'_>, from: PeerRequest, version: Version, output: &mut Buffer) {
     let flags = grant_lease(turn, from);
-    frame::write(output, (Kind::Done, flags, 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
+    frame::write(output, (Kind::Done, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
         frame::write_version(version, meta);
     });
 }

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::frame::{self, FLAG_MORE, Frame, FrameError, Kind, Stamp};
+use super::frame::{self, Frame, FrameError, Kind, ReplyFlags, Stamp};
 use crate::arena::deferred::{Deferred, Progress, Source};
 use crate::arena::{Arena, Body};
 use crate::buffer::Buffer;
@@ -62,7 +62,7 @@ impl Relay {
             if can_pull && inset.len() > limits::ANSWER_COPIED_BYTES_MAX && self.offered.len() < ANSWERS_MAX {
                 self.last_number = self.last_number.wrapping_add(1);
                 self.offered.insert(self.last_number, deferred);
-                write((0, id), &meta(OFFER, self.last_number), b"", stamp, frames);
+                write((ReplyFlags::NONE, id), &meta(OFFER, self.last_number), b"", stamp, frames);
             } else {
                 self.pushed.push_back((id, deferred));
             }
@@ -78,9 +78,9 @@ impl Relay {
         let mut piece = Vec::with_capacity(limits::OUTPUT_TURN_BYTES_MAX);
         match deferred.write(&mut piece) {
             Progress::More if piece.is_empty() => {}
-            Progress::More => write((FLAG_MORE, *id), b"", &piece, stamp, output),
+            Progress::More => write((ReplyFlags::MORE, *id), b"", &piece, stamp, output),
             Progress::Done => {
-                write((0, *id), b"", &piece, stamp, output);
+                write((ReplyFlags::NONE, *id), b"", &piece, stamp, output);
                 self.pushed.pop_front();
             }
             Progress::Broken => {
@@ -108,7 +108,7 @@ impl Relay {
                 if step != PIECE {
                     self.offered.remove(&number);
                 }
-                write((0, 0), &meta(step, number), &piece, stamp, output);
+                write((ReplyFlags::NONE, 0), &meta(step, number), &piece, stamp, output);
             }
             _ => return Err(UNEXPECTED),
         }
@@ -121,7 +121,7 @@ impl Relay {
     /// It is neither, or beyond a bound.
     pub(crate) fn handle_response(&mut self, frame: &Frame<'_>, arena: &Arc<Arena>) -> Result<Option<Arc<Body>>, FrameError> {
         let (step, number) = read(frame)?;
-        let is_whole = frame.head.flags & FLAG_MORE == 0;
+        let is_whole = !ReplyFlags::MORE.is_in(&frame.head);
         let end = match step {
             OFFER if is_whole && self.incoming.len() < 2 * ANSWERS_MAX => {
                 let incoming = Incoming::default();
@@ -156,12 +156,12 @@ impl Relay {
                 return false;
             }
             if incoming.is_alone() || self.silent_s > limits::PEER_STALL_S_MAX {
-                write((0, 0), &meta(GONE, number), b"", stamp, output);
+                write((ReplyFlags::NONE, 0), &meta(GONE, number), b"", stamp, output);
                 return false;
             }
             let pieces_count = window.bytes.len() / limits::ANSWER_PIECE_BYTES;
             while window.is_wanted && pieces_count + window.pulls_count < WINDOW_PIECES && self.pulls_count < PULLS_MAX {
-                write((0, 0), &meta(PULL, number), b"", stamp, output);
+                write((ReplyFlags::NONE, 0), &meta(PULL, number), b"", stamp, output);
                 window.pulls_count += 1;
                 self.pulls_count += 1;
             }
@@ -232,11 +232,13 @@ fn read(frame: &Frame<'_>) -> Result<(u8, u32), FrameError> {
 }
 
 /// Writes a piece in frames that need no memory of their own at the receiver. `flags` are those of the last one.
-fn write((flags, id): (u8, u32), meta: &[u8], mut piece: &[u8], stamp: Stamp, output: &mut Buffer) {
+fn write((flags, id): (ReplyFlags, u32), meta: &[u8], mut piece: &[u8], stamp: Stamp, output: &mut Buffer) {
     loop {
         let (value, rest) = piece.split_at(piece.len().min(limits::INLINE_VALUE_BYTES_MAX));
-        let flags = if rest.is_empty() { flags } else { FLAG_MORE };
-        frame::write(output, (Kind::Reply, flags, 0, id), stamp, Value::Bytes(value), |bytes| bytes.extend_from_slice(meta));
+        let flags = if rest.is_empty() { flags } else { ReplyFlags::MORE };
+        frame::write(output, (Kind::Reply, flags.bits(), 0, id), stamp, Value::Bytes(value), |bytes| {
+            bytes.extend_from_slice(meta)
+        });
         if rest.is_empty() {
             return;
         }
@@ -270,7 +272,7 @@ mod tests {
     fn steps_have_the_bytes_of_protocol_7() {
         for (byte, step) in (1..).zip([OFFER, PULL, PIECE, LAST, GONE]) {
             let mut output = Buffer::default();
-            write((0, 0), &meta(step, 0x0607), b"x", Stamp::default(), &mut output);
+            write((ReplyFlags::NONE, 0), &meta(step, 0x0607), b"x", Stamp::default(), &mut output);
             assert_eq!((output.bytes[8], &output.bytes[frame::HEAD_BYTES..]), (0x81, &[byte, 7, 6, 0, 0, b'x'][..]));
         }
     }

@@ -18,7 +18,7 @@ use pbcache::cluster::links::LinkId;
 use pbcache::command::{Command, Replica, Value};
 use pbcache::key::{Key, PARTITIONS_COUNT};
 use pbcache::limits;
-use pbcache::peer::frame::{self, Along, FLAG_CLEAN, FLAG_SYNCED, Frame, Kind, OpenReplies, Partition, Stamp};
+use pbcache::peer::frame::{self, Along, ExecuteFlags, Frame, Kind, OpenReplies, Partition, ReportFlags, Stamp};
 use pbcache::time::{Expiry, Timestamp};
 use pbcache::version::Version;
 
@@ -257,7 +257,7 @@ impl World {
             _ => {
                 let text = ["ms k 3 T9 c\r\nxyz\r\n", "mg k v c\r\n"][self.random.below(2) as usize];
                 let hops = [0, 1, 2, 255][self.random.below(4) as usize];
-                let flags = (self.random.draw() as u8) & !frame::FLAG_REPEATED & !frame::FLAG_PASSED_ON;
+                let flags = (self.random.draw() as u8) & !(ExecuteFlags::REPEATED | ExecuteFlags::PASSED_ON).bits();
                 let their_ms = (self.now + 1000) as u32;
                 let stamp = Stamp { life: self.random.draw() as u8, heard_ms: their_ms, ..stamp };
                 self.evil_execute(&mut output, (flags, hops, id), stamp, (key, text));
@@ -343,7 +343,13 @@ impl World {
                     frame::write_replica(&replica, Along::default(), meta);
                 });
             }
-            8 => frame::write(&mut output, (Kind::Found, FLAG_SYNCED, 0, id), stamp, Value::Bytes(b"no meta"), |_| {}),
+            8 => frame::write(
+                &mut output,
+                (Kind::Found, ReportFlags::LEASE.bits(), 0, id),
+                stamp,
+                Value::Bytes(b"no meta"),
+                |_| {},
+            ),
             9 => {
                 let kinds = [Kind::Reply, Kind::PutDone, Kind::Found, Kind::Done, Kind::Refused, Kind::Sync];
                 let kind = kinds[self.random.below(6) as usize];
@@ -429,7 +435,7 @@ fn evil_replica<'a>(key: Key<'a>, value: &'a [u8], version: Version, tombstone: 
 
 /// An answer that a node may give that holds nothing.
 fn tame_answer(output: &mut Buffer, kind: Kind, id: u32, stamp: Stamp) {
-    let clean = FLAG_SYNCED | FLAG_CLEAN;
+    let clean = (ReportFlags::LEASE | ReportFlags::CLEAN).bits();
     match kind {
         Kind::Batch if id.is_multiple_of(2) => {
             let reply = Buffer { bytes: b"SERVER_ERROR none\r\n".to_vec(), bodies: Vec::new() };

@@ -24,7 +24,7 @@ const REPLY_HEAD_BYTES: usize = 6;
 const BATCH_BYTES_MAX: usize = INLINE_VALUE_BYTES_MAX;
 /// Commands or replies of one frame: answers of commands wait together where they cannot be sent.
 pub const BATCH_COUNT_MAX: usize = 64;
-/// `FLAG_FOLLOWS` of a command in a batch: the highest bit of the length of its value.
+/// `ExecuteFlags::FOLLOWS` of a command in a batch: the highest bit of the length of its value.
 const ELEMENT_FOLLOWS: u16 = 1 << 15;
 
 const _: () = assert!(BATCH_BYTES_MAX < ELEMENT_FOLLOWS as usize);
@@ -112,7 +112,7 @@ pub fn element_bytes(meta: &[u8], value: &[u8]) -> usize {
 pub struct Element<'a> {
     /// Chosen by the asking side.
     pub id: u32,
-    /// See `FLAG_FOLLOWS`.
+    /// See `ExecuteFlags::FOLLOWS`.
     pub follows: bool,
     /// The command.
     pub execute: Execute<'a>,

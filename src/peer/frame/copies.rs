@@ -7,7 +7,7 @@
 //!   meta of a PUTS_DONE:   | one bit for each copy that there was no memory for |                          8 bytes, the first copy lowest
 //!
 //!   meta of a CHANGE:      | base: version 8 | meta of a PUT |     value: changes since then, as the type of the copy has them
-//!   meta of a PART:        | length of all parts 8 | meta of a PUT |     flags: | uses 2 | last | first |        value: changes that add a part to those before it
+//!   meta of a PART:        | length of all parts 8 | meta of a PUT |     value: changes that add a part to those before it
 //! ```
 //!
 //! Lives here: these lists. Not here: what one copy says (`frame`), which copies go together (`cluster::handoff::transfer`).
@@ -72,17 +72,8 @@ pub fn read_copy<'a>(list: &mut &'a [u8], horizon: Horizon) -> Result<Option<(Pu
     Ok(Some((read_replica(meta, Value::Bytes(value), horizon)?, uses)))
 }
 
-/// Of a `Part`: a copy begins with it.
-pub const PART_FIRST: u8 = 1;
-/// Of a `Part`: with it the copy is whole.
-pub const PART_LAST: u8 = 2;
 /// Length of a part, in bytes, but for what its last element is longer: most are received into the buffer that they are parsed from.
 pub const PART_BYTES: usize = INLINE_VALUE_BYTES_MAX / 8 * 7;
-
-/// How often what a `Part` with these flags is about was used where it comes from.
-pub fn part_uses(flags: u8) -> u8 {
-    flags >> 2
-}
 
 /// Writes the meta of a `Part` of a copy that has so many bytes.
 pub fn write_part(bytes: usize, replica: &Replica<'_>, along: Along<'_>, output: &mut Vec<u8>) {

@@ -15,13 +15,14 @@
 //! afterwards its sender may have given it up and had it executed elsewhere. Every version that leaves this file is one that a clock can
 //! have given by now (`Horizon`). Values above `limits::INLINE_VALUE_BYTES_MAX` are received into memory of their own.
 //!
-//! Lives here: layout, bounds, encoding, decoding. Not here: commands (`commands`), several in one frame (`batch`), what a frame leads to (`cluster`), how a link begins
+//! Lives here: layout, bounds, encoding, decoding. Not here: flags (`flags`), commands (`commands`), several in one frame (`batch`), what a frame leads to (`cluster`), how a link begins
 //! (`handshake`), sockets. No byte of a peer panics or takes memory beyond the bounds.
 
 mod batch;
 mod commands;
 mod copies;
 mod digests;
+mod flags;
 
 use crate::buffer::Buffer;
 use crate::call::Kind as ValueKind;
@@ -39,12 +40,13 @@ pub use batch::{BATCH_COUNT_MAX, Element, OpenBatch, OpenReplies, element_bytes,
 pub use commands::{Execute, FRAMING_BYTES, read_execute, write_execute};
 pub(crate) use commands::{call_of, renumber_call};
 pub use copies::{
-    COPIES_COUNT_MAX, Copies, PART_BYTES, PART_FIRST, PART_LAST, SMALL_VALUE_BYTES_MAX, part_uses, read_change, read_copy,
-    read_part, refused_copies, write_change, write_part,
+    COPIES_COUNT_MAX, Copies, PART_BYTES, SMALL_VALUE_BYTES_MAX, read_change, read_copy, read_part, refused_copies,
+    write_change, write_part,
 };
 pub use digests::{
     DIGESTS_COUNT_MAX, Digest, VERSIONS_BYTES_MAX, differing, read_digest, read_version_of, write_digest, write_version_of,
 };
+pub use flags::*;
 
 /// Bytes of the head of a frame.
 pub const HEAD_BYTES: usize = 44;
@@ -179,45 +181,13 @@ impl ToldCode {
     }
 }
 
-/// The node that answers grants a lease: it holds nothing for the one that asked but the missing keys that it has announced,
-/// and will not stand in for it for a while.
-pub const FLAG_SYNCED: u8 = 1;
-/// Of a `Found`: the answer is authoritative, no node has anything newer of this key.
-pub const FLAG_AUTHORITATIVE: u8 = 2;
-/// The node that answers holds nothing at all for the one that asked.
-pub const FLAG_CLEAN: u8 = 4;
-/// Of an `Execute`: when it was sent, others of its key were under way over the same link. If one of them was refused, so must this be.
-pub const FLAG_FOLLOWS: u8 = 8;
-/// Of an `Execute`: a node that has gone away may have executed it. Its meta begins with the greatest version that was known when it was
-/// first sent: what is newer may have come behind it.
-pub const FLAG_REPEATED: u8 = 16;
-/// Of an `Execute`: it is passed on for another node. Its meta begins with the hash of that node's id, behind the version if there is one.
-pub const FLAG_PASSED_ON: u8 = 32;
-/// Of a `Refused`: the answer to a read was lost on its way here, and writes that came behind it over the same link may have been executed.
-pub const FLAG_OVERTAKEN: u8 = 64;
-
-/// Of a `Done` or a `Found`: nothing is under way at the core that answers which was begun under another view.
-pub const FLAG_SETTLED: u8 = 8;
-/// Of a `Done` or a `Found`: the core that answers has brought the one that asked all that a change of the ring gives to it.
-pub const FLAG_GAVE_ALL: u8 = 16;
-/// Of a `Done` or a `Found`: the core that answers has all that it is to own.
-pub const FLAG_WHOLE: u8 = 32;
-
-/// Of a `Done` or a `Found`: the core that answers holds nothing that it does not own.
-pub const FLAG_DROPPED: u8 = 64;
-
-/// Of a `Found`: its value is too long for it, and comes in parts.
-pub const FLAG_APART: u8 = 128;
-/// Of a `Reply`: another frame with the rest follows.
-pub const FLAG_MORE: u8 = 128;
-/// Of a `PutDone` that says `Busy`: the node is full and may not evict, so to wait is of no use. Nodes of protocol 6 neither set nor read it.
-pub const FLAG_FULL: u8 = 1;
-
-/// Whether the response to a copy says that its node is full: see [`FLAG_FULL`].
+/// Whether the response to a copy says that its node is full: see [`PutDoneFlags::FULL`].
 pub fn is_full(response: &Frame<'_>) -> bool {
-    response.head.kind == Kind::PutDone && response.head.flags & FLAG_FULL != 0
+    response.head.kind == Kind::PutDone && PutDoneFlags::FULL.is_in(&response.head)
 }
 
+/// `Head::hops` of a replayed copy. Copies are never forwarded, and their flags hold the count of uses.
+pub(crate) const HOPS_REPLAYED: u8 = 1;
 /// Milliseconds of one unit of `Head::life`.
 pub const LIFE_UNIT_MS: u64 = 2;
 
@@ -230,9 +200,9 @@ pub struct Head {
     pub value_bytes: usize,
     /// What it is.
     pub kind: Kind,
-    /// See `FLAG_SYNCED`.
+    /// Their meaning depends on the kind: see [`ExecuteFlags`] and its relatives.
     pub flags: u8,
-    /// Of an `Execute`: nodes that it has passed.
+    /// Of an `Execute`: nodes that it has passed. Of a copy: 1 if it is replayed, 0 for a new write.
     pub hops: u8,
     /// Of an `Execute`: how long it may be executed after `heard_ms`, in units of `LIFE_UNIT_MS`.
     pub life: u8,
@@ -356,6 +326,11 @@ impl Head {
         (at + u64::from(self.life) * LIFE_UNIT_MS).minus_ms(age_ms)
     }
 
+    /// Whether the copy in this frame is a hint or a part of a transfer, and no new write.
+    pub(crate) fn is_replayed(&self) -> bool {
+        self.hops == HOPS_REPLAYED
+    }
+
     /// Bytes of the whole frame.
     pub fn frame_bytes(&self) -> usize {
         HEAD_BYTES + self.meta_bytes + self.value_bytes
@@ -405,12 +380,13 @@ pub fn write(
     output.put_value(value);
 }
 
-/// Splits the meta of an `Execute` with these flags: the version of `FLAG_REPEATED`, if any, the node of `FLAG_PASSED_ON`, and the
+/// Splits the meta of an `Execute` with these flags: the version of `ExecuteFlags::REPEATED`, if any, the node of `ExecuteFlags::PASSED_ON`, and the
 /// command.
 pub fn read_history(flags: u8, meta: &[u8], horizon: Horizon) -> Result<(Version, Option<u64>, &[u8]), FrameError> {
     let mut reader = Reader(meta);
-    let since = if flags & FLAG_REPEATED != 0 { reader.version(horizon)? } else { Version::NONE };
-    let passed_on = if flags & FLAG_PASSED_ON != 0 { Some(reader.u64()?) } else { None };
+    let flags = ExecuteFlags(flags);
+    let since = if flags.contains(ExecuteFlags::REPEATED) { reader.version(horizon)? } else { Version::NONE };
+    let passed_on = if flags.contains(ExecuteFlags::PASSED_ON) { Some(reader.u64()?) } else { None };
     Ok((since, passed_on, reader.0))
 }
 
@@ -419,13 +395,13 @@ pub fn read_history(flags: u8, meta: &[u8], horizon: Horizon) -> Result<(Version
 pub fn write_reply(output: &mut Buffer, id: u32, stamp: Stamp, reply: &mut Buffer) {
     if reply.deferred().is_some() {
         // An empty first part. `relay` takes the answer out of the output again, and finds its request by `id_of_last`.
-        write(output, (Kind::Reply, FLAG_MORE, 0, id), stamp, Value::EMPTY, |_| {});
+        write(output, (Kind::Reply, ReplyFlags::MORE.bits(), 0, id), stamp, Value::EMPTY, |_| {});
         return output.append(reply);
     }
     if reply.bodies.is_empty() && reply.bytes.len() > INLINE_VALUE_BYTES_MAX {
         let mut pieces = reply.bytes.chunks(INLINE_VALUE_BYTES_MAX).peekable();
         while let Some(piece) = pieces.next() {
-            let flags = if pieces.peek().is_some() { FLAG_MORE } else { 0 };
+            let flags = ReplyFlags::MORE.when(pieces.peek().is_some()).bits();
             write(output, (Kind::Reply, flags, 0, id), stamp, Value::Bytes(piece), |_| {});
         }
         return reply.clear();
@@ -463,7 +439,7 @@ pub(super) fn cut_replies(frames: &mut Buffer, value_bytes_max: usize) {
         }
         let mut pieces = frame[HEAD_BYTES + head.meta_bytes..].chunks(INLINE_VALUE_BYTES_MAX).peekable();
         while let Some(piece) = pieces.next() {
-            let flags = if pieces.peek().is_some() { FLAG_MORE } else { head.flags };
+            let flags = if pieces.peek().is_some() { ReplyFlags::MORE.bits() } else { head.flags };
             Head { meta_bytes: 0, value_bytes: piece.len(), flags, ..head }.write(&mut frames.bytes);
             frames.put(piece);
         }

@@ -35,7 +35,7 @@ fn samples_of(protocol: u16) -> Samples {
     caller.call_with(local("caller"), offer.clone());
     samples.handshake([caller, Stream::called_with(local("called"), offer)]);
     samples.add("features", vec![Feature::PulledReplies as u8, Feature::HeldKeys as u8]);
-    samples.frame("full", (Kind::PutDone, frame::FLAG_FULL), b"", |meta| PutDone::Busy.write(meta));
+    samples.frame("full", (Kind::PutDone, frame::PutDoneFlags::FULL.bits()), b"", |meta| PutDone::Busy.write(meta));
     samples
 }
 

@@ -1,0 +1,194 @@
+//! The flags in the head of a frame. The meaning of a bit depends on the kind of the frame, so each kind has a type of its own.
+//!
+//! ```text
+//!              1          2              4      8        16        32         64         128
+//!   EXECUTE                                     follows  repeated  passed on
+//!   REPLY                                                                                more
+//!   REFUSED                                                                   overtaken
+//!   DONE       lease                     clean  settled  gave all  whole      dropped
+//!   FOUND      lease      authoritative  clean  settled  gave all  whole      dropped    apart
+//!   PUT        count of uses ..
+//!   PART       first      last           count of uses ..
+//!   PUT_DONE   full
+//!   VERSIONS   keeps all
+//! ```
+//!
+//! A released bit keeps its meaning, and readers ignore bits that they do not know.
+//!
+//! Lives here: the bits. Not here: the head (`frame`), the decisions that follow from a flag (`cluster`).
+
+use std::ops::{BitOr, BitOrAssign};
+
+use super::Head;
+
+/// Declares a set of flags for each `struct`.
+macro_rules! flags {
+    ($($(#[$doc:meta])* struct $name:ident { $($(#[$flag_doc:meta])* $flag:ident = $bit:literal,)* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub struct $name(pub(super) u8);
+
+        impl $name {
+            /// No flag.
+            pub const NONE: Self = Self(0);
+            $($(#[$flag_doc])* pub const $flag: Self = Self($bit);)*
+
+            /// The flags of a head. The caller knows its kind.
+            pub const fn of(head: &Head) -> Self {
+                Self(head.flags)
+            }
+
+            /// The byte for a head.
+            pub const fn bits(self) -> u8 {
+                self.0
+            }
+
+            /// Whether all of `flags` are set.
+            pub const fn contains(self, flags: Self) -> bool {
+                self.0 & flags.0 == flags.0
+            }
+
+            /// Whether a head has all of these flags.
+            #[inline]
+            pub const fn is_in(self, head: &Head) -> bool {
+                Self::of(head).contains(self)
+            }
+
+            /// These flags if the condition holds, else none.
+            pub const fn when(self, condition: bool) -> Self {
+                if condition { self } else { Self::NONE }
+            }
+        }
+
+        impl BitOr for $name {
+            type Output = Self;
+
+            fn bitor(self, other: Self) -> Self {
+                Self(self.0 | other.0)
+            }
+        }
+
+        impl BitOrAssign for $name {
+            fn bitor_assign(&mut self, other: Self) {
+                self.0 |= other.0;
+            }
+        }
+    )*};
+}
+
+flags! {
+    /// Flags of an `Execute`.
+    struct ExecuteFlags {
+        /// Earlier commands of its key were under way over the same link. If one of them was refused, this one must be refused too.
+        FOLLOWS = 8,
+        /// A node that has gone away may have executed the command. The meta begins with the greatest version known at the first
+        /// attempt: newer versions may have been written after that execution.
+        REPEATED = 16,
+        /// The sender forwards the command for another node. The meta begins with the hash of that node's id, after the version if
+        /// there is one.
+        PASSED_ON = 32,
+    }
+
+    /// Flags of a `Reply`.
+    struct ReplyFlags {
+        /// The reply continues in another frame.
+        MORE = 128,
+    }
+
+    /// Flags of a `Refused`.
+    struct RefusedFlags {
+        /// The reply to a read was lost, and later writes over the same link may have been executed.
+        OVERTAKEN = 64,
+    }
+
+    /// The report of the sending core in every `Done` and `Found`.
+    struct ReportFlags {
+        /// The sender grants a lease: it has announced every key that it holds for the receiver, and will not stand in for the
+        /// receiver for a while.
+        LEASE = 1,
+        /// The sender holds nothing for the receiver.
+        CLEAN = 4,
+        /// The sender has ended all requests that it began under an earlier view.
+        SETTLED = 8,
+        /// The sender has transferred its share of the items that a change of the ring gives to the receiver.
+        GAVE_ALL = 16,
+        /// The sender has received all items that it is to own.
+        WHOLE = 32,
+        /// The sender has dropped all items that it does not own.
+        DROPPED = 64,
+    }
+
+    /// Flags of a `Found`, beside its [`ReportFlags`].
+    struct FoundFlags {
+        /// No node has a newer version of the key.
+        AUTHORITATIVE = 2,
+        /// The value is too long for this frame, and comes in parts.
+        APART = 128,
+    }
+
+    /// Flags of a `Part`. See also [`part_uses`].
+    struct PartFlags {
+        /// A copy begins with this part.
+        FIRST = 1,
+        /// This part completes the copy.
+        LAST = 2,
+    }
+
+    /// Flags of a `PutDone`.
+    struct PutDoneFlags {
+        /// With `Busy`: the sender is full and may not evict, so waiting does not help. Nodes of protocol 6 neither set nor read it.
+        FULL = 1,
+    }
+
+    /// Flags of a `Versions`.
+    struct VersionsFlags {
+        /// The sender has never evicted an item.
+        KEEPS_ALL = 1,
+    }
+}
+
+impl PartFlags {
+    /// Adds how often the item was used on the sending node.
+    pub(crate) const fn with_uses(self, uses: u8) -> Self {
+        Self(self.0 | uses << PART_USES_SHIFT)
+    }
+}
+
+/// How often the item of a `Part` with these flags was used on the sending node.
+pub fn part_uses(flags: u8) -> u8 {
+    flags >> PART_USES_SHIFT
+}
+
+const PART_USES_SHIFT: u32 = 2;
+
+// The names of release 0.1.0.
+/// Now [`ExecuteFlags::FOLLOWS`].
+pub const FLAG_FOLLOWS: u8 = ExecuteFlags::FOLLOWS.bits();
+/// Now [`ExecuteFlags::REPEATED`].
+pub const FLAG_REPEATED: u8 = ExecuteFlags::REPEATED.bits();
+/// Now [`ExecuteFlags::PASSED_ON`].
+pub const FLAG_PASSED_ON: u8 = ExecuteFlags::PASSED_ON.bits();
+/// Now [`ReplyFlags::MORE`].
+pub const FLAG_MORE: u8 = ReplyFlags::MORE.bits();
+/// Now [`RefusedFlags::OVERTAKEN`].
+pub const FLAG_OVERTAKEN: u8 = RefusedFlags::OVERTAKEN.bits();
+/// Now [`ReportFlags::LEASE`].
+pub const FLAG_SYNCED: u8 = ReportFlags::LEASE.bits();
+/// Now [`ReportFlags::CLEAN`].
+pub const FLAG_CLEAN: u8 = ReportFlags::CLEAN.bits();
+/// Now [`ReportFlags::SETTLED`].
+pub const FLAG_SETTLED: u8 = ReportFlags::SETTLED.bits();
+/// Now [`ReportFlags::GAVE_ALL`].
+pub const FLAG_GAVE_ALL: u8 = ReportFlags::GAVE_ALL.bits();
+/// Now [`ReportFlags::WHOLE`].
+pub const FLAG_WHOLE: u8 = ReportFlags::WHOLE.bits();
+/// Now [`ReportFlags::DROPPED`].
+pub const FLAG_DROPPED: u8 = ReportFlags::DROPPED.bits();
+/// Now [`FoundFlags::AUTHORITATIVE`].
+pub const FLAG_AUTHORITATIVE: u8 = FoundFlags::AUTHORITATIVE.bits();
+/// Now [`FoundFlags::APART`].
+pub const FLAG_APART: u8 = FoundFlags::APART.bits();
+/// Now [`PartFlags::FIRST`].
+pub const PART_FIRST: u8 = PartFlags::FIRST.bits();
+/// Now [`PartFlags::LAST`].
+pub const PART_LAST: u8 = PartFlags::LAST.bits();
