@@ -366,6 +366,11 @@ pub const fn bucket_of(hash: u64, buckets: u32) -> u32 {
     ((hash as u128 * buckets as u128) >> 64) as u32
 }
 
+/// The least hash that falls into a bucket.
+pub(crate) const fn first_hash_of(bucket: u32, buckets: u32) -> u64 {
+    ((bucket as u128) << 64).div_ceil(buckets as u128) as u64
+}
+
 /// The partition that a bucket lies in.
 #[inline]
 pub const fn partition_of(bucket: u32, buckets: u32) -> u32 {
@@ -387,6 +392,14 @@ pub const fn core_of(bucket: u32, buckets: u32, cores: u16) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_hash_of_a_bucket_lies_on_its_border() {
+        for (bucket, buckets) in [(1, 2), (1, 3), (63, 64), (9_999_999, 10_000_000), (u32::MAX - 1, u32::MAX)] {
+            let hash = first_hash_of(bucket, buckets);
+            assert_eq!((bucket_of(hash - 1, buckets), bucket_of(hash, buckets)), (bucket - 1, bucket));
+        }
+    }
 
     #[test]
     fn the_tag_decides_where_a_key_goes() {

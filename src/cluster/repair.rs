@@ -29,7 +29,7 @@ use super::{Cluster, Mistake, PeerRequest, Turn};
 use crate::buffer::Buffer;
 use crate::command::{Replica, Value};
 use crate::engine::Cursor;
-use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of};
+use crate::key::{Key, PARTITIONS_COUNT, bucket_of, first_hash_of, partition_of};
 use crate::limits;
 use crate::peer::frame::{self, Digest, Frame, FrameError, Kind, VersionsFlags};
 use crate::time::{Monotonic, Seconds, Timestamp};
@@ -278,7 +278,7 @@ fn ask(turn: &mut Turn<'_>, node: PeerId, digests: &[Digest], through: Version) 
     let (buckets, mut lists) = (turn.buckets(), Vec::<(LinkId, Vec<u32>, Vec<u8>)>::new());
     for (partition, &digest) in (0..).zip(digests) {
         let bucket = turn.cluster.view.ring.buckets_of(partition).start.min(buckets - 1);
-        let hash = ((u128::from(bucket) << 64).div_ceil(u128::from(buckets))) as u64;
+        let hash = first_hash_of(bucket, buckets);
         let Reach::There(link) = turn.cluster.links.reach(node, hash, buckets, turn.at) else { continue };
         if turn.routes.core_of(hash) != turn.core {
             continue;

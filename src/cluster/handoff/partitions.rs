@@ -9,7 +9,7 @@ use arrayvec::ArrayVec;
 use crate::cluster::Turn;
 use crate::cluster::links::{LinkId, Reach};
 use crate::cluster::view::PeerId;
-use crate::key::PARTITIONS_COUNT;
+use crate::key::{PARTITIONS_COUNT, first_hash_of};
 use crate::peer::frame::{self, Partition};
 
 /// Some of the partitions: a bit for each, for all of them come and go at once.
@@ -79,9 +79,9 @@ impl PartitionLists {
 pub(super) fn links_of(turn: &mut Turn<'_>, node: PeerId, partition: u32) -> ArrayVec<LinkId, 2> {
     let buckets = turn.buckets();
     let range = turn.cluster.view.ring.buckets_of(partition);
-    let hash_of = |bucket: u32| ((u128::from(bucket) << 64).div_ceil(u128::from(buckets))) as u64;
     let mut links = ArrayVec::new();
-    for hash in [hash_of(range.start), hash_of(range.end.saturating_sub(1).max(range.start))] {
+    for bucket in [range.start, range.end.saturating_sub(1).max(range.start)] {
+        let hash = first_hash_of(bucket, buckets);
         if let Reach::There(link) = turn.cluster.links.reach(node, hash, buckets, turn.at)
             && !links.contains(&link)
         {

@@ -26,7 +26,7 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::{Replica, Value};
 use crate::engine::Walk;
-use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of};
+use crate::key::{Key, PARTITIONS_COUNT, bucket_of, first_hash_of, partition_of};
 use crate::peer::frame::{self, Along, Copies, Kind};
 use crate::version::Version;
 
@@ -172,7 +172,7 @@ fn expect(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
     let (mut own, mut looked, mut given) = (0, 0, 0);
     for (partition, mark) in transfer.partitions() {
         let bucket = cluster.view.ring.buckets_of(partition).start.min(buckets - 1);
-        let hash = ((u128::from(bucket) << 64).div_ceil(u128::from(buckets))) as u64;
+        let hash = first_hash_of(bucket, buckets);
         if turn.routes.core_of(hash) != turn.core {
             continue;
         }
