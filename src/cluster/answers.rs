@@ -50,7 +50,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
             return Err(FrameError("an answer that nobody waits for"));
         };
         if matches!(frame.head.kind, Kind::Found | Kind::Done) {
-            if shares_view || turn.cluster.options.has(Mistake::OtherViewHeard) {
+            if shares_view || turn.is_planted(Mistake::OtherViewHeard) {
                 turn.cluster.progress.note(link, ReportFlags::of(&frame.head));
                 may_coordinate = turn.cluster.progress.end_former(&turn.cluster.links, turn.at);
             }
@@ -116,7 +116,7 @@ fn hear_of_lease(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, (in_fligh
     if ReportFlags::LEASE.is_in(&frame.head) && shares_view {
         turn.cluster.leases.granted(link, &turn.cluster.links, in_flight.sent_at, turn.at);
         let is_clean = ReportFlags::CLEAN.is_in(&frame.head);
-        if is_clean && !turn.cluster.options.has(Mistake::MissingKept) {
+        if is_clean && !turn.is_planted(Mistake::MissingKept) {
             turn.cluster.leases.forget_all_missing(link, in_flight.sent_at);
         }
     } else if matches!(in_flight.purpose, Purpose::Read(..) | Purpose::Sync) {

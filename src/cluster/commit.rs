@@ -173,10 +173,9 @@ pub(super) fn hint_timed_out(turn: &mut Turn<'_>) {
             // Something newer has come, with hints of its own where they are needed.
             continue;
         }
-        let (bucket, partition) = (turn.bucket_of(key.hash), turn.partition_of(key.hash));
-        let owners = turn.owners(bucket);
-        for &owner in owners.iter().filter(|&&owner| owner != turn.cluster.view.me && owner != source) {
-            turn.cluster.hints.add(owner, key.bytes, version, partition, turn.now);
+        let (owners, me) = (turn.owners(turn.bucket_of(key.hash)), turn.me());
+        for &owner in owners.iter().filter(|&&owner| owner != me && owner != source) {
+            turn.hint(owner, &key, version);
         }
     }
 }

@@ -103,7 +103,7 @@ fn is_known(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     let bucket = turn.bucket_of(key.hash);
     turn.owners(bucket).first() == Some(&turn.me())
         && turn.cluster.leases.has_all(turn.at)
-        && !turn.cluster.leases.is_missing(&turn.cluster.links, key.hash, turn.buckets())
+        && !turn.is_missing(key.hash)
         && !may_be_coordinated_elsewhere(turn, key.hash)
         && (has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
 }
@@ -183,7 +183,7 @@ pub(super) fn try_again(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Goes on with a request from the beginning, if it is its turn.
 fn advance(turn: &mut Turn<'_>, id: OperationId) {
-    let ahead = match turn.cluster.options.has(Mistake::OrderIgnored) {
+    let ahead = match turn.is_planted(Mistake::OrderIgnored) {
         true => Ahead::Nobody,
         false => turn.cluster.operations.ahead(id),
     };
@@ -195,7 +195,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
     let (hash, hops) = (op.hash, op.hops);
     if let (Origin::Peer(from), false, follows, key_hash) = (op.origin, op.may_be_executed, op.follows, op.key_hash) {
         // It was on its way to another node when the one before it was refused.
-        let follows = follows && !turn.cluster.options.has(Mistake::RefusalForgotten);
+        let follows = follows && !turn.is_planted(Mistake::RefusalForgotten);
         let is_refused = follows && turn.cluster.refused.includes(from, follows, key_hash, at);
         // Who sent it has it executed elsewhere.
         if is_refused || turn.cluster.drain != Drain::No {
@@ -233,8 +233,9 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
     if turn.routes.core_of(hash) != turn.core && turn.cluster.progress.was_first(bucket) {
         return Direction::Me;
     }
+    let awaits_leases = !turn.is_planted(Mistake::LeaseNotAwaited);
     // Most of the time the first owner is another node, and there.
-    let Cluster { cache, view, links, leases, options, drain, .. } = &mut *turn.cluster;
+    let Cluster { cache, view, links, leases, drain, .. } = &mut *turn.cluster;
     let first = cache.owners_of(&view.ring, bucket).first().map(|&index| view.peer(index));
     // Also for a key that others have for this node: whoever has something newer for the first owner gives it no lease before it knows.
     if let Some(first) = first.filter(|&first| first != view.me)
@@ -252,7 +253,7 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
         }
         if node == view.me {
             let here = turn.routes.core_of(hash) == turn.core;
-            let waits = at < waits_until && !options.has(Mistake::LeaseNotAwaited);
+            let waits = at < waits_until && awaits_leases;
             return if waits && here { Direction::Later } else { Direction::Me };
         }
         match links.reach(node, hash, buckets, at) {
@@ -373,8 +374,8 @@ pub(super) fn on_short_reply(turn: &mut Turn<'_>, id: OperationId, reply: &[u8])
 /// The link that a command was sent over is lost.
 pub(super) fn on_forward_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: Monotonic) {
     let overtaken = sent && turn.cluster.operations.is_read_before_writes(id);
-    let overtaken = overtaken && !turn.cluster.options.has(Mistake::ReadsRepeated);
-    let until = if turn.cluster.options.has(Mistake::GivenUpEarly) { Monotonic::LONG_AGO } else { until };
+    let overtaken = overtaken && !turn.is_planted(Mistake::ReadsRepeated);
+    let until = if turn.is_planted(Mistake::GivenUpEarly) { Monotonic::LONG_AGO } else { until };
     let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
     if overtaken {
         return end_overtaken(turn, id);
@@ -405,7 +406,7 @@ fn end_overtaken(turn: &mut Turn<'_>, id: OperationId) {
 
 /// This node answers for the key.
 fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
-    turn.cluster.active_at = turn.at;
+    turn.cluster.active_now(turn.at);
     let Some(op) = turn.op(id) else { return };
     let hash = op.hash;
     if may_be_coordinated_elsewhere(turn, hash) {
@@ -420,8 +421,8 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
 /// Whether another node has coordinated this hash under the view before, and may still do so: it has not said that it does not.
 fn may_be_coordinated_elsewhere(turn: &mut Turn<'_>, hash: u64) -> bool {
     let (bucket, buckets) = (turn.bucket_of(hash), turn.buckets());
-    let Cluster { progress, links, options, .. } = &*turn.cluster;
-    let Some(former) = progress.former().filter(|_| !options.has(Mistake::WordNotAwaited)) else { return false };
+    let Cluster { progress, links, .. } = &*turn.cluster;
+    let Some(former) = progress.former().filter(|_| !turn.is_planted(Mistake::WordNotAwaited)) else { return false };
     let was_there = |&node: &PeerId| node == former.me || !links.is_known_away(node, hash, buckets);
     former.ranking(bucket).find(was_there).is_some_and(|node| node != former.me)
 }
@@ -452,7 +453,7 @@ fn choose_read_peers(
     command: &Command<'_>,
 ) -> Option<ArrayVec<(PeerId, LinkId), READ_PEERS_MAX>> {
     let before = std::mem::replace(&mut turn.op(op)?.scope, ReadScope::All);
-    if turn.cluster.options.has(Mistake::NoPeerReads) {
+    if turn.is_planted(Mistake::NoPeerReads) {
         return Some(ArrayVec::new());
     }
     let (hash, buckets, me, at) = (command.key.hash, turn.buckets(), turn.me(), turn.at);
@@ -460,8 +461,7 @@ fn choose_read_peers(
     let is_repeated = turn.op(op)?.repeated_since.is_some();
     let lacks = (is_repeated || command.verb.needs_present()) && !has_lost_nothing(turn);
     let lacks = lacks && with_plain_key(command, |key| !turn.engine.contains(key, turn.now));
-    if i_own && !lacks && turn.cluster.leases.has_all(at) && !turn.cluster.leases.is_missing(&turn.cluster.links, hash, buckets)
-    {
+    if i_own && !lacks && turn.cluster.leases.has_all(at) && !turn.is_missing(hash) {
         turn.op(op)?.known_until = turn.cluster.leases.all_until();
         return Some(ArrayVec::new());
     }
@@ -559,7 +559,7 @@ pub(super) fn read_answered(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Executes a command, once those before it on its key are.
 pub(super) fn run_in_turn(turn: &mut Turn<'_>, id: OperationId) {
-    if turn.cluster.operations.may_execute(id) || turn.cluster.options.has(Mistake::OrderIgnored) {
+    if turn.cluster.operations.may_execute(id) || turn.is_planted(Mistake::OrderIgnored) {
         return run(turn, id);
     }
     turn.cluster.operations.enter(id, OpState::Queued);
@@ -667,7 +667,7 @@ fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
 /// others: what they wrote would be overwritten by what came before it.
 fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bool {
     let Some(since) = turn.op(id).map(|op| op.repeated_since).filter(|since| since.is_some()) else { return true };
-    if turn.cluster.options.has(Mistake::RepeatedBlindly) {
+    if turn.is_planted(Mistake::RepeatedBlindly) {
         return true;
     }
     with_plain_key(command, |plain| match (turn.engine.copy_of(plain, turn.now), command.verb) {
@@ -738,14 +738,14 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
 fn repair(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
     let Some(op) = turn.op(id) else { return };
     let found = std::mem::take(&mut op.write_state().found);
-    if turn.cluster.options.has(Mistake::NotRepaired) {
+    if turn.is_planted(Mistake::NotRepaired) {
         return;
     }
     for (node, version) in found {
         if !turn.keeps(node, command.key.hash) {
             continue;
         }
-        let Reach::There(link) = turn.cluster.links.reach(node, command.key.hash, turn.buckets(), turn.at) else {
+        let Reach::There(link) = turn.reach(node, command.key.hash) else {
             continue;
         };
         with_plain_key(command, |key| {

@@ -93,7 +93,7 @@ fn send_fences(turn: &mut Turn<'_>, number: u32, round: u8) {
     if let Some(flush) = turn.cluster.flushes.find(number, round) {
         flush.waiting = Some(sent);
     }
-    if sent == 0 || turn.cluster.options.has(Mistake::FlushAlone) {
+    if sent == 0 || turn.is_planted(Mistake::FlushAlone) {
         end_round(turn, number, round);
     }
 }

@@ -109,7 +109,7 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[
     for member in members {
         let key_hash = member.name.hash();
         holds::release(turn, key_hash, token);
-        if turn.cluster.options.has(Mistake::SecondKeyForgotten) && !group.sent.is_empty() {
+        if turn.is_planted(Mistake::SecondKeyForgotten) && !group.sent.is_empty() {
             continue;
         }
         let Some((version, goes_in_parts)) = written(turn, member) else { continue };

@@ -156,8 +156,8 @@ pub(super) fn version_of(turn: &mut Turn<'_>, key: &Key<'_>) -> u64 {
 
 /// The commands of a request were executed on a key that had this version: begins or ends the hold, and tells the holder the version.
 pub(super) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim), version: u64) {
-    let (at, is_forgotten) = (turn.at, turn.cluster.options.has(Mistake::HoldsForgotten));
-    let is_endless = turn.cluster.options.has(Mistake::HoldsEndless);
+    let (at, is_forgotten) = (turn.at, turn.is_planted(Mistake::HoldsForgotten));
+    let is_endless = turn.is_planted(Mistake::HoldsEndless);
     let Some(op) = turn.op(id) else { return };
     let (key_hash, known_until) = (op.key_hash, op.known_until);
     let reply = &mut op.write_state().reply;

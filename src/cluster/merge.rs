@@ -47,7 +47,7 @@ pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) ->
     }
     turn.cluster.leases.forget_missing((node, &turn.cluster.links), (key.hash, version), buckets);
     if taken == Merge::Taken {
-        match turn.keeps(turn.cluster.view.me, key.hash) {
+        match turn.keeps(turn.me(), key.hash) {
             true => hint_pending(turn, &put.replica),
             false => hint_owners(turn, &put.replica),
         }
@@ -98,36 +98,24 @@ fn newer_and_gone(turn: &mut Turn<'_>, incoming: &Replica<'_>) -> Option<Merge> 
 
 /// Keeps hints for the nodes with these hashes: they are owners that lack the item.
 pub(super) fn hint_node_hashes(turn: &mut Turn<'_>, replica: &Replica<'_>, node_hashes: &[u64]) {
-    let partition = turn.partition_of(replica.key.hash);
     for &node_hash in node_hashes {
-        match turn.cluster.view.peer_with_hash(node_hash) {
-            Some(node) if node != turn.cluster.view.me => {
-                turn.cluster.hints.add(node, replica.key.bytes, replica.version, partition, turn.now);
-            }
-            _ => {}
-        }
+        hint_others(turn, replica, turn.cluster.view.peer_with_hash(node_hash));
     }
 }
 
 /// What lies on a node that does not own it is there for its owners: a hint sees that they get it, and that it does not stay.
 pub(super) fn hint_owners(turn: &mut Turn<'_>, replica: &Replica<'_>) {
-    let partition = turn.partition_of(replica.key.hash);
-    let bucket = turn.bucket_of(replica.key.hash);
-    let owners = turn.owners(bucket);
-    for &owner in owners.iter().filter(|&&owner| owner != turn.cluster.view.me) {
-        turn.cluster.hints.add(owner, replica.key.bytes, replica.version, partition, turn.now);
-    }
+    let owners = turn.owners(turn.bucket_of(replica.key.hash));
+    hint_others(turn, replica, owners);
     hint_pending(turn, replica);
 }
 
 /// What comes to an owner from elsewhere, while data moves, has not been seen by those that bring it to the next owners: a hint for each.
 pub(super) fn hint_pending(turn: &mut Turn<'_>, replica: &Replica<'_>) {
-    if turn.cluster.view.target.is_none() {
-        return;
-    }
-    let (bucket, partition) = (turn.bucket_of(replica.key.hash), turn.partition_of(replica.key.hash));
-    let (pending, me) = (turn.cluster.view.pending(bucket), turn.me());
-    for node in pending.into_iter().filter(|&node| node != me) {
-        turn.cluster.hints.add(node, replica.key.bytes, replica.version, partition, turn.now);
-    }
+    hint_others(turn, replica, turn.cluster.view.pending(turn.bucket_of(replica.key.hash)));
+}
+
+fn hint_others(turn: &mut Turn<'_>, replica: &Replica<'_>, nodes: impl IntoIterator<Item = PeerId>) {
+    let me = turn.me();
+    nodes.into_iter().filter(|&node| node != me).for_each(|node| turn.hint(node, &replica.key, replica.version));
 }

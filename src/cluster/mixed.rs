@@ -91,7 +91,7 @@ fn ask(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
     let mut names = (0..NAMES_TRIED_MAX).map(|number| format!("{PROBE_KEY}:{number}"));
     let name = names.find(|name| turn.routes.core_of(routing_hash(name.as_bytes())) == turn.core);
     let key = Key::new(name.as_deref().unwrap_or(PROBE_KEY).as_bytes());
-    let Some(link) = turn.cluster.links.reach(node, key.hash, turn.buckets(), turn.at).link() else { return };
+    let Some(link) = turn.reach(node, key.hash).link() else { return };
     let links = &turn.cluster.links;
     let Some(heard_ms) = links.heard_clock(link).filter(|_| links.may_execute(link, turn.at)) else {
         return leases::ask_clock(turn, link);

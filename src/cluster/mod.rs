@@ -67,7 +67,7 @@ use self::handoff::hints::Hints;
 use self::handoff::{Handoff, Pace, Purges, TICK_MS, purge, replay};
 use self::holds::Holds;
 use self::leases::Leases;
-use self::links::{Known, LinkId, Links, State};
+use self::links::{Known, LinkId, Links, Reach, State};
 use self::mixed::Mixed;
 use self::operations::{OpState, Operation, Operations, Passage};
 use self::output::Outbox;
@@ -81,7 +81,7 @@ use self::view::{Owners, PeerId, View};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
-use crate::key;
+use crate::key::{self, Key};
 use crate::limits;
 use crate::membership::driver::Reports;
 use crate::metrics::Counters;
@@ -652,7 +652,7 @@ impl Turn<'_> {
         let op = self.op(id).filter(|op| matches!(op.state(), OpState::Moved { .. }))?;
         let (ticket, stored) = (id.ticket(op.origin.descriptor()), std::mem::take(&mut op.stored));
         let repeated_since = op.repeated_since;
-        let is_forgotten = self.cluster.options.has(Mistake::RepeatForgotten);
+        let is_forgotten = self.is_planted(Mistake::RepeatForgotten);
         Some(Moved { ticket, repeated_since: if is_forgotten { Version::NONE } else { repeated_since }, stored })
     }
 
@@ -737,7 +737,7 @@ impl Turn<'_> {
 
     /// What versions a peer may speak of.
     fn horizon(&self) -> Horizon {
-        match self.cluster.options.has(Mistake::FarVersionsBelieved) {
+        match self.is_planted(Mistake::FarVersionsBelieved) {
             true => Horizon::at(Timestamp { unix_ms: u64::MAX >> 17 }),
             false => Horizon::at(self.now),
         }
@@ -774,6 +774,28 @@ impl Turn<'_> {
         view.index_of(node).is_some_and(|index| owners.contains(&index))
     }
 
+    /// Whether requests for this hash may go to a node. Connects in the background where that is due.
+    #[inline]
+    fn reach(&mut self, node: PeerId, hash: u64) -> Reach {
+        self.cluster.links.reach(node, hash, self.buckets(), self.at)
+    }
+
+    /// Whether another node has announced that it holds a key with this hash for this node.
+    #[inline]
+    fn is_missing(&self, hash: u64) -> bool {
+        self.cluster.leases.is_missing(&self.cluster.links, hash, self.buckets())
+    }
+
+    /// Keeps a hint that a node lacks this version of a plain key.
+    fn hint(&mut self, node: PeerId, key: &Key<'_>, version: Version) {
+        self.cluster.hints.add(node, key.bytes, version, self.partition_of(key.hash), self.now);
+    }
+
+    #[inline]
+    fn is_planted(&self, mistake: Mistake) -> bool {
+        self.cluster.options.has(mistake)
+    }
+
     /// A hash of this core's part of the ring: a core of another node with the same hash overlaps this core.
     fn own_hash(&self) -> u64 {
         let (core, cores) = (u128::from(self.core.0), u128::from(self.cluster.options.cores));
@@ -791,7 +813,7 @@ impl Turn<'_> {
     /// Takes note of what every frame says.
     fn observe_head(&mut self, head: &frame::Head) {
         self.engine.observe(head.clock);
-        if !self.cluster.options.has(Mistake::FenceSkipped) {
+        if !self.is_planted(Mistake::FenceSkipped) {
             self.engine.raise_fence(head.fence);
         }
     }

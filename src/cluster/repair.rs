@@ -29,7 +29,7 @@ use super::{Cluster, Mistake, PeerRequest, Turn};
 use crate::buffer::Buffer;
 use crate::command::{Replica, Value};
 use crate::engine::Cursor;
-use crate::key::{Key, PARTITIONS_COUNT, bucket_of, first_hash_of, partition_of};
+use crate::key::{PARTITIONS_COUNT, bucket_of, first_hash_of, partition_of};
 use crate::limits;
 use crate::peer::frame::{self, Digest, Frame, FrameError, Kind, VersionsFlags};
 use crate::time::{Monotonic, Seconds, Timestamp};
@@ -279,7 +279,7 @@ fn ask(turn: &mut Turn<'_>, node: PeerId, digests: &[Digest], through: Version) 
     for (partition, &digest) in (0..).zip(digests) {
         let bucket = turn.cluster.view.ring.buckets_of(partition).start.min(buckets - 1);
         let hash = first_hash_of(bucket, buckets);
-        let Reach::There(link) = turn.cluster.links.reach(node, hash, buckets, turn.at) else { continue };
+        let Reach::There(link) = turn.reach(node, hash) else { continue };
         if turn.routes.core_of(hash) != turn.core {
             continue;
         }
@@ -362,7 +362,7 @@ pub(super) fn serve_versions(
     let through = frame::read_version(frame.meta, horizon)?;
     let keeps_all = VersionsFlags::KEEPS_ALL.is_in(&frame.head) && turn.engine.evicted_count() == 0;
     let is_purging = turn.cluster.purges.is_purging();
-    let brings_missing = (keeps_all && !is_purging) || turn.cluster.options.has(Mistake::MissingRepaired);
+    let brings_missing = (keeps_all && !is_purging) || turn.is_planted(Mistake::MissingRepaired);
     let (mut places, is_at_rest) = (Vec::new(), is_at_rest(turn));
     for place in 0.. {
         let Some((key, version)) = frame::read_version_of(&mut list, horizon)? else { break };
@@ -374,7 +374,7 @@ pub(super) fn serve_versions(
         match here {
             Some(here) if here > version && here <= through => {
                 turn.cluster.figures.repair_stale_found += 1;
-                turn.cluster.hints.add(node, key.bytes, here, partition, now);
+                turn.hint(node, &key, here);
             }
             Some(here) if here < version => {
                 turn.cluster.figures.repair_stale_found += 1;
@@ -423,12 +423,11 @@ pub(super) fn on_versions_answer(
 ) -> Result<(), FrameError> {
     turn.cluster.repair.answered();
     let places: BTreeSet<u32> = frame::differing(frame, list.len())?.into_iter().collect();
-    let (horizon, now) = (turn.horizon(), turn.now);
+    let horizon = turn.horizon();
     for place in 0.. {
         let Some((key, version)) = frame::read_version_of(&mut list, horizon)? else { break };
         if places.contains(&place) && turn.cluster.view.has(node) {
-            let partition = turn.partition_of(key.hash);
-            turn.cluster.hints.add(node, Key::new(key.bytes).bytes, version, partition, now);
+            turn.hint(node, &key, version);
         }
     }
     Ok(())

@@ -47,14 +47,14 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId) {
         if chosen.len() > 1 {
             commit::track(turn, id, version);
         }
-        let forgotten = turn.cluster.options.has(Mistake::CopiesForgotten);
+        let forgotten = turn.is_planted(Mistake::CopiesForgotten);
         for (node, link) in chosen.into_iter().filter(|(node, _)| !placed.contains(node) && !forgotten) {
             put(turn, id, (node, link, true), &execute.command, &missing);
         }
         copy_to_pending(turn, id, &execute.command);
     });
-    let counts_pending = turn.cluster.options.has(Mistake::PendingCounts) && turn.cluster.view.target.is_some();
-    let early = turn.cluster.options.ack == Ack::One || turn.cluster.options.has(Mistake::AckBeforeCopies) || counts_pending;
+    let counts_pending = turn.is_planted(Mistake::PendingCounts) && turn.cluster.view.target.is_some();
+    let early = turn.cluster.options.ack == Ack::One || turn.is_planted(Mistake::AckBeforeCopies) || counts_pending;
     if early {
         conclude::answer(turn, id);
     }
@@ -124,7 +124,7 @@ fn choose(turn: &mut Turn<'_>, hash: u64, failed: &[PeerId]) -> Choice {
 
 /// Keeps hints for owners that lack what was written.
 fn hint(turn: &mut Turn<'_>, command: &Command<'_>, version: Version, missing: &[PeerId]) {
-    if turn.cluster.options.has(Mistake::NoHints) {
+    if turn.is_planted(Mistake::NoHints) {
         return;
     }
     let partition = turn.partition_of(command.key.hash);
@@ -143,15 +143,14 @@ fn put(
     missing: &[PeerId],
 ) {
     let committed_through = commit::committed_through(turn);
-    let Cluster { operations, view, options, .. } = &mut *turn.cluster;
+    let missing = if turn.is_planted(Mistake::NoHints) { &[] } else { missing };
+    let Cluster { operations, view, .. } = &mut *turn.cluster;
     let attempt = operations.attempt(id);
     let Some(op) = operations.get(id) else { return };
     let OpState::Writing { waiting } = op.state() else { return };
     let committed_through = (op.write_state().uncommitted_version.is_some()).then_some(committed_through);
-    let node_hashes: ArrayVec<u64, REDUNDANCY_MAX> = match options.has(Mistake::NoHints) {
-        true => ArrayVec::new(),
-        false => missing.iter().filter_map(|&node| Some(view.node(node)?.node_hash)).collect(),
-    };
+    let node_hashes: ArrayVec<u64, REDUNDANCY_MAX> =
+        missing.iter().filter_map(|&node| Some(view.node(node)?.node_hash)).collect();
     let along = Along { missing: &node_hashes, committed_through, ..Along::default() };
     let target = Target::new(node, link, along).with_base(has_base);
     // It may have been evicted since; then there is nothing to copy, and a hint says so.
@@ -166,7 +165,7 @@ fn put(
 fn put_whole(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId) {
     let Some(op) = turn.cluster.operations.at(attempt) else { return };
     let (hash, missing) = (op.hash, op.write_state().missing.clone());
-    let Reach::There(link) = turn.cluster.links.reach(node, hash, turn.buckets(), turn.at) else {
+    let Reach::There(link) = turn.reach(node, hash) else {
         return on_copy_failed(turn, attempt, node);
     };
     if written_less(turn, attempt) {
@@ -180,7 +179,7 @@ fn put_whole(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId) {
 /// Sends what the command wrote to those that own its key next. It counts for nothing, and nobody waits for it: what does not arrive becomes a
 /// hint.
 fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
-    if turn.cluster.view.target.is_none() || turn.cluster.options.has(Mistake::PendingForgotten) {
+    if turn.cluster.view.target.is_none() || turn.is_planted(Mistake::PendingForgotten) {
         return;
     }
     let pending = turn.cluster.view.pending(turn.bucket_of(command.key.hash));
@@ -190,9 +189,9 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
         return;
     }
     write.sent_to_pending = write.version;
-    let (hash, buckets, now, me) = (command.key.hash, turn.buckets(), turn.now, turn.me());
+    let (hash, now, me) = (command.key.hash, turn.now, turn.me());
     for node in pending.into_iter().filter(|&node| node != me) {
-        let reach = turn.cluster.links.reach(node, hash, buckets, turn.at);
+        let reach = turn.reach(node, hash);
         let partition = turn.partition_of(hash);
         with_plain_key(command, |key| {
             let Reach::There(link) = reach else {
@@ -252,8 +251,8 @@ pub(super) fn on_copy_failed(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId
     }
     turn.cluster.operations.note_seen(attempt.id);
     let Some(op) = turn.op(attempt.id) else { return };
-    let (hash, buckets, at) = (op.hash, turn.buckets(), turn.at);
-    let is_unsure = turn.cluster.links.reach(node, hash, buckets, at) == Reach::Unknown;
+    let hash = op.hash;
+    let is_unsure = turn.reach(node, hash) == Reach::Unknown;
     let Some(op) = turn.op(attempt.id) else { return };
     let write = op.write_state();
     if !is_unsure {
@@ -273,7 +272,7 @@ fn lost_to(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, other: Version) 
             turn.engine.copy_of(key, turn.now).map_or(Version::NONE, |replica| replica.version)
         })
     });
-    let forgotten = turn.cluster.options.has(Mistake::ConflictForgotten);
+    let forgotten = turn.is_planted(Mistake::ConflictForgotten);
     let Some(op) = turn.cluster.operations.at(attempt) else { return };
     // A later write of ours is there already.
     if forgotten || here.unwrap_or_default() >= other || op.conflicts >= limits::PEER_CONFLICTS_MAX {
@@ -349,7 +348,7 @@ pub(super) fn takes_away(turn: &mut Turn<'_>, id: OperationId) -> bool {
 pub(super) fn refetch(turn: &mut Turn<'_>, id: OperationId, node: PeerId) {
     let Some(hash) = turn.op(id).map(|op| op.hash) else { return };
     let attempt = turn.cluster.operations.attempt(id);
-    let Reach::There(link) = turn.cluster.links.reach(node, hash, turn.buckets(), turn.at) else {
+    let Reach::There(link) = turn.reach(node, hash) else {
         return begin_anew(turn, id, Version::NONE);
     };
     with_command(turn, id, |turn, execute| merge::fetch(turn, link, &execute.command, Purpose::Refetch(attempt, node)));

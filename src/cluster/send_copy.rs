@@ -247,7 +247,7 @@ pub(super) fn is_apart(replica: &Replica<'_>) -> bool {
 /// Sends what is here of a key to a node that has asked for it, in parts.
 pub(super) fn send_to_asker(turn: &mut Turn<'_>, from: PeerRequest, key: &Key<'_>) {
     let Some(node) = from.node else { return };
-    if let Reach::There(link) = turn.cluster.links.reach(node, key.hash, turn.buckets(), turn.at) {
+    if let Reach::There(link) = turn.reach(node, key.hash) {
         // It asks again, and does not wait for this.
         send(turn, key, Target::new(node, link, Along::default()), |_| Purpose::Repair);
     }

@@ -44,7 +44,7 @@ use crate::version::Version;
 /// # Errors
 /// It cannot be read.
 pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let is_patient = turn.cluster.options.has(Mistake::DeadlineIgnored);
+    let is_patient = turn.is_planted(Mistake::DeadlineIgnored);
     let from = PeerRequest { deadline: if is_patient { Monotonic::NEVER } else { from.deadline }, ..from };
     match frame.head.kind {
         Kind::Execute => {
@@ -73,7 +73,7 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
         Kind::Fence => {
             let version = frame::read_version(frame.meta, turn.horizon())?;
             let seen = version.max(turn.engine.clock().next());
-            if !turn.cluster.options.has(Mistake::FenceSkipped) {
+            if !turn.is_planted(Mistake::FenceSkipped) {
                 turn.engine.raise_fence(version);
             }
             done(turn, from, seen, output);
@@ -129,7 +129,7 @@ fn serve_missing(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outp
     };
     let (buckets, horizon, mut taken) = (turn.buckets(), turn.horizon(), true);
     while let Some((hash, version)) = frame::read_lacking(&mut list, horizon)? {
-        if turn.cluster.options.has(Mistake::MissingIgnored) {
+        if turn.is_planted(Mistake::MissingIgnored) {
             continue;
         }
         taken &= turn.routes.core_of(hash) == turn.core
@@ -227,7 +227,7 @@ fn serve_execute(
     // Who sent it has given it up by then, and perhaps had it executed elsewhere.
     let is_pure = command.verb.effect() == Effect::Pure;
     let too_late = !is_pure && turn.at >= from.deadline;
-    let follows = passage.follows && !turn.cluster.options.has(Mistake::RefusalForgotten);
+    let follows = passage.follows && !turn.is_planted(Mistake::RefusalForgotten);
     if too_late
         || turn.cluster.drain != Drain::No
         || turn.routes.core_of(command.key.hash) != turn.core
@@ -300,7 +300,7 @@ fn serve_change(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outpu
         refuse(turn, from, output);
         return Ok(());
     }
-    if turn.cluster.options.has(Mistake::BaseIgnored) {
+    if turn.is_planted(Mistake::BaseIgnored) {
         base = turn.engine.copy_of(&put.replica.key, turn.now).map_or(base, |here| here.version);
     }
     let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
@@ -358,7 +358,7 @@ fn take_copy(
     uses: u8,
     merge: impl FnOnce(&mut Turn<'_>, &Put<'_>) -> Option<Merge>,
 ) -> PutDone {
-    if head.is_replayed() && turn.cluster.options.has(Mistake::HintWithoutVersion) {
+    if head.is_replayed() && turn.is_planted(Mistake::HintWithoutVersion) {
         put.replica.version = turn.engine.new_version(turn.now);
     }
     if let Some(committed_through) = put.committed_through {
@@ -387,9 +387,7 @@ fn take_copy(
         let (me, hash) = (turn.me(), put.replica.key.hash);
         match put.missing.is_empty() {
             // Its sender may not know who else is to have it.
-            _ if !turn.shares_view(head) && !turn.cluster.options.has(Mistake::OtherViewTrusted) => {
-                hint_owners(turn, &put.replica)
-            }
+            _ if !turn.shares_view(head) && !turn.is_planted(Mistake::OtherViewTrusted) => hint_owners(turn, &put.replica),
             true if !turn.keeps(me, hash) => hint_owners(turn, &put.replica),
             _ => hint_node_hashes(turn, &put.replica, &put.missing),
         }
@@ -401,9 +399,9 @@ fn take_copy(
         if let Some(node) = from.node.filter(|&node| turn.cluster.links.has_died_since(node, from.incarnation))
             && turn.owns(node, hash)
         {
-            turn.cluster.hints.add(node, put.replica.key.bytes, put.replica.version, turn.partition_of(hash), turn.now);
+            turn.hint(node, &put.replica.key, put.replica.version);
         }
-        if put.committed_through.is_some() && !turn.cluster.options.has(Mistake::AllCommitted) {
+        if put.committed_through.is_some() && !turn.is_planted(Mistake::AllCommitted) {
             turn.cluster.uncommitted.add(from, put.replica.version, put.replica.key.bytes, turn.at);
         }
     }
@@ -455,10 +453,10 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
 fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> FoundFlags {
     let me = turn.me();
     let authoritative = turn.cluster.leases.all_peers_up(turn.at)
-        && !turn.cluster.leases.is_missing(&turn.cluster.links, key.hash, turn.buckets())
+        && !turn.is_missing(key.hash)
         && turn.owns(me, key.hash)
         && (coordinate::has_lost_nothing(turn) || turn.engine.copy_of(key, turn.now).is_some());
-    FoundFlags::AUTHORITATIVE.when(authoritative || turn.cluster.options.has(Mistake::AlwaysAuthoritative))
+    FoundFlags::AUTHORITATIVE.when(authoritative || turn.is_planted(Mistake::AlwaysAuthoritative))
 }
 
 /// Version of this key that a node lacks, or may lack, as far as is known here.
@@ -474,14 +472,14 @@ fn lacked_by(turn: &Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
 /// away for us.
 fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
     let Some(node) = from.node else { return ReportFlags::NONE };
-    let Cluster { progress, links, operations, options, .. } = &mut *turn.cluster;
+    let Cluster { progress, links, operations, .. } = &mut *turn.cluster;
     let mut flags = progress.flags(links, operations);
-    flags |= ReportFlags::SETTLED.when(options.has(Mistake::SettledEarly));
+    flags |= ReportFlags::SETTLED.when(turn.is_planted(Mistake::SettledEarly));
     let index = node.index();
     let (target, handoff) = (turn.cluster.hints.target(node), &turn.cluster.handoffs[index]);
     let clean = turn.cluster.hints.is_clean(node) && handoff.is_idle();
     // Who goes for good holds nothing for anybody then, or nothing that can be got rid of.
-    let goes = turn.cluster.view.target.as_ref().is_some_and(|target| !target.has(turn.cluster.view.me));
+    let goes = turn.cluster.view.target.as_ref().is_some_and(|target| !target.has(turn.me()));
     let has_tried = target.pending() == 0 && turn.at >= handoff.filled_at() + limits::LEAVE_DRAIN_MS_MAX;
     let gave_all = !handoff.is_filling() && (!goes || clean || has_tried);
     flags |= ReportFlags::GAVE_ALL.when(gave_all);
@@ -490,7 +488,7 @@ fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
         return flags;
     }
     let announced = target.all_announced() && target.dirty_count() == 0 && handoff.has_announced_missing();
-    let away = turn.cluster.links.reach(node, turn.own_hash(), turn.buckets(), turn.at) == Reach::Away;
+    let away = turn.reach(node, turn.own_hash()) == Reach::Away;
     if !(clean || announced) || away {
         return flags;
     }

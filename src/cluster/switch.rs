@@ -42,7 +42,7 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     });
     turn.cluster.links.handle_view(&view);
     let lost: Vec<_> = before.others().filter(|&node| !view.has(node)).flat_map(|node| remove(turn, node)).collect();
-    if !turn.cluster.options.has(Mistake::GainsForgotten) {
+    if !turn.is_planted(Mistake::GainsForgotten) {
         let lacks = |&node: &PeerId| view.may_gain(&before, node) || view.must_fill(&before, node);
         view.others().filter(lacks).for_each(|node| handoff::on_gain(turn, node, &before));
     }
@@ -69,7 +69,7 @@ fn remove(turn: &mut Turn<'_>, node: PeerId) -> Vec<(Purpose, bool, Monotonic)> 
     for link in turn.cluster.links.remove(node) {
         let was_up = turn.cluster.links.link(link).state.is_open();
         let until = turn.cluster.links.may_execute_until(link);
-        let drains = was_up && !turn.cluster.options.has(Mistake::LinksCut);
+        let drains = was_up && !turn.is_planted(Mistake::LinksCut);
         let taken = turn.cluster.requests.take_lost(link, |purpose| !(drains && matches!(purpose, Purpose::Forward(_))));
         lost.extend(taken.into_iter().map(|purpose| (purpose, was_up, until)));
         match turn.cluster.requests.count_of(link) {

@@ -151,7 +151,7 @@ impl Handoff {
 
 /// A node has lost its memory: it gets everything of its own again.
 pub(super) fn on_lost_memory(turn: &mut Turn<'_>, node: PeerId) {
-    if turn.cluster.options.has(Mistake::CursorKept) && turn.cluster.handoffs[node.index()].transfer.is_some() {
+    if turn.is_planted(Mistake::CursorKept) && turn.cluster.handoffs[node.index()].transfer.is_some() {
         return;
     }
     mark_all(turn, node, ALL);

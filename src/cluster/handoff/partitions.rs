@@ -82,7 +82,7 @@ pub(super) fn links_of(turn: &mut Turn<'_>, node: PeerId, partition: u32) -> Arr
     let mut links = ArrayVec::new();
     for bucket in [range.start, range.end.saturating_sub(1).max(range.start)] {
         let hash = first_hash_of(bucket, buckets);
-        if let Reach::There(link) = turn.cluster.links.reach(node, hash, buckets, turn.at)
+        if let Reach::There(link) = turn.reach(node, hash)
             && !links.contains(&link)
         {
             links.push(link);

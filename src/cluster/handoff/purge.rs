@@ -147,7 +147,7 @@ impl Purges {
 ///
 /// Not before all that are there share this node's view, as their leases say: under theirs it may be an owner. Looked at again then.
 pub(in crate::cluster) fn release_unowned(turn: &mut Turn<'_>, key: &[u8]) {
-    if turn.cluster.options.has(Mistake::UnownedKept) {
+    if turn.is_planted(Mistake::UnownedKept) {
         return;
     }
     let key = Key::new(key);
@@ -185,10 +185,13 @@ pub(in crate::cluster) fn release_refused(turn: &mut Turn<'_>, key: &[u8], known
 /// Whether nobody needs what this node does not own: the last change is some time ago, all that are there share its view, and nothing is under
 /// way here that was begun under the one before. One that owns nothing at all gets no leases where the others do not know it.
 fn may_drop(turn: &mut Turn<'_>) -> bool {
-    let Cluster { progress, operations, leases, purges, options, .. } = &mut *turn.cluster;
+    if turn.is_planted(Mistake::DroppedAtOnce) {
+        return true;
+    }
+    let Cluster { progress, operations, leases, purges, .. } = &mut *turn.cluster;
     let is_shared = leases.has_all(turn.at) || purges.has_leftovers;
     let is_late = turn.at >= purges.kept_until && is_shared && progress.former().is_none();
-    options.has(Mistake::DroppedAtOnce) || (is_late && progress.is_settled(operations))
+    is_late && progress.is_settled(operations)
 }
 
 /// Tells a node of what was purged here, so that it sends what it has of that.
@@ -222,7 +225,7 @@ pub(in crate::cluster) fn unowned_slice(turn: &mut Turn<'_>) {
     if turn.cluster.purges.unowned.is_empty() {
         return;
     }
-    if turn.at < turn.cluster.purges.kept_until && !turn.cluster.options.has(Mistake::DroppedAtOnce) {
+    if turn.at < turn.cluster.purges.kept_until && !turn.is_planted(Mistake::DroppedAtOnce) {
         return;
     }
     if !may_drop(turn) {

@@ -73,11 +73,11 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
             }
             continue;
         }
-        let target = match turn.cluster.options.has(Mistake::ReplayElsewhere) {
+        let target = match turn.is_planted(Mistake::ReplayElsewhere) {
             true => turn.cluster.links.others().find(|&other| other != node).unwrap_or(node),
             false => node,
         };
-        let Reach::There(link) = turn.cluster.links.reach(target, plain.hash, buckets, turn.at) else {
+        let Reach::There(link) = turn.reach(target, plain.hash) else {
             turn.cluster.hints.requeue(node, &key);
             return;
         };
@@ -104,10 +104,10 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
 
 /// A hint's node does not own its key any more. If this node does not either, what it holds is for those who do.
 fn reroute(turn: &mut Turn<'_>, key: &Key<'_>, version: Version) {
-    let (bucket, partition, me) = (turn.bucket_of(key.hash), turn.partition_of(key.hash), turn.me());
+    let (bucket, me) = (turn.bucket_of(key.hash), turn.me());
     let owners = turn.owners(bucket);
     if !turn.keeps(me, key.hash) {
-        owners.iter().for_each(|&owner| turn.cluster.hints.add(owner, key.bytes, version, partition, turn.now));
+        owners.iter().for_each(|&owner| turn.hint(owner, key, version));
     }
 }
 

@@ -98,8 +98,7 @@ pub(super) fn send(turn: &mut Turn<'_>, node: PeerId) {
 }
 
 fn is_there(turn: &mut Turn<'_>, node: PeerId) -> bool {
-    let (hash, buckets) = (turn.own_hash(), turn.buckets());
-    turn.cluster.links.reach(node, hash, buckets, turn.at).link().is_some()
+    turn.reach(node, turn.own_hash()).link().is_some()
 }
 
 /// Announces the partitions that the node must clear first. False if there is nothing to do, or the node is away.
@@ -121,7 +120,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
         if fence.is_some() {
             fences.insert(number, fence);
         }
-        let fence = if turn.cluster.options.has(Mistake::FencesUnsent) { Version::NONE } else { fence };
+        let fence = if turn.is_planted(Mistake::FencesUnsent) { Version::NONE } else { fence };
         // A node that has lost its memory has lost its fences, too: what lies below may have come back to it meanwhile.
         let stale_through = match version {
             GAINED | PURGED => Version::NONE,
