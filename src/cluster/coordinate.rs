@@ -95,7 +95,7 @@ fn reads_alone(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
 
 /// Whether what is not here is nowhere: with leases of all peers, and nothing evicted or purged.
 pub(super) fn has_lost_nothing(turn: &Turn<'_>) -> bool {
-    turn.engine.evicted_count() == 0 && !turn.cluster.purges.has_purged() && turn.cluster.leases.has_all(turn.at)
+    turn.engine.evicted_count() == 0 && !turn.cluster.handoffs.has_purged() && turn.cluster.leases.has_all(turn.at)
 }
 
 /// Whether this core is the first owner of a key, and no other node can have anything newer of it.
@@ -269,7 +269,7 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
 /// Gives a request to another core of this node, where its key lives. The answer comes back here: what came behind it waits for it.
 fn move_to(turn: &mut Turn<'_>, id: OperationId, core: ShardId) {
     turn.cluster.operations.enter(id, OpState::Moved { core });
-    turn.cluster.to_cores.push_back((core, id));
+    turn.cluster.outbox.put_moved(core, id);
 }
 
 fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {

@@ -28,7 +28,6 @@
 //! Lives here: the door, and the state of a core's part of the ring as a whole. Not here: frames and handshakes (`peer`), who owns what
 //! (`placement`), sockets (`runtime`).
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 mod answers;
@@ -64,7 +63,7 @@ use self::drain::Drain;
 use self::flush::Flushes;
 use self::groups::Groups;
 use self::handoff::hints::Hints;
-use self::handoff::{Handoff, Pace, Purges, TICK_MS, purge, replay};
+use self::handoff::{Handoffs, TICK_MS, purge, replay};
 use self::holds::Holds;
 use self::leases::Leases;
 use self::links::{Known, LinkId, Links, Reach, State};
@@ -250,8 +249,6 @@ pub struct Cluster {
     /// What happened.
     pub figures: Figures,
     outbox: Outbox,
-    /// Requests of this core's clients that another core of this node must go on with, in order.
-    to_cores: VecDeque<(ShardId, OperationId)>,
     operations: Operations,
     holds: Holds,
     groups: Groups,
@@ -265,20 +262,15 @@ pub struct Cluster {
     pins: Pins,
     /// Copies that are too long for one frame.
     parts: Parts,
-    /// By node.
-    handoffs: Vec<Handoff>,
-    purges: Purges,
+    handoffs: Handoffs,
     repair: Repair,
     mixed: Mixed,
-    pace: Pace,
     cache: OwnersCache,
     scratch: Buffer,
     /// Millisecond of the last request for which leases matter.
     active_at: Monotonic,
     ticked_at: Monotonic,
     swept_at: Monotonic,
-    /// When the view last changed.
-    viewed: Timestamp,
     /// How far this core is with its end.
     drain: Drain,
 }
@@ -329,7 +321,6 @@ impl Cluster {
             hints: Hints::new(nodes, hints_bytes, options.handoff_window_ms),
             progress: Progress::default(),
             outbox: Outbox::default(),
-            to_cores: VecDeque::new(),
             figures: Figures::default(),
             operations: Operations::default(),
             holds: Holds::default(),
@@ -341,17 +332,14 @@ impl Cluster {
             uncommitted: Uncommitted::new(quarter_bytes),
             pins: Pins::default(),
             parts: Parts::default(),
-            handoffs: (0..nodes).map(|_| Handoff::default()).collect(),
-            purges: Purges::default(),
+            handoffs: Handoffs::new(nodes),
             repair: Repair::default(),
             mixed: Mixed::default(),
-            pace: Pace::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,
             ticked_at: Monotonic::LONG_AGO,
             swept_at: Monotonic::LONG_AGO,
-            viewed: Timestamp { unix_ms: 0 },
             drain: Drain::No,
             view,
             options,
@@ -377,12 +365,12 @@ impl Cluster {
 
     /// Whether `poll_output` would give something.
     pub fn has_output(&self) -> bool {
-        self.links.has_output() || !self.outbox.is_empty() || !self.to_cores.is_empty()
+        self.links.has_output() || !self.outbox.is_empty()
     }
 
     /// Whether items wait for the next millisecond to go to another node.
     pub fn is_paced(&self) -> bool {
-        self.pace.is_waiting()
+        self.handoffs.is_paced()
     }
 
     /// Keeps the leases for a while, though no client asks.
@@ -397,9 +385,7 @@ impl Cluster {
 
     /// Whether there will be anything to do with such by this time.
     fn has_leftovers(&self, at: Monotonic) -> bool {
-        !self.uncommitted.is_empty()
-            || self.purges.is_busy(at)
-            || self.handoffs.iter().any(|handoff| !handoff.has_announced_purged() || !handoff.is_idle())
+        !self.uncommitted.is_empty() || self.handoffs.is_busy(at)
     }
 
     /// Bytes of commands that are kept for requests under way, here and to other nodes.
@@ -410,7 +396,7 @@ impl Cluster {
     /// What the other nodes have reported under this view, and whether this core has all that it is to own.
     pub fn reports(&self) -> Reports {
         let mut reports = self.progress.reports(&self.view, &self.links);
-        reports.has_leftovers = self.purges.has_leftovers();
+        reports.has_leftovers = self.handoffs.has_leftovers();
         if self.options.has(Mistake::WholeEarly) {
             reports.is_whole = true;
             reports.others.iter_mut().for_each(|(_, report)| report.is_whole = true);
@@ -420,7 +406,7 @@ impl Cluster {
 
     /// How far this core is with bringing a node what it lacks.
     pub fn transfer_to(&self, node: PeerId) -> TransferFigures {
-        self.handoffs[node.index()].figures()
+        self.handoffs.figures(node)
     }
 
     /// Commands of other nodes that were refused, as far as those that follow them are to be refused too.
@@ -623,10 +609,7 @@ impl Turn<'_> {
         self.cluster.links.note_trouble(node, why);
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
         self.cluster.progress.on_link_lost(link, was_up, self.at);
-        handoff::on_link_lost(self, node);
-        if was_up {
-            handoff::on_source_away(self, node);
-        }
+        handoff::on_link_lost(self, node, was_up);
         for purpose in self.cluster.requests.take_lost(link, |_| true) {
             answers::lost(self, purpose, was_up, until);
         }
@@ -638,7 +621,6 @@ impl Turn<'_> {
         outputs.stamp = self.stamp();
         self.cluster.links.poll_output(&mut outputs.links);
         std::mem::swap(&mut self.cluster.outbox, &mut outputs.outbox);
-        std::mem::swap(&mut self.cluster.to_cores, &mut outputs.to_cores);
     }
 
     /// Moves the frames that wait for a link to its socket, if the link is up.
@@ -659,9 +641,7 @@ impl Turn<'_> {
     /// The other core has taken no command just now: it goes there later, and before all that come behind it.
     pub fn put_back(&mut self, core: ShardId, id: OperationId, moved: Moved, outputs: &mut Outputs) {
         conclude::restore_command(self, id, moved.stored);
-        let later = std::mem::take(&mut self.cluster.to_cores);
-        self.cluster.to_cores.push_back((core, id));
-        self.cluster.to_cores.extend(outputs.to_cores.drain(..).chain(later));
+        self.cluster.outbox.put_back(core, id, &mut outputs.outbox);
     }
 
     /// The other core has answered a request that it was given.
@@ -840,7 +820,6 @@ impl Turn<'_> {
         if known == Known::LostMemory {
             self.cluster.leases.forget_grant(node);
             handoff::on_lost_memory(self, node);
-            handoff::on_source_lost(self, node);
             self.cluster.progress.on_lost_memory(self.at);
         }
     }

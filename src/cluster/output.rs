@@ -72,19 +72,33 @@ struct Finished {
     carried: Option<Box<Buffer>>,
 }
 
-/// Answers on their way out.
+/// Answers and requests on their way out of this core.
 #[derive(Default)]
 pub(super) struct Outbox {
     /// In the order in which they became ready.
     finished: VecDeque<Finished>,
     /// Their bytes.
     bytes: Vec<u8>,
+    /// Requests that another core of this node must go on with, in order.
+    to_cores: VecDeque<(ShardId, OperationId)>,
 }
 
 impl Outbox {
     /// Whether there is none.
     pub(super) fn is_empty(&self) -> bool {
-        self.finished.is_empty()
+        self.finished.is_empty() && self.to_cores.is_empty()
+    }
+
+    /// Adds a request for another core.
+    pub(super) fn put_moved(&mut self, core: ShardId, id: OperationId) {
+        self.to_cores.push_back((core, id));
+    }
+
+    /// Takes back a request that its core had no room for, and those behind it in `polled`. They keep their order.
+    pub(super) fn put_back(&mut self, core: ShardId, id: OperationId, polled: &mut Self) {
+        let later = std::mem::take(&mut self.to_cores);
+        self.put_moved(core, id);
+        self.to_cores.extend(polled.to_cores.drain(..).chain(later));
     }
 
     /// Adds a reply and empties `reply`.
@@ -123,7 +137,6 @@ pub struct Outputs {
     pub(super) stamp: Stamp,
     pub(super) links: LinkOutputs,
     pub(super) outbox: Outbox,
-    pub(super) to_cores: VecDeque<(ShardId, OperationId)>,
 }
 
 impl Outputs {
@@ -144,7 +157,7 @@ impl Outputs {
             return Some(Output::Answer(origin, answer));
         }
         self.outbox.bytes.clear();
-        self.to_cores.pop_front().map(|(core, id)| Output::ToCore(core, id))
+        self.outbox.to_cores.pop_front().map(|(core, id)| Output::ToCore(core, id))
     }
 }
 

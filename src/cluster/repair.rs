@@ -361,7 +361,7 @@ pub(super) fn serve_versions(
     let (horizon, now) = (turn.horizon(), turn.now);
     let through = frame::read_version(frame.meta, horizon)?;
     let keeps_all = VersionsFlags::KEEPS_ALL.is_in(&frame.head) && turn.engine.evicted_count() == 0;
-    let is_purging = turn.cluster.purges.is_purging();
+    let is_purging = turn.cluster.handoffs.is_purging();
     let brings_missing = (keeps_all && !is_purging) || turn.is_planted(Mistake::MissingRepaired);
     let (mut places, is_at_rest) = (Vec::new(), is_at_rest(turn));
     for place in 0.. {

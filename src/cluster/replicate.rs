@@ -202,7 +202,7 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
             let sent = |version| Purpose::Pending(SentItem { node, key: key.bytes.into(), version, generation: 0 });
             if send_copy::send(turn, key, target, sent).is_some() {
                 turn.cluster.figures.copies_sent += 1;
-                turn.cluster.handoffs[node.index()].add_copy();
+                turn.cluster.handoffs.add_copy(node);
             }
         });
     }

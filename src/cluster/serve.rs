@@ -14,8 +14,7 @@ use std::borrow::Cow;
 use arrayvec::ArrayVec;
 
 use super::drain::Drain;
-use super::handoff::hints::ALL;
-use super::handoff::transfer;
+use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
 use super::operations::Passage;
@@ -91,20 +90,11 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
 /// Partitions that a node is about to send whole: answered when what is old there is purged. Nothing is purged for one that is not in the ring
 /// any more: it may end before it has sent what is newer.
 fn serve_begin(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
-    if !turn.cluster.purges.has_room() {
+    let Value::Bytes(list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    if !purge::queue(turn, from, list)? {
         refuse(turn, from, output);
-        return Ok(());
-    }
-    while let Some(partition) = frame::read_partition(&mut list, turn.horizon())? {
-        turn.engine.raise_partition_fence(partition.number, partition.fence);
-        if from.node.is_some() {
-            turn.cluster.purges.add(partition.number, partition.stale_through);
-        }
-    }
-    match from.node {
-        Some(_) => turn.cluster.purges.answer_later(from),
-        None => done(turn, from, turn.engine.clock(), output),
+    } else if from.node.is_none() {
+        done(turn, from, turn.engine.clock(), output);
     }
     Ok(())
 }
@@ -418,7 +408,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     turn.cluster.operations.written(key.whole_hash()).into_iter().for_each(|id| turn.cluster.operations.note_seen(id));
     let (flags, stamp) = (grant_lease(turn, from).bits() | authority_flag(turn, &key).bits(), turn.stamp());
     let head = (Kind::Found, flags, 0, from.id);
-    let lacks = from.node.and_then(|node| lacked_by(turn, node, &key));
+    let lacks = from.node.and_then(|node| handoff::lacked_by(turn, node, &key));
     let copy = turn.engine.copy_of(&key, turn.now);
     let whole = from.node.zip(copy.as_ref().filter(|replica| !send_copy::is_apart(replica)));
     let fit = whole.map_or(Fit::Fits, |(node, replica)| turn.cluster.links.fit(node, replica.value.len()));
@@ -459,15 +449,6 @@ fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> FoundFlags {
     FoundFlags::AUTHORITATIVE.when(authoritative || turn.is_planted(Mistake::AlwaysAuthoritative))
 }
 
-/// Version of this key that a node lacks, or may lack, as far as is known here.
-fn lacked_by(turn: &Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
-    let hint = turn.cluster.hints.get(node, key.bytes).map(|hint| hint.version);
-    let dirty = turn.cluster.hints.target(node).dirty_version(turn.partition_of(key.hash));
-    let dirty = dirty.filter(|&version| version > ALL && !turn.has_all_for(node));
-    // That version itself is what is lacking, and no reason to drop it where it has arrived by another way.
-    hint.or(dirty).map(Version::previous).filter(|version| version.is_some())
-}
-
 /// What this core reports to a node, and the flags that grant it a lease, if it can be granted: nothing is held for it that it does not know of, and it is not
 /// away for us.
 fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
@@ -475,25 +456,16 @@ fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
     let Cluster { progress, links, operations, .. } = &mut *turn.cluster;
     let mut flags = progress.flags(links, operations);
     flags |= ReportFlags::SETTLED.when(turn.is_planted(Mistake::SettledEarly));
-    let index = node.index();
-    let (target, handoff) = (turn.cluster.hints.target(node), &turn.cluster.handoffs[index]);
-    let clean = turn.cluster.hints.is_clean(node) && handoff.is_idle();
-    // Who goes for good holds nothing for anybody then, or nothing that can be got rid of.
-    let goes = turn.cluster.view.target.as_ref().is_some_and(|target| !target.has(turn.me()));
-    let has_tried = target.pending() == 0 && turn.at >= handoff.filled_at() + limits::LEAVE_DRAIN_MS_MAX;
-    let gave_all = !handoff.is_filling() && (!goes || clean || has_tried);
-    flags |= ReportFlags::GAVE_ALL.when(gave_all);
-    flags |= ReportFlags::DROPPED.when(turn.cluster.purges.has_dropped());
-    if !flags.contains(ReportFlags::SETTLED) || !handoff.has_no_copies() {
+    flags |= handoff::report(turn, node);
+    if !flags.contains(ReportFlags::SETTLED) || turn.cluster.handoffs.has_copies(node) {
         return flags;
     }
-    let announced = target.all_announced() && target.dirty_count() == 0 && handoff.has_announced_missing();
-    let away = turn.reach(node, turn.own_hash()) == Reach::Away;
-    if !(clean || announced) || away {
+    let lease = handoff::lease_for(turn, node);
+    if turn.reach(node, turn.own_hash()) == Reach::Away || !lease.contains(ReportFlags::LEASE) {
         return flags;
     }
     turn.cluster.leases.note_grant(node, turn.at);
-    flags | ReportFlags::LEASE | ReportFlags::CLEAN.when(clean)
+    flags | lease
 }
 
 fn done(turn: &mut Turn<'_>, from: PeerRequest, version: Version, output: &mut Buffer) {

@@ -16,11 +16,10 @@
 
 use std::sync::Arc;
 
-use super::handoff::{self, Handoff};
 use super::links::{LinkId, State};
 use super::requests::Purpose;
 use super::view::{PeerId, View};
-use super::{Mistake, Turn, answers, leases};
+use super::{Mistake, Turn, answers, handoff, leases};
 use crate::time::Monotonic;
 
 /// Makes a view the one that counts.
@@ -30,10 +29,9 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     debug_assert_eq!(before.me, view.me, "the next view of another node");
     let coordinated = turn.cluster.operations.coordinated();
     turn.cluster.progress.on_view(before.clone(), coordinated, turn.at);
-    (turn.cluster.figures.views, turn.cluster.viewed) = (turn.cluster.figures.views + 1, turn.now);
+    turn.cluster.figures.views += 1;
     let nodes = view.peers_count();
-    turn.cluster.hints.grow(nodes);
-    turn.cluster.handoffs.resize_with(nodes, Handoff::default);
+    handoff::grow(turn, nodes);
     turn.cluster.leases.handle_view(nodes);
     let returns = view.others().filter(|&node| !before.has(node) && node.index() < before.peers_count());
     let drains: Vec<LinkId> = returns.flat_map(|node| turn.cluster.links.of_node(node).to_vec()).collect();

@@ -13,10 +13,9 @@
 //! A node that has lost its memory gets everything again: all its partitions are dirty. A receiver that must purge does so in slices,
 //! and says when it is done.
 //!
-//! Lives here: the state for one node, its pace, and answers. Not here: links (`links`), who grants a lease meanwhile (`serve`).
+//! Lives here: the state of all handoffs, their pace, answers, and the questions of other files. Not here: links (`links`), who grants a lease meanwhile (`serve`).
 //! After Cassandra's and Riak's handoff; the promises are those of the design, section 8.
 
-use std::collections::BTreeSet;
 pub(super) mod filling;
 pub mod hints;
 mod partitions;
@@ -25,6 +24,8 @@ pub(super) mod replay;
 pub(super) mod transfer;
 mod window;
 
+use std::collections::BTreeSet;
+use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use self::filling::{Filling, TransferFigures};
@@ -36,14 +37,95 @@ use self::window::Window;
 use super::requests::{SentCopies, SentItem};
 use super::{Cluster, Mistake, Turn};
 use crate::cluster::view::{PeerId, View};
-use crate::key::routing_hash;
+use crate::key::{Key, routing_hash};
 use crate::limits;
-use crate::peer::frame::{self, Frame, FrameError, PutDone};
-use crate::time::Monotonic;
+use crate::peer::frame::{self, Frame, FrameError, PutDone, ReportFlags};
+use crate::time::{Monotonic, Timestamp};
 use crate::version::Version;
 
 /// Milliseconds between two ticks.
 pub const TICK_MS: u64 = 10;
+
+/// All handoffs of a core. Only this folder sees the fields.
+pub(super) struct Handoffs {
+    /// By `PeerId`.
+    nodes: Vec<Handoff>,
+    purges: Purges,
+    pace: Pace,
+    /// Nodes that cannot be reached and had to bring something to others.
+    lost: Vec<Lost>,
+    /// When nobody held anything for anybody, and this core's clock then.
+    settling: (Monotonic, Version),
+    /// When the view last changed.
+    viewed: Timestamp,
+}
+
+impl Handoffs {
+    pub(super) fn new(nodes: usize) -> Self {
+        Self {
+            nodes: (0..nodes).map(|_| Handoff::default()).collect(),
+            purges: Purges::default(),
+            pace: Pace::default(),
+            lost: Vec::new(),
+            settling: Default::default(),
+            viewed: Timestamp { unix_ms: 0 },
+        }
+    }
+
+    /// Whether there is anything to send, to await or to purge by this time.
+    pub(super) fn is_busy(&self, at: Monotonic) -> bool {
+        self.purges.is_busy(at) || self.nodes.iter().any(|handoff| !handoff.has_announced_purged() || !handoff.is_idle())
+    }
+
+    /// Whether items wait only for the next millisecond.
+    pub(super) fn is_paced(&self) -> bool {
+        self.pace.is_waiting
+    }
+
+    /// Whether stale items are being purged.
+    pub(super) fn is_purging(&self) -> bool {
+        self.purges.is_purging()
+    }
+
+    /// Whether an item was ever purged: a key that is absent here may exist elsewhere.
+    pub(super) fn has_purged(&self) -> bool {
+        self.purges.has_purged()
+    }
+
+    /// Whether this node owns nothing and has not dropped its items yet.
+    pub(super) fn has_leftovers(&self) -> bool {
+        self.purges.has_leftovers()
+    }
+
+    /// Progress of the last transfer to a node.
+    pub(super) fn figures(&self, node: PeerId) -> TransferFigures {
+        self[node].figures
+    }
+
+    /// Whether copies of new writes are under way to a node that owns their keys next.
+    pub(super) fn has_copies(&self, node: PeerId) -> bool {
+        self[node].copies > 0
+    }
+
+    /// Counts such a copy, until `on_copied` or `on_copy_lost`.
+    pub(super) fn add_copy(&mut self, node: PeerId) {
+        self[node].copies += 1;
+    }
+}
+
+impl Index<PeerId> for Handoffs {
+    type Output = Handoff;
+
+    fn index(&self, node: PeerId) -> &Handoff {
+        &self.nodes[node.index()]
+    }
+}
+
+impl IndexMut<PeerId> for Handoffs {
+    fn index_mut(&mut self, node: PeerId) -> &mut Handoff {
+        &mut self.nodes[node.index()]
+    }
+}
 
 /// What is under way to one node.
 #[derive(Debug, Default)]
@@ -63,18 +145,14 @@ pub struct Handoff {
 
 /// When what others lack was last looked at.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+struct Pace {
     paced_at: Monotonic,
     /// Something is to be sent that waits for the next millisecond only.
     is_waiting: bool,
-    /// When nobody held anything for anybody, and this core's clock then.
-    settling: (Monotonic, Version),
     /// Steps that transfers to all nodes together may take until the next millisecond.
     steps: u32,
     /// Whose turn it is to be the first with them.
     first: usize,
-    /// Nodes that cannot be reached and had to bring something to others.
-    lost: Vec<Lost>,
 }
 
 /// A node that cannot be reached.
@@ -87,11 +165,6 @@ struct Lost {
 }
 
 impl Pace {
-    /// Whether something is to be sent that waits for the next millisecond only.
-    pub(super) fn is_waiting(&self) -> bool {
-        self.is_waiting
-    }
-
     /// Takes a step of a transfer, or all that there are for one that is as long. False if that must wait for the next millisecond.
     fn take_step(&mut self, is_long: bool) -> bool {
         let may = self.steps > 0 && (!is_long || self.steps == STEPS_MAX);
@@ -113,29 +186,14 @@ impl Handoff {
         self.window.is_empty() && self.transfer.is_none()
     }
 
-    /// Whether no copy of what the node owns next is under way.
-    pub(super) fn has_no_copies(&self) -> bool {
-        self.copies == 0
-    }
-
     /// Whether a change of the ring gives the node something that was not brought to it yet.
-    pub(super) fn is_filling(&self) -> bool {
+    fn is_filling(&self) -> bool {
         self.filling.as_ref().is_some_and(|filling| filling.ended_at().is_none())
     }
 
     /// When everything of a change was brought to it.
-    pub(super) fn filled_at(&self) -> Monotonic {
+    fn filled_at(&self) -> Monotonic {
         self.filling.as_ref().and_then(Filling::ended_at).unwrap_or(Monotonic::LONG_AGO)
-    }
-
-    /// How far this core is with bringing the node what it lacks.
-    pub(super) fn figures(&self) -> TransferFigures {
-        self.figures
-    }
-
-    /// A copy of what the node owns next is under way.
-    pub(super) fn add_copy(&mut self) {
-        self.copies += 1;
     }
 
     /// Whether nothing but hints is under way that the node does not know of.
@@ -149,21 +207,60 @@ impl Handoff {
     }
 }
 
+/// The handoff's part of this core's report to a node: `GAVE_ALL` and `DROPPED`.
+pub(super) fn report(turn: &Turn<'_>, node: PeerId) -> ReportFlags {
+    let Cluster { handoffs, hints, view, .. } = &*turn.cluster;
+    // A node that leaves for good first delivers all that it holds, or tries for long enough.
+    let leaves = view.target.as_ref().is_some_and(|target| !target.has(view.me));
+    let has_tried = hints.target(node).pending() == 0 && turn.at >= handoffs[node].filled_at() + limits::LEAVE_DRAIN_MS_MAX;
+    let gave_all = !handoffs[node].is_filling() && (!leaves || is_clean(turn, node) || has_tried);
+    ReportFlags::GAVE_ALL.when(gave_all) | ReportFlags::DROPPED.when(handoffs.purges.has_dropped())
+}
+
+/// `LEASE` if a node knows of every key that this core holds for it; with `CLEAN` if there is none.
+pub(super) fn lease_for(turn: &Turn<'_>, node: PeerId) -> ReportFlags {
+    if is_clean(turn, node) {
+        return ReportFlags::LEASE | ReportFlags::CLEAN;
+    }
+    let (backlog, handoff) = (turn.cluster.hints.target(node), &turn.cluster.handoffs[node]);
+    ReportFlags::LEASE.when(backlog.all_announced() && backlog.dirty_count() == 0 && handoff.has_announced_missing())
+}
+
+/// Whether nothing is held for a node, or under way to it.
+fn is_clean(turn: &Turn<'_>, node: PeerId) -> bool {
+    turn.cluster.hints.is_clean(node) && turn.cluster.handoffs[node].is_idle()
+}
+
+/// Version of this key that a node lacks, or may lack, as far as is known here.
+pub(super) fn lacked_by(turn: &Turn<'_>, node: PeerId, key: &Key<'_>) -> Option<Version> {
+    let hint = turn.cluster.hints.get(node, key.bytes).map(|hint| hint.version);
+    let dirty = turn.cluster.hints.target(node).dirty_version(turn.partition_of(key.hash));
+    let dirty = dirty.filter(|&version| version > ALL && !turn.has_all_for(node));
+    // That version itself is what is lacking, and no reason to drop it where it has arrived by another way.
+    hint.or(dirty).map(Version::previous).filter(|version| version.is_some())
+}
+
+/// Makes room for so many nodes.
+pub(super) fn grow(turn: &mut Turn<'_>, nodes: usize) {
+    turn.cluster.hints.grow(nodes);
+    turn.cluster.handoffs.nodes.resize_with(nodes, Handoff::default);
+}
+
 /// A node has lost its memory: it gets everything of its own again.
 pub(super) fn on_lost_memory(turn: &mut Turn<'_>, node: PeerId) {
-    if turn.is_planted(Mistake::CursorKept) && turn.cluster.handoffs[node.index()].transfer.is_some() {
-        return;
+    if !turn.is_planted(Mistake::CursorKept) || turn.cluster.handoffs[node].transfer.is_none() {
+        mark_all(turn, node, ALL);
     }
-    mark_all(turn, node, ALL);
+    on_source_lost(turn, node);
 }
 
 /// A node owns more than under `before`, or will: it gets what it did not own then. What it has is as good as what is here: nothing of that is
 /// purged.
 pub(super) fn on_gain(turn: &mut Turn<'_>, node: PeerId, before: &Arc<View>) {
-    let filling = turn.cluster.handoffs[node.index()].filling.take().filter(|filling| filling.ended_at().is_none());
+    let filling = turn.cluster.handoffs[node].filling.take().filter(|filling| filling.ended_at().is_none());
     let base = filling.map_or_else(|| before.clone(), |filling| filling.base().clone());
     let has_any = mark_all(turn, node, GAINED);
-    turn.cluster.handoffs[node.index()].filling = has_any.then(|| Filling::new(base));
+    turn.cluster.handoffs[node].filling = has_any.then(|| Filling::new(base));
     // What others lack that had it, this core may be the only one to have: it brings that to the new owner too.
     for other in turn.cluster.links.everyone().iter().copied().filter(|&other| other != node) {
         turn.cluster.hints.mark_as(node, other, PURGED);
@@ -171,20 +268,20 @@ pub(super) fn on_gain(turn: &mut Turn<'_>, node: PeerId, before: &Arc<View>) {
 }
 
 /// A node cannot be reached. It is mostly back soon, and goes on with what it brings to others.
-pub(super) fn on_source_away(turn: &mut Turn<'_>, node: PeerId) {
-    if turn.cluster.pace.lost.iter().any(|lost| lost.node == node) {
+fn on_source_away(turn: &mut Turn<'_>, node: PeerId) {
+    if turn.cluster.handoffs.lost.iter().any(|lost| lost.node == node) {
         return;
     }
     let lacking = lacking(turn, node);
     if !lacking.is_empty() {
-        turn.cluster.pace.lost.push(Lost { node, since: turn.at, lacking });
+        turn.cluster.handoffs.lost.push(Lost { node, since: turn.at, lacking });
     }
 }
 
 /// Looks who is back, and who is lost.
 pub(super) fn look_for_lost(turn: &mut Turn<'_>) {
     let (links, at) = (&turn.cluster.links, turn.at);
-    turn.cluster.pace.lost.retain(|lost| links.is_lost(lost.node));
+    turn.cluster.handoffs.lost.retain(|lost| links.is_lost(lost.node));
     replace_sources(turn, |lost| at >= lost.since + limits::SOURCE_AWAY_MS_MAX);
 }
 
@@ -195,13 +292,13 @@ pub(super) fn give_up_lost(turn: &mut Turn<'_>, next: &View) {
 
 /// Others bring the shares of those nodes that are not waited for any more.
 fn replace_sources(turn: &mut Turn<'_>, is_given_up: impl Fn(&Lost) -> bool) {
-    let lost: Vec<_> = turn.cluster.pace.lost.extract_if(.., |lost| is_given_up(lost)).collect();
+    let lost: Vec<_> = turn.cluster.handoffs.lost.extract_if(.., |lost| is_given_up(lost)).collect();
     lost.iter().for_each(|lost| replace_source(turn, lost.node, &lost.lacking));
 }
 
 /// A node has lost its memory, and with it what it was to bring.
-pub(super) fn on_source_lost(turn: &mut Turn<'_>, node: PeerId) {
-    let known = turn.cluster.pace.lost.extract_if(.., |lost| lost.node == node).next();
+fn on_source_lost(turn: &mut Turn<'_>, node: PeerId) {
+    let known = turn.cluster.handoffs.lost.extract_if(.., |lost| lost.node == node).next();
     let lacking = known.map_or_else(|| lacking(turn, node), |lost| lost.lacking);
     replace_source(turn, node, &lacking);
 }
@@ -216,7 +313,7 @@ fn lacking(turn: &Turn<'_>, but: PeerId) -> Vec<PeerId> {
 /// A node is lost while these are brought what a change gives to them: its share is for the next to bring.
 fn replace_source(turn: &mut Turn<'_>, lost: PeerId, lacking: &[PeerId]) {
     for &node in lacking {
-        let (handoff, at) = (&mut turn.cluster.handoffs[node.index()], turn.at);
+        let (handoff, at) = (&mut turn.cluster.handoffs[node], turn.at);
         let is_recent = |filling: &Filling| filling.ended_at().is_none_or(|ended_at| at < ended_at + limits::UNOWNED_KEPT_MS);
         if let Some(filling) = handoff.filling.as_mut().filter(|filling| is_recent(filling))
             && filling.lose(lost)
@@ -232,7 +329,7 @@ fn mark_all(turn: &mut Turn<'_>, node: PeerId, version: Version) -> bool {
     if has_any {
         turn.cluster.hints.mark_all(node, version);
         turn.cluster.hints.note_evicted(turn.engine.evicted_count());
-        turn.cluster.handoffs[node.index()].figures.begin(turn.at);
+        turn.cluster.handoffs[node].figures.begin(turn.at);
     }
     break_off(turn, node);
     has_any
@@ -240,44 +337,43 @@ fn mark_all(turn: &mut Turn<'_>, node: PeerId, version: Version) -> bool {
 
 /// Another view counts: this node may hold what it does not own any more. That nobody has anything older must be found out anew.
 pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
-    turn.cluster.pace.settling = (Monotonic::LONG_AGO, Version::NONE);
+    turn.cluster.handoffs.viewed = turn.now;
+    turn.cluster.handoffs.settling = (Monotonic::LONG_AGO, Version::NONE);
     // A node that has just started joins without a look at its empty index.
     let has_leftovers = turn.cluster.view.is_guest() && turn.engine.statistics().items_count > 0;
-    turn.cluster.purges.on_view(has_leftovers);
+    turn.cluster.handoffs.purges.on_view(has_leftovers);
     // Nobody takes a node for an owner that was none.
     if before.me_index.is_some() {
-        turn.cluster.purges.keep_unowned(turn.at + turn.cluster.options.unowned_kept_ms);
+        turn.cluster.handoffs.purges.keep_unowned(turn.at + turn.cluster.options.unowned_kept_ms);
     }
 }
 
 /// A node is not in the ring any more: it gets nothing.
 pub(super) fn remove(turn: &mut Turn<'_>, node: PeerId) {
     break_off(turn, node);
-    turn.cluster.handoffs[node.index()].filling = None;
-    turn.cluster.handoffs[node.index()].purged.clear();
+    turn.cluster.handoffs[node].filling = None;
+    turn.cluster.handoffs[node].purged.clear();
     turn.cluster.hints.remove(node);
 }
 
 /// Sends what others lack, a millisecond's share at a time: what goes in one piece is in the way of clients.
 pub(super) fn pace(turn: &mut Turn<'_>) {
-    let passed_ms = (turn.at - turn.cluster.pace.paced_at).min(TICK_MS);
+    let pace = &mut turn.cluster.handoffs.pace;
+    let passed_ms = (turn.at - pace.paced_at).min(TICK_MS);
     if passed_ms == 0 {
         return;
     }
-    turn.cluster.pace.paced_at = turn.at;
-    turn.cluster.pace.is_waiting = false;
     let (rate, everyone) = (u64::from(turn.cluster.options.handoff_rate), turn.cluster.links.everyone());
-    let first = turn.cluster.pace.first % everyone.len().max(1);
-    (turn.cluster.pace.steps, turn.cluster.pace.first) = (STEPS_MAX, first + 1);
+    let first = pace.first % everyone.len().max(1);
+    *pace = Pace { paced_at: turn.at, is_waiting: false, steps: STEPS_MAX, first: first + 1 };
     for &node in everyone[first..].iter().chain(&everyone[..first]) {
-        let index = node.index();
-        let handoff = &mut turn.cluster.handoffs[index];
+        let handoff = &mut turn.cluster.handoffs[node];
         handoff.window.refill(rate, passed_ms);
         if turn.cluster.hints.is_clean(node) && handoff.is_idle() && handoff.has_announced_purged() {
             continue;
         }
         replay::send(turn, node);
-        turn.cluster.pace.is_waiting |= turn.cluster.handoffs[index].window.is_paced();
+        turn.cluster.handoffs.pace.is_waiting |= turn.cluster.handoffs[node].window.is_paced();
     }
 }
 
@@ -292,18 +388,18 @@ pub(super) fn settle(turn: &mut Turn<'_>) {
     if !is_settled {
         return;
     }
-    let (clock, (marked_at, marked)) = (turn.engine.clock(), turn.cluster.pace.settling);
+    let (clock, (marked_at, marked)) = (turn.engine.clock(), turn.cluster.handoffs.settling);
     let settled = if turn.at >= marked_at + SETTLE_MS { marked } else { Version::NONE };
     turn.engine.settle(settled, clock);
-    turn.cluster.purges.on_settled();
+    turn.cluster.handoffs.purges.on_settled();
     if settled.is_some() || marked.is_none() {
-        turn.cluster.pace.settling = (turn.at, clock);
+        turn.cluster.handoffs.settling = (turn.at, clock);
     }
 }
 
 /// A node was told of keys that are missing there, or has refused them.
 pub(super) fn on_missing_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, heard: bool) {
-    let handoff = &mut turn.cluster.handoffs[node.index()];
+    let handoff = &mut turn.cluster.handoffs[node];
     if handoff.window.generation() == generation {
         handoff.announced.answered(heard);
         replay::send(turn, node);
@@ -342,14 +438,14 @@ pub(super) fn on_replayed(
 /// A hint that is older than the last change of the ring has arrived at an owner, which may have brought the new owners what it had before that:
 /// they get it from here.
 fn hint_gaining(turn: &mut Turn<'_>, node: PeerId, key: &[u8], hint: Hint) {
-    if hint.since > turn.cluster.viewed {
+    if hint.since > turn.cluster.handoffs.viewed {
         return;
     }
     let hash = routing_hash(key);
     let (bucket, partition) = (turn.bucket_of(hash), turn.partition_of(hash));
     let Cluster { view, handoffs, hints, links, .. } = &mut *turn.cluster;
     for other in links.others().filter(|&other| other != node) {
-        let filling = handoffs[other.index()].filling.as_ref();
+        let filling = handoffs[other].filling.as_ref();
         if filling.is_some_and(|filling| filling.gives(view, other, bucket)) {
             hints.add(other, key, hint.version, partition, turn.now);
         }
@@ -360,7 +456,7 @@ fn hint_gaining(turn: &mut Turn<'_>, node: PeerId, key: &[u8], hint: Hint) {
 pub(super) fn on_copied(turn: &mut Turn<'_>, sent: &SentItem, frame: &Frame<'_>) -> Result<(), FrameError> {
     match PutDone::of(frame, turn.horizon())? {
         PutDone::Busy | PutDone::Lacks => on_copy_lost(turn, sent),
-        PutDone::Taken | PutDone::Kept(_) => turn.cluster.handoffs[sent.node.index()].copies -= 1,
+        PutDone::Taken | PutDone::Kept(_) => turn.cluster.handoffs[sent.node].copies -= 1,
     }
     Ok(())
 }
@@ -368,7 +464,7 @@ pub(super) fn on_copied(turn: &mut Turn<'_>, sent: &SentItem, frame: &Frame<'_>)
 /// A copy of what a node owns next has not arrived.
 pub(super) fn on_copy_lost(turn: &mut Turn<'_>, sent: &SentItem) {
     let &SentItem { node, ref key, version, .. } = sent;
-    turn.cluster.handoffs[node.index()].copies -= 1;
+    turn.cluster.handoffs[node].copies -= 1;
     if turn.cluster.view.has(node) {
         let partition = turn.partition_of(routing_hash(key));
         turn.cluster.hints.add(node, key, version, partition, turn.now);
@@ -377,7 +473,7 @@ pub(super) fn on_copy_lost(turn: &mut Turn<'_>, sent: &SentItem) {
 
 /// A node was told of what was purged, or not.
 pub(super) fn on_purged_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, partitions: &[u32], heard: bool) {
-    let handoff = &mut turn.cluster.handoffs[node.index()];
+    let handoff = &mut turn.cluster.handoffs[node];
     handoff.window.release(generation, 1);
     if !heard {
         handoff.purged.extend(partitions);
@@ -395,7 +491,7 @@ pub(super) fn on_streamed(
     let refused = frame::refused_copies(frame, turn.horizon())? & (u64::MAX >> (u64::BITS - count.clamp(1, u64::BITS)));
     let refused_count = refused.count_ones();
     let is_slow = refused_count > 0 || turn.at - sent_at > limits::REPLAY_SLOW_MS;
-    let handoff = &mut turn.cluster.handoffs[sent.node.index()];
+    let handoff = &mut turn.cluster.handoffs[sent.node];
     handoff.window.answered(sent.generation, count, is_slow);
     let taken = u64::from(count - refused_count);
     handoff.figures.add(taken, sent.bytes * taken / u64::from(count.max(1)));
@@ -410,7 +506,7 @@ pub(super) fn on_streamed(
 
 /// A partition has been cleared there, or the announcement was refused.
 pub(super) fn on_begin_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, cleared: bool) {
-    let handoff = &mut turn.cluster.handoffs[node.index()];
+    let handoff = &mut turn.cluster.handoffs[node];
     if let Some(transfer) = &mut handoff.transfer
         && handoff.window.generation() == generation
     {
@@ -423,27 +519,30 @@ pub(super) fn on_begin_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32
 
 /// What was under way to a node is lost.
 fn break_off(turn: &mut Turn<'_>, node: PeerId) {
-    let handoff = &mut turn.cluster.handoffs[node.index()];
+    let handoff = &mut turn.cluster.handoffs[node];
     handoff.window.reset();
     (handoff.transfer, handoff.announced) = (None, Announced::default());
     turn.cluster.hints.forget_missing(node);
 }
 
 /// A link to a node is lost: what it was told over it counts no more.
-pub(super) fn on_link_lost(turn: &mut Turn<'_>, node: PeerId) {
+pub(super) fn on_link_lost(turn: &mut Turn<'_>, node: PeerId, was_up: bool) {
     turn.cluster.hints.forget_missing(node);
-    turn.cluster.handoffs[node.index()].announced.on_link_lost();
+    turn.cluster.handoffs[node].announced.on_link_lost();
+    if was_up {
+        on_source_away(turn, node);
+    }
 }
 
 /// A hint was on its way over a link that is lost: it goes again.
 pub(super) fn on_replay_lost(turn: &mut Turn<'_>, sent: &SentItem) {
     turn.cluster.hints.requeue(sent.node, &sent.key);
-    turn.cluster.handoffs[sent.node.index()].window.release(sent.generation, 1);
+    turn.cluster.handoffs[sent.node].window.release(sent.generation, 1);
 }
 
 /// Items of dirty partitions were on their way over a link that is lost: these partitions are sent again.
 pub(super) fn on_stream_lost(turn: &mut Turn<'_>, sent: &SentCopies) {
-    let handoff = &mut turn.cluster.handoffs[sent.node.index()];
+    let handoff = &mut turn.cluster.handoffs[sent.node];
     if let Some(transfer) = &mut handoff.transfer {
         transfer.fail(sent.partitions.iter().copied(), false);
     }
@@ -452,7 +551,7 @@ pub(super) fn on_stream_lost(turn: &mut Turn<'_>, sent: &SentCopies) {
 
 fn answered(turn: &mut Turn<'_>, sent: &SentItem, sent_at: Monotonic, taken: bool) {
     let is_slow = !taken || turn.at - sent_at > limits::REPLAY_SLOW_MS;
-    turn.cluster.handoffs[sent.node.index()].window.answered(sent.generation, 1, is_slow);
+    turn.cluster.handoffs[sent.node].window.answered(sent.generation, 1, is_slow);
 }
 
 /// How long something that was sent may be on its way, in milliseconds: longer, and its link has been given up.

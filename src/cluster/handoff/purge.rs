@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, Mistake, PeerRequest, Turn};
 use crate::command::{Replica, Value};
 use crate::engine::Cursor;
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of, partition_of_hash};
-use crate::peer::frame::{self, Kind};
+use crate::peer::frame::{self, FrameError, Kind};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -110,12 +110,12 @@ impl Purges {
     }
 
     /// Whether what is here counts for nothing, and is about to go.
-    pub(in crate::cluster) fn has_leftovers(&self) -> bool {
+    pub(super) fn has_leftovers(&self) -> bool {
         self.has_leftovers
     }
 
     /// Whether this node holds nothing that it does not own, as far as it knows.
-    pub(in crate::cluster) fn has_dropped(&self) -> bool {
+    pub(super) fn has_dropped(&self) -> bool {
         self.unowned.is_empty()
     }
 
@@ -137,9 +137,27 @@ impl Purges {
     }
 
     /// Whether something is being purged: what is not here may be about to go elsewhere, too.
-    pub(in crate::cluster) fn is_purging(&self) -> bool {
+    pub(super) fn is_purging(&self) -> bool {
         !self.queued.waiting.is_empty() || self.cursor.is_some()
     }
+}
+
+/// Takes the fences of a `Begin`. If its sender is a member, queues the purge, whose end answers it. False if the queue is full.
+pub(in crate::cluster) fn queue(turn: &mut Turn<'_>, from: PeerRequest, mut list: &[u8]) -> Result<bool, FrameError> {
+    let (horizon, purges) = (turn.horizon(), &mut turn.cluster.handoffs.purges);
+    if !purges.has_room() {
+        return Ok(false);
+    }
+    while let Some(partition) = frame::read_partition(&mut list, horizon)? {
+        turn.engine.raise_partition_fence(partition.number, partition.fence);
+        if from.node.is_some() {
+            purges.add(partition.number, partition.stale_through);
+        }
+    }
+    if from.node.is_some() {
+        purges.answer_later(from);
+    }
+    Ok(true)
 }
 
 /// Removes an item that this node does not own, once every owner has it and no operation still needs it. Whatever its version: what
@@ -154,11 +172,11 @@ pub(in crate::cluster) fn release_unowned(turn: &mut Turn<'_>, key: &[u8]) {
     let (bucket, partition) = (turn.bucket_of(key.hash), turn.partition_of(key.hash));
     let view = turn.cluster.view.clone();
     let (owners, pending) = (turn.owners(bucket), view.pending(bucket));
-    let mine =
-        !turn.cluster.purges.has_leftovers && (owners.is_empty() || owners.contains(&view.me) || pending.contains(&view.me));
+    let mine = !turn.cluster.handoffs.purges.has_leftovers
+        && (owners.is_empty() || owners.contains(&view.me) || pending.contains(&view.me));
     // Who reads it here behind a write has asked the others before that write.
     if !mine && (turn.cluster.operations.has(&key) || !may_drop(turn)) {
-        turn.cluster.purges.look_for_unowned(std::iter::once(partition));
+        turn.cluster.handoffs.purges.look_for_unowned(std::iter::once(partition));
         return;
     }
     let hints = &turn.cluster.hints;
@@ -188,31 +206,30 @@ fn may_drop(turn: &mut Turn<'_>) -> bool {
     if turn.is_planted(Mistake::DroppedAtOnce) {
         return true;
     }
-    let Cluster { progress, operations, leases, purges, .. } = &mut *turn.cluster;
-    let is_shared = leases.has_all(turn.at) || purges.has_leftovers;
-    let is_late = turn.at >= purges.kept_until && is_shared && progress.former().is_none();
+    let Cluster { progress, operations, leases, handoffs, .. } = &mut *turn.cluster;
+    let is_shared = leases.has_all(turn.at) || handoffs.purges.has_leftovers;
+    let is_late = turn.at >= handoffs.purges.kept_until && is_shared && progress.former().is_none();
     is_late && progress.is_settled(operations)
 }
 
 /// Tells a node of what was purged here, so that it sends what it has of that.
 pub(super) fn announce(turn: &mut Turn<'_>, node: PeerId) {
-    let index = node.index();
-    if turn.cluster.handoffs[index].purged.is_empty() || !turn.cluster.handoffs[index].window.has_room() {
+    if turn.cluster.handoffs[node].purged.is_empty() || !turn.cluster.handoffs[node].window.has_room() {
         return;
     }
-    let purged = std::mem::take(&mut turn.cluster.handoffs[index].purged);
+    let purged = std::mem::take(&mut turn.cluster.handoffs[node].purged);
     let mut lists = PartitionLists::default();
     for number in purged {
         let links = links_of(turn, node, number);
         if links.is_empty() {
-            turn.cluster.handoffs[index].purged.insert(number);
+            turn.cluster.handoffs[node].purged.insert(number);
         }
         let partition = frame::Partition { number, stale_through: Version::NONE, fence: Version::NONE };
         links.into_iter().for_each(|link| lists.add(link, partition));
     }
-    let (moment, generation, horizon) = (turn.moment(), turn.cluster.handoffs[index].window.generation(), turn.horizon());
+    let (moment, generation, horizon) = (turn.moment(), turn.cluster.handoffs[node].window.generation(), turn.horizon());
     for (link, list) in lists.iter() {
-        turn.cluster.handoffs[index].window.occupy();
+        turn.cluster.handoffs[node].window.occupy();
         let mut rest = list;
         let numbers = std::iter::from_fn(|| Some(frame::read_partition(&mut rest, horizon).ok()??.number));
         let purpose = Purpose::Purged(node, generation, numbers.collect());
@@ -222,10 +239,10 @@ pub(super) fn announce(turn: &mut Turn<'_>, node: PeerId) {
 
 /// Releases a slice of the items that this node does not own, in partitions that were sent whole.
 pub(in crate::cluster) fn unowned_slice(turn: &mut Turn<'_>) {
-    if turn.cluster.purges.unowned.is_empty() {
+    if turn.cluster.handoffs.purges.unowned.is_empty() {
         return;
     }
-    if turn.at < turn.cluster.purges.kept_until && !turn.is_planted(Mistake::DroppedAtOnce) {
+    if turn.at < turn.cluster.handoffs.purges.kept_until && !turn.is_planted(Mistake::DroppedAtOnce) {
         return;
     }
     if !may_drop(turn) {
@@ -234,8 +251,9 @@ pub(in crate::cluster) fn unowned_slice(turn: &mut Turn<'_>) {
         return;
     }
     let (view, buckets) = (turn.cluster.view.clone(), turn.buckets());
-    let (unowned, has_leftovers) = (std::mem::take(&mut turn.cluster.purges.unowned), turn.cluster.purges.has_leftovers);
-    let mut cursor = Some(turn.cluster.purges.unowned_cursor.unwrap_or_default());
+    let purges = &mut turn.cluster.handoffs.purges;
+    let (unowned, has_leftovers) = (std::mem::take(&mut purges.unowned), purges.has_leftovers);
+    let mut cursor = Some(purges.unowned_cursor.unwrap_or_default());
     for _ in 0..PURGE_LINES / WALK_BUDGET {
         let Some(from) = cursor else { break };
         let mut keys: Vec<Box<[u8]>> = Vec::new();
@@ -247,17 +265,18 @@ pub(in crate::cluster) fn unowned_slice(turn: &mut Turn<'_>) {
         });
         keys.iter().for_each(|key| release_unowned(turn, key));
     }
-    turn.cluster.purges.unowned_cursor = cursor;
+    let purges = &mut turn.cluster.handoffs.purges;
+    purges.unowned_cursor = cursor;
     if cursor.is_some() {
-        turn.cluster.purges.unowned.insert_all(&unowned);
+        purges.unowned.insert_all(&unowned);
     }
     // What comes from now on stays: it may be what the others send to one that is about to own it.
-    turn.cluster.purges.has_leftovers &= cursor.is_some();
+    purges.has_leftovers &= cursor.is_some();
 }
 
 /// Purges a slice of what other nodes have announced as old.
 pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
-    let purges = &mut turn.cluster.purges;
+    let purges = &mut turn.cluster.handoffs.purges;
     if purges.cursor.is_none() {
         if purges.queued.waiting.is_empty() {
             return;
@@ -266,9 +285,9 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         purges.cursor = Some(Cursor::default());
     }
     let mut budget = PURGE_LINES / WALK_BUDGET;
-    while let Some(cursor) = turn.cluster.purges.cursor.filter(|_| budget > 0) {
+    while let Some(cursor) = turn.cluster.handoffs.purges.cursor.filter(|_| budget > 0) {
         budget -= 1;
-        let (buckets, current) = (turn.buckets(), &turn.cluster.purges.current);
+        let (buckets, current) = (turn.buckets(), &turn.cluster.handoffs.purges.current);
         let mut keys: Vec<(Box<[u8]>, Version)> = Vec::new();
         let next = turn.engine.walk_copies(cursor, turn.now, WALK_BUDGET, &mut |replica: Replica<'_>| {
             let partition = partition_of_hash(replica.key.hash, buckets);
@@ -282,17 +301,17 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         for (key, through) in keys {
             let key = Key::new(&key);
             if turn.engine.invalidate_through(&key, through, turn.now) {
-                turn.cluster.purges.purged += 1;
-                turn.cluster.purges.current.purged.insert(partition_of_hash(key.hash, buckets));
+                turn.cluster.handoffs.purges.purged += 1;
+                turn.cluster.handoffs.purges.current.purged.insert(partition_of_hash(key.hash, buckets));
             }
         }
-        turn.cluster.purges.cursor = next;
+        turn.cluster.handoffs.purges.cursor = next;
     }
-    if turn.cluster.purges.cursor.is_none() {
-        let current = std::mem::take(&mut turn.cluster.purges.current);
-        current.purged.iter().for_each(|&partition| turn.cluster.purges.emptied.insert(partition));
+    if turn.cluster.handoffs.purges.cursor.is_none() {
+        let current = std::mem::take(&mut turn.cluster.handoffs.purges.current);
+        current.purged.iter().for_each(|&partition| turn.cluster.handoffs.purges.emptied.insert(partition));
         for &node in turn.cluster.links.everyone().iter() {
-            turn.cluster.handoffs[node.index()].purged.extend(&current.purged);
+            turn.cluster.handoffs[node].purged.extend(&current.purged);
         }
         for from in current.waiting {
             let mut response = Buffer::default();

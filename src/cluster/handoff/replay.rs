@@ -52,16 +52,15 @@ impl Announced {
 
 /// Sends what a node lacks, as much as may go.
 pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
-    let index = node.index();
     purge::announce(turn, node);
-    if turn.cluster.hints.is_clean(node) && turn.cluster.handoffs[index].transfer.is_none() {
+    if turn.cluster.hints.is_clean(node) && turn.cluster.handoffs[node].transfer.is_none() {
         return;
     }
     if !announce_missing(turn, node) {
         return;
     }
     let buckets = turn.buckets();
-    while turn.cluster.handoffs[index].window.has_room() {
+    while turn.cluster.handoffs[node].window.has_room() {
         let Some((key, hint)) = turn.cluster.hints.next(node, turn.now, |key| partition_of_hash(routing_hash(key), buckets))
         else {
             break;
@@ -82,7 +81,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
             return;
         };
         let missing = also_lacking(turn, node, &plain);
-        let generation = turn.cluster.handoffs[index].window.generation();
+        let generation = turn.cluster.handoffs[node].window.generation();
         let along = Along { missing: &missing, ..Along::default() };
         let purpose = |version: Version| {
             let version = version.max(hint.version);
@@ -95,7 +94,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
             let (moment, request) = (turn.moment(), Request::new(link, Kind::Put, purpose(gone.version)));
             turn.cluster.send(request.replayed(), moment, |output| frame::write_replica(&gone, along, output));
         }
-        turn.cluster.handoffs[index].window.spend(1);
+        turn.cluster.handoffs[node].window.spend(1);
     }
     if turn.cluster.hints.target(node).pending() == 0 {
         transfer::send(turn, node);
@@ -123,8 +122,8 @@ fn also_lacking(turn: &mut Turn<'_>, node: PeerId, key: &Key<'_>) -> ArrayVec<u6
 
 /// Tells a node which keys are missing there, so that no others may be stale. True once it knows all of them.
 fn announce_missing(turn: &mut Turn<'_>, node: PeerId) -> bool {
-    let (index, buckets) = (node.index(), turn.buckets());
-    let handoff = &turn.cluster.handoffs[index];
+    let buckets = turn.buckets();
+    let handoff = &turn.cluster.handoffs[node];
     if handoff.announced.in_flight > 0 {
         return false;
     }
@@ -154,7 +153,7 @@ fn announce_missing(turn: &mut Turn<'_>, node: PeerId) -> bool {
         let purpose = Purpose::Missing(node, generation);
         turn.cluster.send(Request::with_value(*link, Kind::Missing, Value::Bytes(list), purpose), moment, |_| {});
     }
-    turn.cluster.handoffs[index].announced.in_flight = lists.len() as u32;
+    turn.cluster.handoffs[node].announced.in_flight = lists.len() as u32;
     lists.is_empty() && turn.cluster.hints.target(node).all_announced()
 }
 

@@ -77,12 +77,11 @@ impl Transfer {
 
 /// Sends dirty partitions, a slice at a time.
 pub(super) fn send(turn: &mut Turn<'_>, node: PeerId) {
-    let index = node.index();
-    if turn.cluster.handoffs[index].transfer.is_none() && !begin(turn, node) {
+    if turn.cluster.handoffs[node].transfer.is_none() && !begin(turn, node) {
         return;
     }
     loop {
-        let handoff = &turn.cluster.handoffs[index];
+        let handoff = &turn.cluster.handoffs[node];
         let Some(transfer) = &handoff.transfer else { return };
         if transfer.announced > 0 {
             return;
@@ -90,7 +89,7 @@ pub(super) fn send(turn: &mut Turn<'_>, node: PeerId) {
         if transfer.walk.is_none() && transfer.hot.is_empty() {
             return end(turn, node);
         }
-        if !handoff.window.has_room() || !is_there(turn, node) || !turn.cluster.pace.take_step(false) {
+        if !handoff.window.has_room() || !is_there(turn, node) || !turn.cluster.handoffs.pace.take_step(false) {
             return;
         }
         step(turn, node);
@@ -103,9 +102,8 @@ fn is_there(turn: &mut Turn<'_>, node: PeerId) -> bool {
 
 /// Announces the partitions that the node must clear first. False if there is nothing to do, or the node is away.
 fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
-    let index = node.index();
-    let is_idle = turn.cluster.hints.target(node).dirty_count() == 0 || !turn.cluster.handoffs[index].window.is_empty();
-    if is_idle || !is_there(turn, node) || waits_for_view(turn, node) || !turn.cluster.pace.take_step(true) {
+    let is_idle = turn.cluster.hints.target(node).dirty_count() == 0 || !turn.cluster.handoffs[node].window.is_empty();
+    if is_idle || !is_there(turn, node) || waits_for_view(turn, node) || !turn.cluster.handoffs.pace.take_step(true) {
         return false;
     }
     let target = turn.cluster.hints.target(node);
@@ -129,13 +127,13 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
             version => version.previous().max(fence),
         };
         // Whoever gets something new gets what is known of deletes along with it.
-        let is_new = turn.cluster.handoffs[index].is_filling() && fence.is_some();
+        let is_new = turn.cluster.handoffs[node].is_filling() && fence.is_some();
         if stale_through.is_some() || is_new {
             let partition = frame::Partition { number, stale_through, fence };
             links_of(turn, node, number).into_iter().for_each(|link| lists.add(link, partition));
         }
     }
-    let (moment, generation) = (turn.moment(), turn.cluster.handoffs[index].window.generation());
+    let (moment, generation) = (turn.moment(), turn.cluster.handoffs[node].window.generation());
     let mut announced = 0;
     for (link, list) in lists.iter() {
         announced += 1;
@@ -145,7 +143,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
     let (walk, hot, failed) = (Some(Walk::default()), Vec::new(), BTreeSet::new());
     let transfer = Transfer { marks, fences, announced, walk, hot, failed, is_refused: false };
     expect(turn, node, &transfer);
-    turn.cluster.handoffs[index].transfer = Some(transfer);
+    turn.cluster.handoffs[node].transfer = Some(transfer);
     true
 }
 
@@ -164,8 +162,8 @@ fn waits_for_view(turn: &mut Turn<'_>, node: PeerId) -> bool {
 
 /// Estimates how much there is to be sent, by one bucket of some partitions.
 fn expect(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
-    if !turn.cluster.handoffs[node.index()].figures.is_running() {
-        turn.cluster.handoffs[node.index()].figures.begin(turn.at);
+    if !turn.cluster.handoffs[node].figures.is_running() {
+        turn.cluster.handoffs[node].figures.begin(turn.at);
     }
     let (cluster, buckets) = (&*turn.cluster, turn.buckets());
     let (mut own, mut looked, mut given) = (0, 0, 0);
@@ -183,7 +181,7 @@ fn expect(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
     }
     let all = turn.engine.statistics();
     let part = |count: u64| if looked == 0 { 0 } else { (u128::from(count) * u128::from(given) / u128::from(looked)) as u64 };
-    let figures = &mut turn.cluster.handoffs[node.index()].figures;
+    let figures = &mut turn.cluster.handoffs[node].figures;
     figures.partitions = figures.partitions.max(own);
     (figures.items, figures.bytes) = (figures.items.max(part(all.items_count)), figures.bytes.max(part(all.item_bytes)));
 }
@@ -214,14 +212,14 @@ impl Outgoing {
     }
 
     fn send(self, turn: &mut Turn<'_>, node: PeerId) {
-        let (moment, index) = (turn.moment(), node.index());
-        let generation = turn.cluster.handoffs[index].window.generation();
+        let moment = turn.moment();
+        let generation = turn.cluster.handoffs[node].window.generation();
         for (link, copies, partitions, bytes) in self.frames {
             let count = partitions.len() as u32;
             let purpose = Purpose::Stream(SentCopies { node, generation, partitions: partitions.into(), bytes });
             let request = Request::with_value(link, Kind::Puts, Value::Bytes(copies.bytes()), purpose);
             turn.cluster.send(request.replayed(), moment, |_| {});
-            turn.cluster.handoffs[index].window.spend(count);
+            turn.cluster.handoffs[node].window.spend(count);
             turn.cluster.figures.streamed += u64::from(count);
         }
         for (link, key, partition, uses) in self.long {
@@ -230,7 +228,7 @@ impl Outgoing {
             let bytes = (key.bytes.len() + replica.value.len()) as u64;
             let purpose = |_| Purpose::Stream(SentCopies { node, generation, partitions: [partition].into(), bytes });
             send_copy::send(turn, &key, Target::new(node, link, EXEMPT).replayed(uses), purpose);
-            turn.cluster.handoffs[index].window.spend(1);
+            turn.cluster.handoffs[node].window.spend(1);
             turn.cluster.figures.streamed += 1;
         }
     }
@@ -241,14 +239,13 @@ const EXEMPT: Along<'static> = Along { exempt: true, missing: &[], committed_thr
 
 /// One step: of the walk, or behind it, of the items in use.
 fn step(turn: &mut Turn<'_>, node: PeerId) {
-    let index = node.index();
-    let Some(mut transfer) = turn.cluster.handoffs[index].transfer.take() else { return };
+    let Some(mut transfer) = turn.cluster.handoffs[node].transfer.take() else { return };
     let mut outgoing = Outgoing::default();
     match transfer.walk.take() {
         Some(walk) => transfer.walk = go_on(turn, node, walk, &mut transfer, &mut outgoing),
         None => send_hot(turn, node, &mut transfer, &mut outgoing),
     }
-    turn.cluster.handoffs[index].transfer = Some(transfer);
+    turn.cluster.handoffs[node].transfer = Some(transfer);
     outgoing.send(turn, node);
 }
 
@@ -302,7 +299,7 @@ fn is_from_here(cluster: &Cluster, node: PeerId, (hash, bucket): (u64, u32), mar
     let view = &*cluster.view;
     if mark == GAINED
         && !cluster.options.has(Mistake::AllSent)
-        && let Some(filling) = &cluster.handoffs[node.index()].filling
+        && let Some(filling) = &cluster.handoffs[node].filling
     {
         return filling.gives(view, node, bucket)
             && filling.is_source((view, &cluster.links, &cluster.hints), node, (hash, bucket));
@@ -322,8 +319,7 @@ fn is_from_here(cluster: &Cluster, node: PeerId, (hash, bucket): (u64, u32), mar
 /// A node has purged old items of a partition, and lacks what was purged. It is not told to purge again: others may have sent by then
 /// what an announcement of ours takes for old, and the two would go on for ever.
 pub(in crate::cluster) fn send_again(turn: &mut Turn<'_>, node: PeerId, partition: u32) {
-    let index = node.index();
-    let transfer = turn.cluster.handoffs[index].transfer.as_mut().filter(|transfer| transfer.announced == 0);
+    let transfer = turn.cluster.handoffs[node].transfer.as_mut().filter(|transfer| transfer.announced == 0);
     let mark = transfer.and_then(|transfer| transfer.marks.get_mut(partition as usize));
     match mark.map(std::mem::take).filter(|mark| mark.is_some()) {
         // It may have purged what this transfer has sent already.
@@ -336,7 +332,7 @@ pub(in crate::cluster) fn send_again(turn: &mut Turn<'_>, node: PeerId, partitio
 /// theirs, too: they are sent what is here again. Not where memory is full: what comes drives something else out there, which would come back.
 pub(in crate::cluster) fn on_refilled(turn: &mut Turn<'_>, from: Option<PeerId>, hash: u64) {
     let partition = turn.partition_of(hash);
-    if !turn.cluster.purges.has_emptied(partition) || turn.engine.evicted_count() > 0 {
+    if !turn.cluster.handoffs.purges.has_emptied(partition) || turn.engine.evicted_count() > 0 {
         return;
     }
     let (bucket, me) = (turn.bucket_of(hash), turn.me());
@@ -347,13 +343,12 @@ pub(in crate::cluster) fn on_refilled(turn: &mut Turn<'_>, from: Option<PeerId>,
 
 /// The walk is over: when everything has arrived, the partitions are clean, but for what was marked meanwhile or has not arrived.
 fn end(turn: &mut Turn<'_>, node: PeerId) {
-    let index = node.index();
-    if !turn.cluster.handoffs[index].window.is_empty() || !turn.cluster.pace.take_step(true) {
+    if !turn.cluster.handoffs[node].window.is_empty() || !turn.cluster.handoffs.pace.take_step(true) {
         return;
     }
-    let Some(transfer) = turn.cluster.handoffs[index].transfer.take() else { return };
+    let Some(transfer) = turn.cluster.handoffs[node].transfer.take() else { return };
     let (is_complete, at) = (transfer.failed.is_empty(), turn.at);
-    let filling = turn.cluster.handoffs[index].filling.as_mut();
+    let filling = turn.cluster.handoffs[node].filling.as_mut();
     let walked = filling.map_or(Walked::Part, |filling| filling.on_walked(is_complete, transfer.is_refused, at));
     let mut sent = Vec::new();
     for (partition, version) in transfer.partitions() {
@@ -371,10 +366,10 @@ fn end(turn: &mut Turn<'_>, node: PeerId) {
     }
     let is_clean = turn.cluster.hints.target(node).dirty_count() == 0;
     if is_clean {
-        turn.cluster.handoffs[index].figures.end(at);
+        turn.cluster.handoffs[node].figures.end(at);
     }
     // Partitions with hints too: their items were kept while the partition was dirty. Restart the scan to include them.
-    turn.cluster.purges.look_for_unowned(sent.into_iter());
+    turn.cluster.handoffs.purges.look_for_unowned(sent.into_iter());
 }
 
 /// Buckets that an estimate looks at: about 100 us.
