@@ -25,7 +25,7 @@ use crate::version::Version;
 pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
     turn.observe_head(&frame.head);
     if frame.head.kind == Kind::GoAway {
-        drain::hear(turn, link);
+        drain::on_go_away(turn, link);
         retry(turn);
         return Ok(());
     }
@@ -33,7 +33,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
         return respond_late(turn, link, frame);
     }
     let waited_for_clock = !turn.cluster.links.may_execute(link, turn.at);
-    turn.cluster.links.heard(link, frame.head.sent_ms, turn.at);
+    turn.cluster.links.note_clock(link, frame.head.sent_ms, turn.at);
     if frame.head.kind == Kind::Reply && ReplyFlags::MORE.is_in(&frame.head) {
         return reply_in_part(turn, link, frame);
     }
@@ -54,9 +54,9 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
                 turn.cluster.progress.note(link, ReportFlags::of(&frame.head));
                 may_coordinate = turn.cluster.progress.end_former(&turn.cluster.links, turn.at);
             }
-            hear_of_lease(turn, link, frame, (&in_flight, shares_view));
+            update_lease(turn, link, frame, (&in_flight, shares_view));
         }
-        pass_on(turn, in_flight.purpose, in_flight.sent_at, frame, waited_for_clock)?;
+        dispatch(turn, in_flight.purpose, in_flight.sent_at, frame, waited_for_clock)?;
     }
     let has_room = turn.cluster.operations.has_stalled_on(link)
         && !turn.cluster.requests.is_full()
@@ -77,7 +77,7 @@ fn respond_late(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
         check_answer(turn, link, frame)?;
         // What else one was asked that is not in the ring any more was given up.
         if let Some(in_flight) = turn.cluster.answered(link, frame.head.id, turn.at) {
-            pass_on(turn, in_flight.purpose, in_flight.sent_at, frame, false)?;
+            dispatch(turn, in_flight.purpose, in_flight.sent_at, frame, false)?;
         }
     }
     retry(turn);
@@ -111,7 +111,7 @@ fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(),
 }
 
 /// What an answer says of the lease of its core.
-fn hear_of_lease(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, (in_flight, shares_view): (&InFlight, bool)) {
+fn update_lease(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, (in_flight, shares_view): (&InFlight, bool)) {
     // A lease under another view is none: its holder may own other keys than who granted it knows of.
     if ReportFlags::LEASE.is_in(&frame.head) && shares_view {
         turn.cluster.leases.granted(link, &turn.cluster.links, in_flight.sent_at, turn.at);
@@ -125,7 +125,7 @@ fn hear_of_lease(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, (in_fligh
 }
 
 /// Gives an answer to who waits for it.
-fn pass_on(
+fn dispatch(
     turn: &mut Turn<'_>,
     purpose: Purpose,
     sent_at: Monotonic,
@@ -151,7 +151,7 @@ fn pass_on(
         Purpose::Stream(sent) => return handoff::on_streamed(turn, &sent, frame, sent_at),
         Purpose::Part(serial) => {
             for purpose in send_copy::on_answer(turn, serial, frame)? {
-                pass_on(turn, purpose, sent_at, frame, false)?;
+                dispatch(turn, purpose, sent_at, frame, false)?;
             }
         }
         Purpose::Digests(node, partitions) => return repair::on_digests_answer(turn, node, &partitions, frame),

@@ -26,7 +26,7 @@ use super::links::{LinkId, Reach};
 use super::merge::Fetched;
 use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
 use super::requests::{Forward, Purpose};
-use super::send_copy::Target;
+use super::send_copy::Destination;
 use super::view::PeerId;
 use super::{
     Cluster, Mistake, Origin, PeerRequest, Turn, groups, holds, leases, merge, mixed, refuse, replicate, send_copy, sharing,
@@ -293,7 +293,7 @@ fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
         return too_late(turn, id);
     }
     if op.kind != Effect::Pure && !turn.cluster.links.may_execute(link, moment.at) {
-        leases::ask_clock(turn, link);
+        leases::request_clock(turn, link);
         return turn.cluster.operations.park(id);
     }
     // Over a link to a node that has left, nothing new: it waits for those in front of it, and goes elsewhere.
@@ -751,7 +751,7 @@ fn repair(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
         with_plain_key(command, |key| {
             if turn.engine.copy_of(key, turn.now).is_some_and(|replica| replica.version > version) {
                 turn.cluster.figures.repaired += 1;
-                send_copy::send(turn, key, Target::new(node, link, Along::default()), |_| Purpose::Repair);
+                send_copy::send(turn, key, Destination::new(node, link, Along::default()), |_| Purpose::Repair);
             }
         });
     }

@@ -34,12 +34,12 @@ pub(super) fn has_finished(turn: &Turn<'_>) -> bool {
 }
 
 /// Tells another node that this one ends.
-pub(super) fn say(turn: &Turn<'_>, output: &mut Buffer) {
+pub(super) fn write_go_away(turn: &Turn<'_>, output: &mut Buffer) {
     frame::write(output, (Kind::GoAway, 0, 0, 0), turn.stamp(), Value::EMPTY, |_| {});
 }
 
 /// The node at the other end of a link ends. It answers what was sent, and acts for no key any more.
-pub(super) fn hear(turn: &mut Turn<'_>, link: LinkId) {
+pub(super) fn on_go_away(turn: &mut Turn<'_>, link: LinkId) {
     if turn.cluster.links.link(link).state != State::Up {
         return;
     }

@@ -265,7 +265,7 @@ impl Leases {
 }
 
 /// Asks for a lease over a link.
-pub(super) fn ask(turn: &mut Turn<'_>, link: LinkId) {
+pub(super) fn request(turn: &mut Turn<'_>, link: LinkId) {
     if turn.cluster.requests.has_room(&turn.cluster.links, link) {
         let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
         turn.cluster.send(Request::new(link, Kind::Sync, Purpose::Sync), moment, |output| {
@@ -275,9 +275,9 @@ pub(super) fn ask(turn: &mut Turn<'_>, link: LinkId) {
 }
 
 /// Asks for the clock of a core that commands wait to be sent to.
-pub(super) fn ask_clock(turn: &mut Turn<'_>, link: LinkId) {
+pub(super) fn request_clock(turn: &mut Turn<'_>, link: LinkId) {
     turn.cluster.links.need(link, turn.at);
-    if turn.cluster.links.may_ask(link, turn.at) {
-        ask(turn, link);
+    if turn.cluster.links.may_request_clock(link, turn.at) {
+        request(turn, link);
     }
 }

@@ -112,7 +112,7 @@ pub struct Link {
     pub state: State,
     /// Requests under way.
     pub outstanding: u32,
-    outgoing: Outgoing,
+    outgoing: SendBuffer,
     /// Of its last handshake, if the other node has other commands than this one.
     other_tables: Option<Arc<Agreement>>,
     /// It stands in `LinkOutputs::ready`.
@@ -125,7 +125,7 @@ pub struct Link {
     their_ms: u32,
     their_ms_at: Monotonic,
     /// When it was last asked because commands wait for its clock.
-    asked_at: Monotonic,
+    clock_requested_at: Monotonic,
     pinged_at: Monotonic,
     backoff_ms: u64,
     /// It is away, but its node may be there: until it is up or has failed, nobody stands in for it.
@@ -149,14 +149,14 @@ impl Link {
             core,
             state: State::Idle,
             outstanding: 0,
-            outgoing: Outgoing::default(),
+            outgoing: SendBuffer::default(),
             other_tables: None,
             is_ready: false,
             is_relaying: false,
             heard_at: Monotonic::LONG_AGO,
             their_ms: 0,
             their_ms_at: Monotonic::LONG_AGO,
-            asked_at: Monotonic::LONG_AGO,
+            clock_requested_at: Monotonic::LONG_AGO,
             pinged_at: Monotonic::LONG_AGO,
             backoff_ms: limits::PEER_BACKOFF_MS_MIN,
             reconnecting: None,
@@ -181,7 +181,7 @@ impl Link {
 
 /// What waits to be sent over a link.
 #[derive(Default)]
-pub(super) struct Outgoing {
+pub(super) struct SendBuffer {
     pub(super) output: Buffer,
     /// The last frame of the output, if commands may be added to it.
     pub(super) batch: Option<OpenBatch>,
@@ -562,11 +562,11 @@ impl Links {
     }
 
     /// Whether a core whose clock is wanted is to be asked for it: it was not just now.
-    pub(super) fn may_ask(&mut self, link: LinkId, at: Monotonic) -> bool {
+    pub(super) fn may_request_clock(&mut self, link: LinkId, at: Monotonic) -> bool {
         let link = &mut self.links[link.0 as usize];
-        let asks = link.state == State::Up && at >= link.asked_at + ASK_PAUSE_MS;
+        let asks = link.state == State::Up && at >= link.clock_requested_at + ASK_PAUSE_MS;
         if asks {
-            link.asked_at = at;
+            link.clock_requested_at = at;
         }
         asks
     }
@@ -578,7 +578,7 @@ impl Links {
     }
 
     /// One request more goes over a link, which is made if it was never needed. Returns where it is to be written.
-    pub(super) fn expect(&mut self, link: LinkId, at: Monotonic) -> &mut Outgoing {
+    pub(super) fn expect(&mut self, link: LinkId, at: Monotonic) -> &mut SendBuffer {
         self.need(link, at);
         let target = &mut self.links[link.0 as usize];
         if target.outstanding == 0 {
@@ -618,7 +618,7 @@ impl Links {
     }
 
     /// Something has come over a link of ours, where the other core's clock said `their_ms`.
-    pub(super) fn heard(&mut self, link: LinkId, their_ms: u32, at: Monotonic) {
+    pub(super) fn note_clock(&mut self, link: LinkId, their_ms: u32, at: Monotonic) {
         let link = &mut self.links[link.0 as usize];
         (link.their_ms, link.their_ms_at) = (their_ms, at);
     }
@@ -646,7 +646,7 @@ impl Links {
         target.state = State::Up;
         self.nodes[target.node.index()].refusal = None;
         (target.heard_at, target.pinged_at, target.up_at) = (at, at, at);
-        (target.their_ms_at, target.asked_at) = (Monotonic::LONG_AGO, at);
+        (target.their_ms_at, target.clock_requested_at) = (Monotonic::LONG_AGO, at);
         (target.backoff_ms, target.reconnecting) = (limits::PEER_BACKOFF_MS_MIN, None);
         target.contact_ignored_ms = limits::PEER_CONTACT_IGNORED_MS_MIN;
         // What waited for the link stood in `ready` before there was anything to send it over.

@@ -30,7 +30,7 @@ pub(super) struct Mixed {
     /// `--max_item_size`: the engine's bound may be less.
     item_bytes_max: Option<u32>,
     /// Nodes to which a question is under way.
-    asked: Vec<PeerId>,
+    probing: Vec<PeerId>,
 }
 
 /// Whether a request may go over a link now. If not, it has been parked, or has ended with an error.
@@ -76,15 +76,15 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
             item_bytes_max = item_bytes_max.min(bytes_max);
         }
         if let Some(bytes) = capacity.question() {
-            ask(turn, node, bytes);
+            probe(turn, node, bytes);
         }
     }
     turn.engine.limit_items(item_bytes_max);
 }
 
 /// Asks a node whether it takes an item of this length.
-fn ask(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
-    if turn.cluster.mixed.asked.contains(&node) || turn.cluster.links.is_lost(node) {
+fn probe(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
+    if turn.cluster.mixed.probing.contains(&node) || turn.cluster.links.is_lost(node) {
         return;
     }
     // A key of this core's part of the ring needs no link of its own.
@@ -94,7 +94,7 @@ fn ask(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
     let Some(link) = turn.reach(node, key.hash).link() else { return };
     let links = &turn.cluster.links;
     let Some(heard_ms) = links.heard_clock(link).filter(|_| links.may_execute(link, turn.at)) else {
-        return leases::ask_clock(turn, link);
+        return leases::request_clock(turn, link);
     };
     let mut moment = turn.moment();
     (moment.stamp.heard_ms, moment.stamp.life) = (heard_ms, (limits::PEER_LEASE_MS / frame::LIFE_UNIT_MS) as u8);
@@ -104,12 +104,12 @@ fn ask(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
     let request = Request::new(link, Kind::Execute, Purpose::Probe(node, item_bytes)).with_hops(u8::MAX);
     let framing = Head::Resp(resp::Head::raw()).to_bytes();
     turn.cluster.send(request, moment, |output| frame::write_execute(&command, framing, b"", output));
-    turn.cluster.mixed.asked.push(node);
+    turn.cluster.mixed.probing.push(node);
 }
 
 /// A node has answered the question, or never will. Without a clear answer it is asked again.
 pub(super) fn on_probed(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32, response: Option<&Frame<'_>>) {
-    turn.cluster.mixed.asked.retain(|&asked| asked != node);
+    turn.cluster.mixed.probing.retain(|&other| other != node);
     let is_taken = match response.map(|frame| frame.value) {
         Some(Value::Bytes(reply)) if reply.starts_with(b"-OOM") => true,
         Some(Value::Bytes(reply)) if reply.ends_with(b"(max_item_size)\r\n") => false,

@@ -503,11 +503,11 @@ impl Turn<'_> {
 
     /// Writes what another node is told that has made a link to this core, once. False if it is not to be told.
     pub fn say_go_away(&self, output: &mut Buffer) -> bool {
-        let is_told = self.cluster.drain == Drain::Finished;
-        if is_told {
-            drain::say(self, output);
+        let has_finished = self.cluster.drain == Drain::Finished;
+        if has_finished {
+            drain::write_go_away(self, output);
         }
-        is_told
+        has_finished
     }
 
     /// Another view counts from now on: one that was made by `View::next`. What is known of members that stay is kept.
@@ -578,7 +578,7 @@ impl Turn<'_> {
         }
         self.cluster.links.up(link, self.at);
         self.cluster.leases.end(link);
-        leases::ask(self, link);
+        leases::request(self, link);
         answers::retry(self);
         replay::send(self, node);
         coordinate::advance_woken(self);
@@ -683,7 +683,7 @@ impl Turn<'_> {
         handoff::look_for_lost(self);
         handoff::settle(self);
         for link in self.cluster.links.heartbeats_due(active, self.at) {
-            leases::ask(self, link);
+            leases::request(self, link);
         }
         answers::retry(self);
         commit::hint_timed_out(self);

@@ -46,7 +46,7 @@ pub(super) struct Repair {
     slice: u32,
     walk: Option<Walk>,
     /// Digests that others wait for an answer to.
-    asked: Vec<Asked>,
+    requests: Vec<DigestRequest>,
     /// By node: partitions of which it is told what is here.
     listing: BTreeMap<PeerId, BTreeSet<u32>>,
     /// Lists under way.
@@ -55,7 +55,7 @@ pub(super) struct Repair {
 
 /// Digests of another node.
 #[derive(Debug)]
-struct Asked {
+struct DigestRequest {
     from: PeerRequest,
     node: PeerId,
     through: Version,
@@ -76,7 +76,7 @@ enum Aim {
     /// Digests of all partitions for these nodes.
     Ask(BTreeMap<PeerId, Digests>),
     /// The same for those that have sent theirs, each with its limit.
-    Answer(Vec<Asked>, BTreeMap<PeerId, (Version, Digests)>),
+    Answer(Vec<DigestRequest>, BTreeMap<PeerId, (Version, Digests)>),
     /// Keys and versions.
     List(BTreeMap<PeerId, BTreeSet<u32>>),
 }
@@ -125,7 +125,7 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     }
     let since = *turn.cluster.repair.rested_since.get_or_insert(at);
     let repair = &turn.cluster.repair;
-    if repair.walk.is_some() || !repair.asked.is_empty() || !repair.listing.is_empty() || is_due {
+    if repair.walk.is_some() || !repair.requests.is_empty() || !repair.listing.is_empty() || is_due {
         turn.cluster.active_now(at);
         if at >= since + margin_ms(every_ms) && (turn.cluster.repair.walk.is_some() || begin(turn)) {
             walk(turn);
@@ -146,10 +146,10 @@ fn margin_ms(every_ms: u64) -> u64 {
 }
 
 fn refuse_all(turn: &mut Turn<'_>) {
-    for asked in std::mem::take(&mut turn.cluster.repair.asked) {
+    for request in std::mem::take(&mut turn.cluster.repair.requests) {
         let mut response = Buffer::default();
-        refuse(turn, asked.from, &mut response);
-        turn.cluster.outbox.put_frame(asked.from, response);
+        refuse(turn, request.from, &mut response);
+        turn.cluster.outbox.put_frame(request.from, response);
     }
 }
 
@@ -159,25 +159,25 @@ fn begin(turn: &mut Turn<'_>) -> bool {
     let written_by = Timestamp { unix_ms: turn.now.unix_ms.saturating_sub(margin_ms(every_ms)) };
     let (through, me) = (Version::first_at(written_by), turn.me());
     let Cluster { repair, links, view, figures, .. } = &mut *turn.cluster;
-    let aim = if !repair.asked.is_empty() {
-        let asked = std::mem::take(&mut repair.asked);
-        let digests = asked.iter().map(|asked| (asked.node, (asked.through, no_digests()))).collect();
-        Aim::Answer(asked, digests)
+    let aim = if !repair.requests.is_empty() {
+        let requests = std::mem::take(&mut repair.requests);
+        let digests = requests.iter().map(|request| (request.node, (request.through, no_digests()))).collect();
+        Aim::Answer(requests, digests)
     } else if !repair.listing.is_empty() {
         Aim::List(std::mem::take(&mut repair.listing))
     } else if turn.at >= repair.next_at {
         figures.repair_rounds += 1;
         // Of two owners, one asks.
         let hash_of = |node| view.node(node).map_or(0, |node| node.node_hash);
-        let asked = links.others().filter(|&node| hash_of(node) > hash_of(me));
+        let peers = links.others().filter(|&node| hash_of(node) > hash_of(me));
         if turn.engine.evicted_count() == 0 {
             repair.next_at = turn.at + every_ms;
-            Aim::Ask(asked.map(|node| (node, no_digests())).collect())
+            Aim::Ask(peers.map(|node| (node, no_digests())).collect())
         } else {
             repair.next_at = turn.at + every_ms / u64::from(PARTITIONS_COUNT / SLICE_PARTITIONS);
             let slice: BTreeSet<u32> = (repair.slice..repair.slice + SLICE_PARTITIONS).collect();
             repair.slice = (repair.slice + SLICE_PARTITIONS) % PARTITIONS_COUNT;
-            Aim::List(asked.map(|node| (node, slice.clone())).collect())
+            Aim::List(peers.map(|node| (node, slice.clone())).collect())
         }
     } else {
         return false;
@@ -249,24 +249,24 @@ fn counts(replica: &Replica<'_>, now: Timestamp) -> bool {
 /// The walk is over: what follows from it.
 fn end(turn: &mut Turn<'_>, walk: Walk) {
     match walk.aim {
-        Aim::Ask(digests) => digests.into_iter().for_each(|(node, digests)| ask(turn, node, &digests, walk.through)),
-        Aim::Answer(asked, digests) => asked.into_iter().for_each(|asked| {
-            let own = digests.get(&asked.node).map(|(_, digests)| digests);
+        Aim::Ask(digests) => digests.into_iter().for_each(|(node, digests)| send_digests(turn, node, &digests, walk.through)),
+        Aim::Answer(requests, digests) => requests.into_iter().for_each(|request| {
+            let own = digests.get(&request.node).map(|(_, digests)| digests);
             let differ = |(place, (partition, theirs)): (usize, &(u32, Digest))| {
                 own.is_some_and(|own| own[*partition as usize] != *theirs).then_some((place as u32, *partition))
             };
-            let differing: Vec<(u32, u32)> = asked.digests.iter().enumerate().filter_map(differ).collect();
+            let differing: Vec<(u32, u32)> = request.digests.iter().enumerate().filter_map(differ).collect();
             turn.cluster.figures.repair_differing += differing.len() as u64;
             let places: Vec<u32> = differing.iter().map(|(place, _)| *place).collect();
-            answer(turn, asked.from, &places);
-            tell(turn, asked.node, differing.into_iter().map(|(_, partition)| partition));
+            answer(turn, request.from, &places);
+            queue_versions(turn, request.node, differing.into_iter().map(|(_, partition)| partition));
         }),
         Aim::List(_) => {}
     }
 }
 
 /// A node is told what is here of some partitions.
-fn tell(turn: &mut Turn<'_>, node: PeerId, partitions: impl Iterator<Item = u32>) {
+fn queue_versions(turn: &mut Turn<'_>, node: PeerId, partitions: impl Iterator<Item = u32>) {
     let mut partitions = partitions.peekable();
     if partitions.peek().is_some() {
         turn.cluster.repair.listing.entry(node).or_default().extend(partitions);
@@ -274,7 +274,7 @@ fn tell(turn: &mut Turn<'_>, node: PeerId, partitions: impl Iterator<Item = u32>
 }
 
 /// Sends the digests of this core's part of the ring to the cores of a node that have it.
-fn ask(turn: &mut Turn<'_>, node: PeerId, digests: &[Digest], through: Version) {
+fn send_digests(turn: &mut Turn<'_>, node: PeerId, digests: &[Digest], through: Version) {
     let (buckets, mut lists) = (turn.buckets(), Vec::<(LinkId, Vec<u32>, Vec<u8>)>::new());
     for (partition, &digest) in (0..).zip(digests) {
         let bucket = turn.cluster.view.ring.buckets_of(partition).start.min(buckets - 1);
@@ -339,8 +339,10 @@ pub(super) fn serve_digests(
         digests.push(digest);
     }
     match from.node {
-        Some(node) if turn.cluster.repair.asked.len() < ASKED_MAX && is_at_rest(turn) && turn.engine.evicted_count() == 0 => {
-            turn.cluster.repair.asked.push(Asked { from, node, through, digests });
+        Some(node)
+            if turn.cluster.repair.requests.len() < REQUESTS_MAX && is_at_rest(turn) && turn.engine.evicted_count() == 0 =>
+        {
+            turn.cluster.repair.requests.push(DigestRequest { from, node, through, digests });
         }
         _ => refuse(turn, from, output),
     }
@@ -410,7 +412,7 @@ pub(super) fn on_digests_answer(
     frame: &Frame<'_>,
 ) -> Result<(), FrameError> {
     let places = frame::differing(frame, partitions.len())?;
-    tell(turn, node, places.into_iter().map(|place| partitions[place as usize]));
+    queue_versions(turn, node, places.into_iter().map(|place| partitions[place as usize]));
     Ok(())
 }
 
@@ -445,4 +447,4 @@ const STEPS_MAX: u32 = 32;
 /// Lists under way at once, of 16 KiB at most.
 const LISTS_MAX: u32 = 8;
 /// Frames with digests that wait, at most.
-const ASKED_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;

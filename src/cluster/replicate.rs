@@ -15,7 +15,7 @@ use super::links::{LinkId, Reach};
 use super::merge::{self, Fetched};
 use super::operations::{Attempt, Conflict, OpState, OperationId};
 use super::requests::{Purpose, SentItem};
-use super::send_copy::{self, Target};
+use super::send_copy::{self, Destination};
 use super::view::PeerId;
 use super::{Ack, Cluster, Mistake, Turn, commit};
 use crate::command::{Command, Error, Verb};
@@ -152,9 +152,9 @@ fn put(
     let node_hashes: ArrayVec<u64, REDUNDANCY_MAX> =
         missing.iter().filter_map(|&node| Some(view.node(node)?.node_hash)).collect();
     let along = Along { missing: &node_hashes, committed_through, ..Along::default() };
-    let target = Target::new(node, link, along).with_base(has_base);
+    let to = Destination::new(node, link, along).with_base(has_base);
     // It may have been evicted since; then there is nothing to copy, and a hint says so.
-    let sent = with_plain_key(command, |key| send_copy::send(turn, key, target, |_| Purpose::Copy(attempt, node)));
+    let sent = with_plain_key(command, |key| send_copy::send(turn, key, to, |_| Purpose::Copy(attempt, node)));
     let Some((version, op)) = sent.zip(turn.op(id)) else { return };
     op.write_state().sent_version = version;
     turn.cluster.figures.copies_sent += 1;
@@ -198,9 +198,9 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
                 let Some(replica) = turn.engine.copy_of(key, now) else { return };
                 return turn.cluster.hints.add(node, key.bytes, replica.version, partition, now);
             };
-            let target = Target::new(node, link, Along::default()).with_base(true);
+            let to = Destination::new(node, link, Along::default()).with_base(true);
             let sent = |version| Purpose::Pending(SentItem { node, key: key.bytes.into(), version, generation: 0 });
-            if send_copy::send(turn, key, target, sent).is_some() {
+            if send_copy::send(turn, key, to, sent).is_some() {
                 turn.cluster.figures.copies_sent += 1;
                 turn.cluster.handoffs.add_copy(node);
             }
@@ -323,11 +323,11 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
 fn finish_beside_full_node(turn: &mut Turn<'_>, id: OperationId) {
     let wanted = turn.cluster.view.ring.redundancy() - 1;
     let lacks_copies = turn.op(id).is_some_and(|op| !op.is_answered() && op.write_state().placed.len() < wanted);
-    let asked = with_command(turn, id, |_, execute| match Head::from_bytes(&execute.framing) {
+    let failure = with_command(turn, id, |_, execute| match Head::from_bytes(&execute.framing) {
         Some(Head::Resp(_)) => (execute.command.verb, Error::Line(NOT_COPIED)),
         _ => (execute.command.verb, Error::OutOfMemory),
     });
-    match asked.filter(|_| lacks_copies) {
+    match failure.filter(|_| lacks_copies) {
         Some((Verb::Store(_) | Verb::Arithmetic(_) | Verb::Call(_), error)) if !takes_away(turn, id) => {
             conclude::fail(turn, id, error)
         }

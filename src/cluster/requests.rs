@@ -12,7 +12,7 @@
 
 use slab::Slab;
 
-use super::links::{LinkId, Links, Outgoing};
+use super::links::{LinkId, Links, SendBuffer};
 use super::operations::{Attempt, OperationId};
 use super::view::PeerId;
 use crate::call::batch;
@@ -258,7 +258,7 @@ impl Requests {
     }
 
     /// Makes room for a request that is about to be written: its id, and where it goes.
-    fn expect<'l>(&mut self, links: &'l mut Links, link: LinkId, purpose: Purpose, at: Monotonic) -> (u32, &'l mut Outgoing) {
+    fn expect<'l>(&mut self, links: &'l mut Links, link: LinkId, purpose: Purpose, at: Monotonic) -> (u32, &'l mut SendBuffer) {
         let id = self.in_flight.insert(InFlight { link, sent_at: at, number: self.sent, bytes: 0, purpose }) as u32;
         self.sent += 1;
         (id, links.expect(link, at))

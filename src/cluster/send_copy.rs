@@ -34,7 +34,7 @@ use crate::version::Version;
 
 /// Where a copy goes, and what goes along with it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Target<'a> {
+pub(super) struct Destination<'a> {
     node: PeerId,
     link: LinkId,
     along: Along<'a>,
@@ -43,7 +43,7 @@ pub(super) struct Target<'a> {
     uses: u8,
 }
 
-impl<'a> Target<'a> {
+impl<'a> Destination<'a> {
     /// A node.
     pub(super) fn new(node: PeerId, link: LinkId, along: Along<'a>) -> Self {
         Self { node, link, along, has_base: false, is_replayed: false, uses: 0 }
@@ -63,7 +63,7 @@ impl<'a> Target<'a> {
 /// Copies under way in parts, to other nodes and from them.
 #[derive(Default)]
 pub(super) struct Parts {
-    outgoing: Vec<Outgoing>,
+    sending: Vec<Sending>,
     arriving: Vec<Arriving>,
     serial: u32,
     /// Who waited for copies that will not arrive.
@@ -75,12 +75,12 @@ pub(super) struct Parts {
 impl Parts {
     /// Whether nothing is under way.
     pub(super) fn is_empty(&self) -> bool {
-        self.outgoing.is_empty() && self.arriving.is_empty() && self.failed.is_empty()
+        self.sending.is_empty() && self.arriving.is_empty() && self.failed.is_empty()
     }
 }
 
 /// A copy on its way to another node.
-struct Outgoing {
+struct Sending {
     /// Names it, from its first part on.
     serial: u32,
     node: PeerId,
@@ -121,12 +121,12 @@ struct AlongAll {
 }
 
 impl AlongAll {
-    fn add(&mut self, target: &Target<'_>) {
-        self.exempt |= target.along.exempt;
-        self.is_tracked |= target.along.committed_through.is_some();
-        self.is_replayed |= target.is_replayed;
-        self.uses = self.uses.max(target.uses);
-        for &missing in target.along.missing {
+    fn add(&mut self, to: &Destination<'_>) {
+        self.exempt |= to.along.exempt;
+        self.is_tracked |= to.along.committed_through.is_some();
+        self.is_replayed |= to.is_replayed;
+        self.uses = self.uses.max(to.uses);
+        for &missing in to.along.missing {
             if !self.missing.contains(&missing) {
                 let _ = self.missing.try_push(missing);
             }
@@ -147,84 +147,90 @@ struct Arriving {
 pub(super) fn send(
     turn: &mut Turn<'_>,
     key: &Key<'_>,
-    target: Target<'_>,
+    to: Destination<'_>,
     purpose: impl FnOnce(Version) -> Purpose,
 ) -> Option<Version> {
     let moment = turn.moment();
     let (replica, changes) = turn.engine.copy_with_changes(key, turn.now)?;
     let (version, purpose) = (replica.version, purpose(replica.version));
     if let Some(name) = name_if_misrouted(key.bytes)
-        && turn.cluster.links.agreement(target.node).is_some_and(|agreement| agreement.misroutes_keys())
+        && turn.cluster.links.agreement(to.node).is_some_and(|agreement| agreement.misroutes_keys())
     {
         // That node cannot read the copy, and would refuse it for ever: the ring would never settle for its upgrade. It acknowledges a
         // tombstone that deletes nothing instead.
         let nothing = turn.engine.tombstone(Key::new(name), Version::NONE.next(), turn.now);
-        put(turn.cluster, &nothing, &Target { along: Along::default(), ..target }, moment, purpose);
+        put(turn.cluster, &nothing, &Destination { along: Along::default(), ..to }, moment, purpose);
         return Some(version);
     }
     let large = match replica.value {
         Value::Large(large) if large.goes_in_parts() => large,
-        value => match turn.cluster.links.fit(target.node, value.len()) {
-            Fit::Fits => return put(turn.cluster, &replica, &target, moment, purpose),
+        value => match turn.cluster.links.fit(to.node, value.len()) {
+            Fit::Fits => return put(turn.cluster, &replica, &to, moment, purpose),
             fit => {
-                withhold(turn, (key, version), &target, fit, vec![purpose]);
+                withhold(turn, (key, version), &to, fit, vec![purpose]);
                 return Some(version);
             }
         },
     };
     // The changes of one command may have any length; parts have not.
-    let changes = changes.filter(|(_, changes)| turn.cluster.links.fit(target.node, changes.len()) == Fit::Fits);
+    let changes = changes.filter(|(_, changes)| turn.cluster.links.fit(to.node, changes.len()) == Fit::Fits);
     let bytes = large.packed_bytes();
     let parts = &mut turn.cluster.parts;
-    let same = parts.outgoing.iter_mut().rev().find(|outgoing| outgoing.node == target.node && *outgoing.key == *key.bytes);
-    if let Some(outgoing) = same.filter(|outgoing| outgoing.version == version || outgoing.stage != Stage::Ends) {
-        outgoing.waiting.push(purpose);
-        outgoing.along.add(&target);
-        if outgoing.version == version {
+    let same = parts.sending.iter_mut().rev().find(|sending| sending.node == to.node && *sending.key == *key.bytes);
+    if let Some(sending) = same.filter(|sending| sending.version == version || sending.stage != Stage::Ends) {
+        sending.waiting.push(purpose);
+        sending.along.add(&to);
+        if sending.version == version {
             return Some(version);
         }
         let (base, changes) = changes.unwrap_or_default();
-        if base == outgoing.version && outgoing.stage != Stage::Begins {
-            large.follow(&mut outgoing.cursor, changes);
-            (outgoing.version, outgoing.under_way) = (version, outgoing.under_way + 1);
-            let (link, serial) = (outgoing.link, outgoing.serial);
+        if base == sending.version && sending.stage != Stage::Begins {
+            large.follow(&mut sending.cursor, changes);
+            (sending.version, sending.under_way) = (version, sending.under_way + 1);
+            let (link, serial) = (sending.link, sending.serial);
             let request = Request::with_value(link, Kind::Part, Value::Bytes(changes), Purpose::Part(serial));
             turn.cluster.send(request, moment, |output| frame::write_part(bytes, &replica, Along::default(), output));
             return Some(version);
         }
-        outgoing.begin(&mut parts.serial, version);
-        let serial = outgoing.serial;
+        sending.begin(&mut parts.serial, version);
+        let serial = sending.serial;
         advance(turn, serial);
         return Some(version);
     }
     match changes {
-        Some((base, changes)) if target.has_base && bytes > CHANGED_BYTES_MIN => {
-            let request = Request::with_value(target.link, Kind::Change, Value::Bytes(changes), purpose);
-            turn.cluster.send(request, moment, |output| frame::write_change(base, &replica, target.along, output));
+        Some((base, changes)) if to.has_base && bytes > CHANGED_BYTES_MIN => {
+            let request = Request::with_value(to.link, Kind::Change, Value::Bytes(changes), purpose);
+            turn.cluster.send(request, moment, |output| frame::write_change(base, &replica, to.along, output));
         }
-        _ if bytes <= PART_BYTES => return put(turn.cluster, &replica, &target, moment, purpose),
-        _ => begin(turn, key, target, version, purpose),
+        _ if bytes <= PART_BYTES => return put(turn.cluster, &replica, &to, moment, purpose),
+        _ => begin(turn, key, to, version, purpose),
     }
     Some(version)
 }
 
 /// Sends a copy in one piece.
-fn put(cluster: &mut Cluster, replica: &Replica<'_>, target: &Target<'_>, moment: Moment, purpose: Purpose) -> Option<Version> {
-    let request = Request::with_value(target.link, Kind::Put, replica.value, purpose);
-    let request = request.with_flags(target.uses).replayed_if(target.is_replayed);
-    cluster.send(request, moment, |output| frame::write_replica(replica, target.along, output));
+fn put(
+    cluster: &mut Cluster,
+    replica: &Replica<'_>,
+    to: &Destination<'_>,
+    moment: Moment,
+    purpose: Purpose,
+) -> Option<Version> {
+    let request = Request::with_value(to.link, Kind::Put, replica.value, purpose);
+    let request = request.with_flags(to.uses).replayed_if(to.is_replayed);
+    cluster.send(request, moment, |output| frame::write_replica(replica, to.along, output));
     Some(replica.version)
 }
 
 /// A copy does not fit a frame of its node, or that is not known yet: then it counts as lost, and is sent again.
 #[cold]
-fn withhold(turn: &mut Turn<'_>, (key, version): (&Key<'_>, Version), target: &Target<'_>, fit: Fit, waiting: Vec<Purpose>) {
+fn withhold(turn: &mut Turn<'_>, (key, version): (&Key<'_>, Version), to: &Destination<'_>, fit: Fit, waiting: Vec<Purpose>) {
     if fit == Fit::Unknown {
         return turn.cluster.parts.failed.extend(waiting);
     }
-    let (tombstone, moment) = (tombstone_instead(turn, target.node, key, version), turn.moment());
+    let (tombstone, moment) = (tombstone_instead(turn, to.node, key, version), turn.moment());
     for purpose in waiting {
-        put(turn.cluster, &tombstone, target, moment, purpose);
+        put(turn.cluster, &tombstone, to, moment, purpose);
     }
 }
 
@@ -249,16 +255,16 @@ pub(super) fn send_to_asker(turn: &mut Turn<'_>, from: PeerRequest, key: &Key<'_
     let Some(node) = from.node else { return };
     if let Reach::There(link) = turn.reach(node, key.hash) {
         // It asks again, and does not wait for this.
-        send(turn, key, Target::new(node, link, Along::default()), |_| Purpose::Repair);
+        send(turn, key, Destination::new(node, link, Along::default()), |_| Purpose::Repair);
     }
 }
 
-fn begin(turn: &mut Turn<'_>, key: &Key<'_>, target: Target<'_>, version: Version, purpose: Purpose) {
+fn begin(turn: &mut Turn<'_>, key: &Key<'_>, to: Destination<'_>, version: Version, purpose: Purpose) {
     let parts = &mut turn.cluster.parts;
-    let mut outgoing = Outgoing {
+    let mut sending = Sending {
         serial: 0,
-        node: target.node,
-        link: target.link,
+        node: to.node,
+        link: to.link,
         key: key.bytes.into(),
         version,
         cursor: Vec::new(),
@@ -267,14 +273,14 @@ fn begin(turn: &mut Turn<'_>, key: &Key<'_>, target: Target<'_>, version: Versio
         waiting: vec![purpose],
         along: AlongAll::default(),
     };
-    outgoing.along.add(&target);
-    outgoing.begin(&mut parts.serial, version);
-    let serial = outgoing.serial;
-    parts.outgoing.push(outgoing);
+    sending.along.add(&to);
+    sending.begin(&mut parts.serial, version);
+    let serial = sending.serial;
+    parts.sending.push(sending);
     advance(turn, serial);
 }
 
-impl Outgoing {
+impl Sending {
     /// All of it goes, from the beginning. Answers to what was sent before count no more.
     fn begin(&mut self, serial: &mut u32, version: Version) {
         *serial = serial.wrapping_add(1);
@@ -296,40 +302,40 @@ impl Outgoing {
 fn advance(turn: &mut Turn<'_>, serial: u32) {
     let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
     let Cluster { parts, requests, links, .. } = &mut *turn.cluster;
-    let Some(place) = parts.outgoing.iter().position(|outgoing| outgoing.serial == serial) else { return };
-    let outgoing = &mut parts.outgoing[place];
-    while outgoing.under_way < outgoing.window() {
-        let replica = turn.engine.copy_of(&Key::new(&outgoing.key), turn.now);
+    let Some(place) = parts.sending.iter().position(|sending| sending.serial == serial) else { return };
+    let sending = &mut parts.sending[place];
+    while sending.under_way < sending.window() {
+        let replica = turn.engine.copy_of(&Key::new(&sending.key), turn.now);
         let Some((replica, large)) = replica.and_then(|replica| match replica.value {
-            Value::Large(large) if replica.version == outgoing.version => Some((replica, large)),
+            Value::Large(large) if replica.version == sending.version => Some((replica, large)),
             _ => None,
         }) else {
             // It has gone, or something else has come, which goes by itself.
-            parts.failed.extend(parts.outgoing.swap_remove(place).waiting);
+            parts.failed.extend(parts.sending.swap_remove(place).waiting);
             return;
         };
-        let is_first = outgoing.stage == Stage::Begins;
+        let is_first = sending.stage == Stage::Begins;
         parts.space.clear();
         // The first part asks: most of what it says is in its head.
         let bytes = if is_first { 0 } else { PART_BYTES };
-        let is_last = !large.show_part(&mut outgoing.cursor, bytes, &mut parts.space) && !is_first;
-        let fit = links.fit(outgoing.node, parts.space.len());
+        let is_last = !large.show_part(&mut sending.cursor, bytes, &mut parts.space) && !is_first;
+        let fit = links.fit(sending.node, parts.space.len());
         if fit != Fit::Fits {
-            let Outgoing { node, link, key, version, waiting, .. } = parts.outgoing.swap_remove(place);
-            return withhold(turn, (&Key::new(&key), version), &Target::new(node, link, Along::default()), fit, waiting);
+            let Sending { node, link, key, version, waiting, .. } = parts.sending.swap_remove(place);
+            return withhold(turn, (&Key::new(&key), version), &Destination::new(node, link, Along::default()), fit, waiting);
         }
-        outgoing.stage = match outgoing.stage {
+        sending.stage = match sending.stage {
             _ if is_last => Stage::Ends,
             Stage::Begins => Stage::Asks,
             stage => stage,
         };
-        let AlongAll { exempt, ref missing, is_tracked, is_replayed, uses } = outgoing.along;
+        let AlongAll { exempt, ref missing, is_tracked, is_replayed, uses } = sending.along;
         let along = Along { exempt, missing, committed_through: (is_tracked && is_last).then_some(committed_through) };
         let flags = PartFlags::FIRST.when(is_first) | PartFlags::LAST.with_uses(uses).when(is_last);
-        let request = Request::with_value(outgoing.link, Kind::Part, Value::Bytes(&parts.space), Purpose::Part(serial));
+        let request = Request::with_value(sending.link, Kind::Part, Value::Bytes(&parts.space), Purpose::Part(serial));
         let request = request.with_flags(flags.bits()).replayed_if(is_replayed);
         requests.send(links, request, moment, |output| frame::write_part(large.packed_bytes(), &replica, along, output));
-        outgoing.under_way += 1;
+        sending.under_way += 1;
     }
 }
 
@@ -340,29 +346,29 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
 pub(super) fn on_answer(turn: &mut Turn<'_>, serial: u32, frame: &Frame<'_>) -> Result<Vec<Purpose>, FrameError> {
     let done = PutDone::of(frame, turn.horizon())?;
     let parts = &mut turn.cluster.parts;
-    let Some(place) = parts.outgoing.iter().position(|outgoing| outgoing.serial == serial) else { return Ok(Vec::new()) };
-    let outgoing = &mut parts.outgoing[place];
-    outgoing.under_way -= 1;
+    let Some(place) = parts.sending.iter().position(|sending| sending.serial == serial) else { return Ok(Vec::new()) };
+    let sending = &mut parts.sending[place];
+    sending.under_way -= 1;
     match done {
-        PutDone::Taken if outgoing.stage != Stage::Ends => outgoing.stage = Stage::Goes,
-        PutDone::Taken if outgoing.under_way > 0 => {}
+        PutDone::Taken if sending.stage != Stage::Ends => sending.stage = Stage::Goes,
+        PutDone::Taken if sending.under_way > 0 => {}
         // It has what this began with, and not what was written since.
-        PutDone::Kept(kept) if kept < outgoing.version && outgoing.stage != Stage::Ends => {
-            let version = outgoing.version;
-            outgoing.begin(&mut parts.serial, version);
+        PutDone::Kept(kept) if kept < sending.version && sending.stage != Stage::Ends => {
+            let version = sending.version;
+            sending.begin(&mut parts.serial, version);
         }
-        _ => return Ok(parts.outgoing.swap_remove(place).waiting),
+        _ => return Ok(parts.sending.swap_remove(place).waiting),
     }
-    let serial = outgoing.serial;
+    let serial = sending.serial;
     advance(turn, serial);
     Ok(Vec::new())
 }
 
 /// A part is lost with its link. Returns who waited for the copy.
 pub(super) fn on_lost(turn: &mut Turn<'_>, serial: u32) -> Vec<Purpose> {
-    let outgoing = &mut turn.cluster.parts.outgoing;
-    let place = outgoing.iter().position(|outgoing| outgoing.serial == serial);
-    place.map_or(Vec::new(), |place| outgoing.swap_remove(place).waiting)
+    let sending = &mut turn.cluster.parts.sending;
+    let place = sending.iter().position(|sending| sending.serial == serial);
+    place.map_or(Vec::new(), |place| sending.swap_remove(place).waiting)
 }
 
 /// Takes out who waited for copies that will not arrive.

@@ -20,7 +20,6 @@ use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, m
 use super::operations::Passage;
 use super::refuse::{refuse, refuse_key};
 use super::send_copy::Came;
-use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, repair, send_copy};
 use crate::buffer::Buffer;
 use crate::call::batch;

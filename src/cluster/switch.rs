@@ -53,7 +53,7 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     let overlapping: Vec<_> = view.others().flat_map(|node| turn.cluster.links.overlapping(node).collect::<Vec<_>>()).collect();
     for link in overlapping {
         if turn.cluster.links.link(link).state == State::Up {
-            leases::ask(turn, link);
+            leases::request(turn, link);
         }
     }
 }

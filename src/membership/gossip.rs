@@ -1,7 +1,7 @@
 //! Gossip: who can be reached by anybody, and records of the member table on their way. The one file that knows foca.
 //!
 //! ```text
-//!   handle_packet, handle_time, tell, know --> Swim { foca, its timers, courting, digests } --> poll_output: datagrams, notices
+//!   handle_packet, handle_time, tell, know --> Swim { foca, its timers, reconnects, digests } --> poll_output: datagrams, notices
 //!
 //!   each second   one member is asked directly, else through three others; in vain: suspected, and down after `SUSPICION_MS`
 //!   each 200 ms   news go to three members, each piece `TRANSMISSIONS` times
@@ -14,7 +14,7 @@
 //!
 //! Inputs have an order: datagrams that wait first, then `handle_time`. A process that stood still else accuses those that it did not hear.
 //!
-//! Lives here: foca with its codec, its timers, its random numbers; courting; digests. Not here: envelopes (`seal`), sockets (`node::ring::gossip`),
+//! Lives here: foca with its codec, its timers, its random numbers; reconnects; digests. Not here: envelopes (`seal`), sockets (`node::ring::gossip`),
 //! what records mean (`table`). SWIM (DSN 2002) by [foca](https://github.com/caio/foca); the stretching of suspicion by own lag after Lifeguard
 //! (arXiv 1707.00788).
 
@@ -47,12 +47,12 @@ const PROBE_RTT_MS: u64 = 300;
 pub const SUSPICION_MS: u64 = 5000;
 /// How often a piece of news is sent.
 const TRANSMISSIONS: u8 = 8;
-/// How often members are courted: all contacts while nobody is there, and some of those that are missing.
-const COURT_ALONE_MS: u64 = 5000;
-const COURT_MS: u64 = 10_000;
-/// How many are courted at a time.
-const COURTED_MAX: usize = 64;
-const COURTED_MISSING_MAX: usize = 2;
+/// How often this node tries to reconnect to members: all contacts while nobody is there, and some of those that are missing.
+const RECONNECT_ALONE_MS: u64 = 5000;
+const RECONNECT_MS: u64 = 10_000;
+/// How many are tried at a time.
+const RECONNECTS_MAX: usize = 64;
+const RECONNECTS_MISSING_MAX: usize = 2;
 /// How long who is down is remembered that is not in the table, for what others still tell of it.
 const FORGET_MS: u64 = 60_000;
 /// How often tables are compared by their digests.
@@ -215,8 +215,8 @@ pub struct Swim {
     began: Monotonic,
     /// Nobody is there, or nobody has answered this life.
     is_alone: bool,
-    court_at: Monotonic,
-    courted: usize,
+    reconnect_at: Monotonic,
+    reconnect_cursor: usize,
     digest: u64,
     digest_at: Monotonic,
     /// How far suspicion is stretched, and when that changes next.
@@ -249,8 +249,8 @@ impl Swim {
             doubles: BTreeSet::new(),
             began: now.at,
             is_alone: true,
-            court_at: now.at,
-            courted: 0,
+            reconnect_at: now.at,
+            reconnect_cursor: 0,
             digest: 0,
             digest_at: now.at + DIGEST_MS,
             slowness: 0,
@@ -313,7 +313,7 @@ impl Swim {
             (std::mem::take(&mut heard.fresh), heard.double.take())
         };
         self.outputs.extend(fresh.into_iter().map(|record| Output::Record(Box::new(record))));
-        if let Some(place) = double.filter(|place| self.doubles.len() < COURTED_MAX && self.doubles.insert(*place)) {
+        if let Some(place) = double.filter(|place| self.doubles.len() < RECONNECTS_MAX && self.doubles.insert(*place)) {
             self.outputs.push_back(Output::Double(place));
         }
     }
@@ -329,7 +329,7 @@ impl Swim {
                 self.outputs.push_back(Output::Turned { tag, is_up: false });
             }
             OwnedNotification::Active => self.is_alone = false,
-            OwnedNotification::Idle => (self.is_alone, self.court_at) = (true, at),
+            OwnedNotification::Idle => (self.is_alone, self.reconnect_at) = (true, at),
             // Once at once; who is called down again and again has a double, or a way that loses most of what it sends.
             OwnedNotification::Defunct if !self.has_left => self.return_at = at.max(self.returned_at + self.return_ms),
             OwnedNotification::Defunct | OwnedNotification::Rename(..) | OwnedNotification::Rejoin(_) => {}
@@ -348,29 +348,29 @@ impl Swim {
         let of_mine = self.foca.iter_membership_state().filter(|member| member.id().tag == own.tag);
         let greatest = of_mine.map(|member| member.id().incarnation).max().unwrap_or(0).max(own.incarnation);
         let next = Life { incarnation: greatest.saturating_add(1).max(now.unix_ms), ..own };
-        (self.is_alone, self.court_at) = (true, now.at);
+        (self.is_alone, self.reconnect_at) = (true, now.at);
         // It fails for a life that is the same; this one is greater.
         let _ = self.foca.change_identity(next, &mut self.pending);
         self.absorb(now);
     }
 
     /// Asks members to come that are missing.
-    fn court(&mut self, now: Now) {
-        if now.at < self.court_at || self.has_left {
+    fn reconnect(&mut self, now: Now) {
+        if now.at < self.reconnect_at || self.has_left {
             return;
         }
         self.forget(now);
-        let most = if self.is_alone { COURTED_MAX } else { COURTED_MISSING_MAX };
-        self.court_at = now.at + if self.is_alone { COURT_ALONE_MS } else { COURT_MS };
+        let most = if self.is_alone { RECONNECTS_MAX } else { RECONNECTS_MISSING_MAX };
+        self.reconnect_at = now.at + if self.is_alone { RECONNECT_ALONE_MS } else { RECONNECT_MS };
         let own = self.own().tag;
         let missing = |contact: &&Contact| contact.tag != own && (self.is_alone || !self.is_active(contact.tag));
         let missing: Vec<Contact> = self.contacts.iter().filter(missing).copied().collect();
         for index in 0..missing.len().min(most) {
-            let Contact { tag, place } = missing[(self.courted + index) % missing.len()];
+            let Contact { tag, place } = missing[(self.reconnect_cursor + index) % missing.len()];
             // Which life it is need not be known to be asked.
             let _ = self.foca.announce(Life { tag, incarnation: 0, place }, &mut self.pending);
         }
-        self.courted = self.courted.wrapping_add(most);
+        self.reconnect_cursor = self.reconnect_cursor.wrapping_add(most);
         self.absorb(now);
     }
 
@@ -455,13 +455,13 @@ impl Gossip for Swim {
             self.absorb(now);
         }
         self.come_back(now);
-        self.court(now);
+        self.reconnect(now);
         self.compare(now);
     }
 
     fn poll_timeout(&self) -> Monotonic {
         let first = self.timers.iter().map(|(due, _)| *due).min().unwrap_or(Monotonic::NEVER);
-        first.min(self.court_at).min(self.digest_at).min(self.return_at)
+        first.min(self.reconnect_at).min(self.digest_at).min(self.return_at)
     }
 
     fn poll_output(&mut self) -> Option<Output> {
@@ -472,7 +472,7 @@ impl Gossip for Swim {
         let is_new = contacts.iter().any(|contact| !self.contacts.contains(contact));
         self.contacts = contacts;
         if is_new {
-            self.court_at = self.court_at.min(now.at);
+            self.reconnect_at = self.reconnect_at.min(now.at);
         }
     }
 
@@ -539,7 +539,7 @@ fn config() -> Config {
         max_packet_size: const { NonZeroUsize::new(GOSSIP_PACKET_BYTES_MAX - SEAL_BYTES).unwrap() },
         notify_down_members: true,
         periodic_announce: every(60_000, NonZeroUsize::MIN),
-        // See `Swim::court`, which also courts those that were never heard.
+        // See `Swim::reconnect`, which also tries those that were never heard.
         periodic_announce_to_down_members: None,
         periodic_gossip: every(200, MANY),
     }

@@ -398,10 +398,10 @@ pub(super) fn settle(turn: &mut Turn<'_>) {
 }
 
 /// A node was told of keys that are missing there, or has refused them.
-pub(super) fn on_missing_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, heard: bool) {
+pub(super) fn on_missing_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, is_accepted: bool) {
     let handoff = &mut turn.cluster.handoffs[node];
     if handoff.window.generation() == generation {
-        handoff.announced.answered(heard);
+        handoff.announced.answered(is_accepted);
         replay::send(turn, node);
     }
 }
@@ -472,10 +472,10 @@ pub(super) fn on_copy_lost(turn: &mut Turn<'_>, sent: &SentItem) {
 }
 
 /// A node was told of what was purged, or not.
-pub(super) fn on_purged_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, partitions: &[u32], heard: bool) {
+pub(super) fn on_purged_answer(turn: &mut Turn<'_>, node: PeerId, generation: u32, partitions: &[u32], is_accepted: bool) {
     let handoff = &mut turn.cluster.handoffs[node];
     handoff.window.release(generation, 1);
-    if !heard {
+    if !is_accepted {
         handoff.purged.extend(partitions);
     }
 }

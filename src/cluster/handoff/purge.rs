@@ -103,10 +103,10 @@ impl Purges {
         self.kept_until = until;
     }
 
-    /// Another view counts. `is_guest`: under it, what is here counts for nothing.
-    pub(super) fn on_view(&mut self, is_guest: bool) {
+    /// Another view counts. `has_leftovers`: under it, what is here counts for nothing.
+    pub(super) fn on_view(&mut self, has_leftovers: bool) {
         self.look_for_unowned(0..PARTITIONS_COUNT);
-        self.has_leftovers = is_guest;
+        self.has_leftovers = has_leftovers;
     }
 
     /// Whether what is here counts for nothing, and is about to go.

@@ -14,7 +14,7 @@ use super::hints::End;
 use super::{purge, transfer};
 use crate::cluster::links::{LinkId, Reach};
 use crate::cluster::requests::{Purpose, Request, SentItem};
-use crate::cluster::send_copy::{self, Target};
+use crate::cluster::send_copy::{self, Destination};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::Value;
@@ -39,9 +39,9 @@ impl Announced {
     }
 
     /// A frame was answered.
-    pub(super) fn answered(&mut self, heard: bool) {
+    pub(super) fn answered(&mut self, is_accepted: bool) {
         self.in_flight = self.in_flight.saturating_sub(1);
-        self.refused |= !heard;
+        self.refused |= !is_accepted;
     }
 
     /// Its link has gone: what it refused can be announced again.
@@ -87,8 +87,8 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
             let version = version.max(hint.version);
             Purpose::Replay(SentItem { node, key: key.clone(), version, generation })
         };
-        let target = Target::new(node, link, along).replayed(0);
-        if send_copy::send(turn, &plain, target, purpose).is_none() {
+        let to = Destination::new(node, link, along).replayed(0);
+        if send_copy::send(turn, &plain, to, purpose).is_none() {
             // What was here and has gone is a miss everywhere, not what the owner had before.
             let gone = turn.engine.tombstone(plain, hint.version.previous(), turn.now);
             let (moment, request) = (turn.moment(), Request::new(link, Kind::Put, purpose(gone.version)));

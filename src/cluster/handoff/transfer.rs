@@ -21,7 +21,7 @@ use super::partitions::{PartitionLists, links_of};
 use super::purge::WALK_BUDGET;
 use crate::cluster::links::{LinkId, Reach};
 use crate::cluster::requests::{Purpose, Request, SentCopies};
-use crate::cluster::send_copy::{self, Target};
+use crate::cluster::send_copy::{self, Destination};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::{Replica, Value};
@@ -142,7 +142,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
     }
     let (walk, hot, failed) = (Some(Walk::default()), Vec::new(), BTreeSet::new());
     let transfer = Transfer { marks, fences, announced, walk, hot, failed, is_refused: false };
-    expect(turn, node, &transfer);
+    estimate(turn, node, &transfer);
     turn.cluster.handoffs[node].transfer = Some(transfer);
     true
 }
@@ -161,7 +161,7 @@ fn waits_for_view(turn: &mut Turn<'_>, node: PeerId) -> bool {
 }
 
 /// Estimates how much there is to be sent, by one bucket of some partitions.
-fn expect(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
+fn estimate(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
     if !turn.cluster.handoffs[node].figures.is_running() {
         turn.cluster.handoffs[node].figures.begin(turn.at);
     }
@@ -188,12 +188,12 @@ fn expect(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
 
 /// Small copies on their way into frames, and the keys of long ones, which go alone.
 #[derive(Default)]
-struct Outgoing {
+struct Shipment {
     frames: Vec<(LinkId, Copies, Vec<u32>, u64)>,
     long: Vec<(LinkId, Box<[u8]>, u32, u8)>,
 }
 
-impl Outgoing {
+impl Shipment {
     fn add(&mut self, link: LinkId, replica: &Replica<'_>, partition: u32, uses: u8) {
         match replica.value {
             Value::Bytes(value) if value.len() <= frame::SMALL_VALUE_BYTES_MAX => {
@@ -227,7 +227,7 @@ impl Outgoing {
             let Some(replica) = turn.engine.copy_of(&key, turn.now) else { continue };
             let bytes = (key.bytes.len() + replica.value.len()) as u64;
             let purpose = |_| Purpose::Stream(SentCopies { node, generation, partitions: [partition].into(), bytes });
-            send_copy::send(turn, &key, Target::new(node, link, EXEMPT).replayed(uses), purpose);
+            send_copy::send(turn, &key, Destination::new(node, link, EXEMPT).replayed(uses), purpose);
             turn.cluster.handoffs[node].window.spend(1);
             turn.cluster.figures.streamed += 1;
         }
@@ -240,17 +240,23 @@ const EXEMPT: Along<'static> = Along { exempt: true, missing: &[], committed_thr
 /// One step: of the walk, or behind it, of the items in use.
 fn step(turn: &mut Turn<'_>, node: PeerId) {
     let Some(mut transfer) = turn.cluster.handoffs[node].transfer.take() else { return };
-    let mut outgoing = Outgoing::default();
+    let mut shipment = Shipment::default();
     match transfer.walk.take() {
-        Some(walk) => transfer.walk = go_on(turn, node, walk, &mut transfer, &mut outgoing),
-        None => send_hot(turn, node, &mut transfer, &mut outgoing),
+        Some(walk) => transfer.walk = walk_on(turn, node, walk, &mut transfer, &mut shipment),
+        None => send_hot(turn, node, &mut transfer, &mut shipment),
     }
     turn.cluster.handoffs[node].transfer = Some(transfer);
-    outgoing.send(turn, node);
+    shipment.send(turn, node);
 }
 
 /// One step of the walk: takes the items of these partitions that the node lacks.
-fn go_on(turn: &mut Turn<'_>, node: PeerId, mut walk: Walk, transfer: &mut Transfer, outgoing: &mut Outgoing) -> Option<Walk> {
+fn walk_on(
+    turn: &mut Turn<'_>,
+    node: PeerId,
+    mut walk: Walk,
+    transfer: &mut Transfer,
+    shipment: &mut Shipment,
+) -> Option<Walk> {
     let (buckets, at) = (turn.buckets(), turn.at);
     let hot_max = turn.cluster.options.handoff_bytes_max / HOT_PART / size_of::<u64>();
     let cluster = &mut *turn.cluster;
@@ -266,7 +272,7 @@ fn go_on(turn: &mut Turn<'_>, node: PeerId, mut walk: Walk, transfer: &mut Trans
             return transfer.hot.push(used.hash);
         }
         match cluster.links.reach(node, hash, buckets, at) {
-            Reach::There(link) => outgoing.add(link, &replica, partition, used.count),
+            Reach::There(link) => shipment.add(link, &replica, partition, used.count),
             Reach::Away | Reach::Unknown => _ = transfer.failed.insert(partition),
         }
     });
@@ -274,7 +280,7 @@ fn go_on(turn: &mut Turn<'_>, node: PeerId, mut walk: Walk, transfer: &mut Trans
 }
 
 /// Takes some of the items in use. One that has gone meanwhile has left a tombstone or a fence, which went its own way.
-fn send_hot(turn: &mut Turn<'_>, node: PeerId, transfer: &mut Transfer, outgoing: &mut Outgoing) {
+fn send_hot(turn: &mut Turn<'_>, node: PeerId, transfer: &mut Transfer, shipment: &mut Shipment) {
     let (buckets, at, now) = (turn.buckets(), turn.at, turn.now);
     let rest = transfer.hot.len().saturating_sub(frame::COPIES_COUNT_MAX);
     let mut bytes = Vec::new();
@@ -287,7 +293,7 @@ fn send_hot(turn: &mut Turn<'_>, node: PeerId, transfer: &mut Transfer, outgoing
         let (uses, partition) = (turn.engine.uses(&key), turn.partition_of(key.hash));
         let Some(replica) = turn.engine.copy_of(&key, now) else { continue };
         match turn.cluster.links.reach(node, key.hash, buckets, at) {
-            Reach::There(link) => outgoing.add(link, &replica, partition, uses),
+            Reach::There(link) => shipment.add(link, &replica, partition, uses),
             Reach::Away | Reach::Unknown => _ = transfer.failed.insert(partition),
         }
     }
