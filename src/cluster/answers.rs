@@ -6,12 +6,14 @@
 //!   tick --> parked requests try again; those that are too old end
 //! ```
 //!
-//! Lives here: which answer leads where. Not here: what a request does then (`coordinate`, `replicate`, `handoff`, `flush`).
+//! Lives here: which answer leads where. Not here: what a request does then (`coordinate`, `forward`, `replicate`, `handoff`, `flush`).
 
 use super::links::LinkId;
-use super::operations::OpState;
+use super::operations::{OpState, OperationId};
 use super::requests::{InFlight, Purpose};
-use super::{Mistake, Turn, conclude, coordinate, drain, flush, handoff, mixed, repair, replicate, send_copy, sharing};
+use super::{
+    Mistake, Turn, conclude, coordinate, drain, flush, forward, handoff, holds, mixed, repair, replicate, send_copy, sharing,
+};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone, ReplyFlags, ReportFlags};
@@ -91,8 +93,8 @@ fn reply_in_part(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result
     };
     let operation = *operation;
     turn.cluster.links.goes_on(link, turn.at);
-    coordinate::on_reply_part(turn, operation, frame)?;
-    sharing::followers(turn, operation).into_iter().try_for_each(|id| coordinate::on_reply_part(turn, id, frame))
+    forward::on_reply_part(turn, operation, frame)?;
+    sharing::followers(turn, operation).into_iter().try_for_each(|id| forward::on_reply_part(turn, id, frame))
 }
 
 /// The replies to several commands.
@@ -105,7 +107,7 @@ fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(),
         };
         let operation = *operation;
         turn.cluster.answered(link, id, turn.at);
-        sharing::conclude(turn, operation, |turn, id| coordinate::on_short_reply(turn, id, bytes));
+        sharing::conclude(turn, operation, |turn, id| forward::on_short_reply(turn, id, bytes));
     }
     Ok(())
 }
@@ -135,8 +137,8 @@ fn dispatch(
     match purpose {
         Purpose::Forward(leader) => sharing::conclude(turn, leader, |turn, id| match frame.value {
             // It can be read only once.
-            Value::Body(body) if id != leader && body.is_deferred() => coordinate::on_forward_lost(turn, id, true, turn.at),
-            _ => coordinate::on_reply(turn, id, frame),
+            Value::Body(body) if id != leader && body.is_deferred() => forward_lost(turn, id, true, turn.at),
+            _ => forward::on_reply(turn, id, frame),
         }),
         Purpose::Read(attempt, node) => return coordinate::on_found(turn, attempt, node, frame),
         Purpose::Refetch(attempt, node) => return replicate::on_refetched(turn, attempt, node, frame),
@@ -194,7 +196,7 @@ fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
 /// Something that was under way over a link is lost. `sent`: it may have arrived, and may be executed there up to `until`.
 pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Monotonic) {
     match purpose {
-        Purpose::Forward(id) => sharing::conclude(turn, id, |turn, id| coordinate::on_forward_lost(turn, id, sent, until)),
+        Purpose::Forward(id) => sharing::conclude(turn, id, |turn, id| forward_lost(turn, id, sent, until)),
         Purpose::Read(attempt, node) => coordinate::on_read_lost(turn, attempt, node),
         // Whoever has the newer item is away: what is here becomes newer than that.
         Purpose::Refetch(attempt, _) if turn.cluster.operations.at(attempt).is_some() => {
@@ -219,6 +221,12 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
     }
 }
 
+fn forward_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: Monotonic) {
+    if forward::on_lost(turn, id, sent, until) {
+        coordinate::try_again(turn, id);
+    }
+}
+
 /// Goes on with what was parked, and ends what is too old.
 pub(super) fn retry(turn: &mut Turn<'_>) {
     let at = turn.at;
@@ -234,7 +242,7 @@ pub(super) fn retry(turn: &mut Turn<'_>) {
         return;
     }
     turn.cluster.swept_at = turn.at;
-    coordinate::sweep_holds(turn);
+    holds::sweep(turn);
     let began = turn.at.minus_ms(limits::PEER_OPERATION_MS_MAX);
     for id in turn.cluster.operations.older_than(began) {
         let Some(op) = turn.op(id) else { continue };

@@ -14,34 +14,27 @@
 //! sender last heard of that node (`Operation::deadline`), and only then is it given to another one (`Operation::not_before`). If a
 //! node that went away may have executed it, it is not executed again where that could count it twice.
 //!
-//! Lives here: the life of one request. Not here: the table of requests and their order (`operations`), answers of other nodes
+//! Lives here: the life of one request. Not here: its way to another node (`forward`), the choice of peers to read (`reads`),
+//! the table of requests and their order (`operations`), answers of other nodes
 //! (`answers`), requests of others (`serve`), what is sent later (`handoff`), flushes (`flush`), links (`links`).
 //! After Dynamo (SOSP'07, 4.5 and 4.6), with one coordinator a key: the first of its ranking that is there.
-
-use arrayvec::ArrayVec;
 
 use super::conclude::{self, with_command, with_plain_key};
 use super::drain::Drain;
 use super::links::{LinkId, Reach};
-use super::merge::Fetched;
-use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
-use super::requests::{Forward, Purpose};
-use super::send_copy::Destination;
+use super::merge::{self, Fetched};
+use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, ReadScope};
+use super::requests::Purpose;
 use super::view::PeerId;
-use super::{
-    Cluster, Mistake, Origin, PeerRequest, Turn, groups, holds, leases, merge, mixed, refuse, replicate, send_copy, sharing,
-};
-use crate::buffer::Buffer;
-use crate::command::{Command, Effect, Error, Get, Reply, Value, Verb};
-use crate::key::Key;
+use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, reads, refuse, replicate};
+use crate::command::{Command, Effect, Error, Get, Reply, Verb};
 use crate::limits;
 use crate::observe::Client;
-use crate::peer::frame::{self, Along, FoundFlags, Frame, FrameError, Kind, RefusedFlags};
+use crate::peer::frame::{self, FoundFlags, Frame, FrameError};
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::time::Monotonic;
 use crate::types::holding::claim::Claim;
-use crate::version::Version;
 
 /// Who goes on with a request.
 enum Direction {
@@ -82,30 +75,10 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     // What is written goes to those as well who own it next.
     let is_only_mine = owners.len() == 1 && cluster.view.target.is_none() && !Claim::is_in(&command.verb);
-    if is_only_mine || (command.verb == Verb::Get(Get::default()) && reads_alone(turn, command)) {
+    if is_only_mine || (command.verb == Verb::Get(Get::default()) && reads::is_local(turn, command)) {
         return Some(Place::Here);
     }
     None
-}
-
-/// Whether a read need not ask other owners: the item is here, or nothing was ever lost here.
-fn reads_alone(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
-    has_lost_nothing(turn) || with_plain_key(command, |key| turn.engine.contains(key, turn.now))
-}
-
-/// Whether what is not here is nowhere: with leases of all peers, and nothing evicted or purged.
-pub(super) fn has_lost_nothing(turn: &Turn<'_>) -> bool {
-    turn.engine.evicted_count() == 0 && !turn.cluster.handoffs.has_purged() && turn.cluster.leases.has_all(turn.at)
-}
-
-/// Whether this core is the first owner of a key, and no other node can have anything newer of it.
-fn is_known(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
-    let bucket = turn.bucket_of(key.hash);
-    turn.owners(bucket).first() == Some(&turn.me())
-        && turn.cluster.leases.has_all(turn.at)
-        && !turn.is_missing(key.hash)
-        && !may_be_coordinated_elsewhere(turn, key.hash)
-        && (has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
 }
 
 /// As `submit`, for a request that has come any way.
@@ -199,7 +172,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
         let is_refused = follows && turn.cluster.refused.includes(from, follows, key_hash, at);
         // Who sent it has it executed elsewhere.
         if is_refused || turn.cluster.drain != Drain::No {
-            return too_late(turn, id);
+            return refuse::give_back(turn, id);
         }
     }
     let core = turn.routes.core_of(hash);
@@ -207,7 +180,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
         // Each of these wakes what is behind it.
         Ahead::Waits => {}
         Ahead::Stalled => turn.cluster.operations.stall(id, None),
-        Ahead::Link(link) => forward(turn, id, link),
+        Ahead::Link(link) => forward::send(turn, id, link),
         Ahead::Core(core) => move_to(turn, id, core),
         Ahead::Here => {
             if core == turn.core && matches!(direct(turn, hash, hops), Direction::Me) {
@@ -216,7 +189,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
         }
         Ahead::Nobody => match direct(turn, hash, hops) {
             Direction::Later => turn.cluster.operations.park(id),
-            Direction::Node(link) => forward(turn, id, link),
+            Direction::Node(link) => forward::send(turn, id, link),
             Direction::Me if core == turn.core => coordinate(turn, id),
             Direction::Me => move_to(turn, id, core),
         },
@@ -272,144 +245,12 @@ fn move_to(turn: &mut Turn<'_>, id: OperationId, core: ShardId) {
     turn.cluster.outbox.put_moved(core, id);
 }
 
-fn forward(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
-    let moment = turn.moment();
-    let Some(op) = turn.cluster.operations.get(id) else { return };
-    // A node that has left serves nothing. Who does not know that yet gets a command back, and not passed on to itself: it would wait there for
-    // itself, and go round. At once: what is under way there may wait for just this command.
-    let next = turn.cluster.links.link(link).node;
-    let came_from_there = matches!(op.origin, Origin::Peer(PeerRequest { node: Some(node), .. }) if node == next);
-    if came_from_there && turn.cluster.view.me_index.is_none() {
-        return too_late(turn, id);
-    }
-    // Else woken when those that are under way have come back.
-    let Some(ahead_count) = turn.cluster.operations.may_forward(id, link) else { return };
-    if sharing::follow(turn, id, link) {
-        return;
-    }
-    let Some(op) = turn.cluster.operations.get(id) else { return };
-    let (follows, has_claim) = (ahead_count > 0, op.has_claim);
-    if op.kind != Effect::Pure && moment.at >= op.deadline {
-        return too_late(turn, id);
-    }
-    if op.kind != Effect::Pure && !turn.cluster.links.may_execute(link, moment.at) {
-        leases::request_clock(turn, link);
-        return turn.cluster.operations.park(id);
-    }
-    // Over a link to a node that has left, nothing new: it waits for those in front of it, and goes elsewhere.
-    if turn.cluster.links.is_draining(link) {
-        return turn.cluster.operations.park(id);
-    }
-    let has_room = turn.cluster.requests.has_room(&turn.cluster.links, link) && !turn.cluster.operations.has_stalled_on(link);
-    // A holder needs no room: the requests that fill the window may be waiting for it.
-    if !has_claim && !has_room {
-        return turn.cluster.operations.stall(id, Some(link));
-    }
-    if !mixed::admit(turn, id, link) {
-        return;
-    }
-    if has_claim && holds::would_be_ignored(turn, id, next) {
-        return holds::answer_lost(turn, id);
-    }
-    turn.cluster.operations.enter(id, OpState::Forwarded { link });
-    let Cluster { operations, links, requests, figures, view, .. } = &mut *turn.cluster;
-    let Some(op) = operations.get(id) else { return };
-    figures.forwarded += 1;
-    if let Some(write) = &mut op.write_state {
-        write.reply.clear();
-    }
-    let (hops, life_ms) = (op.hops + 1, op.deadline - moment.at);
-    op.sent_clock = moment.stamp.clock;
-    let (repeated_since, meta, value) = (op.repeated_since, op.stored.meta(), op.stored.value());
-    let passed_on = match op.origin {
-        Origin::Peer(PeerRequest { node: Some(node), .. }) => view.node(node).map(|node| node.node_hash),
-        _ => None,
-    };
-    let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
-    requests.execute(links, (link, id), command, moment);
-    sharing::on_forwarded(turn, id, ahead_count);
-}
-
-/// The node that a command was sent to has answered, or has refused it.
-pub(super) fn on_reply(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) {
-    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
-    if frame.head.kind != Kind::Reply {
-        if RefusedFlags::OVERTAKEN.is_in(&frame.head) && turn.cluster.operations.is_read_before_writes(id) {
-            return end_overtaken(turn, id);
-        }
-        turn.cluster.operations.enter(id, OpState::Waiting);
-        return turn.cluster.operations.park(id);
-    }
-    match frame.value {
-        Value::Bytes(bytes) if op.write_state.as_ref().is_none_or(|write| write.reply.bytes.is_empty()) => {
-            return on_short_reply(turn, id, bytes);
-        }
-        value => op.write_state().reply.put_value(value),
-    }
-    conclude::finish(turn, id);
-}
-
-/// The node that a command was sent to answers with more than goes in one frame.
-///
-/// # Errors
-/// There is no end to it.
-pub(super) fn on_reply_part(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) -> Result<(), FrameError> {
-    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return Ok(()) };
-    let reply = &mut op.write_state().reply;
-    if reply.total_bytes() + frame.value.len() > limits::RESP_CALL_BYTES_MAX {
-        return Err(FrameError("a reply without end"));
-    }
-    reply.put_value(frame.value);
-    Ok(())
-}
-
-/// As `on_reply`, for one of several replies.
-pub(super) fn on_short_reply(turn: &mut Turn<'_>, id: OperationId, reply: &[u8]) {
-    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
-    let origin = op.origin;
-    turn.cluster.outbox.put_bytes(origin, reply);
-    conclude::end(turn, id);
-}
-
-/// The link that a command was sent over is lost.
-pub(super) fn on_forward_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: Monotonic) {
-    let overtaken = sent && turn.cluster.operations.is_read_before_writes(id);
-    let overtaken = overtaken && !turn.is_planted(Mistake::ReadsRepeated);
-    let until = if turn.is_planted(Mistake::GivenUpEarly) { Monotonic::LONG_AGO } else { until };
-    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
-    if overtaken {
-        return end_overtaken(turn, id);
-    }
-    if sent && op.kind != Effect::Pure {
-        (op.may_be_executed, op.not_before) = (true, until);
-        if op.kind == Effect::Once {
-            return conclude::fail(turn, id, Error::Interrupted);
-        }
-        if op.kind == Effect::Write && op.repeated_since.is_none() {
-            op.repeated_since = op.sent_clock.max(Version::from_bits(1));
-        }
-    }
-    turn.cluster.operations.enter(id, OpState::Waiting);
-    try_again(turn, id);
-}
-
-/// Ends a read whose answer is lost, while the writes behind it may have been executed: nobody knows any more what was there in front of
-/// them. For another node that asked, those may be of other clients than the read: it knows.
-fn end_overtaken(turn: &mut Turn<'_>, id: OperationId) {
-    let Some(op) = turn.op(id) else { return };
-    let Origin::Peer(from) = op.origin else { return conclude::fail(turn, id, Error::Interrupted) };
-    let mut frame = Buffer::default();
-    refuse::refuse_with(turn, from, RefusedFlags::OVERTAKEN, &mut frame);
-    turn.cluster.outbox.put_frame(from, frame);
-    conclude::end(turn, id);
-}
-
 /// This node answers for the key.
 fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
     turn.cluster.active_now(turn.at);
     let Some(op) = turn.op(id) else { return };
     let hash = op.hash;
-    if may_be_coordinated_elsewhere(turn, hash) {
+    if reads::may_be_coordinated_elsewhere(turn, hash) {
         return try_at_next_tick(turn, id);
     }
     let Some(op) = turn.op(id) else { return };
@@ -418,19 +259,10 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
     }
 }
 
-/// Whether another node has coordinated this hash under the view before, and may still do so: it has not said that it does not.
-fn may_be_coordinated_elsewhere(turn: &mut Turn<'_>, hash: u64) -> bool {
-    let (bucket, buckets) = (turn.bucket_of(hash), turn.buckets());
-    let Cluster { progress, links, .. } = &*turn.cluster;
-    let Some(former) = progress.former().filter(|_| !turn.is_planted(Mistake::WordNotAwaited)) else { return false };
-    let was_there = |&node: &PeerId| node == former.me || !links.is_known_away(node, hash, buckets);
-    former.ranking(bucket).find(was_there).is_some_and(|node| node != former.me)
-}
-
 /// Asks the nodes that may hold something newer, or what is not here. True if there are none.
 fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let links = with_command(turn, id, |turn, execute| {
-        let links = choose_read_peers(turn, id, &execute.command)?;
+        let links = reads::choose_peers(turn, id, &execute.command)?;
         if !links.is_empty() {
             turn.cluster.operations.enter(id, OpState::Reading { waiting: links.len() as u32 });
             let attempt = turn.cluster.operations.attempt(id);
@@ -444,62 +276,6 @@ fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
         try_at_next_tick(turn, id);
     }
     links.is_none_or(|links| links.is_some_and(|links| links.is_empty()))
-}
-
-/// The peers that must be read; `None` if one of them is not known yet.
-fn choose_read_peers(
-    turn: &mut Turn<'_>,
-    op: OperationId,
-    command: &Command<'_>,
-) -> Option<ArrayVec<(PeerId, LinkId), READ_PEERS_MAX>> {
-    let before = std::mem::replace(&mut turn.op(op)?.scope, ReadScope::All);
-    if turn.is_planted(Mistake::NoPeerReads) {
-        return Some(ArrayVec::new());
-    }
-    let (hash, buckets, me, at) = (command.key.hash, turn.buckets(), turn.me(), turn.at);
-    let i_own = turn.owns(me, hash);
-    let is_repeated = turn.op(op)?.repeated_since.is_some();
-    let lacks = (is_repeated || command.verb.needs_present()) && !has_lost_nothing(turn);
-    let lacks = lacks && with_plain_key(command, |key| !turn.engine.contains(key, turn.now));
-    if i_own && !lacks && turn.cluster.leases.has_all(at) && !turn.is_missing(hash) {
-        turn.op(op)?.known_until = turn.cluster.leases.all_until();
-        return Some(ArrayVec::new());
-    }
-    let mut known_until = at + limits::PEER_LEASE_MS;
-    let bucket = turn.bucket_of(hash);
-    let Cluster { cache, view, links: table, leases, operations, .. } = &mut *turn.cluster;
-    let owners = view.owners(cache, bucket);
-    let mut links = ArrayVec::<(PeerId, LinkId), READ_PEERS_MAX>::new();
-    for node in view.ranking(bucket).filter(|&node| node != me).take(READ_PEERS_MAX) {
-        match table.reach(node, hash, buckets, at) {
-            Reach::Away => {}
-            Reach::Unknown => {
-                operations.get(op)?.scope = before;
-                return None;
-            }
-            Reach::There(link) => {
-                let may_be_stale = leases.may_be_stale(link, hash, at);
-                if may_be_stale || !i_own || (lacks && owners.contains(&node)) {
-                    links.push((node, link));
-                } else {
-                    known_until = known_until.min(leases.until(link));
-                }
-            }
-        }
-    }
-    operations.get(op)?.known_until = known_until;
-    // Ask one other owner first: if it holds all leases, its answer is authoritative and nobody else need be asked.
-    let mut others = owners.iter().filter(|&&owner| owner != me);
-    if before == ReadScope::Nobody
-        && i_own
-        && links.len() > 1
-        && let Some((owner, link)) = others.find_map(|&owner| Some((owner, table.reach(owner, hash, buckets, at).link()?)))
-    {
-        operations.get(op)?.scope = ReadScope::One;
-        links.clear();
-        links.push((owner, link));
-    }
-    Some(links)
 }
 
 /// A node has told what it has of a key, before the command is executed.
@@ -530,7 +306,7 @@ pub(super) fn on_read_lost(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId) 
 }
 
 /// One of the nodes that were asked has answered, or never will.
-pub(super) fn read_less(turn: &mut Turn<'_>, attempt: Attempt) {
+fn read_less(turn: &mut Turn<'_>, attempt: Attempt) {
     let Some(OpState::Reading { waiting }) = turn.cluster.operations.at(attempt).map(|op| op.state()) else { return };
     turn.cluster.operations.set(attempt.id, OpState::Reading { waiting: waiting - 1 });
     if waiting == 1 {
@@ -545,7 +321,7 @@ fn try_at_next_tick(turn: &mut Turn<'_>, id: OperationId) {
 }
 
 /// All that were asked have answered, or never will.
-pub(super) fn read_answered(turn: &mut Turn<'_>, id: OperationId) {
+fn read_answered(turn: &mut Turn<'_>, id: OperationId) {
     match turn.op(id).map(|op| op.scope) {
         Some(ReadScope::All) => run_in_turn(turn, id),
         Some(ReadScope::One) => coordinate(turn, id),
@@ -558,7 +334,7 @@ pub(super) fn read_answered(turn: &mut Turn<'_>, id: OperationId) {
 }
 
 /// Executes a command, once those before it on its key are.
-pub(super) fn run_in_turn(turn: &mut Turn<'_>, id: OperationId) {
+fn run_in_turn(turn: &mut Turn<'_>, id: OperationId) {
     if turn.cluster.operations.may_execute(id) || turn.is_planted(Mistake::OrderIgnored) {
         return run(turn, id);
     }
@@ -570,7 +346,7 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     let at = turn.at;
     let Some(op) = turn.op(id) else { return };
     if op.kind != Effect::Pure && at >= op.deadline {
-        return too_late(turn, id);
+        return refuse::give_back(turn, id);
     }
     let (has_lapsed, has_claim, is_read) = (at >= op.known_until, op.has_claim, op.kind.is_read());
     if !turn.cluster.holds.is_empty() && waits_for_hold(turn, id) {
@@ -578,7 +354,7 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     }
     // All that have waited behind a hold would take a tick each.
     let is_still_known =
-        |turn: &mut Turn<'_>, execute: &frame::Execute<'_>| with_plain_key(&execute.command, |key| is_known(turn, key));
+        |turn: &mut Turn<'_>, execute: &frame::Execute<'_>| with_plain_key(&execute.command, |key| reads::is_known(turn, key));
     if has_lapsed && with_command(turn, id, is_still_known) != Some(true) {
         let Some(op) = turn.op(id) else { return };
         // Asked again: this process may have stood still since.
@@ -617,7 +393,7 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
     match holds::claim_of(turn, id) {
         None => holds::answer_lost(turn, id),
         Some(claim @ (token, Claim::Group | Claim::HeldGroup)) => {
-            let Some(members) = groups::admit(turn, id, claim, is_known) else { return holds::answer_lost(turn, id) };
+            let Some(members) = groups::admit(turn, id, claim, reads::is_known) else { return holds::answer_lost(turn, id) };
             turn.engine.note_changes_of_all_keys();
             match execute(turn) {
                 Some(Outcome::Busy) => try_at_next_tick(turn, id),
@@ -632,19 +408,6 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
                 holds::on_executed(turn, id, claim, version);
             }
             go_on(turn, id, outcome);
-        }
-    }
-}
-
-/// Forgets expired holds, and refuses the requests of other nodes that have waited long for a hold. A sender that has had one request of a key
-/// refused sends no other until it has all of them back, not even the holder's.
-pub(super) fn sweep_holds(turn: &mut Turn<'_>) {
-    let began = turn.at.minus_ms(limits::PEER_LEASE_MS);
-    for key_hash in turn.cluster.holds.sweep(turn.at) {
-        for id in turn.cluster.operations.idle(key_hash) {
-            if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
-                too_late(turn, id);
-            }
         }
     }
 }
@@ -718,7 +481,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
         None => None,
     };
     let Some(version) = version else {
-        repair(turn, id, command);
+        reads::repair(turn, id, command);
         return Outcome::Done;
     };
     turn.cluster.operations.note_repeated(id, version);
@@ -732,50 +495,6 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     write.missing.clear();
     write.found.clear();
     Outcome::Copy
-}
-
-/// Sends what is here to the owners that were asked and had something older, unless the command has just changed it.
-fn repair(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
-    let Some(op) = turn.op(id) else { return };
-    let found = std::mem::take(&mut op.write_state().found);
-    if turn.is_planted(Mistake::NotRepaired) {
-        return;
-    }
-    for (node, version) in found {
-        if !turn.keeps(node, command.key.hash) {
-            continue;
-        }
-        let Reach::There(link) = turn.reach(node, command.key.hash) else {
-            continue;
-        };
-        with_plain_key(command, |key| {
-            if turn.engine.copy_of(key, turn.now).is_some_and(|replica| replica.version > version) {
-                turn.cluster.figures.repaired += 1;
-                send_copy::send(turn, key, Destination::new(node, link, Along::default()), |_| Purpose::Repair);
-            }
-        });
-    }
-}
-
-/// Its sender may have given a request up, or is to answer it itself: it is not executed. Nor are those that came behind it before the sender
-/// knew that.
-fn too_late(turn: &mut Turn<'_>, id: OperationId) {
-    let followers = turn.cluster.operations.followers(id);
-    for id in std::iter::once(id).chain(followers) {
-        let Some(op) = turn.op(id) else { continue };
-        match (op.origin, op.may_be_executed, op.state()) {
-            (_, _, OpState::Writing { .. } | OpState::Forwarded { .. } | OpState::Moved { .. }) => {}
-            // It was executed here, and lost to something newer.
-            (_, true, _) => conclude::fail(turn, id, Error::Interrupted),
-            (Origin::Peer(from), false, _) => {
-                let (key_hash, mut frame) = (op.key_hash, Buffer::default());
-                refuse::refuse_key(turn, from, key_hash, &mut frame);
-                turn.cluster.outbox.put_frame(from, frame);
-                conclude::end(turn, id);
-            }
-            (_, false, _) => conclude::fail(turn, id, Error::Unreachable),
-        }
-    }
 }
 
 /// Nodes that a command may pass before it is executed: the first executes it or sends it on, the second executes it.

@@ -15,10 +15,11 @@ use std::collections::HashMap;
 use super::conclude::{self, with_command, with_plain_key};
 use super::operations::OperationId;
 use super::view::PeerId;
-use super::{Mistake, Origin, PeerRequest, Turn};
+use super::{Mistake, Origin, PeerRequest, Turn, refuse};
 use crate::call::Fault;
 use crate::command::{Command, Error, Verb};
 use crate::key::Key;
+use crate::limits;
 use crate::peer::agreement::Feature;
 use crate::time::Monotonic;
 use crate::types::holding::claim::{Claim, LOST};
@@ -181,6 +182,19 @@ pub(super) fn release(turn: &mut Turn<'_>, key_hash: u64, token: u64) {
     if turn.cluster.holds.0.get(&key_hash).is_some_and(|hold| hold.token == token) {
         turn.cluster.holds.0.remove(&key_hash);
         turn.cluster.operations.resume(key_hash);
+    }
+}
+
+/// Forgets expired holds, and refuses the requests of other nodes that have waited long for a hold. A sender that has had one request of a key
+/// refused sends no other until it has all of them back, not even the holder's.
+pub(super) fn sweep(turn: &mut Turn<'_>) {
+    let began = turn.at.minus_ms(limits::PEER_LEASE_MS);
+    for key_hash in turn.cluster.holds.sweep(turn.at) {
+        for id in turn.cluster.operations.idle(key_hash) {
+            if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
+                refuse::give_back(turn, id);
+            }
+        }
     }
 }
 

@@ -1,11 +1,6 @@
-//! Requests under way on one core: what state each is in, and in which order those on one key take effect.
+//! Requests under way on one core: their table, and the order in which those on one key take effect.
 //!
 //! ```text
-//!   Waiting --> Forwarded                                      another node executes it; refused or lost: Waiting again
-//!           --> Moved                                          another core of this node does
-//!           --> Reading --> Queued --> Writing --> finished    this core does: read from others, its turn, copies to others
-//!                              ^----- Refetching <--+          a newer item was met: fetched, then executed again
-//!
 //!   chain of a key:   | Forwarded | Forwarded | Waiting |      | Writing | Writing | Queued (read) | Queued |
 //! ```
 //!
@@ -18,281 +13,31 @@
 //! - Only a request behind which none is on its way may be forwarded: a refused one is not overtaken by its successors.
 //! - The request of a key's holder goes in front of those that wait for the hold (`holds`).
 //!
-//! Lives here: the table and its chains. Not here: what a request does in a state (`coordinate`, `replicate`).
+//! Lives here: the table and its chains. Not here: one request (`operation`), what a request does in a state (`coordinate`, `replicate`).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use arrayvec::ArrayVec;
 use slab::Slab;
 
-use self::sources::{LastRequests, Source, WALK_MAX};
+use self::operation::{Class, NONE, Source};
 use super::links::LinkId;
-use super::origin::Origin;
-use super::view::PeerId;
-use crate::buffer::Buffer;
-use crate::command::Effect;
 use crate::key::Key;
 use crate::limits;
-use crate::placement::REDUNDANCY_MAX;
-use crate::routing::{ShardId, Ticket};
+use crate::routing::ShardId;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-mod sources;
-mod stored;
+mod operation;
 
-pub use self::stored::StoredCommand;
+pub use self::operation::{Attempt, Moved, OperationId, StoredCommand};
+pub(super) use self::operation::{Conflict, NewOperation, OpState, Operation, Passage, READ_PEERS_MAX, ReadScope};
 
-/// Peers that are read for one key at most.
-pub(super) const READ_PEERS_MAX: usize = 32;
 /// Emptied commands kept, and how long they may have been.
 const SPARE_MAX: usize = 1024;
 const SPARE_BYTES_MAX: usize = 2048;
-/// No operation.
-const NONE: u32 = u32::MAX;
-
-/// Names a request under way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct OperationId {
-    /// Its place in the table.
-    pub index: u32,
-    /// Tells requests apart that had the same place one after the other.
-    pub serial: u32,
-}
-
-impl OperationId {
-    /// The ticket under which another core of this node answers this request: the answer comes back to it, and not to a connection.
-    pub fn ticket(self, descriptor: i32) -> Ticket {
-        Ticket { connection: NO_CONNECTION, generation: self.serial, slot: self.index, descriptor }
-    }
-
-    /// The request whose ticket this is, if it is not a connection's.
-    pub fn of_ticket(ticket: Ticket) -> Option<Self> {
-        (ticket.connection == NO_CONNECTION).then_some(Self { index: ticket.slot, serial: ticket.generation })
-    }
-}
-
-/// No connection has this index.
-const NO_CONNECTION: u32 = u32::MAX;
-
-/// Names a request in one of the states that it has been in: an answer that comes after it has left that state is for nobody.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Attempt {
-    /// The request.
-    pub id: OperationId,
-    pub(super) number: u32,
-}
-
-/// Who was asked what it has of the key, before the command is executed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ReadScope {
-    /// Nobody.
-    #[default]
-    Nobody,
-    /// One owner that is probably authoritative; if it is not, all are asked.
-    One,
-    /// All that had to be.
-    All,
-}
-
-/// What becomes of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OpState {
-    /// For its turn, a link, a lease, or a time. It was not begun, or is to begin again.
-    Waiting,
-    /// For room on a link, or behind a request that does. Events of its chain do not wake it: thousands may wait so.
-    Stalled,
-    /// For the answer of another node.
-    Forwarded { link: LinkId },
-    /// For the answer of another core of this node.
-    Moved { core: ShardId },
-    /// For this many nodes to tell what they have of the key.
-    Reading { waiting: u32 },
-    /// For those before it on its key, or for memory: it is executed here.
-    Queued,
-    /// For this many nodes to confirm their copies.
-    Writing { waiting: u32 },
-    /// For the newer item that this node has of the key.
-    Refetching { node: PeerId },
-}
-
-/// What decides about the order of a chain.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
-    Waiting,
-    Forwarded,
-    Moved,
-    /// To be executed here.
-    Pending,
-    Writing,
-}
-
-impl OpState {
-    fn class(self) -> Class {
-        match self {
-            Self::Waiting | Self::Stalled => Class::Waiting,
-            Self::Forwarded { .. } => Class::Forwarded,
-            Self::Moved { .. } => Class::Moved,
-            Self::Reading { .. } | Self::Queued | Self::Refetching { .. } => Class::Pending,
-            Self::Writing { .. } => Class::Writing,
-        }
-    }
-
-    fn is_idle(self) -> bool {
-        matches!(self, Self::Waiting | Self::Queued)
-    }
-}
-
-/// How a command came to this node.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Passage {
-    /// Nodes that it has passed.
-    pub hops: u8,
-    /// See `Operation::deadline`.
-    pub deadline: Monotonic,
-    /// See `Operation::follows`.
-    pub follows: bool,
-    /// See `Operation::repeated_since`.
-    pub repeated_since: Version,
-}
-
-impl Passage {
-    /// From a client of this node.
-    pub const OWN: Self = Self { hops: 0, deadline: Monotonic::NEVER, follows: false, repeated_since: Version::NONE };
-}
-
-/// A command on its way to another core of this node.
-pub struct Moved {
-    /// Where its answer goes.
-    pub ticket: Ticket,
-    /// Versions above this are of others, where a node that has gone away may have executed the command; 0 where none can have.
-    pub repeated_since: Version,
-    /// The command.
-    pub stored: StoredCommand,
-}
-
-/// A request under way.
-pub(super) struct Operation {
-    serial: u32,
-    pub origin: Origin,
-    /// Nodes that it has passed.
-    pub hops: u8,
-    /// Routing hash of its key.
-    pub hash: u64,
-    /// Hash of the whole key: that of its chain.
-    pub key_hash: u64,
-    pub stored: StoredCommand,
-    stored_bytes: usize,
-    pub started_at: Monotonic,
-    /// Who sent it gives it up then: from then on it must not be executed. `u64::MAX` for a client of this node, and for a read.
-    pub deadline: Monotonic,
-    /// Where it was sent to may execute it up to then.
-    pub not_before: Monotonic,
-    /// The greatest version that was known when it was last sent to another node.
-    pub sent_clock: Version,
-    /// Where a node may have executed it that has gone away: the greatest version that was known when it was first sent; else 0.
-    pub repeated_since: Version,
-    pub kind: Effect,
-    /// It is a holder's request: see `holds`.
-    pub has_claim: bool,
-    /// Its sender had another one of its key under way when it sent this.
-    pub follows: bool,
-    /// A node that has gone away may have executed it, or this one has, and lost it to something newer.
-    pub may_be_executed: bool,
-    pub scope: ReadScope,
-    /// What others have told of the key counts until then: later, somebody may have stood in for this node meanwhile.
-    pub known_until: Monotonic,
-    pub conflicts: u8,
-    /// What only a request has that is executed here.
-    pub write_state: Option<Box<WriteState>>,
-    state: OpState,
-    attempt: u32,
-    /// Tried again at the next tick.
-    is_parked: bool,
-    /// In a chain, until it is answered.
-    is_chained: bool,
-    next: u32,
-    before: u32,
-    /// Whose order it keeps; `None` if it went to the front of its chain.
-    source: Option<Source>,
-    /// Its neighbours in the chain among the requests of its source.
-    later: u32,
-    earlier: u32,
-}
-
-/// What a request is made of.
-pub(super) struct NewOperation {
-    pub origin: Origin,
-    pub passage: Passage,
-    pub hash: u64,
-    pub key_hash: u64,
-    pub stored: StoredCommand,
-    pub kind: Effect,
-    pub has_claim: bool,
-    /// It goes to the front of its chain.
-    pub is_first: bool,
-}
-
-/// Where something newer of a key is than what a request wrote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Conflict {
-    /// Here: it came from elsewhere meanwhile.
-    Here,
-    /// On this node.
-    Node(PeerId),
-}
-
-/// What becomes of a request that is executed here.
-#[derive(Default)]
-pub(super) struct WriteState {
-    /// Version of what the command wrote.
-    pub version: Version,
-    /// When it was executed, all others had promised that they held nothing newer and stood in for nobody: no flush was over of which this
-    /// node had not heard.
-    pub was_current: bool,
-    /// Where copies of it go to more than one node: that version, tracked as uncommitted.
-    pub uncommitted_version: Version,
-    /// The answer, once the command has been executed.
-    pub reply: Buffer,
-    /// Nodes that failed to take a copy.
-    pub failed: ArrayVec<PeerId, READ_PEERS_MAX>,
-    /// One of them is full, and will stay so.
-    pub has_met_full: bool,
-    /// Others may have read what it wrote: a node has taken a copy, or one was lost on its way.
-    pub may_be_seen: bool,
-    /// Something newer was met: what becomes of the request is decided when all copies are answered.
-    pub conflict: Option<Conflict>,
-    /// Version of what was last sent of its key: perhaps that of a later request.
-    pub sent_version: Version,
-    /// Nodes that have the copy.
-    pub placed: ArrayVec<PeerId, REDUNDANCY_MAX>,
-    /// Owners that lack it.
-    pub missing: ArrayVec<PeerId, REDUNDANCY_MAX>,
-    /// Of an owner it is being found out whether it is there: it gets a copy, or a hint.
-    pub is_unsure: bool,
-    /// Version of what was sent to those that own the key next.
-    pub sent_to_pending: Version,
-    /// What it wrote lies on this node though it does not own the key: it is pinned there by `fallback_pins`.
-    pub is_pinned: bool,
-    /// What nodes had when they were asked.
-    pub found: ArrayVec<(PeerId, Version), READ_PEERS_MAX>,
-}
-
-impl Operation {
-    pub(super) fn write_state(&mut self) -> &mut WriteState {
-        self.write_state.get_or_insert_default()
-    }
-
-    pub(super) fn state(&self) -> OpState {
-        self.state
-    }
-
-    /// Whether its answer has gone out.
-    pub(super) fn is_answered(&self) -> bool {
-        !self.is_chained
-    }
-}
+/// Requests of other sources that a new one walks past, at most. Then its chain enters the map, and stays there until it is empty.
+const WALK_MAX: usize = 16;
 
 /// The unanswered requests of one key.
 #[derive(Clone, Copy)]
@@ -330,6 +75,9 @@ pub(super) enum Ahead {
     /// It is executed on this core.
     Here,
 }
+
+/// The last request of each source in a long chain, by the hash of the key: a new request finds its predecessor without a walk.
+type LastRequests = HashMap<(u64, Source), u32, ahash::RandomState>;
 
 /// Requests under way.
 #[derive(Default)]
@@ -405,42 +153,10 @@ impl Operations {
 
     /// Takes a request in, as the last of its chain or as the first.
     pub fn insert(&mut self, new: NewOperation, at: Monotonic) -> OperationId {
-        let NewOperation { origin, passage, hash, key_hash, stored, kind, has_claim, is_first } = new;
-        let Passage { hops, deadline, follows, repeated_since } = passage;
         self.serial = self.serial.wrapping_add(1);
-        let (serial, stored_bytes) = (self.serial, stored.bytes_count());
-        self.stored_bytes += stored_bytes;
-        let index = self.ops.insert(Operation {
-            serial,
-            origin,
-            hops,
-            hash,
-            key_hash,
-            stored,
-            stored_bytes,
-            started_at: at,
-            deadline,
-            not_before: Monotonic::LONG_AGO,
-            sent_clock: Version::NONE,
-            repeated_since,
-            kind,
-            has_claim,
-            follows,
-            may_be_executed: false,
-            scope: ReadScope::Nobody,
-            known_until: Monotonic::NEVER,
-            conflicts: 0,
-            write_state: None,
-            state: OpState::Waiting,
-            attempt: 0,
-            is_parked: false,
-            is_chained: true,
-            next: NONE,
-            before: NONE,
-            source: (!is_first).then(|| Source::of(&origin)),
-            later: NONE,
-            earlier: NONE,
-        }) as u32;
+        let (serial, key_hash, is_first) = (self.serial, new.key_hash, new.is_first);
+        self.stored_bytes += new.stored.bytes_count();
+        let index = self.ops.insert(Operation::new(new, serial, at)) as u32;
         self.chain(index, key_hash, is_first);
         OperationId { index, serial }
     }

@@ -5,13 +5,14 @@
 //!   refused           refused as well            executed: its sender has got back what was under way of k
 //! ```
 //!
-//! Lives here: which keys are refused on which connection. Not here: why (`serve`, `coordinate`).
+//! Lives here: which keys are refused on which connection, and the refusals. Not here: why (`serve`, `coordinate`, `forward`).
 
 use std::collections::{HashMap, HashSet};
 
-use super::{PeerRequest, Turn};
+use super::operations::{OpState, OperationId};
+use super::{Origin, PeerRequest, Turn, conclude};
 use crate::buffer::Buffer;
-use crate::command::Value;
+use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Kind, RefusedFlags};
 use crate::time::Monotonic;
@@ -84,4 +85,25 @@ pub(super) fn refuse(turn: &mut Turn<'_>, from: PeerRequest, output: &mut Buffer
 /// As `refuse`, with a flag that says why.
 pub(super) fn refuse_with(turn: &mut Turn<'_>, from: PeerRequest, flags: RefusedFlags, output: &mut Buffer) {
     frame::write(output, (Kind::Refused, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |_| {});
+}
+
+/// Its sender may have given a request up, or is to answer it itself: it is not executed. Nor are those that came behind it before the sender
+/// knew that.
+pub(super) fn give_back(turn: &mut Turn<'_>, id: OperationId) {
+    let followers = turn.cluster.operations.followers(id);
+    for id in std::iter::once(id).chain(followers) {
+        let Some(op) = turn.op(id) else { continue };
+        match (op.origin, op.may_be_executed, op.state()) {
+            (_, _, OpState::Writing { .. } | OpState::Forwarded { .. } | OpState::Moved { .. }) => {}
+            // It was executed here, and lost to something newer.
+            (_, true, _) => conclude::fail(turn, id, Error::Interrupted),
+            (Origin::Peer(from), false, _) => {
+                let (key_hash, mut frame) = (op.key_hash, Buffer::default());
+                refuse_key(turn, from, key_hash, &mut frame);
+                turn.cluster.outbox.put_frame(from, frame);
+                conclude::end(turn, id);
+            }
+            (_, false, _) => conclude::fail(turn, id, Error::Unreachable),
+        }
+    }
 }

@@ -10,11 +10,11 @@
 //! ```
 //!
 //! So nothing is copied for a structure that is on its way, which may take an eighth of the memory, and no command waits for it. Who sends the
-//! same copy meanwhile waits for the one that is under way. The receiver keeps what has come apart until it is whole.
+//! same copy meanwhile waits for the one that is under way.
 //!
 //! A value, or an element, that is longer than the other node's frames is not sent: that node gets a tombstone, as for an evicted item.
 //!
-//! Lives here: both sides of this. Not here: who is to have a copy (`replicate`, `handoff`), what follows from it (`serve`), the elements of a
+//! Lives here: the sending side. Not here: who is to have a copy (`replicate`, `handoff`), the receiver (`receive_copy`), the elements of a
 //! part (`types`).
 
 use arrayvec::ArrayVec;
@@ -24,12 +24,9 @@ use super::requests::{Moment, Purpose, Request};
 use super::view::PeerId;
 use super::{Cluster, PeerRequest, Turn, commit};
 use crate::command::{Replica, Value};
-use crate::engine::{Added, Arrival};
 use crate::key::{Key, name_if_misrouted};
-use crate::limits;
-use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PartFlags, Put, PutDone};
+use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PartFlags, PutDone};
 use crate::placement::REDUNDANCY_MAX;
-use crate::time::Monotonic;
 use crate::version::Version;
 
 /// Where a copy goes, and what goes along with it.
@@ -60,11 +57,10 @@ impl<'a> Destination<'a> {
     }
 }
 
-/// Copies under way in parts, to other nodes and from them.
+/// Copies under way in parts to other nodes.
 #[derive(Default)]
 pub(super) struct Parts {
     sending: Vec<Sending>,
-    arriving: Vec<Arriving>,
     serial: u32,
     /// Who waited for copies that will not arrive.
     failed: Vec<Purpose>,
@@ -75,7 +71,7 @@ pub(super) struct Parts {
 impl Parts {
     /// Whether nothing is under way.
     pub(super) fn is_empty(&self) -> bool {
-        self.sending.is_empty() && self.arriving.is_empty() && self.failed.is_empty()
+        self.sending.is_empty() && self.failed.is_empty()
     }
 }
 
@@ -132,15 +128,6 @@ impl AlongAll {
             }
         }
     }
-}
-
-/// A copy that comes from another node.
-struct Arriving {
-    connection: (u32, u32),
-    key: Box<[u8]>,
-    arrival: Arrival,
-    /// When its last part came.
-    since: Monotonic,
 }
 
 /// Sends a copy of what this core has of a key. Returns its version; `None` if there is nothing.
@@ -376,70 +363,7 @@ pub(super) fn take_failed(turn: &mut Turn<'_>) -> Vec<Purpose> {
     std::mem::take(&mut turn.cluster.parts.failed)
 }
 
-/// What came of a part.
-pub(super) enum Came {
-    /// The copy is whole.
-    Whole(Arrival),
-    /// This is the answer.
-    Answer(PutDone),
-}
-
-/// Takes a part of a copy.
-///
-/// # Errors
-/// It is no part of what it says.
-pub(super) fn take(
-    turn: &mut Turn<'_>,
-    from: PeerRequest,
-    frame: &Frame<'_>,
-    (bytes, put): (usize, &Put<'_>),
-) -> Result<Came, FrameError> {
-    let (connection, replica, flags) = ((from.connection, from.generation), &put.replica, PartFlags::of(&frame.head));
-    let is_same = |other: &Arriving| other.connection == connection && *other.key == *replica.key.bytes;
-    if flags.contains(PartFlags::FIRST) {
-        turn.cluster.parts.arriving.retain(|other| !is_same(other));
-        if let Some(here) = turn.engine.copy_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
-            return Ok(Came::Answer(PutDone::Kept(here.version)));
-        }
-        let has_room = turn.cluster.parts.arriving.len() < ARRIVING_MAX;
-        let Some(arrival) = turn.engine.begin_arrival(replica.typing.kind, bytes).filter(|_| has_room) else {
-            return Ok(Came::Answer(PutDone::Busy));
-        };
-        let arriving = Arriving { connection, key: replica.key.bytes.into(), arrival, since: turn.at };
-        turn.cluster.parts.arriving.push(arriving);
-    }
-    let arriving = &mut turn.cluster.parts.arriving;
-    let Some(place) = arriving.iter().position(is_same) else { return Ok(Came::Answer(PutDone::Busy)) };
-    if let Value::Dropped { .. } = frame.value {
-        arriving.swap_remove(place);
-        return Ok(Came::Answer(PutDone::Busy));
-    }
-    arriving[place].since = turn.at;
-    match turn.engine.add_part(&mut arriving[place].arrival, replica.typing.kind, frame.value, turn.now) {
-        Added::Taken if flags.contains(PartFlags::LAST) => Ok(Came::Whole(arriving.swap_remove(place).arrival)),
-        Added::Taken => Ok(Came::Answer(PutDone::Taken)),
-        Added::Full => {
-            arriving.swap_remove(place);
-            Ok(Came::Answer(PutDone::Busy))
-        }
-        Added::Garbled => Err(FrameError("a part of a collection that is none")),
-    }
-}
-
-/// A connection has ended: what came over it in parts will not be whole.
-pub(super) fn on_inbound_end(turn: &mut Turn<'_>, connection: (u32, u32)) {
-    turn.cluster.parts.arriving.retain(|arriving| arriving.connection != connection);
-}
-
-/// Gives up copies of which no more parts come.
-pub(super) fn tick(turn: &mut Turn<'_>) {
-    let at = turn.at;
-    turn.cluster.parts.arriving.retain(|arriving| at < arriving.since + limits::PEER_OPERATION_MS_MAX);
-}
-
 /// Structures that are shorter go whole with each change, in bytes: a node that has one in its packed form need not take it apart for a few.
 const CHANGED_BYTES_MIN: usize = 5 << 10;
 /// Parts of one copy under way: 112 KiB, enough for a round trip on a fast network, and little enough not to be in the way of others.
 const PARTS_UNDER_WAY_MAX: u32 = 8;
-/// Copies that may come in parts at the same time. Their memory is charged as it is used.
-const ARRIVING_MAX: usize = 64;

@@ -7,7 +7,7 @@
 //!   FENCE   --> flush                BEGIN --> purge what is old, then say so                PURGED --> send what we have of that
 //! ```
 //!
-//! Lives here: requests of peers. Not here: our own (`coordinate`), how frames come and go (`runtime::peer_socket`).
+//! Lives here: requests of peers. Not here: their copies (`receive_copy`), our own (`coordinate`), how frames come and go (`runtime::peer_socket`).
 
 use std::borrow::Cow;
 
@@ -16,21 +16,16 @@ use arrayvec::ArrayVec;
 use super::drain::Drain;
 use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
-use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
 use super::operations::Passage;
 use super::refuse::{refuse, refuse_key};
-use super::send_copy::Came;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, repair, send_copy};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, reads, receive_copy, repair, send_copy};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
-use crate::engine::Merge;
-use crate::key::Key;
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
-    self, Along, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, Put, PutDone, PutDoneFlags,
-    ReportFlags,
+    self, Along, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, ReportFlags,
 };
 use crate::protocol::{self, Framing, Head};
 use crate::routing::Place;
@@ -57,10 +52,10 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
             serve_command(turn, from, passage, &execute, (output, None))
         }
         Kind::Batch => serve_batch(turn, from, frame, output),
-        Kind::Put => serve_put(turn, from, frame, output),
-        Kind::Puts => serve_puts(turn, from, frame, output),
-        Kind::Change => serve_change(turn, from, frame, output),
-        Kind::Part => serve_part(turn, from, frame, output),
+        Kind::Put => receive_copy::serve_put(turn, from, frame, output),
+        Kind::Puts => receive_copy::serve_puts(turn, from, frame, output),
+        Kind::Change => receive_copy::serve_change(turn, from, frame, output),
+        Kind::Part => receive_copy::serve_part(turn, from, frame, output),
         Kind::Fetch => serve_fetch(turn, from, frame, output),
         Kind::Sync => {
             let committed_through = frame::read_version(frame.meta, turn.horizon())?;
@@ -255,148 +250,6 @@ fn serve_execute(
     Ok(())
 }
 
-fn serve_put(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
-    let refused_before = turn.engine.refused_count();
-    if turn.routes.core_of(put.replica.key.hash) != turn.core {
-        refuse(turn, from, output);
-        return Ok(());
-    }
-    let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge_whole);
-    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
-    Ok(())
-}
-
-/// Whether a copy was refused for good, by the engine or because its value could not be received.
-fn is_full(turn: &Turn<'_>, frame: &Frame<'_>, refused_before: u64) -> bool {
-    turn.engine.refused_count() > refused_before || matches!(frame.value, Value::Dropped { .. })
-}
-
-fn put_done(turn: &Turn<'_>, from: PeerRequest, done: PutDone, is_full: bool, output: &mut Buffer) {
-    let flags = PutDoneFlags::FULL.when(done == PutDone::Busy && is_full);
-    frame::write(output, (Kind::PutDone, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
-}
-
-fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
-    Some(merge_past(turn, &put.replica, put.exempt))
-}
-
-/// What has changed in a copy.
-fn serve_change(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let (mut base, put) = frame::read_change(frame.meta, frame.value, turn.horizon())?;
-    let refused_before = turn.engine.refused_count();
-    if turn.routes.core_of(put.replica.key.hash) != turn.core {
-        refuse(turn, from, output);
-        return Ok(());
-    }
-    if turn.is_planted(Mistake::BaseIgnored) {
-        base = turn.engine.copy_of(&put.replica.key, turn.now).map_or(base, |here| here.version);
-    }
-    let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
-    let done = take_copy(turn, from, &frame.head, put, 0, merge);
-    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
-    Ok(())
-}
-
-/// A part of a copy.
-fn serve_part(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let (bytes, put) = frame::read_part(frame.meta, turn.horizon())?;
-    let refused_before = turn.engine.refused_count();
-    if turn.routes.core_of(put.replica.key.hash) != turn.core {
-        refuse(turn, from, output);
-        return Ok(());
-    }
-    let done = match send_copy::take(turn, from, frame, (bytes, &put))? {
-        Came::Answer(done) => done,
-        Came::Whole(arrival) => {
-            let merge = |turn: &mut Turn<'_>, put: &Put<'_>| Some(merge_arrival(turn, &put.replica, arrival, put.exempt));
-            take_copy(turn, from, &frame.head, put, frame::part_uses(frame.head.flags), merge)
-        }
-    };
-    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
-    Ok(())
-}
-
-/// Several small copies that this node lacks.
-fn serve_puts(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
-    let (horizon, mut refused, mut count) = (turn.horizon(), 0u64, 0);
-    while let Some((put, uses)) = frame::read_copy(&mut list, horizon)? {
-        if count == frame::COPIES_COUNT_MAX {
-            return Err(FrameError("more copies than an answer can tell of"));
-        }
-        let is_here = turn.routes.core_of(put.replica.key.hash) == turn.core;
-        if !is_here || take_copy(turn, from, &frame.head, put, uses, merge_whole) == PutDone::Busy {
-            refused |= 1 << count;
-        }
-        count += 1;
-    }
-    frame::write(output, (Kind::PutsDone, 0, 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
-        meta.extend_from_slice(&refused.to_le_bytes());
-    });
-    Ok(())
-}
-
-/// Takes a copy, if it is newer than what is here, and sees that those get it who lack it. `uses`: how often it was used where it comes from.
-/// `merge` gives nothing where that needs another one first.
-fn take_copy(
-    turn: &mut Turn<'_>,
-    from: PeerRequest,
-    head: &frame::Head,
-    mut put: Put<'_>,
-    uses: u8,
-    merge: impl FnOnce(&mut Turn<'_>, &Put<'_>) -> Option<Merge>,
-) -> PutDone {
-    if head.is_replayed() && turn.is_planted(Mistake::HintWithoutVersion) {
-        put.replica.version = turn.engine.new_version(turn.now);
-    }
-    if let Some(committed_through) = put.committed_through {
-        turn.cluster.uncommitted.commit_through(from, committed_through);
-    }
-    if let Value::Dropped { .. } = put.replica.value {
-        return PutDone::Busy;
-    }
-    let done = match merge(turn, &put) {
-        None => return PutDone::Lacks,
-        Some(Merge::Taken) => PutDone::Taken,
-        Some(Merge::Kept { version }) => PutDone::Kept(version),
-        Some(Merge::Busy) => PutDone::Busy,
-    };
-    if let Some(node) = from.node.filter(|_| done != PutDone::Busy) {
-        let buckets = turn.buckets();
-        let (hash, version) = (put.replica.key.hash, put.replica.version);
-        turn.cluster.leases.forget_missing((node, &turn.cluster.links), (hash, version), buckets);
-    }
-    if done == PutDone::Taken {
-        if uses > 0 && !put.replica.tombstone {
-            turn.engine.note_uses(&put.replica.key, uses);
-        }
-        turn.cluster.operations.overtaken(put.replica.key.whole_hash());
-        turn.cluster.figures.copies_taken += 1;
-        let (me, hash) = (turn.me(), put.replica.key.hash);
-        match put.missing.is_empty() {
-            // Its sender may not know who else is to have it.
-            _ if !turn.shares_view(head) && !turn.is_planted(Mistake::OtherViewTrusted) => hint_owners(turn, &put.replica),
-            true if !turn.keeps(me, hash) => hint_owners(turn, &put.replica),
-            _ => hint_node_hashes(turn, &put.replica, &put.missing),
-        }
-        if head.is_replayed() && turn.owns(me, hash) {
-            hint_pending(turn, &put.replica);
-            transfer::on_refilled(turn, from.node, hash);
-        }
-        // It was on its way while its sender died, and perhaps got all else back before this came.
-        if let Some(node) = from.node.filter(|&node| turn.cluster.links.has_died_since(node, from.incarnation))
-            && turn.owns(node, hash)
-        {
-            turn.hint(node, &put.replica.key, put.replica.version);
-        }
-        if put.committed_through.is_some() && !turn.is_planted(Mistake::AllCommitted) {
-            turn.cluster.uncommitted.add(from, put.replica.version, put.replica.key.bytes, turn.at);
-        }
-    }
-    done
-}
-
 fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let key = frame::read_key(frame.meta)?;
     if turn.routes.core_of(key.hash) != turn.core {
@@ -405,7 +258,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     }
     // What is still on its way to others is read now: executed again, it would count twice.
     turn.cluster.operations.written(key.whole_hash()).into_iter().for_each(|id| turn.cluster.operations.note_seen(id));
-    let (flags, stamp) = (grant_lease(turn, from).bits() | authority_flag(turn, &key).bits(), turn.stamp());
+    let (flags, stamp) = (grant_lease(turn, from).bits() | reads::authority_flag(turn, &key).bits(), turn.stamp());
     let head = (Kind::Found, flags, 0, from.id);
     let lacks = from.node.and_then(|node| handoff::lacked_by(turn, node, &key));
     let copy = turn.engine.copy_of(&key, turn.now);
@@ -436,16 +289,6 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
         },
     }
     Ok(())
-}
-
-/// The flag that says that this node's answer is authoritative: what it has of a key is the newest there is.
-fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> FoundFlags {
-    let me = turn.me();
-    let authoritative = turn.cluster.leases.all_peers_up(turn.at)
-        && !turn.is_missing(key.hash)
-        && turn.owns(me, key.hash)
-        && (coordinate::has_lost_nothing(turn) || turn.engine.copy_of(key, turn.now).is_some());
-    FoundFlags::AUTHORITATIVE.when(authoritative || turn.is_planted(Mistake::AlwaysAuthoritative))
 }
 
 /// What this core reports to a node, and the flags that grant it a lease, if it can be granted: nothing is held for it that it does not know of, and it is not

@@ -1,0 +1,156 @@
+//! A command on its way to the node that coordinates its key, and the reply on its way back.
+//!
+//! ```text
+//!   send --EXECUTE--> REPLY        the client's answer, byte for byte
+//!                     REFUSED      routed again at the next tick
+//!                     link lost    routed again once the other node can no longer execute it; an error if it could count twice
+//! ```
+//!
+//! Lives here: when a command may go, and these three ends. Not here: the choice of the node (`coordinate`), the frame (`requests`), the
+//! other side (`serve`).
+
+use super::links::LinkId;
+use super::operations::{OpState, OperationId};
+use super::requests::Forward;
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conclude, holds, leases, mixed, refuse, sharing};
+use crate::buffer::Buffer;
+use crate::command::{Effect, Error, Value};
+use crate::limits;
+use crate::peer::frame::{Frame, FrameError, Kind, RefusedFlags};
+use crate::time::Monotonic;
+use crate::version::Version;
+
+/// Sends a command over a link, or lets it wait until it may go.
+pub(super) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
+    let moment = turn.moment();
+    let Some(op) = turn.cluster.operations.get(id) else { return };
+    // A node that has left serves nothing. Who does not know that yet gets a command back, and not passed on to itself: it would wait there for
+    // itself, and go round. At once: what is under way there may wait for just this command.
+    let next = turn.cluster.links.link(link).node;
+    let came_from_there = matches!(op.origin, Origin::Peer(PeerRequest { node: Some(node), .. }) if node == next);
+    if came_from_there && turn.cluster.view.me_index.is_none() {
+        return refuse::give_back(turn, id);
+    }
+    // Else woken when those that are under way have come back.
+    let Some(ahead_count) = turn.cluster.operations.may_forward(id, link) else { return };
+    if sharing::follow(turn, id, link) {
+        return;
+    }
+    let Some(op) = turn.cluster.operations.get(id) else { return };
+    let (follows, has_claim) = (ahead_count > 0, op.has_claim);
+    if op.kind != Effect::Pure && moment.at >= op.deadline {
+        return refuse::give_back(turn, id);
+    }
+    if op.kind != Effect::Pure && !turn.cluster.links.may_execute(link, moment.at) {
+        leases::request_clock(turn, link);
+        return turn.cluster.operations.park(id);
+    }
+    // Over a link to a node that has left, nothing new: it waits for those in front of it, and goes elsewhere.
+    if turn.cluster.links.is_draining(link) {
+        return turn.cluster.operations.park(id);
+    }
+    let has_room = turn.cluster.requests.has_room(&turn.cluster.links, link) && !turn.cluster.operations.has_stalled_on(link);
+    // A holder needs no room: the requests that fill the window may be waiting for it.
+    if !has_claim && !has_room {
+        return turn.cluster.operations.stall(id, Some(link));
+    }
+    if !mixed::admit(turn, id, link) {
+        return;
+    }
+    if has_claim && holds::would_be_ignored(turn, id, next) {
+        return holds::answer_lost(turn, id);
+    }
+    turn.cluster.operations.enter(id, OpState::Forwarded { link });
+    let Cluster { operations, links, requests, figures, view, .. } = &mut *turn.cluster;
+    let Some(op) = operations.get(id) else { return };
+    figures.forwarded += 1;
+    if let Some(write) = &mut op.write_state {
+        write.reply.clear();
+    }
+    let (hops, life_ms) = (op.hops + 1, op.deadline - moment.at);
+    op.sent_clock = moment.stamp.clock;
+    let (repeated_since, meta, value) = (op.repeated_since, op.stored.meta(), op.stored.value());
+    let passed_on = match op.origin {
+        Origin::Peer(PeerRequest { node: Some(node), .. }) => view.node(node).map(|node| node.node_hash),
+        _ => None,
+    };
+    let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
+    requests.execute(links, (link, id), command, moment);
+    sharing::on_forwarded(turn, id, ahead_count);
+}
+
+/// The node that a command was sent to has answered, or has refused it.
+pub(super) fn on_reply(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) {
+    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
+    if frame.head.kind != Kind::Reply {
+        if RefusedFlags::OVERTAKEN.is_in(&frame.head) && turn.cluster.operations.is_read_before_writes(id) {
+            return end_overtaken(turn, id);
+        }
+        turn.cluster.operations.enter(id, OpState::Waiting);
+        return turn.cluster.operations.park(id);
+    }
+    match frame.value {
+        Value::Bytes(bytes) if op.write_state.as_ref().is_none_or(|write| write.reply.bytes.is_empty()) => {
+            return on_short_reply(turn, id, bytes);
+        }
+        value => op.write_state().reply.put_value(value),
+    }
+    conclude::finish(turn, id);
+}
+
+/// The node that a command was sent to answers with more than goes in one frame.
+///
+/// # Errors
+/// There is no end to it.
+pub(super) fn on_reply_part(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) -> Result<(), FrameError> {
+    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return Ok(()) };
+    let reply = &mut op.write_state().reply;
+    if reply.total_bytes() + frame.value.len() > limits::RESP_CALL_BYTES_MAX {
+        return Err(FrameError("a reply without end"));
+    }
+    reply.put_value(frame.value);
+    Ok(())
+}
+
+/// As `on_reply`, for one of several replies.
+pub(super) fn on_short_reply(turn: &mut Turn<'_>, id: OperationId, reply: &[u8]) {
+    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
+    let origin = op.origin;
+    turn.cluster.outbox.put_bytes(origin, reply);
+    conclude::end(turn, id);
+}
+
+/// The link that a command was sent over is lost. Returns whether the command is to be routed again.
+pub(super) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: Monotonic) -> bool {
+    let overtaken = sent && turn.cluster.operations.is_read_before_writes(id);
+    let overtaken = overtaken && !turn.is_planted(Mistake::ReadsRepeated);
+    let until = if turn.is_planted(Mistake::GivenUpEarly) { Monotonic::LONG_AGO } else { until };
+    let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return false };
+    if overtaken {
+        end_overtaken(turn, id);
+        return false;
+    }
+    if sent && op.kind != Effect::Pure {
+        (op.may_be_executed, op.not_before) = (true, until);
+        if op.kind == Effect::Once {
+            conclude::fail(turn, id, Error::Interrupted);
+            return false;
+        }
+        if op.kind == Effect::Write && op.repeated_since.is_none() {
+            op.repeated_since = op.sent_clock.max(Version::from_bits(1));
+        }
+    }
+    turn.cluster.operations.enter(id, OpState::Waiting);
+    true
+}
+
+/// Ends a read whose answer is lost, while the writes behind it may have been executed: nobody knows any more what was there in front of
+/// them. For another node that asked, those may be of other clients than the read: it knows.
+fn end_overtaken(turn: &mut Turn<'_>, id: OperationId) {
+    let Some(op) = turn.op(id) else { return };
+    let Origin::Peer(from) = op.origin else { return conclude::fail(turn, id, Error::Interrupted) };
+    let mut frame = Buffer::default();
+    refuse::refuse_with(turn, from, RefusedFlags::OVERTAKEN, &mut frame);
+    turn.cluster.outbox.put_frame(from, frame);
+    conclude::end(turn, id);
+}

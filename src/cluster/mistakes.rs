@@ -1,0 +1,96 @@
+//! Mistakes that the simulator plants, to show that its laws catch them.
+//!
+//! Each stands in the code as `is_planted(Mistake::..)`, which is constantly false without the feature `planted_faults`.
+//!
+//! Lives here: the list. Not here: the law and the seed that catch each (`tests/simulation`).
+
+/// Mistakes that a test plants to see that a check catches them. Never set by the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// A write is answered before the copies are there.
+    AckBeforeCopies,
+    /// Copies are not sent.
+    CopiesForgotten,
+    /// Hints are not kept.
+    NoHints,
+    /// A replayed item gets a new version where it arrives.
+    HintWithoutVersion,
+    /// Fences of others are not heard.
+    FenceSkipped,
+    /// Hints go to the node behind the owner.
+    ReplayElsewhere,
+    /// Peers that may have something newer are never read.
+    NoPeerReads,
+    /// Every node that is read calls its answer authoritative.
+    AlwaysAuthoritative,
+    /// Keys that others have announced as missing here are not fetched from them.
+    MissingIgnored,
+    /// What a change of view gives to a node is not marked as missing there.
+    GainsForgotten,
+    /// Who will own a bucket gets no copies of what is written before that.
+    PendingForgotten,
+    /// A core coordinates what another one did under the view before, without that one's word.
+    WordNotAwaited,
+    /// A core says that nothing of the view before is under way there while something is.
+    SettledEarly,
+    /// What a core reports under another view counts as said under this one.
+    OtherViewHeard,
+    /// A node is taken to have all that it is to own, whatever it still lacks.
+    WholeEarly,
+    /// Commands under way to a node that has left the ring are given up at once.
+    LinksCut,
+    /// A copy that came under another view leaves no hints.
+    OtherViewTrusted,
+    /// A copy counts as committed though its coordinator has not said so.
+    AllCommitted,
+    /// A command that is repeated does not say so to the core that goes on with it.
+    RepeatForgotten,
+    /// Requests on one key do not wait for those before them.
+    OrderIgnored,
+    /// A command is executed though its sender may have given it up.
+    DeadlineIgnored,
+    /// A command that was sent to a node that has gone is given to another one at once.
+    GivenUpEarly,
+    /// What a node that has gone may have executed is executed again, whatever was written since.
+    RepeatedBlindly,
+    /// A read that may have passed the writes behind it is executed again.
+    ReadsRepeated,
+    /// A command that follows a refused one is executed.
+    RefusalForgotten,
+    /// Nobody waits for the end of a lease before he stands in for a node.
+    LeaseNotAwaited,
+    /// A command that has met something newer is answered as if it had not.
+    ConflictForgotten,
+    /// Copies that were found to be older are left as they are.
+    NotRepaired,
+    /// Keys that others have announced stay announced when they have nothing left.
+    MissingKept,
+    /// What a node does not own stays there for good.
+    UnownedKept,
+    /// What a change has taken from a node goes at once, whoever still needs it.
+    DroppedAtOnce,
+    /// A write is answered when those have it that own its key next.
+    PendingCounts,
+    /// A node that a change gives something to gets all that it owns, from everybody.
+    AllSent,
+    /// Who is brought partitions does not hear up to which version things were deleted there.
+    FencesUnsent,
+    /// What is brought to a node goes on where it stood, though the node has lost its memory since.
+    CursorKept,
+    /// What only one of two owners has is brought to the other one, though that one may have evicted it.
+    MissingRepaired,
+    /// A flush is answered before the other nodes have.
+    FlushAlone,
+    /// Versions of peers are believed, however late.
+    FarVersionsBelieved,
+    /// What has changed in a copy is taken over whatever it was before.
+    BaseIgnored,
+    /// A key is said to be held, and is not.
+    HoldsForgotten,
+    /// A hold outlives its holder.
+    HoldsEndless,
+    /// Of the keys that a group has written, only the first is copied.
+    SecondKeyForgotten,
+    /// A read shares the answer of one that has left already.
+    SharedLate,
+}

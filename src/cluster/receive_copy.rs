@@ -1,0 +1,265 @@
+//! Copies that other nodes send to this core.
+//!
+//! ```text
+//!   PUT, PUTS   whole                           \
+//!   CHANGE      applied if its base is here      }-->  merge  -->  hints for the owners that lack it  -->  PUT_DONE
+//!   PART ..     kept apart until it is whole    /
+//! ```
+//!
+//! Lives here: the four frames, and the consequences of a copy that is taken. Not here: the sending side (`send_copy`), the merge (`merge`).
+
+use super::handoff::transfer;
+use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
+use super::refuse::refuse;
+use super::{Mistake, PeerRequest, Turn};
+use crate::buffer::Buffer;
+use crate::command::Value;
+use crate::engine::{Added, Arrival, Merge};
+use crate::limits;
+use crate::peer::frame::{self, Frame, FrameError, Kind, PartFlags, Put, PutDone, PutDoneFlags};
+use crate::time::Monotonic;
+
+/// Copies that arrive in parts and are not whole yet.
+#[derive(Default)]
+pub(super) struct Arrivals(Vec<Arriving>);
+
+/// A copy that comes from another node.
+struct Arriving {
+    connection: (u32, u32),
+    key: Box<[u8]>,
+    arrival: Arrival,
+    /// When its last part came.
+    since: Monotonic,
+}
+
+impl Arrivals {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Gives up the copies of a connection that has ended.
+    pub(super) fn forget(&mut self, connection: u32, generation: u32) {
+        self.0.retain(|arriving| arriving.connection != (connection, generation));
+    }
+
+    /// Gives up copies of which no more parts come.
+    pub(super) fn tick(&mut self, at: Monotonic) {
+        self.0.retain(|arriving| at < arriving.since + limits::PEER_OPERATION_MS_MAX);
+    }
+}
+
+/// A whole copy.
+pub(super) fn serve_put(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
+    let refused_before = turn.engine.refused_count();
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+        refuse(turn, from, output);
+        return Ok(());
+    }
+    let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge_whole);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
+    Ok(())
+}
+
+/// What has changed in a copy.
+pub(super) fn serve_change(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let (mut base, put) = frame::read_change(frame.meta, frame.value, turn.horizon())?;
+    let refused_before = turn.engine.refused_count();
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+        refuse(turn, from, output);
+        return Ok(());
+    }
+    if turn.is_planted(Mistake::BaseIgnored) {
+        base = turn.engine.copy_of(&put.replica.key, turn.now).map_or(base, |here| here.version);
+    }
+    let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
+    let done = take_copy(turn, from, &frame.head, put, 0, merge);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
+    Ok(())
+}
+
+/// A part of a copy.
+pub(super) fn serve_part(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let (bytes, put) = frame::read_part(frame.meta, turn.horizon())?;
+    let refused_before = turn.engine.refused_count();
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+        refuse(turn, from, output);
+        return Ok(());
+    }
+    let done = match take_part(turn, from, frame, (bytes, &put))? {
+        Came::Answer(done) => done,
+        Came::Whole(arrival) => {
+            let merge = |turn: &mut Turn<'_>, put: &Put<'_>| Some(merge_arrival(turn, &put.replica, arrival, put.exempt));
+            take_copy(turn, from, &frame.head, put, frame::part_uses(frame.head.flags), merge)
+        }
+    };
+    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
+    Ok(())
+}
+
+/// Several small copies that this node lacks.
+pub(super) fn serve_puts(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let (horizon, mut refused, mut count) = (turn.horizon(), 0u64, 0);
+    while let Some((put, uses)) = frame::read_copy(&mut list, horizon)? {
+        if count == frame::COPIES_COUNT_MAX {
+            return Err(FrameError("more copies than an answer can tell of"));
+        }
+        let is_here = turn.routes.core_of(put.replica.key.hash) == turn.core;
+        if !is_here || take_copy(turn, from, &frame.head, put, uses, merge_whole) == PutDone::Busy {
+            refused |= 1 << count;
+        }
+        count += 1;
+    }
+    frame::write(output, (Kind::PutsDone, 0, 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
+        meta.extend_from_slice(&refused.to_le_bytes());
+    });
+    Ok(())
+}
+
+/// Takes a copy, if it is newer than what is here, and sees that those get it who lack it. `uses`: how often it was used where it comes from.
+/// `merge` gives nothing where that needs another one first.
+fn take_copy(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    head: &frame::Head,
+    mut put: Put<'_>,
+    uses: u8,
+    merge: impl FnOnce(&mut Turn<'_>, &Put<'_>) -> Option<Merge>,
+) -> PutDone {
+    if head.is_replayed() && turn.is_planted(Mistake::HintWithoutVersion) {
+        put.replica.version = turn.engine.new_version(turn.now);
+    }
+    if let Some(committed_through) = put.committed_through {
+        turn.cluster.uncommitted.commit_through(from, committed_through);
+    }
+    if let Value::Dropped { .. } = put.replica.value {
+        return PutDone::Busy;
+    }
+    let done = match merge(turn, &put) {
+        None => return PutDone::Lacks,
+        Some(Merge::Taken) => PutDone::Taken,
+        Some(Merge::Kept { version }) => PutDone::Kept(version),
+        Some(Merge::Busy) => PutDone::Busy,
+    };
+    if let Some(node) = from.node.filter(|_| done != PutDone::Busy) {
+        let buckets = turn.buckets();
+        let (hash, version) = (put.replica.key.hash, put.replica.version);
+        turn.cluster.leases.forget_missing((node, &turn.cluster.links), (hash, version), buckets);
+    }
+    if done == PutDone::Taken {
+        if uses > 0 && !put.replica.tombstone {
+            turn.engine.note_uses(&put.replica.key, uses);
+        }
+        turn.cluster.operations.overtaken(put.replica.key.whole_hash());
+        turn.cluster.figures.copies_taken += 1;
+        let (me, hash) = (turn.me(), put.replica.key.hash);
+        match put.missing.is_empty() {
+            // Its sender may not know who else is to have it.
+            _ if !turn.shares_view(head) && !turn.is_planted(Mistake::OtherViewTrusted) => hint_owners(turn, &put.replica),
+            true if !turn.keeps(me, hash) => hint_owners(turn, &put.replica),
+            _ => hint_node_hashes(turn, &put.replica, &put.missing),
+        }
+        if head.is_replayed() && turn.owns(me, hash) {
+            hint_pending(turn, &put.replica);
+            transfer::on_refilled(turn, from.node, hash);
+        }
+        // It was on its way while its sender died, and perhaps got all else back before this came.
+        if let Some(node) = from.node.filter(|&node| turn.cluster.links.has_died_since(node, from.incarnation))
+            && turn.owns(node, hash)
+        {
+            turn.hint(node, &put.replica.key, put.replica.version);
+        }
+        if put.committed_through.is_some() && !turn.is_planted(Mistake::AllCommitted) {
+            turn.cluster.uncommitted.add(from, put.replica.version, put.replica.key.bytes, turn.at);
+        }
+    }
+    done
+}
+
+/// What came of a part.
+enum Came {
+    /// The copy is whole.
+    Whole(Arrival),
+    /// This is the answer.
+    Answer(PutDone),
+}
+
+/// Takes a part of a copy.
+///
+/// # Errors
+/// It is no part of what it says.
+fn take_part(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    (bytes, put): (usize, &Put<'_>),
+) -> Result<Came, FrameError> {
+    let (connection, replica, flags) = ((from.connection, from.generation), &put.replica, PartFlags::of(&frame.head));
+    let is_same = |other: &Arriving| other.connection == connection && *other.key == *replica.key.bytes;
+    if flags.contains(PartFlags::FIRST) {
+        turn.cluster.arrivals.0.retain(|other| !is_same(other));
+        if let Some(here) = turn.engine.copy_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
+            return Ok(Came::Answer(PutDone::Kept(here.version)));
+        }
+        let has_room = turn.cluster.arrivals.0.len() < ARRIVING_MAX;
+        let Some(arrival) = turn.engine.begin_arrival(replica.typing.kind, bytes).filter(|_| has_room) else {
+            return Ok(Came::Answer(PutDone::Busy));
+        };
+        let arriving = Arriving { connection, key: replica.key.bytes.into(), arrival, since: turn.at };
+        turn.cluster.arrivals.0.push(arriving);
+    }
+    let arriving = &mut turn.cluster.arrivals.0;
+    let Some(place) = arriving.iter().position(is_same) else { return Ok(Came::Answer(PutDone::Busy)) };
+    if let Value::Dropped { .. } = frame.value {
+        arriving.swap_remove(place);
+        return Ok(Came::Answer(PutDone::Busy));
+    }
+    arriving[place].since = turn.at;
+    match turn.engine.add_part(&mut arriving[place].arrival, replica.typing.kind, frame.value, turn.now) {
+        Added::Taken if flags.contains(PartFlags::LAST) => Ok(Came::Whole(arriving.swap_remove(place).arrival)),
+        Added::Taken => Ok(Came::Answer(PutDone::Taken)),
+        Added::Full => {
+            arriving.swap_remove(place);
+            Ok(Came::Answer(PutDone::Busy))
+        }
+        Added::Garbled => Err(FrameError("a part of a collection that is none")),
+    }
+}
+
+fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
+    Some(merge_past(turn, &put.replica, put.exempt))
+}
+
+/// Whether a copy was refused for good, by the engine or because its value could not be received.
+fn is_full(turn: &Turn<'_>, frame: &Frame<'_>, refused_before: u64) -> bool {
+    turn.engine.refused_count() > refused_before || matches!(frame.value, Value::Dropped { .. })
+}
+
+fn put_done(turn: &Turn<'_>, from: PeerRequest, done: PutDone, is_full: bool, output: &mut Buffer) {
+    let flags = PutDoneFlags::FULL.when(done == PutDone::Busy && is_full);
+    frame::write(output, (Kind::PutDone, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
+}
+
+/// Copies that may come in parts at the same time. Their memory is charged as it is used.
+const ARRIVING_MAX: usize = 64;

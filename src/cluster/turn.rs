@@ -1,0 +1,437 @@
+//! The door of the cluster: the runtime and the simulator call [`Turn`], one core at one moment.
+//!
+//! ```text
+//!   in:   place, submit (client, other core)   handle_request (of a peer)   handle_response, handle_link_* (our links)   tick
+//!   out:  poll_output: answers, frames that are ready, links to be made or closed, requests for other cores of this node
+//! ```
+//!
+//! Lives here: the order of steps for each event, and the short questions that all files ask (`reach`, `owns`, `hint`). Not here: the
+//! state (`cluster`), the steps themselves.
+
+use std::sync::Arc;
+
+use super::drain::{self, Drain};
+use super::handoff::{self, TICK_MS, purge, replay};
+use super::links::{Known, LinkId, Links, Reach, State};
+use super::operations::{Moved, OpState, Operation, OperationId, Passage};
+use super::origin::{Origin, PeerRequest};
+use super::output::Outputs;
+use super::requests::Moment;
+use super::view::{Owners, PeerId, View};
+use super::{Cluster, Mistake, answers, commit, conclude, coordinate, flush, leases, mixed, repair, serve, sharing, switch};
+use crate::buffer::Buffer;
+use crate::command::Command;
+use crate::engine::Engine;
+use crate::key::{self, Key};
+use crate::limits;
+use crate::metrics::Counters;
+use crate::observe::Observer;
+use crate::peer::frame::{self, Frame, FrameError, Horizon, Stamp};
+use crate::peer::handshake::Identity;
+use crate::protocol::Head;
+use crate::routing::{Place, Routes, ShardId};
+use crate::time::{Monotonic, Timestamp};
+use crate::version::Version;
+
+/// One core at one moment: what every decision about a request needs.
+pub struct Turn<'a> {
+    /// Its items.
+    pub engine: &'a mut Engine,
+    /// Its counters.
+    pub counters: &'a mut Counters,
+    /// What is noted of the commands for who asked for it.
+    pub observer: &'a mut Observer,
+    /// Its part of the ring.
+    pub cluster: &'a mut Cluster,
+    /// Which core it is.
+    pub core: ShardId,
+    /// Which core has which hash.
+    pub routes: &'a Routes,
+    /// The time of items.
+    pub now: Timestamp,
+    /// The time of deadlines.
+    pub at: Monotonic,
+}
+
+impl Turn<'_> {
+    /// Where a command is executed that can be executed at once, without asking or telling anybody; `None` if it cannot.
+    #[inline]
+    pub fn place(&mut self, command: &Command<'_>) -> Option<Place> {
+        coordinate::place(self, command)
+    }
+
+    /// Takes over a request of a client; its answer will be an output. False if too much is under way: ask again later.
+    pub fn submit(&mut self, origin: Origin, command: &Command<'_>, framing: Head, words: &[u8]) -> bool {
+        self.submit_repeated(origin, Version::NONE, command, framing, words)
+    }
+
+    /// As `submit`, for a request of another core of this node. Where a node that has gone away may have executed it, it is not executed
+    /// again if its key was written since `repeated_since` by others; 0 where none can have.
+    pub fn submit_repeated(
+        &mut self,
+        origin: Origin,
+        repeated_since: Version,
+        command: &Command<'_>,
+        framing: Head,
+        words: &[u8],
+    ) -> bool {
+        let taken = coordinate::take(self, origin, Passage { repeated_since, ..Passage::OWN }, command, framing, words);
+        coordinate::advance_woken(self);
+        taken
+    }
+
+    /// Flushes the whole ring. `least` is the greatest fence of the cores of this node, which have flushed; the answer is that of all, as eight
+    /// bytes.
+    pub fn flush_ring(&mut self, origin: Origin, least: Version) {
+        flush::begin(self, origin, least);
+    }
+
+    /// This node is about to end: this core takes no more commands of other nodes, and finishes what it coordinates.
+    pub fn begin_drain(&mut self) {
+        self.cluster.drain = Drain::Finishing;
+        // What waits goes back to where it came from.
+        answers::retry(self);
+    }
+
+    /// Whether it has finished that.
+    pub fn has_finished(&self) -> bool {
+        drain::has_finished(self)
+    }
+
+    /// All cores of this node have: other nodes are to be told by `say_go_away`, over each link that they have made.
+    pub fn end_drain(&mut self) {
+        self.cluster.drain = Drain::Finished;
+        answers::retry(self);
+    }
+
+    /// Writes what another node is told that has made a link to this core, once. False if it is not to be told.
+    pub fn say_go_away(&self, output: &mut Buffer) -> bool {
+        let has_finished = self.cluster.drain == Drain::Finished;
+        if has_finished {
+            drain::write_go_away(self, output);
+        }
+        has_finished
+    }
+
+    /// Another view counts from now on: one that was made by `View::next`. What is known of members that stay is kept.
+    ///
+    /// Links to nodes that are not in it are closed, and what was under way to them is lost as with a link. What a node may own now and did
+    /// not before is dirty for it, as for one that has lost its memory: it gets it from whoever has it, and until then it answers for no
+    /// key without asking. While nodes differ in their views, a key may have two coordinators, as in a partition: a read may be stale, and
+    /// of two writes the later one stays. What was acknowledged is not lost, if a node that goes leaves another copy behind.
+    pub fn handle_view(&mut self, view: Arc<View>) {
+        switch::install(self, view);
+        answers::retry(self);
+        coordinate::advance_woken(self);
+    }
+
+    /// A node has shown who it is, over a connection of its own. Returns its id here, if it is in the view: else it may be in the next one,
+    /// and is to be named again with what it asks then.
+    pub fn handle_inbound(&mut self, identity: &Identity) -> Option<PeerId> {
+        let node = self.cluster.view.peer_with_id(&identity.id).filter(|&node| node != self.cluster.view.me)?;
+        self.on_identity(node, identity);
+        self.on_contact(node);
+        Some(node)
+    }
+
+    /// A connection of a peer has ended.
+    pub fn handle_inbound_end(&mut self, connection: u32, generation: u32) {
+        self.cluster.refused.forget(connection, generation);
+        self.cluster.arrivals.forget(connection, generation);
+    }
+
+    /// Handles a request of a peer; what can be answered at once goes to `output`.
+    ///
+    /// # Errors
+    /// It cannot be read: the connection must end.
+    pub fn handle_request(&mut self, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
+        self.observe_head(&frame.head);
+        let from = PeerRequest { node: from.node.filter(|&node| self.cluster.view.has(node)), ..from };
+        if let Some(node) = from.node {
+            self.on_contact(node);
+            if !self.shares_view(&frame.head) {
+                self.cluster.leases.end_of_node(node, &self.cluster.links);
+            }
+        }
+        let result = serve::serve(self, from, frame, output);
+        coordinate::advance_woken(self);
+        result
+    }
+
+    /// Handles a response to a request of this core.
+    ///
+    /// # Errors
+    /// It is no response to anything, or cannot be read: the link must end.
+    pub fn handle_response(&mut self, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
+        let result = answers::respond(self, link, frame);
+        coordinate::advance_woken(self);
+        result
+    }
+
+    /// A link of ours is up.
+    pub fn handle_link_up(&mut self, link: LinkId, identity: &Identity) {
+        if self.cluster.links.link(link).state == State::Removed {
+            return self.cluster.links.hang_up(link);
+        }
+        let node = self.cluster.links.link(link).node;
+        self.cluster.progress.on_link_up(link);
+        self.on_identity(node, identity);
+        if self.cluster.links.reconnect_all(self.at) {
+            self.cluster.leases.suspend();
+        }
+        self.cluster.links.up(link, self.at);
+        self.cluster.leases.end(link);
+        leases::request(self, link);
+        answers::retry(self);
+        replay::send(self, node);
+        coordinate::advance_woken(self);
+    }
+
+    /// A link of ours could not be made, or is lost; `why` in words.
+    pub fn handle_link_down(&mut self, link: LinkId, why: &str) {
+        self.lose_link(link, why, Links::broken);
+    }
+
+    /// `down` changes its state.
+    fn lose_link(&mut self, link: LinkId, why: &str, down: fn(&mut Links, LinkId, Monotonic) -> bool) {
+        let (node, state) = (self.cluster.links.link(link).node, self.cluster.links.link(link).state);
+        let why = match state {
+            State::Removed => return,
+            State::Draining(_) if !self.cluster.view.has(node) => {
+                switch::end_drain(self, link);
+                return answers::retry(self);
+            }
+            State::Draining(_) => {
+                self.cluster.links.hang_up(link);
+                "it was stopped"
+            }
+            _ => why,
+        };
+        let until = self.cluster.links.may_execute_until(link);
+        let was_up = down(&mut self.cluster.links, link, self.at);
+        self.cluster.links.note_trouble(node, why);
+        self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
+        self.cluster.progress.on_link_lost(link, was_up, self.at);
+        handoff::on_link_lost(self, node, was_up);
+        for purpose in self.cluster.requests.take_lost(link, |_| true) {
+            answers::lost(self, purpose, was_up, until);
+        }
+        answers::retry(self);
+    }
+
+    /// Moves everything that has become ready to `outputs`, which must be empty.
+    pub fn poll_output(&mut self, outputs: &mut Outputs) {
+        outputs.stamp = self.stamp();
+        self.cluster.links.poll_output(&mut outputs.links);
+        std::mem::swap(&mut self.cluster.outbox, &mut outputs.outbox);
+    }
+
+    /// Moves the frames that wait for a link to its socket, if the link is up.
+    pub fn take_frames(&mut self, link: LinkId, output: &mut Buffer) {
+        sharing::close(self.cluster);
+        self.cluster.links.take_output(link, output);
+    }
+
+    /// Takes the command of a request out that goes to another core, with the ticket of its answer. `None` if it has ended.
+    pub fn take_moved(&mut self, id: OperationId) -> Option<Moved> {
+        let op = self.op(id).filter(|op| matches!(op.state(), OpState::Moved { .. }))?;
+        let (ticket, stored) = (id.ticket(op.origin.descriptor()), std::mem::take(&mut op.stored));
+        let repeated_since = op.repeated_since;
+        let is_forgotten = self.is_planted(Mistake::RepeatForgotten);
+        Some(Moved { ticket, repeated_since: if is_forgotten { Version::NONE } else { repeated_since }, stored })
+    }
+
+    /// The other core has taken no command just now: it goes there later, and before all that come behind it.
+    pub fn put_back(&mut self, core: ShardId, id: OperationId, moved: Moved, outputs: &mut Outputs) {
+        conclude::restore_command(self, id, moved.stored);
+        self.cluster.outbox.put_back(core, id, &mut outputs.outbox);
+    }
+
+    /// The other core has answered a request that it was given.
+    pub fn handle_moved(&mut self, id: OperationId, reply: &mut Buffer) {
+        let Some(op) = self.op(id) else { return };
+        let origin = op.origin;
+        self.cluster.outbox.put(origin, reply);
+        conclude::end(self, id);
+        coordinate::advance_woken(self);
+    }
+
+    /// What is to be done now and then. Cheap when it is called too often.
+    pub fn tick(&mut self) {
+        handoff::pace(self);
+        if self.at < self.cluster.ticked_at + TICK_MS {
+            return;
+        }
+        self.cluster.hints.note_evicted(self.engine.evicted_count());
+        let passed_ms = self.at - self.cluster.ticked_at;
+        if passed_ms >= STOOD_STILL_MS {
+            // This node did not listen: that others were silent meanwhile means little. A node that hardly ever runs gives up others all the
+            // same, only later.
+            self.cluster.links.forgive_silence(passed_ms - STOOD_STILL_MS / 2, self.at);
+        }
+        self.cluster.ticked_at = self.at;
+        for link in self.cluster.links.timed_out(self.at) {
+            if !self.cluster.links.is_draining(link) {
+                self.cluster.links.hang_up(link);
+            }
+            self.lose_link(link, "it does not answer", Links::down);
+        }
+        let active = self.cluster.is_changing() || self.at < self.cluster.active_at + limits::PEER_ACTIVE_MS;
+        if active {
+            self.cluster.links.connect_overlapping(self.at);
+            self.cluster.leases.recompute(&self.cluster.links, self.at);
+        }
+        self.cluster.progress.end_former(&self.cluster.links, self.at);
+        self.cluster.progress.tick(self.at);
+        handoff::look_for_lost(self);
+        handoff::settle(self);
+        for link in self.cluster.links.heartbeats_due(active, self.at) {
+            leases::request(self, link);
+        }
+        answers::retry(self);
+        commit::hint_timed_out(self);
+        self.cluster.arrivals.tick(self.at);
+        mixed::tick(self);
+        purge::purge_slice(self);
+        purge::unowned_slice(self);
+        repair::tick(self);
+    }
+
+    /// What every frame says.
+    pub fn stamp(&self) -> Stamp {
+        Stamp {
+            clock: self.engine.clock(),
+            fence: self.engine.fence(),
+            sent_ms: self.at.ms() as u32,
+            view: self.cluster.view.stamp(),
+            ..Stamp::default()
+        }
+    }
+
+    /// Whether what a frame says was said under our view.
+    pub(super) fn shares_view(&self, head: &frame::Head) -> bool {
+        head.view == self.cluster.view.stamp()
+    }
+
+    /// What a frame says of now.
+    pub(super) fn moment(&self) -> Moment {
+        Moment { stamp: self.stamp(), at: self.at }
+    }
+
+    /// What versions a peer may speak of.
+    pub(super) fn horizon(&self) -> Horizon {
+        match self.is_planted(Mistake::FarVersionsBelieved) {
+            true => Horizon::at(Timestamp { unix_ms: u64::MAX >> 17 }),
+            false => Horizon::at(self.now),
+        }
+    }
+
+    pub(super) fn buckets(&self) -> u32 {
+        self.cluster.view.ring.buckets()
+    }
+
+    pub(super) fn bucket_of(&self, hash: u64) -> u32 {
+        key::bucket_of(hash, self.buckets())
+    }
+
+    pub(super) fn partition_of(&self, hash: u64) -> u32 {
+        key::partition_of_hash(hash, self.buckets())
+    }
+
+    /// The owners of a bucket, best first.
+    pub(super) fn owners(&mut self, bucket: u32) -> Owners {
+        let Cluster { cache, view, .. } = &mut *self.cluster;
+        view.owners(cache, bucket)
+    }
+
+    /// Whether a node is an owner of this hash, now or next: what it has of it stays there.
+    pub(super) fn keeps(&mut self, node: PeerId, hash: u64) -> bool {
+        self.owns(node, hash) || self.cluster.view.is_pending(node, self.bucket_of(hash))
+    }
+
+    /// Whether a node is an owner of this hash.
+    pub(super) fn owns(&mut self, node: PeerId, hash: u64) -> bool {
+        let bucket = self.bucket_of(hash);
+        let Cluster { cache, view, .. } = &mut *self.cluster;
+        let owners = cache.owners_of(&view.ring, bucket);
+        view.index_of(node).is_some_and(|index| owners.contains(&index))
+    }
+
+    /// Whether requests for this hash may go to a node. Connects in the background where that is due.
+    #[inline]
+    pub(super) fn reach(&mut self, node: PeerId, hash: u64) -> Reach {
+        self.cluster.links.reach(node, hash, self.buckets(), self.at)
+    }
+
+    /// Whether another node has announced that it holds a key with this hash for this node.
+    #[inline]
+    pub(super) fn is_missing(&self, hash: u64) -> bool {
+        self.cluster.leases.is_missing(&self.cluster.links, hash, self.buckets())
+    }
+
+    /// Keeps a hint that a node lacks this version of a plain key.
+    pub(super) fn hint(&mut self, node: PeerId, key: &Key<'_>, version: Version) {
+        self.cluster.hints.add(node, key.bytes, version, self.partition_of(key.hash), self.now);
+    }
+
+    #[inline]
+    pub(super) fn is_planted(&self, mistake: Mistake) -> bool {
+        self.cluster.options.has(mistake)
+    }
+
+    /// A hash of this core's part of the ring: a core of another node with the same hash overlaps this core.
+    pub(super) fn own_hash(&self) -> u64 {
+        let (core, cores) = (u128::from(self.core.0), u128::from(self.cluster.options.cores));
+        (((2 * core + 1) << 63) / cores) as u64
+    }
+
+    pub(super) fn me(&self) -> PeerId {
+        self.cluster.view.me
+    }
+
+    pub(super) fn op(&mut self, id: OperationId) -> Option<&mut Operation> {
+        self.cluster.operations.get(id)
+    }
+
+    /// Takes note of what every frame says.
+    pub(super) fn observe_head(&mut self, head: &frame::Head) {
+        self.engine.observe(head.clock);
+        if !self.is_planted(Mistake::FenceSkipped) {
+            self.engine.raise_fence(head.fence);
+        }
+    }
+
+    /// A node has made contact: nobody stands in for it until it is known whether it is there.
+    pub(super) fn on_contact(&mut self, node: PeerId) {
+        if self.cluster.links.on_contact(node, self.at) {
+            self.cluster.leases.suspend();
+        }
+    }
+
+    /// What a node says of itself.
+    fn on_identity(&mut self, node: PeerId, identity: &Identity) {
+        let was_unknown = self.cluster.links.node(node).cores.is_none();
+        let known = self.cluster.links.on_identity(node, identity);
+        if was_unknown {
+            let buckets = self.buckets();
+            self.cluster.leases.sort_missing(node, &self.cluster.links, buckets);
+        }
+        if known == Known::Same {
+            return;
+        }
+        self.cluster.leases.forget_node(node, &self.cluster.links);
+        if known == Known::LostMemory {
+            self.cluster.leases.forget_grant(node);
+            handoff::on_lost_memory(self, node);
+            self.cluster.progress.on_lost_memory(self.at);
+        }
+    }
+
+    /// Whether everything that came for a node since its first partition became dirty is still here.
+    pub(super) fn has_all_for(&self, node: PeerId) -> bool {
+        self.engine.evicted_count() == self.cluster.hints.target(node).evicted_before
+    }
+}
+
+/// Milliseconds without a tick after which this core takes it that it stood still.
+const STOOD_STILL_MS: u64 = 100;
