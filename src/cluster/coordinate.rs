@@ -97,9 +97,9 @@ pub(super) fn take(
     }
     let mut stored = turn.cluster.operations.spare();
     stored.keep(command, framing, words);
-    let (hash, key_hash, kind) = (command.key.hash, command.key.whole_hash(), command.verb.effect());
+    let (hash, key_hash, effect) = (command.key.hash, command.key.whole_hash(), command.verb.effect());
     let is_first = has_claim && holds::goes_first(turn, key_hash, words);
-    let new = NewOperation { origin, passage, hash, key_hash, stored, kind, has_claim, is_first };
+    let new = NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first };
     let id = turn.cluster.operations.insert(new, turn.at);
     advance(turn, id);
     true
@@ -345,10 +345,10 @@ fn run_in_turn(turn: &mut Turn<'_>, id: OperationId) {
 fn run(turn: &mut Turn<'_>, id: OperationId) {
     let at = turn.at;
     let Some(op) = turn.op(id) else { return };
-    if op.kind != Effect::Pure && at >= op.deadline {
+    if op.effect != Effect::Pure && at >= op.deadline {
         return refuse::give_back(turn, id);
     }
-    let (has_lapsed, has_claim, is_read) = (at >= op.known_until, op.has_claim, op.kind.is_read());
+    let (has_lapsed, has_claim, is_read) = (at >= op.known_until, op.has_claim, op.effect.is_read());
     if !turn.cluster.holds.is_empty() && waits_for_hold(turn, id) {
         return try_at_next_tick(turn, id);
     }

@@ -38,10 +38,10 @@ pub(super) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
     }
     let Some(op) = turn.cluster.operations.get(id) else { return };
     let (follows, has_claim) = (ahead_count > 0, op.has_claim);
-    if op.kind != Effect::Pure && moment.at >= op.deadline {
+    if op.effect != Effect::Pure && moment.at >= op.deadline {
         return refuse::give_back(turn, id);
     }
-    if op.kind != Effect::Pure && !turn.cluster.links.may_execute(link, moment.at) {
+    if op.effect != Effect::Pure && !turn.cluster.links.may_execute(link, moment.at) {
         leases::request_clock(turn, link);
         return turn.cluster.operations.park(id);
     }
@@ -130,13 +130,13 @@ pub(super) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: M
         end_overtaken(turn, id);
         return false;
     }
-    if sent && op.kind != Effect::Pure {
+    if sent && op.effect != Effect::Pure {
         (op.may_be_executed, op.not_before) = (true, until);
-        if op.kind == Effect::Once {
+        if op.effect == Effect::Once {
             conclude::fail(turn, id, Error::Interrupted);
             return false;
         }
-        if op.kind == Effect::Write && op.repeated_since.is_none() {
+        if op.effect == Effect::Write && op.repeated_since.is_none() {
             op.repeated_since = op.sent_clock.max(Version::from_bits(1));
         }
     }

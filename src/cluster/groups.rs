@@ -143,8 +143,16 @@ fn begin_copy(turn: &mut Turn<'_>, name: &KeyName, version: Version) -> Option<O
     let mut stored = operations.spare();
     stored.keep(&Command { key, verb, value: Value::EMPTY }, Head::Resp(resp::Head::raw()), b"");
     let (hash, key_hash, passage) = (key.hash, key.whole_hash(), Passage::OWN);
-    let new =
-        NewOperation { origin: NOBODY, passage, hash, key_hash, stored, kind: Effect::Once, has_claim: false, is_first: true };
+    let new = NewOperation {
+        origin: NOBODY,
+        passage,
+        hash,
+        key_hash,
+        stored,
+        effect: Effect::Once,
+        has_claim: false,
+        is_first: true,
+    };
     let id = operations.insert(new, turn.at);
     operations.enter(id, OpState::Writing { waiting: 0 });
     let write = operations.get(id)?.write_state();

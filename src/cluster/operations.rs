@@ -344,14 +344,14 @@ impl Operations {
         let Some(op) = self.ops.get(id.index as usize) else { return false };
         let Some(chain) = self.chains.get(&op.key_hash).filter(|_| op.is_chained) else { return true };
         let others = chain.pending - u32::from(op.state.class() == Class::Pending);
-        if others == 0 && (!op.kind.is_read() || chain.writing == 0) {
+        if others == 0 && (!op.effect.is_read() || chain.writing == 0) {
             return true;
         }
         let mut before = op.before;
         while let Some(earlier) = self.ops.get(before as usize) {
             match earlier.state.class() {
                 Class::Pending => return false,
-                Class::Writing if op.kind.is_read() => return false,
+                Class::Writing if op.effect.is_read() => return false,
                 _ => before = earlier.before,
             }
         }
@@ -455,8 +455,8 @@ impl Operations {
 
     /// Whether a request shows what is there, and writes of the same connection and key went to the same node behind it.
     pub fn is_read_before_writes(&self, id: OperationId) -> bool {
-        let Some(op) = self.ops.get(id.index as usize).filter(|op| op.kind.is_read()) else { return false };
-        walk(&self.ops, op.later, |op| op.later).any(|(_, op)| !op.kind.is_read() && op.state.class() == Class::Forwarded)
+        let Some(op) = self.ops.get(id.index as usize).filter(|op| op.effect.is_read()) else { return false };
+        walk(&self.ops, op.later, |op| op.later).any(|(_, op)| !op.effect.is_read() && op.state.class() == Class::Forwarded)
     }
 
     /// Something newer of a key has come from elsewhere. What was executed here before, and is not answered, may have to be executed

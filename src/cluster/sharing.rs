@@ -65,7 +65,7 @@ pub(super) fn on_forwarded(turn: &mut Turn<'_>, id: OperationId, ahead_count: u3
     let Some(op) = operations.peek(id) else { return };
     // Other reads may answer at random, or with a body that can be read only once.
     let is_get = || op.stored.execute().is_ok_and(|execute| matches!(execute.command.verb, Verb::Get(_)));
-    match ahead_count >= HOT_COUNT && op.kind == Effect::Pure && !matches!(op.origin, Origin::Peer(_)) && is_get() {
+    match ahead_count >= HOT_COUNT && op.effect == Effect::Pure && !matches!(op.origin, Origin::Peer(_)) && is_get() {
         true => sharing.open.insert(op.key_hash, operations.attempt(id)),
         false => sharing.open.remove(&op.key_hash),
     };

@@ -48,7 +48,7 @@ pub(in crate::cluster) struct Operation {
     pub sent_clock: Version,
     /// Where a node may have executed it that has gone away: the greatest version that was known when it was first sent; else 0.
     pub repeated_since: Version,
-    pub kind: Effect,
+    pub effect: Effect,
     /// It is a holder's request: see `holds`.
     pub has_claim: bool,
     /// Its sender had another one of its key under way when it sent this.
@@ -80,7 +80,7 @@ impl Operation {
     /// A request that waits, and has no neighbours yet.
     #[inline]
     pub(super) fn new(new: NewOperation, serial: u32, at: Monotonic) -> Self {
-        let NewOperation { origin, passage, hash, key_hash, stored, kind, has_claim, is_first } = new;
+        let NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first } = new;
         let Passage { hops, deadline, follows, repeated_since } = passage;
         let stored_bytes = stored.bytes_count();
         Self {
@@ -96,7 +96,7 @@ impl Operation {
             not_before: Monotonic::LONG_AGO,
             sent_clock: Version::NONE,
             repeated_since,
-            kind,
+            effect,
             has_claim,
             follows,
             may_be_executed: false,
@@ -137,7 +137,7 @@ pub(in crate::cluster) struct NewOperation {
     pub hash: u64,
     pub key_hash: u64,
     pub stored: StoredCommand,
-    pub kind: Effect,
+    pub effect: Effect,
     pub has_claim: bool,
     /// It goes to the front of its chain.
     pub is_first: bool,
