@@ -242,7 +242,9 @@ impl KeyName {
 #[inline]
 pub fn database_of(key: &[u8]) -> (u8, &[u8]) {
     match key {
-        [0, place @ 1..DATABASES_MAX, name @ ..] | [0, place @ TOGETHER..=u8::MAX, b'{', _, b'}', name @ ..] => (*place, name),
+        [0, place @ 1..DATABASES_MAX, name @ ..] | [0, place @ TOGETHER..PLACES_END, b'{', _, b'}', name @ ..] => {
+            (*place, name)
+        }
         [0, ..] => (0, unescaped(key)),
         key => (0, key),
     }
@@ -287,6 +289,8 @@ fn store_name(name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
 pub const NAME_REFUSED: &str = "ERR a key has 2048 bytes at most";
 /// The databases at places from here on have all their keys at one place of the ring, so on one core.
 pub const TOGETHER: u8 = 128;
+/// The first place behind them, which no database has.
+const PLACES_END: u8 = TOGETHER + DATABASES_MAX;
 /// Stands in front of a name of database 0 that would be read as another key. No database has the place 127.
 const ESCAPE: [u8; 3] = [0, 127, 255];
 const _: () = assert!(RESP_KEY_BYTES_MAX + ESCAPE.len() + 2 <= ITEM_KEY_BYTES_MAX);
@@ -392,6 +396,14 @@ pub const fn core_of(bucket: u32, buckets: u32, cores: u16) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_that_begins_with_the_place_of_no_database_is_stored_as_it_is() {
+        for place in 240..=u8::MAX {
+            let name = [0, place, b'{', place, b'}', b'k'];
+            assert_eq!((database_of(&name), Key::from_client(&name).encoding), ((0, &name[..]), Encoding::Plain));
+        }
+    }
 
     #[test]
     fn the_first_hash_of_a_bucket_lies_on_its_border() {
