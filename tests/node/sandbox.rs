@@ -64,6 +64,15 @@ fn a_profile_without_io_uring_is_not_enough() {
     assert_eq!(code, Some(2), "{errors}");
 }
 
+/// Symptom: runc could not start any program under the profile. Cause: it installs the filter before its own last steps. Cure: the profile
+/// allows those calls; runc 1.1.5 and 1.4.1 fail without any one of them.
+#[test]
+fn the_profile_allows_the_last_steps_of_runc() {
+    for call in [libc::SYS_capget, libc::SYS_capset, libc::SYS_chdir, libc::SYS_fstatfs, libc::SYS_getppid] {
+        assert!(allowed_calls().contains(&call), "system call {call}");
+    }
+}
+
 const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
 const EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
 const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
@@ -218,6 +227,11 @@ const CALLS: &[(&str, c_long)] = &[
     ("setgroups", libc::SYS_setgroups),
     ("setsid", libc::SYS_setsid),
     ("wait4", libc::SYS_wait4),
+    ("capget", libc::SYS_capget),
+    ("capset", libc::SYS_capset),
+    ("chdir", libc::SYS_chdir),
+    ("fstatfs", libc::SYS_fstatfs),
+    ("getppid", libc::SYS_getppid),
 ];
 
 /// Calls that only older architectures have.
