@@ -70,6 +70,8 @@ fn man_page_and_completions_name_every_option_and_order() {
             assert!(text.contains(name), "{line} lacks {name}");
         }
     }
+    assert!(!run("completions zsh", 0).contains("[:PORT]"), "a colon separates zsh's fields");
+    assert!(run("completions fish", 0).contains("ring top man completions\" -l io"), "values are offered");
     assert!(run("completions csh", 2).contains("bash|zsh|fish"));
 }
 

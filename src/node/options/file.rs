@@ -81,7 +81,7 @@ fn read_text(path: &str) -> Result<String, String> {
     }
     let text = decode(&bytes);
     if text.contains(|letter: char| letter.is_control() && !letter.is_whitespace()) {
-        return Err("holds binary data; name a text file with one option on each line".into());
+        return Err("holds binary data or control characters; name a text file with one option on each line".into());
     }
     // Lines that were copied from a web page or a word processor bring its typography along.
     let plain = |letter| match letter {

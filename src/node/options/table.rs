@@ -291,13 +291,13 @@ pub const ROWS: &[Row] = &[
         .bounds(Form("HOST, HOST:PORT or [IPv6]:PORT"))
         .doc("Address at which other nodes reach this node. Needed if --ip does not give it."),
     row(RING, "node_id", One("ID"), "the advertised address")
-        .bounds(Form("1 to 255 printable characters without spaces, commas and slashes"))
+        .bounds(Form("1 to 255 printable ASCII characters without spaces, commas and slashes"))
         .doc("Permanent name of this node. With the same name, a node owns the same keys at a new address."),
     row(RING, "weight", One("SHARE"), "1")
         .bounds(Number(0, 65_535))
-        .doc("Relative share of the keys. A node of weight 2 holds twice as many as a node of weight 1."),
+        .doc("Relative share of the keys. With one copy, a node of weight 2 holds twice as many as a node of weight 1."),
     row(RING, "zone", One("NAME"), "")
-        .bounds(Form("at most 255 printable characters without spaces, commas and slashes"))
+        .bounds(Form("at most 255 printable ASCII characters without spaces, commas and slashes"))
         .doc("Failure zone of this node, such as a rack. Copies of an item go to different zones where possible."),
     row(RING, "ack", One("WHEN"), "live")
         .bounds(Words(&["live", "one"]))
@@ -308,12 +308,13 @@ pub const ROWS: &[Row] = &[
     row(RING, "handoff_window", One("SECONDS"), "3600")
         .bounds(Number(1, 7 * 24 * 3600))
         .doc("How long to remember each write for a node that is down. After that, the node gets the key's whole partition when it returns."),
+    // At 10,000 the clients' p99 rose up to twofold during handoff (`benches/catch_up.py`).
     row(RING, "handoff_rate", One("ITEMS"), "5000")
         .bounds(Number(0, 10_000_000))
         .note(", 0 for no limit")
         .doc("Items per second that each core sends to a returning or joining node."),
     row(RING, "cluster_name", One("NAME"), "pbcache")
-        .bounds(Form("1 to 255 printable characters without spaces, commas and slashes"))
+        .bounds(Form("1 to 255 printable ASCII characters without spaces, commas and slashes"))
         .doc("Name of the ring. Nodes with another name are refused."),
     row(RING, "cluster_secret_file", One("FILE"), "")
         .doc("File with the secret that the nodes of a ring share. Needed for --join between machines."),

@@ -77,17 +77,28 @@ pub fn completions(shell: &str) -> Option<String> {
     let shell: Shell = SHELLS.iter().find(|name| **name == shell)?.parse().ok()?;
     let mut command = Command::new("pbcache")
         .version(env!("CARGO_PKG_VERSION"))
-        .args(ROWS.iter().map(completed))
+        .args(ROWS.iter().map(completed).map(without_colon))
         .disable_help_subcommand(true)
         .subcommands([
-            operator::command(),
+            operator::command().mut_args(without_colon),
             top::command(),
             Command::new("man").about("Print the man page."),
             Command::new("completions").about("Print shell completions.").arg(Arg::new("SHELL").value_parser(SHELLS)),
         ]);
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "pbcache", &mut script);
-    String::from_utf8(script).ok()
+    // The generated condition for fish is false behind an option that still lacks its value, so no value would be offered.
+    let names: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
+    let condition = format!("-n \"not __fish_seen_subcommand_from {}\"", names.join(" "));
+    Some(String::from_utf8_lossy(&script).replace("-n \"__fish_pbcache_needs_command\"", &condition))
+}
+
+/// `HOST[:PORT]` becomes `HOST`: zsh would run the text behind the colon as a command.
+fn without_colon(argument: Arg) -> Arg {
+    match argument.get_value_names().and_then(|names| names.first()?.split(['[', ':']).next()).map(String::from) {
+        Some(name) => argument.value_name(name),
+        None => argument,
+    }
 }
 
 /// An option for a shell's menu: its first sentence, and the kind of its value.

@@ -156,7 +156,7 @@ const ORDERS: &[Order] = &[
     Order {
         usage: "weight [ID] N",
         summary: "Set a node's relative share of the keys.",
-        detail: "The node gets N times as many keys as a node of weight 1. Without ID, the node of --node changes.",
+        detail: "With one copy, the node gets N times as many keys as a node of weight 1. Without ID, the node of --node changes.",
     },
     Order {
         usage: "zone [ID] NAME",
