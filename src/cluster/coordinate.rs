@@ -67,14 +67,13 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     if core != turn.core {
         return Some(Place::Core(core));
     }
-    cluster.active_at = turn.at;
-    if !cluster.leases.has_all(turn.at)
-        || cluster.leases.is_missing(&cluster.links, command.key.hash, cluster.view.ring.buckets())
-    {
+    let owners_count = owners.len();
+    cluster.active_now(turn.at);
+    if !cluster.leases.has_all(turn.at) || turn.is_missing(command.key.hash) {
         return None;
     }
     // What is written goes to those as well who own it next.
-    let is_only_mine = owners.len() == 1 && cluster.view.target.is_none() && !Claim::is_in(&command.verb);
+    let is_only_mine = owners_count == 1 && turn.cluster.view.target.is_none() && !Claim::is_in(&command.verb);
     if is_only_mine || (command.verb == Verb::Get(Get::default()) && reads::is_local(turn, command)) {
         return Some(Place::Here);
     }
@@ -168,8 +167,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
     let (hash, hops) = (op.hash, op.hops);
     if let (Origin::Peer(from), false, follows, key_hash) = (op.origin, op.may_be_executed, op.follows, op.key_hash) {
         // It was on its way to another node when the one before it was refused.
-        let follows = follows && !turn.is_planted(Mistake::RefusalForgotten);
-        let is_refused = follows && turn.cluster.refused.includes(from, follows, key_hash, at);
+        let is_refused = follows && refuse::follows_refused(turn, from, follows, key_hash);
         // Who sent it has it executed elsewhere.
         if is_refused || turn.cluster.drain != Drain::No {
             return refuse::give_back(turn, id);

@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::operations::{OpState, OperationId};
-use super::{Origin, PeerRequest, Turn, conclude};
+use super::{Mistake, Origin, PeerRequest, Turn, conclude};
 use crate::buffer::Buffer;
 use crate::command::{Error, Value};
 use crate::limits;
@@ -32,7 +32,7 @@ struct OfConnection {
 
 impl Refused {
     /// Whether a command was sent behind another one of its key that was refused, before its sender knew that.
-    pub(super) fn includes(&mut self, from: PeerRequest, follows: bool, key_hash: u64, at: Monotonic) -> bool {
+    fn includes(&mut self, from: PeerRequest, follows: bool, key_hash: u64, at: Monotonic) -> bool {
         if self.0.is_empty() {
             return false;
         }
@@ -69,6 +69,13 @@ impl Refused {
     pub(super) fn forget(&mut self, connection: u32, generation: u32) {
         self.0.remove(&(connection, generation));
     }
+}
+
+/// Whether a command must be refused because it follows a refused one. A command that follows none ends the refusal of its key.
+#[inline]
+pub(super) fn follows_refused(turn: &mut Turn<'_>, from: PeerRequest, follows: bool, key_hash: u64) -> bool {
+    let follows = follows && !turn.is_planted(Mistake::RefusalForgotten);
+    turn.cluster.refused.includes(from, follows, key_hash, turn.at)
 }
 
 /// Refuses a command, and with it those of its key that its sender sends before it knows that.

@@ -17,7 +17,7 @@ use super::drain::Drain;
 use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
 use super::operations::Passage;
-use super::refuse::{refuse, refuse_key};
+use super::refuse::{follows_refused, refuse, refuse_key};
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, reads, receive_copy, repair, send_copy};
 use crate::buffer::Buffer;
 use crate::call::batch;
@@ -211,11 +211,10 @@ fn serve_execute(
     // Who sent it has given it up by then, and perhaps had it executed elsewhere.
     let is_pure = command.verb.effect() == Effect::Pure;
     let too_late = !is_pure && turn.at >= from.deadline;
-    let follows = passage.follows && !turn.is_planted(Mistake::RefusalForgotten);
     if too_late
         || turn.cluster.drain != Drain::No
         || turn.routes.core_of(command.key.hash) != turn.core
-        || turn.cluster.refused.includes(from, follows, command.key.whole_hash(), turn.at)
+        || follows_refused(turn, from, passage.follows, command.key.whole_hash())
     {
         refuse_key(turn, from, command.key.whole_hash(), output);
         return Ok(());
