@@ -165,7 +165,7 @@ impl Streams {
             }
             adopted
         };
-        adopted.into_iter().for_each(|handover| self.adopt(handover));
+        adopted.into_iter().for_each(|handover| self.take_over(handover));
     }
 
     /// Ends the connections that wait for a request, once none is awaited any more: their tasks wait in a read.
@@ -219,11 +219,11 @@ impl Streams {
             };
             let session = listener.session(self.core.borrow().context.protocol);
             let (input, service) = (Vec::new(), ServiceId::Clients);
-            self.settle(Handover { fd, session, input, peer: None, identity: None, address, service }, home);
+            self.place_connection(Handover { fd, session, input, peer: None, identity: None, address, service }, home);
         }
     }
 
-    fn settle(self: &Rc<Self>, handover: Handover, home: Option<ShardId>) {
+    fn place_connection(self: &Rc<Self>, handover: Handover, home: Option<ShardId>) {
         let refused = {
             let core = &mut *self.core.borrow_mut();
             let target = home.unwrap_or(core.id());
@@ -237,11 +237,11 @@ impl Streams {
             refused
         };
         if let Some(handover) = refused {
-            self.adopt(*handover);
+            self.take_over(*handover);
         }
     }
 
-    fn adopt(self: &Rc<Self>, handover: Handover) {
+    fn take_over(self: &Rc<Self>, handover: Handover) {
         let (id, draining, at) = {
             let core = &mut *self.core.borrow_mut();
             let id = core.open(Some(handover.session), handover.input, None);

@@ -47,7 +47,7 @@ impl Pump {
         let socket = Socket { outgoing: true, ..Socket::new(socket.into(), generation, self.core.context.second()) };
         let fd = socket.fd.as_raw_fd();
         self.core.connections[id as usize].descriptor = fd;
-        self.seat(id, socket);
+        self.insert_socket(id, socket);
         let address = Box::new(SockAddr::from(address));
         let mark = Mark::new(Kind::Connect, generation, id);
         let entry = opcode::Connect::new(types::Fd(fd), address.as_ptr().cast(), address.len()).build().user_data(mark.0);

@@ -87,6 +87,6 @@ impl Pump {
         let (start, bodies_start) = (self.output.bytes.len(), self.output.bodies.len());
         connection.time_out(&mut self.core.context.shard.counters, &mut self.output);
         close_later(socket, id, &mut self.closers);
-        self.emit(id, start, bodies_start);
+        self.queue_output(id, start, bodies_start);
     }
 }

@@ -237,7 +237,7 @@ impl Pump {
         self.spare = completions;
         any |= self.core.pull();
         any |= self.core.pull_inbox();
-        self.adopt();
+        self.take_over_arrivals();
         self.retry_blocked();
         self.attend_nodes();
         self.flush_connections();
@@ -420,8 +420,8 @@ impl Pump {
                     _ => self.core.receive(id, received, &mut self.output),
                 };
                 self.uring.recycle(buffer);
-                self.emit(id, start, bodies_start);
-                self.follow(id, flow);
+                self.queue_output(id, start, bodies_start);
+                self.apply_flow(id, flow);
                 return;
             }
             self.uring.recycle(buffer);
@@ -431,13 +431,13 @@ impl Pump {
         }
         match -result {
             0 => self.handle_end(id),
-            libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.go_on(id),
+            libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.resume_receive(id),
             _ => self.close_now(id, CloseReason::Error),
         }
     }
 
     /// After some bytes were handled: arms, pauses, moves or closes as the conversation wants.
-    fn follow(&mut self, id: u32, flow: Flow) {
+    fn apply_flow(&mut self, id: u32, flow: Flow) {
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
         socket.active_s = self.core.context.second();
         if socket.service != ServiceId::Nodes && !socket.outgoing && self.core.connections[id as usize].is_peer() {
@@ -450,7 +450,7 @@ impl Pump {
                     self.consider_moving(id);
                 }
             }
-            Flow::Read => self.go_on(id),
+            Flow::Read => self.resume_receive(id),
             Flow::Blocked => {
                 let connection = &self.core.connections[id as usize];
                 if !socket.blocked && socket.backlog.is_none() && !connection.waits_for_control() {
@@ -462,7 +462,7 @@ impl Pump {
                     socket.cancelling = true;
                     self.cancel(Mark::new(Kind::Receive, self.sockets_generation(id), id));
                 } else if connection.key_waiter().is_some() {
-                    self.go_on(id);
+                    self.resume_receive(id);
                 }
             }
             Flow::Closing => close_later(socket, id, &mut self.closers),
@@ -470,7 +470,7 @@ impl Pump {
     }
 
     /// The receive ended without end of input: move, stay paused, or arm it again.
-    fn go_on(&mut self, id: u32) {
+    fn resume_receive(&mut self, id: u32) {
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
         if socket.receiving || socket.closing {
             return;
@@ -500,7 +500,7 @@ impl Pump {
     }
 
     /// Notes the output that a conversation wrote behind `start`, to be sent at the end of the turn.
-    fn emit(&mut self, id: u32, start: usize, bodies_start: usize) {
+    fn queue_output(&mut self, id: u32, start: usize, bodies_start: usize) {
         let Some(socket) = self.sockets[id as usize].as_mut() else {
             self.output.bytes.truncate(start);
             self.output.bodies.truncate(bodies_start);
@@ -607,19 +607,19 @@ impl Pump {
         if self.core.connections[id as usize].is_closing() {
             close_later(socket, id, &mut self.closers);
         } else if self.core.connections[id as usize].is_blocked() {
-            self.resume(id);
+            self.resume_conversation(id);
         } else {
-            self.go_on(id);
+            self.resume_receive(id);
         }
     }
 
     /// Lets a conversation go on with what it has.
-    fn resume(&mut self, id: u32) {
+    fn resume_conversation(&mut self, id: u32) {
         let (start, bodies_start) = (self.output.bytes.len(), self.output.bodies.len());
         self.core.flush(id, &mut self.output);
         let flow = self.core.receive(id, &[], &mut self.output);
-        self.emit(id, start, bodies_start);
-        self.follow(id, flow);
+        self.queue_output(id, start, bodies_start);
+        self.apply_flow(id, flow);
     }
 
     fn retry_blocked(&mut self) {
@@ -628,7 +628,7 @@ impl Pump {
             let Some(socket) = self.sockets[id as usize].as_mut() else { continue };
             socket.blocked = false;
             if socket.backlog.is_none() {
-                self.resume(id);
+                self.resume_conversation(id);
             }
         }
         if self.blocked.is_empty() {
@@ -641,12 +641,12 @@ impl Pump {
         for id in to_flush.drain(..) {
             let Some(connection) = self.core.connections.get(id as usize) else { continue };
             if connection.is_blocked() && self.sockets[id as usize].as_ref().is_some_and(|s| s.backlog.is_none()) {
-                self.resume(id);
+                self.resume_conversation(id);
                 continue;
             }
             let (start, bodies_start) = (self.output.bytes.len(), self.output.bodies.len());
             self.core.flush(id, &mut self.output);
-            self.emit(id, start, bodies_start);
+            self.queue_output(id, start, bodies_start);
             match self.sockets[id as usize].as_mut() {
                 Some(socket) if self.core.connections[id as usize].is_closing() => {
                     close_later(socket, id, &mut self.closers);
@@ -658,7 +658,7 @@ impl Pump {
         self.core.to_flush = to_flush;
     }
 
-    fn seat(&mut self, id: u32, socket: Socket) {
+    fn insert_socket(&mut self, id: u32, socket: Socket) {
         let index = id as usize;
         if self.sockets.len() <= index {
             self.sockets.resize_with(index + 1, || None);
@@ -699,7 +699,7 @@ impl Pump {
                 counters.total_connections += 1;
                 let home = if listener.balanced && !self.core.draining { self.core.better_home() } else { None };
                 let session = listener.session(self.core.context.protocol);
-                self.settle((fd, session), (address, service), home);
+                self.place_connection((fd, session), (address, service), home);
             }
         }
     }

@@ -23,7 +23,7 @@ use crate::runtime::uring::{Kind, Mark};
 
 impl Pump {
     /// Gives an accepted connection to its core.
-    pub(super) fn settle(
+    pub(super) fn place_connection(
         &mut self,
         (fd, session): (OwnedFd, Session),
         (address, service): (Option<SocketAddr>, ServiceId),
@@ -35,7 +35,7 @@ impl Pump {
         let handover = Handover { fd, session, input: Vec::new(), peer: None, identity: None, address, service };
         match home {
             Some(core) => self.send_handover(core, handover),
-            None => self.adopt_one(handover),
+            None => self.take_over(handover),
         }
     }
 
@@ -45,17 +45,17 @@ impl Pump {
             let cores = &self.core.shared().cores;
             cores[core.0 as usize].connections.fetch_sub(1, Relaxed);
             cores[self.core.id().0 as usize].connections.fetch_add(1, Relaxed);
-            self.adopt_one(*handover);
+            self.take_over(*handover);
         }
     }
 
-    pub(super) fn adopt(&mut self) {
+    pub(super) fn take_over_arrivals(&mut self) {
         for handover in std::mem::take(&mut self.core.adopted) {
-            self.adopt_one(handover);
+            self.take_over(handover);
         }
     }
 
-    fn adopt_one(&mut self, handover: Handover) {
+    fn take_over(&mut self, handover: Handover) {
         if let Some(drain) = &mut self.drain {
             drain.requests_end = self.core.context.at + limits::DRAIN_LISTEN_MS;
         }
@@ -70,9 +70,9 @@ impl Pump {
         let goes_on = connection.is_peer() && connection.belongs_to().is_some();
         let generation = connection.generation;
         let active_s = self.core.context.second();
-        self.seat(id, Socket { address, service, ..Socket::new(fd, generation, active_s) });
+        self.insert_socket(id, Socket { address, service, ..Socket::new(fd, generation, active_s) });
         if has_input {
-            self.resume(id);
+            self.resume_conversation(id);
         } else {
             self.arm_receive(id);
         }
