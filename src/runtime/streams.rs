@@ -396,7 +396,7 @@ impl Streams {
         stream.read(input).await
     }
 
-    /// Ends the output of an HTTP client that was refused, and drops what it still sends (`pump::linger`).
+    /// Ends the output of an HTTP client that was refused, and drops what it still sends (`pump::close`).
     async fn linger(&self, id: u32, stream: &mut TcpStream, input: &mut [u8]) {
         let lingers = self.core.borrow().connections[id as usize].lingers() && !self.core.borrow().draining;
         if !lingers {

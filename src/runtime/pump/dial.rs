@@ -4,7 +4,7 @@
 //!   Core::attend_nodes --> link, address --> socket, CONNECT --> completion: hello, receive | link failed
 //! ```
 //!
-//! Lives here: making and closing those sockets. Not here: what is said over them (`peer_socket`), the sockets of clients (`pump`).
+//! Lives here: making and closing those sockets. Not here: what is said over them (`peer_socket`), the sockets of clients (`accept`).
 //! Unsafe lives here: a submission points to an address that is kept until its completion.
 
 use std::io;

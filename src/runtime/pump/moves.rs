@@ -1,86 +1,22 @@
-//! From the accept to the core that a connection belongs to, and from core to core.
+//! Connections that change their core.
 //!
 //! ```text
-//!   accepted --> settle --+-- this core            --> adopt_one --> receive
-//!                         +-- a less loaded core   --> link ......--> adopt there
-//!   requests keep going to one other core --> cancel the receive --> move_to --> link ......--> adopt there
+//!   requests keep going to one other core --> cancel the receive --> move_to --> mesh --> take_over there
 //! ```
 //!
-//! Lives here: sockets that change their core. Not here: which core they belong to (`connection`, `core`), accepting (`pump`).
+//! Lives here: handing a socket over, and taking one over. Not here: which core it belongs to (`connection`), new sockets (`accept`).
 
-use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Pump, Socket};
 use crate::limits;
-use crate::observe::events::What;
-use crate::protocol::Session;
 use crate::routing::ShardId;
 use crate::runtime::mesh::record::Handover;
 use crate::runtime::service::ServiceId;
 use crate::runtime::uring::{Kind, Mark};
 
 impl Pump {
-    /// Gives an accepted connection to its core.
-    pub(super) fn place_connection(
-        &mut self,
-        (fd, session): (OwnedFd, Session),
-        (address, service): (Option<SocketAddr>, ServiceId),
-        home: Option<ShardId>,
-    ) {
-        self.core.note_connection(What::Opened(address), fd.as_raw_fd());
-        let target = home.unwrap_or(self.core.id());
-        self.core.shared().cores[target.0 as usize].connections.fetch_add(1, Relaxed);
-        let handover = Handover { fd, session, input: Vec::new(), peer: None, identity: None, address, service };
-        match home {
-            Some(core) => self.send_handover(core, handover),
-            None => self.take_over(handover),
-        }
-    }
-
-    /// Sends a connection to another core, or keeps it if that link is full.
-    fn send_handover(&mut self, core: ShardId, handover: Handover) {
-        if let Err(handover) = self.core.context.mesh.hand_over(core, Box::new(handover)) {
-            let cores = &self.core.shared().cores;
-            cores[core.0 as usize].connections.fetch_sub(1, Relaxed);
-            cores[self.core.id().0 as usize].connections.fetch_add(1, Relaxed);
-            self.take_over(*handover);
-        }
-    }
-
-    pub(super) fn take_over_arrivals(&mut self) {
-        for handover in std::mem::take(&mut self.core.adopted) {
-            self.take_over(handover);
-        }
-    }
-
-    fn take_over(&mut self, handover: Handover) {
-        if let Some(drain) = &mut self.drain {
-            drain.requests_end = self.core.context.at + limits::DRAIN_LISTEN_MS;
-        }
-        let Handover { fd, session, input, peer, identity, address, service } = handover;
-        let has_input = !input.is_empty() || peer.as_ref().is_some_and(|peer| peer.has_pending());
-        let id = self.core.open(Some(session), input, peer);
-        let connection = &mut self.core.connections[id as usize];
-        connection.descriptor = fd.as_raw_fd();
-        connection.identity = identity.unwrap_or(std::mem::take(&mut connection.identity));
-        connection.only_peers = service == ServiceId::Unproven;
-        // It would not go to its core just now, and is of no use here.
-        let goes_on = connection.is_peer() && connection.belongs_to().is_some();
-        let generation = connection.generation;
-        let active_s = self.core.context.second();
-        self.insert_socket(id, Socket { address, service, ..Socket::new(fd, generation, active_s) });
-        if has_input {
-            self.resume_conversation(id);
-        } else {
-            self.arm_receive(id);
-        }
-        if goes_on {
-            self.core.to_flush.push(id);
-        }
-    }
-
     /// Starts to move a connection whose requests keep going to one other core: first its receive must end.
     pub(super) fn consider_moving(&mut self, id: u32) {
         let Some(core) = self.core.connections[id as usize].belongs_to() else { return };
@@ -105,5 +41,47 @@ impl Pump {
         self.core.context.shard.counters.connections_moved += 1;
         let Socket { fd, address, service, .. } = socket;
         self.send_handover(core, Handover { fd, session, input, peer, identity, address, service });
+    }
+
+    /// Sends a connection to another core, or keeps it if that link is full.
+    pub(super) fn send_handover(&mut self, core: ShardId, handover: Handover) {
+        if let Err(handover) = self.core.context.mesh.hand_over(core, Box::new(handover)) {
+            let cores = &self.core.shared().cores;
+            cores[core.0 as usize].connections.fetch_sub(1, Relaxed);
+            cores[self.core.id().0 as usize].connections.fetch_add(1, Relaxed);
+            self.take_over(*handover);
+        }
+    }
+
+    pub(super) fn take_over_arrivals(&mut self) {
+        for handover in std::mem::take(&mut self.core.adopted) {
+            self.take_over(handover);
+        }
+    }
+
+    pub(super) fn take_over(&mut self, handover: Handover) {
+        if let Some(drain) = &mut self.drain {
+            drain.requests_end = self.core.context.at + limits::DRAIN_LISTEN_MS;
+        }
+        let Handover { fd, session, input, peer, identity, address, service } = handover;
+        let has_input = !input.is_empty() || peer.as_ref().is_some_and(|peer| peer.has_pending());
+        let id = self.core.open(Some(session), input, peer);
+        let connection = &mut self.core.connections[id as usize];
+        connection.descriptor = fd.as_raw_fd();
+        connection.identity = identity.unwrap_or(std::mem::take(&mut connection.identity));
+        connection.only_peers = service == ServiceId::Unproven;
+        // It would not go to its core just now, and is of no use here.
+        let goes_on = connection.is_peer() && connection.belongs_to().is_some();
+        let generation = connection.generation;
+        let active_s = self.core.context.second();
+        self.insert_socket(id, Socket { address, service, ..Socket::new(fd, generation, active_s) });
+        if has_input {
+            self.resume_conversation(id);
+        } else {
+            self.arm_receive(id);
+        }
+        if goes_on {
+            self.core.to_flush.push(id);
+        }
     }
 }

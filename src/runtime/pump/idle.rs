@@ -1,0 +1,121 @@
+//! Between two turns: how a core waits, and how other cores wake it.
+//!
+//! ```text
+//!   wait in the own io_uring --two ticks without traffic--> park in glommio, woken by an eventfd
+//! ```
+//!
+//! Lives here: the choice of a wait, ticks, wake-ups. Not here: the doorbell itself (`park`), which cores sleep (`mesh`).
+//! Unsafe lives here: submissions point to static times and to the doorbell's boxed value.
+
+use std::io;
+use std::os::fd::RawFd;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use io_uring::{opcode, squeue, types};
+
+use super::Pump;
+use crate::runtime::mesh::CoreState;
+use crate::runtime::uring::{Kind, Mark, Uring};
+
+/// A timer that runs on while the core waits in its own io_uring; glommio's tasks are late by as much. A timeout per wait would have to be
+/// set and taken back each time: on a virtual machine that cost a core with one client a fifth of its time. Each tick wakes a thread that
+/// has nothing to do, and where all CPUs are in use somebody's request waits for it: with 10 ms a store in a thousand took twice as long.
+static TICK: types::Timespec = types::Timespec::new().nsec(100_000_000);
+/// The same in a ring, whose deadlines are hundreds of milliseconds away.
+static DEADLINE_TICK: types::Timespec = types::Timespec::new().nsec(10_000_000);
+/// The same while items go to another node, a few each time.
+static PACED_TICK: types::Timespec = types::Timespec::new().nsec(1_000_000);
+/// Ticks without traffic after which the core parks in glommio.
+const IDLE_TICKS_BEFORE_PARK: u32 = 2;
+/// Wait of a core that drains.
+const WAIT_DRAINING: Duration = Duration::from_millis(1);
+/// Wait when only blocked conversations remain: memory or a link is expected within microseconds.
+const WAIT_BLOCKED: Duration = Duration::from_micros(50);
+
+impl Pump {
+    /// Submits, waits if there is nothing to do, and collects the completions.
+    pub(super) async fn wait(&mut self, busy: bool) -> io::Result<()> {
+        if busy || !self.closers.is_empty() {
+            self.uring.enter(0, None)?;
+        } else if !self.blocked.is_empty() {
+            self.uring.enter(1, Some(WAIT_BLOCKED))?;
+        } else {
+            // Sending takes long enough for others to answer: a core that sends is not asleep, and need not be woken.
+            if self.core.has_peers() && !self.senders.is_empty() {
+                self.uring.enter(0, None)?;
+            }
+            self.core.context.mesh.own_state().prepare_to_wait();
+            if self.core.has_inbound() || self.uring.has_completions() {
+                self.uring.enter(0, None)?;
+            } else if self.core.draining {
+                self.uring.enter(1, Some(WAIT_DRAINING))?;
+            } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() || self.has_long_answers() {
+                self.arm_tick();
+                self.uring.enter(1, None)?;
+            } else {
+                self.park().await?;
+            }
+            self.core.context.mesh.own_state().awake();
+        }
+        self.collect();
+        Ok(())
+    }
+
+    /// Sleeps in glommio until a completion or the doorbell, or the tick of a second.
+    async fn park(&mut self) -> io::Result<()> {
+        self.core.publish_figures();
+        self.uring.signal_completions(true);
+        self.uring.enter(0, None)?;
+        if !self.uring.has_completions() && !self.core.has_inbound() {
+            self.doorbell.wait().await;
+            self.uring.enter(0, None)?;
+        }
+        self.uring.signal_completions(false);
+        Ok(())
+    }
+
+    /// Keeps one tick under way while the core waits in its io_uring.
+    fn arm_tick(&mut self) {
+        if self.ticking {
+            return;
+        }
+        self.ticking = true;
+        let tick = match &self.core.context.shard.cluster {
+            None => &raw const TICK,
+            Some(_) if self.core.is_paced() => &raw const PACED_TICK,
+            Some(_) => &raw const DEADLINE_TICK,
+        };
+        let entry = opcode::Timeout::new(tick).build().user_data(Mark::new(Kind::Tick, 0, 0).0);
+        // SAFETY: both times are static.
+        unsafe { self.uring.push(&entry) };
+    }
+
+    pub(super) fn arm_doorbell(&mut self) {
+        let value: *mut u64 = &mut *self.doorbell_value;
+        let entry = opcode::Read::new(types::Fd(self.doorbell.heard_fd()), value.cast(), 8)
+            .build()
+            .user_data(Mark::new(Kind::Doorbell, 0, 0).0);
+        // SAFETY: the value is boxed and lives as long as the pump, which drops its ring first (field order).
+        unsafe { self.uring.push(&entry) };
+    }
+
+    pub(super) fn wake_others(&mut self) {
+        let uring = &mut self.uring;
+        self.core.context.mesh.publish(|state| wake(uring, state));
+        if self.core.context.arena.wanted_bytes() > 0 {
+            self.core.context.mesh.nudge(|state| wake(uring, state));
+        }
+    }
+}
+
+/// Wakes a core that sleeps: through its io_uring, or by its doorbell where it has none.
+fn wake(uring: &mut Uring, state: &CoreState) {
+    let Some(fd) = state.uring_fd.load(Relaxed).checked_sub(1) else { return state.write_doorbell() };
+    let entry = opcode::MsgRingData::new(types::Fd(fd as RawFd), 0, Mark::new(Kind::Wake, 0, 0).0, None)
+        .build()
+        .flags(squeue::Flags::SKIP_SUCCESS)
+        .user_data(Mark::new(Kind::Cancel, 0, 0).0);
+    // SAFETY: the entry points nowhere.
+    unsafe { uring.push(&entry) };
+}

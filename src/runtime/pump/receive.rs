@@ -1,0 +1,198 @@
+//! Input: from a socket to its conversation, with back-pressure.
+//!
+//! ```text
+//!   completion --> Core::receive --> apply_flow --+-- Read:    the receive stays armed, or is armed again
+//!                                                 +-- Blocked: retried each turn; the receive is cancelled once input piles up
+//!                                                 +-- Closing: closed when the output is sent
+//! ```
+//!
+//! Lives here: when a socket is read. Not here: the meaning of the bytes (`connection`), the receive buffers (`uring`).
+//! Unsafe lives here: receives are submitted; they point to no memory of the pump.
+
+use std::os::fd::AsRawFd;
+
+use io_uring::{opcode, squeue, types};
+
+use super::Pump;
+use super::close::close_later;
+use crate::limits;
+use crate::observe::events::CloseReason;
+use crate::runtime::connection::Flow;
+use crate::runtime::service::ServiceId;
+use crate::runtime::uring::{BUFFER_GROUP, Completion, Kind, Mark};
+
+/// Received bytes up to which they are taken for one request.
+const SINGLE_REQUEST_BYTES: i32 = 256;
+
+impl Pump {
+    pub(super) fn arm_receive(&mut self, id: u32) {
+        let Some(socket) = self.sockets[id as usize].as_mut() else { return };
+        socket.receiving = true;
+        let fd = types::Fd(socket.fd.as_raw_fd());
+        let entry = if socket.single {
+            let receive = opcode::Recv::new(fd, std::ptr::null_mut(), limits::RECEIVE_BUFFER_BYTES as u32)
+                .buf_group(BUFFER_GROUP)
+                .build();
+            receive.flags(squeue::Flags::BUFFER_SELECT)
+        } else {
+            opcode::RecvMulti::new(fd, BUFFER_GROUP).build()
+        };
+        let entry = entry.user_data(Mark::new(Kind::Receive, socket.generation, id).0);
+        // SAFETY: the entry points nowhere; the buffers are the ring's.
+        unsafe { self.uring.push(&entry) };
+    }
+
+    /// Lets the engine fetch what single requests of several connections will need. Longer pieces are foreseen as they are parsed.
+    pub(super) fn foresee(&mut self, batch: &[Completion]) {
+        if batch.len() < 2 {
+            return;
+        }
+        let uring = &self.uring;
+        self.core.foresee(batch.iter().filter_map(|completion| {
+            let short = completion.mark.kind() == Kind::Receive && (1..=SINGLE_REQUEST_BYTES).contains(&completion.result);
+            let buffer = completion.buffer().filter(|_| short)?;
+            Some((completion.mark.index(), uring.received(buffer, completion.result as usize)))
+        }));
+    }
+
+    pub(super) fn handle_receive(&mut self, completion: Completion) {
+        let (mark, result) = (completion.mark, completion.result);
+        let id = mark.index();
+        let (mut holds, mut lingers) = (false, false);
+        let live = match self.sockets.get_mut(id as usize).and_then(Option::as_mut) {
+            Some(socket) if mark.is_of(socket.generation) => {
+                if !completion.more() {
+                    socket.receiving = false;
+                    socket.cancelling = false;
+                }
+                // A reader that has not taken its last output gets no more: its requests wait.
+                // Answers of other nodes are always taken: they would wait for each other's readers.
+                holds = !socket.outgoing && (socket.backlog.is_some() || socket.blocked);
+                lingers = socket.lingering.is_some();
+                true
+            }
+            _ => false,
+        };
+        if lingers {
+            return self.receive_lingering(id, completion);
+        }
+        if let Some(buffer) = completion.buffer() {
+            if live && result > 0 {
+                let bodies_start = self.output.bodies.len();
+                let start = self.output.bytes.len();
+                let received = self.uring.received(buffer, result as usize);
+                self.core.context.shard.counters.bytes_read += result as u64;
+                let flow = match self.core.connections.get_mut(id as usize) {
+                    Some(connection) if holds => {
+                        connection.buffer(received, &self.core.context);
+                        Flow::Blocked
+                    }
+                    _ => self.core.receive(id, received, &mut self.output),
+                };
+                self.uring.recycle(buffer);
+                self.queue_output(id, start, bodies_start);
+                self.apply_flow(id, flow);
+                return;
+            }
+            self.uring.recycle(buffer);
+        }
+        if !live {
+            return;
+        }
+        match -result {
+            0 => self.handle_end(id),
+            libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.resume_receive(id),
+            _ => self.close_now(id, CloseReason::Error),
+        }
+    }
+
+    fn handle_end(&mut self, id: u32) {
+        let Some(connection) = self.core.connections.get_mut(id as usize) else { return };
+        connection.end_of_input();
+        if let Some(socket) = self.sockets[id as usize].as_mut()
+            && connection.is_closing()
+        {
+            close_later(socket, id, &mut self.closers);
+        }
+    }
+
+    /// After some bytes were handled: arms, pauses, moves or closes as the conversation wants.
+    fn apply_flow(&mut self, id: u32, flow: Flow) {
+        let Some(socket) = self.sockets[id as usize].as_mut() else { return };
+        socket.active_s = self.core.context.second();
+        if socket.service != ServiceId::Nodes && !socket.outgoing && self.core.connections[id as usize].is_peer() {
+            let shared = self.core.shared();
+            socket.service = shared.services.prove(socket.service);
+        }
+        match flow {
+            Flow::Read if socket.receiving => {
+                if self.core.context.mesh.peers_count() > 1 {
+                    self.consider_moving(id);
+                }
+            }
+            Flow::Read => self.resume_receive(id),
+            Flow::Blocked => {
+                let connection = &self.core.connections[id as usize];
+                if !socket.blocked && socket.backlog.is_none() && !connection.waits_for_control() {
+                    socket.blocked = true;
+                    self.blocked.push(id);
+                }
+                if socket.receiving && !socket.cancelling && !connection.takes_input() {
+                    socket.single = true;
+                    socket.cancelling = true;
+                    self.cancel(Mark::new(Kind::Receive, self.sockets_generation(id), id));
+                } else if connection.key_waiter().is_some() {
+                    self.resume_receive(id);
+                }
+            }
+            Flow::Closing => close_later(socket, id, &mut self.closers),
+        }
+    }
+
+    /// The receive ended without end of input: move, stay paused, or arm it again.
+    pub(super) fn resume_receive(&mut self, id: u32) {
+        let Some(socket) = self.sockets[id as usize].as_mut() else { return };
+        if socket.receiving || socket.closing {
+            return;
+        }
+        let connection = &self.core.connections[id as usize];
+        if let Some(core) = socket.moving_to.take()
+            && connection.belongs_to() == Some(core)
+            && socket.backlog.is_none()
+            && socket.output.is_none()
+        {
+            self.move_to(id, core);
+            return;
+        }
+        if !connection.is_blocked() || connection.takes_input() {
+            self.arm_receive(id);
+        }
+    }
+
+    /// Lets a conversation go on with what it has.
+    pub(super) fn resume_conversation(&mut self, id: u32) {
+        let (start, bodies_start) = (self.output.bytes.len(), self.output.bodies.len());
+        self.core.flush(id, &mut self.output);
+        let flow = self.core.receive(id, &[], &mut self.output);
+        self.queue_output(id, start, bodies_start);
+        self.apply_flow(id, flow);
+    }
+
+    pub(super) fn retry_blocked(&mut self) {
+        let mut blocked = std::mem::take(&mut self.blocked);
+        for id in blocked.drain(..) {
+            let Some(socket) = self.sockets[id as usize].as_mut() else { continue };
+            socket.blocked = false;
+            if socket.backlog.is_none() {
+                self.resume_conversation(id);
+            }
+        }
+        if self.blocked.is_empty() {
+            self.blocked = blocked;
+        }
+    }
+
+    fn sockets_generation(&self, id: u32) -> u32 {
+        self.sockets[id as usize].as_ref().map_or(0, |socket| socket.generation)
+    }
+}
