@@ -150,44 +150,28 @@ impl Core {
     /// A core without connections.
     pub fn new(deps: CoreDeps) -> Self {
         let (now, ns) = deps.mesh.shared.clock.read_ns();
-        let CoreDeps {
-            shard,
-            mesh,
-            arena,
-            protocol,
-            control,
-            together,
-            channels,
-            members,
-            facts,
-            slow_ms,
-            inbox,
-            peer_setup,
-            resolver,
-        } = deps;
-        let bridge = Bridge::new(resolver);
-        let publisher = Publisher::new(&mesh.own_state().board);
+        let publisher = Publisher::new(&deps.mesh.own_state().board);
         Self {
             context: Context {
-                shard,
-                mesh,
-                arena,
+                shard: deps.shard,
+                mesh: deps.mesh,
+                arena: deps.arena,
                 now,
                 at: Monotonic::from_ms(ns / 1_000_000),
                 ns,
                 latency: Latency::default(),
-                commands: Commands::new(protocol.registry.specs().len() + ROWS.len()),
-                slow: SlowRequests::new(slow_ms),
+                commands: Commands::new(deps.protocol.registry.specs().len() + ROWS.len()),
+                slow: SlowRequests::new(deps.slow_ms),
                 looked_ns: 0,
                 unsampled: 0,
                 sampled_ns: 0,
-                peer_setup,
-                protocol,
-                control,
-                together,
-                channels,
-                members,
-                facts,
+                peer_setup: deps.peer_setup,
+                protocol: deps.protocol,
+                control: deps.control,
+                together: deps.together,
+                channels: deps.channels,
+                members: deps.members,
+                facts: deps.facts,
                 held_bytes: Rc::default(),
                 charged_bytes: 0,
                 pause: Pause::No,
@@ -199,8 +183,8 @@ impl Core {
             parts: Vec::new(),
             draining: false,
             publisher,
-            bridge,
-            inbox,
+            bridge: Bridge::new(deps.resolver),
+            inbox: deps.inbox,
             generations: 0,
             scratch: Buffer::with_capacity(limits::OUTPUT_TURN_BYTES_MAX),
         }
