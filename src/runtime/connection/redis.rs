@@ -9,12 +9,9 @@
 //!
 //! Lives here: those commands on their way. Not here: what is queued (`transaction`), what is listened to (`listening`).
 
-use super::super::client;
-use super::super::context::{ChannelRequest, Context, OwnedControl, OwnedTogether, Pause};
-use super::super::listening::{self, Listening, Message};
-use super::super::tracking::{self, Tracking};
-use super::super::transaction;
-use super::{Connection, Outcome};
+use super::client::{ClientState, Requester};
+use super::dispatch::{self, Outcome};
+use super::{Connection, Conversation};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, batch};
@@ -25,13 +22,19 @@ use crate::observe::commands::Commands;
 use crate::protocol::resp::{ABORTED, ABORTED_COUNT, Tracks};
 use crate::protocol::{Framing, Head, Step};
 use crate::routing::Place;
+use crate::runtime::client;
+use crate::runtime::context::{ChannelRequest, Context, OwnedControl, OwnedTogether, Pause};
+use crate::runtime::listening::{self, Listening, Message};
+use crate::runtime::sys;
+use crate::runtime::tracking::{self, Tracking};
+use crate::runtime::transaction;
 
 /// Executes a command that is one of a transaction, or that concerns several cores, or may wait on another one. `None` for one that takes
 /// the usual way.
 #[cold]
 pub(super) fn execute(
-    connection: &mut Connection,
-    id: u32,
+    client: &mut ClientState,
+    requester: &Requester<'_>,
     call: Call,
     command: &Command<'_>,
     framing: &Framing<'_>,
@@ -40,27 +43,27 @@ pub(super) fn execute(
 ) -> Option<Outcome> {
     let Value::Bytes(words) = command.value else { return None };
     if call.is_queued {
-        connection.transaction.get_or_insert_default().push(Call { is_queued: false, ..call }, words);
-        connection.answer(framing, b"", &Reply::Encoded(b"+QUEUED\r\n"), output);
+        client.transaction.get_or_insert_default().push(Call { is_queued: false, ..call }, words);
+        client.answer(framing, b"", &Reply::Encoded(b"+QUEUED\r\n"), output);
         return Some(Outcome::Done);
     }
     if call.is_tracked {
-        context.shard.engine.set_reader((context.shard.id, id, connection.generation));
+        context.shard.engine.set_reader((context.shard.id, requester.id, requester.generation));
     }
     if call.is_message {
         if context.mesh.shared.services.channels.is_full() {
             return Some(Outcome::Blocked);
         }
-        let ticket = connection.next_ticket(id);
+        let ticket = client.next_ticket(requester);
         context.tell_channels(ticket, listening::said(call, words));
-        connection.replies.push_waiting(None, None);
+        client.replies.push_waiting(None, None);
         return Some(Outcome::Done);
     }
     if call.is_long || (call.has_more_keys && names_database(call, words, context)) {
         let name = context.protocol.registry.spec(call.number).map_or("", |spec| spec.name);
         let (is_line, is_resp3, database) = (call.is_line, call.is_resp3, call.database);
         let question = Question { name, words, is_line, is_resp3, database };
-        return Some(connection.ask_control(id, &Control::Server(question), framing, context));
+        return Some(dispatch::ask_control(client, requester, &Control::Server(question), framing, context));
     }
     // A core answers others at once: it never waits for them.
     let is_elsewhere = match context.shard.cluster.is_some() {
@@ -70,10 +73,11 @@ pub(super) fn execute(
                 || (call.has_more_keys && !transaction::are_on_one_core(context, call, words))
         }
     };
-    if is_elsewhere && connection.replies.is_empty() {
+    if is_elsewhere && client.replies.is_empty() {
         context.commands.count(call.number.into(), false);
     }
-    is_elsewhere.then(|| connection.ask_control(id, &Control::Together(Together::Call { call, words }), framing, context))
+    is_elsewhere
+        .then(|| dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context))
 }
 
 /// Whether this is a `COPY` to a database that is named.
@@ -105,68 +109,68 @@ pub(super) fn count(reply: &Reply<'_>, framing: &Framing<'_>, context: &mut Cont
 
 /// A command that is about no key: answered here if it needs nothing but the connection, else by the node.
 pub(super) fn ask_server(
-    connection: &mut Connection,
-    id: u32,
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
     question: &Question<'_>,
     framing: &Framing<'_>,
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
     if question.name == "client|tracking" {
-        return track(connection, id, question, framing, context, output);
+        return track(client, requester, question, framing, context, output);
     }
-    if let Some(number) = context.protocol.registry.find(question.name).filter(|_| connection.replies.is_empty()) {
+    if let Some(number) = context.protocol.registry.find(question.name).filter(|_| client.replies.is_empty()) {
         context.commands.count(number.into(), false);
     }
     let mut bytes = Vec::new();
-    if !client::answer(&mut connection.identity, &mut connection.session, question, &mut bytes) {
-        return connection.ask_control(id, &Control::Server(*question), framing, context);
+    if !client::answer(requester.identity, &mut client.session, question, &mut bytes) {
+        return dispatch::ask_control(client, requester, &Control::Server(*question), framing, context);
     }
     if question.name == client::RESET {
-        connection.forget_others(id, context);
-        (connection.transaction, connection.listening) = (None, None);
-        connection.session.set_listening(false);
+        client.forget_others(requester, context);
+        (client.transaction, client.listening) = (None, None);
+        client.session.set_listening(false);
     }
-    connection.answer(framing, b"", &Reply::Text(&bytes), output);
+    client.answer(framing, b"", &Reply::Text(&bytes), output);
     Outcome::Done
 }
 
 /// `CLIENT TRACKING`: whom it wants to hear for it, and that others are to remember what it reads, takes a thread.
 #[cold]
 fn track(
-    connection: &mut Connection,
-    id: u32,
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
     question: &Question<'_>,
     framing: &Framing<'_>,
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
-    let before = connection.identity.tracking.as_deref();
+    let before = requester.identity.tracking.as_deref();
     let order = with_words(question.words, question.is_line, |words| tracking::read(&words[2..], before));
     let mut bytes = Vec::new();
     match order {
         Ok(Some(_)) if context.shard.cluster.is_some() => bytes.extend_from_slice(IN_RING),
-        Ok(Some(_)) if !connection.replies.is_empty() => return Outcome::Blocked,
+        Ok(Some(_)) if !client.replies.is_empty() => return Outcome::Blocked,
         Ok(Some(tracking)) => {
             let request = ChannelRequest::Track { tracking: Box::new(tracking) };
-            return connection.await_control(id, OwnedControl::Channels(request), framing, context);
+            return dispatch::await_control(client, requester, OwnedControl::Channels(request), framing, context);
         }
         Ok(None) => {
-            if connection.identity.tracking.take().is_some() {
-                context.tell_channels(connection.next_ticket(id), ChannelRequest::Untrack);
+            if requester.identity.tracking.take().is_some() {
+                context.tell_channels(client.next_ticket(requester), ChannelRequest::Untrack);
             }
-            connection.session.track(Tracks::No);
+            client.session.track(Tracks::No);
             bytes.extend_from_slice(b"+OK\r\n");
         }
         Err(line) => Answer::new(&mut bytes, Protocol::Resp2).error(&line),
     }
-    connection.answer(framing, b"", &Reply::Text(&bytes), output);
+    client.answer(framing, b"", &Reply::Text(&bytes), output);
     Outcome::Done
 }
 
 /// Whether a request must wait for the end of `CLIENT PAUSE`; then nothing behind it is looked at before.
 #[cold]
-pub(super) fn pause(connection: &mut Connection, step: &Step<'_>, context: &Context) -> bool {
+pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context) -> bool {
     let registry = context.protocol.registry;
     let may_write = |call: Call| {
         // Counting may write down what was counted.
@@ -182,67 +186,104 @@ pub(super) fn pause(connection: &mut Connection, step: &Step<'_>, context: &Cont
             Control::FlushAll { .. } => true,
             Control::Server(question) => ["flushdb", "swapdb", "move"].contains(&question.name),
             Control::Together(Together::Exec { .. }) => {
-                let transaction = connection.transaction.as_deref();
+                let transaction = client.transaction.as_deref();
                 transaction.is_some_and(|transaction| transaction.calls().any(|(call, _)| may_write(call)))
             }
             _ => false,
         },
         _ => false,
     };
-    connection.paused = (writes && context.pause != Pause::No) || context.pause == Pause::All;
-    connection.control_pending |= connection.paused;
-    connection.paused
+    client.paused = (writes && context.pause != Pause::No) || context.pause == Pause::All;
+    client.control_pending |= client.paused;
+    client.paused
 }
 
 /// `SUBSCRIBE` and its relatives.
-pub(super) fn change_listening(connection: &mut Connection, id: u32, channels: Channels<'_>, context: &Context) {
-    let (ticket, protocol) = (connection.next_ticket(id), connection.session.resp_protocol());
-    let listening = connection.listening.get_or_insert_with(|| Box::new(Listening::new(context.arena.limit_bytes())));
-    connection.replies.push_bytes(|output| {
+pub(super) fn change_listening(client: &mut ClientState, requester: &Requester<'_>, channels: Channels<'_>, context: &Context) {
+    let (ticket, protocol) = (client.next_ticket(requester), client.session.resp_protocol());
+    let listening = client.listening.get_or_insert_with(|| Box::new(Listening::new(context.arena.limit_bytes())));
+    client.replies.push_bytes(|output| {
         listening.change(channels, protocol, output, |request| context.tell_channels(ticket, request));
     });
     let is_empty = listening.is_empty();
-    connection.session.set_listening(!is_empty);
+    client.session.set_listening(!is_empty);
     if is_empty {
-        connection.listening = None;
+        client.listening = None;
     }
+}
+
+/// `EXEC`: by the core that has all keys, or by the thread for those of several.
+pub(super) fn execute_transaction(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    (count, is_resp3, watches): (u32, bool, bool),
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    let transaction = client.transaction.take().unwrap_or_default();
+    let Some(batch) = transaction.batch(count) else {
+        if watches {
+            context.forget_watched(requester.id, requester.generation);
+        }
+        let line = if count == ABORTED_COUNT { ABORTED } else { transaction::TOO_LONG };
+        context.commands.count_error(line.as_bytes());
+        client.answer(framing, b"", &Reply::Error(Error::Line(line)), output);
+        return Outcome::Done;
+    };
+    let name = match context.shard.cluster.is_some() {
+        _ if watches => None,
+        true => transaction::key_here(context, batch::calls(&batch.bytes)),
+        false => transaction::key_of(context, batch::calls(&batch.bytes)),
+    };
+    let outcome = match name.as_ref().and_then(|name| Key::named(&name.name, name.database)) {
+        Some(key) => {
+            let is_tracked = requester.identity.tracking.is_some();
+            let call = Call { number: Call::EXEC, writes: true, is_resp3, is_tracked, ..Call::default() };
+            let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&batch.bytes) };
+            dispatch::execute(client, requester, &command, framing, context, output)
+        }
+        None if client.replies.is_empty() => {
+            let request = OwnedTogether::Exec { batch: batch.clone(), is_resp3, watches };
+            dispatch::await_control(client, requester, OwnedControl::Together(request), framing, context)
+        }
+        None => Outcome::Blocked,
+    };
+    match outcome {
+        Outcome::Blocked => client.transaction = Some(transaction),
+        Outcome::Done => transaction.calls().for_each(|(call, _)| context.commands.count(call.number.into(), false)),
+    }
+    outcome
 }
 
 /// To how many channels, patterns and channels of shards a client listens.
 pub fn listens(connection: &Connection) -> [usize; ChannelKind::COUNT] {
-    connection.listening.as_ref().map_or_else(Default::default, |listening| listening.counts())
+    let Some(client) = connection.client() else { return Default::default() };
+    client.listening.as_ref().map_or_else(Default::default, |listening| listening.counts())
+}
+
+/// Whether a request is on its way to a key.
+pub fn has_under_way(connection: &Connection) -> bool {
+    let Some(client) = connection.client() else { return false };
+    client.session.is_resp() && !client.control_pending && !client.replies.is_empty()
 }
 
 /// Is told what was said in a channel. False if it does not listen any more.
 pub fn hear(connection: &mut Connection, message: &Message) -> bool {
-    let is_listening = connection.listening.is_some();
+    let Some(client) = connection.client() else { return false };
+    let is_listening = client.listening.is_some();
     if is_listening {
-        let protocol = connection.session.resp_protocol();
+        let protocol = client.session.resp_protocol();
         tell(connection, message.message.len() + message.channel.len(), |output| message.put(protocol, output));
     }
     is_listening
 }
 
-/// Tells a client something that it did not ask for now. One that takes nothing any more is closed.
-fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
-    connection.unread_bytes = connection.unread_bytes * usize::from(connection.unsent) + bytes + MESSAGE_BYTES;
-    let bytes_max = connection.listening.as_deref().map_or(limits::LISTENER_BYTES_MAX, Listening::unread_bytes_max);
-    match () {
-        () if connection.unread_bytes > bytes_max => {
-            connection.closing = true;
-            // Else its output would stay in memory until it reads.
-            crate::runtime::sys::shutdown(connection.descriptor);
-        }
-        // What it waits for may never come.
-        () if connection.key_wait.is_some() => connection.replies.push_ahead(write),
-        () => connection.replies.push_bytes(write),
-    }
-}
-
 /// Is told that keys have changed that it has read, or all of them; or another client has, for which it hears.
 #[cold]
 pub fn hear_changes(connection: &mut Connection, keys: Option<&[Box<[u8]>]>, is_redirected: bool) {
-    let (protocol, is_message) = (connection.session.resp_protocol(), is_redirected && connection.listening.is_some());
+    let Some(client) = connection.client() else { return };
+    let (protocol, is_message) = (client.session.resp_protocol(), is_redirected && client.listening.is_some());
     let bytes = keys.unwrap_or(&[]).iter().map(|key| key.len() + MESSAGE_BYTES).sum();
     tell(connection, bytes, |output| tracking::put_changes(keys, is_message, protocol, output));
 }
@@ -253,77 +294,48 @@ pub fn lose_redirect(connection: &mut Connection) {
     let Some(tracking) = &mut connection.identity.tracking else { return };
     tracking.is_broken = true;
     let redirect = tracking.redirect;
-    if connection.session.resp_protocol() == Protocol::Resp3 {
+    if connection.client().is_some_and(|client| client.session.resp_protocol() == Protocol::Resp3) {
         tell(connection, 0, |output| tracking::put_broken(redirect, output));
+    }
+}
+
+/// Tells a client something that it did not ask for now. One that takes nothing any more is closed.
+fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
+    let Conversation::Client(client) = &mut connection.conversation else { return };
+    client.unread_bytes = client.unread_bytes * usize::from(connection.unsent) + bytes + MESSAGE_BYTES;
+    let bytes_max = client.listening.as_deref().map_or(limits::LISTENER_BYTES_MAX, Listening::unread_bytes_max);
+    match () {
+        () if client.unread_bytes > bytes_max => {
+            client.input.closing = true;
+            // Else its output would stay in memory until it reads.
+            sys::shutdown(connection.descriptor);
+        }
+        // What it waits for may never come.
+        () if client.key_wait.is_some() => client.replies.push_ahead(write),
+        () => client.replies.push_bytes(write),
     }
 }
 
 /// Hears from now on of the keys that it reads.
 pub fn start_tracking(connection: &mut Connection, tracking: Tracking) {
-    connection.session.track(tracking.tracks);
+    let Some(client) = connection.client_mut() else { return };
+    client.session.track(tracking.tracks);
     connection.identity.tracking = Some(Box::new(tracking));
 }
 
 /// `CLIENT PAUSE` has ended. Whether it has waited for that.
 pub fn go_on(connection: &mut Connection) -> bool {
-    let was_paused = std::mem::take(&mut connection.paused);
-    connection.control_pending &= !was_paused;
+    let Some(client) = connection.client_mut() else { return false };
+    let was_paused = std::mem::take(&mut client.paused);
+    client.control_pending &= !was_paused;
     was_paused
-}
-
-/// Whether a request is on its way to a key.
-pub fn has_under_way(connection: &Connection) -> bool {
-    connection.session.is_resp() && !connection.control_pending && !connection.replies.is_empty()
 }
 
 /// Two databases were exchanged, which are at these places: each stays with the numbers that it has chosen.
 pub fn swap_databases(connection: &mut Connection, places: (u8, u8)) {
-    connection.session.swap_databases(places);
-    connection.transaction.iter_mut().for_each(|transaction| transaction.swap_databases(places));
-}
-
-/// `EXEC`: by the core that has all keys, or by the thread for those of several.
-pub(super) fn execute_transaction(
-    connection: &mut Connection,
-    id: u32,
-    (count, is_resp3, watches): (u32, bool, bool),
-    framing: &Framing<'_>,
-    context: &mut Context,
-    output: &mut Buffer,
-) -> Outcome {
-    let transaction = connection.transaction.take().unwrap_or_default();
-    let Some(batch) = transaction.batch(count) else {
-        if watches {
-            context.forget_watched(id, connection.generation);
-        }
-        let line = if count == ABORTED_COUNT { ABORTED } else { transaction::TOO_LONG };
-        context.commands.count_error(line.as_bytes());
-        connection.answer(framing, b"", &Reply::Error(Error::Line(line)), output);
-        return Outcome::Done;
-    };
-    let name = match context.shard.cluster.is_some() {
-        _ if watches => None,
-        true => transaction::key_here(context, batch::calls(&batch.bytes)),
-        false => transaction::key_of(context, batch::calls(&batch.bytes)),
-    };
-    let outcome = match name.as_ref().and_then(|name| Key::named(&name.name, name.database)) {
-        Some(key) => {
-            let is_tracked = connection.identity.tracking.is_some();
-            let call = Call { number: Call::EXEC, writes: true, is_resp3, is_tracked, ..Call::default() };
-            let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&batch.bytes) };
-            connection.execute(id, &command, framing, context, output)
-        }
-        None if connection.replies.is_empty() => {
-            let request = OwnedTogether::Exec { batch: batch.clone(), is_resp3, watches };
-            connection.await_control(id, OwnedControl::Together(request), framing, context)
-        }
-        None => Outcome::Blocked,
-    };
-    match outcome {
-        Outcome::Blocked => connection.transaction = Some(transaction),
-        Outcome::Done => transaction.calls().for_each(|(call, _)| context.commands.count(call.number.into(), false)),
-    }
-    outcome
+    let Some(client) = connection.client_mut() else { return };
+    client.session.swap_databases(places);
+    client.transaction.iter_mut().for_each(|transaction| transaction.swap_databases(places));
 }
 
 const IN_RING: &[u8] =

@@ -12,18 +12,21 @@
 //!
 //! Lives here: the connection's side of a wait. Not here: the order of waiters and their deadlines (`node::redis::transactions`).
 
-use super::super::context::{Context, OwnedControl, OwnedTogether};
-use super::super::core::Core;
-use super::super::mesh::record::ReplyBytes;
-use super::super::replies::Replies;
-use super::super::sys;
-use super::{Connection, Outcome};
+use super::Conversation;
+use super::client::{ClientState, Requester};
+use super::dispatch::{self, Outcome};
+use super::input::Input;
 use crate::buffer::Buffer;
 use crate::call::{batch, flag};
 use crate::command::{Command, Control, Together, Verb};
 use crate::limits;
 use crate::protocol::Framing;
 use crate::routing::Ticket;
+use crate::runtime::context::{Context, OwnedControl, OwnedTogether};
+use crate::runtime::core::Core;
+use crate::runtime::mesh::record::ReplyBytes;
+use crate::runtime::replies::Replies;
+use crate::runtime::sys;
 
 /// A command that may wait for a key and has no answer yet.
 #[derive(Clone, Copy)]
@@ -46,15 +49,15 @@ impl KeyWait {
 /// Hands a command over that has found nothing on this core. Its keys are awaited at once, before the thread of waiters has woken.
 #[cold]
 pub(super) fn begin(
-    connection: &mut Connection,
-    id: u32,
+    client: &mut ClientState,
+    requester: &Requester<'_>,
     command: &Command<'_>,
     request: Together<'_>,
     framing: &Framing<'_>,
     context: &mut Context,
 ) -> Outcome {
-    let outcome = connection.ask_control(id, &Control::Together(request), framing, context);
-    if connection.key_wait.is_some() {
+    let outcome = dispatch::ask_control(client, requester, &Control::Together(request), framing, context);
+    if client.key_wait.is_some() {
         context.shard.engine.start_awaiting_keys_of(command);
     }
     outcome
@@ -63,12 +66,13 @@ pub(super) fn begin(
 /// Whether the client of this ticket still waits. Asks the kernel too, which sees the end of a socket before the core has read it.
 pub(crate) fn is_there(core: &mut Core, ticket: Ticket) -> bool {
     let Some(connection) = core.connections.get_mut(ticket.connection as usize) else { return false };
-    if connection.key_wait.is_none_or(|wait| wait.ticket != ticket) {
+    let Conversation::Client(client) = &mut connection.conversation else { return false };
+    if client.key_wait.is_none_or(|wait| wait.ticket != ticket) {
         return false;
     }
-    let has_gone = connection.ended || connection.closing || sys::has_input_ended(connection.descriptor);
+    let has_gone = client.input.ended || client.input.closing || sys::has_input_ended(connection.descriptor);
     if has_gone {
-        abandon(connection);
+        abandon(client);
         core.to_flush.push(ticket.connection);
     }
     !has_gone
@@ -77,7 +81,8 @@ pub(crate) fn is_there(core: &mut Core, ticket: Ticket) -> bool {
 /// Notes that the client has its place among the waiters.
 pub(crate) fn park(core: &mut Core, ticket: Ticket) {
     if is_there(core, ticket)
-        && let Some(wait) = &mut core.connections[ticket.connection as usize].key_wait
+        && let Some(client) = core.connections[ticket.connection as usize].client_mut()
+        && let Some(wait) = &mut client.key_wait
     {
         wait.is_parked = true;
         core.to_flush.push(ticket.connection);
@@ -98,28 +103,28 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
 }
 
 /// Closes the conversation of a waiting client that has gone.
-pub(super) fn abandon(connection: &mut Connection) {
-    (connection.control_pending, connection.blocked, connection.closing) = (false, false, true);
-    (connection.replies, connection.input) = (Replies::default(), Vec::new());
+pub(super) fn abandon(client: &mut ClientState) {
+    (client.control_pending, client.input.blocked, client.input.closing) = (false, false, true);
+    (client.replies, client.input.bytes) = (Replies::default(), Vec::new());
 }
 
 /// Gives up the client's place among the waiters, if it has one.
-pub(super) fn withdraw(connection: &mut Connection, context: &Context) {
-    if let Some(KeyWait { ticket, .. }) = connection.key_wait.take() {
+pub(super) fn withdraw(client: &mut ClientState, context: &Context) {
+    if let Some(KeyWait { ticket, .. }) = client.key_wait.take() {
         let client = (context.shard.id, ticket.connection, ticket.generation);
         context.tell_together(Ticket::NOBODY, OwnedTogether::Unblock { client, is_error: false });
     }
 }
 
 /// Ends a wait with an error when too much input has piled up behind it. To stop reading instead would hide the end of the socket.
-pub(super) fn bound_input(connection: &mut Connection, context: &Context, output: &mut Buffer) {
-    let Some(KeyWait { ticket, is_parked: true, .. }) = connection.key_wait else { return };
-    let is_crowded = super::crowding::is_crowded();
-    if connection.input.len() > if is_crowded { limits::INPUT_PAUSE_BYTES } else { INPUT_BYTES_MAX } {
-        withdraw(connection, context);
-        connection.control_answered(false);
-        connection.replies.fill(ticket.slot, ReplyBytes::Inline(TOO_MUCH_INPUT));
-        connection.replies.flush(output);
+pub(super) fn bound_input(client: &mut ClientState, context: &Context, output: &mut Buffer) {
+    let Some(KeyWait { ticket, is_parked: true, .. }) = client.key_wait else { return };
+    let is_crowded = Input::is_crowded();
+    if client.input.bytes.len() > if is_crowded { limits::INPUT_PAUSE_BYTES } else { INPUT_BYTES_MAX } {
+        withdraw(client, context);
+        client.control_answered(false);
+        client.replies.fill(ticket.slot, ReplyBytes::Inline(TOO_MUCH_INPUT));
+        client.replies.flush(output);
     }
 }
 
@@ -127,13 +132,13 @@ pub(super) fn bound_input(connection: &mut Connection, context: &Context, output
 ///
 /// A lone node needs none of this: its engine holds such a key from the push on.
 #[inline]
-pub(super) fn gives_way(connection: &mut Connection, id: u32, command: &Command<'_>, context: &Context) -> bool {
-    (connection.has_given_way | context.shard.engine.awaits_any()) && ask_waiters(connection, id, command, context)
+pub(super) fn gives_way(client: &mut ClientState, requester: &Requester<'_>, command: &Command<'_>, context: &Context) -> bool {
+    (client.has_given_way | context.shard.engine.awaits_any()) && ask_waiters(client, requester, command, context)
 }
 
 #[cold]
-fn ask_waiters(connection: &mut Connection, id: u32, command: &Command<'_>, context: &Context) -> bool {
-    if std::mem::take(&mut connection.has_given_way) || !connection.session.is_resp() {
+fn ask_waiters(client: &mut ClientState, requester: &Requester<'_>, command: &Command<'_>, context: &Context) -> bool {
+    if std::mem::take(&mut client.has_given_way) || !client.session.is_resp() {
         return false;
     }
     let adds = |number| context.protocol.registry.spec(number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0);
@@ -145,10 +150,10 @@ fn ask_waiters(connection: &mut Connection, id: u32, command: &Command<'_>, cont
         return false;
     }
     // An earlier request of this client may be the push.
-    if connection.replies.is_empty() {
-        context.tell_together(connection.next_ticket(id), OwnedTogether::Arrived { hashes });
-        connection.replies.push_waiting(None, None);
-        (connection.control_pending, connection.has_given_way) = (true, true);
+    if client.replies.is_empty() {
+        context.tell_together(client.next_ticket(requester), OwnedTogether::Arrived { hashes });
+        client.replies.push_waiting(None, None);
+        (client.control_pending, client.has_given_way) = (true, true);
     }
     true
 }

@@ -1,0 +1,219 @@
+//! Where a client's request is executed.
+//!
+//! ```text
+//!   command --+-- the key is on this core  --> shard, answered at once
+//!             +-- on another core          --> mesh           \
+//!             +-- other nodes have a part  --> cluster         > a slot in `Replies` waits for the answer
+//!   request to the node as a whole         --> control plane  /
+//! ```
+//!
+//! Lives here: this choice. Not here: parsing (`parse`), commands that only Redis has (`redis`), the effect of a command (`shard`).
+
+use super::client::{ClientState, Requester};
+use super::{redis, waiting};
+use crate::buffer::Buffer;
+use crate::cluster::Origin;
+use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
+use crate::latency::Kind;
+use crate::observe::Client;
+use crate::protocol::{self, Framing, Head, Step};
+use crate::routing::Place;
+use crate::runtime::context::{Context, ControlRequest, OwnedControl};
+use crate::runtime::replies::Sent;
+use crate::version::Version;
+
+/// What became of one command.
+pub(super) enum Outcome {
+    Done,
+    Blocked,
+}
+
+/// Executes one request, or sends it on its way.
+#[inline]
+pub(super) fn take_step(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    step: &Step<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    match step {
+        Step::Command { command, framing, .. } => execute(client, requester, command, framing, context, output),
+        Step::Reply { reply, framing, .. } => {
+            redis::count(reply, framing, context);
+            client.answer(framing, b"", reply, output);
+            Outcome::Done
+        }
+        Step::Control { control: Control::Together(Together::Exec { count, is_resp3, watches }), framing, .. } => {
+            redis::execute_transaction(client, requester, (*count, *is_resp3, *watches), framing, context, output)
+        }
+        Step::Control { control: Control::Server(question), framing, .. } => {
+            redis::ask_server(client, requester, question, framing, context, output)
+        }
+        Step::Control { control: Control::Channels(_), .. } if context.mesh.shared.services.channels.is_full() => {
+            Outcome::Blocked
+        }
+        Step::Control { control: Control::Channels(channels), framing, .. } => {
+            redis::count(&Reply::Ok, framing, context);
+            redis::change_listening(client, requester, *channels, context);
+            client.replies.flush(output);
+            Outcome::Done
+        }
+        Step::Control { control, framing, .. } => ask_control(client, requester, control, framing, context),
+        Step::Skip { .. } | Step::Incomplete { .. } | Step::Body { .. } | Step::Chunked { .. } => Outcome::Done,
+    }
+}
+
+/// Executes a command here, or sends it to the core or the node that has its key.
+pub(super) fn execute(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    if let Verb::Call(call) = command.verb
+        && call.is_unusual()
+        && let Some(outcome) = redis::execute(client, requester, call, command, framing, context, output)
+    {
+        return outcome;
+    }
+    let place = match context.shard.cluster.is_some() {
+        false => context.shard.route(command.key.hash),
+        true if waiting::gives_way(client, requester, command, context) => return Outcome::Blocked,
+        true => match context.place(command) {
+            Some(place) => place,
+            None => return submit(client, requester, command, framing, context),
+        },
+    };
+    match place {
+        Place::Here => {
+            client.steering.1 = 0;
+            let observed = Client { descriptor: requester.descriptor, meta: framing.head.is_meta() };
+            let number = context.number_of(&command.verb, &framing.head);
+            let reply = context.shard.execute(command, observed, context.now);
+            let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
+            if let Reply::Busy = reply {
+                if !client.input.starved_too_long(context.at) {
+                    return retry_overtaken(client, requester, command, framing, context, output);
+                }
+                client.answer(framing, command.key.bytes, &Reply::Error(Error::OutOfMemory), output);
+            } else if matches!(reply, Reply::Wait(_))
+                    // By reference: a copy of a reply just written stalls on its many small fields.
+                    && let (&Verb::Call(call), Value::Bytes(words)) = (&command.verb, command.value)
+            {
+                return waiting::begin(client, requester, command, Together::Call { call, words }, framing, context);
+            } else if client.replies.is_empty() {
+                let start = output.bytes.len();
+                protocol::encode(framing, command.key.bytes, &reply, output);
+                if let Some(part) = framing.head.part() {
+                    client.replies.gather(part, start, output);
+                }
+            } else {
+                client.replies.push(framing, command.key.bytes, &reply);
+            }
+            client.input.starved_since = None;
+            context.commands.count(number, has_failed);
+            if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {
+                context.note_heavy(command.value, is_line, requester.descriptor);
+            }
+            context.latency.count(Kind::of(framing.head.door(), &command.verb));
+            Outcome::Done
+        }
+        Place::Core(core) => {
+            let ticket = client.next_ticket(requester);
+            if !context.mesh.request(core, ticket, Version::NONE, command, framing) {
+                return Outcome::Blocked;
+            }
+            context.shard.counters.requests_crossed += 1;
+            client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+            client.steering = if client.steering.0 == core { (core, client.steering.1 + 1) } else { (core, 1) };
+            Outcome::Done
+        }
+    }
+}
+
+/// A command was `Busy`: it waits, unless only later pushes are in its way.
+#[cold]
+fn retry_overtaken(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    let waited_ms = client.input.starved_since.map_or(0, |since| context.at - since);
+    match context.shard.engine.lift_later_holds(command, waited_ms) {
+        true => execute(client, requester, command, framing, context, output),
+        false => Outcome::Blocked,
+    }
+}
+
+/// Hands a command over in which other nodes have a part.
+fn submit(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> Outcome {
+    let origin = Origin::Connection(client.next_ticket(requester));
+    let Some(mut turn) = context.turn() else { return Outcome::Blocked };
+    if !turn.submit(origin, command, framing.head, framing.words) {
+        return Outcome::Blocked;
+    }
+    client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+    let number = context.number_of(&command.verb, &framing.head);
+    context.commands.count(number, false);
+    client.steering.1 = 0;
+    Outcome::Done
+}
+
+/// Control requests are barriers: nothing before is unanswered, nothing behind is parsed until the answer is there. So
+/// `flush_all` takes effect between its neighbours, on all cores.
+pub(super) fn ask_control(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    control: &Control<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> Outcome {
+    if !client.replies.is_empty() {
+        return Outcome::Blocked;
+    }
+    match control {
+        Control::Together(Together::Watch { .. }) => client.transaction.get_or_insert_default().watches = true,
+        Control::Together(Together::Unwatch) => client.transaction = None,
+        _ => {}
+    }
+    await_control(client, requester, control.into(), framing, context)
+}
+
+/// Sends a request to the control plane, and waits.
+pub(super) fn await_control(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    control: OwnedControl,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> Outcome {
+    let ticket = client.next_ticket(requester);
+    if let Head::Resp(head) = framing.head {
+        context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
+    }
+    (client.key_wait, client.has_given_way) = (waiting::KeyWait::of(&control, ticket), false);
+    client.input.starved_since = None;
+    context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
+    client.replies.push_waiting(None, None);
+    client.control_pending = true;
+    Outcome::Done
+}
+
+/// What is remembered of a command that is sent elsewhere in this turn.
+#[inline]
+fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
+    let kind = Kind::of(framing.head.door(), &command.verb);
+    Sent { kind, hash: (command.key.hash >> 32) as u32, ns: context.ns }
+}

@@ -1,0 +1,89 @@
+//! The input side of a conversation: unparsed bytes, and whether more are wanted.
+//!
+//! Long input counts against the bytes that a core may hold for all its connections.
+//!
+//! Lives here: the state that clients and nodes have in common, and that count. Not here: which request is refused (`parse`).
+
+use std::cell::Cell;
+
+use crate::limits;
+use crate::runtime::context::Context;
+use crate::time::Monotonic;
+
+/// Unparsed bytes of a conversation, and its back-pressure.
+#[derive(Default)]
+pub(super) struct Input {
+    /// Received and not yet parsed.
+    pub bytes: Vec<u8>,
+    /// Least length of `bytes` with which another step can be made.
+    pub needed: usize,
+    /// This conversation's share of `Context::held_bytes`.
+    pub held: usize,
+    /// Since when the next request waits for memory.
+    pub starved_since: Option<Monotonic>,
+    /// See `Flow::Blocked`.
+    pub blocked: bool,
+    /// See `Flow::Closing`.
+    pub closing: bool,
+    /// The other side has closed its output; complete requests are still answered.
+    pub ended: bool,
+}
+
+impl Input {
+    /// Begins with the bytes that another core has left unparsed.
+    pub fn new(bytes: Vec<u8>) -> Self {
+        Self { bytes, needed: 1, ..Self::default() }
+    }
+
+    /// Keeps bytes for a later turn, and blocks the conversation until then.
+    pub fn keep(&mut self, bytes: &[u8]) {
+        // Exactly: doubling would cost up to as much again, for every connection that waits.
+        self.bytes.reserve_exact(bytes.len());
+        self.bytes.extend_from_slice(bytes);
+        self.blocked = true;
+        self.needed = 0;
+    }
+
+    /// No more bytes will come. A blocked conversation handles its kept bytes before it closes.
+    pub fn end(&mut self) {
+        self.ended = true;
+        self.closing |= !self.blocked;
+    }
+
+    /// Whether a command has waited for memory for as long as it may.
+    pub fn starved_too_long(&mut self, at: Monotonic) -> bool {
+        let since = *self.starved_since.get_or_insert(at);
+        at >= since + limits::STARVED_MS_MAX
+    }
+
+    /// Counts the input against the core's bound, with `other_bytes` of an unfinished request that lie elsewhere.
+    #[inline]
+    pub fn count_held(&mut self, other_bytes: usize, context: &Context) {
+        let bytes = self.bytes.len() + other_bytes;
+        self.set_held(if bytes > limits::INPUT_KEPT_BYTES_MAX { bytes } else { 0 }, context);
+    }
+
+    /// Takes the input out of the core's count.
+    pub fn release(&mut self, context: &Context) {
+        self.set_held(0, context);
+    }
+
+    #[inline]
+    fn set_held(&mut self, held: usize, context: &Context) {
+        if held != self.held {
+            context.held_bytes.update(|total| total + held - self.held);
+            INPUT_BYTES.set((INPUT_BYTES.get() + held).saturating_sub(self.held));
+            self.held = held;
+        }
+    }
+
+    /// Whether this core holds more unparsed requests than it may.
+    pub fn is_crowded() -> bool {
+        INPUT_BYTES.get() > limits::HELD_BYTES_MAX
+    }
+}
+
+thread_local! {
+    /// The unparsed requests among this core's `Context::held_bytes`. Not a field there: users may build a `Context` field by field.
+    static INPUT_BYTES: Cell<usize> = const { Cell::new(0) };
+}

@@ -1,0 +1,438 @@
+//! One connection without its socket: a conversation with a client, or with another node.
+//!
+//! ```text
+//!   bytes --> Connection --+-- client --> parse --> dispatch --> shard, mesh, cluster or control plane --> replies, in order
+//!      the first byte      |              bodies: large values    http: deadlines    redis: MULTI, channels    waiting: BLPOP
+//!      decides             +-- node   --> Peer: handshake, frames
+//! ```
+//!
+//! Back-pressure: a conversation is *blocked* when its output is full, a queue is full, no memory is free, or a control request is
+//! under way. It then keeps its unparsed bytes (`input`), and the owner of the socket stops reading and calls `receive` again later.
+//!
+//! Lives here: the choice between client and node. Not here: the rules for either (`client`, `node`), sockets (`pump`, `streams`).
+
+mod bodies;
+mod client;
+mod dispatch;
+mod http;
+mod input;
+mod node;
+mod parse;
+pub mod redis;
+pub(crate) mod waiting;
+
+use self::client::{ClientState, Requester};
+use self::input::Input;
+use self::node::NodeState;
+use crate::buffer::Buffer;
+use crate::key::Key;
+use crate::limits;
+use crate::metrics::Counters;
+use crate::peer::handshake::MAGIC;
+use crate::protocol::resp::Told;
+use crate::protocol::{self, Session};
+use crate::routing::ShardId;
+use crate::runtime::client::Identity;
+use crate::runtime::context::Context;
+use crate::runtime::listener::FULL;
+use crate::runtime::mesh::record::ReplyBytes;
+use crate::runtime::peer_socket::Peer;
+use crate::runtime::replies::Sent;
+use crate::runtime::sys;
+use crate::time::Timestamp;
+
+/// One connection of a core, without its socket.
+pub struct Connection {
+    /// Tells this connection from earlier ones with the same index.
+    pub generation: u32,
+    /// Its socket's descriptor, by which operators know it; -1 without a socket.
+    pub descriptor: i32,
+    /// Output waits for the reader to take it. Set by the owner of the socket.
+    pub unsent: bool,
+    /// The limit of clients is reached: this connection is refused unless it is a node's.
+    pub only_peers: bool,
+    /// Its number, and the names that a Redis client has given itself.
+    pub identity: Identity,
+    /// This core has received nothing so far: the other side may still prove to be a node.
+    is_undecided: bool,
+    conversation: Conversation,
+}
+
+/// The other side of a connection.
+///
+/// The layout is fixed for speed alone: the tag is one byte, and both states begin with their `Input`, so `Connection::input` needs no branch.
+#[repr(u8)]
+#[allow(clippy::large_enum_variant)] // Nearly all are clients, and a box would cost each of their receives a load.
+enum Conversation {
+    Client(ClientState),
+    Node(NodeState),
+}
+
+/// What a conversation wants of its socket after some bytes were handled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flow {
+    /// More bytes.
+    Read,
+    /// No more bytes for now; call `receive` again, with none, in a later turn.
+    Blocked,
+    /// Nothing more is read; close when `Connection::is_drained` and the output was sent.
+    Closing,
+}
+
+/// What a conversation is at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// Nothing has come so far.
+    Fresh,
+    /// It waits for a request, or for the rest of its line.
+    Reading,
+    /// It waits for the rest of a value.
+    ReadingValue,
+    /// It waits for the rest of a value that was refused.
+    Swallowing,
+    /// It has requests that wait for memory, or for room on a link.
+    Pending,
+    /// It waits for another core or node.
+    Elsewhere,
+    /// The control plane works on its command.
+    Executing,
+    /// It takes lines as they come: it watches, or has asked for all keys.
+    Watching,
+    /// It waits for its reader.
+    Writing,
+    /// It ends.
+    Closing,
+    /// The other side is a node.
+    Peer,
+}
+
+/// Events and questions for every connection.
+impl Connection {
+    /// A new connection. It counts as a client's until its first bytes say otherwise.
+    pub fn new(generation: u32, options: protocol::Options, now: Timestamp) -> Self {
+        let client = ClientState::new(Session::new(options), Input::new(Vec::new()), now, 0);
+        Self {
+            generation,
+            descriptor: -1,
+            unsent: false,
+            only_peers: false,
+            identity: Identity::default(),
+            is_undecided: true,
+            conversation: Conversation::Client(client),
+        }
+    }
+
+    /// Handles `fresh` bytes behind the kept ones. Replies that are due go to `output`.
+    pub fn receive(&mut self, id: u32, fresh: &[u8], context: &mut Context, output: &mut Buffer) -> Flow {
+        if self.is_closing() || ((self.is_undecided || self.only_peers) && !self.admit(fresh, context, output)) {
+            return Flow::Closing;
+        }
+        match &mut self.conversation {
+            Conversation::Client(client) => {
+                let requester = &mut Requester {
+                    id,
+                    generation: self.generation,
+                    descriptor: self.descriptor,
+                    identity: &mut self.identity,
+                };
+                parse::receive(client, requester, fresh, context, output)
+            }
+            Conversation::Node(node) => node.receive((id, self.generation), fresh, context),
+        }
+    }
+
+    /// Tells a node from a client by the first bytes. False if the connection is refused.
+    #[cold]
+    fn admit(&mut self, fresh: &[u8], context: &mut Context, output: &mut Buffer) -> bool {
+        let Conversation::Client(client) = &mut self.conversation else { return true };
+        if self.is_undecided && fresh.first() == Some(&MAGIC[0]) && (context.peer_setup.is_some() || fresh.starts_with(&MAGIC))
+        {
+            let Some(setup) = &context.peer_setup else { return false };
+            let caller = sys::peer_ip(self.descriptor);
+            let is_stranger = caller.is_none_or(|caller| !setup.known.has(caller));
+            let Ok(peer) = Peer::accepted(setup, context, caller).map(Box::new) else {
+                client.input.closing = true;
+                return false;
+            };
+            let (input, session, since) = (std::mem::take(&mut client.input), client.session, client.last_command);
+            self.conversation = Conversation::Node(NodeState { input, peer, session, since, is_stranger });
+            self.is_undecided = false;
+            return true;
+        }
+        self.is_undecided &= fresh.is_empty() && client.input.bytes.is_empty();
+        if self.only_peers {
+            context.shard.counters.rejected_connections += 1;
+            output.put(FULL);
+            client.input.closing = true;
+        }
+        !self.only_peers
+    }
+
+    /// Keeps bytes for later, because the output of earlier ones is not out yet.
+    pub fn buffer(&mut self, bytes: &[u8], context: &Context) {
+        match &mut self.conversation {
+            Conversation::Client(client) => client.buffer(bytes, context),
+            Conversation::Node(node) => node.buffer(bytes, context),
+        }
+    }
+
+    /// Moves the replies whose turn has come to the output.
+    pub fn flush(&mut self, context: &mut Context, output: &mut Buffer) {
+        match &mut self.conversation {
+            Conversation::Client(client) => client.flush(output),
+            Conversation::Node(node) => node.flush(!self.unsent, context, output),
+        }
+    }
+
+    /// The other side has closed its output. Complete requests are still answered, up to a command that may wait for a key.
+    pub fn end_of_input(&mut self) {
+        match &mut self.conversation {
+            Conversation::Client(client) => client.end_of_input(),
+            Conversation::Node(node) => node.input.end(),
+        }
+    }
+
+    /// Gives up everything that the core and other threads keep for this connection, because it ends or moves.
+    pub fn release(&mut self, id: u32, context: &Context) {
+        match &mut self.conversation {
+            Conversation::Client(client) => {
+                let requester = &mut Requester {
+                    id,
+                    generation: self.generation,
+                    descriptor: self.descriptor,
+                    identity: &mut self.identity,
+                };
+                client.forget_others(requester, context);
+                waiting::withdraw(client, context);
+                client.input.release(context);
+            }
+            Conversation::Node(node) => node.input.release(context),
+        }
+    }
+
+    /// The other core that this connection should move to, if it can move now.
+    pub fn belongs_to(&self) -> Option<ShardId> {
+        match &self.conversation {
+            Conversation::Client(client) => client.belongs_to(&self.identity),
+            Conversation::Node(node) => node.peer.belongs_to(),
+        }
+    }
+
+    /// The parts that move to another core.
+    pub fn into_parts(self) -> (Session, Vec<u8>, Option<Box<Peer>>) {
+        match self.conversation {
+            Conversation::Client(client) => (client.session, client.input.bytes, None),
+            Conversation::Node(node) => (node.session, node.input.bytes, Some(node.peer)),
+        }
+    }
+
+    /// This new connection with the parts that came from another core, at this second of `Context::second`.
+    pub fn with_parts(self, session: Session, input: Vec<u8>, peer: Option<Box<Peer>>, second: u32) -> Self {
+        let (input, since, is_undecided) = (Input::new(input), self.last_command(), peer.is_none());
+        let conversation = match peer {
+            None => Conversation::Client(ClientState::new(session, input, since, second)),
+            Some(peer) => Conversation::Node(NodeState { input, peer, session, since, is_stranger: false }),
+        };
+        Self { is_undecided, conversation, ..self }
+    }
+
+    /// The state that operators are shown.
+    pub fn state(&self) -> State {
+        match &self.conversation {
+            Conversation::Client(client) => client.state(self.unsent),
+            Conversation::Node(_) => State::Peer,
+        }
+    }
+
+    /// When its last commands were parsed, or it was made.
+    pub fn last_command(&self) -> Timestamp {
+        match &self.conversation {
+            Conversation::Client(client) => client.last_command,
+            Conversation::Node(node) => node.since,
+        }
+    }
+
+    /// After how many silent seconds it is closed, where clients are after `client_s`; 0 for never.
+    pub fn patience_s(&self, client_s: u32) -> u32 {
+        match &self.conversation {
+            Conversation::Client(client) if client.may_idle() => 0,
+            Conversation::Client(_) if self.only_peers => limits::PEER_STALL_S_MAX,
+            Conversation::Client(_) => client_s,
+            Conversation::Node(node) => node.patience_s(),
+        }
+    }
+
+    /// Whether every request has been answered into the output.
+    pub fn is_drained(&self) -> bool {
+        match &self.conversation {
+            Conversation::Client(client) => client.is_drained(),
+            Conversation::Node(node) => node.peer.is_drained(),
+        }
+    }
+
+    /// Whether the conversation cannot go on by itself.
+    pub fn is_blocked(&self) -> bool {
+        self.input().blocked
+    }
+
+    /// Whether it ends when it is drained.
+    pub fn is_closing(&self) -> bool {
+        self.input().closing
+    }
+
+    /// Bytes that wait to be parsed.
+    pub fn input_bytes(&self) -> usize {
+        self.input().bytes.len()
+    }
+
+    /// Whether the socket of this blocked conversation is to be read on. A client that waits for a key is read, or its end would not be seen.
+    pub(crate) fn takes_input(&self) -> bool {
+        self.input().bytes.len() <= limits::INPUT_PAUSE_BYTES || (self.is_parked() && !self.unsent)
+    }
+
+    #[inline]
+    fn input(&self) -> &Input {
+        match &self.conversation {
+            Conversation::Client(client) => &client.input,
+            Conversation::Node(node) => &node.input,
+        }
+    }
+}
+
+/// Events and questions for clients. A node's connection ignores the events, and answers `false` or `None`.
+impl Connection {
+    /// Key of the request that `fresh` begins with, if that request is complete. Changes nothing.
+    pub fn first_key<'a>(&self, fresh: &'a [u8]) -> Option<Key<'a>> {
+        self.client()?.first_key(fresh)
+    }
+
+    /// Puts a reply from elsewhere into its slot. `flush` moves it on.
+    /// Tells which request it answers, unless the control plane was asked.
+    #[inline]
+    pub fn fill(&mut self, slot: u32, reply: ReplyBytes<'_>) -> Option<Sent> {
+        self.client_mut()?.replies.fill(slot, reply)
+    }
+
+    /// Adds a piece of the control plane's long answer, ahead of its end.
+    pub fn push_part(&mut self, bytes: Vec<u8>) {
+        if let Some(client) = self.client_mut() {
+            client.push_part(bytes);
+        }
+    }
+
+    /// The control plane has answered: the next requests may be parsed.
+    pub fn control_answered(&mut self, close: bool) {
+        if let Some(client) = self.client_mut() {
+            client.control_answered(close);
+        }
+    }
+
+    /// Begins memcached's `watch`: the client's input is ignored from here on.
+    pub fn start_watching(&mut self, context: &Context) {
+        if let Some(client) = self.client_mut() {
+            client.start_watching(context);
+        }
+    }
+
+    /// Ends the conversation with an overdue HTTP client: with an answer, if it is in the middle of a request.
+    pub fn time_out(&mut self, counters: &mut Counters, output: &mut Buffer) {
+        if let Some(client) = self.client_mut() {
+            http::time_out(client, counters, output);
+        }
+    }
+
+    /// Whether an HTTP client has been silent, or slow with its request, for too long.
+    pub fn is_overdue(&self, second: u32) -> bool {
+        !self.unsent && self.client().is_some_and(|client| http::is_overdue(client, second))
+    }
+
+    /// Whether its socket is closed where its reader takes nothing for `limits::HTTP_IDLE_S_MAX`.
+    pub fn is_http(&self) -> bool {
+        self.client().is_some_and(|client| client.http.applies)
+    }
+
+    /// Whether what the client still sends is to be read and dropped before its socket is closed, or it might lose the answer.
+    pub fn lingers(&self) -> bool {
+        self.client().is_some_and(|client| client.http.lingers)
+    }
+
+    /// Whether it waits for the control plane's answer only: no use in trying again before.
+    pub fn waits_for_control(&self) -> bool {
+        self.client().is_some_and(|client| client.control_pending)
+    }
+
+    /// Whether it watches.
+    pub fn is_watching(&self) -> bool {
+        self.client().is_some_and(|client| client.watching)
+    }
+
+    /// Whether it watches, or waits for a key: nothing is owed to it when the node ends.
+    pub fn is_owed_nothing(&self) -> bool {
+        self.client().is_some_and(|client| client.watching || client.paused || client.is_parked())
+    }
+
+    /// Whether its command has a place among the waiters for a key.
+    pub(crate) fn is_parked(&self) -> bool {
+        self.client().is_some_and(ClientState::is_parked)
+    }
+
+    /// The number of the command with which it waits for a key, if it does.
+    pub fn key_waiter(&self) -> Option<u16> {
+        self.client().filter(|client| client.control_pending)?.key_wait.map(|wait| wait.number)
+    }
+
+    /// The name of a Redis client's last command.
+    pub(crate) fn command_name(&self) -> Option<&'static str> {
+        self.client()?.session.command_name()
+    }
+
+    /// What others are told of it, if it speaks RESP.
+    pub fn told(&self) -> Option<Told> {
+        self.client()?.session.told()
+    }
+
+    #[inline]
+    fn client(&self) -> Option<&ClientState> {
+        match &self.conversation {
+            Conversation::Client(client) => Some(client),
+            Conversation::Node(_) => None,
+        }
+    }
+
+    #[inline]
+    fn client_mut(&mut self) -> Option<&mut ClientState> {
+        match &mut self.conversation {
+            Conversation::Client(client) => Some(client),
+            Conversation::Node(_) => None,
+        }
+    }
+}
+
+/// Questions for nodes. A client's connection answers `false` or `None`.
+impl Connection {
+    /// Whether this is a conversation with a node.
+    pub fn is_peer(&self) -> bool {
+        matches!(self.conversation, Conversation::Node(_))
+    }
+
+    /// The node on the other side, if it is one.
+    pub fn peer(&mut self) -> Option<&mut Peer> {
+        match &mut self.conversation {
+            Conversation::Client(_) => None,
+            Conversation::Node(node) => Some(&mut node.peer),
+        }
+    }
+
+    /// Whether a node has just called from an address that no node of the table has, as far as is known. Told once.
+    pub fn take_stranger(&mut self) -> bool {
+        match &mut self.conversation {
+            Conversation::Client(_) => false,
+            Conversation::Node(node) => std::mem::take(&mut node.is_stranger),
+        }
+    }
+
+    /// Whether another node closes it, because it was told that this one ends.
+    pub fn is_closed_by_node(&self) -> bool {
+        matches!(&self.conversation, Conversation::Node(node) if node.peer.is_ending())
+    }
+}

@@ -1,0 +1,279 @@
+//! From a client's bytes to its requests, in batches.
+//!
+//! ```text
+//!   received bytes --> (input: a request that was cut) --> Session::step --> batch of up to 16 --> prefetch --> dispatch
+//! ```
+//!
+//! Bytes are parsed in the receive buffer; only an unfinished or blocked rest is copied. A request that cannot be executed now is not
+//! kept: the session returns to the mark in front of it, and parses it again in a later turn.
+//!
+//! Lives here: this loop and its bounds. Not here: the protocols (`protocol`), execution (`dispatch`), large values (`bodies`).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use arrayvec::ArrayVec;
+
+use super::client::{ClientState, Requester};
+use super::dispatch::{self, Outcome};
+use super::input::Input;
+use super::{Flow, bodies, http, redis, waiting};
+use crate::buffer::Buffer;
+use crate::limits;
+use crate::protocol::http::GivenUp;
+use crate::protocol::{self, Step};
+use crate::runtime::context::{Context, Pause};
+use crate::runtime::receiving::Receiving;
+
+/// Handles `fresh` bytes behind what is waiting. Replies that are due go to `output`.
+#[inline]
+pub(super) fn receive(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    fresh: &[u8],
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Flow {
+    if client.watching {
+        return Flow::Blocked;
+    }
+    if client.control_pending {
+        return receive_pending(client, fresh, context, output);
+    }
+    client.input.blocked = false;
+    let undecided = client.session.is_fresh();
+    if undecided || client.http.applies {
+        client.session.set_moment(context.now.seconds().0, context.mesh.shared.leaving.load(Relaxed));
+    }
+    let output_start = output.total_bytes();
+    let (bytes_start, bodies_start) = (output.bytes.len(), output.bodies.len());
+    if client.input.bytes.is_empty() {
+        let consumed = advance(client, requester, fresh, context, output, output_start);
+        if client.input.closing {
+            client.http.lingers |= client.session.is_http() && consumed < fresh.len();
+        } else if consumed < fresh.len() {
+            client.input.bytes.extend_from_slice(&fresh[consumed..]);
+        }
+    } else {
+        client.input.bytes.extend_from_slice(fresh);
+        if client.input.bytes.len() >= client.input.needed {
+            let mut input = std::mem::take(&mut client.input.bytes);
+            let consumed = advance(client, requester, &input, context, output, output_start);
+            input.drain(..consumed);
+            client.http.lingers |= client.session.is_http() && client.input.closing && !input.is_empty();
+            if input.capacity() > limits::INPUT_SHORT_BYTES && input.len() < input.capacity() / 4 {
+                input.shrink_to_fit();
+            }
+            if !input.is_empty() || input.capacity() <= limits::INPUT_KEPT_BYTES_MAX {
+                client.input.bytes = input;
+            }
+        }
+    }
+    if !client.control_pending {
+        client.replies.close_batch(output, bytes_start, bodies_start);
+    }
+    client.http.applies |= undecided && client.session.is_http();
+    if client.http.applies {
+        http::note_progress(client, context);
+    }
+    if client.input.blocked {
+        client.input.needed = 0;
+        client.count_held(context);
+        return Flow::Blocked;
+    }
+    if !client.input.closing {
+        refuse_long_request(client, context, output);
+    }
+    client.input.closing |= client.input.ended;
+    if client.input.closing { Flow::Closing } else { Flow::Read }
+}
+
+/// As `receive`, while the control plane has not answered.
+#[cold]
+fn receive_pending(client: &mut ClientState, fresh: &[u8], context: &Context, output: &mut Buffer) -> Flow {
+    client.buffer(fresh, context);
+    waiting::bound_input(client, context, output);
+    Flow::Blocked
+}
+
+/// Parses and executes from the front of `input`; returns how much was used up.
+fn advance(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    input: &[u8],
+    context: &mut Context,
+    output: &mut Buffer,
+    output_start: usize,
+) -> usize {
+    let mut at = 0;
+    loop {
+        if client.receiving.is_some() {
+            at += bodies::fill(client, &input[at..], context);
+            match bodies::finish(client, requester, context, output) {
+                Some(Outcome::Done) => {}
+                Some(Outcome::Blocked) => {
+                    client.input.blocked = true;
+                    return at;
+                }
+                // More words behind the value have come already.
+                None if at < input.len() => continue,
+                None => {
+                    client.input.needed = 1;
+                    return at;
+                }
+            }
+        }
+        match run_batches(client, requester, input, &mut at, context, output, output_start) {
+            Stop::Incomplete(needed) => {
+                client.input.needed = needed;
+                return at;
+            }
+            Stop::Blocked => {
+                client.input.blocked = true;
+                return at;
+            }
+            Stop::Close => {
+                client.input.closing = true;
+                client.http.lingers = client.session.is_cut_short();
+                context.shard.counters.http_refused += u64::from(client.session.has_refused());
+                return at;
+            }
+            Stop::Body { head, body, tail } => {
+                client.receiving = Some(Box::new(Receiving::new(&input[at..at + head], body, tail)));
+                client.http.midway = false;
+                at += head;
+            }
+            Stop::Chunked { head } => {
+                let bytes_max = client.session.options().item_bytes_max as usize;
+                client.receiving = Some(Box::new(Receiving::chunked(&input[at..at + head], bytes_max)));
+                client.http.midway = false;
+                at += head;
+            }
+        }
+    }
+}
+
+/// Steps over whole requests in batches: parse up to 16, let the engine prefetch, execute in order.
+fn run_batches(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    input: &[u8],
+    at: &mut usize,
+    context: &mut Context,
+    output: &mut Buffer,
+    output_start: usize,
+) -> Stop {
+    loop {
+        let mut batch: ArrayVec<Planned<'_>, { limits::BATCH_COMMANDS_MAX }> = ArrayVec::new();
+        let (mut stop, mut end) = (None, *at);
+        while !batch.is_full() && stop.is_none() {
+            // Made in its place: a step is long, and a move of it is a copy.
+            batch.push(Planned { before: client.session.mark(), offset_before: end, step: client.session.step(&input[end..]) });
+            let (consumed, is_request) = match &batch[batch.len() - 1].step {
+                Step::Command { consumed, .. } => (*consumed, true),
+                Step::Reply { consumed, close, .. } => {
+                    stop = close.then_some(Stop::Close);
+                    (*consumed, true)
+                }
+                Step::Control { consumed, .. } => {
+                    stop = Some(Stop::Blocked);
+                    (*consumed, true)
+                }
+                Step::Skip { consumed } => (*consumed, false),
+                step => {
+                    stop = Stop::before(step);
+                    (0, false)
+                }
+            };
+            end += consumed;
+            batch.truncate(batch.len() - usize::from(!is_request));
+        }
+        client.last_command = if batch.is_empty() { client.last_command } else { context.now };
+        client.http.midway &= batch.is_empty();
+        if batch.len() > 1 {
+            context.shard.prepare(batch.iter().filter_map(|planned| planned.step.key()));
+        }
+        let is_unusual = (context.pause != Pause::No || context.slow.is_exact()) && client.session.is_resp();
+        for planned in &batch {
+            let full = output.total_bytes() - output_start >= context.output_bytes_max();
+            if full
+                || client.control_pending
+                || client.replies.are_enough()
+                || (is_unusual && redis::pause(client, &planned.step, context))
+                || matches!(dispatch::take_step(client, requester, &planned.step, context, output), Outcome::Blocked)
+            {
+                client.session.return_to(planned.before);
+                *at = planned.offset_before;
+                return Stop::Blocked;
+            }
+            if is_unusual && !client.control_pending {
+                context.note_exactly(&input[planned.offset_before..], requester.descriptor);
+            }
+        }
+        *at = end;
+        if client.control_pending {
+            return Stop::Blocked;
+        }
+        // Behind a question that was answered at once, it goes on.
+        if let Some(stop) = stop.filter(|stop| !matches!(stop, Stop::Blocked)) {
+            return stop;
+        }
+    }
+}
+
+/// A request that is long and not complete, on a core that holds too much already: it ends here, as on memcached.
+#[inline]
+fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut Buffer) {
+    client.count_held(context);
+    if !Input::is_crowded() {
+        return;
+    }
+    // A head that is long and not whole carries no value: it is not waited for while others are.
+    let is_head = client.session.is_http() && client.receiving.is_none() && !client.session.awaits_value(&client.input.bytes);
+    let short_bytes = if is_head { limits::LINE_BYTES_MAX } else { limits::INPUT_SHORT_BYTES };
+    if client.input.held > short_bytes {
+        if client.session.is_http() && client.replies.is_empty() {
+            client.session.give_up(GivenUp::Crowded, output);
+            client.http.lingers = true;
+            // Others wait for this room, not for the end of this connection.
+            (client.receiving, client.input.bytes) = (None, Vec::new());
+            client.count_held(context);
+        } else if client.session.is_resp() {
+            let has_turn = client.replies.is_empty() && !client.replies.are_gathering();
+            output.put(if has_turn { RESP_REFUSED } else { b"" });
+        } else if !client.session.is_binary() && client.replies.is_empty() {
+            output.put(b"SERVER_ERROR out of memory reading request\r\n");
+        }
+        client.input.closing = true;
+    }
+}
+
+/// One step made ahead of execution.
+struct Planned<'a> {
+    before: protocol::Mark,
+    offset_before: usize,
+    step: Step<'a>,
+}
+
+/// Why parsing stopped.
+enum Stop {
+    Incomplete(usize),
+    Blocked,
+    Body { head: usize, body: usize, tail: usize },
+    Chunked { head: usize },
+    Close,
+}
+
+impl Stop {
+    /// Why parsing stops in front of what such a step tells; `None` for a step that is a request.
+    fn before(step: &Step<'_>) -> Option<Self> {
+        Some(match *step {
+            Step::Incomplete { needed } => Self::Incomplete(needed),
+            Step::Body { head, body, tail } => Self::Body { head, body, tail },
+            Step::Chunked { head } => Self::Chunked { head },
+            _ => return None,
+        })
+    }
+}
+
+const RESP_REFUSED: &[u8] =
+    b"-ERR out of memory reading request: a core buffers at most 8 MB of unfinished requests; send shorter commands\r\n";
