@@ -290,7 +290,7 @@ impl Peer {
                 }
                 _ => Ok(false),
             });
-            return result.map_err(|garbled| format!("what came cannot be read: {}", garbled.0));
+            return result.map_err(|garbled| format!("a received frame cannot be read: {}", garbled.0));
         };
         let result = stream.frames(fresh, (arena, Horizon::at(*now)), &mut |frame, output| {
             // Read anew for each: this process may have stood still since the last one, and what was sent before that may be given up.
@@ -328,7 +328,7 @@ impl Peer {
             }
         });
         *at = turn.at;
-        result.map_err(|garbled| format!("what came cannot be read: {}", garbled.0))
+        result.map_err(|garbled| format!("a received frame cannot be read: {}", garbled.0))
     }
 
     /// Whether the node that answered is the one that was called.
@@ -342,7 +342,7 @@ impl Peer {
             return Ok(());
         }
         Err(format!(
-            "{} answers as {}, not as {}; name it so in --ringnode (`/id=`), or check the address.",
+            "{} answers as {}, not as {}; correct the address or its `/id=` in --ringnode.",
             expected.address, identity.id, expected.id
         ))
     }
@@ -469,9 +469,9 @@ fn ask_members(
 
 /// What a node says whose control plane takes no more questions now.
 const BUSY: &str = "it is busy; ask again";
-/// What a node says that has no member table.
-pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ringnode), or none: start it without, or with --join, to change the ring \
-      while it runs; the admin page and `stats ring` show it as it is";
+/// The refusal of a node without a member table. Other nodes match its first words.
+pub(crate) const EXPLICIT: &str = "its ring is an explicit list of nodes (--ringnode), or it has no ring: start all nodes with --join to change \
+      the ring while it runs; the admin page and `stats ring` show the members";
 
 /// A link could not be made, or is lost: says so once for each reason, unless `quiet`.
 pub(super) fn lose_link(turn: &mut Turn<'_>, link: LinkId, why: &str, quiet: bool) {

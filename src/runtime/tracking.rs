@@ -114,7 +114,7 @@ fn join(mut given: Vec<Box<[u8]>>, before: &[Box<[u8]>]) -> Result<Vec<Box<[u8]>
     given.sort();
     given.dedup();
     if given.len() > PREFIXES_MAX {
-        return Err(format!("ERR a client may have {PREFIXES_MAX} prefixes here"));
+        return Err(format!("ERR a client can track at most {PREFIXES_MAX} prefixes; use fewer, shorter ones"));
     }
     Ok(given)
 }

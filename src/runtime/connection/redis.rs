@@ -339,6 +339,6 @@ pub fn swap_databases(connection: &mut Connection, places: (u8, u8)) {
 }
 
 const IN_RING: &[u8] =
-    b"-ERR CLIENT TRACKING is not possible in a ring: other nodes change keys without a word to the clients of this one\r\n";
+    b"-ERR CLIENT TRACKING is not possible in a ring: writes on other nodes would not be reported; turn client-side caching off\r\n";
 /// What a message takes beside its words, about.
 const MESSAGE_BYTES: usize = 32;
