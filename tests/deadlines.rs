@@ -5,7 +5,7 @@
 //!   idle:      last answer ... 75 s                                                                    -> closed
 //! ```
 //!
-//! Lives here: when a client is overdue. Not here: what becomes of its socket (`node`).
+//! Lives here: when a client is overdue, and a request that outlasts a change of cores. Not here: what becomes of its socket (`node`).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 #[path = "../benches/bare/mod.rs"]
@@ -13,6 +13,8 @@ mod bare;
 
 use pbcache::buffer::Buffer;
 use pbcache::limits::{HTTP_IDLE_S_MAX, HTTP_REQUEST_S_MAX};
+use pbcache::peer::handshake::MAGIC;
+use pbcache::runtime::connection::Flow;
 use pbcache::runtime::core::Core;
 use pbcache::time::Monotonic;
 
@@ -148,4 +150,16 @@ fn who_is_slow_is_counted_apart_from_who_is_silent() {
     let mut client = Client::new();
     client.send(0, b"FOO / HTTP/1.1\r\nHost: a\r\n\r\n");
     assert_eq!(client.core.context.shard.counters.http_refused, 1);
+}
+
+/// Symptom: a client that changed its core within a refused value was closed. Cause: the new core took the next bytes of the value for the
+/// first of a connection, and so for a node's greeting. Cure: bytes of a value decide nothing.
+#[test]
+fn a_client_that_moves_within_a_refused_value_stays_a_client() {
+    let mut client = Client::new();
+    client.send(0, b"set k 0 0 999999999\r\n");
+    let (session, input, peer) = client.core.close(client.id).unwrap().into_parts();
+    assert!(session.is_swallowing());
+    let id = client.core.open(Some(session), input, peer);
+    assert_eq!(client.core.receive(id, &MAGIC, &mut client.output), Flow::Read);
 }

@@ -228,7 +228,9 @@ impl Connection {
 
     /// This new connection with the parts that came from another core, at this second of `Context::second`.
     pub fn with_parts(self, session: Session, input: Vec<u8>, peer: Option<Box<Peer>>, second: u32) -> Self {
-        let (input, since, is_undecided) = (Input::new(input), self.last_command(), peer.is_none());
+        let (input, since) = (Input::new(input), self.last_command());
+        // The rest of a refused value may begin with any byte, also with a node's.
+        let is_undecided = peer.is_none() && !session.is_swallowing();
         let conversation = match peer {
             None => Conversation::Client(ClientState::new(session, input, since, second)),
             Some(peer) => Conversation::Node(NodeState { input, peer, session, since, is_stranger: false }),
