@@ -12,35 +12,39 @@
 //! One actor, one event at a time. Whom it asks, it asks on threads of their own, one for each node.
 //!
 //! Lives here: the actor. Not here: the file (`folder`), the rules (`membership`), how a question travels (`exchange`), datagrams
-//! (`gossip`), orders of an operator (`orders`).
+//! (`gossip`), answers (`questions`), the cores' view (`views`), nodes that are gone (`removal`), the log (`change_log`).
 
 mod addresses;
+mod change_log;
 mod folder;
 mod founder;
 mod fronts;
+mod questions;
+mod removal;
 mod state;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, never, select};
-use serde::{Deserialize, Serialize};
 
 use self::addresses::{Places, Resolved};
+pub use self::change_log::LogLine;
 pub use self::folder::{FILE_NAME, read_file, save};
 use self::fronts::Fronts;
+use self::questions::{Asker, Surveyed};
+pub(crate) use self::questions::{SURVEYS_MAX, reply};
 pub use self::state::{OnStatus, RingState};
 use super::gossip::{self, Handle, Notice};
-use super::orders::{self, Need, Words};
-use super::settling::{Scope, Standing};
-use super::status;
-use super::survey::{self, Blocker, Last, NodeFigures, Survey};
+use super::orders::Need;
+use super::survey::{self, Blocker, Last, NodeFigures};
 use crate::arena::Arena;
-use crate::cluster::view::{Entry, Plan, View};
-use crate::cluster::{Cluster, ClusterOptions};
+use crate::cluster::ClusterOptions;
+use crate::cluster::view::View;
 use crate::engine::Replication;
 use crate::membership::driver::{self, Absence, Block, Reports};
 use crate::membership::gossip::{Contact, Life, Reach, tag_of};
@@ -50,16 +54,13 @@ use crate::membership::{
     codec,
 };
 use crate::node::control::Cores;
-use crate::node::control::exchange::{BUSY, Caller, PeerReply};
+use crate::node::control::exchange::{Caller, PeerReply};
 use crate::node::start::ending::Ending;
-use crate::node::start::preflight;
 use crate::node::start::start_thread;
-use crate::peer::frame::{MemberVerb, ToldCode};
+use crate::peer::frame::MemberVerb;
 use crate::placement::NodeId;
-use crate::routing::ShardId;
 use crate::runtime::clock::unix_ms;
 use crate::runtime::context::MembersRequest;
-use crate::runtime::core::{Core, ToCore};
 use crate::runtime::peer_socket::PeerSetup;
 use crate::time::Monotonic;
 
@@ -72,19 +73,10 @@ const COMPARE_MS: u64 = 60_000;
 const COMPARE_ALONE_MS: u64 = 5000;
 /// Others that are told of what was heard, where there is no gossip.
 const TOLD_ON: usize = 2;
-/// How often it is looked whether somebody is gone for good.
-const GONE_LOOK_MS: u64 = 1000;
 /// How long a node that has left goes on routing, so that all hear of it.
 const LINGER_MS: u64 = 1500;
-/// Lines of the log of changes.
-const LOG_LINES_MAX: usize = 32;
-/// Longest wait for a node that an order is passed on to: it may ask all others first. Who is told too early that there is no answer takes an
-/// order for refused that is obeyed.
-const ORDER_WAIT: Duration = Duration::from_secs(30);
 /// Nodes that one that begins anew is given to join.
 const SEEDS_MAX: usize = 8;
-/// Questions that may wait for figures of other nodes at once.
-pub(crate) const SURVEYS_MAX: usize = 16;
 
 /// Where something new in the table comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,32 +117,6 @@ pub struct MembersConfig {
 struct Compared {
     address: String,
     result: Result<PeerReply, String>,
-}
-
-/// Who waits for an answer that needs more than the table.
-enum Asker {
-    /// An operator, or another node.
-    Node(Box<MembersRequest>, Words),
-    /// `stats ring` and its like.
-    Client(OnStatus),
-}
-
-/// What was found out for somebody who asks.
-struct Surveyed {
-    asker: Asker,
-    survey: Survey,
-    standing: Standing,
-}
-
-/// A line of the log of changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogLine {
-    /// When this node heard of it.
-    pub unix_ms: u64,
-    /// Whose record has changed; empty for that of the ring.
-    pub node: String,
-    /// What it was, and is.
-    pub change: String,
 }
 
 /// The actor.
@@ -236,12 +202,12 @@ impl Members {
             let resolved = self.places.answers.clone();
             select! {
                 recv(requests) -> request => match request {
-                    Ok(request) => self.answer(request),
+                    Ok(request) => questions::answer(self, request),
                     Err(_) => return,
                 },
-                recv(questions) -> asker => asker.into_iter().for_each(|asker| self.survey(asker, Need::Survey)),
+                recv(questions) -> asker => asker.into_iter().for_each(|asker| questions::survey(self, asker, Need::Survey)),
                 recv(resolved) -> name => name.into_iter().for_each(|name| self.resolved(name)),
-                recv(surveyed) -> surveyed => surveyed.into_iter().for_each(|surveyed| self.surveyed(surveyed)),
+                recv(surveyed) -> surveyed => surveyed.into_iter().for_each(|surveyed| questions::surveyed(self, surveyed)),
                 recv(notices) -> notice => match notice {
                     Ok(notice) => self.noticed(notice),
                     // Its thread has ended, and has said why.
@@ -353,118 +319,6 @@ impl Members {
         }
     }
 
-    /// Answers what another node, or an operator, asks.
-    fn answer(&mut self, request: MembersRequest) {
-        self.fronts.handle_call(&request.caller);
-        let (code, bytes) = match MemberVerb::of(request.verb) {
-            Some(MemberVerb::Compare) if request.value.is_empty() => (ToldCode::Table, codec::encode(&self.begin.table)),
-            Some(MemberVerb::Compare) => match self.merge(&request.value) {
-                Ok(()) => (ToldCode::Table, codec::encode(&self.begin.table)),
-                Err(why) => {
-                    log::warn!("the table of {} is refused: {why}", request.caller);
-                    (ToldCode::Refused, why.into_bytes())
-                }
-            },
-            Some(MemberVerb::Order) => return self.hear(request),
-            Some(MemberVerb::Facts | MemberVerb::Copy | MemberVerb::Messages | MemberVerb::Keys) | None => {
-                (ToldCode::Refused, b"it does not know this question".to_vec())
-            }
-        };
-        reply(&self.cores, &request, code, bytes);
-    }
-
-    /// Obeys an order, or finds out first what must be known for it.
-    fn hear(&mut self, request: MembersRequest) {
-        let words = Words::parse(&String::from_utf8_lossy(&request.value));
-        match words.need(self) {
-            Ok(Need::Nothing) => self.obey(&request, &words, &Survey::default(), Standing::default()),
-            Ok(Need::Elsewhere(address, words)) => self.pass_on(request, address, words),
-            Ok(need) => self.survey(Asker::Node(Box::new(request), words), need),
-            Err(why) => reply(&self.cores, &request, ToldCode::Refused, why.into_bytes()),
-        }
-    }
-
-    fn obey(&mut self, request: &MembersRequest, words: &Words, survey: &Survey, standing: Standing) {
-        let (code, text) = match orders::obey(self, words, survey, standing) {
-            Ok(text) => (ToldCode::Text, text),
-            Err(why) => (ToldCode::Refused, why),
-        };
-        reply(&self.cores, request, code, text.into_bytes());
-    }
-
-    /// Has the node at an address obey, on a thread.
-    fn pass_on(&self, request: MembersRequest, address: String, words: String) {
-        let (caller, cores) = (Caller { patience: ORDER_WAIT, ..self.begin.caller.clone() }, self.cores.clone());
-        let run = move || {
-            let (code, text) = match caller.ask(&address, MemberVerb::Order, words.as_bytes()) {
-                Ok(PeerReply::Text(text)) => (ToldCode::Text, text),
-                Ok(PeerReply::Refused(why)) => (ToldCode::Refused, why),
-                Ok(PeerReply::Table(_)) => (ToldCode::Refused, format!("{address} answers something else")),
-                Err(why) => (ToldCode::Refused, why),
-            };
-            reply(&cores, &request, code, text.into_bytes());
-        };
-        if start_thread("pbcache-order", run).is_err() {
-            log::warn!("no thread to pass an order on; give it to the node itself");
-        }
-    }
-
-    /// Finds out what this node lacks, and what the others tell, on a thread.
-    fn survey(&mut self, asker: Asker, need: Need) {
-        if self.surveys_count >= SURVEYS_MAX {
-            return self.refuse(asker);
-        }
-        let is_asked = |record: &&Record| match need {
-            Need::RollCall => !record.is_front,
-            _ => self.heard(&record.id) != Reach::Down,
-        };
-        let others = self.others().filter(is_asked).map(|record| (record.id.to_string(), record.address.clone()));
-        let (others, own): (Vec<_>, _) = (others.collect(), self.own_figures());
-        let (caller, cores, last) = (self.begin.caller.clone(), self.cores.clone(), self.last.clone());
-        // Where there is no thread, whoever asks is told so.
-        let asker = Arc::new(Mutex::new(Some(asker)));
-        let (taken, sender, published) = (asker.clone(), self.surveyed.0.clone(), self.published.clone());
-        let take = |asker: &Mutex<Option<Asker>>| asker.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let run = move || {
-            let find = |scope| Standing::find(&cores, &published, scope);
-            let (mut nodes, standing) = match need {
-                Need::Standing(scope) => (Vec::new(), find(scope)),
-                Need::RollCall => (survey::ask_now(&caller, &others), Standing::default()),
-                _ => (last.ask(&caller, &others), find(Scope::Ring)),
-            };
-            nodes.push(own);
-            let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };
-            if let Some(asker) = take(&taken) {
-                let _ = sender.send(Surveyed { asker, survey, standing });
-            }
-        };
-        match start_thread("pbcache-survey", run) {
-            Ok(_) => self.surveys_count += 1,
-            Err(_) => take(&asker).into_iter().for_each(|asker| self.refuse(asker)),
-        }
-    }
-
-    fn refuse(&self, asker: Asker) {
-        match asker {
-            Asker::Node(request, _) => reply(&self.cores, &request, ToldCode::Refused, BUSY.into()),
-            Asker::Client(tell) => tell(None),
-        }
-    }
-
-    /// Figures have come for somebody who asks.
-    fn surveyed(&mut self, Surveyed { asker, mut survey, mut standing }: Surveyed) {
-        self.surveys_count -= 1;
-        let age_ms = self.cores.shared.clock.at() - self.began_at;
-        if founder::expects_call(&self.begin.table, age_ms) || self.published.removed_by().is_some() {
-            standing.wait_for(format!("{} has just started, and may belong to a ring that runs already", self.begin.me));
-            survey.is_settled = false;
-        }
-        match asker {
-            Asker::Node(request, words) => self.obey(&request, &words, &survey, standing),
-            Asker::Client(tell) => tell(Some(&status::of(self, &survey))),
-        }
-    }
-
     /// What this node tells of itself.
     pub(crate) fn own_figures(&self) -> NodeFigures {
         let limits = (self.begin.arena.0.limit_bytes(), self.pace());
@@ -517,34 +371,20 @@ impl Members {
 
     /// The table is another one: what follows from that.
     pub(crate) fn changed(&mut self, before: &Table, source: Source) {
-        for record in self.begin.table.records() {
-            let old = before.get(record.id.as_str());
-            let was = old.map_or("unknown", Record::state_name);
-            let told = |record: &Record| (record.state_name(), record.weight, record.zone.clone());
-            if old.is_none_or(|old| told(old) != told(record)) {
-                let zone = if record.zone.is_empty() { String::new() } else { format!(", zone {}", record.zone) };
-                let change = format!("{was} -> {}, weight {}{zone}", record.state_name(), record.weight);
-                self.log.push(log_line(record.id.as_str(), change));
-            }
-            if let Some(gossip) = self.gossip.as_ref().filter(|_| old != Some(record)) {
-                gossip.tell(record);
-            }
+        let table = &self.begin.table;
+        change_log::append(&mut self.log, before, table);
+        if let Some(gossip) = &self.gossip {
+            table
+                .records()
+                .filter(|record| before.get(record.id.as_str()) != Some(record))
+                .for_each(|record| gossip.tell(record));
         }
-        let (old, ring) = (before.ring(), self.begin.table.ring());
-        if old.redundancy != ring.redundancy || old.redundancy_next != ring.redundancy_next {
-            let next = if ring.redundancy == ring.redundancy_next { "" } else { &format!(", to be {}", ring.redundancy_next) };
-            self.log.push(log_line("", format!("redundancy {} -> {}{next}", old.redundancy, ring.redundancy)));
-        }
-        if old.pace != ring.pace {
-            let pace = ring.pace.map_or("default".into(), |pace| pace.to_string());
-            self.log.push(log_line("", format!("pace {pace}")));
+        if before.ring().pace != table.ring().pace {
             self.keep_pace();
         }
-        let excess = self.log.len().saturating_sub(LOG_LINES_MAX);
-        self.log.drain(..excess);
         self.save();
         self.renew_places();
-        self.publish();
+        views::publish(self);
         self.spread(before, source);
         let Some(own) = self.begin.table.get(self.begin.me.as_str()) else { return };
         match own.state {
@@ -590,59 +430,6 @@ impl Members {
             log::warn!("{why}; it starts anew, and joins them empty");
             self.published.end(Ending::Removed);
         }
-    }
-
-    /// Gives the cores the view of the table, if it is another one.
-    fn publish(&mut self) {
-        preflight::allow_links(self.begin.options.cores, self.cores.shared.services.clients.most(), self.others().count());
-        let plan = Plan::of_table(&self.begin.table, &self.begin.me);
-        let Some(view) = &self.view else { return self.begin_ring(&plan) };
-        let next = match view.next_planned(&plan) {
-            Ok(next) => Arc::new(next),
-            Err(error) => return log::error!("the table makes no ring: {error}"),
-        };
-        if next.id() == view.id() && same_nodes(&next, view) {
-            return;
-        }
-        let installed = next.clone();
-        self.cores.tell_all(move |core| {
-            if let Some(mut turn) = core.context.turn() {
-                turn.handle_view(installed.clone());
-            }
-        });
-        self.published.set(&next);
-        self.view = Some(next);
-    }
-
-    /// This node is not alone any more: each core gets its part of a ring.
-    fn begin_ring(&mut self, plan: &Plan) {
-        // A front node is in no view but its own, and its requests need the cores' part of a ring all the same.
-        if self.others().next().is_none() {
-            return;
-        }
-        let own: Vec<Entry> = plan.entries.iter().filter(|entry| entry.id == self.begin.me).cloned().collect();
-        let alone = View::new(&own, &self.begin.me, plan.buckets, plan.redundancy);
-        let (alone, view) = match alone.and_then(|alone| Ok((Arc::new(alone.next_planned(plan)?), alone))) {
-            Ok((view, alone)) => (Arc::new(alone), view),
-            Err(error) => return log::error!("the table makes no ring: {error}"),
-        };
-        let (arena, bytes) = &self.begin.arena;
-        arena.cede(*bytes);
-        let options = ClusterOptions { handoff_rate: self.pace(), ..self.begin.options.clone() };
-        let (replication, next) = (self.begin.replication, view.clone());
-        self.cores.tell_all(move |core| {
-            let shard = &mut core.context.shard;
-            shard.engine.replicate(replication);
-            // From the ring of one: what is here is for the others, too.
-            shard.cluster = Some(Box::new(Cluster::new(alone.clone(), ShardId(shard.id.0), options.clone())));
-            if let Some(mut turn) = core.context.turn() {
-                turn.handle_view(next.clone());
-            }
-        });
-        self.cores.shared.services.open_to_nodes();
-        self.published.set(&view);
-        (self.view, self.wants_gossip) = (Some(view), true);
-        self.tell_gossip();
     }
 
     /// Writes the table to its file, whole or not at all.
@@ -725,7 +512,7 @@ impl Members {
             }
         }
         self.call_absent(at);
-        self.look_for_gone(at);
+        removal::look_for_gone(self, at);
         let own = self.begin.table.get(self.begin.me.as_str());
         let Some(head) = changes::queue(&self.begin.table).into_iter().next() else {
             self.head_absence = Absence::default();
@@ -758,50 +545,6 @@ impl Members {
         let absent = founder::absent_owners(view, &self.cores.shared, |id| self.heard(id));
         self.called_at = at;
         absent.into_iter().for_each(|address| self.compare(address));
-    }
-
-    /// Removes a node that is gone for good, if it is for this one to do so.
-    fn look_for_gone(&mut self, at: Monotonic) {
-        let Some(gossip) = self.gossip.clone().filter(|_| self.begin.removal_after_ms > 0) else { return };
-        if at < self.gone_looked_at + GONE_LOOK_MS {
-            return;
-        }
-        self.gone_looked_at = at;
-        self.remove_fronts(&gossip, at);
-        if self.others().all(|record| record.is_front || gossip.gone_ms(&record.id).is_none()) {
-            return self.away_since.clear();
-        }
-        // Links that nobody needs do not find out by themselves.
-        self.cores.tell_all(|core| {
-            if let Some(turn) = core.context.turn() {
-                turn.cluster.active_now(turn.at);
-            }
-        });
-        let Some(reports) = self.reports() else { return };
-        let away = reports.others.iter().filter(|(_, report)| !report.is_there).map(|(id, _)| id.clone());
-        let before = std::mem::take(&mut self.away_since);
-        self.away_since = away.map(|id| (id.clone(), before.get(&id).copied().unwrap_or(at))).collect();
-        let gone_ms = |id: &NodeId| Some(gossip.gone_ms(id)?.min(at - *self.away_since.get(id)?));
-        let (table, me, after_ms) = (&self.begin.table, &self.begin.me, self.begin.removal_after_ms);
-        if let Some(record) = driver::write_off(table, me, &reports, gone_ms, after_ms, unix_ms()) {
-            log::warn!("{} is removed: nobody has heard of it for {} s", record.id, after_ms / 1000);
-            self.write_or_say(record);
-        }
-    }
-
-    /// Removes front nodes that are gone for good, all in one change of the table.
-    fn remove_fronts(&mut self, gossip: &Handle, at: Monotonic) {
-        let removals = self.fronts.removals(&self.begin.table, &self.begin.me, gossip, self.begin.removal_after_ms, at);
-        if removals.is_empty() {
-            return;
-        }
-        let before = self.begin.table.clone();
-        for record in removals {
-            if let Err(refusal) = self.begin.table.put(record, unix_ms()) {
-                log::error!("a front node that is gone cannot be removed: {refusal}");
-            }
-        }
-        self.changed(&before, Source::Here);
     }
 
     /// Writes the next record of this node, if it is time for one.
@@ -839,21 +582,4 @@ impl Members {
         let of_cores: Option<Vec<Reports>> = of_cores.into_iter().collect();
         Reports::of_cores(of_cores.filter(|_| all)?).filter(|reports| reports.view == view.id().0)
     }
-}
-
-/// Answers a question of another node or an operator.
-pub(crate) fn reply(cores: &Cores, request: &MembersRequest, code: ToldCode, bytes: Vec<u8>) {
-    let (connection, generation, id) = (request.connection, request.generation, request.id);
-    let tell = move |core: &mut Core| core.answer_members(connection, generation, id, code, &bytes);
-    cores.send(usize::from(request.core.0), ToCore::Run(Box::new(tell)));
-}
-
-fn log_line(node: &str, change: String) -> LogLine {
-    log::info!("ring: {node} {change}");
-    LogLine { unix_ms: unix_ms(), node: node.into(), change }
-}
-
-/// Whether two views name the same nodes at the same places.
-fn same_nodes(a: &View, b: &View) -> bool {
-    a.nodes.len() == b.nodes.len() && a.nodes.iter().zip(&b.nodes).all(|(a, b)| a.entry == b.entry)
 }

@@ -1,0 +1,52 @@
+//! The last changes of the member table, for `pbcache ring log` and the admin page.
+//!
+//! Lives here: the lines and their bound. Not here: their display (`tools`, `admin`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::membership::table::{Record, Table};
+use crate::runtime::clock::unix_ms;
+
+/// Lines of the log of changes.
+const LOG_LINES_MAX: usize = 32;
+
+/// A line of the log of changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogLine {
+    /// When this node heard of it.
+    pub unix_ms: u64,
+    /// Whose record has changed; empty for that of the ring.
+    pub node: String,
+    /// What it was, and is.
+    pub change: String,
+}
+
+/// Adds a line for each difference between two tables.
+pub(super) fn append(log: &mut Vec<LogLine>, before: &Table, table: &Table) {
+    for record in table.records() {
+        let old = before.get(record.id.as_str());
+        let was = old.map_or("unknown", Record::state_name);
+        let told = |record: &Record| (record.state_name(), record.weight, record.zone.clone());
+        if old.is_none_or(|old| told(old) != told(record)) {
+            let zone = if record.zone.is_empty() { String::new() } else { format!(", zone {}", record.zone) };
+            let change = format!("{was} -> {}, weight {}{zone}", record.state_name(), record.weight);
+            log.push(log_line(record.id.as_str(), change));
+        }
+    }
+    let (old, ring) = (before.ring(), table.ring());
+    if old.redundancy != ring.redundancy || old.redundancy_next != ring.redundancy_next {
+        let next = if ring.redundancy == ring.redundancy_next { "" } else { &format!(", to be {}", ring.redundancy_next) };
+        log.push(log_line("", format!("redundancy {} -> {}{next}", old.redundancy, ring.redundancy)));
+    }
+    if old.pace != ring.pace {
+        let pace = ring.pace.map_or("default".into(), |pace| pace.to_string());
+        log.push(log_line("", format!("pace {pace}")));
+    }
+    let excess = log.len().saturating_sub(LOG_LINES_MAX);
+    log.drain(..excess);
+}
+
+fn log_line(node: &str, change: String) -> LogLine {
+    log::info!("ring: {node} {change}");
+    LogLine { unix_ms: unix_ms(), node: node.into(), change }
+}

@@ -1,0 +1,167 @@
+//! Questions and orders that reach the actor, from their arrival to their answer.
+//!
+//! ```text
+//!   order --+-- the table is enough -------------------------------------> obeyed at once
+//!           +-- needs figures --> a thread surveys the nodes --> actor --> obeyed
+//!           `-- is about another node --> a thread passes it on
+//! ```
+//!
+//! Lives here: these ways. Not here: the meaning of an order (`orders`), the figures (`survey`).
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::{Members, OnStatus, founder};
+use crate::membership::codec;
+use crate::membership::gossip::Reach;
+use crate::membership::table::Record;
+use crate::node::control::Cores;
+use crate::node::control::exchange::{BUSY, Caller, PeerReply};
+use crate::node::ring::orders::{self, Need, Words};
+use crate::node::ring::settling::{Scope, Standing};
+use crate::node::ring::status;
+use crate::node::ring::survey::{self, Survey};
+use crate::node::start::start_thread;
+use crate::peer::frame::{MemberVerb, ToldCode};
+use crate::runtime::context::MembersRequest;
+use crate::runtime::core::{Core, ToCore};
+
+/// Longest wait for a node that an order is passed on to: it may ask all others first. Who is told too early that there is no answer takes an
+/// order for refused that is obeyed.
+const ORDER_WAIT: Duration = Duration::from_secs(30);
+/// Questions that may wait for figures of other nodes at once.
+pub(crate) const SURVEYS_MAX: usize = 16;
+
+/// Who waits for an answer that needs more than the table.
+pub(super) enum Asker {
+    /// An operator, or another node.
+    Node(Box<MembersRequest>, Words),
+    /// `stats ring` and its like.
+    Client(OnStatus),
+}
+
+/// What was found out for somebody who asks.
+pub(super) struct Surveyed {
+    asker: Asker,
+    survey: Survey,
+    standing: Standing,
+}
+
+/// Answers what another node, or an operator, asks.
+pub(super) fn answer(members: &mut Members, request: MembersRequest) {
+    members.fronts.handle_call(&request.caller);
+    let (code, bytes) = match MemberVerb::of(request.verb) {
+        Some(MemberVerb::Compare) if request.value.is_empty() => (ToldCode::Table, codec::encode(&members.begin.table)),
+        Some(MemberVerb::Compare) => match members.merge(&request.value) {
+            Ok(()) => (ToldCode::Table, codec::encode(&members.begin.table)),
+            Err(why) => {
+                log::warn!("the table of {} is refused: {why}", request.caller);
+                (ToldCode::Refused, why.into_bytes())
+            }
+        },
+        Some(MemberVerb::Order) => return hear(members, request),
+        Some(MemberVerb::Facts | MemberVerb::Copy | MemberVerb::Messages | MemberVerb::Keys) | None => {
+            (ToldCode::Refused, b"it does not know this question".to_vec())
+        }
+    };
+    reply(&members.cores, &request, code, bytes);
+}
+
+/// Obeys an order, or finds out first what must be known for it.
+fn hear(members: &mut Members, request: MembersRequest) {
+    let words = Words::parse(&String::from_utf8_lossy(&request.value));
+    match words.need(members) {
+        Ok(Need::Nothing) => obey(members, &request, &words, &Survey::default(), Standing::default()),
+        Ok(Need::Elsewhere(address, words)) => pass_on(members, request, address, words),
+        Ok(need) => survey(members, Asker::Node(Box::new(request), words), need),
+        Err(why) => reply(&members.cores, &request, ToldCode::Refused, why.into_bytes()),
+    }
+}
+
+fn obey(members: &mut Members, request: &MembersRequest, words: &Words, survey: &Survey, standing: Standing) {
+    let (code, text) = match orders::obey(members, words, survey, standing) {
+        Ok(text) => (ToldCode::Text, text),
+        Err(why) => (ToldCode::Refused, why),
+    };
+    reply(&members.cores, request, code, text.into_bytes());
+}
+
+/// Has the node at an address obey, on a thread.
+fn pass_on(members: &Members, request: MembersRequest, address: String, words: String) {
+    let (caller, cores) = (Caller { patience: ORDER_WAIT, ..members.begin.caller.clone() }, members.cores.clone());
+    let run = move || {
+        let (code, text) = match caller.ask(&address, MemberVerb::Order, words.as_bytes()) {
+            Ok(PeerReply::Text(text)) => (ToldCode::Text, text),
+            Ok(PeerReply::Refused(why)) => (ToldCode::Refused, why),
+            Ok(PeerReply::Table(_)) => (ToldCode::Refused, format!("{address} answers something else")),
+            Err(why) => (ToldCode::Refused, why),
+        };
+        reply(&cores, &request, code, text.into_bytes());
+    };
+    if start_thread("pbcache-order", run).is_err() {
+        log::warn!("no thread to pass an order on; give it to the node itself");
+    }
+}
+
+/// Finds out what this node lacks, and what the others tell, on a thread.
+pub(super) fn survey(members: &mut Members, asker: Asker, need: Need) {
+    if members.surveys_count >= SURVEYS_MAX {
+        return refuse(members, asker);
+    }
+    let is_asked = |record: &&Record| match need {
+        Need::RollCall => !record.is_front,
+        _ => members.heard(&record.id) != Reach::Down,
+    };
+    let others = members.others().filter(is_asked).map(|record| (record.id.to_string(), record.address.clone()));
+    let (others, own): (Vec<_>, _) = (others.collect(), members.own_figures());
+    let (caller, cores, last) = (members.begin.caller.clone(), members.cores.clone(), members.last.clone());
+    // Where there is no thread, whoever asks is told so.
+    let asker = Arc::new(Mutex::new(Some(asker)));
+    let (taken, sender, published) = (asker.clone(), members.surveyed.0.clone(), members.published.clone());
+    let take = |asker: &Mutex<Option<Asker>>| asker.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let run = move || {
+        let find = |scope| Standing::find(&cores, &published, scope);
+        let (mut nodes, standing) = match need {
+            Need::Standing(scope) => (Vec::new(), find(scope)),
+            Need::RollCall => (survey::ask_now(&caller, &others), Standing::default()),
+            _ => (last.ask(&caller, &others), find(Scope::Ring)),
+        };
+        nodes.push(own);
+        let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };
+        if let Some(asker) = take(&taken) {
+            let _ = sender.send(Surveyed { asker, survey, standing });
+        }
+    };
+    match start_thread("pbcache-survey", run) {
+        Ok(_) => members.surveys_count += 1,
+        Err(_) => take(&asker).into_iter().for_each(|asker| refuse(members, asker)),
+    }
+}
+
+fn refuse(members: &Members, asker: Asker) {
+    match asker {
+        Asker::Node(request, _) => reply(&members.cores, &request, ToldCode::Refused, BUSY.into()),
+        Asker::Client(tell) => tell(None),
+    }
+}
+
+/// Figures have come for somebody who asks.
+pub(super) fn surveyed(members: &mut Members, Surveyed { asker, mut survey, mut standing }: Surveyed) {
+    members.surveys_count -= 1;
+    let age_ms = members.cores.shared.clock.at() - members.began_at;
+    if founder::expects_call(&members.begin.table, age_ms) || members.published.removed_by().is_some() {
+        standing.wait_for(format!("{} has just started, and may belong to a ring that runs already", members.begin.me));
+        survey.is_settled = false;
+    }
+    match asker {
+        Asker::Node(request, words) => obey(members, &request, &words, &survey, standing),
+        Asker::Client(tell) => tell(Some(&status::of(members, &survey))),
+    }
+}
+
+/// Answers a question of another node or an operator.
+pub(crate) fn reply(cores: &Cores, request: &MembersRequest, code: ToldCode, bytes: Vec<u8>) {
+    let (connection, generation, id) = (request.connection, request.generation, request.id);
+    let tell = move |core: &mut Core| core.answer_members(connection, generation, id, code, &bytes);
+    cores.send(usize::from(request.core.0), ToCore::Run(Box::new(tell)));
+}
