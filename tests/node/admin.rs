@@ -243,7 +243,7 @@ fn a_port_or_address_that_cannot_be_had_is_one_sentence() {
     let port = taken.local_addr().unwrap().port().to_string();
     let (code, text) = said(&["--admin_port", &port]);
     let sentence = format!(
-        "pbcache: the admin listener cannot have 127.0.0.1:{port}: the port is in use; choose another --admin_port, or 0 for none.\n"
+        "pbcache: the admin listener cannot listen on 127.0.0.1:{port}: the port is in use; choose another --admin_port, or 0 for none.\n"
     );
     assert_eq!((code, text), (Some(2), sentence));
     let token = std::env::temp_dir().join(format!("pbcache-admin-token-{}", std::process::id()));
@@ -320,22 +320,37 @@ fn the_alert_rules_and_the_dashboard_ask_for_metrics_that_are_there() {
 }
 
 #[test]
-fn the_page_is_three_small_files_that_load_nothing_else() {
+fn the_page_is_small_and_loads_nothing_from_elsewhere() {
     let (_server, port) = start(&["--cores", "1", "--cluster_name", "<!--<script>"]);
-    let files = [("/", "text/html"), ("/page.css", "text/css"), ("/page.js", "text/javascript")];
     let mut bytes = 0;
-    for (path, kind) in files {
-        let answer = get(port, path);
+    for file in std::fs::read_dir("src/node/admin/page").unwrap() {
+        let (path, kind) = match file.unwrap().file_name().to_str().unwrap() {
+            "index.html" => ("/".into(), "text/html"),
+            name => (format!("/{name}"), if name.ends_with(".css") { "text/css" } else { "text/javascript" }),
+        };
+        let answer = get(port, &path);
         assert_eq!((answer.status, answer.field("content-type")), (200, format!("{kind}; charset=utf-8").as_str()));
         assert!(!answer.body.contains("https://") && !answer.body.contains("style="), "{path}");
         assert!(!answer.body.contains("<!--<script>"), "{path}: a name became a part of the page");
         bytes += answer.body.len();
     }
-    assert!(bytes <= 64 << 10, "{bytes}");
+    assert!(bytes <= 96 << 10, "{bytes}");
     // It comes with what there is to say first.
     let page = get(port, "/").body;
     let first = page.split_once("id=\"first\">").unwrap().1.split_once("</script>").unwrap().0;
     let first: serde_json::Value = serde_json::from_str(first).unwrap();
     assert_eq!(first["ring"]["cluster"], "<!--<script>");
     assert!(first["node"]["verdicts"][0]["text"].as_str().unwrap().starts_with("All is well"), "{first}");
+}
+
+#[test]
+fn another_site_may_link_to_the_page_and_nothing_else() {
+    let (_server, port) = start(&["--cores", "1"]);
+    let status = |method, path, destination| {
+        ask(port, method, path, &format!("Sec-Fetch-Site: cross-site\r\nSec-Fetch-Dest: {destination}\r\n"), "").status
+    };
+    assert_eq!(status("GET", "/", "document"), 200);
+    assert_eq!(["iframe", "script", "empty"].map(|destination| status("GET", "/", destination)), [403; 3]);
+    assert_eq!([status("GET", "/api/v1/node", "document"), status("POST", "/", "document")], [403; 2]);
+    assert_eq!(status("GET", "/", "document\r\nHost: cache.example.com"), 421);
 }

@@ -2,6 +2,9 @@
 //!
 //! Lives here: what a program sees under `/api/v1`. Not here: metrics and health (`admin`), the page.
 
+mod clients;
+mod orders;
+
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -24,7 +27,8 @@ pub fn json(answer: &Answer) -> Value {
 
 /// The shape that is described for a 200 of this path.
 fn described<'a>(document: &'a Value, path: &str) -> &'a Value {
-    let content = &document["paths"][path]["get"]["responses"]["200"]["content"];
+    let methods = &document["paths"][path];
+    let content = &methods.get("get").unwrap_or(&methods["post"])["responses"]["200"]["content"];
     let content =
         if content["application/json"].is_null() { &content["text/event-stream"] } else { &content["application/json"] };
     &content["schema"]
@@ -118,7 +122,7 @@ fn answers_are_as_described() {
     client.ask("get k\r\n", "VALUE k 7 5\r\nhello\r\nEND\r\n");
     let document = json(&get(port, "/api/v1/openapi.json"));
     until(port, "/api/v1/stats", |answer| json(answer)["totals"]["get_hits"] == 1);
-    let plain = "node ring stats settings peers handoff nodes conns keys top slow memory history";
+    let plain = "node ring stats settings peers handoff nodes conns keys top slow memory history members clients";
     for path in plain.split(' ').map(|path| format!("/api/v1/{path}")) {
         expect_as_described(&document, &path, &json(&get(port, &path)));
     }
@@ -140,7 +144,10 @@ fn answers_are_as_described() {
     // What else there is needs a ring (`others`), or changes something.
     let mut described: Vec<&str> =
         document["paths"].as_object().unwrap().keys().map(|path| path.trim_start_matches("/api/v1/")).collect();
-    let mut asked: Vec<&str> = plain.split(' ').chain(["where", "key", "events", "partitions", "actions/{name}"]).collect();
+    let mut asked: Vec<&str> = plain
+        .split(' ')
+        .chain(["where", "key", "events", "partitions", "actions/{name}", "orders/{name}", "clients/close"])
+        .collect();
     described.sort_unstable();
     asked.sort_unstable();
     assert_eq!(described, asked);
@@ -224,6 +231,12 @@ impl Drop for TokenFile {
 
 fn act(port: u16, action: &str, fields: &str, body: &str) -> Answer {
     ask(port, "POST", &format!("/api/v1/actions/{action}"), fields, body)
+}
+
+/// A change below `/api/v1`, with the token.
+fn post(port: u16, path: &str, body: &Value) -> Answer {
+    let fields = format!("Content-Type: application/json\r\nAuthorization: Bearer {TOKEN}\r\n");
+    ask(port, "POST", &format!("/api/v1/{path}"), &fields, &body.to_string())
 }
 
 fn start_with_token(options: &[&str]) -> (Server, u16, TokenFile) {

@@ -177,3 +177,21 @@ fn who_waits_for_a_slow_node_is_remembered() {
     pair.servers[1].signal(libc::SIGCONT);
     assert!(waited < Duration::from_secs(10), "{waited:?}");
 }
+
+/// Symptom: the verdict told half of the dirty partitions. Cause: it took the highest count of a core. Cure: the counts are added.
+#[test]
+fn dirty_partitions_of_all_cores_are_counted() {
+    let mut pair = Pair::start(&["--memory_size", "32", "--handoff_memory", "1"]);
+    drop(pair.servers.pop());
+    let (admin, mut client) = (pair.admins[0], pair.servers[0].connect());
+    for key in 0..3000 {
+        client.ask(format!("set {key:0240} 0 0 1\r\nx\r\n"), "STORED\r\n");
+    }
+    let count = json(&get(admin, &format!("/api/v1/partitions?target={}", pair.id(1))))["dirty"].as_array().unwrap().len();
+    assert!((100..4096).contains(&count), "{count}");
+    until(admin, "/api/v1/node", |answer| answer.body.replace(',', "").contains(&format!("\"{count} of 4096 partitions")));
+    assert_eq!(json(&get(admin, "/api/v1/handoff"))["targets"][0]["dirty_partitions"], count);
+    assert_eq!(crate::admin::sample(&get(admin, "/metrics").body, "pbcache_dirty_partitions", ""), count as f64);
+    let index = usize::from(pair.id(0) < pair.id(1));
+    assert_eq!(client.stat("handoff", &format!("{index}:dirty_partitions")), count.to_string());
+}

@@ -1,31 +1,22 @@
-//! What the admin listener may change: with the token, as JSON, and with a line in the log each time.
+//! Actions on this node, such as a flush or a new memory limit: `POST /api/v1/actions/NAME`.
 //!
-//! ```text
-//!   POST /api/v1/actions/NAME    Authorization: Bearer TOKEN    Content-Type: application/json    { .. }
-//!   audit action=memlimit from=127.0.0.1:4711 result=ok
-//! ```
-//!
-//! A page of somewhere else can send neither the token nor this type without being asked first, and is not answered when it asks.
-//!
-//! Lives here: the actions. Not here: who may (`guard`), what they do (`node::control`).
+//! Lives here: the routes of all changes, and these actions. Not here: the token and the log line (`audit`), changes of the ring (`orders`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use axum::Router;
-use axum::body::Bytes;
-use axum::extract::{Extension, FromRequest, Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::{Extension, Path, Request, State};
+use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
 use crossbeam_channel::bounded;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::timeout;
 
-use super::api::{asked, json_of};
-use super::{App, Visitor, commands, problem};
+use super::api::asked;
+use super::audit::{self, Refusal};
+use super::{App, Visitor, clients, commands, orders, problem};
 use crate::limits;
 use crate::node::control::{Action, patiently};
 use crate::node::start::ending::Ending;
@@ -34,9 +25,12 @@ use crate::time::Exptime;
 
 old_paths!(node::admin::actions);
 
-/// The route.
+/// The routes.
 pub fn routes() -> Router<Arc<App>> {
-    Router::new().route("/api/v1/actions/{name}", post(act))
+    Router::new()
+        .route("/api/v1/actions/{name}", post(act))
+        .route("/api/v1/orders/{name}", post(orders::order))
+        .route("/api/v1/clients/close", post(clients::close))
 }
 
 /// What an action may be told. Which of them it needs is checked where it is done.
@@ -57,12 +51,9 @@ struct Words {
     ttl_s: Option<u32>,
 }
 
-/// Why an action was not done.
-type Refusal = (StatusCode, String);
-
 async fn act(
     State(app): State<Arc<App>>,
-    Extension(Visitor(caller)): Extension<Visitor>,
+    Extension(visitor): Extension<Visitor>,
     Path(name): Path<String>,
     request: Request,
 ) -> Response {
@@ -70,46 +61,9 @@ async fn act(
     let Some(name) = known.into_iter().find(|known| *known == name) else {
         return problem(StatusCode::NOT_FOUND, "there is no such action");
     };
-    let result = match words(&app, request).await {
-        Ok(words) => perform(&app, name, words).await,
-        Err(refusal) => Err(refusal),
-    };
-    let told = result.as_ref().map_or_else(|(status, _)| status.as_str().to_string(), |()| "ok".into());
-    log::warn!("audit action={name} from={caller} result={told}");
-    match result {
-        Ok(()) => json_of(&json!({ "done": name })),
-        Err((status, sentence)) => {
-            let mut response = problem(status, &sentence);
-            if status == StatusCode::UNAUTHORIZED {
-                response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            }
-            response
-        }
-    }
-}
-
-/// What was asked, if who asks may: nobody else's body is waited for.
-async fn words(app: &App, request: Request) -> Result<Words, Refusal> {
-    may_act(app, request.headers())?;
-    let body = timeout(Duration::from_secs(limits::ADMIN_REQUEST_S_MAX), Bytes::from_request(request, &())).await;
-    let body = body.map_err(|_| (StatusCode::REQUEST_TIMEOUT, "the body did not come in time".to_string()))?;
-    let body = body.map_err(|error| (error.status(), "the body is too long, or was cut".to_string()))?;
-    serde_json::from_slice(&body).map_err(|error| (StatusCode::BAD_REQUEST, format!("this is not an action's JSON: {error}")))
-}
-
-fn may_act(app: &App, headers: &HeaderMap) -> Result<(), Refusal> {
-    let refuse = |status, sentence: &str| Err((status, sentence.to_string()));
-    if !app.guard.has_token() {
-        return refuse(StatusCode::FORBIDDEN, "this node takes no actions: it has no --admin_token_file");
-    }
-    if !app.guard.knows(headers) {
-        return refuse(StatusCode::UNAUTHORIZED, "actions need the token of --admin_token_file");
-    }
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
-    if kind.split(';').next().map(str::trim) != Some("application/json") {
-        return refuse(StatusCode::UNSUPPORTED_MEDIA_TYPE, "an action needs the header Content-Type: application/json");
-    }
-    Ok(())
+    let words = audit::authorized(&app, request).await;
+    let change = async move { perform(&app, name, words?).await.map(|()| json!({ "done": name })) };
+    audit::logged(name.into(), visitor, change).await
 }
 
 async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(), Refusal> {
@@ -147,7 +101,7 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
     match told.await.flatten() {
         Some(Ok(_)) => Ok(()),
         Some(Err(sentence)) => Err((StatusCode::CONFLICT, sentence)),
-        None => Err((StatusCode::SERVICE_UNAVAILABLE, "the node does not answer".into())),
+        None => Err(audit::unanswered()),
     }
 }
 
@@ -160,6 +114,6 @@ async fn set(app: &Arc<App>, key: String, value: String, ttl_s: u32) -> Result<(
     match asked(move || commands::set(&asking, key.into(), value.into(), ttl_s)).await.flatten() {
         Some(reply) if reply == b"HD\r\n" => Ok(()),
         Some(reply) => Err((StatusCode::CONFLICT, String::from_utf8_lossy(&reply).trim_end().into())),
-        None => Err((StatusCode::SERVICE_UNAVAILABLE, "the node does not answer".into())),
+        None => Err(audit::unanswered()),
     }
 }

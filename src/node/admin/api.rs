@@ -14,10 +14,11 @@ use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
+use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{App, clients, events, history, items, others, overview, problem, typed};
+use super::{App, clients, events, history, items, orders, others, overview, problem, typed};
 use crate::key;
 use crate::limits;
 use crate::node::memcached::stats;
@@ -44,6 +45,8 @@ pub fn routes() -> Router<Arc<App>> {
         .route("/api/v1/keys", get(items::keys))
         .route("/api/v1/top", get(items::top))
         .route("/api/v1/memory", get(items::memory))
+        .route("/api/v1/members", get(orders::members))
+        .route("/api/v1/clients", get(clients::list))
         .route("/api/v1/conns", get(clients::conns))
         .route("/api/v1/slow", get(clients::slow))
         .route("/api/v1/peers", get(async |State(app): State<Arc<App>>| json_of(&others::peers(&app.facts))))
@@ -150,27 +153,17 @@ pub fn number_of(query: Option<&str>, name: &str, default: usize) -> Option<usiz
     }
 }
 
+/// Not as in a form: a key may be any bytes, and its plus signs stay. A stray percent sign is refused, for it would name another key.
 fn decode(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        rest = tail;
-        if *first != b'%' {
-            bytes.push(*first);
-            continue;
-        }
-        let digit = |byte: &u8| char::from(*byte).to_digit(16);
-        let (high, low) = (digit(rest.first()?)?, digit(rest.get(1)?)?);
-        bytes.push((high * 16 + low) as u8);
-        rest = &rest[2..];
-    }
-    Some(bytes)
+    let bytes: Vec<u8> = percent_decode_str(text).collect();
+    (bytes.len() + 2 * text.matches('%').count() == text.len()).then_some(bytes)
 }
 
 /// A connection to this node's own port, as a client's: `--incoming_ip` and `--conn_limit` apply.
 ///
 /// # Errors
 /// There is none that speaks text, or it does not answer.
+#[doc(hidden)] // Public since 0.1.0; the node itself no longer calls it.
 pub fn own_door(options: &Options) -> io::Result<TcpStream> {
     let address = options.addresses.first().filter(|_| options.protocols != Protocols::BinaryOnly);
     let Some(&address) = address else { return Err(io::Error::other("there is no TCP port that speaks text")) };

@@ -70,7 +70,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// `/api/v1/events`.
 pub async fn events(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     let Ok(place) = app.watchers.clone().try_acquire_owned() else {
-        return problem(StatusCode::SERVICE_UNAVAILABLE, "too many watch already");
+        return problem(StatusCode::SERVICE_UNAVAILABLE, "too many pages and `pbcache top` watch this node: close one");
     };
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -5,15 +5,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::cluster::view::View;
+use crate::cluster::view::{PeerId, View};
 use crate::limits;
 use crate::node::control::Memory;
 use crate::node::control::figures::{CoreFigures, ProcessFigures, WatchFigures};
 use crate::node::options::Options;
 use crate::node::ring::members::RingState;
+use crate::node::ring::survey::dirty_count;
 use crate::node::start::host::Finding;
 use crate::runtime::IoBackend;
-use crate::runtime::board::Snapshot;
+use crate::runtime::board::{PeerFigures, Snapshot};
 use crate::runtime::mesh::Shared;
 use crate::time::Timestamp;
 
@@ -46,7 +47,19 @@ impl Facts {
         self.shared.cores.iter().map(|core| core.board.read()).collect()
     }
 
-    /// Connections of clients, by core.
+    /// Open connections of clients, without the links of other nodes.
+    pub(super) fn clients_count(&self) -> u32 {
+        self.shared.services.clients.open()
+    }
+
+    /// Whether a member has this view, judged by the one in its last handshake; `None` where that proves nothing.
+    pub(super) fn shares_view(&self, view: &View, member: &PeerFigures) -> Option<bool> {
+        let is_same = member.view == view.id().0;
+        // With a member table, views change while links stay.
+        (member.view != 0 && (is_same || !self.published.has_table())).then_some(is_same)
+    }
+
+    /// Connections of clients and of other nodes, by core.
     pub fn connections(&self) -> Vec<u32> {
         self.shared.cores.iter().map(|core| core.connections.load(Ordering::Relaxed)).collect()
     }
@@ -114,6 +127,25 @@ impl Facts {
         }
         reasons
     }
+}
+
+/// The figures about one member, all cores together, without its transfer.
+pub(super) fn peer_total(snapshots: &[Snapshot], peer: PeerId) -> PeerFigures {
+    let cores: Vec<&PeerFigures> = snapshots.iter().filter_map(|core| core.peers.get(peer.index())).collect();
+    let each = |part: fn(&PeerFigures) -> u64| cores.iter().map(move |core| part(core));
+    let mut total = PeerFigures {
+        links_up: each(|core| core.links_up).sum(),
+        links_away: each(|core| core.links_away).sum(),
+        waiting: each(|core| core.waiting).sum(),
+        dirty: dirty_count(each(|core| core.dirty)),
+        view: each(|core| core.view).max().unwrap_or(0),
+        cores: each(|core| core.cores).max().unwrap_or(0),
+        oldest_ms: each(|core| core.oldest_ms).max().unwrap_or(0),
+        away_since_ms: each(|core| core.away_since_ms).filter(|&since_ms| since_ms > 0).min().unwrap_or(0),
+        ..PeerFigures::default()
+    };
+    cores.iter().for_each(|core| total.hints.add(&core.hints));
+    total
 }
 
 /// Those that wrote too long ago, and how long ago.

@@ -8,12 +8,13 @@
 //!
 //! A page can make its name resolve to any address (DNS rebinding), but cannot choose the `Host` that its browser sends.
 //!
-//! Lives here: those rules, the token. Not here: which paths need what (`mod`, `actions`).
+//! Lives here: those rules, the token. Not here: which paths need what (`audit`, `items`).
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::Request;
+use axum::http::{HeaderMap, Method, StatusCode, header};
 
 use crate::node::options::Options;
 use crate::node::start::StartError;
@@ -39,11 +40,7 @@ impl Guard {
     /// A token file that cannot be read, that others can read, or that holds no token.
     pub fn new(options: &Options) -> Result<Self, StartError> {
         let token = options.admin.token_file.as_deref().map(read_token).transpose()?;
-        let addresses = options.ringnodes.iter().map(|node| &node.address).chain(&options.advertise);
-        let of_ring = addresses.filter_map(|address| http::parse_host(address.as_bytes()));
-        let mut names = options.http.clone();
-        names.hosts.extend(of_ring.map(|name| String::from_utf8_lossy(name).into_owned()));
-        Ok(Self { token, names, shows_keys: options.admin.shows_keys })
+        Ok(Self { token, names: options.http_rules(), shows_keys: options.admin.shows_keys })
     }
 
     /// Whether a request may be looked at. Before anything else is done with it.
@@ -51,15 +48,26 @@ impl Guard {
     /// # Errors
     /// The status and a sentence for whoever sent it.
     pub fn admit(&self, headers: &HeaderMap) -> Result<(), (StatusCode, &'static str)> {
+        self.check_host(headers, has(headers, "sec-fetch-site", "cross-site"))
+    }
+
+    /// As `admit`, but a link from another site, such as another node's page, may open the page. That site cannot read it, and opening it
+    /// changes nothing.
+    pub(super) fn admit_request(&self, request: &Request) -> Result<(), (StatusCode, &'static str)> {
+        let headers = request.headers();
+        let opens_page = request.method() == Method::GET && request.uri() == "/" && has(headers, "sec-fetch-dest", "document");
+        if opens_page { self.check_host(headers, false) } else { self.admit(headers) }
+    }
+
+    fn check_host(&self, headers: &HeaderMap, is_cross_site: bool) -> Result<(), (StatusCode, &'static str)> {
         let mut hosts = headers.get_all(header::HOST).iter();
         let (Some(host), None) = (hosts.next(), hosts.next()) else {
-            return Err((StatusCode::BAD_REQUEST, "one Host is needed"));
+            return Err((StatusCode::BAD_REQUEST, "a request needs exactly one Host header"));
         };
         if host.is_empty() {
-            return Err((StatusCode::BAD_REQUEST, "one Host is needed"));
+            return Err((StatusCode::BAD_REQUEST, "a request needs exactly one Host header"));
         }
         let origin = headers.get(header::ORIGIN).map(|origin| origin.as_bytes());
-        let is_cross_site = headers.get("sec-fetch-site").is_some_and(|site| site.as_bytes() == b"cross-site");
         http::check_host(&self.names, host.as_bytes(), origin, is_cross_site)
             .map_err(|(code, sentence)| (StatusCode::from_u16(code).unwrap_or(StatusCode::FORBIDDEN), sentence))
     }
@@ -82,6 +90,10 @@ impl Guard {
     pub fn may_see_keys(&self, headers: &HeaderMap) -> bool {
         self.shows_keys || self.knows(headers)
     }
+}
+
+fn has(headers: &HeaderMap, name: &str, value: &str) -> bool {
+    headers.get(name).is_some_and(|given| given == value)
 }
 
 fn read_token(path: &Path) -> Result<blake3::Hash, StartError> {

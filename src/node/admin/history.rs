@@ -1,6 +1,6 @@
 //! The last hour of the node's figures, so that a page opened after an alarm shows what led to it.
 //!
-//! A sample is read from the boards, which wakes no core. 361 samples of about 200 bytes: 75 KB.
+//! A sample is read from the boards, which wakes no core. 361 samples of about 250 bytes: 90 KB.
 //!
 //! Lives here: when samples are taken, how many are kept. Not here: their fields (`overview`), rates and plots (`page`).
 

@@ -83,7 +83,10 @@ pub async fn keys(State(app): State<Arc<App>>, RawQuery(query): RawQuery, header
         Some(text) => text.ok().and_then(|text| cursor_of(&text)).filter(|&(core, _)| core < app.ways.cores.inboxes.len()),
     };
     let (Ok(prefix), Some(limit @ 1..=KEYS_MAX), Some(cursor)) = (prefix, limit, cursor) else {
-        return problem(StatusCode::BAD_REQUEST, "prefix=TEXT, limit=1 to 200 and cursor= as the last answer told it");
+        return problem(
+            StatusCode::BAD_REQUEST,
+            "limit must be 1 to 200, prefix percent-encoded, and cursor that of the last answer",
+        );
     };
     let asking = app.clone();
     match asked(move || list(&asking.ways.cores, &prefix, limit, cursor)).await.flatten() {

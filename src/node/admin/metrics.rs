@@ -6,14 +6,14 @@
 
 use std::sync::atomic::Ordering;
 
-use super::facts::Facts;
+use super::facts::{Facts, peer_total};
 use super::families::{Families, Kind, Labels, Value};
 use crate::cluster::view::View;
 use crate::latency;
 use crate::metrics::ROWS;
 use crate::node::control::figures;
 use crate::node::start::host;
-use crate::runtime::board::{PeerFigures, Snapshot};
+use crate::runtime::board::Snapshot;
 
 use Kind::{Counter, Gauge};
 
@@ -172,34 +172,31 @@ fn put_ring(families: &mut Families, view: &View, snapshots: &[Snapshot]) {
 
 fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[Snapshot]) {
     for peer in view.others() {
-        let figures = |core: &Snapshot| core.peers.get(peer.index()).copied().unwrap_or_default();
-        let sum = |part: fn(PeerFigures) -> u64| snapshots.iter().map(|core| part(figures(core))).sum::<u64>();
-        let most = |part: fn(PeerFigures) -> u64| snapshots.iter().map(|core| part(figures(core))).max().unwrap_or(0);
+        let total = peer_total(snapshots, peer);
         let labels = || vec![("node", view.id_of(peer).as_str().to_string())];
-        let is_away = sum(|peer| peer.links_up) == 0 && sum(|peer| peer.links_away) > 0;
+        let is_away = total.links_up == 0 && total.links_away > 0;
         let mut gauge = |name: &str, help: &str, value: Value| families.put(name, Gauge, help, labels(), value);
         gauge(
             "pbcache_peer_up",
             "0 while this node is away: no link to it is up, and one was lost",
             u64::from(!is_away).into(),
         );
-        gauge("pbcache_peer_links", "Links to this node that are up", sum(|peer| peer.links_up).into());
-        gauge("pbcache_peer_waiting", "Requests under way to this node", sum(|peer| peer.waiting).into());
-        gauge("pbcache_hints_pending", "Hints for this node that wait", sum(|peer| peer.hints.pending).into());
-        let oldest = most(|peer| peer.oldest_ms) as f64 / 1000.0;
+        gauge("pbcache_peer_links", "Links to this node that are up", total.links_up.into());
+        gauge("pbcache_peer_waiting", "Requests under way to this node", total.waiting.into());
+        gauge("pbcache_hints_pending", "Hints for this node that wait", total.hints.pending.into());
+        let oldest = total.oldest_ms as f64 / 1000.0;
         gauge("pbcache_hint_oldest_seconds", "Age of the oldest hint for this node", oldest.into());
         let dirty = "Partitions to be sent to this node whole";
-        gauge("pbcache_dirty_partitions", dirty, most(|peer| peer.dirty).into());
-        let theirs = most(|peer| peer.view);
-        let differs = theirs != 0 && theirs != view.id().0;
+        gauge("pbcache_dirty_partitions", dirty, total.dirty.into());
+        let differs = facts.shares_view(view, &total) == Some(false);
         gauge("pbcache_peer_view_differs", "1 while this node knows another ring", u64::from(differs).into());
         let events = [
-            ("created", sum(|peer| peer.hints.created)),
-            ("replayed", sum(|peer| peer.hints.replayed)),
-            ("superseded", sum(|peer| peer.hints.superseded)),
-            ("expired", sum(|peer| peer.hints.expired)),
-            ("degraded", sum(|peer| peer.hints.degraded)),
-            ("rerouted", sum(|peer| peer.hints.rerouted)),
+            ("created", total.hints.created),
+            ("replayed", total.hints.replayed),
+            ("superseded", total.hints.superseded),
+            ("expired", total.hints.expired),
+            ("degraded", total.hints.degraded),
+            ("rerouted", total.hints.rerouted),
         ];
         for (event, count) in events {
             let mut labels = labels();

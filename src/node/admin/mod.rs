@@ -10,12 +10,13 @@
 //!
 //! Reading order: [`facts`] (what is known), [`permits`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
 //! [`overview`] and [`api`] (JSON), [`items`], [`clients`], [`others`] (what the boards do not tell), [`events`] (once a second), [`actions`]
-//! (what changes something).
+//! and `orders` (changes, each through `audit`), `page` (the files for browsers).
 //!
 //! Lives here: the socket, limits on connections, bodies and time, the routes. Not here: the protocol on the data port (`protocol`).
 
 pub mod actions;
 pub mod api;
+mod audit;
 pub mod clients;
 mod commands;
 pub mod events;
@@ -26,8 +27,10 @@ pub mod guard;
 mod history;
 pub mod items;
 pub mod metrics;
+mod orders;
 pub mod others;
 pub mod overview;
+mod page;
 pub mod peer_questions;
 pub mod permits;
 
@@ -144,15 +147,21 @@ pub fn prepare(options: &Options) -> Result<Option<Prepared>, StartError> {
 fn cannot_listen(address: SocketAddr, error: &io::Error) -> StartError {
     StartError(match error.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("the admin listener cannot have {address}: the port is in use; choose another --admin_port, or 0 for none.")
+            format!(
+                "the admin listener cannot listen on {address}: the port is in use; choose another --admin_port, or 0 for none."
+            )
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("the admin listener cannot have {address}: this machine has no such address; choose another --admin_ip.")
+            format!(
+                "the admin listener cannot listen on {address}: this machine has no such address; choose another --admin_ip."
+            )
         }
         io::ErrorKind::PermissionDenied => {
-            format!("the admin listener cannot have {address}: ports below 1024 need privileges; choose another --admin_port.")
+            format!(
+                "the admin listener cannot listen on {address}: ports below 1024 need privileges; choose another --admin_port."
+            )
         }
-        _ => format!("the admin listener cannot have {address}: {error}; choose another --admin_ip or --admin_port."),
+        _ => format!("the admin listener cannot listen on {address}: {error}; choose another --admin_ip or --admin_port."),
     })
 }
 
@@ -276,9 +285,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/metrics", get(metrics_text))
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
-        .route("/", get(page))
-        .route("/page.css", get(async || kept("text/css; charset=utf-8", include_str!("page/page.css"))))
-        .route("/page.js", get(async || kept("text/javascript; charset=utf-8", include_str!("page/page.js"))))
+        .merge(page::routes())
         .merge(api::routes())
         .merge(actions::routes())
         .fallback(nothing_here)
@@ -296,7 +303,7 @@ async fn admit(
     next: Next,
 ) -> Response {
     place.is_answered();
-    let mut response = match app.guard.admit(request.headers()) {
+    let mut response = match app.guard.admit_request(&request) {
         Ok(()) => next.run(request).await,
         Err((status, sentence)) => problem(status, sentence),
     };
@@ -350,11 +357,11 @@ pub fn problem(status: StatusCode, sentence: &str) -> Response {
 }
 
 async fn nothing_here() -> Response {
-    problem(StatusCode::NOT_FOUND, "there is nothing here")
+    problem(StatusCode::NOT_FOUND, "there is no such path: /api/v1/openapi.json lists the paths")
 }
 
 async fn not_so() -> Response {
-    problem(StatusCode::METHOD_NOT_ALLOWED, "this is asked for in another way; see Allow")
+    problem(StatusCode::METHOD_NOT_ALLOWED, "this path does not take this method: see the Allow header")
 }
 
 async fn metrics_text(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
@@ -397,21 +404,6 @@ fn verdict(reasons: &[String]) -> Response {
     };
     let mut response = typed("text/plain; charset=utf-8", text);
     *response.status_mut() = status;
-    response
-}
-
-/// The page. It comes with the first facts, so that it has something to say before it asks for more.
-async fn page(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
-    let hello = overview::hello(&app.facts, app.guard.has_token(), app.guard.may_see_keys(&headers));
-    // What a name holds ends no element of the page.
-    let first = serde_json::to_string(&hello).unwrap_or_default().replace('<', "\\u003c");
-    kept("text/html; charset=utf-8", include_str!("page/index.html").replacen("FIRST", &first, 1))
-}
-
-/// A file of the page. Asked for anew each time: it is small, and changes with the program.
-fn kept(kind: &'static str, text: impl Into<Body>) -> Response {
-    let mut response = typed(kind, text);
-    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     response
 }
 

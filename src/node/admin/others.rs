@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::facts::Facts;
+use super::facts::{Facts, peer_total};
 use super::{App, overview};
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::view::{PeerId, View};
@@ -24,7 +24,7 @@ use crate::limits;
 use crate::node::control::exchange::{Caller, PeerReply, at_once};
 use crate::node::ring;
 use crate::peer::frame::MemberVerb;
-use crate::runtime::board::{PeerFigures, RingFigures, Snapshot};
+use crate::runtime::board::{RingFigures, Snapshot};
 
 /// How long what other nodes have told is good enough.
 const KEPT: Duration = Duration::from_secs(1);
@@ -109,13 +109,10 @@ pub fn handoff(facts: &Facts) -> HandoffFacts {
 }
 
 fn target(view: &View, snapshots: &[Snapshot], peer: PeerId) -> TargetNow {
-    let figures: Vec<&PeerFigures> = snapshots.iter().filter_map(|core| core.peers.get(peer.index())).collect();
-    let mut account = Account::default();
-    figures.iter().for_each(|core| account.add(&core.hints));
-    let most = |part: fn(&PeerFigures) -> u64| figures.iter().map(|core| part(core)).max().unwrap_or(0);
-    let Account { created, replayed, superseded, expired, degraded, rerouted, pending } = account;
+    let total = peer_total(snapshots, peer);
+    let Account { created, replayed, superseded, expired, degraded, rerouted, pending } = total.hints;
     let id = view.id_of(peer).as_str().into();
-    let (oldest_s, dirty_partitions) = (most(|peer| peer.oldest_ms) as f64 / 1000.0, most(|peer| peer.dirty));
+    let (oldest_s, dirty_partitions) = (total.oldest_ms as f64 / 1000.0, total.dirty);
     TargetNow { id, created, replayed, superseded, expired, degraded, rerouted, pending, oldest_s, dirty_partitions }
 }
 
@@ -191,12 +188,12 @@ fn all_nodes(app: &App) -> Value {
 /// # Errors
 /// A sentence.
 fn question(app: &App, address: &str, verb: MemberVerb, bytes: &[u8]) -> Result<Value, String> {
-    let Some(caller) = &app.others.caller else { return Err("this node has no way to others".into()) };
+    let Some(caller) = &app.others.caller else { return Err("this node cannot call other nodes".into()) };
     match caller.ask(address, verb, bytes)? {
-        PeerReply::Text(text) if text.len() > limits::REPORT_BYTES_MAX => Err("it tells too much".into()),
-        PeerReply::Text(text) => serde_json::from_str(&text).map_err(|_| "what it tells cannot be read".into()),
+        PeerReply::Text(text) if text.len() > limits::REPORT_BYTES_MAX => Err("its report is too long".into()),
+        PeerReply::Text(text) => serde_json::from_str(&text).map_err(|_| "its report is not JSON".into()),
         PeerReply::Refused(why) => Err(why),
-        PeerReply::Table(_) => Err("it answers something else".into()),
+        PeerReply::Table(_) => Err("it sent a member table instead of a report".into()),
     }
 }
 

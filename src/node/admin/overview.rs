@@ -3,15 +3,18 @@
 //! Lives here: the shapes and their arithmetic. Not here: routes (`api`), what needs a core's answer (`api`).
 //! Every field is described in `openapi.json`, which a test holds against the answers.
 
+use std::net::SocketAddr;
+
 use serde::Serialize;
 
-use super::facts::Facts;
+use super::facts::{Facts, peer_total};
 use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
 use crate::node::control::figures::Lines;
 use crate::node::control::figures::resident_bytes;
 use crate::node::control::units::{duration, grouped};
+use crate::node::ring::survey::link_state;
 use crate::node::start::host;
 use crate::placement::OwnersCache;
 use crate::runtime::board::{PeerFigures, Snapshot};
@@ -171,9 +174,6 @@ pub struct Figures {
     verdicts: Vec<Verdict>,
     uptime_s: u64,
     resident_bytes: u64,
-    received_bytes: u64,
-    sent_bytes: u64,
-    items: u64,
     item_bytes: u64,
     cores: Vec<CoreNow>,
     peers: Vec<PeerNow>,
@@ -189,6 +189,9 @@ pub(super) struct Sample {
     requests: u64,
     evictions: u64,
     connections: u32,
+    received_bytes: u64,
+    sent_bytes: u64,
+    items: u64,
     index_bytes: u64,
     segment_bytes: u64,
     memory_limit_bytes: u64,
@@ -207,6 +210,8 @@ pub struct PeerNow {
 /// What a node tells other nodes of itself: a part of `/api/v1/nodes`.
 #[derive(Debug, Serialize)]
 pub struct Report {
+    /// The address of its admin listener.
+    admin: Option<SocketAddr>,
     version: &'static str,
     uptime_s: u64,
     ready: bool,
@@ -233,11 +238,13 @@ pub fn hello(facts: &Facts, actions_allowed: bool, keys_shown: bool) -> Hello {
 
 /// Of this node, for others.
 pub fn report(facts: &Facts) -> Report {
-    let Figures { sample, uptime_s, items, peers, .. } = figures(facts);
-    let Sample { unix_ms, gets, hits, stores, requests, evictions, connections, index_bytes, segment_bytes, .. } = sample;
+    let Figures { sample, uptime_s, peers, .. } = figures(facts);
+    let Sample { unix_ms, gets, hits, stores, requests, evictions, connections, items, index_bytes, segment_bytes, .. } =
+        sample;
     let view = facts.view();
     let me = view.as_ref().map(|view| view.id_of(view.me).as_str().to_string());
     Report {
+        admin: Some(facts.options.admin.address).filter(|address| address.port() != 0),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s,
         ready: facts.hindrances().is_empty(),
@@ -384,34 +391,25 @@ fn member_now(facts: &Facts, view: &View, snapshots: &[Snapshot], peer: PeerId) 
         let cores = Some(facts.options.cores.into());
         return MemberNow { state: "here", same_view: Some(true), cores, ..MemberNow::default() };
     }
-    let figures: Vec<PeerFigures> = snapshots.iter().filter_map(|core| core.peers.get(peer.index()).copied()).collect();
-    let sum = |part: fn(&PeerFigures) -> u64| figures.iter().map(part).sum::<u64>();
-    let most = |part: fn(&PeerFigures) -> u64| figures.iter().map(part).max().unwrap_or(0);
-    let (links_up, links_away) = (sum(|peer| peer.links_up), sum(|peer| peer.links_away));
-    let state = match (links_up, links_away) {
-        (0, 0) => "not needed yet",
-        (0, _) => "away",
-        (_, 0) => "up",
-        _ => "partly up",
-    };
-    let since_ms = figures.iter().map(|peer| peer.away_since_ms).filter(|&since_ms| since_ms > 0).min();
+    let total = peer_total(snapshots, peer);
+    let PeerFigures { links_up, links_away, away_since_ms, .. } = total;
     let now_ms = facts.shared.clock.at().ms();
     let seconds = |ms: u64| (ms as f64 / 100.0).round() / 10.0;
     MemberNow {
-        state,
+        state: link_state(links_up, links_away),
         // A link that is not needed is not made again: one that is there shows that the node is.
-        away_s: since_ms.filter(|_| links_up == 0).map(|since_ms| seconds(now_ms.saturating_sub(since_ms))),
+        away_s: (away_since_ms > 0 && links_up == 0).then(|| seconds(now_ms.saturating_sub(away_since_ms))),
         links_up,
         links_away,
-        requests_waiting: sum(|peer| peer.waiting),
-        cores: Some(most(|peer| peer.cores)).filter(|&cores| cores > 0),
-        same_view: Some(most(|peer| peer.view)).filter(|&theirs| theirs > 0).map(|theirs| theirs == view.id().0),
-        hints_pending: sum(|peer| peer.hints.pending),
-        hints_created: sum(|peer| peer.hints.created),
-        hints_replayed: sum(|peer| peer.hints.replayed),
-        hints_degraded: sum(|peer| peer.hints.degraded),
-        oldest_hint_s: seconds(most(|peer| peer.oldest_ms)),
-        dirty_partitions: most(|peer| peer.dirty),
+        requests_waiting: total.waiting,
+        cores: Some(total.cores).filter(|&cores| cores > 0),
+        same_view: facts.shares_view(view, &total),
+        hints_pending: total.hints.pending,
+        hints_created: total.hints.created,
+        hints_replayed: total.hints.replayed,
+        hints_degraded: total.hints.degraded,
+        oldest_hint_s: seconds(total.oldest_ms),
+        dirty_partitions: total.dirty,
     }
 }
 
@@ -464,9 +462,6 @@ pub fn figures(facts: &Facts) -> Figures {
         verdicts: verdicts(facts, &snapshots),
         uptime_s: facts.process_figures().uptime_s,
         resident_bytes: resident_bytes(),
-        received_bytes: sum(|core| core.counters.bytes_read),
-        sent_bytes: sum(|core| core.counters.bytes_written),
-        items: sum(|core| core.engine.items_count),
         item_bytes: sum(|core| core.engine.item_bytes),
         cores: cores(facts, &snapshots),
         peers: facts
@@ -487,7 +482,10 @@ pub(super) fn sample(facts: &Facts, snapshots: &[Snapshot]) -> Sample {
         stores: sum(|core| core.counters.cmd_set),
         requests: all.count(),
         evictions: sum(|core| core.engine.evicted),
-        connections: facts.connections().iter().sum(),
+        connections: facts.clients_count(),
+        received_bytes: sum(|core| core.counters.bytes_read),
+        sent_bytes: sum(|core| core.counters.bytes_written),
+        items: sum(|core| core.engine.items_count),
         index_bytes: sum(|core| core.engine.index_bytes),
         segment_bytes: sum(|core| core.engine.segment_bytes),
         memory_limit_bytes: facts.memory.limit_bytes() as u64,
@@ -507,7 +505,7 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
         }
     }
     facts.passing_hindrances().into_iter().for_each(|text| say(Level::Warn, text));
-    let (connections, most) = (facts.connections().iter().sum::<u32>(), facts.options.conn_limit);
+    let (connections, most) = (facts.clients_count(), facts.options.conn_limit);
     if u64::from(connections) * 5 > u64::from(most) * 4 {
         say(Level::Warn, format!("{connections} of {most} connections are in use"));
     }
@@ -528,7 +526,7 @@ fn verdict_of_peer(now: &MemberNow, id: &str, say: &mut impl FnMut(Level, String
         count => format!("; {} keys wait for it", grouped(count)),
     };
     match now.away_s {
-        Some(away_s) => say(Level::Bad, format!("Node {id} is away since {}{waiting}.", duration(away_s as u64))),
+        Some(away_s) => say(Level::Bad, format!("Node {id} has been away for {}{waiting}.", duration(away_s as u64))),
         None if now.hints_pending > 0 => {
             say(Level::Warn, format!("{} keys are on their way to node {id}.", grouped(now.hints_pending)));
         }
@@ -536,10 +534,10 @@ fn verdict_of_peer(now: &MemberNow, id: &str, say: &mut impl FnMut(Level, String
     }
     if now.dirty_partitions > 0 {
         let count = grouped(now.dirty_partitions);
-        say(Level::Warn, format!("{count} of 4,096 partitions go to node {id} whole."));
+        say(Level::Warn, format!("{count} of 4,096 partitions must be sent whole to node {id}."));
     }
     if now.same_view == Some(false) {
-        say(Level::Bad, format!("Node {id} knows another ring: its options differ."));
+        say(Level::Bad, format!("Node {id} has another list of members: give all nodes the same --ringnode options."));
     }
 }
 
@@ -558,8 +556,8 @@ mod tests {
         let now = MemberNow { away_s: Some(12.4), hints_pending: 1204, dirty_partitions: 7, ..MemberNow::default() };
         verdict_of_peer(&now, "c:1", &mut |level, text| said.push((level, text)));
         let wanted = [
-            (Level::Bad, "Node c:1 is away since 12 s; 1,204 keys wait for it.".to_string()),
-            (Level::Warn, "7 of 4,096 partitions go to node c:1 whole.".to_string()),
+            (Level::Bad, "Node c:1 has been away for 12 s; 1,204 keys wait for it.".to_string()),
+            (Level::Warn, "7 of 4,096 partitions must be sent whole to node c:1.".to_string()),
         ];
         assert_eq!(said, wanted);
         said.clear();

@@ -2,6 +2,7 @@
 //!
 //! Lives here: sums over the cores, and their lines. Not here: figures of other nodes (`survey`, `status`).
 
+use super::survey::{dirty_count, link_state};
 use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::State;
@@ -75,16 +76,6 @@ pub fn stats_peers(view: &View, cores: &Cores) -> Lines {
     lines
 }
 
-/// The state of the links to one node, all cores together.
-pub(in crate::node) fn link_state(up: u64, away: u64) -> &'static str {
-    match (up, away) {
-        (0, 0) => "not needed yet",
-        (0, _) => "away",
-        (_, 0) => "up",
-        _ => "partly up",
-    }
-}
-
 /// `stats handoff`: what others lack, by node, all cores together.
 pub fn stats_handoff(view: &View, cores: &Cores) -> Lines {
     let snapshots: Vec<Snapshot> = cores.ask(snapshot).into_iter().flatten().collect();
@@ -102,7 +93,7 @@ pub fn stats_handoff(view: &View, cores: &Cores) -> Lines {
         put("expired", account.expired.to_string());
         put("degraded", account.degraded.to_string());
         put("rerouted", account.rerouted.to_string());
-        put("dirty_partitions", cores.iter().map(|core| core.dirty).max().unwrap_or(0).to_string());
+        put("dirty_partitions", dirty_count(cores.iter().map(|core| core.dirty.into())).to_string());
         put("oldest_ms", cores.iter().map(|core| core.oldest_ms).max().unwrap_or(0).to_string());
     }
     lines.push(("hint_bytes".into(), snapshots.iter().map(|core| core.hint_bytes).sum::<usize>().to_string()));

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::TransferFigures;
 use crate::cluster::view::View;
+use crate::key::PARTITIONS_COUNT;
 use crate::limits;
 use crate::node::control::Cores;
 use crate::node::control::exchange::{Caller, PeerReply, at_once};
@@ -165,7 +166,7 @@ pub fn own(id: &str, cores: &Cores, view: Option<&View>, (limit_bytes, pace): (u
             Owed {
                 to: view.id_of(peer).as_str().into(),
                 hints: known.iter().map(|peer| peer.hints.pending).sum(),
-                dirty_partitions: known.iter().map(|peer| peer.dirty).max().unwrap_or(0),
+                dirty_partitions: dirty_count(known.iter().map(|peer| peer.dirty)),
                 transfer: brought(&known, cores.shared.clock.at().ms()),
             }
         };
@@ -182,6 +183,24 @@ pub fn own(id: &str, cores: &Cores, view: Option<&View>, (limit_bytes, pace): (u
         owes: view.map_or_else(Vec::new, owed),
         blocked_by: Vec::new(),
     }
+}
+
+/// The state of the links to one node, all cores together.
+pub(in crate::node) fn link_state(up: u64, away: u64) -> &'static str {
+    match (up, away) {
+        (0, 0) => "not needed yet",
+        (0, _) => "away",
+        (_, 0) => "up",
+        _ => "partly up",
+    }
+}
+
+/// The partitions that are dirty for one node, from the count of each core. One on the border of two cores may count twice.
+pub(in crate::node) fn dirty_count(of_cores: impl ExactSizeIterator<Item = u64>) -> u64 {
+    let all = u64::from(PARTITIONS_COUNT);
+    // For a node that lacks everything, a core marks the partitions of the other cores too.
+    let own_max = all.div_ceil(of_cores.len().max(1) as u64);
+    of_cores.map(|count| count.min(own_max)).sum::<u64>().min(all)
 }
 
 /// What all cores of this node bring to another one, or have brought last.

@@ -40,7 +40,6 @@ use self::questions::{Asker, Surveyed};
 pub(crate) use self::questions::{SURVEYS_MAX, reply};
 pub use self::state::{OnStatus, RingState};
 use super::gossip::{self, Handle, Notice};
-use super::orders::Need;
 use super::survey::{self, Blocker, Last, NodeFigures};
 use crate::arena::Arena;
 use crate::cluster::ClusterOptions;
@@ -205,7 +204,7 @@ impl Members {
                     Ok(request) => questions::answer(self, request),
                     Err(_) => return,
                 },
-                recv(questions) -> asker => asker.into_iter().for_each(|asker| questions::survey(self, asker, Need::Survey)),
+                recv(questions) -> asker => asker.into_iter().for_each(|asker| questions::hear(self, asker)),
                 recv(resolved) -> name => name.into_iter().for_each(|name| self.resolved(name)),
                 recv(surveyed) -> surveyed => surveyed.into_iter().for_each(|surveyed| questions::surveyed(self, surveyed)),
                 recv(notices) -> notice => match notice {

@@ -32,10 +32,13 @@ const ORDER_WAIT: Duration = Duration::from_secs(30);
 /// Questions that may wait for figures of other nodes at once.
 pub(crate) const SURVEYS_MAX: usize = 16;
 
-/// Who waits for an answer that needs more than the table.
+/// Gets the JSON that answers an order, or the reason for its refusal.
+pub(super) type OnAnswer = Box<dyn FnOnce(Result<String, String>) + Send>;
+
+/// A question, and the way back to its sender.
 pub(super) enum Asker {
-    /// An operator, or another node.
-    Node(Box<MembersRequest>, Words),
+    /// `pbcache ring`, the admin listener, or another node.
+    Operator(Words, OnAnswer),
     /// `stats ring` and its like.
     Client(OnStatus),
 }
@@ -59,7 +62,7 @@ pub(super) fn answer(members: &mut Members, request: MembersRequest) {
                 (ToldCode::Refused, why.into_bytes())
             }
         },
-        Some(MemberVerb::Order) => return hear(members, request),
+        Some(MemberVerb::Order) => return hear(members, operator(members.cores.clone(), request)),
         Some(MemberVerb::Facts | MemberVerb::Copy | MemberVerb::Messages | MemberVerb::Keys) | None => {
             (ToldCode::Refused, b"it does not know this question".to_vec())
         }
@@ -67,46 +70,46 @@ pub(super) fn answer(members: &mut Members, request: MembersRequest) {
     reply(&members.cores, &request, code, bytes);
 }
 
-/// Obeys an order, or finds out first what must be known for it.
-fn hear(members: &mut Members, request: MembersRequest) {
-    let words = Words::parse(&String::from_utf8_lossy(&request.value));
+/// Answers at once, or first finds out what the answer needs.
+pub(super) fn hear(members: &mut Members, asker: Asker) {
+    let Asker::Operator(words, on_answer) = asker else { return survey(members, asker, Need::Survey) };
     match words.need(members) {
-        Ok(Need::Nothing) => obey(members, &request, &words, &Survey::default(), Standing::default()),
-        Ok(Need::Elsewhere(address, words)) => pass_on(members, request, address, words),
-        Ok(need) => survey(members, Asker::Node(Box::new(request), words), need),
-        Err(why) => reply(&members.cores, &request, ToldCode::Refused, why.into_bytes()),
+        Ok(Need::Nothing) => on_answer(orders::obey(members, &words, &Survey::default(), Standing::default())),
+        Ok(Need::Elsewhere(address, words)) => pass_on(members, address, words, on_answer),
+        Ok(need) => survey(members, Asker::Operator(words, on_answer), need),
+        Err(why) => on_answer(Err(why)),
     }
 }
 
-fn obey(members: &mut Members, request: &MembersRequest, words: &Words, survey: &Survey, standing: Standing) {
-    let (code, text) = match orders::obey(members, words, survey, standing) {
-        Ok(text) => (ToldCode::Text, text),
-        Err(why) => (ToldCode::Refused, why),
+/// The asker of an order that came over a link.
+fn operator(cores: Cores, request: MembersRequest) -> Asker {
+    let words = Words::parse(&String::from_utf8_lossy(&request.value));
+    let on_answer = move |answer: Result<String, String>| match answer {
+        Ok(text) => reply(&cores, &request, ToldCode::Text, text.into_bytes()),
+        Err(why) => reply(&cores, &request, ToldCode::Refused, why.into_bytes()),
     };
-    reply(&members.cores, request, code, text.into_bytes());
+    Asker::Operator(words, Box::new(on_answer))
 }
 
 /// Has the node at an address obey, on a thread.
-fn pass_on(members: &Members, request: MembersRequest, address: String, words: String) {
-    let (caller, cores) = (Caller { patience: ORDER_WAIT, ..members.begin.caller.clone() }, members.cores.clone());
+fn pass_on(members: &Members, address: String, words: String, on_answer: OnAnswer) {
+    let caller = Caller { patience: ORDER_WAIT, ..members.begin.caller.clone() };
     let run = move || {
-        let (code, text) = match caller.ask(&address, MemberVerb::Order, words.as_bytes()) {
-            Ok(PeerReply::Text(text)) => (ToldCode::Text, text),
-            Ok(PeerReply::Refused(why)) => (ToldCode::Refused, why),
-            Ok(PeerReply::Table(_)) => (ToldCode::Refused, format!("{address} answers something else")),
-            Err(why) => (ToldCode::Refused, why),
-        };
-        reply(&cores, &request, code, text.into_bytes());
+        on_answer(match caller.ask(&address, MemberVerb::Order, words.as_bytes()) {
+            Ok(PeerReply::Text(text)) => Ok(text),
+            Ok(PeerReply::Table(_)) => Err(format!("{address} answered the order with a member table")),
+            Ok(PeerReply::Refused(why)) | Err(why) => Err(why),
+        });
     };
     if start_thread("pbcache-order", run).is_err() {
-        log::warn!("no thread to pass an order on; give it to the node itself");
+        log::warn!("no thread can be started to pass an order on; give the order to the node that it is about");
     }
 }
 
 /// Finds out what this node lacks, and what the others tell, on a thread.
-pub(super) fn survey(members: &mut Members, asker: Asker, need: Need) {
+fn survey(members: &mut Members, asker: Asker, need: Need) {
     if members.surveys_count >= SURVEYS_MAX {
-        return refuse(members, asker);
+        return refuse(asker);
     }
     let is_asked = |record: &&Record| match need {
         Need::RollCall => !record.is_front,
@@ -134,13 +137,13 @@ pub(super) fn survey(members: &mut Members, asker: Asker, need: Need) {
     };
     match start_thread("pbcache-survey", run) {
         Ok(_) => members.surveys_count += 1,
-        Err(_) => take(&asker).into_iter().for_each(|asker| refuse(members, asker)),
+        Err(_) => take(&asker).into_iter().for_each(refuse),
     }
 }
 
-fn refuse(members: &Members, asker: Asker) {
+fn refuse(asker: Asker) {
     match asker {
-        Asker::Node(request, _) => reply(&members.cores, &request, ToldCode::Refused, BUSY.into()),
+        Asker::Operator(_, on_answer) => on_answer(Err(BUSY.into())),
         Asker::Client(tell) => tell(None),
     }
 }
@@ -154,7 +157,7 @@ pub(super) fn surveyed(members: &mut Members, Surveyed { asker, mut survey, mut 
         survey.is_settled = false;
     }
     match asker {
-        Asker::Node(request, words) => obey(members, &request, &words, &survey, standing),
+        Asker::Operator(words, on_answer) => on_answer(orders::obey(members, &words, &survey, standing)),
         Asker::Client(tell) => tell(Some(&status::of(members, &survey))),
     }
 }

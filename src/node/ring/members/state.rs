@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender};
 
-use super::Asker;
+use super::questions::{Asker, OnAnswer};
 use crate::cluster::view::View;
 use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
 use crate::node::ring::gossip::Handle;
+use crate::node::ring::orders::Words;
 use crate::node::ring::refusals::Refusals;
 use crate::node::ring::status::Status;
 use crate::node::start::ending::{Ending, Endings};
@@ -49,6 +50,18 @@ impl RingState {
             Err(crossbeam_channel::SendError(Asker::Client(tell))) => Err(tell),
             _ => Ok(()),
         }
+    }
+
+    /// Gives the actor an order of `pbcache ring`. Without an actor, `on_answer` is dropped.
+    pub(in crate::node) fn order(&self, words: &str, on_answer: OnAnswer) {
+        if let Some(questions) = &*self.questions.lock().unwrap_or_else(PoisonError::into_inner) {
+            _ = questions.send(Asker::Operator(Words::parse(words), on_answer));
+        }
+    }
+
+    /// Whether the members stand in a table that can change, rather than in a list of `--ringnode`.
+    pub(in crate::node) fn has_table(&self) -> bool {
+        self.questions.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
     /// The view; `None` on a lone node.

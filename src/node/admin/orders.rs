@@ -1,0 +1,111 @@
+//! `pbcache ring` over HTTP: the member table with its log, and orders with their plans.
+//!
+//! ```text
+//!   POST /api/v1/orders/weight { "node": "b:1", "weight": 2, "plan": true } --> "weight b:1 2 --plan" --> the members' actor --> JSON
+//! ```
+//!
+//! Lives here: from JSON to the words of an order. Not here: its meaning and refusals (`ring::orders`), the token (`audit`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Extension, Path, Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::api::json_of;
+use super::audit::{self, Refusal};
+use super::facts::Facts;
+use super::{App, Visitor, problem};
+use crate::placement::NodeId;
+
+/// The orders, and the fields that each takes beside `plan` and `force`.
+const ORDERS: [(&str, &str); 5] = [
+    ("leave", "node"),
+    ("remove", "node"),
+    ("weight", "node and weight"),
+    ("pace", "pace, as a whole number or \"default\""),
+    ("cancel", "node, or no field"),
+];
+/// Longer than the actor waits for a node to which it passes an order on.
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// The body of an order.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fields {
+    node: Option<String>,
+    weight: Option<u32>,
+    pace: Option<Value>,
+    #[serde(default)]
+    plan: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+/// `/api/v1/members`.
+pub(super) async fn members(State(app): State<Arc<App>>) -> Response {
+    if let Some(reason) = why_fixed(&app.facts) {
+        return json_of(&json!({ "fixed": reason, "status": null, "log": [] }));
+    }
+    match (ask(&app.facts, "status").await, ask(&app.facts, "log").await) {
+        (Ok(status), Ok(log)) => json_of(&json!({ "fixed": null, "status": status, "log": log })),
+        (Err((_, sentence)), _) | (_, Err((_, sentence))) => problem(StatusCode::SERVICE_UNAVAILABLE, &sentence),
+    }
+}
+
+/// `/api/v1/orders/NAME`.
+pub(super) async fn order(
+    State(app): State<Arc<App>>,
+    Extension(visitor): Extension<Visitor>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Response {
+    let Some(order) = ORDERS.into_iter().find(|(known, _)| *known == name) else {
+        return problem(StatusCode::NOT_FOUND, "there is no such order: use leave, remove, weight, pace or cancel");
+    };
+    let words = audit::authorized(&app, request).await.and_then(|fields| words_of(order, fields));
+    let action = format!("ring order={:?}", words.as_ref().unwrap_or(&name));
+    audit::logged(action, visitor, async move { ask(&app.facts, &words?).await }).await
+}
+
+/// The order as `pbcache ring` sends it.
+fn words_of((name, usage): (&str, &str), Fields { node, weight, pace, plan, force }: Fields) -> Result<String, Refusal> {
+    // With a space or two dashes, an id would be read as further words of the order.
+    if node.as_ref().is_some_and(|node| NodeId::new(node).is_err() || node.starts_with("--")) {
+        return Err((StatusCode::BAD_REQUEST, "node must be the id of a member, as /api/v1/members lists it".into()));
+    }
+    let words = match (name, node, weight, pace) {
+        ("leave" | "remove" | "cancel", Some(node), None, None) => format!("{name} {node}"),
+        ("cancel", None, None, None) => name.into(),
+        ("weight", Some(node), Some(weight), None) => format!("weight {node} {weight}"),
+        ("pace", None, None, Some(pace)) if pace.is_u64() => format!("pace {pace}"),
+        ("pace", None, None, Some(pace)) if pace == "default" => "pace default".into(),
+        _ => return Err((StatusCode::BAD_REQUEST, format!("the order {name} takes {usage}"))),
+    };
+    Ok(format!("{words}{}{}", if plan { " --plan" } else { "" }, if force { " --force" } else { "" }))
+}
+
+/// Why this node takes no orders, if it takes none.
+fn why_fixed(facts: &Facts) -> Option<&'static str> {
+    match (facts.view(), facts.published.has_table()) {
+        (None, _) => Some("this node is alone: to form a ring, start another node with --join and this node's address"),
+        (_, false) => Some("this ring is a fixed list (--ringnode): add --join on all nodes to change the ring while it runs"),
+        _ => None,
+    }
+}
+
+async fn ask(facts: &Facts, words: &str) -> Result<Value, Refusal> {
+    if let Some(reason) = why_fixed(facts) {
+        return Err((StatusCode::CONFLICT, reason.into()));
+    }
+    let (sender, answer) = oneshot::channel();
+    facts.published.order(words, Box::new(move |result| drop(sender.send(result))));
+    let Ok(Ok(result)) = timeout(PATIENCE, answer).await else { return Err(audit::unanswered()) };
+    let text = result.map_err(|reason| (StatusCode::CONFLICT, reason))?;
+    serde_json::from_str(&text).map_err(|error| (StatusCode::BAD_GATEWAY, format!("the member's answer is not JSON: {error}")))
+}

@@ -1,0 +1,58 @@
+//! The files of the admin page, built into the program.
+//!
+//! Lives here: their routes. Not here: their contents (`page/`, beginning with `page.js`), the data that they show (`events`, `api`).
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+use axum::routing::get;
+
+use super::{App, overview, typed};
+
+const SCRIPTS: &[(&str, &str)] = &[
+    ("/api.js", include_str!("page/api.js")),
+    ("/clients.js", include_str!("page/clients.js")),
+    ("/dialog.js", include_str!("page/dialog.js")),
+    ("/dom.js", include_str!("page/dom.js")),
+    ("/format.js", include_str!("page/format.js")),
+    ("/handoff.js", include_str!("page/handoff.js")),
+    ("/keys.js", include_str!("page/keys.js")),
+    ("/labels.js", include_str!("page/labels.js")),
+    ("/machine.js", include_str!("page/machine.js")),
+    ("/members.js", include_str!("page/members.js")),
+    ("/orders.js", include_str!("page/orders.js")),
+    ("/overview.js", include_str!("page/overview.js")),
+    ("/page.js", include_str!("page/page.js")),
+    ("/picture.js", include_str!("page/picture.js")),
+    ("/plots.js", include_str!("page/plots.js")),
+    ("/state.js", include_str!("page/state.js")),
+    ("/views.js", include_str!("page/views.js")),
+];
+
+pub(super) fn routes() -> Router<Arc<App>> {
+    let style = async || file("text/css; charset=utf-8", include_str!("page/page.css"));
+    let mut router = Router::new().route("/", get(index)).route("/page.css", get(style));
+    for &(path, text) in SCRIPTS {
+        router = router.route(path, get(move || async move { file("text/javascript; charset=utf-8", text) }));
+    }
+    router
+}
+
+/// The page comes with the first event, so that it has something to show before it asks for more.
+async fn index(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+    let hello = overview::hello(&app.facts, app.guard.has_token(), app.guard.may_see_keys(&headers));
+    // A name must not be able to end the element that holds it.
+    let first = serde_json::to_string(&hello).unwrap_or_default().replace('<', "\\u003c");
+    file("text/html; charset=utf-8", include_str!("page/index.html").replacen("FIRST", &first, 1))
+}
+
+/// Browsers fetch a file anew each time: it is small, and changes with the program.
+fn file(kind: &'static str, text: impl Into<Body>) -> Response {
+    let mut response = typed(kind, text);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    response
+}
