@@ -41,7 +41,7 @@ pub(super) struct Call<'s, 'a> {
 
 /// What becomes of a command.
 #[derive(Debug)]
-pub(super) enum Deed<'a> {
+pub(super) enum Action<'a> {
     /// For the shard.
     Command(Command<'a>, Form),
     /// An answer that needs nobody.
@@ -68,27 +68,27 @@ pub(super) enum Refusal {
 /// Words behind the name that a plan can look at.
 pub(super) const WORDS_MAX: usize = 16;
 
-type Planned<'a> = Result<Deed<'a>, Refusal>;
+type Planned<'a> = Result<Action<'a>, Refusal>;
 
 impl<'a> Call<'_, 'a> {
     fn word(&self, index: usize) -> &'a [u8] {
         self.words.get(index).copied().unwrap_or(b"")
     }
 
-    /// The deed of a read of the first word, or of something else that finds nothing where no key can be.
+    /// The action of a read of the first word, or of something else that finds nothing where no key can be.
     fn read(&self, verb: Verb, form: Form) -> Planned<'a> {
         let Some(key) = Key::named(self.word(0), self.conversation.database) else {
-            return Ok(Deed::Answer(Reply::NotFound, form));
+            return Ok(Action::Answer(Reply::NotFound, form));
         };
-        Ok(Deed::Command(Command { key, verb, value: Value::EMPTY }, form))
+        Ok(Action::Command(Command { key, verb, value: Value::EMPTY }, form))
     }
 
-    /// The deed of a write to the first word.
+    /// The action of a write to the first word.
     fn write(&self, verb: Verb, form: Form) -> Planned<'a> {
         let Some(key) = Key::named(self.word(0), self.conversation.database) else {
             return Err(Refusal::Line(NAME_REFUSED));
         };
-        Ok(Deed::Command(Command { key, verb, value: self.value }, form))
+        Ok(Action::Command(Command { key, verb, value: self.value }, form))
     }
 }
 
@@ -145,29 +145,29 @@ pub(super) fn flush<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     if call.options.flush_disabled {
         return Err(Refusal::Line("ERR flushing is disabled on this node"));
     }
-    Ok(Deed::Control(Control::FlushAll { delay: Exptime::NEVER }, Form::Set))
+    Ok(Action::Control(Control::FlushAll { delay: Exptime::NEVER }, Form::Set))
 }
 
 pub(super) fn ping<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     if call.conversation.listens && !call.conversation.resp3 && call.count < 2 {
-        return Ok(Deed::Answer(Reply::Text(call.word(0)), Form::Subscribed));
+        return Ok(Action::Answer(Reply::Text(call.word(0)), Form::Subscribed));
     }
     match call.count {
-        0 => Ok(Deed::Answer(Reply::Text(b"PONG"), Form::Simple)),
-        1 => Ok(Deed::Answer(Reply::Text(call.word(0)), Form::Bulk)),
+        0 => Ok(Action::Answer(Reply::Text(b"PONG"), Form::Simple)),
+        1 => Ok(Action::Answer(Reply::Text(call.word(0)), Form::Bulk)),
         _ => Err(Refusal::Arity),
     }
 }
 
 pub(super) fn echo<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
-    Ok(Deed::Answer(Reply::Text(call.word(0)), Form::Bulk))
+    Ok(Action::Answer(Reply::Text(call.word(0)), Form::Bulk))
 }
 
 /// `AUTH [username] password`: nobody has a password, and there is one user.
 pub(super) fn auth<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     match call.count {
         1 => Err(NO_PASSWORD),
-        2 if call.word(0) == DEFAULT_USER => Ok(Deed::Answer(Reply::Ok, Form::Set)),
+        2 if call.word(0) == DEFAULT_USER => Ok(Action::Answer(Reply::Ok, Form::Set)),
         2 => Err(WRONG_PASSWORD),
         _ => Err(SYNTAX),
     }
@@ -178,7 +178,7 @@ pub(super) fn select<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     match super::wire::number(call.word(0)) {
         Some(number) if (0..call.options.databases.into()).contains(&number) => {
             call.conversation.database = call.options.numbers.place_of(number as u8);
-            Ok(Deed::Answer(Reply::Ok, Form::Set))
+            Ok(Action::Answer(Reply::Ok, Form::Set))
         }
         Some(number) if i32::try_from(number).is_ok() => Err(Refusal::Line("ERR DB index is out of range")),
         Some(_) => Err(Refusal::Line("ERR value is out of range, value must between -2147483648 and 2147483647")),
@@ -191,7 +191,7 @@ pub(super) fn multi<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
         return Err(Refusal::Line("ERR MULTI calls can not be nested"));
     }
     call.conversation.queue = Queue::Open(0);
-    Ok(Deed::Answer(Reply::Ok, Form::Set))
+    Ok(Action::Answer(Reply::Ok, Form::Set))
 }
 
 pub(super) fn exec<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
@@ -204,12 +204,12 @@ pub(super) fn exec<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
         // The connection must hear of it, to end the watch.
         Queue::Broken if watches => {
             let exec = Together::Exec { is_resp3: call.conversation.resp3, watches, count: ABORTED_COUNT };
-            Ok(Deed::Control(Control::Together(exec), Form::Raw))
+            Ok(Action::Control(Control::Together(exec), Form::Raw))
         }
         Queue::Broken => Err(Refusal::Line(ABORTED)),
         Queue::Open(count) => {
             let is_resp3 = call.conversation.resp3;
-            Ok(Deed::Control(Control::Together(Together::Exec { is_resp3, watches, count }), Form::Raw))
+            Ok(Action::Control(Control::Together(Together::Exec { is_resp3, watches, count }), Form::Raw))
         }
     }
 }
@@ -228,20 +228,20 @@ pub(super) fn watch<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     }
     call.conversation.watches = true;
     let (database, is_line) = (call.conversation.database, call.is_line);
-    Ok(Deed::Control(Control::Together(Together::Watch { database, words: call.request, is_line }), Form::Raw))
+    Ok(Action::Control(Control::Together(Together::Watch { database, words: call.request, is_line }), Form::Raw))
 }
 
 pub(super) fn unwatch<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     match std::mem::take(&mut call.conversation.watches) {
-        false => Ok(Deed::Answer(Reply::Ok, Form::Set)),
-        true => Ok(Deed::Control(Control::Together(Together::Unwatch), Form::Raw)),
+        false => Ok(Action::Answer(Reply::Ok, Form::Set)),
+        true => Ok(Action::Control(Control::Together(Together::Unwatch), Form::Raw)),
     }
 }
 
 /// What a client listens to from now on, or no more.
 fn listen<'a>(call: &Call<'_, 'a>, kind: ChannelKind, listens: bool) -> Planned<'a> {
     let channels = Channels { kind, listens, words: call.request, is_line: call.is_line };
-    Ok(Deed::Control(Control::Channels(channels), Form::Raw))
+    Ok(Action::Control(Control::Channels(channels), Form::Raw))
 }
 
 pub(super) fn subscribe<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
@@ -269,7 +269,7 @@ pub(super) fn sunsubscribe<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
 }
 
 pub(super) fn quit<'a>(_: &mut Call<'_, 'a>) -> Planned<'a> {
-    Ok(Deed::Last(Reply::Ok, Form::Set))
+    Ok(Action::Last(Reply::Ok, Form::Set))
 }
 
 pub(super) fn reset<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
@@ -278,7 +278,7 @@ pub(super) fn reset<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     (call.conversation.queue, call.conversation.tracks) = (Queue::No, super::Tracks::No);
     call.conversation.watches = false;
     let (words, is_line) = (call.request, call.is_line);
-    Ok(Deed::Control(Control::Server(Question { name: "reset", words, is_line, is_resp3: false, database: 0 }), Form::Raw))
+    Ok(Action::Control(Control::Server(Question { name: "reset", words, is_line, is_resp3: false, database: 0 }), Form::Raw))
 }
 
 /// `CLIENT REPLY ON | OFF | SKIP`.
@@ -287,15 +287,15 @@ pub(super) fn client_reply<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     match call.words.first() {
         Some(word) if is(word, "on") => {
             *quiet = Quiet::No;
-            Ok(Deed::Loud(Reply::Ok, Form::Set))
+            Ok(Action::Loud(Reply::Ok, Form::Set))
         }
         Some(word) if is(word, "off") => {
             *quiet = Quiet::Yes;
-            Ok(Deed::Nothing)
+            Ok(Action::Nothing)
         }
         Some(word) if is(word, "skip") => {
             *quiet = if *quiet == Quiet::Yes { Quiet::Yes } else { Quiet::Next };
-            Ok(Deed::Nothing)
+            Ok(Action::Nothing)
         }
         _ => Err(SYNTAX),
     }

@@ -37,7 +37,7 @@ pub use self::tracks::Tracks;
 pub use self::wire::Args;
 
 use self::answer::Form;
-use self::commands::{Call, Deed, Refusal, WORDS_MAX};
+use self::commands::{Action, Call, Refusal, WORDS_MAX};
 use self::table::{Fan, ROWS, Row, row_of};
 use self::wire::{Bulk, Fault, Header, Word};
 use super::{Door, Framing, Session, State, Step, scan};
@@ -655,7 +655,7 @@ fn key_step<'a>(
     let count = 1 + u32::from(row.fan == Fan::AllOk);
     let options = session.options;
     let call = &mut Call { words, count, value, request: b"", is_line: false, options, conversation: &mut conversation };
-    let deed = (row.plan)(call);
+    let action = (row.plan)(call);
     let head = |form| {
         let head = Head::new(form, conversation.resp3, keys.quiet);
         if row.fan == Fan::Each {
@@ -664,19 +664,19 @@ fn key_step<'a>(
         let head = head.part(row.fan == Fan::Sum, last);
         if last { head.with(keys.row.into()) } else { head }
     };
-    match deed {
-        Ok(Deed::Command(command, form)) => Step::Command { command, framing: framing(head(form), b""), consumed },
-        Ok(Deed::Answer(reply, form) | Deed::Loud(reply, form) | Deed::Last(reply, form)) => {
+    match action {
+        Ok(Action::Command(command, form)) => Step::Command { command, framing: framing(head(form), b""), consumed },
+        Ok(Action::Answer(reply, form) | Action::Loud(reply, form) | Action::Last(reply, form)) => {
             Step::Reply { reply, framing: framing(head(form), b""), consumed, close: false }
         }
-        Ok(Deed::Control(control, form)) => Step::Control { control, framing: framing(head(form), b""), consumed },
+        Ok(Action::Control(control, form)) => Step::Control { control, framing: framing(head(form), b""), consumed },
         Err(Refusal::Line(line)) => Step::Reply {
             reply: Reply::Error(Error::Line(line)),
             framing: framing(head(Form::Flag), b""),
             consumed,
             close: false,
         },
-        Ok(Deed::Nothing) | Err(Refusal::Arity) => Step::Skip { consumed },
+        Ok(Action::Nothing) | Err(Refusal::Arity) => Step::Skip { consumed },
     }
 }
 
@@ -844,20 +844,22 @@ fn perform<'a>(
     let quiet = conversation.take_quiet();
     let options = session.options;
     let call = &mut Call { words, count, value, request, is_line, options, conversation: &mut conversation };
-    let deed = (row.plan)(call);
+    let action = (row.plan)(call);
     if conversation.queue == Queue::No {
         conversation.tracks = conversation.tracks.behind();
     }
     session.state = State::Resp(conversation);
     let head = |form, quiet| Head::new(form, conversation.resp3, quiet).with(row_of(row));
     let plain = |form| framing(head(form, quiet), b"");
-    match deed {
-        Ok(Deed::Command(command, form)) => Step::Command { command, framing: plain(form), consumed },
-        Ok(Deed::Answer(reply, form)) => Step::Reply { reply, framing: plain(form), consumed, close: false },
-        Ok(Deed::Loud(reply, form)) => Step::Reply { reply, framing: framing(head(form, false), b""), consumed, close: false },
-        Ok(Deed::Nothing) => Step::Skip { consumed },
-        Ok(Deed::Last(reply, form)) => Step::Reply { reply, framing: plain(form), consumed, close: true },
-        Ok(Deed::Control(control, form)) => Step::Control { control, framing: plain(form), consumed },
+    match action {
+        Ok(Action::Command(command, form)) => Step::Command { command, framing: plain(form), consumed },
+        Ok(Action::Answer(reply, form)) => Step::Reply { reply, framing: plain(form), consumed, close: false },
+        Ok(Action::Loud(reply, form)) => {
+            Step::Reply { reply, framing: framing(head(form, false), b""), consumed, close: false }
+        }
+        Ok(Action::Nothing) => Step::Skip { consumed },
+        Ok(Action::Last(reply, form)) => Step::Reply { reply, framing: plain(form), consumed, close: true },
+        Ok(Action::Control(control, form)) => Step::Control { control, framing: plain(form), consumed },
         Err(Refusal::Line(line)) => {
             Step::Reply { reply: Reply::Error(Error::Line(line)), framing: plain(Form::Error), consumed, close: false }
         }

@@ -14,7 +14,7 @@
 //! Lives here: the rows and how they are found. Not here: what their plans do (`commands`).
 //! Names, arities, flags and keys are those of Redis 7.0 (`src/commands/*.json`), and of 7.2 where the row says so.
 
-use super::commands::{self as plans, Call, Deed, Refusal};
+use super::commands::{self as plans, Action, Call, Refusal};
 
 /// One command.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +43,7 @@ pub struct Row {
 }
 
 /// What becomes of a command whose words are there.
-pub(super) type Plan = for<'a> fn(&mut Call<'_, 'a>) -> Result<Deed<'a>, Refusal>;
+pub(super) type Plan = for<'a> fn(&mut Call<'_, 'a>) -> Result<Action<'a>, Refusal>;
 
 /// Which words are keys: the first, the last (negative from the end), and every how many. 0 for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::blocking::Blocking;
-use super::{Precedence, Ran, Together, by_core, serving, version_in};
+use super::{Precedence, Ran, Transactions, by_core, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
 use crate::call::{Fault, Protocol};
@@ -34,53 +34,53 @@ pub(super) struct Notes {
 
 /// Executes a command or a transaction on these keys, each with its core.
 pub(super) fn execute(
-    together: &mut Together,
+    transactions: &mut Transactions,
     keys: &BTreeMap<KeyName, usize>,
     batch: &Batch,
     watched: &[(KeyName, u64)],
     transaction: Option<Protocol>,
     precedence: Precedence,
 ) -> Ran {
-    let growth = Growth::of(together.registry, &batch.bytes);
-    let Some(mut images) = borrow(together, keys, &growth, precedence) else { return Ran::Answered(FULL.to_vec()) };
-    let ran = together.run_on(&mut images, batch, watched, transaction);
+    let growth = Growth::of(transactions.registry, &batch.bytes);
+    let Some(mut images) = borrow(transactions, keys, &growth, precedence) else { return Ran::Answered(FULL.to_vec()) };
+    let ran = transactions.run_on(&mut images, batch, watched, transaction);
     let mut notes = Notes::default();
     if matches!(ran, Ran::Waits(..)) {
-        notes.awaited.extend(Blocking::new(together.registry, batch.clone()).awaited_keys());
+        notes.awaited.extend(Blocking::new(transactions.registry, batch.clone()).awaited_keys());
     }
     for (call, words) in batch::calls(&batch.bytes).filter(|(call, _)| call.is_tracked) {
         let found = |database, name: &[u8]| _ = notes.tracked.insert(KeyName { database, name: name.into() });
-        _ = batch::each_key(together.registry, call, words, found);
+        _ = batch::each_key(transactions.registry, call, words, found);
     }
-    if give_back(together, keys, images, &notes) { ran } else { Ran::Answered(IN_PART.to_vec()) }
+    if give_back(transactions, keys, images, &notes) { ran } else { Ran::Answered(IN_PART.to_vec()) }
 }
 
 /// Whether there is room for a whole transaction that is executed in several runs.
-pub(super) fn admits(together: &mut Together, batch: &Batch) -> bool {
-    let (keys, growth) = (together.keys_of(batch), Growth::of(together.registry, &batch.bytes));
-    let images = borrow(together, &keys, &growth, Precedence::Newcomer);
-    images.is_some_and(|images| give_back(together, &keys, images, &Notes::default()))
+pub(super) fn admits(transactions: &mut Transactions, batch: &Batch) -> bool {
+    let (keys, growth) = (transactions.keys_of(batch), Growth::of(transactions.registry, &batch.bytes));
+    let images = borrow(transactions, &keys, &growth, Precedence::Newcomer);
+    images.is_some_and(|images| give_back(transactions, &keys, images, &Notes::default()))
 }
 
 /// Copies of these keys, by database. No other command reaches the keys until `give_back`. `None` if a core has no room for `growth`.
 pub(super) fn borrow(
-    together: &mut Together,
+    transactions: &mut Transactions,
     keys: &BTreeMap<KeyName, usize>,
     growth: &Growth,
     precedence: Precedence,
 ) -> Option<HashMap<u8, Images>> {
-    let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && together.waiters.awaits(key);
+    let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters.awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
     let mut tries_left = ROOM_TRIES_MAX;
     loop {
-        let (images, room) = lend(together, keys, growth, precedence);
+        let (images, room) = lend(transactions, keys, growth, precedence);
         // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
         let arrived: Vec<KeyName> = awaited.extract_if(.., |key| version_in(&images, key) != 0).collect();
         if arrived.is_empty() && room.is_ok() {
             return Some(images);
         }
-        give_back(together, keys, images, &Notes::default());
-        serving::serve(together, &arrived);
+        give_back(transactions, keys, images, &Notes::default());
+        serving::serve(transactions, &arrived);
         match room {
             Ok(()) => {}
             Err(Fault::Busy) if tries_left > 0 => {
@@ -94,7 +94,7 @@ pub(super) fn borrow(
 
 /// Has the cores lend the keys, and make room with the same message: each core once for each database that grows.
 fn lend(
-    together: &Together,
+    transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
     growth: &Growth,
     precedence: Precedence,
@@ -104,7 +104,7 @@ fn lend(
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
         (*core, (key.clone(), grows))
     });
-    let lent = ask_engines(together, subjects, move |engine, (key, grows), now| {
+    let lent = ask_engines(transactions, subjects, move |engine, (key, grows), now| {
         let bounds = match precedence {
             _ if !grows => None,
             Precedence::Undo => None,
@@ -134,18 +134,18 @@ fn lend(
 
 /// Gives the keys back, with their new values. False if even an overdraft found no place for one.
 pub(super) fn give_back(
-    together: &Together,
+    transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
     mut images: HashMap<u8, Images>,
     notes: &Notes,
 ) -> bool {
-    let reader = together.asking.map(|client| client.reader()).unwrap_or_default();
-    let writer = together.asking.map_or(-1, |client| client.ticket.descriptor);
+    let reader = transactions.asking.map(|client| client.reader()).unwrap_or_default();
+    let writer = transactions.asking.map_or(-1, |client| client.ticket.descriptor);
     let changes = keys.iter().map(|(key, core)| {
         let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();
         (*core, (key.clone(), image, notes.awaited.contains(key), notes.tracked.contains(key)))
     });
-    let taken = ask_engines(together, changes, move |engine, (key, image, is_awaited, is_tracked), now| {
+    let taken = ask_engines(transactions, changes, move |engine, (key, image, is_awaited, is_tracked), now| {
         engine.set_writer(writer);
         let is_taken = engine.take_back(&key.name, key.database, image, now).is_ok();
         engine.set_writer(-1);
@@ -162,23 +162,23 @@ pub(super) fn give_back(
 
 /// Asks the engine of each key about it, by name and database. The answers have the order of the keys.
 pub(super) fn look<A: Default + Send + 'static>(
-    together: &Together,
+    transactions: &Transactions,
     keys: &[KeyName],
     question: fn(&mut Engine, &[u8], u8, Timestamp) -> A,
 ) -> Vec<A> {
-    let keys = keys.iter().map(|key| (together.core_of(key), key.clone()));
-    ask_engines(together, keys, move |engine, key, now| question(engine, &key.name, key.database, now))
+    let keys = keys.iter().map(|key| (transactions.core_of(key), key.clone()));
+    ask_engines(transactions, keys, move |engine, key, now| question(engine, &key.name, key.database, now))
 }
 
 /// Runs `question` for each subject on its core: one message a core, all cores at once. A core that has ended gives default answers.
 fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
-    together: &Together,
+    transactions: &Transactions,
     subjects: impl ExactSizeIterator<Item = (usize, S)>,
     question: impl Fn(&mut Engine, S, Timestamp) -> A + Copy + Send + 'static,
 ) -> Vec<A> {
     let mut answers: Vec<A> = std::iter::repeat_with(A::default).take(subjects.len()).collect();
     let ask = |(core, subjects): (usize, Vec<(usize, S)>)| {
-        together.cores.start(core, move |Core { context, .. }| {
+        transactions.cores.start(core, move |Core { context, .. }| {
             let answer = |(index, subject)| (index, question(&mut context.shard.engine, subject, context.now));
             subjects.into_iter().map(answer).collect::<Vec<_>>()
         })

@@ -13,7 +13,7 @@
 
 use crossbeam_channel::bounded;
 
-use super::{Precedence, Ran, Together, lone};
+use super::{Precedence, Ran, Transactions, lone};
 use crate::call::batch::{self, Batch};
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, Question};
@@ -22,14 +22,19 @@ use crate::node::control::{Action, patiently};
 use crate::runtime::context::OwnedControl;
 
 /// Executes a transaction; its answer.
-pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyName, u64)], protocol: Protocol) -> Vec<u8> {
-    let registry = together.registry;
+pub(super) fn execute(
+    transactions: &mut Transactions,
+    batch: &Batch,
+    watched: &[(KeyName, u64)],
+    protocol: Protocol,
+) -> Vec<u8> {
+    let registry = transactions.registry;
     if !batch::calls(&batch.bytes).any(|(call, _)| registry.is_question(call.number)) {
-        return run(together, batch, watched, protocol, Precedence::Newcomer);
+        return run(transactions, batch, watched, protocol, Precedence::Newcomer);
     }
-    let precedence = match together.is_ring() {
+    let precedence = match transactions.is_ring() {
         true => Precedence::Newcomer,
-        false if lone::admits(together, batch) => Precedence::Admitted,
+        false if lone::admits(transactions, batch) => Precedence::Admitted,
         false => return lone::FULL.to_vec(),
     };
     let mut answer = Vec::new();
@@ -43,7 +48,7 @@ pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyNam
             count += 1;
         }
         if count > 0 || !watched.is_empty() {
-            let bytes = run(together, &keys, std::mem::take(&mut watched), protocol, precedence);
+            let bytes = run(transactions, &keys, std::mem::take(&mut watched), protocol, precedence);
             match bytes.strip_prefix(format!("*{count}\r\n").as_bytes()) {
                 Some(answers) => answer.extend_from_slice(answers),
                 // Nothing was done so far: what was watched has changed, or there is no memory.
@@ -53,28 +58,28 @@ pub(super) fn execute(together: &mut Together, batch: &Batch, watched: &[(KeyNam
         }
         is_first = false;
         let Some((call, words)) = calls.next() else { return answer };
-        answer.extend(ask(together, call, words));
+        answer.extend(ask(transactions, call, words));
     }
 }
 
 fn run(
-    together: &mut Together,
+    transactions: &mut Transactions,
     batch: &Batch,
     watched: &[(KeyName, u64)],
     protocol: Protocol,
     precedence: Precedence,
 ) -> Vec<u8> {
-    let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = together.execute(batch, watched, Some(protocol), precedence);
+    let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = transactions.execute(batch, watched, Some(protocol), precedence);
     bytes
 }
 
 /// What the control plane answers.
-fn ask(together: &Together, call: Call, words: &[u8]) -> Vec<u8> {
-    let name = together.registry.spec(call.number).map_or("", |spec| spec.name);
+fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<u8> {
+    let name = transactions.registry.spec(call.number).map_or("", |spec| spec.name);
     let question = Question { name, words, is_line: call.is_line, is_resp3: call.is_resp3, database: call.database };
     let (done, told) = bounded(1);
     // Closed only when the node ends.
-    let _ = together.actions.send(Action { control: OwnedControl::Server(question.into()), done });
+    let _ = transactions.actions.send(Action { control: OwnedControl::Server(question.into()), done });
     match patiently(&told) {
         Some(Ok(bytes)) if bytes.is_empty() => b"+OK\r\n".to_vec(),
         Some(Ok(bytes)) => bytes,

@@ -60,7 +60,7 @@ pub fn start(
 ) -> Result<Arc<CrossNode>, StartError> {
     let cross_node = Arc::new(CrossNode { is_disabled: options.cross_node_disabled, ..CrossNode::default() });
     let random = Random(ahash::RandomState::new().hash_one(0));
-    let mut together = Together {
+    let mut transactions = Transactions {
         cores,
         actions,
         cross_node: cross_node.clone(),
@@ -76,12 +76,12 @@ pub fn start(
         asking: None,
         paused: None,
     };
-    start_thread("pbcache-together", move || together.run(&requests))?;
+    start_thread("pbcache-together", move || transactions.run(&requests))?;
     Ok(cross_node)
 }
 
-/// The actor.
-struct Together {
+/// The state of the thread.
+struct Transactions {
     cores: Cores,
     actions: Sender<Action>,
     cross_node: Arc<CrossNode>,
@@ -122,7 +122,7 @@ enum Ran {
     Waits(Option<u64>, Vec<u8>),
 }
 
-impl Together {
+impl Transactions {
     fn run(&mut self, requests: &Receiver<ControlRequest>) {
         loop {
             let ends = [self.paused.map(|(_, until)| until), self.waiters.next_deadline().map(|(deadline, _)| deadline)];

@@ -8,40 +8,42 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Precedence, Together, lone, ring};
+use super::{Precedence, Transactions, lone, ring};
 use crate::call::images::{Growth, Images};
 use crate::call::{Content, Event, Fault, Keys as _, Put, Registry};
 use crate::key::KeyName;
 use crate::runtime::context::Carry;
 
 /// `MOVE`, and `COPY` to a database that its client names: does it if the key is there and nothing is in the way. The answer.
-pub fn carry(together: &mut Together, carry: &Carry) -> Vec<u8> {
+pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
     let keys: BTreeMap<KeyName, usize> =
-        [&carry.from, &carry.to].map(|name| (name.clone(), together.core_of(name))).into_iter().collect();
-    let (registry, now_ms) = (together.registry, together.cores.shared.clock.now().unix_ms);
+        [&carry.from, &carry.to].map(|name| (name.clone(), transactions.core_of(name))).into_iter().collect();
+    let (registry, now_ms) = (transactions.registry, transactions.cores.shared.clock.now().unix_ms);
     let mut done = Ok(false);
-    if !together.is_ring() {
+    if !transactions.is_ring() {
         let mut growth = Growth::default();
         growth.add(carry.to.database, carry.to.name.len());
-        let Some(mut images) = lone::borrow(together, &keys, &growth, Precedence::Newcomer) else { return lone::FULL.to_vec() };
+        let Some(mut images) = lone::borrow(transactions, &keys, &growth, Precedence::Newcomer) else {
+            return lone::FULL.to_vec();
+        };
         done = carry_in(&mut images, carry, registry, now_ms);
-        if !lone::give_back(together, &keys, images, &lone::Notes::default()) {
+        if !lone::give_back(transactions, &keys, images, &lone::Notes::default()) {
             return lone::IN_PART.to_vec();
         }
     } else {
         let keys: Vec<KeyName> = keys.into_keys().collect();
-        if let Err(answer) = ring::edit(together, &keys, &mut |images| done = carry_in(images, carry, registry, now_ms)) {
+        if let Err(answer) = ring::edit(transactions, &keys, &mut |images| done = carry_in(images, carry, registry, now_ms)) {
             return answer;
         }
     }
     match done {
         Ok(true) => {
             let event = |name, key: &KeyName| {
-                let database = together.cores.shared.databases.number_of(key.database);
+                let database = transactions.cores.shared.databases.number_of(key.database);
                 Event { class: b'g', name, database, key: key.name.clone() }
             };
-            together.events.extend((!carry.copies).then(|| event("move_from", &carry.from)));
-            together.events.push(event(if carry.copies { "copy_to" } else { "move_to" }, &carry.to));
+            transactions.events.extend((!carry.copies).then(|| event("move_from", &carry.from)));
+            transactions.events.push(event(if carry.copies { "copy_to" } else { "move_to" }, &carry.to));
             b":1\r\n".to_vec()
         }
         Ok(false) => b":0\r\n".to_vec(),

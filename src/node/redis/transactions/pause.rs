@@ -11,54 +11,54 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Together, serving, watches};
+use super::{Transactions, serving, watches};
 use crate::runtime::context::{ChannelRequest, Pause};
 
 /// Lets clients stand still. What they were told before counts too: the longer time, and more of them.
-pub fn begin(together: &mut Together, pause: Pause, patience: Duration) {
+pub fn begin(transactions: &mut Transactions, pause: Pause, patience: Duration) {
     if pause == Pause::No {
-        return end(together);
+        return end(transactions);
     }
     let until = Instant::now() + patience.min(PATIENCE_MAX);
-    let (before, before_until) = together.paused.unwrap_or((pause, until));
-    together.paused = Some((pause.max(before), until.max(before_until)));
-    tell_cores(together);
+    let (before, before_until) = transactions.paused.unwrap_or((pause, until));
+    transactions.paused = Some((pause.max(before), until.max(before_until)));
+    tell_cores(transactions);
 }
 
 /// Lets them go on, and serves those who wait for what has come to be meanwhile.
-pub fn end(together: &mut Together) {
-    together.paused = None;
-    tell_cores(together);
-    serving::serve_all(together);
+pub fn end(transactions: &mut Transactions) {
+    transactions.paused = None;
+    tell_cores(transactions);
+    serving::serve_all(transactions);
 }
 
-fn tell_cores(together: &Together) {
-    let pause = together.paused.map_or(Pause::No, |(pause, _)| pause);
-    together.cores.tell_all(move |core| core.pause(pause));
+fn tell_cores(transactions: &Transactions) {
+    let pause = transactions.paused.map_or(Pause::No, |(pause, _)| pause);
+    transactions.cores.tell_all(move |core| core.pause(pause));
 }
 
 /// Exchanges two databases of a lone node. False if requests were on their way for too long, and then nothing has changed.
-pub fn swap(together: &mut Together, one: u8, other: u8) -> bool {
+pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> bool {
     if one == other {
         return true;
     }
-    together.cores.tell_all(|core| core.pause(Pause::All));
+    transactions.cores.tell_all(|core| core.pause(Pause::All));
     let is_still = (0..LOOKS_MAX).any(|look| {
         std::thread::sleep(Duration::from_millis(look.min(10)));
         // A request on a held key would wait for this thread.
-        together.cores.tell_all(|core| core.context.shard.engine.release_keys());
-        together.cores.ask(|core| core.has_under_way()).iter().all(|has| !has)
+        transactions.cores.tell_all(|core| core.context.shard.engine.release_keys());
+        transactions.cores.ask(|core| core.has_under_way()).iter().all(|has| !has)
     });
     if is_still {
-        let places = (together.cores.shared.databases.place_of(one), together.cores.shared.databases.place_of(other));
-        together.cores.shared.databases.swap(one, other);
-        together.cores.tell_all(move |core| core.swap_databases(places));
-        serving::swap_databases(together, places);
-        watches::swap_databases(together, places);
-        together.cores.tell_channels(ChannelRequest::Flushed);
+        let places = (transactions.cores.shared.databases.place_of(one), transactions.cores.shared.databases.place_of(other));
+        transactions.cores.shared.databases.swap(one, other);
+        transactions.cores.tell_all(move |core| core.swap_databases(places));
+        serving::swap_databases(transactions, places);
+        watches::swap_databases(transactions, places);
+        transactions.cores.tell_channels(ChannelRequest::Flushed);
     }
-    tell_cores(together);
-    serving::serve_all(together);
+    tell_cores(transactions);
+    serving::serve_all(transactions);
     is_still
 }
 

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::{Precedence, Ran, Together, lone};
+use super::{Precedence, Ran, Transactions, lone};
 use crate::call::batch::Batch;
 
 /// Commands that put elements back and were refused, each with the time of its next try.
@@ -24,13 +24,13 @@ impl Refused {
 }
 
 /// Executes a command that puts elements back, now or later.
-pub(super) fn put_back(together: &mut Together, command: Batch) {
-    let Ran::Answered(answer) = together.execute(&command, &[], None, Precedence::Undo) else { return };
+pub(super) fn put_back(transactions: &mut Transactions, command: Batch) {
+    let Ran::Answered(answer) = transactions.execute(&command, &[], None, Precedence::Undo) else { return };
     let Some(error) = answer.strip_prefix(b"-") else { return };
     let error = String::from_utf8_lossy(error.trim_ascii_end());
     let may_pass =
         answer == lone::FULL || ["CLUSTERDOWN", "TRYAGAIN", "may have been executed"].iter().any(|word| error.contains(word));
-    let refused = &mut together.refused;
+    let refused = &mut transactions.refused;
     if may_pass && refused.bytes < BYTES_MAX {
         refused.bytes += command.bytes.len();
         refused.commands.push_back((Instant::now() + PAUSE, command));
@@ -40,13 +40,13 @@ pub(super) fn put_back(together: &mut Together, command: Batch) {
 }
 
 /// Tries the oldest refused command again, if its pause is over.
-pub(super) fn retry(together: &mut Together) {
-    if together.refused.next_try().is_some_and(|at| at <= Instant::now())
-        && let Some((_, command)) = together.refused.commands.pop_front()
+pub(super) fn retry(transactions: &mut Transactions) {
+    if transactions.refused.next_try().is_some_and(|at| at <= Instant::now())
+        && let Some((_, command)) = transactions.refused.commands.pop_front()
     {
-        together.refused.bytes -= command.bytes.len();
-        together.asking = None;
-        put_back(together, command);
+        transactions.refused.bytes -= command.bytes.len();
+        transactions.asking = None;
+        put_back(transactions, command);
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use super::{Ran, Together};
+use super::{Ran, Transactions};
 use crate::call::batch::Batch;
 use crate::call::images::Images;
 use crate::call::{Protocol, Registry};
@@ -53,20 +53,20 @@ pub const REFUSED: &[u8] =
 
 /// Executes a command on these keys, or a transaction, whose answers are an array in this protocol.
 pub(super) fn execute(
-    together: &mut Together,
+    transactions: &mut Transactions,
     keys: &BTreeMap<KeyName, usize>,
     batch: &Batch,
     watched: &[(KeyName, u64)],
     transaction: Option<Protocol>,
 ) -> Ran {
-    let is_cross_node = together.published.view().is_some_and(|view| !have_one_owner(&view, keys.keys()));
-    if is_cross_node && together.cross_node.is_disabled {
+    let is_cross_node = transactions.published.view().is_some_and(|view| !have_one_owner(&view, keys.keys()));
+    if is_cross_node && transactions.cross_node.is_disabled {
         return Ran::Answered(REFUSED.to_vec());
     }
-    let job = Job { watched, ..Job::new(together.registry, batch, transaction) };
-    match Holder::new(together, None).execute(job) {
+    let job = Job { watched, ..Job::new(transactions.registry, batch, transaction) };
+    match Holder::new(transactions, None).execute(job) {
         Ok(Outcome::Answered(bytes)) => {
-            together.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);
+            transactions.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);
             Ran::Answered(bytes)
         }
         Ok(Outcome::Waits(patience_ms, nothing)) => Ran::Waits(patience_ms, nothing),
@@ -78,16 +78,16 @@ pub(super) fn execute(
 ///
 /// # Errors
 /// The answer for the client.
-pub(super) fn edit(together: &mut Together, keys: &[KeyName], edit: Edit<'_>) -> Result<(), Vec<u8>> {
+pub(super) fn edit(transactions: &mut Transactions, keys: &[KeyName], edit: Edit<'_>) -> Result<(), Vec<u8>> {
     let batch = Batch::default();
-    let job = Job { copied: keys, ..Job::new(together.registry, &batch, None) };
-    Holder::new(together, Some(edit)).execute(job).map(drop)
+    let job = Job { copied: keys, ..Job::new(transactions.registry, &batch, None) };
+    Holder::new(transactions, Some(edit)).execute(job).map(drop)
 }
 
 /// The versions of keys that are to be watched.
-pub(super) fn versions_of(together: &mut Together, keys: &[KeyName]) -> Vec<u64> {
-    let registry = together.registry;
-    complete(holding::versions_of(&mut Holder::new(together, None), registry, keys))
+pub(super) fn versions_of(transactions: &mut Transactions, keys: &[KeyName]) -> Vec<u64> {
+    let registry = transactions.registry;
+    complete(holding::versions_of(&mut Holder::new(transactions, None), registry, keys))
 }
 
 /// Changes copies of keys, which are given by database.
@@ -95,7 +95,7 @@ type Edit<'a> = &'a mut dyn FnMut(&mut HashMap<u8, Images>);
 
 /// The thread while it executes one job.
 struct Holder<'t, 'e> {
-    together: &'t mut Together,
+    transactions: &'t mut Transactions,
     edit: Option<Edit<'e>>,
     began: Instant,
     /// Events from before the job.
@@ -103,14 +103,14 @@ struct Holder<'t, 'e> {
 }
 
 impl<'t, 'e> Holder<'t, 'e> {
-    fn new(together: &'t mut Together, edit: Option<Edit<'e>>) -> Self {
-        Self { events_count: together.events.len(), together, edit, began: Instant::now() }
+    fn new(transactions: &'t mut Transactions, edit: Option<Edit<'e>>) -> Self {
+        Self { events_count: transactions.events.len(), transactions, edit, began: Instant::now() }
     }
 
     fn execute(mut self, job: Job<'_>) -> Result<Outcome, Vec<u8>> {
         complete(holding::execute(&mut self, job)).map_err(|failure| {
-            self.together.events.truncate(self.events_count);
-            self.together.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
+            self.transactions.events.truncate(self.events_count);
+            self.transactions.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
             match failure {
                 Failure::Trouble(trouble) => line_of(trouble).to_vec(),
                 Failure::Refused(line) => line,
@@ -121,7 +121,7 @@ impl<'t, 'e> Holder<'t, 'e> {
 
 impl Nodes for Holder<'_, '_> {
     async fn ask(&mut self, requests: Vec<Request>) -> Vec<Vec<u8>> {
-        let send = |request: Request| submit(&self.together.cores, self.together.core_of(&request.key), request);
+        let send = |request: Request| submit(&self.transactions.cores, self.transactions.core_of(&request.key), request);
         let (mut replies, mut requests) = (Vec::with_capacity(requests.len()), requests.into_iter().peekable());
         while requests.peek().is_some() {
             let asked: Vec<_> = requests.by_ref().take(UNDER_WAY_MAX).map(send).collect();
@@ -132,15 +132,15 @@ impl Nodes for Holder<'_, '_> {
 
     fn run(&mut self, images: &mut HashMap<u8, Images>, batch: &Batch, transaction: Option<Protocol>) -> Outcome {
         self.edit.iter_mut().for_each(|edit| edit(images));
-        match self.together.run_on(images, batch, &[], transaction) {
+        match self.transactions.run_on(images, batch, &[], transaction) {
             Ran::Answered(bytes) => Outcome::Answered(bytes),
             Ran::Waits(patience_ms, nothing) => Outcome::Waits(patience_ms, nothing),
         }
     }
 
     fn begin_attempt(&mut self) -> u64 {
-        self.together.events.truncate(self.events_count);
-        self.together.random.number()
+        self.transactions.events.truncate(self.events_count);
+        self.transactions.random.number()
     }
 
     fn elapsed_ms(&self) -> u64 {

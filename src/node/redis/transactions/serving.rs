@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use super::blocking::{Blocking, framed};
 use super::put_back::put_back;
 use super::waiters::{Client, Turn, Waiter};
-use super::{Precedence, Ran, Together, by_core, lone, ring};
+use super::{Precedence, Ran, Transactions, by_core, lone, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
 use crate::command::Call;
@@ -28,43 +28,43 @@ use crate::routing::{Reader, ShardId};
 use crate::runtime::connection::waiting;
 
 /// Tries a command that may wait for the first time.
-pub(super) fn begin(together: &mut Together, client: Client, batch: Batch) {
-    let keys = together.keys_of(&batch);
-    try_first(together, client, Blocking::new(together.registry, batch));
+pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batch) {
+    let keys = transactions.keys_of(&batch);
+    try_first(transactions, client, Blocking::new(transactions.registry, batch));
     // A core that has all the keys began to await them with the request.
     if keys.values().all(|core| *core == usize::from(client.core.0)) {
         let unwanted: Vec<KeyName> =
-            keys.into_keys().filter(|key| together.waiters.keys_with(&[key.hash()]).is_empty()).collect();
-        tell_engines(together, &unwanted, Engine::stop_awaiting);
+            keys.into_keys().filter(|key| transactions.waiters.keys_with(&[key.hash()]).is_empty()).collect();
+        tell_engines(transactions, &unwanted, Engine::stop_awaiting);
     }
 }
 
-fn try_first(together: &mut Together, client: Client, command: Blocking) {
+fn try_first(transactions: &mut Transactions, client: Client, command: Blocking) {
     // A move is not undone, and in a ring other nodes see a pop before it is undone: so the client is looked for first.
-    if (command.is_move() || together.is_ring()) && !is_there(together, client) {
+    if (command.is_move() || transactions.is_ring()) && !is_there(transactions, client) {
         return;
     }
-    match together.execute(&command.batch, &[], None, Precedence::Newcomer) {
-        Ran::Answered(answer) => deliver(together, client, &command, answer),
+    match transactions.execute(&command.batch, &[], None, Precedence::Newcomer) {
+        Ran::Answered(answer) => deliver(transactions, client, &command, answer),
         Ran::Waits(patience_ms, nothing) => {
             let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
-            let keys = together.waiters.insert(Waiter { client, command, deadline, nothing });
+            let keys = transactions.waiters.insert(Waiter { client, command, deadline, nothing });
             // The cores of a lone node began to await the keys when they took them back.
-            if together.is_ring() {
-                tell_engines(together, &keys, Engine::start_awaiting);
+            if transactions.is_ring() {
+                tell_engines(transactions, &keys, Engine::start_awaiting);
             }
-            together.tell(client.core.0.into(), move |core| waiting::park(core, client.ticket));
+            transactions.tell(client.core.0.into(), move |core| waiting::park(core, client.ticket));
         }
     }
 }
 
 /// Serves the waiters of keys that have arrived on a core, and ends the holds there.
-pub(super) fn handle_arrivals(together: &mut Together, core: ShardId, hashes: Vec<u64>) {
+pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, hashes: Vec<u64>) {
     for hash in hashes {
-        serve(together, &together.waiters.keys_with(&[hash]));
+        serve(transactions, &transactions.waiters.keys_with(&[hash]));
         // The next push holds the key again, so the core's own clients and those of other cores get equal chances.
-        let others_go_first = together.random.below(2) == 0;
-        together.tell(core.0.into(), move |core| {
+        let others_go_first = transactions.random.below(2) == 0;
+        transactions.tell(core.0.into(), move |core| {
             core.context.shard.engine.release_key(hash);
             if others_go_first {
                 core.pull();
@@ -74,141 +74,141 @@ pub(super) fn handle_arrivals(together: &mut Together, core: ShardId, hashes: Ve
 }
 
 /// Serves the waiters of all keys that are there.
-pub(super) fn serve_all(together: &mut Together) {
-    serve(together, &together.waiters.keys());
+pub(super) fn serve_all(transactions: &mut Transactions) {
+    serve(transactions, &transactions.waiters.keys());
 }
 
 /// Serves the waiters of these keys, unless clients are paused.
-pub(super) fn serve(together: &mut Together, keys: &[KeyName]) {
-    if together.paused.is_some() {
+pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
+    if transactions.paused.is_some() {
         return;
     }
-    let asking = together.asking;
+    let asking = transactions.asking;
     for keys in keys.chunks(LOOKS_MAX) {
-        for (key, kind) in keys.iter().zip(kinds_of(together, keys)) {
-            serve_key(together, key, kind);
+        for (key, kind) in keys.iter().zip(kinds_of(transactions, keys)) {
+            serve_key(transactions, key, kind);
         }
     }
-    together.asking = asking;
+    transactions.asking = asking;
 }
 
 /// Serves the waiters of one key in their order, for as long as the key is there.
-fn serve_key(together: &mut Together, key: &KeyName, mut kind: Option<Kind>) {
+fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Kind>) {
     let mut last = Turn::default();
     while let Some(present) = kind
-        && let Some((turn, waiter)) = together.waiters.behind(key, last)
+        && let Some((turn, waiter)) = transactions.waiters.behind(key, last)
     {
         last = turn;
         if !waiter.command.takes(present) {
             continue;
         }
         let (client, command) = (waiter.client, waiter.command.clone());
-        if !is_there(together, client) {
-            remove(together, turn);
+        if !is_there(transactions, client) {
+            remove(transactions, turn);
             continue;
         }
-        together.asking = Some(client);
-        match together.execute(&command.narrowed(key), &[], None, Precedence::Waiter) {
-            Ran::Answered(answer) if ends_wait(together, &command, key, &answer) => {
-                deliver(together, client, &command, answer);
-                remove(together, turn);
+        transactions.asking = Some(client);
+        match transactions.execute(&command.narrowed(key), &[], None, Precedence::Waiter) {
+            Ran::Answered(answer) if ends_wait(transactions, &command, key, &answer) => {
+                deliver(transactions, client, &command, answer);
+                remove(transactions, turn);
             }
             // Another node's client was faster. The next element is this waiter's, not that of one behind it.
-            _ if together.is_ring() && !command.is_foreign() => return,
+            _ if transactions.is_ring() && !command.is_foreign() => return,
             _ => {}
         }
-        kind = together.waiters.behind(key, last).and_then(|_| kind_of(together, key));
+        kind = transactions.waiters.behind(key, last).and_then(|_| kind_of(transactions, key));
     }
 }
 
 /// Whether an answer is for the waiter to hear. A source of the wrong type leaves it waiting; a target of the wrong type does not.
-fn ends_wait(together: &Together, command: &Blocking, key: &KeyName, answer: &[u8]) -> bool {
+fn ends_wait(transactions: &Transactions, command: &Blocking, key: &KeyName, answer: &[u8]) -> bool {
     if answer.starts_with(b"-WRONGTYPE") {
-        return command.is_move() && kind_of(together, key) == Some(Kind::LIST);
+        return command.is_move() && kind_of(transactions, key) == Some(Kind::LIST);
     }
     !answer.starts_with(b"-TRYAGAIN")
 }
 
-fn is_there(together: &Together, client: Client) -> bool {
-    together.cores.start(client.core.0.into(), move |core| waiting::is_there(core, client.ticket)).recv() == Ok(true)
+fn is_there(transactions: &Transactions, client: Client) -> bool {
+    transactions.cores.start(client.core.0.into(), move |core| waiting::is_there(core, client.ticket)).recv() == Ok(true)
 }
 
 /// Sends an answer, or puts its elements back if the client has gone.
-fn deliver(together: &mut Together, client: Client, command: &Blocking, answer: Vec<u8>) {
-    together.tell_events(client.core);
+fn deliver(transactions: &mut Transactions, client: Client, command: &Blocking, answer: Vec<u8>) {
+    transactions.tell_events(client.core);
     // Without a timeout: only the core knows whether the elements were sent.
-    let delivered = together.cores.start(client.core.0.into(), move |core| waiting::deliver(core, client.ticket, answer));
+    let delivered = transactions.cores.start(client.core.0.into(), move |core| waiting::deliver(core, client.ticket, answer));
     let Ok(Err(answer)) = delivered.recv() else { return };
     let Some(undo) = command.undo(&answer) else { return };
-    put_back(together, undo);
-    together.tell_events(client.core);
+    put_back(transactions, undo);
+    transactions.tell_events(client.core);
 }
 
 /// Answers the waiters whose deadline has come.
-pub(super) fn end_overdue(together: &mut Together) {
+pub(super) fn end_overdue(transactions: &mut Transactions) {
     let now = Instant::now();
-    while let Some((_, turn)) = together.waiters.next_deadline().filter(|(deadline, _)| *deadline <= now) {
-        dismiss(together, turn, None);
+    while let Some((_, turn)) = transactions.waiters.next_deadline().filter(|(deadline, _)| *deadline <= now) {
+        dismiss(transactions, turn, None);
     }
 }
 
 /// Ends the wait of a client, as if its time were over, or with an error. False if it does not wait.
-pub(super) fn unblock(together: &mut Together, client: Reader, is_error: bool) -> bool {
-    let Some(turn) = together.waiters.turn_of(client) else { return false };
-    dismiss(together, turn, is_error.then_some(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"));
+pub(super) fn unblock(transactions: &mut Transactions, client: Reader, is_error: bool) -> bool {
+    let Some(turn) = transactions.waiters.turn_of(client) else { return false };
+    dismiss(transactions, turn, is_error.then_some(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"));
     true
 }
 
-fn dismiss(together: &mut Together, turn: Turn, error: Option<&[u8]>) {
-    let Some(Waiter { client, nothing, .. }) = remove(together, turn) else { return };
+fn dismiss(transactions: &mut Transactions, turn: Turn, error: Option<&[u8]>) {
+    let Some(Waiter { client, nothing, .. }) = remove(transactions, turn) else { return };
     let answer = error.map_or(nothing, <[u8]>::to_vec);
-    together.tell(client.core.0.into(), move |core| _ = waiting::deliver(core, client.ticket, answer));
+    transactions.tell(client.core.0.into(), move |core| _ = waiting::deliver(core, client.ticket, answer));
 }
 
 /// Two databases were exchanged: each waiter stays with the number that it has chosen.
-pub(super) fn swap_databases(together: &mut Together, places: (u8, u8)) {
-    let waiters: Vec<Waiter> = together.waiters.turns().into_iter().filter_map(|turn| remove(together, turn)).collect();
+pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) {
+    let waiters: Vec<Waiter> = transactions.waiters.turns().into_iter().filter_map(|turn| remove(transactions, turn)).collect();
     for mut waiter in waiters {
         waiter.command.batch.swap_databases(places);
-        let keys = together.waiters.insert(waiter);
-        tell_engines(together, &keys, Engine::start_awaiting);
+        let keys = transactions.waiters.insert(waiter);
+        tell_engines(transactions, &keys, Engine::start_awaiting);
     }
 }
 
-fn remove(together: &mut Together, turn: Turn) -> Option<Waiter> {
-    let (waiter, keys) = together.waiters.remove(turn)?;
-    tell_engines(together, &keys, Engine::stop_awaiting);
+fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
+    let (waiter, keys) = transactions.waiters.remove(turn)?;
+    tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)
 }
 
 /// Tells the cores of these keys; in a ring all cores, because each sends its clients' commands to other nodes itself.
-fn tell_engines(together: &Together, keys: &[KeyName], order: fn(&mut Engine, u64)) {
-    let hashes = match together.is_ring() {
-        true => by_core(keys.iter().flat_map(|key| (0..together.cores.inboxes.len()).map(|core| (core, key.hash())))),
-        false => by_core(keys.iter().map(|key| (together.core_of(key), key.hash()))),
+fn tell_engines(transactions: &Transactions, keys: &[KeyName], order: fn(&mut Engine, u64)) {
+    let hashes = match transactions.is_ring() {
+        true => by_core(keys.iter().flat_map(|key| (0..transactions.cores.inboxes.len()).map(|core| (core, key.hash())))),
+        false => by_core(keys.iter().map(|key| (transactions.core_of(key), key.hash()))),
     };
     for (core, hashes) in hashes {
-        together.tell(core, move |core| hashes.into_iter().for_each(|hash| order(&mut core.context.shard.engine, hash)));
+        transactions.tell(core, move |core| hashes.into_iter().for_each(|hash| order(&mut core.context.shard.engine, hash)));
     }
 }
 
-fn kind_of(together: &Together, key: &KeyName) -> Option<Kind> {
-    kinds_of(together, std::slice::from_ref(key)).pop().flatten()
+fn kind_of(transactions: &Transactions, key: &KeyName) -> Option<Kind> {
+    kinds_of(transactions, std::slice::from_ref(key)).pop().flatten()
 }
 
 /// The types of keys, all asked at once. `None` for a key that is absent, or whose node does not answer.
-fn kinds_of(together: &Together, keys: &[KeyName]) -> Vec<Option<Kind>> {
-    if !together.is_ring() {
-        return lone::look(together, keys, Engine::kind_of_name);
+fn kinds_of(transactions: &Transactions, keys: &[KeyName]) -> Vec<Option<Kind>> {
+    if !transactions.is_ring() {
+        return lone::look(transactions, keys, Engine::kind_of_name);
     }
-    let Some(number) = together.registry.find("type") else { return vec![None; keys.len()] };
+    let Some(number) = transactions.registry.find("type") else { return vec![None; keys.len()] };
     let ask = |key: &KeyName| {
         let call = Call { number, database: key.database, ..Call::default() };
-        ring::send(&together.cores, together.core_of(key), key, call, framed(&[b"type", &key.name]))
+        ring::send(&transactions.cores, transactions.core_of(key), key, call, framed(&[b"type", &key.name]))
     };
     let kind = |answer: Vec<u8>| {
         let name = answer.strip_prefix(b"+")?.trim_ascii_end();
-        together.registry.types().iter().find(|row| row.name.as_bytes() == name).map(|row| row.kind)
+        transactions.registry.types().iter().find(|row| row.name.as_bytes() == name).map(|row| row.kind)
     };
     let asked: Vec<_> = keys.iter().map(ask).collect();
     asked.iter().map(|answer| patiently(answer).and_then(kind)).collect()

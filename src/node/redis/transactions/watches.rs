@@ -10,7 +10,7 @@
 
 use std::collections::HashMap;
 
-use super::Together;
+use super::Transactions;
 use crate::call::databases::swapped;
 use crate::key::KeyName;
 use crate::routing::Reader;
@@ -39,36 +39,36 @@ impl Watches {
 }
 
 /// Adds keys to the watch of a connection, and returns the answer. For a key that is watched twice, the first look counts.
-pub(super) fn add(together: &mut Together, client: Reader, mut keys: Vec<KeyName>) -> &'static [u8] {
-    let watch = together.watches.by_client.entry(client).or_default();
+pub(super) fn add(transactions: &mut Transactions, client: Reader, mut keys: Vec<KeyName>) -> &'static [u8] {
+    let watch = transactions.watches.by_client.entry(client).or_default();
     keys.sort_unstable();
     keys.dedup();
     keys.retain(|key| !watch.versions.contains_key(key));
     let bytes: usize = keys.iter().map(|key| key.name.len() + ENTRY_BYTES).sum();
-    let is_crowded = together.watches.bytes + bytes > NODE_BYTES_MAX;
+    let is_crowded = transactions.watches.bytes + bytes > NODE_BYTES_MAX;
     if watch.bytes + bytes > if is_crowded { CLIENT_BYTES_MIN } else { CLIENT_BYTES_MAX } {
         watch.is_refused = true;
         return REFUSED;
     }
     watch.bytes += bytes;
-    together.watches.bytes += bytes;
-    let versions = together.versions_of(&keys);
-    together.watches.by_client.entry(client).or_default().versions.extend(keys.into_iter().zip(versions));
+    transactions.watches.bytes += bytes;
+    let versions = transactions.versions_of(&keys);
+    transactions.watches.by_client.entry(client).or_default().versions.extend(keys.into_iter().zip(versions));
     b"+OK\r\n"
 }
 
 /// Two databases were exchanged. That changes a watched key, unless it is in neither.
-pub(super) fn swap_databases(together: &mut Together, places: (u8, u8)) {
-    let mut by_client = std::mem::take(&mut together.watches.by_client);
+pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) {
+    let mut by_client = std::mem::take(&mut transactions.watches.by_client);
     for watch in by_client.values_mut() {
         let moved = watch.versions.extract_if(|key, _| swapped(key.database, places) != key.database);
         let mut keys: Vec<KeyName> = moved.map(|(key, _)| key).collect();
-        let before = together.versions_of(&keys);
+        let before = transactions.versions_of(&keys);
         keys.iter_mut().for_each(|key| key.database = swapped(key.database, places));
-        let versions = before.into_iter().zip(together.versions_of(&keys));
+        let versions = before.into_iter().zip(transactions.versions_of(&keys));
         watch.versions.extend(keys.into_iter().zip(versions.map(|both| if both == (0, 0) { 0 } else { u64::MAX })));
     }
-    together.watches.by_client = by_client;
+    transactions.watches.by_client = by_client;
 }
 
 /// Memory of a watched key beside its name, in bytes, about.
