@@ -167,7 +167,7 @@ impl Runner<'_> {
             Fault::WrongType => answer.error("WRONGTYPE Operation against a key holding the wrong kind of value"),
             Fault::Arity => answer.error(&format!("ERR wrong number of arguments for '{name}' command")),
             Fault::TooLarge => answer.error("ERR string exceeds maximum allowed size (max_item_size)"),
-            Fault::Full | Fault::Busy => answer.error("OOM command not allowed when used memory > 'maxmemory'."),
+            Fault::Full | Fault::Busy => answer.error(super::OUT_OF_MEMORY),
         }
     }
 

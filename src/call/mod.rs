@@ -434,6 +434,9 @@ impl Fault {
     pub const NO_FLOAT: Self = Self::Line("ERR value is not a valid float");
 }
 
+/// The error of a command that finds no room. Clients match these words of Redis.
+pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
 /// A source of numbers that look random. A seed repeats them.
 #[derive(Clone, Copy, Debug)]
 pub struct Random(pub u64);

@@ -21,6 +21,7 @@ pub mod hash;
 pub mod holding;
 pub mod keys;
 pub mod list;
+mod popping;
 pub mod set;
 pub mod several;
 pub mod string;

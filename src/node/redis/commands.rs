@@ -348,11 +348,11 @@ mod tests {
     ];
 
     #[test]
-    fn the_readme_names_every_command() {
-        let readme = include_str!("../../../README.md");
-        let (_, rest) = readme.split_once("<!-- commands of RESP -->\n").unwrap();
+    fn the_manual_names_every_command() {
+        let manual = include_str!("../../../docs/redis.md");
+        let (_, rest) = manual.split_once("<!-- commands of RESP -->\n").unwrap();
         let (section, _) = rest.split_once("\n\n").unwrap();
-        assert!(section.trim() == table().trim(), "the table of commands in the README is to be:\n{}", table());
+        assert!(section.trim() == table().trim(), "the table of commands in docs/redis.md is to be:\n{}", table());
     }
 
     /// Symptom: redis-cli showed no hints. Cause: COMMAND DOCS told no arguments. Cure: a table of them, held against the arities here.

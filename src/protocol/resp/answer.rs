@@ -336,7 +336,7 @@ fn put_words(words: &[u8], output: &mut Buffer) {
 fn error_line(error: Error) -> &'static str {
     match error {
         Error::TooLarge => "ERR string exceeds maximum allowed size (max_item_size)",
-        Error::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
+        Error::OutOfMemory => crate::call::OUT_OF_MEMORY,
         Error::WrongType => "WRONGTYPE Operation against a key holding the wrong kind of value",
         Error::NonNumeric => "ERR value is not an integer or out of range",
         Error::Overflow => "ERR increment or decrement would overflow",

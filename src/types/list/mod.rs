@@ -9,9 +9,10 @@
 
 use crate::call::{Answer, Content, Done, Fault, KeyWords, Kind, Spec, Type, Work, flag, parse_integer};
 
-use super::collection::arguments::{Several, bounds, count, patience_ms, range};
+use super::collection::arguments::{bounds, count, patience_ms, range};
 use super::collection::run::Members;
 use super::collection::{self, Edit, Entry, Packed, View, entry, one};
+use super::popping::{self, End};
 use elements::{Elements, List as _, ListEdit as _};
 
 mod elements;
@@ -43,12 +44,12 @@ pub const SPECS: &[Spec] = &[
     row("ltrim", 4, flag::WRITE, ltrim, "1.0.0", "Keeps a range of elements only."),
     row("lpop", -2, flag::WRITE | flag::FAST, lpop, "1.0.0", "Takes the first elements away and shows them."),
     row("rpop", -2, flag::WRITE | flag::FAST, rpop, "1.0.0", "Takes the last elements away and shows them."),
-    over(counted(1), row("lmpop", -4, flag::WRITE | flag::MOVABLEKEYS, lmpop, "7.0.0", "Takes elements from the first list that has some.")),
+    over(counted(1), row("lmpop", -4, flag::WRITE | flag::MOVABLEKEYS, popping::many::<Side>, "7.0.0", "Takes elements from the first list that has some.")),
     over(TWO, row("lmove", 5, GROWS, lmove, "6.2.0", "Moves an element from an end of one list to an end of another.")),
     over(TWO, row("rpoplpush", 3, GROWS, rpoplpush, "1.2.0", "Moves the last element of one list to the front of another.")),
     over(WAITED, row("blpop", -3, WAITS, blpop, "2.0.0", "Takes the first element of the first list that has some, once there is one.")),
     over(WAITED, row("brpop", -3, WAITS, brpop, "2.0.0", "Takes the last element of the first list that has some, once there is one.")),
-    over(counted(2), row("blmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, blmpop, "7.0.0", "Takes elements from the first list that has some, once one has.")),
+    over(counted(2), row("blmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, popping::many_or_wait::<Side>, "7.0.0", "Takes elements from the first list that has some, once one has.")),
     over(TWO, row("blmove", 6, WAITS | flag::DENYOOM, blmove, "6.2.0", "Moves an element from one list to another, once there is one.")),
     over(TWO, row("brpoplpush", 4, WAITS | flag::DENYOOM, brpoplpush, "2.2.0", "Moves the last element of one list to the front of another, once there is one.")),
 ];
@@ -88,7 +89,10 @@ enum Side {
     Right,
 }
 
-impl Side {
+impl End for Side {
+    type Collection = Elements;
+    const PARTS: usize = 1;
+
     fn parse(word: &[u8]) -> Result<Self, Fault> {
         match word {
             _ if word.eq_ignore_ascii_case(b"left") => Ok(Self::Left),
@@ -97,6 +101,12 @@ impl Side {
         }
     }
 
+    fn pop(self, work: &mut Work<'_>, key: &[u8], edit: Edit<Elements>, count: Option<usize>) -> Result<(), Fault> {
+        take(work, key, edit, count.unwrap_or(1), self, count.is_some())
+    }
+}
+
+impl Side {
     fn pushed(self) -> &'static str {
         if self == Self::Left { "lpush" } else { "rpush" }
     }
@@ -442,55 +452,12 @@ fn take(
     save(work, key, edit, side.popped())
 }
 
-fn lmpop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let several = Several::parse(&words[1..], |side| Side::parse(side).is_ok())?;
-    if !take_from_first(work, &several)? {
-        work.answer.null_array();
-    }
-    Ok(Done::Answered)
-}
-
-fn blmpop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let several = Several::parse(&words[2..], |side| Side::parse(side).is_ok())?;
-    let patience_ms = patience_ms(words[1], work.now)?;
-    let is_served = take_from_first(work, &several)?;
-    Ok(if is_served { Done::Answered } else { Done::Wait { patience_ms, null_array: true } })
-}
-
-/// Takes elements from the first list that has some: false if none has.
-fn take_from_first(work: &mut Work<'_>, several: &Several<'_>) -> Result<bool, Fault> {
-    let side = Side::parse(several.side)?;
-    for key in several.keys {
-        if let Some(edit) = Edit::open(work.keys, key, |_| true)? {
-            work.answer.array(2);
-            work.answer.bulk(key);
-            take(work, key, edit, several.count, side, true)?;
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 fn blpop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    pop_or_wait(work, words, Side::Left)
+    popping::one_or_wait(work, words, Side::Left)
 }
 
 fn brpop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    pop_or_wait(work, words, Side::Right)
-}
-
-fn pop_or_wait(work: &mut Work<'_>, words: &[&[u8]], side: Side) -> Result<Done, Fault> {
-    let last = words.len() - 1;
-    let patience_ms = patience_ms(words[last], work.now)?;
-    for key in &words[1..last] {
-        if let Some(edit) = Edit::open(work.keys, key, |_| true)? {
-            work.answer.array(2);
-            work.answer.bulk(key);
-            take(work, key, edit, 1, side, false)?;
-            return Ok(Done::Answered);
-        }
-    }
-    Ok(Done::Wait { patience_ms, null_array: true })
+    popping::one_or_wait(work, words, Side::Right)
 }
 
 fn lmove(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

@@ -12,6 +12,7 @@ use super::collection::keyed::Keyed as _;
 use super::collection::run::{Scored, second};
 use super::collection::scan::{self, Scan};
 use super::collection::{self, Edit, Entry, View, sample};
+use super::popping;
 use ranking::{Bound, Edge, Ranked as _, RankedEdit as _, Ranking};
 
 mod algebra;
@@ -57,10 +58,10 @@ pub const SPECS: &[Spec] = &[
     row("zremrangebylex", 4, flag::WRITE, range::zremrangebylex, "2.8.9", "Removes the members in a range of texts."),
     row("zpopmin", -2, flag::WRITE | flag::FAST, pop::zpopmin, "5.0.0", "Takes the members with the lowest scores away and shows them."),
     row("zpopmax", -2, flag::WRITE | flag::FAST, pop::zpopmax, "5.0.0", "Takes the members with the highest scores away and shows them."),
-    over(counted(1), row("zmpop", -4, flag::WRITE | flag::MOVABLEKEYS, pop::zmpop, "7.0.0", "Takes members from the first sorted set that has some.")),
+    over(counted(1), row("zmpop", -4, flag::WRITE | flag::MOVABLEKEYS, popping::many::<pop::Side>, "7.0.0", "Takes members from the first sorted set that has some.")),
     over(WAITED, row("bzpopmin", -3, WAITS | flag::FAST, pop::bzpopmin, "5.0.0", "Takes the member with the lowest score, once there is one.")),
     over(WAITED, row("bzpopmax", -3, WAITS | flag::FAST, pop::bzpopmax, "5.0.0", "Takes the member with the highest score, once there is one.")),
-    over(counted(2), row("bzmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, pop::bzmpop, "7.0.0", "Takes members from the first sorted set that has some, once one has.")),
+    over(counted(2), row("bzmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, popping::many_or_wait::<pop::Side>, "7.0.0", "Takes members from the first sorted set that has some, once one has.")),
     over(counted(1), row("zunion", -3, READS_SEVERAL, algebra::zunion, "6.2.0", "Shows the members that any of some sorted sets has.")),
     over(counted(1), row("zinter", -3, READS_SEVERAL, algebra::zinter, "6.2.0", "Shows the members that all of some sorted sets have.")),
     over(counted(1), row("zdiff", -3, READS_SEVERAL, algebra::zdiff, "6.2.0", "Shows the members of the first sorted set that no other has.")),

@@ -7,27 +7,35 @@
 //! Lives here: the commands. Not here: who waits where for a member (the runtime).
 
 use crate::call::{Done, Fault, Protocol, Work};
-use crate::types::collection::arguments::{Several, count, patience_ms};
+use crate::types::collection::arguments::count;
 use crate::types::collection::keyed::Keyed as _;
 use crate::types::collection::run::second;
 use crate::types::collection::{Edit, Entry};
+use crate::types::popping::{self, End};
 
 use super::ranking::{Ranked as _, RankedEdit as _, Ranking};
 use super::save;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Side {
+pub(super) enum Side {
     Lowest,
     Highest,
 }
 
-impl Side {
+impl End for Side {
+    type Collection = Ranking;
+    const PARTS: usize = 2;
+
     fn parse(word: &[u8]) -> Result<Self, Fault> {
         match word {
             _ if word.eq_ignore_ascii_case(b"min") => Ok(Self::Lowest),
             _ if word.eq_ignore_ascii_case(b"max") => Ok(Self::Highest),
             _ => Err(Fault::SYNTAX),
         }
+    }
+
+    fn pop(self, work: &mut Work<'_>, key: &[u8], edit: Edit<Ranking>, count: Option<usize>) -> Result<(), Fault> {
+        take(work, key, edit, count.unwrap_or(1), self, if count.is_some() { Shape::Nested } else { Shape::Bare })
     }
 }
 
@@ -97,53 +105,10 @@ fn pop(work: &mut Work<'_>, words: &[&[u8]], side: Side) -> Result<Done, Fault> 
     Ok(Done::Answered)
 }
 
-pub(super) fn zmpop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let several = Several::parse(&words[1..], |side| Side::parse(side).is_ok())?;
-    if !take_from_first(work, &several)? {
-        work.answer.null_array();
-    }
-    Ok(Done::Answered)
-}
-
-pub(super) fn bzmpop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let several = Several::parse(&words[2..], |side| Side::parse(side).is_ok())?;
-    let patience_ms = patience_ms(words[1], work.now)?;
-    let is_served = take_from_first(work, &several)?;
-    Ok(if is_served { Done::Answered } else { Done::Wait { patience_ms, null_array: true } })
-}
-
-/// Takes members from the first sorted set that has some: false if none has.
-fn take_from_first(work: &mut Work<'_>, several: &Several<'_>) -> Result<bool, Fault> {
-    let side = Side::parse(several.side)?;
-    for key in several.keys {
-        if let Some(edit) = Edit::open(work.keys, key, |_| true)? {
-            work.answer.array(2);
-            work.answer.bulk(key);
-            take(work, key, edit, several.count, side, Shape::Nested)?;
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 pub(super) fn bzpopmin(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    pop_or_wait(work, words, Side::Lowest)
+    popping::one_or_wait(work, words, Side::Lowest)
 }
 
 pub(super) fn bzpopmax(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    pop_or_wait(work, words, Side::Highest)
-}
-
-fn pop_or_wait(work: &mut Work<'_>, words: &[&[u8]], side: Side) -> Result<Done, Fault> {
-    let last = words.len() - 1;
-    let patience_ms = patience_ms(words[last], work.now)?;
-    for key in &words[1..last] {
-        if let Some(edit) = Edit::open(work.keys, key, |_| true)? {
-            work.answer.array(3);
-            work.answer.bulk(key);
-            take(work, key, edit, 1, side, Shape::Bare)?;
-            return Ok(Done::Answered);
-        }
-    }
-    Ok(Done::Wait { patience_ms, null_array: true })
+    popping::one_or_wait(work, words, Side::Highest)
 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use super::blocking::Blocking;
-use super::{Precedence, Ran, Transactions, by_core, serving, version_in};
+use super::{Precedence, Ran, Transactions, by_core, out_of_memory, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
 use crate::call::{Fault, Protocol};
@@ -42,7 +42,7 @@ pub(super) fn execute(
     precedence: Precedence,
 ) -> Ran {
     let growth = Growth::of(transactions.registry, &batch.bytes);
-    let Some(mut images) = borrow(transactions, keys, &growth, precedence) else { return Ran::Answered(FULL.to_vec()) };
+    let Some(mut images) = borrow(transactions, keys, &growth, precedence) else { return Ran::Answered(out_of_memory()) };
     let ran = transactions.run_on(&mut images, batch, watched, transaction);
     let mut notes = Notes::default();
     if matches!(ran, Ran::Waits(..)) {
@@ -191,8 +191,6 @@ fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
     answers
 }
 
-/// The answer where there is no room, and nothing was done.
-pub(super) const FULL: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 /// The answer where `give_back` has failed.
 pub(super) const IN_PART: &[u8] =
     b"-ERR a key could not be stored, so the command was executed in part; raise --memory_size\r\n";

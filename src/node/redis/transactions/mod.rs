@@ -25,7 +25,7 @@ use self::waiters::{Client, Waiters};
 use self::watches::Watches;
 use crate::call::batch::{self, Batch, Runner};
 use crate::call::images::Images;
-use crate::call::{Answer, Done, Event, Protocol, Random, Registry};
+use crate::call::{Answer, Done, Event, OUT_OF_MEMORY, Protocol, Random, Registry};
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::node::control::{Action, ControlHandle, Cores};
@@ -321,6 +321,11 @@ fn by_core<T>(things: impl Iterator<Item = (usize, T)>) -> BTreeMap<usize, Vec<T
     let mut by_core: BTreeMap<usize, Vec<T>> = BTreeMap::new();
     things.for_each(|(core, thing)| by_core.entry(core).or_default().push(thing));
     by_core
+}
+
+/// The answer where there is no room, and nothing was done.
+fn out_of_memory() -> Vec<u8> {
+    format!("-{OUT_OF_MEMORY}\r\n").into_bytes()
 }
 
 const OK: &[u8] = b"+OK\r\n";

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Precedence, Transactions, lone, ring};
+use super::{Precedence, Transactions, lone, out_of_memory, ring};
 use crate::call::images::{Growth, Images};
 use crate::call::{Content, Event, Fault, Keys as _, Put, Registry};
 use crate::key::KeyName;
@@ -24,7 +24,7 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
         let mut growth = Growth::default();
         growth.add(carry.to.database, carry.to.name.len());
         let Some(mut images) = lone::borrow(transactions, &keys, &growth, Precedence::Newcomer) else {
-            return lone::FULL.to_vec();
+            return out_of_memory();
         };
         done = carry_in(&mut images, carry, registry, now_ms);
         if !lone::give_back(transactions, &keys, images, &lone::Notes::default()) {
@@ -48,7 +48,7 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
         }
         Ok(false) => b":0\r\n".to_vec(),
         Err(Fault::TooLarge) => b"-ERR string exceeds maximum allowed size (max_item_size)\r\n".to_vec(),
-        Err(_) => lone::FULL.to_vec(),
+        Err(_) => out_of_memory(),
     }
 }
 

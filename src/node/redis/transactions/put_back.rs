@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::{Precedence, Ran, Transactions, lone};
+use super::{Precedence, Ran, Transactions, out_of_memory};
 use crate::call::batch::Batch;
 
 /// Commands that put elements back and were refused, each with the time of its next try.
@@ -28,8 +28,8 @@ pub(super) fn put_back(transactions: &mut Transactions, command: Batch) {
     let Ran::Answered(answer) = transactions.execute(&command, &[], None, Precedence::Undo) else { return };
     let Some(error) = answer.strip_prefix(b"-") else { return };
     let error = String::from_utf8_lossy(error.trim_ascii_end());
-    let may_pass =
-        answer == lone::FULL || ["CLUSTERDOWN", "TRYAGAIN", "may have been executed"].iter().any(|word| error.contains(word));
+    let may_pass = answer == out_of_memory()
+        || ["CLUSTERDOWN", "TRYAGAIN", "may have been executed"].iter().any(|word| error.contains(word));
     let refused = &mut transactions.refused;
     if may_pass && refused.bytes < BYTES_MAX {
         refused.bytes += command.bytes.len();

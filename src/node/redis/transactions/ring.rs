@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use super::{Ran, Transactions};
+use super::{Ran, Transactions, out_of_memory};
 use crate::call::batch::Batch;
 use crate::call::images::Images;
 use crate::call::{Protocol, Registry};
@@ -112,7 +112,7 @@ impl<'t, 'e> Holder<'t, 'e> {
             self.transactions.events.truncate(self.events_count);
             self.transactions.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
             match failure {
-                Failure::Trouble(trouble) => line_of(trouble).to_vec(),
+                Failure::Trouble(trouble) => line_of(trouble),
                 Failure::Refused(line) => line,
             }
         })
@@ -157,15 +157,15 @@ fn complete<T>(steps: impl Future<Output = T>) -> T {
 }
 
 /// What a client is told of a command that was not executed, or not as a whole.
-fn line_of(trouble: Trouble) -> &'static [u8] {
+fn line_of(trouble: Trouble) -> Vec<u8> {
     match trouble {
-        Trouble::Changed => b"-TRYAGAIN other clients write these keys all the time; nothing was done\r\n",
-        Trouble::Half => b"-ERR another client or node came between; the command was executed in part\r\n",
+        Trouble::Changed => b"-TRYAGAIN other clients write these keys all the time; nothing was done\r\n".to_vec(),
+        Trouble::Half => b"-ERR another client or node came between; the command was executed in part\r\n".to_vec(),
         Trouble::Unknown => {
-            b"-ERR the node for one of these keys went away; the command may have been executed, or a part of it\r\n"
+            b"-ERR the node for one of these keys went away; the command may have been executed, or a part of it\r\n".to_vec()
         }
-        Trouble::Full => b"-OOM command not allowed when used memory > 'maxmemory'.\r\n",
-        Trouble::Away => b"-CLUSTERDOWN no node for one of these keys could be reached; nothing was done\r\n",
+        Trouble::Full => out_of_memory(),
+        Trouble::Away => b"-CLUSTERDOWN no node for one of these keys could be reached; nothing was done\r\n".to_vec(),
     }
 }
 
