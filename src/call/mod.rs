@@ -18,17 +18,20 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 mod answer;
+pub(crate) mod basic;
 pub mod batch;
 pub mod databases;
+pub(crate) mod definition;
 pub mod images;
 mod long_double;
+pub(crate) mod query;
 mod registry;
 pub mod server;
 pub mod words;
 
 pub use answer::{Answer, Protocol, parse_double, parse_integer, print_double, print_long_double};
 pub use long_double::LongDouble;
-pub use registry::{Keys as KeyWords, Registry, Spec, Type, flag};
+pub use registry::{Handler, Keys as KeyWords, Registry, Spec, Type, flag};
 
 use crate::arena::deferred::{Progress, Source};
 use crate::limits;

@@ -11,34 +11,9 @@
 //! Lives here: the rows. Not here: the answers (`runtime::client`, `node::redis`).
 //! Names, arities and flags are those of Redis 7.0 (`src/commands/*.json`), and of 7.2 where the row says so.
 
-use super::registry::{Handler, Keys, Spec, flag};
-use super::{Done, Fault, Work};
-
-const fn row(name: &'static str, arity: i8, flags: u32, since: &'static str, summary: &'static str) -> Spec {
-    let flags = flags | flag::SERVER;
-    Spec { name, arity, flags, keys: Keys::None, run: refuse, group: "server", since, summary }
-}
-
-/// A row about the connection.
-const fn own(name: &'static str, arity: i8, flags: u32, since: &'static str, summary: &'static str) -> Spec {
-    Spec { group: "connection", ..row(name, arity, flags, since, summary) }
-}
-
-/// A row about all keys.
-const fn keys(name: &'static str, arity: i8, flags: u32, since: &'static str, summary: &'static str) -> Spec {
-    Spec { group: "generic", ..row(name, arity, flags, since, summary) }
-}
-
-/// A row about channels.
-const fn channels(name: &'static str, arity: i8, flags: u32, since: &'static str, summary: &'static str) -> Spec {
-    Spec { group: "pubsub", ..row(name, arity, flags, since, summary) }
-}
-
-/// A row about the connection that every core runs: behind `MULTI`, for `protocol::resp` answers it otherwise.
-const fn queued(name: &'static str, arity: i8, flags: u32, run: Handler, since: &'static str, summary: &'static str) -> Spec {
-    let spec = own(name, arity, flags, since, summary);
-    Spec { flags: spec.flags & !flag::SERVER, run, ..spec }
-}
+use super::definition::{Definition, Group, specs};
+use super::query::{Client, Command, Config, Keyspace, Memory, Order, Query, Slow};
+use super::{Done, Fault, Spec, Work, basic, flag};
 
 fn ping(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     match words {
@@ -74,99 +49,209 @@ pub fn refuse(_: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
 pub const NOT_AMONG_OTHERS: &str = "ERR Command not allowed inside a transaction";
 
 /// While data is loaded, and on a stale replica, too.
-const PLAIN: u32 = flag::LOADING | flag::STALE;
+pub(crate) const PLAIN: u32 = flag::LOADING | flag::STALE;
 /// The same, and not from a script.
-const QUIET: u32 = PLAIN | flag::NOSCRIPT;
+pub(crate) const QUIET: u32 = PLAIN | flag::NOSCRIPT;
 /// The same, about channels.
 const PUBSUB: u32 = PLAIN | flag::PUBSUB;
 /// The same, for operators.
 const ADMIN: u32 = QUIET | flag::ADMIN;
 
-/// All of them.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    queued("ping", -1, flag::FAST, ping, "1.0.0", "Answers PONG, or the message."),
-    queued("echo", 2, PLAIN | flag::FAST, echo, "1.0.0", "Answers the message."),
-    Spec { group: "transactions", ..queued("unwatch", 1, QUIET | flag::FAST | flag::ALLOW_BUSY, unwatch, "2.2.0", "Watches no keys any more.") },
-    own("hello", -1, QUIET | flag::FAST | flag::NO_AUTH | flag::ALLOW_BUSY, "6.0.0", "Greets the server, and chooses the protocol."),
-    own("client", -2, 0, "2.4.0", "About connections."),
-    own("client|caching", 3, QUIET, "6.0.0", "Says whether the keys of the next command are tracked."),
-    own("client|getname", 2, QUIET, "2.6.9", "Shows the name of the connection."),
-    own("client|getredir", 2, QUIET, "6.0.0", "Shows who is told of tracked keys."),
-    own("client|help", 2, PLAIN, "5.0.0", "Shows the subcommands."),
-    own("client|id", 2, QUIET, "5.0.0", "Shows the number of the connection."),
-    own("client|info", 2, QUIET, "6.2.0", "Tells of the connection."),
-    own("client|kill", -3, ADMIN, "2.4.0", "Closes connections."),
-    own("client|list", -2, ADMIN, "2.4.0", "Tells of all connections."),
-    own("client|no-evict", 3, ADMIN, "7.0.0", "Says that the connection is not to be closed for want of memory; none is."),
-    own("client|no-touch", 3, QUIET, "7.2.0", "Says that reads are not to count as uses; accepted, without effect."),
-    own("client|pause", -3, ADMIN, "2.9.50", "Lets clients wait for some milliseconds."),
-    own("client|setinfo", 4, QUIET, "7.2.0", "Says which library the client uses."),
-    own("client|setname", 3, QUIET, "2.6.9", "Gives the connection a name."),
-    own("client|tracking", -3, QUIET, "6.0.0", "Asks to be told when keys change that were read."),
-    own("client|trackinginfo", 2, QUIET, "6.2.0", "Shows what is tracked, and who is told."),
-    own("client|unblock", -3, ADMIN, "5.0.0", "Ends the wait of a client."),
-    own("client|unpause", 2, ADMIN, "6.2.0", "Ends CLIENT PAUSE."),
-    Spec { group: "cluster", ..own("readonly", 1, PLAIN | flag::FAST, "3.0.0", "Of a cluster: reads from replicas may come.") },
-    Spec { group: "cluster", ..own("readwrite", 1, PLAIN | flag::FAST, "3.0.0", "Of a cluster: they come no more.") },
-    row("command", -1, PLAIN, "2.8.13", "Tells of all commands."),
-    row("command|count", 2, PLAIN, "2.8.13", "Counts the commands."),
-    row("command|docs", -2, PLAIN, "7.0.0", "Shows what commands do."),
-    row("command|getkeys", -4, PLAIN, "2.8.13", "Shows the keys of a request."),
-    row("command|getkeysandflags", -4, PLAIN, "7.0.0", "Shows the keys of a request, and what becomes of them."),
-    row("command|help", 2, PLAIN, "5.0.0", "Shows the subcommands."),
-    row("command|info", -2, PLAIN, "2.8.13", "Tells of some commands."),
-    row("command|list", -2, PLAIN, "7.0.0", "Shows the names of the commands."),
-    row("config", -2, 0, "2.0.0", "About what the server is told."),
-    row("config|get", -3, ADMIN, "2.0.0", "Shows parameters."),
-    row("config|help", 2, PLAIN, "5.0.0", "Shows the subcommands."),
-    row("config|resetstat", 2, ADMIN, "2.0.0", "Counts from here on."),
-    row("config|rewrite", 2, ADMIN, "2.8.0", "Writes parameters to the file that the server was started with; there is none."),
-    row("config|set", -4, ADMIN, "2.0.0", "Sets parameters."),
-    row("info", -1, PLAIN, "1.0.0", "Shows figures of the server."),
-    row("debug", -2, ADMIN, "1.0.0", "Tries clients; only in builds for tests."),
-    row("latency", -2, 0, "2.8.13", "About what took long."),
-    row("latency|doctor", 2, ADMIN, "2.8.13", "Says what took long."),
-    row("latency|graph", 3, ADMIN, "2.8.13", "Draws how long the requests took that took long."),
-    row("latency|help", 2, PLAIN, "2.8.13", "Shows the subcommands."),
-    row("latency|histogram", -2, ADMIN, "7.0.0", "Shows how many requests took how long, by kind."),
-    row("latency|history", 3, ADMIN, "2.8.13", "Shows when the requests that took long came, and how long they took."),
-    row("latency|latest", 2, ADMIN, "2.8.13", "Shows the last request that took long, and the worst."),
-    row("latency|reset", -2, ADMIN, "2.8.13", "Forgets what took long."),
-    row("memory|doctor", 2, 0, "4.0.0", "Says how memory is used."),
-    row("memory|help", 2, PLAIN, "4.0.0", "Shows the subcommands."),
-    row("memory|malloc-stats", 2, 0, "4.0.0", "Shows how memory is divided."),
-    row("memory|purge", 2, 0, "4.0.0", "Gives idle memory back; that is done all the time."),
-    row("memory|stats", 2, 0, "4.0.0", "Shows how memory is used."),
-    channels("pubsub", -2, 0, "2.8.0", "Tells of channels and of those who listen to them."),
-    channels("pubsub|channels", -2, PUBSUB, "2.8.0", "Shows the channels that somebody listens to."),
-    channels("pubsub|help", 2, PLAIN, "6.2.0", "Shows the subcommands."),
-    channels("pubsub|numpat", 2, PUBSUB, "2.8.0", "Counts the patterns that somebody listens to."),
-    channels("pubsub|numsub", -2, PUBSUB, "2.8.0", "Counts who listens to channels."),
-    channels("pubsub|shardchannels", -2, PUBSUB, "7.0.0", "Shows the channels of shards that somebody listens to."),
-    channels("pubsub|shardnumsub", -2, PUBSUB, "7.0.0", "Counts who listens to channels of shards."),
-    row("slowlog", -2, 0, "2.2.12", "About the requests that took long."),
-    row("slowlog|get", -2, PLAIN | flag::ADMIN, "2.2.12", "Shows the last requests that took long."),
-    row("slowlog|help", 2, PLAIN, "6.2.0", "Shows the subcommands."),
-    row("slowlog|len", 2, PLAIN | flag::ADMIN, "2.2.12", "Counts them."),
-    row("slowlog|reset", 2, PLAIN | flag::ADMIN, "2.2.12", "Forgets them."),
-    row("lolwut", -1, flag::READONLY | flag::FAST, "5.0.0", "Shows the version."),
-    row("role", 1, QUIET | flag::FAST, "2.8.12", "Shows that the server is a master."),
-    row("time", 1, PLAIN | flag::FAST, "2.6.0", "Shows the time."),
-    row("flushall", -1, flag::WRITE, "1.0.0", "Removes everything."),
-    row("dbsize", 1, flag::READONLY | flag::FAST, "1.0.0", "Counts the keys of the database."),
-    row("flushdb", -1, flag::WRITE, "1.0.0", "Removes everything in the database."),
-    keys("keys", 2, flag::READONLY, "1.0.0", "Shows the keys that match a pattern."),
-    Spec { keys: Keys::FIRST, ..keys("move", 3, flag::WRITE | flag::FAST, "1.0.0", "Gives a key to another database.") },
-    keys("randomkey", 1, flag::READONLY, "1.0.0", "Shows some key."),
-    keys("scan", -2, flag::READONLY, "2.8.0", "Shows some keys, and where to go on."),
-    row("swapdb", 3, flag::WRITE | flag::FAST, "4.0.0", "Exchanges two databases."),
-    keys("wait", 3, flag::NOSCRIPT, "3.0.0", "Shows how many copies on other nodes a write has."),
-    keys("waitaof", 4, flag::NOSCRIPT, "7.2.0", "Shows on how many disks a write is: on none."),
-    row("function", -2, 0, "7.0.0", "About libraries of functions; there are none."),
-    row("function|flush", -2, flag::WRITE | flag::NOSCRIPT, "7.0.0", "Removes all libraries."),
-    row("function|help", 2, PLAIN, "7.0.0", "Shows the subcommands."),
-    row("function|list", -2, flag::NOSCRIPT, "7.0.0", "Shows the libraries."),
+pub(crate) const COMMANDS: &[Definition] = &[
+    basic::PING.runs(ping),
+    basic::ECHO.runs(echo),
+    basic::UNWATCH.runs(unwatch),
+    Group::Connection.query("hello", -1, QUIET | flag::FAST | flag::NO_AUTH | flag::ALLOW_BUSY, Query::Connection)
+        .syntax("[protover [AUTH username password] [SETNAME name]]")
+        .doc("6.0.0", "Greets the server, and chooses the protocol."),
+    basic::CLIENT,
+    Group::Connection.query("client|caching", 3, QUIET, Query::Connection)
+        .syntax("(YES|NO)").doc("6.0.0", "Says whether the keys of the next command are tracked."),
+    Group::Connection.query("client|getname", 2, QUIET, Query::Connection)
+        .doc("2.6.9", "Shows the name of the connection."),
+    Group::Connection.query("client|getredir", 2, QUIET, Query::Connection)
+        .doc("6.0.0", "Shows who is told of tracked keys."),
+    Group::Connection.query("client|help", 2, PLAIN, Query::Help)
+        .doc("5.0.0", "Shows the subcommands."),
+    Group::Connection.query("client|id", 2, QUIET, Query::Connection)
+        .doc("5.0.0", "Shows the number of the connection."),
+    Group::Connection.query("client|info", 2, QUIET, Query::Client(Client::Info)).tips("nondeterministic_output")
+        .doc("6.2.0", "Tells of the connection."),
+    Group::Connection.query("client|kill", -3, ADMIN, Query::Client(Client::Kill))
+        .syntax("(address|(ID id|TYPE type|USER username|ADDR address|LADDR address|SKIPME (YES|NO))...)")
+        .doc("2.4.0", "Closes connections."),
+    Group::Connection.query("client|list", -2, ADMIN, Query::Client(Client::List)).tips("nondeterministic_output")
+        .syntax("[TYPE type|ID id...]").doc("2.4.0", "Tells of all connections."),
+    Group::Connection.query("client|no-evict", 3, ADMIN, Query::Connection)
+        .syntax("(ON|OFF)").doc("7.0.0", "Says that the connection is not to be closed for want of memory; none is."),
+    Group::Connection.query("client|no-touch", 3, QUIET, Query::Connection)
+        .syntax("(ON|OFF)").doc("7.2.0", "Says that reads are not to count as uses; accepted, without effect."),
+    Group::Connection.query("client|pause", -3, ADMIN, Query::Order(Order::Pause))
+        .syntax("milliseconds [WRITE|ALL]").doc("2.9.50", "Lets clients wait for some milliseconds."),
+    Group::Connection.query("client|setinfo", 4, QUIET, Query::Connection)
+        .syntax("(LIB-NAME name|LIB-VER version)").doc("7.2.0", "Says which library the client uses."),
+    Group::Connection.query("client|setname", 3, QUIET, Query::Connection)
+        .syntax("name").doc("2.6.9", "Gives the connection a name."),
+    Group::Connection.query("client|tracking", -3, QUIET, Query::Connection)
+        .syntax("(ON|OFF) [REDIRECT id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]")
+        .doc("6.0.0", "Asks to be told when keys change that were read."),
+    Group::Connection.query("client|trackinginfo", 2, QUIET, Query::Connection)
+        .doc("6.2.0", "Shows what is tracked, and who is told."),
+    Group::Connection.query("client|unblock", -3, ADMIN, Query::Order(Order::Unblock))
+        .syntax("id [TIMEOUT|ERROR]").doc("5.0.0", "Ends the wait of a client."),
+    Group::Connection.query("client|unpause", 2, ADMIN, Query::Order(Order::Unpause))
+        .doc("6.2.0", "Ends CLIENT PAUSE."),
+    Group::Cluster.query("readonly", 1, PLAIN | flag::FAST, Query::ReadMode).categories("connection")
+        .doc("3.0.0", "Of a cluster: reads from replicas may come."),
+    Group::Cluster.query("readwrite", 1, PLAIN | flag::FAST, Query::ReadMode).categories("connection")
+        .doc("3.0.0", "Of a cluster: they come no more."),
+    Group::Server.query("command", -1, PLAIN, Query::Commands).categories("connection")
+        .tips("nondeterministic_output_order")
+        .doc("2.8.13", "Tells of all commands."),
+    Group::Server.query("command|count", 2, PLAIN, Query::Command(Command::Count)).categories("connection")
+        .doc("2.8.13", "Counts the commands."),
+    Group::Server.query("command|docs", -2, PLAIN, Query::Command(Command::Docs)).categories("connection")
+        .tips("nondeterministic_output_order")
+        .syntax("[command]...").doc("7.0.0", "Shows what commands do."),
+    Group::Server.query("command|getkeys", -4, PLAIN, Query::Command(Command::GetKeys)).categories("connection")
+        .syntax("command argument...").doc("2.8.13", "Shows the keys of a request."),
+    Group::Server.query("command|getkeysandflags", -4, PLAIN, Query::Command(Command::GetKeysAndFlags))
+        .categories("connection")
+        .syntax("command argument...").doc("7.0.0", "Shows the keys of a request, and what becomes of them."),
+    Group::Server.query("command|help", 2, PLAIN, Query::Help).categories("connection")
+        .doc("5.0.0", "Shows the subcommands."),
+    Group::Server.query("command|info", -2, PLAIN, Query::Command(Command::Info)).categories("connection")
+        .tips("nondeterministic_output_order")
+        .syntax("[command]...").doc("2.8.13", "Tells of some commands."),
+    Group::Server.query("command|list", -2, PLAIN, Query::Command(Command::List)).categories("connection")
+        .tips("nondeterministic_output_order")
+        .syntax("[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern)]").doc("7.0.0", "Shows the names of the commands."),
+    Group::Server.container("config")
+        .doc("2.0.0", "About what the server is told."),
+    Group::Server.query("config|get", -3, ADMIN, Query::Config(Config::Get))
+        .syntax("pattern...").doc("2.0.0", "Shows parameters."),
+    Group::Server.query("config|help", 2, PLAIN, Query::Help)
+        .doc("5.0.0", "Shows the subcommands."),
+    Group::Server.query("config|resetstat", 2, ADMIN, Query::Config(Config::ResetStat))
+        .doc("2.0.0", "Counts from here on."),
+    Group::Server.query("config|rewrite", 2, ADMIN, Query::Config(Config::Rewrite))
+        .doc("2.8.0", "Writes parameters to the file that the server was started with; there is none."),
+    Group::Server.query("config|set", -4, ADMIN, Query::Config(Config::Set))
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .syntax("(parameter value)...").doc("2.0.0", "Sets parameters."),
+    Group::Server.query("info", -1, PLAIN, Query::Info).categories("dangerous")
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .syntax("[section]...").doc("1.0.0", "Shows figures of the server."),
+    Group::Server.query("debug", -2, ADMIN, Query::Debug)
+        .syntax("subcommand [argument]...").doc("1.0.0", "Tries clients; only in builds for tests."),
+    Group::Server.container("latency")
+        .doc("2.8.13", "About what took long."),
+    Group::Server.query("latency|doctor", 2, ADMIN, Query::Slow(Slow::LatencyDoctor))
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .doc("2.8.13", "Says what took long."),
+    Group::Server.query("latency|graph", 3, ADMIN, Query::Slow(Slow::LatencyGraph))
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .syntax("event").doc("2.8.13", "Draws how long the requests took that took long."),
+    Group::Server.query("latency|help", 2, PLAIN, Query::Help)
+        .doc("2.8.13", "Shows the subcommands."),
+    Group::Server.query("latency|histogram", -2, ADMIN, Query::Slow(Slow::LatencyHistogram))
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .syntax("[command]...").doc("7.0.0", "Shows how many requests took how long, by kind."),
+    Group::Server.query("latency|history", 3, ADMIN, Query::Slow(Slow::LatencyHistory))
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .syntax("event").doc("2.8.13", "Shows when the requests that took long came, and how long they took."),
+    Group::Server.query("latency|latest", 2, ADMIN, Query::Slow(Slow::LatencyLatest))
+        .tips("nondeterministic_output request_policy:all_nodes response_policy:special")
+        .doc("2.8.13", "Shows the last request that took long, and the worst."),
+    Group::Server.query("latency|reset", -2, ADMIN, Query::Slow(Slow::LatencyReset))
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .syntax("[event]...").doc("2.8.13", "Forgets what took long."),
+    Group::Server.query("memory|doctor", 2, 0, Query::Memory(Memory::Doctor))
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .doc("4.0.0", "Says how memory is used."),
+    Group::Server.query("memory|help", 2, PLAIN, Query::Help)
+        .doc("4.0.0", "Shows the subcommands."),
+    Group::Server.query("memory|malloc-stats", 2, 0, Query::Memory(Memory::MallocStats))
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .doc("4.0.0", "Shows how memory is divided."),
+    Group::Server.query("memory|purge", 2, 0, Query::Memory(Memory::Purge))
+        .tips("request_policy:all_shards response_policy:all_succeeded")
+        .doc("4.0.0", "Gives idle memory back; that is done all the time."),
+    Group::Server.query("memory|stats", 2, 0, Query::Memory(Memory::Stats))
+        .tips("nondeterministic_output request_policy:all_shards response_policy:special")
+        .doc("4.0.0", "Shows how memory is used."),
+    Group::Pubsub.container("pubsub")
+        .doc("2.8.0", "Tells of channels and of those who listen to them."),
+    Group::Pubsub.query("pubsub|channels", -2, PUBSUB, Query::Channels)
+        .syntax("[pattern]").doc("2.8.0", "Shows the channels that somebody listens to."),
+    Group::Pubsub.query("pubsub|help", 2, PLAIN, Query::Help)
+        .doc("6.2.0", "Shows the subcommands."),
+    Group::Pubsub.query("pubsub|numpat", 2, PUBSUB, Query::Channels)
+        .doc("2.8.0", "Counts the patterns that somebody listens to."),
+    Group::Pubsub.query("pubsub|numsub", -2, PUBSUB, Query::Channels)
+        .syntax("[channel]...").doc("2.8.0", "Counts who listens to channels."),
+    Group::Pubsub.query("pubsub|shardchannels", -2, PUBSUB, Query::Channels)
+        .syntax("[pattern]").doc("7.0.0", "Shows the channels of shards that somebody listens to."),
+    Group::Pubsub.query("pubsub|shardnumsub", -2, PUBSUB, Query::Channels)
+        .syntax("[channel]...").doc("7.0.0", "Counts who listens to channels of shards."),
+    Group::Server.container("slowlog")
+        .doc("2.2.12", "About the requests that took long."),
+    Group::Server.query("slowlog|get", -2, PLAIN | flag::ADMIN, Query::Slow(Slow::SlowlogGet))
+        .tips("request_policy:all_nodes nondeterministic_output")
+        .syntax("[count]").doc("2.2.12", "Shows the last requests that took long."),
+    Group::Server.query("slowlog|help", 2, PLAIN, Query::Help)
+        .doc("6.2.0", "Shows the subcommands."),
+    Group::Server.query("slowlog|len", 2, PLAIN | flag::ADMIN, Query::Slow(Slow::SlowlogLen))
+        .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output")
+        .doc("2.2.12", "Counts them."),
+    Group::Server.query("slowlog|reset", 2, PLAIN | flag::ADMIN, Query::Slow(Slow::SlowlogReset))
+        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .doc("2.2.12", "Forgets them."),
+    Group::Server.query("lolwut", -1, flag::READONLY | flag::FAST, Query::Lolwut)
+        .doc("5.0.0", "Shows the version."),
+    Group::Server.query("role", 1, QUIET | flag::FAST, Query::Role).categories("admin dangerous")
+        .doc("2.8.12", "Shows that the server is a master."),
+    Group::Server.query("time", 1, PLAIN | flag::FAST, Query::Time).tips("nondeterministic_output")
+        .doc("2.6.0", "Shows the time."),
+    basic::FLUSHALL,
+    Group::Server.query("dbsize", 1, flag::READONLY | flag::FAST, Query::Keyspace(Keyspace::DbSize))
+        .categories("keyspace").tips("request_policy:all_shards response_policy:agg_sum")
+        .doc("1.0.0", "Counts the keys of the database."),
+    Group::Server.query("flushdb", -1, flag::WRITE, Query::Keyspace(Keyspace::FlushDb)).categories("keyspace dangerous")
+        .tips("request_policy:all_shards response_policy:all_succeeded")
+        .syntax("[ASYNC|SYNC]").doc("1.0.0", "Removes everything in the database."),
+    Group::Generic.query("keys", 2, flag::READONLY, Query::Keyspace(Keyspace::Keys)).categories("keyspace dangerous")
+        .tips("request_policy:all_shards nondeterministic_output_order")
+        .syntax("pattern").doc("1.0.0", "Shows the keys that match a pattern."),
+    Group::Generic.query("move", 3, flag::WRITE | flag::FAST, Query::Order(Order::Move)).key(1, "RW access update")
+        .syntax("key db").doc("1.0.0", "Gives a key to another database."),
+    Group::Generic.query("randomkey", 1, flag::READONLY, Query::Keyspace(Keyspace::RandomKey))
+        .tips("request_policy:all_shards nondeterministic_output")
+        .doc("1.0.0", "Shows some key."),
+    Group::Generic.query("scan", -2, flag::READONLY, Query::Keyspace(Keyspace::Scan))
+        .tips("nondeterministic_output request_policy:special")
+        .syntax("cursor [MATCH pattern] [COUNT count] [TYPE type]").doc("2.8.0", "Shows some keys, and where to go on."),
+    Group::Server.query("swapdb", 3, flag::WRITE | flag::FAST, Query::Order(Order::SwapDb))
+        .categories("keyspace dangerous")
+        .syntax("db other-db").doc("4.0.0", "Exchanges two databases."),
+    Group::Generic.query("wait", 3, flag::NOSCRIPT, Query::Wait).categories("connection")
+        .tips("request_policy:all_shards response_policy:agg_min")
+        .syntax("numreplicas milliseconds").doc("3.0.0", "Shows how many copies on other nodes a write has."),
+    Group::Generic.query("waitaof", 4, flag::NOSCRIPT, Query::WaitAof).categories("connection")
+        .tips("request_policy:all_shards response_policy:agg_min")
+        .syntax("numlocal numreplicas milliseconds").doc("7.2.0", "Shows on how many disks a write is: on none."),
+    Group::Server.container("function")
+        .doc("7.0.0", "About libraries of functions; there are none."),
+    Group::Server.query("function|flush", -2, flag::WRITE | flag::NOSCRIPT, Query::FunctionFlush)
+        .syntax("[ASYNC|SYNC]").doc("7.0.0", "Removes all libraries."),
+    Group::Server.query("function|help", 2, PLAIN, Query::Help)
+        .doc("7.0.0", "Shows the subcommands."),
+    Group::Server.query("function|list", -2, flag::NOSCRIPT, Query::FunctionList)
+        .syntax("[LIBRARYNAME pattern] [WITHCODE]").doc("7.0.0", "Shows the libraries."),
 ];
 
 #[cfg(test)]

@@ -2,18 +2,21 @@
 //!
 //! Lives here: what a transaction says to channels. Not here: who hears it (`node::redis::channels`).
 
-use crate::call::{Done, Event, Fault, KeyWords, Spec, Work, flag};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::{Done, Event, Fault, Spec, Work, flag};
 
-/// The commands.
-pub const SPECS: &[Spec] = &[
-    row("publish", "2.0.0", "Says something to those who listen to a channel."),
-    row("spublish", "7.0.0", "Says something to those who listen to a channel of a shard."),
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::Pubsub.command("publish", 3, FLAGS, publish)
+        .syntax("channel message").doc("2.0.0", "Says something to those who listen to a channel."),
+    Group::Pubsub.command("spublish", 3, FLAGS, publish).channels(1, 1)
+        .syntax("channel message").doc("7.0.0", "Says something to those who listen to a channel of a shard."),
 ];
 
-const fn row(name: &'static str, since: &'static str, summary: &'static str) -> Spec {
-    let flags = flag::PUBSUB | flag::LOADING | flag::STALE | flag::FAST;
-    Spec { name, arity: 3, flags, keys: KeyWords::None, run: publish, group: "pubsub", since, summary }
-}
+const FLAGS: u32 = flag::PUBSUB | flag::LOADING | flag::STALE | flag::FAST;
 
 /// Nobody is counted: they hear it when all of the transaction has taken place.
 fn publish(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

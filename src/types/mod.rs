@@ -10,7 +10,8 @@
 
 use std::sync::OnceLock;
 
-use crate::call::{Registry, server};
+use crate::call::definition::Definition;
+use crate::call::{Registry, Type, server};
 
 pub mod bits;
 pub mod channel;
@@ -40,16 +41,28 @@ pub fn built_in() -> &'static Registry {
 /// The same, for a program that adds its own.
 pub fn registry() -> Registry {
     let mut registry = Registry::new();
-    registry.add(None, server::SPECS);
-    registry.add(Some(string::TYPE), string::SPECS);
-    registry.add(None, bits::SPECS);
-    registry.add(None, counts::SPECS);
-    registry.add(None, keys::SPECS);
-    registry.add(None, transfer::SPECS);
-    registry.add(None, channel::SPECS);
-    registry.add(Some(hash::TYPE), hash::SPECS);
-    registry.add(Some(list::TYPE), list::SPECS);
-    registry.add(Some(set::TYPE), set::SPECS);
-    registry.add(Some(zset::TYPE), zset::SPECS);
+    for (of, commands) in FAMILIES {
+        registry.add(*of, &commands.iter().map(|command| command.spec).collect::<Vec<_>>());
+    }
     registry
 }
+
+/// The definitions of the commands in [`registry`].
+pub(crate) fn definitions() -> impl Iterator<Item = &'static Definition> {
+    FAMILIES.iter().flat_map(|(_, commands)| *commands)
+}
+
+/// The commands in the order of their numbers, each family with the type that it brings.
+const FAMILIES: &[(Option<Type>, &[Definition])] = &[
+    (None, server::COMMANDS),
+    (Some(string::TYPE), string::COMMANDS),
+    (None, bits::COMMANDS),
+    (None, counts::COMMANDS),
+    (None, keys::COMMANDS),
+    (None, transfer::COMMANDS),
+    (None, channel::COMMANDS),
+    (Some(hash::TYPE), hash::COMMANDS),
+    (Some(list::TYPE), list::COMMANDS),
+    (Some(set::TYPE), set::COMMANDS),
+    (Some(zset::TYPE), zset::COMMANDS),
+];

@@ -10,26 +10,23 @@
 //!
 //! Lives here: the words between the nodes of a ring. Not here: who takes which keys (`holding`).
 
-use crate::call::{Content, Done, Fault, KeyWords, Keys, Kind, New, Put, Registry, Spec, Work, flag, images};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::{Content, Done, Fault, Keys, Kind, New, Put, Registry, Spec, Work, flag, images};
 
-/// The commands.
-pub const SPECS: &[Spec] = &[
-    Spec { keys: KeyWords::None, ..row("pass", -2, 0, none, "Passes keys between nodes.") },
-    row("pass|take", 3, flag::READONLY, take, "Shows all that a key has."),
-    row("pass|keep", 6, flag::WRITE | flag::DENYOOM, keep, "Writes all that a key has."),
-    row("pass|drop", 4, flag::WRITE, drop_key, "Removes a key."),
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
+#[rustfmt::skip]
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::Internal.command("pass", -2, flag::INTERNAL, none)
+        .doc("1.0.0", "Passes keys between nodes."),
+    Group::Internal.command("pass|take", 3, flag::INTERNAL | flag::READONLY, take).key(2, "RO access")
+        .doc("1.0.0", "Shows all that a key has."),
+    Group::Internal.command("pass|keep", 6, flag::INTERNAL | flag::WRITE | flag::DENYOOM, keep).key(2, "OW update")
+        .doc("1.0.0", "Writes all that a key has."),
+    Group::Internal.command("pass|drop", 4, flag::INTERNAL | flag::WRITE, drop_key).key(2, "RM delete")
+        .doc("1.0.0", "Removes a key."),
 ];
-
-const fn row(
-    name: &'static str,
-    arity: i8,
-    flags: u32,
-    run: fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>,
-    summary: &'static str,
-) -> Spec {
-    let keys = KeyWords::Range { first: 2, last: 2, step: 1 };
-    Spec { name, arity, flags: flags | flag::INTERNAL, keys, run, group: "internal", since: "1.0.0", summary }
-}
 
 fn none(_: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
     Err(Fault::Arity)

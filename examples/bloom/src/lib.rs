@@ -12,7 +12,7 @@
 pub mod filter;
 
 use filter::{Filter, Full, View};
-use pbcache::call::{Content, Deadline, Done, Fault, KeyWords, Keys, Kind, New, Put, Spec, Stored, Type, Work, flag};
+use pbcache::call::{Content, Deadline, Done, Fault, Handler, KeyWords, Keys, Kind, New, Put, Spec, Stored, Type, Work, flag};
 use pbcache::call::{parse_double, parse_integer};
 
 /// The mark of filters. Numbers from [`Kind::FOREIGN`] on are free; whoever shares a ring must agree on them.
@@ -44,9 +44,7 @@ pub const SPECS: &[Spec] = &[
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM;
 
-type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, summary: &'static str) -> Spec {
+const fn row(name: &'static str, arity: i8, flags: u32, run: Handler, summary: &'static str) -> Spec {
     Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "bf", since: "1.0.0", summary }
 }
 

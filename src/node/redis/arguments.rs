@@ -4,10 +4,10 @@
 //!   key [NX|XX] (score member)...        a value in lower case, a TOKEN in capitals, [optional], (grouped), one|other, repeated...
 //! ```
 //!
-//! Lives here: the syntax of each built-in command, and its tree. Not here: parsing requests (`types`), the rest of the answer (`commands`).
+//! Lives here: the tree of a command's syntax. Not here: the syntax itself (`call::definition`), parsing requests (`types`).
 //! The fields are those of redis.io, *Redis command arguments*.
 
-use super::access::{self, find};
+use super::{access, definitions};
 use crate::call::{Answer, Spec};
 
 /// One argument, or a group of them.
@@ -43,7 +43,10 @@ impl Argument {
             Kind::Key(_) => "key",
             Kind::Block(_) => "block",
             Kind::OneOf(_) => "oneof",
-            Kind::Value => find(TYPES, self.name).unwrap_or("string"),
+            Kind::Value => TYPES
+                .iter()
+                .find(|(_, names)| names.split(' ').any(|name| name == self.name))
+                .map_or("string", |(kind, _)| kind),
         }
     }
 
@@ -62,7 +65,8 @@ impl Argument {
 /// The arguments of a command; none of one that a program has added.
 pub(super) fn of(row: &Spec) -> Vec<Argument> {
     let key_index_max = access::of(row.name, row.keys).len().saturating_sub(1);
-    Parser { rest: find(SYNTAX, row.name).unwrap_or_default(), keys_count: 0, key_index_max }.sequence()
+    let rest = definitions::find(row.name).map_or("", |definition| definition.syntax);
+    Parser { rest, keys_count: 0, key_index_max }.sequence()
 }
 
 /// Writes the entry `arguments` of a map.
@@ -93,7 +97,7 @@ pub(super) fn put(arguments: &[Argument], answer: &mut Answer<'_>) {
     }
 }
 
-/// Reads a line of `SYNTAX`.
+/// Reads the syntax of a command.
 struct Parser {
     rest: &'static str,
     keys_count: usize,
@@ -148,123 +152,4 @@ const TYPES: &[(&str, &str)] = &[
     ("double", "amount score timeout weight"),
     ("unix-time", "unix-time-seconds unix-time-milliseconds"),
     ("pattern", "pattern"),
-];
-
-/// Arguments, and the commands that take them.
-#[rustfmt::skip]
-const SYNTAX: &[(&str, &str)] = &[
-    ("key", "decr dump expiretime get getdel hgetall hkeys hlen hvals incr llen persist pexpiretime pttl scard smembers strlen ttl type zcard"),
-    ("key", "object|encoding object|freq object|idletime object|refcount"),
-    ("key...", "del exists mget pfcount sdiff sinter sunion touch unlink watch"),
-    ("key value", "append getset setnx"),
-    ("key value [NX|XX] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]", "set"),
-    ("key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST]", "getex"),
-    ("key seconds value", "setex"),
-    ("key milliseconds value", "psetex"),
-    ("(key value)...", "mset msetnx"),
-    ("key increment", "incrby"),
-    ("key decrement", "decrby"),
-    ("key amount", "incrbyfloat"),
-    ("key start end", "getrange substr"),
-    ("key offset value", "setbit setrange"),
-    ("key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]", "lcs"),
-    ("key offset", "getbit"),
-    ("key [start end [BYTE|BIT]]", "bitcount"),
-    ("key bit [start [end [BYTE|BIT]]]", "bitpos"),
-    ("(AND|OR|XOR|NOT) destination key...", "bitop"),
-    ("key [GET encoding offset|OVERFLOW (WRAP|SAT|FAIL)|SET encoding offset value|INCRBY encoding offset increment]...", "bitfield"),
-    ("key [GET encoding offset]...", "bitfield_ro"),
-    ("key [element]...", "pfadd"),
-    ("destination [source]...", "pfmerge"),
-    ("key field", "hexists hget hstrlen"),
-    ("key field...", "hdel hmget"),
-    ("key field value", "hsetnx"),
-    ("key (field value)...", "hmset hset"),
-    ("key field increment", "hincrby"),
-    ("key field amount", "hincrbyfloat"),
-    ("key [count [WITHVALUES]]", "hrandfield"),
-    ("key cursor [MATCH pattern] [COUNT count]", "hscan sscan zscan"),
-    ("key element...", "lpush lpushx rpush rpushx"),
-    ("key [count]", "lpop rpop spop srandmember zpopmax zpopmin"),
-    ("key index", "lindex"),
-    ("key index element", "lset"),
-    ("key count element", "lrem"),
-    ("key start stop", "lrange ltrim zremrangebyrank"),
-    ("key (BEFORE|AFTER) pivot element", "linsert"),
-    ("key element [RANK rank] [COUNT count] [MAXLEN length]", "lpos"),
-    ("source destination", "rename renamenx rpoplpush"),
-    ("source destination timeout", "brpoplpush"),
-    ("source destination (LEFT|RIGHT) (LEFT|RIGHT)", "lmove"),
-    ("source destination (LEFT|RIGHT) (LEFT|RIGHT) timeout", "blmove"),
-    ("key... timeout", "blpop brpop bzpopmax bzpopmin"),
-    ("numkeys key... (LEFT|RIGHT) [COUNT count]", "lmpop"),
-    ("timeout numkeys key... (LEFT|RIGHT) [COUNT count]", "blmpop"),
-    ("key member", "sismember zscore"),
-    ("key member...", "sadd smismember srem zmscore zrem"),
-    ("source destination member", "smove"),
-    ("destination key...", "sdiffstore sinterstore sunionstore"),
-    ("numkeys key... [LIMIT limit]", "sintercard zintercard"),
-    ("key [NX|XX] [GT|LT] [CH] [INCR] (score member)...", "zadd"),
-    ("key amount member", "zincrby"),
-    ("key member [WITHSCORE]", "zrank zrevrank"),
-    ("key min max", "zcount zlexcount zremrangebylex zremrangebyscore"),
-    ("key [count [WITHSCORES]]", "zrandmember"),
-    ("key min max [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]", "zrange"),
-    ("destination source min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]", "zrangestore"),
-    ("key start stop [WITHSCORES]", "zrevrange"),
-    ("key min max [LIMIT offset count]", "zrangebylex"),
-    ("key max min [LIMIT offset count]", "zrevrangebylex"),
-    ("key min max [WITHSCORES] [LIMIT offset count]", "zrangebyscore"),
-    ("key max min [WITHSCORES] [LIMIT offset count]", "zrevrangebyscore"),
-    ("numkeys key... [WITHSCORES]", "zdiff"),
-    ("destination numkeys key...", "zdiffstore"),
-    ("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]", "zinter zunion"),
-    ("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]", "zinterstore zunionstore"),
-    ("numkeys key... (MIN|MAX) [COUNT count]", "zmpop"),
-    ("timeout numkeys key... (MIN|MAX) [COUNT count]", "bzmpop"),
-    ("key seconds [NX|XX|GT|LT]", "expire"),
-    ("key milliseconds [NX|XX|GT|LT]", "pexpire"),
-    ("key unix-time-seconds [NX|XX|GT|LT]", "expireat"),
-    ("key unix-time-milliseconds [NX|XX|GT|LT]", "pexpireat"),
-    ("source destination [DB db] [REPLACE]", "copy"),
-    ("key db", "move"),
-    ("key milliseconds serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]", "restore"),
-    ("key [SAMPLES count]", "memory|usage"),
-    ("pattern", "keys"),
-    ("cursor [MATCH pattern] [COUNT count] [TYPE type]", "scan"),
-    ("numreplicas milliseconds", "wait"),
-    ("numlocal numreplicas milliseconds", "waitaof"),
-    ("channel message", "publish spublish"),
-    ("channel...", "ssubscribe subscribe"),
-    ("[channel]...", "pubsub|numsub pubsub|shardnumsub sunsubscribe unsubscribe"),
-    ("pattern...", "config|get psubscribe"),
-    ("[pattern]...", "punsubscribe"),
-    ("[pattern]", "pubsub|channels pubsub|shardchannels"),
-    ("[username] password", "auth"),
-    ("[protover [AUTH username password] [SETNAME name]]", "hello"),
-    ("message", "echo"),
-    ("[message]", "ping"),
-    ("db", "select"),
-    ("db other-db", "swapdb"),
-    ("(YES|NO)", "client|caching"),
-    ("(ON|OFF)", "client|no-evict client|no-touch"),
-    ("(ON|OFF|SKIP)", "client|reply"),
-    ("(address|(ID id|TYPE type|USER username|ADDR address|LADDR address|SKIPME (YES|NO))...)", "client|kill"),
-    ("[TYPE type|ID id...]", "client|list"),
-    ("milliseconds [WRITE|ALL]", "client|pause"),
-    ("(LIB-NAME name|LIB-VER version)", "client|setinfo"),
-    ("name", "client|setname"),
-    ("(ON|OFF) [REDIRECT id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]", "client|tracking"),
-    ("id [TIMEOUT|ERROR]", "client|unblock"),
-    ("[command]...", "command|docs command|info latency|histogram"),
-    ("command argument...", "command|getkeys command|getkeysandflags"),
-    ("[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern)]", "command|list"),
-    ("(parameter value)...", "config|set"),
-    ("subcommand [argument]...", "debug"),
-    ("[ASYNC|SYNC]", "flushall flushdb function|flush"),
-    ("[LIBRARYNAME pattern] [WITHCODE]", "function|list"),
-    ("[section]...", "info"),
-    ("event", "latency|graph latency|history"),
-    ("[event]...", "latency|reset"),
-    ("[count]", "slowlog|get"),
 ];

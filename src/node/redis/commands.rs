@@ -9,8 +9,8 @@
 //! Lives here: the answers. Not here: the rows (`call::Registry`, `protocol::resp::table`).
 
 use super::access::{self, Access};
-use super::{Done, SYNTAX, arguments};
-use crate::call::{Answer, KeyWords, Registry, Spec, flag, server};
+use super::{Done, SYNTAX, arguments, definitions};
+use crate::call::{Answer, KeyWords, Registry, Spec, flag};
 use crate::protocol::resp::table;
 use crate::types::glob;
 
@@ -39,18 +39,10 @@ pub fn help(registry: &Registry, command: &str, answer: &mut Answer<'_>) {
     }
 }
 
-/// All rows, subcommands included. What only the door has is a row like the others.
+/// All rows, subcommands included. Those of the parser are among them.
 fn rows(registry: &Registry) -> Vec<Spec> {
     let mut rows: Vec<Spec> = registry.specs().iter().filter(|row| row.flags & flag::INTERNAL == 0).copied().collect();
-    let own = table::ROWS.iter().filter(|row| registry.find(row.name).is_none()).map(|row| {
-        let keys = match row.keys {
-            table::Keys { first: 0, .. } => KeyWords::None,
-            table::Keys { first, last, step } => KeyWords::Range { first: first as u8, last, step: step as u8 },
-        };
-        let (flags, run) = (u32::from(row.flags), server::refuse);
-        Spec { name: row.name, arity: row.arity, flags, keys, run, group: row.group, since: row.since, summary: row.summary }
-    });
-    rows.extend(own);
+    rows.extend(table::ROWS.iter().filter(|row| registry.find(row.name).is_none()).map(|row| row.definition.spec));
     rows.sort_unstable_by_key(|row| row.name);
     rows
 }
@@ -132,33 +124,27 @@ fn put(rows: &[Spec], row: &Spec, answer: &mut Answer<'_>) {
 fn categories(row: &Spec) -> Vec<String> {
     let has = |bit: u32| row.flags & bit != 0;
     let is_container = row.arity == -2 && row.flags & !flag::SERVER == 0;
-    let group = match (row.name.split('|').next().unwrap_or_default(), row.group) {
-        ("command" | "wait" | "waitaof" | "readonly" | "readwrite", _) => "connection",
-        ("dbsize" | "flushall" | "flushdb" | "swapdb", _) => "keyspace",
-        (_, "generic") => "keyspace",
-        (_, "sorted-set") => "sortedset",
-        (_, "transactions") => "transaction",
-        // What is about channels says so by its flag.
-        (_, "server" | "pubsub") => "",
-        (_, group) => group,
+    let of_group = match row.group {
+        _ if is_container => "",
+        "generic" => "keyspace",
+        "sorted-set" => "sortedset",
+        "transactions" => "transaction",
+        // A command about channels says so by its flag.
+        "server" | "pubsub" => "",
+        group => group,
     };
-    let mut names = Vec::new();
-    if !group.is_empty() && !is_container {
-        names.push(format!("@{group}"));
-    }
+    let own = definitions::find(row.name).and_then(|definition| definition.categories).unwrap_or(of_group);
+    let mut names: Vec<String> = own.split_whitespace().map(|name| format!("@{name}")).collect();
     let by_flag = [
         (flag::WRITE, "@write"),
         (flag::READONLY, "@read"),
         (flag::ADMIN, "@admin"),
+        (flag::ADMIN, "@dangerous"),
         (flag::PUBSUB, "@pubsub"),
         (flag::BLOCKING, "@blocking"),
     ];
     names.extend(by_flag.iter().filter(|(bit, _)| has(*bit)).map(|(_, name)| name.to_string()));
-    names.extend((row.name == "role").then(|| "@admin".to_string()));
     names.push(if has(flag::FAST) { "@fast" } else { "@slow" }.into());
-    if has(flag::ADMIN) || ["flushall", "flushdb", "info", "keys", "role", "swapdb", "restore"].contains(&row.name) {
-        names.push("@dangerous".into());
-    }
     names.sort_by_key(|name| CATEGORIES.iter().position(|other| name[1..] == **other));
     names
 }
@@ -355,7 +341,7 @@ mod tests {
         assert!(section.trim() == table().trim(), "the table of commands in docs/redis.md is to be:\n{}", table());
     }
 
-    /// Symptom: redis-cli showed no hints. Cause: COMMAND DOCS told no arguments. Cure: a table of them, held against the arities here.
+    /// Symptom: redis-cli showed no hints. Cause: COMMAND DOCS told no arguments. Cure: each row has its syntax, held against the arities here.
     #[test]
     fn every_command_documents_the_arguments_that_it_needs() {
         let rows = rows(crate::types::built_in());

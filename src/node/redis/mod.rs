@@ -35,6 +35,7 @@ pub mod channels;
 pub mod clients;
 pub mod commands;
 pub mod config;
+pub(crate) mod definitions;
 pub mod info;
 pub mod keyspace;
 pub mod sample;

@@ -1,20 +1,21 @@
-//! Every command of the door, one row each: what it is called, what it takes, and what becomes of it.
+//! The commands that the parser handles itself: those that change the conversation, and short ways for some of the registry.
 //!
 //! ```text
-//!   row:  name | arity | flags | keys first last step | fan | which argument is a value | plan | group, release, summary
-//!
-//!   name --find--> row --+-- arity, unknown subcommands --> errors
+//!   name --find--> row --+-- arity --> errors
 //!                        +-- fan: one step, or one per key
 //!                        +-- plan --> Verb, answer or question to the node
-//!                        +-- COMMAND (COUNT LIST INFO DOCS GETKEYS)
 //! ```
 //!
-//! What is not here is answered `ERR unknown command`. A subcommand is a row of its own, `client|id`.
+//! A short way only names its command (`call::basic`); the other commands are defined here and have no row in the registry.
+//! A name that is not here is looked up in the registry (`calls`).
 //!
 //! Lives here: the rows and how they are found. Not here: what their plans do (`commands`).
 //! Names, arities, flags and keys are those of Redis 7.0 (`src/commands/*.json`), and of 7.2 where the row says so.
 
 use super::commands::{self as plans, Action, Call, Refusal};
+use crate::call::definition::{Definition, Group};
+use crate::call::server::{PLAIN, QUIET};
+use crate::call::{KeyWords, Spec, basic, flag};
 
 /// One command.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +24,7 @@ pub struct Row {
     pub name: &'static str,
     /// How many words, the name included; of a negative number at least as many as it says.
     pub arity: i8,
-    /// What it does, as clients are told: see `FLAGS`.
+    /// What it does, as clients are told: the lower bits of [`flag`].
     pub flags: u16,
     /// Which words are keys.
     pub keys: Keys,
@@ -40,6 +41,8 @@ pub struct Row {
     pub since: &'static str,
     /// What it does, in a sentence.
     pub summary: &'static str,
+    /// The source of the fields that describe the command.
+    pub(crate) definition: &'static Definition,
 }
 
 /// What becomes of a command whose words are there.
@@ -70,45 +73,38 @@ pub enum Fan {
 }
 
 /// Changes data.
-pub const WRITE: u16 = 1;
+pub const WRITE: u16 = flag::WRITE as u16;
 /// Shows data.
-pub const READONLY: u16 = 1 << 1;
+pub const READONLY: u16 = flag::READONLY as u16;
 /// May need memory.
-pub const DENYOOM: u16 = 1 << 2;
+pub const DENYOOM: u16 = flag::DENYOOM as u16;
 /// About the node.
-pub const ADMIN: u16 = 1 << 3;
+pub const ADMIN: u16 = flag::ADMIN as u16;
 /// Not from a script.
-pub const NOSCRIPT: u16 = 1 << 4;
+pub const NOSCRIPT: u16 = flag::NOSCRIPT as u16;
 /// While data is loaded, too.
-pub const LOADING: u16 = 1 << 5;
+pub const LOADING: u16 = flag::LOADING as u16;
 /// On a stale replica, too.
-pub const STALE: u16 = 1 << 6;
+pub const STALE: u16 = flag::STALE as u16;
 /// In constant time.
-pub const FAST: u16 = 1 << 7;
+pub const FAST: u16 = flag::FAST as u16;
 /// Before a client has said who it is.
-pub const NO_AUTH: u16 = 1 << 8;
+pub const NO_AUTH: u16 = flag::NO_AUTH as u16;
 /// While a script is busy, too.
-pub const ALLOW_BUSY: u16 = 1 << 9;
-/// About channels. All of them are the bits of [`crate::call::flag`].
-pub const PUBSUB: u16 = 1 << 11;
+pub const ALLOW_BUSY: u16 = flag::ALLOW_BUSY as u16;
+/// About channels.
+pub const PUBSUB: u16 = flag::PUBSUB as u16;
 
-/// Of commands about the connection.
-const PLAIN: u16 = LOADING | STALE;
-/// The same, as quick as may be.
-const QUICK: u16 = LOADING | STALE | FAST;
+/// Flags of a quick command about the connection, which Redis takes even while a script is busy.
+const ANYTIME: u32 = QUIET | flag::FAST | flag::ALLOW_BUSY;
 
 impl Row {
-    const fn key(self) -> Self {
-        Self { keys: Keys { first: 1, last: 1, step: 1 }, ..self }
-    }
-
     const fn fan(self, fan: Fan) -> Self {
-        let step = if matches!(fan, Fan::AllOk) { 2 } else { 1 };
-        Self { keys: Keys { first: 1, last: -1, step }, fan, ..self }
+        Self { fan, ..self }
     }
 
     const fn value(self, value: u8) -> Self {
-        Self { value, ..self.key() }
+        Self { value, ..self }
     }
 
     const fn up_to(self, words_max: u8) -> Self {
@@ -223,13 +219,17 @@ const LENGTHS: [u32; 32] = {
     lengths
 };
 
-const fn row(name: &'static str, arity: i8, flags: u16, plan: Plan, since: &'static str, summary: &'static str) -> Row {
-    let group = if flags & (LOADING | ADMIN) != 0 { "connection" } else { "generic" };
+const fn row(plan: Plan, definition: &'static Definition) -> Row {
+    let Spec { name, arity, flags, keys, group, since, summary, .. } = definition.spec;
+    let keys = match keys {
+        KeyWords::Range { first, last, step } => Keys { first: first as i8, last, step: step as i8 },
+        _ => Keys { first: 0, last: 0, step: 0 },
+    };
     Row {
         name,
         arity,
-        flags,
-        keys: Keys { first: 0, last: 0, step: 0 },
+        flags: flags as u16,
+        keys,
         fan: Fan::One,
         value: 0,
         words_max: 0,
@@ -237,75 +237,59 @@ const fn row(name: &'static str, arity: i8, flags: u16, plan: Plan, since: &'sta
         group,
         since,
         summary,
+        definition,
     }
 }
 
-/// A row of the group "string".
-const fn string(name: &'static str, arity: i8, flags: u16, plan: Plan, since: &'static str, summary: &'static str) -> Row {
-    Row { group: "string", ..row(name, arity, flags, plan, since, summary) }
-}
-
-/// A row of the group "connection".
-const fn connection(name: &'static str, arity: i8, flags: u16, plan: Plan, since: &'static str, summary: &'static str) -> Row {
-    Row { group: "connection", ..row(name, arity, flags, plan, since, summary) }
-}
-
-/// A row of the group "pubsub".
-const fn channels(name: &'static str, arity: i8, plan: Plan, since: &'static str, summary: &'static str) -> Row {
-    Row { group: "pubsub", ..row(name, arity, PUBSUB | NOSCRIPT | PLAIN, plan, since, summary) }
-}
-
-/// A row of the group "transactions".
-const fn transactions(
-    name: &'static str,
-    arity: i8,
-    flags: u16,
-    plan: Plan,
-    since: &'static str,
-    summary: &'static str,
-) -> Row {
-    Row { group: "transactions", ..row(name, arity, NOSCRIPT | flags, plan, since, summary) }
-}
-
-/// A row of the group "server".
-const fn server(name: &'static str, arity: i8, flags: u16, plan: Plan, since: &'static str, summary: &'static str) -> Row {
-    Row { group: "server", ..row(name, arity, flags, plan, since, summary) }
-}
-
-/// Every command, in the order of the names.
+/// The parser's commands, in the order of the names.
 #[rustfmt::skip]
 pub static ROWS: &[Row] = &[
-    string("append", 3, WRITE | DENYOOM | FAST, plans::append, "2.0.0", "Adds to the end of a value, which is made if it is not there.").value(2),
-    row("auth", -2, NOSCRIPT | QUICK | NO_AUTH | ALLOW_BUSY, plans::auth, "1.0.0", "Says who the client is."),
-    row("client", -2, 0, plans::container, "2.4.0", "About connections."),
-    row("client|reply", 3, NOSCRIPT | PLAIN, plans::client_reply, "3.2.0", "Says whether answers are wanted."),
-    row("del", -2, WRITE, plans::delete, "1.0.0", "Removes keys.").fan(Fan::Sum),
-    transactions("discard", 1, QUICK | ALLOW_BUSY, plans::discard, "2.0.0", "Forgets the transaction that is queued."),
-    row("echo", 2, QUICK, plans::echo, "1.0.0", "Answers the message."),
-    transactions("exec", 1, PLAIN, plans::exec, "1.2.0", "Executes the transaction that is queued."),
-    row("exists", -2, READONLY | FAST, plans::exists, "1.0.0", "Counts the keys that are there.").fan(Fan::Sum),
-    server("flushall", -1, WRITE, plans::flush, "1.0.0", "Removes everything."),
-    string("get", 2, READONLY | FAST, plans::get, "1.0.0", "Shows a value.").key(),
-    string("mget", -2, READONLY | FAST, plans::mget, "1.0.0", "Shows values.").fan(Fan::Each),
-    string("mset", -3, WRITE | DENYOOM, plans::set, "1.0.1", "Sets values, key by key.").fan(Fan::AllOk),
-    transactions("multi", 1, QUICK | ALLOW_BUSY, plans::multi, "1.2.0", "Queues what follows, until EXEC."),
-    connection("ping", -1, FAST, plans::ping, "1.0.0", "Answers PONG, or the message."),
-    channels("psubscribe", -2, plans::psubscribe, "2.0.0", "Listens to all channels with these patterns."),
-    channels("punsubscribe", -1, plans::punsubscribe, "2.0.0", "Listens to these patterns no more, or to none."),
-    row("quit", -1, NOSCRIPT | QUICK | NO_AUTH | ALLOW_BUSY, plans::quit, "1.0.0", "Closes the connection."),
-    row("reset", 1, NOSCRIPT | QUICK | NO_AUTH | ALLOW_BUSY, plans::reset, "6.2.0", "Makes the connection as new."),
-    row("select", 2, QUICK, plans::select, "1.0.0", "Chooses a database."),
-    string("set", -3, WRITE | DENYOOM, plans::set, "1.0.0", "Sets a value.").value(2).up_to(2),
-    string("setnx", 3, WRITE | DENYOOM | FAST, plans::setnx, "1.0.0", "Sets a value that is not there.").value(2),
-    channels("ssubscribe", -2, plans::ssubscribe, "7.0.0", "Listens to channels of a shard."),
-    string("strlen", 2, READONLY | FAST, plans::strlen, "2.2.0", "Shows the length of a value.").key(),
-    channels("subscribe", -2, plans::subscribe, "2.0.0", "Listens to channels."),
-    channels("sunsubscribe", -1, plans::sunsubscribe, "7.0.0", "Listens to these channels of a shard no more, or to none."),
-    row("touch", -2, READONLY | FAST, plans::touch, "3.2.1", "Counts the keys that are there, as a use of them.").fan(Fan::Sum),
-    row("unlink", -2, WRITE | FAST, plans::delete, "4.0.0", "Removes keys.").fan(Fan::Sum),
-    channels("unsubscribe", -1, plans::unsubscribe, "2.0.0", "Listens to these channels no more, or to none."),
-    transactions("unwatch", 1, QUICK | ALLOW_BUSY, plans::unwatch, "2.2.0", "Watches no keys any more."),
-    transactions("watch", -2, QUICK | ALLOW_BUSY, plans::watch, "2.2.0", "EXEC does nothing if one of these keys has changed."),
+    row(plans::append, &basic::APPEND).value(2),
+    row(plans::auth, &Group::Connection.define("auth", -2, ANYTIME | flag::NO_AUTH)
+        .syntax("[username] password").doc("1.0.0", "Says who the client is.")),
+    row(plans::container, &basic::CLIENT),
+    row(plans::client_reply, &Group::Connection.define("client|reply", 3, QUIET)
+        .syntax("(ON|OFF|SKIP)").doc("3.2.0", "Says whether answers are wanted.")),
+    row(plans::delete, &basic::DEL).fan(Fan::Sum),
+    row(plans::discard, &Group::Transactions.define("discard", 1, ANYTIME)
+        .doc("2.0.0", "Forgets the transaction that is queued.")),
+    row(plans::echo, &basic::ECHO),
+    row(plans::exec, &Group::Transactions.define("exec", 1, QUIET)
+        .doc("1.2.0", "Executes the transaction that is queued.")),
+    row(plans::exists, &basic::EXISTS).fan(Fan::Sum),
+    row(plans::flush, &basic::FLUSHALL),
+    row(plans::get, &basic::GET),
+    row(plans::mget, &basic::MGET).fan(Fan::Each),
+    row(plans::set, &basic::MSET).fan(Fan::AllOk),
+    row(plans::multi, &Group::Transactions.define("multi", 1, ANYTIME)
+        .doc("1.2.0", "Queues what follows, until EXEC.")),
+    row(plans::ping, &basic::PING),
+    row(plans::psubscribe, &Group::Pubsub.define("psubscribe", -2, QUIET | flag::PUBSUB)
+        .syntax("pattern...").doc("2.0.0", "Listens to all channels with these patterns.")),
+    row(plans::punsubscribe, &Group::Pubsub.define("punsubscribe", -1, QUIET | flag::PUBSUB)
+        .syntax("[pattern]...").doc("2.0.0", "Listens to these patterns no more, or to none.")),
+    row(plans::quit, &Group::Connection.define("quit", -1, ANYTIME | flag::NO_AUTH)
+        .doc("1.0.0", "Closes the connection.")),
+    row(plans::reset, &Group::Connection.define("reset", 1, ANYTIME | flag::NO_AUTH)
+        .doc("6.2.0", "Makes the connection as new.")),
+    row(plans::select, &Group::Connection.define("select", 2, PLAIN | flag::FAST)
+        .syntax("db").doc("1.0.0", "Chooses a database.")),
+    row(plans::set, &basic::SET).value(2).up_to(2),
+    row(plans::setnx, &basic::SETNX).value(2),
+    row(plans::ssubscribe, &Group::Pubsub.define("ssubscribe", -2, QUIET | flag::PUBSUB).channels(1, -1)
+        .syntax("channel...").doc("7.0.0", "Listens to channels of a shard.")),
+    row(plans::strlen, &basic::STRLEN),
+    row(plans::subscribe, &Group::Pubsub.define("subscribe", -2, QUIET | flag::PUBSUB)
+        .syntax("channel...").doc("2.0.0", "Listens to channels.")),
+    row(plans::sunsubscribe, &Group::Pubsub.define("sunsubscribe", -1, QUIET | flag::PUBSUB).channels(1, -1)
+        .syntax("[channel]...").doc("7.0.0", "Listens to these channels of a shard no more, or to none.")),
+    row(plans::touch, &basic::TOUCH).fan(Fan::Sum),
+    row(plans::delete, &basic::UNLINK).fan(Fan::Sum),
+    row(plans::unsubscribe, &Group::Pubsub.define("unsubscribe", -1, QUIET | flag::PUBSUB)
+        .syntax("[channel]...").doc("2.0.0", "Listens to these channels no more, or to none.")),
+    row(plans::unwatch, &basic::UNWATCH),
+    row(plans::watch, &Group::Transactions.define("watch", -2, ANYTIME).keys(1, -1, "RO")
+        .syntax("key...").doc("2.2.0", "EXEC does nothing if one of these keys has changed.")),
 ];
 
 #[cfg(test)]

@@ -12,29 +12,33 @@
 
 mod field;
 
-use super::string::{self, Kept, Run, is, part, span, text, write_at};
-use crate::call::{Done, Fault, KeyWords, Keys, Spec, Work, flag, parse_integer};
+use super::string::{self, Kept, is, part, span, text, write_at};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::{Done, Fault, Keys, Spec, Work, flag, parse_integer};
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("setbit", 4, WRITE, setbit, "2.2.0", "Sets or clears a bit and shows what it was."),
-    row("getbit", 3, flag::READONLY | flag::FAST, getbit, "2.2.0", "Shows a bit."),
-    row("bitcount", -2, flag::READONLY, bitcount, "2.6.0", "Counts the bits that are set."),
-    row("bitpos", -3, flag::READONLY, bitpos, "2.8.7", "Finds the first bit that is set, or the first that is not."),
-    Spec {
-        keys: KeyWords::Range { first: 2, last: -1, step: 1 },
-        ..row("bitop", -4, WRITE, bitop, "2.6.0", "Keeps what AND, OR, XOR or NOT makes of some strings.")
-    },
-    row("bitfield", -2, WRITE, field::bitfield, "3.2.0", "Reads and writes numbers of any width at any offset."),
-    row("bitfield_ro", -2, flag::READONLY | flag::FAST, field::bitfield_ro, "6.0.0", "Reads numbers of any width at any offset."),
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::Bitmap.command("setbit", 4, WRITE, setbit).key(1, "RW access update")
+        .syntax("key offset value").doc("2.2.0", "Sets or clears a bit and shows what it was."),
+    Group::Bitmap.command("getbit", 3, flag::READONLY | flag::FAST, getbit).key(1, "RO access")
+        .syntax("key offset").doc("2.2.0", "Shows a bit."),
+    Group::Bitmap.command("bitcount", -2, flag::READONLY, bitcount).key(1, "RO access")
+        .syntax("key [start end [BYTE|BIT]]").doc("2.6.0", "Counts the bits that are set."),
+    Group::Bitmap.command("bitpos", -3, flag::READONLY, bitpos).key(1, "RO access")
+        .syntax("key bit [start [end [BYTE|BIT]]]").doc("2.8.7", "Finds the first bit that is set, or the first that is not."),
+    Group::Bitmap.command("bitop", -4, WRITE, bitop).key(2, "OW update").keys(3, -1, "RO access")
+        .syntax("(AND|OR|XOR|NOT) destination key...").doc("2.6.0", "Keeps what AND, OR, XOR or NOT makes of some strings."),
+    Group::Bitmap.command("bitfield", -2, WRITE, field::bitfield).key(1, "RW access update variable_flags")
+        .syntax("key [GET encoding offset|OVERFLOW (WRAP|SAT|FAIL)|SET encoding offset value|INCRBY encoding offset increment]...")
+        .doc("3.2.0", "Reads and writes numbers of any width at any offset."),
+    Group::Bitmap.command("bitfield_ro", -2, flag::READONLY | flag::FAST, field::bitfield_ro).key(1, "RO access")
+        .syntax("key [GET encoding offset]...").doc("6.0.0", "Reads numbers of any width at any offset."),
 ];
 
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "bitmap", since, summary }
-}
 
 /// Longest string of Redis, in bytes: offsets beyond it are errors, whatever length is allowed here.
 const REDIS_BYTES_MAX: u64 = 512 << 20;

@@ -13,20 +13,23 @@
 mod registers;
 
 use self::registers::{Registers, Sketch};
-use super::string::{self, Kept, Run, text};
-use crate::call::{Done, Fault, KeyWords, Keys, Spec, Work, flag};
+use super::string::{self, Kept, text};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::{Done, Fault, Keys, Spec, Work, flag};
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("pfadd", -2, flag::WRITE | flag::DENYOOM | flag::FAST, add, "2.8.9", "Counts elements that were not counted before."),
-    Spec { keys: KeyWords::ALL, ..row("pfcount", -2, flag::READONLY, count, "2.8.9", "Estimates how many different elements were counted.") },
-    Spec { keys: KeyWords::ALL, ..row("pfmerge", -2, flag::WRITE | flag::DENYOOM, merge, "2.8.9", "Keeps what several counts have together.") },
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::Hyperloglog.command("pfadd", -2, flag::WRITE | flag::DENYOOM | flag::FAST, add).key(1, "RW insert")
+        .syntax("key [element]...").doc("2.8.9", "Counts elements that were not counted before."),
+    Group::Hyperloglog.command("pfcount", -2, flag::READONLY, count).keys(1, -1, "RW access")
+        .syntax("key...").doc("2.8.9", "Estimates how many different elements were counted."),
+    Group::Hyperloglog.command("pfmerge", -2, flag::WRITE | flag::DENYOOM, merge)
+        .key(1, "RW access insert").keys(2, -1, "RO access")
+        .syntax("destination [source]...").doc("2.8.9", "Keeps what several counts have together."),
 ];
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "hyperloglog", since, summary }
-}
 
 const NO_SKETCH: Fault = Fault::Line("WRONGTYPE Key is not a valid HyperLogLog string value.");
 

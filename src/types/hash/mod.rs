@@ -6,7 +6,9 @@
 //!
 //! Lives here: the commands. Not here: how fields are kept (`collection`).
 
-use crate::call::{Answer, Content, Done, Fault, KeyWords, Kind, LongDouble, Protocol, Spec, Type, Work, flag, parse_integer};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::query::Query;
+use crate::call::{Answer, Content, Done, Fault, Kind, LongDouble, Protocol, Spec, Type, Work, flag, parse_integer};
 
 use super::collection::keyed::{self, Keyed as _, KeyedEdit as _};
 use super::collection::one::{self, One};
@@ -25,35 +27,48 @@ pub const TYPE: Type = Type {
     begin: Some(collection::begin::<Fields>),
 };
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("hset", -4, GROWS, hset, "2.0.0", "Writes fields of a hash."),
-    row("hmset", -4, GROWS, hmset, "2.0.0", "Writes fields of a hash. HSET does the same."),
-    row("hsetnx", 4, GROWS, hsetnx, "2.0.0", "Writes a field that is not there."),
-    row("hget", 3, READS, hget, "2.0.0", "Shows the value of a field."),
-    row("hmget", -3, READS, hmget, "2.0.0", "Shows the values of some fields."),
-    row("hgetall", 2, flag::READONLY, hgetall, "2.0.0", "Shows all fields and their values."),
-    row("hkeys", 2, flag::READONLY, hkeys, "2.0.0", "Shows all fields."),
-    row("hvals", 2, flag::READONLY, hvals, "2.0.0", "Shows the values of all fields."),
-    row("hlen", 2, READS, hlen, "2.0.0", "Counts the fields of a hash."),
-    row("hexists", 3, READS, hexists, "2.0.0", "Tells whether a field is there."),
-    row("hstrlen", 3, READS, hstrlen, "3.2.0", "Shows the length of the value of a field."),
-    row("hdel", -3, flag::WRITE | flag::FAST, hdel, "2.0.0", "Removes fields."),
-    row("hincrby", 4, GROWS, hincrby, "2.0.0", "Adds a whole number to the value of a field."),
-    row("hincrbyfloat", 4, GROWS, hincrbyfloat, "2.6.0", "Adds a fraction to the value of a field."),
-    row("hrandfield", -2, flag::READONLY | flag::SAMPLES, hrandfield, "6.2.0", "Shows random fields."),
-    row("hscan", -3, flag::READONLY, hscan, "2.8.0", "Shows some fields from a cursor on."),
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::Hash.command("hset", -4, GROWS, hset).key(1, "RW update")
+        .syntax("key (field value)...").doc("2.0.0", "Writes fields of a hash."),
+    Group::Hash.command("hmset", -4, GROWS, hmset).key(1, "RW update")
+        .syntax("key (field value)...").doc("2.0.0", "Writes fields of a hash. HSET does the same."),
+    Group::Hash.command("hsetnx", 4, GROWS, hsetnx).key(1, "RW insert")
+        .syntax("key field value").doc("2.0.0", "Writes a field that is not there."),
+    Group::Hash.command("hget", 3, READS, hget).key(1, "RO access")
+        .syntax("key field").doc("2.0.0", "Shows the value of a field."),
+    Group::Hash.command("hmget", -3, READS, hmget).key(1, "RO access")
+        .syntax("key field...").doc("2.0.0", "Shows the values of some fields."),
+    Group::Hash.command("hgetall", 2, flag::READONLY, hgetall).key(1, "RO access").tips("nondeterministic_output_order")
+        .syntax("key").doc("2.0.0", "Shows all fields and their values."),
+    Group::Hash.command("hkeys", 2, flag::READONLY, hkeys).key(1, "RO access").tips("nondeterministic_output_order")
+        .syntax("key").doc("2.0.0", "Shows all fields."),
+    Group::Hash.command("hvals", 2, flag::READONLY, hvals).key(1, "RO access").tips("nondeterministic_output_order")
+        .syntax("key").doc("2.0.0", "Shows the values of all fields."),
+    Group::Hash.command("hlen", 2, READS, hlen).key(1, "RO")
+        .syntax("key").doc("2.0.0", "Counts the fields of a hash."),
+    Group::Hash.command("hexists", 3, READS, hexists).key(1, "RO")
+        .syntax("key field").doc("2.0.0", "Tells whether a field is there."),
+    Group::Hash.command("hstrlen", 3, READS, hstrlen).key(1, "RO")
+        .syntax("key field").doc("3.2.0", "Shows the length of the value of a field."),
+    Group::Hash.command("hdel", -3, flag::WRITE | flag::FAST, hdel).key(1, "RW delete")
+        .syntax("key field...").doc("2.0.0", "Removes fields."),
+    Group::Hash.command("hincrby", 4, GROWS, hincrby).key(1, "RW access update")
+        .syntax("key field increment").doc("2.0.0", "Adds a whole number to the value of a field."),
+    Group::Hash.command("hincrbyfloat", 4, GROWS, hincrbyfloat).key(1, "RW access update")
+        .syntax("key field amount").doc("2.6.0", "Adds a fraction to the value of a field."),
+    Group::Hash.command("hrandfield", -2, flag::READONLY | flag::SAMPLES, hrandfield).key(1, "RO access")
+        .asks(Query::Sample).tips("nondeterministic_output")
+        .syntax("key [count [WITHVALUES]]").doc("6.2.0", "Shows random fields."),
+    Group::Hash.command("hscan", -3, flag::READONLY, hscan).key(1, "RO access").tips("nondeterministic_output")
+        .syntax("key cursor [MATCH pattern] [COUNT count]").doc("2.8.0", "Shows some fields from a cursor on."),
 ];
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM | flag::FAST;
 const READS: u32 = flag::READONLY | flag::FAST;
-
-type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "hash", since, summary }
-}
 
 /// The large form of a hash.
 type Fields = Table<Pairs>;

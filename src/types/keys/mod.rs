@@ -14,49 +14,78 @@ mod dump;
 mod expiry;
 mod object;
 
-use super::string::{Run, is};
-use crate::call::{Done, Fault, KeyWords, Keys, Put, Spec, Stored, Work, flag, parse_integer};
+use super::string::is;
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::query::{Order, Query};
+use crate::call::{Done, Fault, Keys, Put, Spec, Stored, Work, basic, flag, parse_integer};
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    Spec { keys: KeyWords::ALL, ..row("del", -2, flag::WRITE, delete, "1.0.0", "Removes keys.") },
-    Spec { keys: KeyWords::ALL, ..row("unlink", -2, flag::WRITE | flag::FAST, delete, "4.0.0", "Removes keys; here the same as DEL.") },
-    Spec { keys: KeyWords::ALL, ..row("exists", -2, READ, exists, "1.0.0", "Counts the keys that are there, each as often as it is named.") },
-    Spec { keys: KeyWords::ALL, ..row("touch", -2, READ, touch, "3.2.1", "Counts the keys that are there, as a use of them.") },
-    row("type", 2, READ, type_of, "1.0.0", "Shows of which type a value is."),
-    Spec { keys: TWO, ..row("rename", 3, flag::WRITE, rename, "1.0.0", "Gives a key another name, whose value is lost.") },
-    Spec { keys: TWO, ..row("renamenx", 3, flag::WRITE | flag::FAST, renamenx, "1.0.0", "Gives a key another name that is free.") },
-    Spec { keys: TWO, ..row("copy", -3, flag::WRITE | flag::DENYOOM, copy, "6.2.0", "Copies a value, and when it ends, to another key.") },
-    row("dump", 2, flag::READONLY, dump::dump, "2.6.0", "Shows a value in the bytes that RESTORE takes, on any Redis."),
-    row("restore", -4, flag::WRITE | flag::DENYOOM, dump::restore, "2.6.0", "Makes a key from the bytes of DUMP."),
-    row("expire", -3, WRITE, expiry::expire, "1.0.0", "Lets a key end after some seconds."),
-    row("pexpire", -3, WRITE, expiry::pexpire, "2.6.0", "Lets a key end after some milliseconds."),
-    row("expireat", -3, WRITE, expiry::expireat, "1.2.0", "Lets a key end at a second since 1970."),
-    row("pexpireat", -3, WRITE, expiry::pexpireat, "2.6.0", "Lets a key end at a millisecond since 1970."),
-    row("persist", 2, WRITE, expiry::persist, "2.2.0", "Lets a key stay."),
-    row("ttl", 2, READ, expiry::ttl, "1.0.0", "Shows how many seconds a key has left."),
-    row("pttl", 2, READ, expiry::pttl, "2.6.0", "Shows how many milliseconds a key has left."),
-    row("expiretime", 2, READ, expiry::expiretime, "7.0.0", "Shows at which second since 1970 a key ends."),
-    row("pexpiretime", 2, READ, expiry::pexpiretime, "7.0.0", "Shows at which millisecond since 1970 a key ends."),
-    Spec { keys: KeyWords::None, ..row("object", -2, 0, object::container, "2.2.3", "Tells of keys, beside their values.") },
-    Spec { keys: SECOND, ..row("object|encoding", 3, flag::READONLY, object::encoding, "2.2.3", "Shows how Redis would keep a value.") },
-    Spec { keys: SECOND, ..row("object|freq", 3, flag::READONLY, object::frequency, "4.0.0", "Shows how often a key is used, as eviction counts it.") },
-    Spec { keys: SECOND, ..row("object|idletime", 3, flag::READONLY, object::idletime, "2.2.3", "Shows the seconds since the last use of a key.") },
-    Spec { keys: SECOND, ..row("object|refcount", 3, flag::READONLY, object::refcount, "2.2.3", "Shows how many keys have this value together: 1.") },
-    Spec { keys: KeyWords::None, ..row("object|help", 2, flag::LOADING | flag::STALE, object::help, "6.2.0", "Shows the subcommands.") },
-    Spec { keys: KeyWords::None, group: "server", ..row("memory", -2, 0, object::container, "4.0.0", "Tells of memory.") },
-    Spec { keys: SECOND, group: "server", ..row("memory|usage", -3, flag::READONLY, object::memory, "4.0.0", "Shows the bytes of memory that a key takes.") },
+pub(super) const COMMANDS: &[Definition] = &[
+    basic::DEL.runs(delete),
+    basic::UNLINK.runs(delete),
+    basic::EXISTS.runs(exists),
+    basic::TOUCH.runs(touch),
+    Group::Generic.command("type", 2, READ, type_of).key(1, "RO")
+        .syntax("key").doc("1.0.0", "Shows of which type a value is."),
+    Group::Generic.command("rename", 3, flag::WRITE, rename).key(1, "RW access delete").key(2, "OW update")
+        .syntax("source destination").doc("1.0.0", "Gives a key another name, whose value is lost."),
+    Group::Generic.command("renamenx", 3, flag::WRITE | flag::FAST, renamenx)
+        .key(1, "RW access delete").key(2, "OW insert")
+        .syntax("source destination").doc("1.0.0", "Gives a key another name that is free."),
+    Group::Generic.command("copy", -3, flag::WRITE | flag::DENYOOM, copy).key(1, "RO access").key(2, "OW update")
+        .asks(Query::Order(Order::Copy))
+        .syntax("source destination [DB db] [REPLACE]").doc("6.2.0", "Copies a value, and when it ends, to another key."),
+    Group::Generic.command("dump", 2, flag::READONLY, dump::dump).key(1, "RO access").tips("nondeterministic_output")
+        .syntax("key").doc("2.6.0", "Shows a value in the bytes that RESTORE takes, on any Redis."),
+    Group::Generic.command("restore", -4, flag::WRITE | flag::DENYOOM, dump::restore).key(1, "OW update")
+        .categories("keyspace dangerous")
+        .syntax("key milliseconds serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]")
+        .doc("2.6.0", "Makes a key from the bytes of DUMP."),
+    Group::Generic.command("expire", -3, WRITE, expiry::expire).key(1, "RW update")
+        .syntax("key seconds [NX|XX|GT|LT]").doc("1.0.0", "Lets a key end after some seconds."),
+    Group::Generic.command("pexpire", -3, WRITE, expiry::pexpire).key(1, "RW update")
+        .syntax("key milliseconds [NX|XX|GT|LT]").doc("2.6.0", "Lets a key end after some milliseconds."),
+    Group::Generic.command("expireat", -3, WRITE, expiry::expireat).key(1, "RW update")
+        .syntax("key unix-time-seconds [NX|XX|GT|LT]").doc("1.2.0", "Lets a key end at a second since 1970."),
+    Group::Generic.command("pexpireat", -3, WRITE, expiry::pexpireat).key(1, "RW update")
+        .syntax("key unix-time-milliseconds [NX|XX|GT|LT]").doc("2.6.0", "Lets a key end at a millisecond since 1970."),
+    Group::Generic.command("persist", 2, WRITE, expiry::persist).key(1, "RW update")
+        .syntax("key").doc("2.2.0", "Lets a key stay."),
+    Group::Generic.command("ttl", 2, READ, expiry::ttl).key(1, "RO access").tips("nondeterministic_output")
+        .syntax("key").doc("1.0.0", "Shows how many seconds a key has left."),
+    Group::Generic.command("pttl", 2, READ, expiry::pttl).key(1, "RO access").tips("nondeterministic_output")
+        .syntax("key").doc("2.6.0", "Shows how many milliseconds a key has left."),
+    Group::Generic.command("expiretime", 2, READ, expiry::expiretime).key(1, "RO access")
+        .syntax("key").doc("7.0.0", "Shows at which second since 1970 a key ends."),
+    Group::Generic.command("pexpiretime", 2, READ, expiry::pexpiretime).key(1, "RO access")
+        .syntax("key").doc("7.0.0", "Shows at which millisecond since 1970 a key ends."),
+    Group::Generic.command("object", -2, 0, object::container)
+        .doc("2.2.3", "Tells of keys, beside their values."),
+    Group::Generic.command("object|encoding", 3, flag::READONLY, object::encoding).key(2, "RO")
+        .tips("nondeterministic_output")
+        .syntax("key").doc("2.2.3", "Shows how Redis would keep a value."),
+    Group::Generic.command("object|freq", 3, flag::READONLY, object::frequency).key(2, "RO")
+        .tips("nondeterministic_output")
+        .syntax("key").doc("4.0.0", "Shows how often a key is used, as eviction counts it."),
+    Group::Generic.command("object|idletime", 3, flag::READONLY, object::idletime).key(2, "RO")
+        .tips("nondeterministic_output")
+        .syntax("key").doc("2.2.3", "Shows the seconds since the last use of a key."),
+    Group::Generic.command("object|refcount", 3, flag::READONLY, object::refcount).key(2, "RO")
+        .tips("nondeterministic_output")
+        .syntax("key").doc("2.2.3", "Shows how many keys have this value together: 1."),
+    Group::Generic.command("object|help", 2, flag::LOADING | flag::STALE, object::help)
+        .doc("6.2.0", "Shows the subcommands."),
+    Group::Server.command("memory", -2, 0, object::container)
+        .doc("4.0.0", "Tells of memory."),
+    Group::Server.command("memory|usage", -3, flag::READONLY, object::memory).key(2, "RO")
+        .syntax("key [SAMPLES count]").doc("4.0.0", "Shows the bytes of memory that a key takes."),
 ];
 
-const TWO: KeyWords = KeyWords::Range { first: 1, last: 2, step: 1 };
-const SECOND: KeyWords = KeyWords::Range { first: 2, last: 2, step: 1 };
 const WRITE: u32 = flag::WRITE | flag::FAST;
 const READ: u32 = flag::READONLY | flag::FAST;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "generic", since, summary }
-}
 
 /// A word of a client as an error shows it: without line ends.
 fn shown(word: &[u8]) -> String {

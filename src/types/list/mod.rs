@@ -7,7 +7,8 @@
 //!
 //! Lives here: the commands. Not here: how elements are kept (`elements`), who waits where for one (the runtime).
 
-use crate::call::{Answer, Content, Done, Fault, KeyWords, Kind, Spec, Type, Work, flag, parse_integer};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::{Answer, Content, Done, Fault, Kind, Spec, Type, Work, flag, parse_integer};
 
 use super::collection::arguments::{bounds, count, patience_ms, range};
 use super::collection::run::Members;
@@ -27,51 +28,66 @@ pub const TYPE: Type = Type {
     begin: Some(collection::begin::<Elements>),
 };
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("lpush", -3, GROWS | flag::FAST, lpush, "1.0.0", "Adds elements in front of a list."),
-    row("rpush", -3, GROWS | flag::FAST, rpush, "1.0.0", "Adds elements behind a list."),
-    row("lpushx", -3, GROWS | flag::FAST, lpushx, "2.2.0", "Adds elements in front of a list that is there."),
-    row("rpushx", -3, GROWS | flag::FAST, rpushx, "2.2.0", "Adds elements behind a list that is there."),
-    row("linsert", 5, GROWS, linsert, "2.2.0", "Adds an element before or after another one."),
-    row("lset", 4, GROWS, lset, "1.0.0", "Writes another element in the place of one."),
-    row("llen", 2, flag::READONLY | flag::FAST, llen, "1.0.0", "Counts the elements of a list."),
-    row("lindex", 3, flag::READONLY, lindex, "1.0.0", "Shows the element with a number."),
-    row("lrange", 4, flag::READONLY, lrange, "1.0.0", "Shows a range of elements."),
-    row("lpos", -3, flag::READONLY, lpos, "6.0.6", "Finds the numbers of elements that are the same."),
-    row("lrem", 4, flag::WRITE, lrem, "1.0.0", "Takes elements away that are the same."),
-    row("ltrim", 4, flag::WRITE, ltrim, "1.0.0", "Keeps a range of elements only."),
-    row("lpop", -2, flag::WRITE | flag::FAST, lpop, "1.0.0", "Takes the first elements away and shows them."),
-    row("rpop", -2, flag::WRITE | flag::FAST, rpop, "1.0.0", "Takes the last elements away and shows them."),
-    over(counted(1), row("lmpop", -4, flag::WRITE | flag::MOVABLEKEYS, popping::many::<Side>, "7.0.0", "Takes elements from the first list that has some.")),
-    over(TWO, row("lmove", 5, GROWS, lmove, "6.2.0", "Moves an element from an end of one list to an end of another.")),
-    over(TWO, row("rpoplpush", 3, GROWS, rpoplpush, "1.2.0", "Moves the last element of one list to the front of another.")),
-    over(WAITED, row("blpop", -3, WAITS, blpop, "2.0.0", "Takes the first element of the first list that has some, once there is one.")),
-    over(WAITED, row("brpop", -3, WAITS, brpop, "2.0.0", "Takes the last element of the first list that has some, once there is one.")),
-    over(counted(2), row("blmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, popping::many_or_wait::<Side>, "7.0.0", "Takes elements from the first list that has some, once one has.")),
-    over(TWO, row("blmove", 6, WAITS | flag::DENYOOM, blmove, "6.2.0", "Moves an element from one list to another, once there is one.")),
-    over(TWO, row("brpoplpush", 4, WAITS | flag::DENYOOM, brpoplpush, "2.2.0", "Moves the last element of one list to the front of another, once there is one.")),
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::List.command("lpush", -3, GROWS | flag::FAST, lpush).key(1, "RW insert")
+        .syntax("key element...").doc("1.0.0", "Adds elements in front of a list."),
+    Group::List.command("rpush", -3, GROWS | flag::FAST, rpush).key(1, "RW insert")
+        .syntax("key element...").doc("1.0.0", "Adds elements behind a list."),
+    Group::List.command("lpushx", -3, GROWS | flag::FAST, lpushx).key(1, "RW insert")
+        .syntax("key element...").doc("2.2.0", "Adds elements in front of a list that is there."),
+    Group::List.command("rpushx", -3, GROWS | flag::FAST, rpushx).key(1, "RW insert")
+        .syntax("key element...").doc("2.2.0", "Adds elements behind a list that is there."),
+    Group::List.command("linsert", 5, GROWS, linsert).key(1, "RW insert")
+        .syntax("key (BEFORE|AFTER) pivot element").doc("2.2.0", "Adds an element before or after another one."),
+    Group::List.command("lset", 4, GROWS, lset).key(1, "RW update")
+        .syntax("key index element").doc("1.0.0", "Writes another element in the place of one."),
+    Group::List.command("llen", 2, flag::READONLY | flag::FAST, llen).key(1, "RO")
+        .syntax("key").doc("1.0.0", "Counts the elements of a list."),
+    Group::List.command("lindex", 3, flag::READONLY, lindex).key(1, "RO access")
+        .syntax("key index").doc("1.0.0", "Shows the element with a number."),
+    Group::List.command("lrange", 4, flag::READONLY, lrange).key(1, "RO access")
+        .syntax("key start stop").doc("1.0.0", "Shows a range of elements."),
+    Group::List.command("lpos", -3, flag::READONLY, lpos).key(1, "RO access")
+        .syntax("key element [RANK rank] [COUNT count] [MAXLEN length]")
+        .doc("6.0.6", "Finds the numbers of elements that are the same."),
+    Group::List.command("lrem", 4, flag::WRITE, lrem).key(1, "RW delete")
+        .syntax("key count element").doc("1.0.0", "Takes elements away that are the same."),
+    Group::List.command("ltrim", 4, flag::WRITE, ltrim).key(1, "RW delete")
+        .syntax("key start stop").doc("1.0.0", "Keeps a range of elements only."),
+    Group::List.command("lpop", -2, flag::WRITE | flag::FAST, lpop).key(1, "RW access delete")
+        .syntax("key [count]").doc("1.0.0", "Takes the first elements away and shows them."),
+    Group::List.command("rpop", -2, flag::WRITE | flag::FAST, rpop).key(1, "RW access delete")
+        .syntax("key [count]").doc("1.0.0", "Takes the last elements away and shows them."),
+    Group::List.command("lmpop", -4, flag::WRITE | flag::MOVABLEKEYS, popping::many::<Side>)
+        .counted_keys(1, "RW access delete")
+        .syntax("numkeys key... (LEFT|RIGHT) [COUNT count]").doc("7.0.0", "Takes elements from the first list that has some."),
+    Group::List.command("lmove", 5, GROWS, lmove).key(1, "RW access delete").key(2, "RW insert")
+        .syntax("source destination (LEFT|RIGHT) (LEFT|RIGHT)")
+        .doc("6.2.0", "Moves an element from an end of one list to an end of another."),
+    Group::List.command("rpoplpush", 3, GROWS, rpoplpush).key(1, "RW access delete").key(2, "RW insert")
+        .syntax("source destination").doc("1.2.0", "Moves the last element of one list to the front of another."),
+    Group::List.command("blpop", -3, WAITS, blpop).keys(1, -2, "RW access delete")
+        .syntax("key... timeout").doc("2.0.0", "Takes the first element of the first list that has some, once there is one."),
+    Group::List.command("brpop", -3, WAITS, brpop).keys(1, -2, "RW access delete")
+        .syntax("key... timeout").doc("2.0.0", "Takes the last element of the first list that has some, once there is one."),
+    Group::List.command("blmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, popping::many_or_wait::<Side>)
+        .counted_keys(2, "RW access delete")
+        .syntax("timeout numkeys key... (LEFT|RIGHT) [COUNT count]")
+        .doc("7.0.0", "Takes elements from the first list that has some, once one has."),
+    Group::List.command("blmove", 6, WAITS | flag::DENYOOM, blmove).key(1, "RW access delete").key(2, "RW insert")
+        .syntax("source destination (LEFT|RIGHT) (LEFT|RIGHT) timeout")
+        .doc("6.2.0", "Moves an element from one list to another, once there is one."),
+    Group::List.command("brpoplpush", 4, WAITS | flag::DENYOOM, brpoplpush).key(1, "RW access delete").key(2, "RW insert")
+        .syntax("source destination timeout")
+        .doc("2.2.0", "Moves the last element of one list to the front of another, once there is one."),
 ];
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM;
 const WAITS: u32 = flag::WRITE | flag::NOSCRIPT | flag::BLOCKING;
-const TWO: KeyWords = KeyWords::Range { first: 1, last: 2, step: 1 };
-const WAITED: KeyWords = KeyWords::Range { first: 1, last: -2, step: 1 };
-
-const fn counted(at: u8) -> KeyWords {
-    KeyWords::Counted { at, target: 0 }
-}
-
-type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "list", since, summary }
-}
-
-const fn over(keys: KeyWords, row: Spec) -> Spec {
-    Spec { keys, ..row }
-}
 
 fn check(packed: &[u8]) -> bool {
     collection::check::<Members>(packed, |element| entry::check(element).is_some())

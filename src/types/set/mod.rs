@@ -6,7 +6,9 @@
 //!
 //! Lives here: the commands on one set. Not here: those on several (`algebra`), how members are kept (`collection`).
 
-use crate::call::{Answer, Content, Done, Fault, KeyWords, Kind, Spec, Type, Work, flag};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::query::Query;
+use crate::call::{Answer, Content, Done, Fault, Kind, Spec, Type, Work, flag};
 
 use super::collection::keyed::{self, Keyed as _, KeyedEdit as _};
 use super::collection::one::{self, One};
@@ -30,42 +32,55 @@ pub const TYPE: Type = Type {
     begin: Some(collection::begin::<Set>),
 };
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("sadd", -3, GROWS | flag::FAST, sadd, "1.0.0", "Adds members to a set."),
-    row("srem", -3, flag::WRITE | flag::FAST, srem, "1.0.0", "Removes members from a set."),
-    over(TWO, row("smove", 4, flag::WRITE | flag::FAST, smove, "1.0.0", "Moves a member from one set to another.")),
-    row("scard", 2, READS, scard, "1.0.0", "Counts the members of a set."),
-    row("sismember", 3, READS, sismember, "1.0.0", "Tells whether a member is in a set."),
-    row("smismember", -3, READS, smismember, "6.2.0", "Tells which of some members are in a set."),
-    row("smembers", 2, flag::READONLY, smembers, "1.0.0", "Shows all members of a set."),
-    row("spop", -2, flag::WRITE | flag::FAST, spop, "1.0.0", "Takes random members away and shows them."),
-    row("srandmember", -2, flag::READONLY | flag::SAMPLES, srandmember, "1.0.0", "Shows random members."),
-    row("sscan", -3, flag::READONLY, sscan, "2.8.0", "Shows some members from a cursor on."),
-    over(KeyWords::ALL, row("sinter", -2, flag::READONLY, algebra::sinter, "1.0.0", "Shows the members that all of some sets have.")),
-    over(KeyWords::ALL, row("sunion", -2, flag::READONLY, algebra::sunion, "1.0.0", "Shows the members that any of some sets has.")),
-    over(KeyWords::ALL, row("sdiff", -2, flag::READONLY, algebra::sdiff, "1.0.0", "Shows the members of the first set that no other has.")),
-    over(KeyWords::ALL, row("sinterstore", -3, GROWS, algebra::sinterstore, "1.0.0", "Keeps the members that all of some sets have.")),
-    over(KeyWords::ALL, row("sunionstore", -3, GROWS, algebra::sunionstore, "1.0.0", "Keeps the members that any of some sets has.")),
-    over(KeyWords::ALL, row("sdiffstore", -3, GROWS, algebra::sdiffstore, "1.0.0", "Keeps the members of the first set that no other has.")),
-    over(COUNTED, row("sintercard", -3, flag::READONLY | flag::MOVABLEKEYS, algebra::sintercard, "7.0.0", "Counts the members that all of some sets have.")),
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::Set.command("sadd", -3, GROWS | flag::FAST, sadd).key(1, "RW insert")
+        .syntax("key member...").doc("1.0.0", "Adds members to a set."),
+    Group::Set.command("srem", -3, flag::WRITE | flag::FAST, srem).key(1, "RW delete")
+        .syntax("key member...").doc("1.0.0", "Removes members from a set."),
+    Group::Set.command("smove", 4, flag::WRITE | flag::FAST, smove).key(1, "RW access delete").key(2, "RW insert")
+        .syntax("source destination member").doc("1.0.0", "Moves a member from one set to another."),
+    Group::Set.command("scard", 2, READS, scard).key(1, "RO")
+        .syntax("key").doc("1.0.0", "Counts the members of a set."),
+    Group::Set.command("sismember", 3, READS, sismember).key(1, "RO")
+        .syntax("key member").doc("1.0.0", "Tells whether a member is in a set."),
+    Group::Set.command("smismember", -3, READS, smismember).key(1, "RO access")
+        .syntax("key member...").doc("6.2.0", "Tells which of some members are in a set."),
+    Group::Set.command("smembers", 2, flag::READONLY, smembers).key(1, "RO access").tips("nondeterministic_output_order")
+        .syntax("key").doc("1.0.0", "Shows all members of a set."),
+    Group::Set.command("spop", -2, flag::WRITE | flag::FAST, spop).key(1, "RW access delete")
+        .tips("nondeterministic_output")
+        .syntax("key [count]").doc("1.0.0", "Takes random members away and shows them."),
+    Group::Set.command("srandmember", -2, flag::READONLY | flag::SAMPLES, srandmember).key(1, "RO access")
+        .asks(Query::Sample).tips("nondeterministic_output")
+        .syntax("key [count]").doc("1.0.0", "Shows random members."),
+    Group::Set.command("sscan", -3, flag::READONLY, sscan).key(1, "RO access").tips("nondeterministic_output")
+        .syntax("key cursor [MATCH pattern] [COUNT count]").doc("2.8.0", "Shows some members from a cursor on."),
+    Group::Set.command("sinter", -2, flag::READONLY, algebra::sinter).keys(1, -1, "RO access")
+        .tips("nondeterministic_output_order")
+        .syntax("key...").doc("1.0.0", "Shows the members that all of some sets have."),
+    Group::Set.command("sunion", -2, flag::READONLY, algebra::sunion).keys(1, -1, "RO access")
+        .tips("nondeterministic_output_order")
+        .syntax("key...").doc("1.0.0", "Shows the members that any of some sets has."),
+    Group::Set.command("sdiff", -2, flag::READONLY, algebra::sdiff).keys(1, -1, "RO access")
+        .tips("nondeterministic_output_order")
+        .syntax("key...").doc("1.0.0", "Shows the members of the first set that no other has."),
+    Group::Set.command("sinterstore", -3, GROWS, algebra::sinterstore).key(1, "RW update").keys(2, -1, "RO access")
+        .syntax("destination key...").doc("1.0.0", "Keeps the members that all of some sets have."),
+    Group::Set.command("sunionstore", -3, GROWS, algebra::sunionstore).key(1, "OW update").keys(2, -1, "RO access")
+        .syntax("destination key...").doc("1.0.0", "Keeps the members that any of some sets has."),
+    Group::Set.command("sdiffstore", -3, GROWS, algebra::sdiffstore).key(1, "OW update").keys(2, -1, "RO access")
+        .syntax("destination key...").doc("1.0.0", "Keeps the members of the first set that no other has."),
+    Group::Set.command("sintercard", -3, flag::READONLY | flag::MOVABLEKEYS, algebra::sintercard)
+        .counted_keys(1, "RO access")
+        .syntax("numkeys key... [LIMIT limit]").doc("7.0.0", "Counts the members that all of some sets have."),
 ];
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM;
 const READS: u32 = flag::READONLY | flag::FAST;
-const TWO: KeyWords = KeyWords::Range { first: 1, last: 2, step: 1 };
-const COUNTED: KeyWords = KeyWords::Counted { at: 1, target: 0 };
-
-type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "set", since, summary }
-}
-
-const fn over(keys: KeyWords, row: Spec) -> Spec {
-    Spec { keys, ..row }
-}
 
 /// The large form of a set.
 pub type Set = Table<Members>;

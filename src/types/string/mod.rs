@@ -17,9 +17,8 @@ mod lcs;
 mod numbers;
 mod ranges;
 
-use crate::call::{
-    Content, Deadline, Done, Fault, KeyWords, Keys, Kind, New, Put, Spec, Stored, Type, Work, flag, parse_integer,
-};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::{Content, Deadline, Done, Fault, Keys, Kind, New, Put, Spec, Stored, Type, Work, basic, flag, parse_integer};
 use crate::time::Timestamp;
 
 pub(super) use ranges::{part, span, write_at};
@@ -27,47 +26,56 @@ pub(super) use ranges::{part, span, write_at};
 /// The type.
 pub const TYPE: Type = Type { kind: Kind::STRING, name: "string", check: |_| true, encoding, grow: |_| None, begin: None };
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("get", 2, QUICK_READ, get, "1.0.0", "Shows a value."),
-    row("set", -3, WRITE, set, "1.0.0", "Sets a value, and when it ends; on a condition, if one is named."),
-    row("setnx", 3, QUICK_WRITE, setnx, "1.0.0", "Sets a value that is not there."),
-    row("setex", 4, WRITE, setex, "2.0.0", "Sets a value that ends after some seconds."),
-    row("psetex", 4, WRITE, psetex, "2.6.0", "Sets a value that ends after some milliseconds."),
-    row("getset", 3, QUICK_WRITE, getset, "1.0.0", "Sets a value and shows the one before."),
-    row("getdel", 2, flag::WRITE | flag::FAST, getdel, "6.2.0", "Shows a value and removes it."),
-    row("getex", -2, flag::WRITE | flag::FAST, getex, "6.2.0", "Shows a value and says when it ends."),
-    Spec { keys: KeyWords::ALL, ..row("mget", -2, QUICK_READ, mget, "1.0.0", "Shows several values.") },
-    Spec { keys: PAIRS, ..row("mset", -3, WRITE, mset, "1.0.1", "Sets several values.") },
-    Spec { keys: PAIRS, ..row("msetnx", -3, WRITE, msetnx, "1.0.1", "Sets several values if none of them is there.") },
-    row("append", 3, QUICK_WRITE, ranges::append, "2.0.0", "Adds to the end of a value, which is made if it is not there."),
-    row("strlen", 2, QUICK_READ, ranges::strlen, "2.2.0", "Shows the length of a value."),
-    row("getrange", 4, flag::READONLY, ranges::getrange, "2.4.0", "Shows a part of a value."),
-    row("substr", 4, flag::READONLY, ranges::getrange, "1.0.0", "Shows a part of a value; the older name of GETRANGE."),
-    row("setrange", 4, WRITE, ranges::setrange, "2.2.0", "Writes over a part of a value, from an offset on."),
-    row("incr", 2, QUICK_WRITE, numbers::incr, "1.0.0", "Adds 1 to a whole number."),
-    row("decr", 2, QUICK_WRITE, numbers::decr, "1.0.0", "Takes 1 from a whole number."),
-    row("incrby", 3, QUICK_WRITE, numbers::incrby, "1.0.0", "Adds to a whole number."),
-    row("decrby", 3, QUICK_WRITE, numbers::decrby, "1.0.0", "Takes from a whole number."),
-    row("incrbyfloat", 3, QUICK_WRITE, numbers::incrbyfloat, "2.6.0", "Adds to a fraction."),
-    Spec {
-        keys: KeyWords::Range { first: 1, last: 2, step: 1 },
-        ..row("lcs", -3, flag::READONLY, lcs::run, "7.0.0", "Shows the longest sequence of bytes that two values have in common.")
-    },
+pub(super) const COMMANDS: &[Definition] = &[
+    basic::GET.runs(get),
+    basic::SET.runs(set),
+    basic::SETNX.runs(setnx),
+    Group::String.command("setex", 4, WRITE, setex).key(1, "OW update")
+        .syntax("key seconds value").doc("2.0.0", "Sets a value that ends after some seconds."),
+    Group::String.command("psetex", 4, WRITE, psetex).key(1, "OW update")
+        .syntax("key milliseconds value").doc("2.6.0", "Sets a value that ends after some milliseconds."),
+    Group::String.command("getset", 3, QUICK_WRITE, getset).key(1, "RW access update")
+        .syntax("key value").doc("1.0.0", "Sets a value and shows the one before."),
+    Group::String.command("getdel", 2, flag::WRITE | flag::FAST, getdel).key(1, "RW access delete")
+        .syntax("key").doc("6.2.0", "Shows a value and removes it."),
+    Group::String.command("getex", -2, flag::WRITE | flag::FAST, getex).key(1, "RW access update")
+        .syntax("key [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST]")
+        .doc("6.2.0", "Shows a value and says when it ends."),
+    basic::MGET.runs(mget),
+    basic::MSET.runs(mset),
+    Group::String.command("msetnx", -3, WRITE, msetnx).pairs("OW insert")
+        .tips("request_policy:multi_shard response_policy:agg_min")
+        .syntax("(key value)...").doc("1.0.1", "Sets several values if none of them is there."),
+    basic::APPEND.runs(ranges::append),
+    basic::STRLEN.runs(ranges::strlen),
+    Group::String.command("getrange", 4, flag::READONLY, ranges::getrange).key(1, "RO access")
+        .syntax("key start end").doc("2.4.0", "Shows a part of a value."),
+    Group::String.command("substr", 4, flag::READONLY, ranges::getrange).key(1, "RO access")
+        .syntax("key start end").doc("1.0.0", "Shows a part of a value; the older name of GETRANGE."),
+    Group::String.command("setrange", 4, WRITE, ranges::setrange).key(1, "RW update")
+        .syntax("key offset value").doc("2.2.0", "Writes over a part of a value, from an offset on."),
+    Group::String.command("incr", 2, QUICK_WRITE, numbers::incr).key(1, "RW access update")
+        .syntax("key").doc("1.0.0", "Adds 1 to a whole number."),
+    Group::String.command("decr", 2, QUICK_WRITE, numbers::decr).key(1, "RW access update")
+        .syntax("key").doc("1.0.0", "Takes 1 from a whole number."),
+    Group::String.command("incrby", 3, QUICK_WRITE, numbers::incrby).key(1, "RW access update")
+        .syntax("key increment").doc("1.0.0", "Adds to a whole number."),
+    Group::String.command("decrby", 3, QUICK_WRITE, numbers::decrby).key(1, "RW access update")
+        .syntax("key decrement").doc("1.0.0", "Takes from a whole number."),
+    Group::String.command("incrbyfloat", 3, QUICK_WRITE, numbers::incrbyfloat).key(1, "RW access update")
+        .syntax("key amount").doc("2.6.0", "Adds to a fraction."),
+    Group::String.command("lcs", -3, flag::READONLY, lcs::run).keys(1, 2, "RO access")
+        .syntax("key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]")
+        .doc("7.0.0", "Shows the longest sequence of bytes that two values have in common."),
 ];
 
-const PAIRS: KeyWords = KeyWords::Range { first: 1, last: -1, step: 2 };
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
 const QUICK_WRITE: u32 = WRITE | flag::FAST;
 const QUICK_READ: u32 = flag::READONLY | flag::FAST;
-
-/// What a command does.
-pub(super) type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "string", since, summary }
-}
 
 /// What `OBJECT ENCODING` says of a string: Redis' words for how it would keep it.
 fn encoding(value: &Content<'_>) -> &'static str {

@@ -6,7 +6,9 @@
 //!
 //! Lives here: the commands on single members. Not here: ranges (`range`), several sets (`algebra`), how members are kept (`ranking`).
 
-use crate::call::{Answer, Content, Done, Fault, KeyWords, Kind, Protocol, Spec, Type, Work, flag, parse_double, print_double};
+use crate::call::definition::{Definition, Group, specs};
+use crate::call::query::Query;
+use crate::call::{Answer, Content, Done, Fault, Kind, Protocol, Spec, Type, Work, flag, parse_double, print_double};
 
 use super::collection::keyed::Keyed as _;
 use super::collection::run::{Scored, second};
@@ -31,67 +33,104 @@ pub const TYPE: Type = Type {
     begin: Some(collection::begin::<Ranking>),
 };
 
-/// The commands.
+/// The commands, as a registry takes them.
+pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
+
 #[rustfmt::skip]
-pub const SPECS: &[Spec] = &[
-    row("zadd", -4, GROWS | flag::FAST, zadd, "1.2.0", "Adds members with their scores, or gives them other ones."),
-    row("zincrby", 4, GROWS | flag::FAST, zincrby, "1.2.0", "Adds to the score of a member."),
-    row("zrem", -3, flag::WRITE | flag::FAST, zrem, "1.2.0", "Removes members from a sorted set."),
-    row("zcard", 2, READS, zcard, "1.2.0", "Counts the members of a sorted set."),
-    row("zscore", 3, READS, zscore, "1.2.0", "Shows the score of a member."),
-    row("zmscore", -3, READS, zmscore, "6.2.0", "Shows the scores of some members."),
-    row("zrank", -3, READS, zrank, "2.0.0", "Counts the members in front of one."),
-    row("zrevrank", -3, READS, zrevrank, "2.0.0", "Counts the members behind one."),
-    row("zrandmember", -2, flag::READONLY | flag::SAMPLES, zrandmember, "6.2.0", "Shows random members."),
-    row("zscan", -3, flag::READONLY, zscan, "2.8.0", "Shows some members with their scores from a cursor on."),
-    row("zcount", 4, READS, range::zcount, "2.0.0", "Counts the members with scores in a range."),
-    row("zlexcount", 4, READS, range::zlexcount, "2.8.9", "Counts the members in a range of texts."),
-    row("zrange", -4, flag::READONLY, range::zrange, "1.2.0", "Shows the members in a range of ranks, scores or texts."),
-    row("zrevrange", -4, flag::READONLY, range::zrevrange, "1.2.0", "Shows the members in a range of ranks, the highest score first."),
-    row("zrangebyscore", -4, flag::READONLY, range::zrangebyscore, "1.0.5", "Shows the members with scores in a range."),
-    row("zrevrangebyscore", -4, flag::READONLY, range::zrevrangebyscore, "2.2.0", "Shows the members with scores in a range, the highest first."),
-    row("zrangebylex", -4, flag::READONLY, range::zrangebylex, "2.8.9", "Shows the members in a range of texts."),
-    row("zrevrangebylex", -4, flag::READONLY, range::zrevrangebylex, "2.8.9", "Shows the members in a range of texts, the last first."),
-    over(TWO, row("zrangestore", -5, GROWS, range::zrangestore, "6.2.0", "Keeps the members in a range as another sorted set.")),
-    row("zremrangebyrank", 4, flag::WRITE, range::zremrangebyrank, "2.0.0", "Removes the members in a range of ranks."),
-    row("zremrangebyscore", 4, flag::WRITE, range::zremrangebyscore, "1.2.0", "Removes the members with scores in a range."),
-    row("zremrangebylex", 4, flag::WRITE, range::zremrangebylex, "2.8.9", "Removes the members in a range of texts."),
-    row("zpopmin", -2, flag::WRITE | flag::FAST, pop::zpopmin, "5.0.0", "Takes the members with the lowest scores away and shows them."),
-    row("zpopmax", -2, flag::WRITE | flag::FAST, pop::zpopmax, "5.0.0", "Takes the members with the highest scores away and shows them."),
-    over(counted(1), row("zmpop", -4, flag::WRITE | flag::MOVABLEKEYS, popping::many::<pop::Side>, "7.0.0", "Takes members from the first sorted set that has some.")),
-    over(WAITED, row("bzpopmin", -3, WAITS | flag::FAST, pop::bzpopmin, "5.0.0", "Takes the member with the lowest score, once there is one.")),
-    over(WAITED, row("bzpopmax", -3, WAITS | flag::FAST, pop::bzpopmax, "5.0.0", "Takes the member with the highest score, once there is one.")),
-    over(counted(2), row("bzmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, popping::many_or_wait::<pop::Side>, "7.0.0", "Takes members from the first sorted set that has some, once one has.")),
-    over(counted(1), row("zunion", -3, READS_SEVERAL, algebra::zunion, "6.2.0", "Shows the members that any of some sorted sets has.")),
-    over(counted(1), row("zinter", -3, READS_SEVERAL, algebra::zinter, "6.2.0", "Shows the members that all of some sorted sets have.")),
-    over(counted(1), row("zdiff", -3, READS_SEVERAL, algebra::zdiff, "6.2.0", "Shows the members of the first sorted set that no other has.")),
-    over(counted(1), row("zintercard", -3, READS_SEVERAL, algebra::zintercard, "7.0.0", "Counts the members that all of some sorted sets have.")),
-    over(STORED, row("zunionstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zunionstore, "2.0.0", "Keeps the members that any of some sorted sets has.")),
-    over(STORED, row("zinterstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zinterstore, "2.0.0", "Keeps the members that all of some sorted sets have.")),
-    over(STORED, row("zdiffstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zdiffstore, "6.2.0", "Keeps the members of the first sorted set that no other has.")),
+pub(super) const COMMANDS: &[Definition] = &[
+    Group::SortedSet.command("zadd", -4, GROWS | flag::FAST, zadd).key(1, "RW update")
+        .syntax("key [NX|XX] [GT|LT] [CH] [INCR] (score member)...")
+        .doc("1.2.0", "Adds members with their scores, or gives them other ones."),
+    Group::SortedSet.command("zincrby", 4, GROWS | flag::FAST, zincrby).key(1, "RW access update")
+        .syntax("key amount member").doc("1.2.0", "Adds to the score of a member."),
+    Group::SortedSet.command("zrem", -3, flag::WRITE | flag::FAST, zrem).key(1, "RW delete")
+        .syntax("key member...").doc("1.2.0", "Removes members from a sorted set."),
+    Group::SortedSet.command("zcard", 2, READS, zcard).key(1, "RO")
+        .syntax("key").doc("1.2.0", "Counts the members of a sorted set."),
+    Group::SortedSet.command("zscore", 3, READS, zscore).key(1, "RO access")
+        .syntax("key member").doc("1.2.0", "Shows the score of a member."),
+    Group::SortedSet.command("zmscore", -3, READS, zmscore).key(1, "RO access")
+        .syntax("key member...").doc("6.2.0", "Shows the scores of some members."),
+    Group::SortedSet.command("zrank", -3, READS, zrank).key(1, "RO access")
+        .syntax("key member [WITHSCORE]").doc("2.0.0", "Counts the members in front of one."),
+    Group::SortedSet.command("zrevrank", -3, READS, zrevrank).key(1, "RO access")
+        .syntax("key member [WITHSCORE]").doc("2.0.0", "Counts the members behind one."),
+    Group::SortedSet.command("zrandmember", -2, flag::READONLY | flag::SAMPLES, zrandmember).key(1, "RO access")
+        .asks(Query::Sample).tips("nondeterministic_output")
+        .syntax("key [count [WITHSCORES]]").doc("6.2.0", "Shows random members."),
+    Group::SortedSet.command("zscan", -3, flag::READONLY, zscan).key(1, "RO access").tips("nondeterministic_output")
+        .syntax("key cursor [MATCH pattern] [COUNT count]")
+        .doc("2.8.0", "Shows some members with their scores from a cursor on."),
+    Group::SortedSet.command("zcount", 4, READS, range::zcount).key(1, "RO access")
+        .syntax("key min max").doc("2.0.0", "Counts the members with scores in a range."),
+    Group::SortedSet.command("zlexcount", 4, READS, range::zlexcount).key(1, "RO access")
+        .syntax("key min max").doc("2.8.9", "Counts the members in a range of texts."),
+    Group::SortedSet.command("zrange", -4, flag::READONLY, range::zrange).key(1, "RO access")
+        .syntax("key min max [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]")
+        .doc("1.2.0", "Shows the members in a range of ranks, scores or texts."),
+    Group::SortedSet.command("zrevrange", -4, flag::READONLY, range::zrevrange).key(1, "RO access")
+        .syntax("key start stop [WITHSCORES]").doc("1.2.0", "Shows the members in a range of ranks, the highest score first."),
+    Group::SortedSet.command("zrangebyscore", -4, flag::READONLY, range::zrangebyscore).key(1, "RO access")
+        .syntax("key min max [WITHSCORES] [LIMIT offset count]").doc("1.0.5", "Shows the members with scores in a range."),
+    Group::SortedSet.command("zrevrangebyscore", -4, flag::READONLY, range::zrevrangebyscore).key(1, "RO access")
+        .syntax("key max min [WITHSCORES] [LIMIT offset count]")
+        .doc("2.2.0", "Shows the members with scores in a range, the highest first."),
+    Group::SortedSet.command("zrangebylex", -4, flag::READONLY, range::zrangebylex).key(1, "RO access")
+        .syntax("key min max [LIMIT offset count]").doc("2.8.9", "Shows the members in a range of texts."),
+    Group::SortedSet.command("zrevrangebylex", -4, flag::READONLY, range::zrevrangebylex).key(1, "RO access")
+        .syntax("key max min [LIMIT offset count]").doc("2.8.9", "Shows the members in a range of texts, the last first."),
+    Group::SortedSet.command("zrangestore", -5, GROWS, range::zrangestore).key(1, "OW update").key(2, "RO access")
+        .syntax("destination source min max [BYSCORE|BYLEX] [REV] [LIMIT offset count]")
+        .doc("6.2.0", "Keeps the members in a range as another sorted set."),
+    Group::SortedSet.command("zremrangebyrank", 4, flag::WRITE, range::zremrangebyrank).key(1, "RW delete")
+        .syntax("key start stop").doc("2.0.0", "Removes the members in a range of ranks."),
+    Group::SortedSet.command("zremrangebyscore", 4, flag::WRITE, range::zremrangebyscore).key(1, "RW delete")
+        .syntax("key min max").doc("1.2.0", "Removes the members with scores in a range."),
+    Group::SortedSet.command("zremrangebylex", 4, flag::WRITE, range::zremrangebylex).key(1, "RW delete")
+        .syntax("key min max").doc("2.8.9", "Removes the members in a range of texts."),
+    Group::SortedSet.command("zpopmin", -2, flag::WRITE | flag::FAST, pop::zpopmin).key(1, "RW access delete")
+        .syntax("key [count]").doc("5.0.0", "Takes the members with the lowest scores away and shows them."),
+    Group::SortedSet.command("zpopmax", -2, flag::WRITE | flag::FAST, pop::zpopmax).key(1, "RW access delete")
+        .syntax("key [count]").doc("5.0.0", "Takes the members with the highest scores away and shows them."),
+    Group::SortedSet.command("zmpop", -4, flag::WRITE | flag::MOVABLEKEYS, popping::many::<pop::Side>)
+        .counted_keys(1, "RW access delete")
+        .syntax("numkeys key... (MIN|MAX) [COUNT count]")
+        .doc("7.0.0", "Takes members from the first sorted set that has some."),
+    Group::SortedSet.command("bzpopmin", -3, WAITS | flag::FAST, pop::bzpopmin).keys(1, -2, "RW access delete")
+        .syntax("key... timeout").doc("5.0.0", "Takes the member with the lowest score, once there is one."),
+    Group::SortedSet.command("bzpopmax", -3, WAITS | flag::FAST, pop::bzpopmax).keys(1, -2, "RW access delete")
+        .syntax("key... timeout").doc("5.0.0", "Takes the member with the highest score, once there is one."),
+    Group::SortedSet.command("bzmpop", -5, flag::WRITE | flag::BLOCKING | flag::MOVABLEKEYS, popping::many_or_wait::<pop::Side>)
+        .counted_keys(2, "RW access delete")
+        .syntax("timeout numkeys key... (MIN|MAX) [COUNT count]")
+        .doc("7.0.0", "Takes members from the first sorted set that has some, once one has."),
+    Group::SortedSet.command("zunion", -3, READS_SEVERAL, algebra::zunion).counted_keys(1, "RO access")
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .doc("6.2.0", "Shows the members that any of some sorted sets has."),
+    Group::SortedSet.command("zinter", -3, READS_SEVERAL, algebra::zinter).counted_keys(1, "RO access")
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .doc("6.2.0", "Shows the members that all of some sorted sets have."),
+    Group::SortedSet.command("zdiff", -3, READS_SEVERAL, algebra::zdiff).counted_keys(1, "RO access")
+        .syntax("numkeys key... [WITHSCORES]").doc("6.2.0", "Shows the members of the first sorted set that no other has."),
+    Group::SortedSet.command("zintercard", -3, READS_SEVERAL, algebra::zintercard).counted_keys(1, "RO access")
+        .syntax("numkeys key... [LIMIT limit]").doc("7.0.0", "Counts the members that all of some sorted sets have."),
+    Group::SortedSet.command("zunionstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zunionstore)
+        .key(1, "OW update").counted_keys(2, "RO access")
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]")
+        .doc("2.0.0", "Keeps the members that any of some sorted sets has."),
+    Group::SortedSet.command("zinterstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zinterstore)
+        .key(1, "OW update").counted_keys(2, "RO access")
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]")
+        .doc("2.0.0", "Keeps the members that all of some sorted sets have."),
+    Group::SortedSet.command("zdiffstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zdiffstore)
+        .key(1, "OW update").counted_keys(2, "RO access")
+        .syntax("destination numkeys key...").doc("6.2.0", "Keeps the members of the first sorted set that no other has."),
 ];
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM;
 const READS: u32 = flag::READONLY | flag::FAST;
 const READS_SEVERAL: u32 = flag::READONLY | flag::MOVABLEKEYS;
 const WAITS: u32 = flag::WRITE | flag::NOSCRIPT | flag::BLOCKING;
-const TWO: KeyWords = KeyWords::Range { first: 1, last: 2, step: 1 };
-const WAITED: KeyWords = KeyWords::Range { first: 1, last: -2, step: 1 };
-const STORED: KeyWords = KeyWords::Counted { at: 2, target: 1 };
-
-const fn counted(at: u8) -> KeyWords {
-    KeyWords::Counted { at, target: 0 }
-}
-
-type Run = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
-
-const fn row(name: &'static str, arity: i8, flags: u32, run: Run, since: &'static str, summary: &'static str) -> Spec {
-    Spec { name, arity, flags, keys: KeyWords::FIRST, run, group: "sorted-set", since, summary }
-}
-
-const fn over(keys: KeyWords, row: Spec) -> Spec {
-    Spec { keys, ..row }
-}
 
 fn check(packed: &[u8]) -> bool {
     let mut before = None;

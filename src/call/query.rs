@@ -1,0 +1,111 @@
+//! The Redis commands that the node answers instead of a core, as values.
+//!
+//! The row of such a command names its variant, and `node::redis` matches on it, so a variant without an answer does not compile.
+//!
+//! Lives here: the variants. Not here: the rows (`server`), the answers (`node::redis`).
+
+/// A command that is answered outside the engine.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Query {
+    /// Any command that the client's connection answers (`runtime::client`).
+    Connection,
+    /// Any command that the thread of channels answers.
+    Channels,
+    /// The subcommand `HELP` of any command.
+    Help,
+    /// `COMMAND` without a subcommand.
+    Commands,
+    /// More random elements than one answer holds.
+    Sample,
+    /// `READONLY` and `READWRITE`.
+    ReadMode,
+    Command(Command),
+    Config(Config),
+    Client(Client),
+    Slow(Slow),
+    Memory(Memory),
+    Keyspace(Keyspace),
+    Order(Order),
+    Debug,
+    FlushAll,
+    FunctionFlush,
+    FunctionList,
+    Info,
+    Lolwut,
+    Role,
+    Time,
+    Wait,
+    WaitAof,
+}
+
+/// A subcommand of `COMMAND`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Command {
+    Count,
+    Docs,
+    GetKeys,
+    GetKeysAndFlags,
+    Info,
+    List,
+}
+
+/// A subcommand of `CONFIG`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Config {
+    Get,
+    ResetStat,
+    Rewrite,
+    Set,
+}
+
+/// A subcommand of `CLIENT` that looks at the connections of the cores.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Client {
+    Info,
+    Kill,
+    List,
+}
+
+/// A subcommand of `SLOWLOG` or `LATENCY`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Slow {
+    LatencyDoctor,
+    LatencyGraph,
+    LatencyHistogram,
+    LatencyHistory,
+    LatencyLatest,
+    LatencyReset,
+    SlowlogGet,
+    SlowlogLen,
+    SlowlogReset,
+}
+
+/// A subcommand of `MEMORY` about the whole node.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Memory {
+    Doctor,
+    MallocStats,
+    Purge,
+    Stats,
+}
+
+/// A command on all keys of a database.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Keyspace {
+    DbSize,
+    FlushDb,
+    Keys,
+    RandomKey,
+    Scan,
+}
+
+/// A command that the thread of transactions carries out; `COPY` only if it names a database.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Order {
+    Pause,
+    Unblock,
+    Unpause,
+    Move,
+    SwapDb,
+    Copy,
+}

@@ -1,0 +1,25 @@
+//! The definitions of all built-in commands, by name.
+//!
+//! Lives here: the index. Not here: the definitions (`types`, `protocol::resp::table`), commands that a program adds (`call::Registry`).
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use crate::call::definition::Definition;
+use crate::call::query::Query;
+use crate::protocol::resp::table;
+use crate::types;
+
+/// `None` for a command that a program has added.
+pub(super) fn find(name: &str) -> Option<&'static Definition> {
+    static BY_NAME: LazyLock<HashMap<&str, &Definition>> = LazyLock::new(|| {
+        let all = table::ROWS.iter().map(|row| row.definition).chain(types::definitions());
+        all.map(|definition| (definition.spec.name, definition)).collect()
+    });
+    BY_NAME.get(name).copied()
+}
+
+/// How the node answers a command. Of the commands that a program has added, it can answer only `HELP`.
+pub(crate) fn query_of(name: &str) -> Option<Query> {
+    find(name).map_or_else(|| name.ends_with("|help").then_some(Query::Help), |definition| definition.query)
+}
