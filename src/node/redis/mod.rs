@@ -12,9 +12,10 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use self::config::Parameters;
-use self::info::{History, Pace};
 use self::keyspace::Keyspace;
+use self::server::config::Parameters;
+use self::server::info::{History, Pace};
+use self::server::{absent, clients, commands, config, info, slow};
 use self::transactions::ring::CrossNode;
 use self::workers::Workers;
 use crate::call::{self, Protocol, Registry};
@@ -27,19 +28,12 @@ use crate::runtime::context::{Carry, ControlRequest, OwnedControl, OwnedQuestion
 use crate::runtime::core::{Core, ToCore};
 use crate::time::Exptime;
 
-mod absent;
-pub mod access;
-mod arguments;
 mod census;
 pub mod channels;
-pub mod clients;
-pub mod commands;
-pub mod config;
 pub(crate) mod definitions;
-pub mod info;
 pub mod keyspace;
 pub mod sample;
-pub mod slow;
+pub mod server;
 pub mod tracking;
 pub mod transactions;
 mod workers;

@@ -9,8 +9,9 @@
 //! Lives here: the answers. Not here: the rows (`call::Registry`, `protocol::resp::table`).
 
 use super::access::{self, Access};
-use super::{Done, SYNTAX, arguments, definitions};
+use super::arguments;
 use crate::call::{Answer, KeyWords, Registry, Spec, flag};
+use crate::node::redis::{Done, SYNTAX, definitions};
 use crate::protocol::resp::table;
 use crate::types::glob;
 
@@ -335,7 +336,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_command() {
-        let manual = include_str!("../../../docs/redis.md");
+        let manual = include_str!("../../../../docs/redis.md");
         let (_, rest) = manual.split_once("<!-- commands of RESP -->\n").unwrap();
         let (section, _) = rest.split_once("\n\n").unwrap();
         assert!(section.trim() == table().trim(), "the table of commands in docs/redis.md is to be:\n{}", table());

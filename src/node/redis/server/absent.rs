@@ -2,12 +2,12 @@
 //!
 //! Lives here: `FUNCTION FLUSH`, `FUNCTION LIST` and `WAITAOF`. Not here: their rows (`call::server`).
 
-use super::{Done, NO_INTEGER};
 use crate::call::{Answer, parse_integer};
+use crate::node::redis::{Done, NO_INTEGER};
 use crate::runtime::client::shown;
 
 /// `FUNCTION FLUSH [ASYNC|SYNC]`.
-pub(super) fn flush_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+pub(crate) fn flush_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     match words {
         [] => answer.ok(),
         [mode] if mode.eq_ignore_ascii_case(b"async") || mode.eq_ignore_ascii_case(b"sync") => answer.ok(),
@@ -17,7 +17,7 @@ pub(super) fn flush_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done 
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`.
-pub(super) fn list_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+pub(crate) fn list_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let mut words = words.iter();
     while let Some(word) = words.next() {
         if word.eq_ignore_ascii_case(b"libraryname") {
@@ -31,7 +31,7 @@ pub(super) fn list_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
 }
 
 /// `WAITAOF numlocal numreplicas timeout`: answered at once, for no node will ever have the write on a disk.
-pub(super) fn wait_for_disks(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+pub(crate) fn wait_for_disks(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let number = |word: &&[u8]| parse_integer(word).filter(|number| *number >= 0).ok_or(NO_INTEGER);
     let numbers: Vec<i64> = words.iter().map(number).collect::<Result<_, _>>()?;
     if numbers[0] > 0 {

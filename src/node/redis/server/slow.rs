@@ -12,10 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Done, RedisState, clients};
+use super::clients;
 use crate::call::{Answer, parse_integer};
 use crate::latency::{BUCKETS, Histogram, bound_s};
 use crate::node::control_thread::Control;
+use crate::node::redis::{Done, RedisState};
 use crate::observe::commands::Count;
 use crate::observe::slow::{SlowCall, SlowRequest};
 use crate::protocol::resp::table::ROWS;

@@ -2,8 +2,8 @@
 //!
 //! Lives here: their form, made from a command's definition. Not here: the definitions (`call::definition`), the rest of the answer.
 
-use super::definitions;
 use crate::call::{KeyWords, parse_integer};
+use crate::node::redis::definitions;
 
 /// Some keys of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,15 +13,15 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::{Done, clients, config, slow};
+use super::{clients, config, slow};
 use crate::call::Answer;
 use crate::command::ChannelKind;
 use crate::engine::Statistics;
 use crate::latency::Histogram;
 use crate::metrics::Counters;
-use crate::node::control::figures::resident_bytes;
-use crate::node::control::figures::{CoreFigures, ProcessFigures, totals};
+use crate::node::control::figures::{CoreFigures, ProcessFigures, resident_bytes, totals};
 use crate::node::control_thread::Control;
+use crate::node::redis::{Done, keyspace};
 use crate::node::start::physical_memory_bytes;
 use crate::observe::commands::Count;
 use crate::runtime::client::REDIS_VERSION;
@@ -52,7 +52,7 @@ impl Pace {
 
 /// The figures that `INFO` keeps from one call to the next, since the start or `CONFIG RESETSTAT`.
 #[derive(Default)]
-pub(super) struct History {
+pub(crate) struct History {
     input: Pace,
     output: Pace,
     /// Most memory that any `INFO` has found in use.
@@ -332,7 +332,7 @@ fn latencystats(figures: &Figures<'_>) -> Lines {
 /// The databases that have keys: those that this node tells of.
 fn keyspace(figures: &Figures<'_>) -> Lines {
     let tallies = figures.control.redis.keyspace.quick_tallies();
-    let line = |(database, tally): (&u8, &super::keyspace::Tally)| {
+    let line = |(database, tally): (&u8, &keyspace::Tally)| {
         let average_ms = tally.ttl_s.saturating_mul(1000).checked_div(tally.expires).unwrap_or(0);
         (
             format!("db{}", figures.control.node.cores.shared.databases.number_of(*database)),

@@ -11,10 +11,10 @@
 
 use std::cell::OnceCell;
 
-use super::{Done, NO_INTEGER, SYNTAX};
 use crate::call::{Answer, parse_integer};
 use crate::node::control::sockets;
 use crate::node::control_thread::Control;
+use crate::node::redis::{Done, NO_INTEGER, Refusal, SYNTAX};
 use crate::protocol::resp::Told;
 use crate::routing::ShardId;
 use crate::runtime::client::{Said, shown};
@@ -81,7 +81,7 @@ pub fn answer(
     request: &ControlRequest,
     words: &[&[u8]],
     answer: &mut Answer<'_>,
-) -> Result<bool, super::Refusal> {
+) -> Result<bool, Refusal> {
     let own = request.ticket.descriptor;
     match question.name {
         "client|info" => {
@@ -223,7 +223,7 @@ fn list(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
 }
 
 /// Which clients are of a type: those of a node are none of them.
-fn is_of(kind: &[u8]) -> Result<fn(&Client) -> bool, super::Refusal> {
+fn is_of(kind: &[u8]) -> Result<fn(&Client) -> bool, Refusal> {
     match kind.to_ascii_lowercase().as_slice() {
         b"normal" => Ok(|client| !client.is_listening()),
         b"pubsub" => Ok(Client::is_listening),
@@ -233,7 +233,7 @@ fn is_of(kind: &[u8]) -> Result<fn(&Client) -> bool, super::Refusal> {
 }
 
 /// `CLIENT KILL address`, or with options that must all hold.
-fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -> Result<bool, super::Refusal> {
+fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -> Result<bool, Refusal> {
     let mut all = clients(control);
     let (is_old, mut skips_own) = (words.len() == 1, words.len() > 1);
     if let [address] = words {
@@ -281,7 +281,7 @@ fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
 }
 
 /// `CLIENT PAUSE timeout [WRITE|ALL]`.
-pub fn pause(words: &[&[u8]]) -> Result<OwnedTogether, super::Refusal> {
+pub fn pause(words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
     if words.len() > 2 {
         return Err("ERR unknown subcommand or wrong number of arguments for 'PAUSE'. Try CLIENT HELP.".into());
     }
@@ -296,7 +296,7 @@ pub fn pause(words: &[&[u8]]) -> Result<OwnedTogether, super::Refusal> {
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT|ERROR]`: the order to the thread where clients wait; `None` if that one does not.
-pub fn unblock(control: &Control, words: &[&[u8]]) -> Result<Option<OwnedTogether>, super::Refusal> {
+pub fn unblock(control: &Control, words: &[&[u8]]) -> Result<Option<OwnedTogether>, Refusal> {
     let id = parse_integer(words[0]).ok_or(NO_INTEGER)?;
     let is_error = match words.get(1).map(|word| word.to_ascii_lowercase()).as_deref() {
         None | Some(b"timeout") => false,

@@ -11,9 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Done, Refusal, SYNTAX};
 use crate::call::{Answer, parse_integer};
 use crate::node::control_thread::Control;
+use crate::node::redis::{Done, Refusal, SYNTAX};
 use crate::runtime::client::shown;
 use crate::runtime::context::{ChannelRequest, OwnedQuestion};
 use crate::types::glob;

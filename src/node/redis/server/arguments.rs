@@ -7,8 +7,9 @@
 //! Lives here: the tree of a command's syntax. Not here: the syntax itself (`call::definition`), parsing requests (`types`).
 //! The fields are those of redis.io, *Redis command arguments*.
 
-use super::{access, definitions};
+use super::access;
 use crate::call::{Answer, Spec};
+use crate::node::redis::definitions;
 
 /// One argument, or a group of them.
 pub(super) struct Argument {
