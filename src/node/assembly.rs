@@ -106,14 +106,8 @@ pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result
     }
     let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
     let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
-    let mut control = Control::new(
-        cores.clone(),
-        memory,
-        options,
-        published.clone(),
-        RedisState::new(registry, keyspace, cross_node),
-        wanting,
-    );
+    let redis = RedisState::new(registry, keyspace, cross_node);
+    let mut control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting);
     let control = std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests, &actions));
     let control = Some(control.map_err(StartError::no_thread)?);
     Ok(Node { cores, threads, control, admin, published, is_front, is_listed, listening, tuning_hint })
@@ -162,7 +156,7 @@ fn seed_collections(options: &Options, plan: Option<&RingPlan>) {
 fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, StartError> {
     let ceiling_bytes = ((options.memory_mb as usize) << 20).max(physical_memory_bytes());
     Arena::new(arena_bytes, ceiling_bytes, options.cores as usize)
-        .map_err(|error| StartError(format!("memory for --memory_size {} cannot be had: {error}.", options.memory_mb)))
+        .map_err(|error| StartError(format!("--memory_size {} cannot be mapped ({error}); lower it.", options.memory_mb)))
 }
 
 /// What the cores share, with room for what is known of so many other nodes.

@@ -15,13 +15,11 @@ use crossbeam_channel::{Receiver, after, never, select};
 use super::control::{Action, Cores, Memory, Response, reply_to};
 use super::memcached::MemcachedState;
 use super::options::Options;
-use super::redis::{self, RedisState};
+use super::redis::{RedisState, dispatch};
 use super::ring::members::RingState;
 use super::start::ending::Ending;
 use super::state::{NodeState, Refused};
-use crate::command::{Error, Reply};
-use crate::protocol::{self, Head};
-use crate::routing::{ShardId, Ticket};
+use crate::command::Reply;
 use crate::runtime::context::{ControlRequest, OwnedControl};
 
 /// The state of the control thread.
@@ -79,7 +77,7 @@ impl Control {
 
     fn answer(&mut self, request: &ControlRequest) -> Response {
         match &request.control {
-            OwnedControl::Server(question) => redis::answer(self, question, request),
+            OwnedControl::Server(question) => dispatch::answer(&mut self.node, &mut self.redis, question, request),
             _ => self.memcached.answer(&mut self.node, request),
         }
     }
@@ -92,16 +90,8 @@ impl Control {
             OwnedControl::Verbosity { level } => self.node.set_verbosity(level),
             OwnedControl::Stats { group } if group == b"reset" => self.node.reset(),
             OwnedControl::Shutdown { .. } if self.node.options.shutdown_enabled => self.node.ring.end(Ending::Shutdown),
-            OwnedControl::Server(_) => {
-                let framing = Head::Text(protocol::text::Head::default());
-                match self.answer(&ControlRequest { core: ShardId(0), ticket: Ticket::NOBODY, control, framing }) {
-                    Response::Text(text) => return Ok(text),
-                    Response::Reply(Reply::Ok) => {}
-                    Response::Reply(Reply::Error(Error::Line(line))) => return Err(line.into()),
-                    _ => return Err("this cannot be done".into()),
-                }
-            }
-            _ => return Err("this cannot be done".into()),
+            OwnedControl::Server(question) => return Ok(dispatch::answer_now(&mut self.node, &mut self.redis, &question)),
+            _ => return Err("this action is disabled, or needs a client's connection".into()),
         }
         Ok(Vec::new())
     }

@@ -123,3 +123,21 @@ fn info_and_dbsize_do_not_walk_over_the_keys() {
         "+OK\r\n+OK\r\n+OK\r\n:100000\r\n+OK\r\n:0\r\n",
     );
 }
+
+#[test]
+fn disabled_commands_are_refused_alone_and_in_a_transaction() {
+    let server = Server::start(&["--cores", "1", "-F", "-X"]);
+    let mut client = server.connect();
+    client.ask(array(&["SET", "k", "v"]), "+OK\r\n");
+    let (flush, names) = ("flushing", "telling names of keys");
+    for (command, subject) in
+        [("FLUSHALL", flush), ("FLUSHDB", flush), ("KEYS *", names), ("SCAN 0", names), ("RANDOMKEY", names)]
+    {
+        let refusal = format!("-ERR {subject} is disabled on this node\r\n");
+        client.ask(format!("{command}\r\n"), &refusal);
+        client.ask(
+            format!("MULTI\r\n{command}\r\nDBSIZE\r\nEXEC\r\n"),
+            format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n{refusal}:1\r\n"),
+        );
+    }
+}

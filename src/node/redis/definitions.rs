@@ -23,3 +23,17 @@ pub(super) fn find(name: &str) -> Option<&'static Definition> {
 pub(crate) fn query_of(name: &str) -> Option<Query> {
     find(name).map_or_else(|| name.ends_with("|help").then_some(Query::Help), |definition| definition.query)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The index keeps one definition of a name, so a second one would go unnoticed.
+    #[test]
+    fn the_parser_and_the_registry_describe_a_command_alike() {
+        for row in table::ROWS {
+            let spec = find(row.name).unwrap().spec;
+            assert_eq!((row.arity, row.flags, row.summary), (spec.arity, spec.flags as u16, spec.summary), "{}", row.name);
+        }
+    }
+}

@@ -19,9 +19,11 @@ use serde::{Deserialize, Serialize};
 use super::super::control::Cores;
 use super::super::ring;
 use super::census::Census;
-use super::{NO_INTEGER, Refusal, SYNTAX};
+use super::definitions::query_of;
+use super::{Done, NO_INTEGER, Refusal, SYNTAX, unknown, written};
+use crate::call::query::{self, Query};
 use crate::call::words::split_first;
-use crate::call::{Answer, Protocol, Random, Registry, parse_integer};
+use crate::call::{Answer, Random, Registry, parse_integer};
 use crate::cluster::Cluster;
 use crate::cluster::view::View;
 use crate::command::{Call, Command, Delete, Reply, Value, Verb};
@@ -89,11 +91,6 @@ pub struct Tally {
     pub ttl_s: u64,
 }
 
-/// Whether a command is answered here.
-pub fn is_about_keys(name: &str) -> bool {
-    ["dbsize", "flushdb", "keys", "randomkey", "scan"].contains(&name)
-}
-
 impl Keyspace {
     /// Whether there are no other nodes.
     pub fn is_alone(&self) -> bool {
@@ -102,27 +99,24 @@ impl Keyspace {
 
     /// The answer to a command.
     pub fn answer(&self, question: &OwnedQuestion) -> Vec<u8> {
-        let protocol = if question.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-        let words: Vec<&[u8]> = question.words[1..].iter().map(Vec::as_slice).collect();
-        let mut bytes = Vec::new();
-        let mut answer = Answer::new(&mut bytes, protocol);
-        let done = match question.name {
-            "scan" => self.scan(question.database, &words, &mut answer),
-            "keys" => self.keys(question.database, words[0], &mut answer),
-            "dbsize" => self.tallies().map(|tallies| {
-                answer.integer(tallies.get(&question.database).map_or(0, |tally| tally.keys) as i64);
-            }),
-            "randomkey" => self.random(question.database).map(|name| match name {
+        written(question, |words, answer| match query_of(question.name) {
+            Some(Query::Keyspace(query)) => self.execute(query, question.database, &words[1..], answer),
+            _ => Err(unknown(question)),
+        })
+    }
+
+    pub(super) fn execute(&self, query: query::Keyspace, database: u8, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+        match query {
+            query::Keyspace::Scan => self.scan(database, words, answer)?,
+            query::Keyspace::Keys => self.keys(database, words[0], answer)?,
+            query::Keyspace::DbSize => answer.integer(self.tallies()?.get(&database).map_or(0, |tally| tally.keys) as i64),
+            query::Keyspace::RandomKey => match self.random(database)? {
                 Some(name) => answer.bulk(&name),
                 None => answer.null(),
-            }),
-            _ => self.flush(question.database, &words).map(|()| answer.ok()),
-        };
-        if let Err(refusal) = done {
-            bytes.clear();
-            Answer::new(&mut bytes, protocol).error(&refusal);
+            },
+            query::Keyspace::FlushDb => self.flush(database, words).map(|()| answer.ok())?,
         }
-        bytes
+        Ok(())
     }
 
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.

@@ -14,35 +14,33 @@ use std::time::Duration;
 
 use crossbeam_channel::bounded;
 
+use super::RedisState;
 use super::transactions::ring;
 use crate::call::{Registry, parse_integer};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{Key, KeyName};
 use crate::limits::SAMPLE_COUNT_MAX;
 use crate::node::control::{Cores, Response, patiently};
-use crate::node::control_thread::Control;
 use crate::node::start::start_thread;
+use crate::node::state::NodeState;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedQuestion};
 use crate::runtime::core::{Core, ToCore};
 
-/// Whether a command may have such an answer.
-pub fn may_be_long(name: &str) -> bool {
-    ["hrandfield", "srandmember", "zrandmember"].contains(&name)
-}
+old_paths!(node::redis::sample);
 
 /// Lets a thread answer, unless too many do so already.
-pub(super) fn start(control: &Control, question: &OwnedQuestion, request: &ControlRequest) -> Response {
-    let busy = control.redis.busy.clone();
+pub(super) fn start(node: &NodeState, redis: &RedisState, question: &OwnedQuestion, request: &ControlRequest) -> Response {
+    let busy = redis.busy.clone();
     if busy.load(Ordering::Acquire) >= super::THREADS_MAX {
-        return super::refused("ERR others are being sent as much; ask again");
+        return super::refused("ERR too many long samples are being sent to other clients; ask again");
     }
     busy.fetch_add(1, Ordering::AcqRel);
     let sample = Sample {
-        cores: control.node.cores.clone(),
-        registry: control.redis.registry,
-        routes: Routes::new(control.node.options.cores, control.node.options.buckets),
-        is_alone: control.redis.keyspace.is_alone(),
+        cores: node.cores.clone(),
+        registry: redis.registry,
+        routes: Routes::new(node.options.cores, node.options.buckets),
+        is_alone: redis.keyspace.is_alone(),
         question: question.clone(),
         core: request.core,
         ticket: request.ticket,

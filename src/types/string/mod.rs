@@ -75,7 +75,6 @@ pub(super) const COMMANDS: &[Definition] = &[
 
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
 const QUICK_WRITE: u32 = WRITE | flag::FAST;
-const QUICK_READ: u32 = flag::READONLY | flag::FAST;
 
 /// What `OBJECT ENCODING` says of a string: Redis' words for how it would keep it.
 fn encoding(value: &Content<'_>) -> &'static str {

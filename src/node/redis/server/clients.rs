@@ -11,15 +11,15 @@
 
 use std::cell::OnceCell;
 
-use crate::call::{Answer, parse_integer};
+use crate::call::{Answer, parse_integer, query};
 use crate::node::control::sockets;
-use crate::node::control_thread::Control;
-use crate::node::redis::{Done, NO_INTEGER, Refusal, SYNTAX};
+use crate::node::redis::{Done, NO_INTEGER, RedisState, Refusal, SYNTAX};
+use crate::node::state::NodeState;
 use crate::protocol::resp::Told;
 use crate::routing::ShardId;
 use crate::runtime::client::{Said, shown};
 use crate::runtime::connection::{Connection, redis};
-use crate::runtime::context::{ControlRequest, OwnedQuestion, OwnedTogether, Pause};
+use crate::runtime::context::{ControlRequest, OwnedTogether, Pause};
 use crate::runtime::core::Core;
 use crate::runtime::sys;
 use crate::runtime::tracking::{Tracking, redirect_of};
@@ -75,65 +75,49 @@ impl Client {
 }
 
 /// Answers a subcommand of `CLIENT`; true if the connection that asks is to be closed.
-pub fn answer(
-    control: &Control,
-    question: &OwnedQuestion,
+pub(crate) fn answer(
+    node: &NodeState,
+    redis: &RedisState,
+    query: query::Client,
     request: &ControlRequest,
     words: &[&[u8]],
     answer: &mut Answer<'_>,
 ) -> Result<bool, Refusal> {
     let own = request.ticket.descriptor;
-    match question.name {
-        "client|info" => {
+    match query {
+        query::Client::Info => {
             let index = request.ticket.connection as usize;
-            let found = control
-                .node
-                .cores
-                .ask_one(request.core.0.into(), move |core| describe(core, index, core.connections.get(index)?));
+            let found =
+                node.cores.ask_one(request.core.0.into(), move |core| describe(core, index, core.connections.get(index)?));
             answer.verbatim(&found.flatten().map(|client| line(&client, "client|info")).unwrap_or_default());
         }
-        "client|list" => list(control, own, words, answer)?,
-        _ => return kill(control, own, words, answer),
+        query::Client::List => list(node, redis, own, words, answer)?,
+        query::Client::Kill => return kill(node, own, words, answer),
     }
     Ok(false)
 }
 
-/// The sockets of all clients, with their addresses and names.
-pub fn names(control: &Control) -> Vec<(i32, String, String)> {
-    names_of(control, |_| true)
-}
-
-/// As `names`, of some sockets.
-pub(super) fn names_of(control: &Control, is_wanted: impl Fn(i32) -> bool) -> Vec<(i32, String, String)> {
-    let wanted = clients(control).into_iter().filter(|client| is_wanted(client.descriptor));
+/// The sockets of some clients, with their addresses and names.
+pub(crate) fn names_of(node: &NodeState, is_wanted: impl Fn(i32) -> bool) -> Vec<(i32, String, String)> {
+    let wanted = clients(node).into_iter().filter(|client| is_wanted(client.descriptor));
     wanted.map(|client| (client.descriptor, client.addresses().remote.clone(), client.said.name)).collect()
 }
 
-/// How many wait for a key, or for the node: who asks is one of them.
-pub fn waiting(control: &Control) -> usize {
-    control
-        .node
-        .cores
-        .ask(|core| core.connections.iter().filter(|(_, connection)| connection.waits_for_control()).count())
-        .iter()
-        .sum()
-}
-
 /// How many wait for a key, or for the end of `CLIENT PAUSE`.
-pub(super) fn blocked(control: &Control) -> usize {
+pub(super) fn blocked(node: &NodeState) -> usize {
     let is_blocked = |(_, client): &(usize, &Connection)| client.is_owed_nothing() && !client.is_watching();
-    control.node.cores.ask(move |core| core.connections.iter().filter(is_blocked).count()).iter().sum()
+    node.cores.ask(move |core| core.connections.iter().filter(is_blocked).count()).iter().sum()
 }
 
 /// How many want to be told of keys.
-pub fn tracking(control: &Control) -> usize {
+pub(crate) fn tracking(node: &NodeState) -> usize {
     let count = |core: &mut Core| core.connections.iter().filter(|(_, client)| client.identity.tracking.is_some()).count();
-    control.node.cores.ask(count).iter().sum()
+    node.cores.ask(count).iter().sum()
 }
 
 /// All clients in the order of their numbers.
-fn clients(control: &Control) -> Vec<Client> {
-    let mut all: Vec<Client> = control.node.cores.ask(of_core).into_iter().flatten().collect();
+fn clients(node: &NodeState) -> Vec<Client> {
+    let mut all: Vec<Client> = node.cores.ask(of_core).into_iter().flatten().collect();
     all.sort_unstable_by_key(|client| client.id);
     all
 }
@@ -197,8 +181,8 @@ fn line(client: &Client, command: &str) -> String {
 }
 
 /// `CLIENT LIST [TYPE type] [ID id ..]`.
-fn list(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
-    let mut all = clients(control);
+fn list(node: &NodeState, redis: &RedisState, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    let mut all = clients(node);
     match words {
         [] => {}
         [option, kind] if option.eq_ignore_ascii_case(b"type") => {
@@ -213,7 +197,7 @@ fn list(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
         _ => return Err(SYNTAX.into()),
     }
     // Behind a command that waits, later ones of its pipeline may have been parsed already.
-    let command = |client: &Client| match client.key_waiter.and_then(|number| control.redis.registry.spec(number)) {
+    let command = |client: &Client| match client.key_waiter.and_then(|number| redis.registry.spec(number)) {
         _ if client.descriptor == own => "client|list",
         Some(spec) => spec.name,
         None => client.command.unwrap_or("NULL"),
@@ -233,8 +217,8 @@ fn is_of(kind: &[u8]) -> Result<fn(&Client) -> bool, Refusal> {
 }
 
 /// `CLIENT KILL address`, or with options that must all hold.
-fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -> Result<bool, Refusal> {
-    let mut all = clients(control);
+fn kill(node: &NodeState, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -> Result<bool, Refusal> {
+    let mut all = clients(node);
     let (is_old, mut skips_own) = (words.len() == 1, words.len() > 1);
     if let [address] = words {
         all.retain(|client| client.addresses().remote.as_bytes() == *address);
@@ -266,7 +250,7 @@ fn kill(control: &Control, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) -
     for client in all.iter().filter(|client| client.descriptor != own) {
         let (connection, id, descriptor) = (client.connection, client.id, client.descriptor);
         // It may have gone meanwhile, and its descriptor be another's.
-        control.node.cores.ask_one(client.core, move |core| {
+        node.cores.ask_one(client.core, move |core| {
             if core.connections.get(connection).is_some_and(|connection| connection.identity.id == id) {
                 sys::shutdown(descriptor);
             }
@@ -296,14 +280,14 @@ pub fn pause(words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT|ERROR]`: the order to the thread where clients wait; `None` if that one does not.
-pub fn unblock(control: &Control, words: &[&[u8]]) -> Result<Option<OwnedTogether>, Refusal> {
+pub(crate) fn unblock(node: &NodeState, words: &[&[u8]]) -> Result<Option<OwnedTogether>, Refusal> {
     let id = parse_integer(words[0]).ok_or(NO_INTEGER)?;
     let is_error = match words.get(1).map(|word| word.to_ascii_lowercase()).as_deref() {
         None | Some(b"timeout") => false,
         Some(b"error") => true,
         _ => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into()),
     };
-    let waiting = clients(control).into_iter().find(|client| client.id as i64 == id && client.is_waiting);
+    let waiting = clients(node).into_iter().find(|client| client.id as i64 == id && client.is_waiting);
     Ok(waiting.map(|Client { core, connection, generation, .. }| {
         let client = (ShardId(core as u16), connection as u32, generation);
         OwnedTogether::Unblock { client, is_error }

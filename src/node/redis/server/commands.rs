@@ -10,19 +10,20 @@
 
 use super::access::{self, Access};
 use super::arguments;
+use crate::call::query::Command;
 use crate::call::{Answer, KeyWords, Registry, Spec, flag};
 use crate::node::redis::{Done, SYNTAX, definitions};
 use crate::protocol::resp::table;
 use crate::types::glob;
 
 /// Answers a subcommand of `COMMAND`.
-pub fn answer(registry: &Registry, name: &str, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
-    match name {
-        "command|count" => answer.integer(commands(registry).len() as i64),
-        "command|info" => return info(registry, words, answer),
-        "command|docs" => docs(registry, words, answer),
-        "command|list" => return list(registry, words, answer),
-        _ => return keys(registry, words, name == "command|getkeysandflags", answer),
+pub(crate) fn answer(registry: &Registry, query: Command, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    match query {
+        Command::Count => answer.integer(commands(registry).len() as i64),
+        Command::Info => return info(registry, words, answer),
+        Command::Docs => docs(registry, words, answer),
+        Command::List => return list(registry, words, answer),
+        Command::GetKeys | Command::GetKeysAndFlags => return keys(registry, words, query == Command::GetKeysAndFlags, answer),
     }
     Ok(())
 }

@@ -11,11 +11,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::call::query::Config;
 use crate::call::{Answer, parse_integer};
-use crate::node::control_thread::Control;
-use crate::node::redis::{Done, Refusal, SYNTAX};
+use crate::node::redis::{Done, RedisState, Refusal, SYNTAX};
+use crate::node::state::NodeState;
 use crate::runtime::client::shown;
-use crate::runtime::context::{ChannelRequest, OwnedQuestion};
+use crate::runtime::context::ChannelRequest;
 use crate::types::glob;
 
 /// What `CONFIG SET` was told, by name.
@@ -100,35 +101,42 @@ const ROWS: &[(&str, Takes, &str)] = &[
 ];
 
 /// Answers a subcommand of `CONFIG`.
-pub fn answer(control: &mut Control, question: &OwnedQuestion, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
-    match question.name {
-        "config|get" => {
+pub(crate) fn answer(
+    node: &mut NodeState,
+    redis: &mut RedisState,
+    query: Config,
+    place: u8,
+    words: &[&[u8]],
+    answer: &mut Answer<'_>,
+) -> Done {
+    match query {
+        Config::Get => {
             let is_wanted =
                 |name: &str| words.iter().any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()));
             let found: Vec<_> = ROWS.iter().filter(|(name, ..)| is_wanted(name)).collect();
             answer.map(found.len());
             for (name, _, default) in found {
                 answer.bulk(name.as_bytes());
-                answer.bulk(value(control, question.database, name, default).as_bytes());
+                answer.bulk(value(node, redis, place, name, default).as_bytes());
             }
             return Ok(());
         }
-        "config|set" => set(control, words)?,
-        "config|resetstat" => {
-            control.node.reset();
-            control.redis.history = Default::default();
-            control.node.cores.tell_all(|core| core.context.commands.clear());
+        Config::Set => set(node, redis, words)?,
+        Config::ResetStat => {
+            node.reset();
+            redis.history = Default::default();
+            node.cores.tell_all(|core| core.context.commands.clear());
         }
-        _ => return Err("ERR The server is running without a config file".into()),
+        Config::Rewrite => return Err("ERR The server is running without a config file".into()),
     }
     answer.ok();
     Ok(())
 }
 
 /// What a parameter is now, for a client whose database is at this place.
-fn value(control: &Control, place: u8, name: &str, default: &str) -> String {
-    let options = &control.node.options;
-    if let Some(value) = control.redis.parameters.set.get(name) {
+fn value(node: &NodeState, redis: &RedisState, place: u8, name: &str, default: &str) -> String {
+    let options = &node.options;
+    if let Some(value) = redis.parameters.set.get(name) {
         return value.clone();
     }
     match name {
@@ -136,8 +144,8 @@ fn value(control: &Control, place: u8, name: &str, default: &str) -> String {
         "databases" => options.databases.to_string(),
         "dir" => std::env::current_dir().map_or(String::new(), |folder| folder.display().to_string()),
         "maxclients" => options.conn_limit.to_string(),
-        "maxmemory" => control.node.memory.limit_bytes().to_string(),
-        "maxmemory-policy" => policy(control, place).into(),
+        "maxmemory" => node.memory.limit_bytes().to_string(),
+        "maxmemory-policy" => policy(node, place).into(),
         "port" => options.redis_port.unwrap_or(options.port).to_string(),
         "proto-max-bulk-len" => options.item_bytes_max.to_string(),
         "slowlog-log-slower-than" if options.slow_ms == 0 => "-1".into(),
@@ -148,16 +156,12 @@ fn value(control: &Control, place: u8, name: &str, default: &str) -> String {
 }
 
 /// What Redis would call it, in the database at this place.
-pub fn policy(control: &Control, place: u8) -> &'static str {
-    if control.node.options.evictions_disabled || control.node.cores.shared.databases.is_kept(place) {
-        "noeviction"
-    } else {
-        "allkeys-lfu"
-    }
+pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
+    if node.options.evictions_disabled || node.cores.shared.databases.is_kept(place) { "noeviction" } else { "allkeys-lfu" }
 }
 
 /// `CONFIG SET name value [name value ..]`: all of them or none.
-fn set(control: &mut Control, words: &[&[u8]]) -> Done {
+fn set(node: &mut NodeState, redis: &mut RedisState, words: &[&[u8]]) -> Done {
     if !words.len().is_multiple_of(2) {
         return Err(SYNTAX.into());
     }
@@ -176,15 +180,15 @@ fn set(control: &mut Control, words: &[&[u8]]) -> Done {
     };
     let mut values = pairs.iter().map(read).collect::<Result<Vec<_>, Refusal>>()?;
     for (name, value) in &values {
-        check(control, name, value).map_err(|why| failed(name, why))?;
+        check(node, name, value).map_err(|why| failed(name, why))?;
     }
     // Only the limit of memory can still fail, so it goes first.
     values.sort_by_key(|(name, _)| *name != "maxmemory");
     for (name, value) in &values {
-        apply(control, name, value).map_err(|why| failed(name, why))?;
+        apply(node, name, value).map_err(|why| failed(name, why))?;
     }
     // What the node knows itself is shown as it is there.
-    control.redis.parameters.set.extend(values.into_iter().filter(|(name, _)| *name != "maxmemory"));
+    redis.parameters.set.extend(values.into_iter().filter(|(name, _)| *name != "maxmemory"));
     Ok(())
 }
 
@@ -242,12 +246,10 @@ fn events(text: &str) -> Option<String> {
 }
 
 /// Refuses a value that would make a client rely on something that the node does not do.
-fn check(control: &Control, name: &str, value: &str) -> Result<(), &'static str> {
+fn check(node: &NodeState, name: &str, value: &str) -> Result<(), &'static str> {
     const NOT_SAVED: &str = "nothing is saved to disk; to outlive a node, keep copies in a ring with --redundancy";
     match name {
-        "maxmemory-policy"
-            if value.starts_with("volatile-") || (value == "noeviction") != control.node.options.evictions_disabled =>
-        {
+        "maxmemory-policy" if value.starts_with("volatile-") || (value == "noeviction") != node.options.evictions_disabled => {
             Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database")
         }
         "appendonly" if value == "yes" => Err(NOT_SAVED),
@@ -260,38 +262,38 @@ fn check(control: &Control, name: &str, value: &str) -> Result<(), &'static str>
 }
 
 /// Does what a parameter says, where it says something to this node.
-fn apply(control: &mut Control, name: &str, value: &str) -> Result<(), &'static str> {
+fn apply(node: &mut NodeState, name: &str, value: &str) -> Result<(), &'static str> {
     match name {
         "maxmemory" => {
             let bytes = value.parse::<u64>().unwrap_or(0);
-            let megabytes = if bytes == 0 { control.node.options.memory_mb } else { bytes >> 20 };
-            match control.node.set_limit(megabytes) {
+            let megabytes = if bytes == 0 { node.options.memory_mb } else { bytes >> 20 };
+            match node.set_limit(megabytes) {
                 Ok(()) => Ok(()),
                 _ => Err("argument must be at least 8mb, and not more than the machine has"),
             }
         }
         "timeout" => {
-            control.node.options.idle_timeout_s = value.parse().unwrap_or(0);
-            control.node.cores.shared.services.set_idle_timeout_s(control.node.options.idle_timeout_s);
+            node.options.idle_timeout_s = value.parse().unwrap_or(0);
+            node.cores.shared.services.set_idle_timeout_s(node.options.idle_timeout_s);
             Ok(())
         }
         "slowlog-log-slower-than" => {
             let us = value.parse::<i64>().unwrap_or(-1);
             let least_ns = u64::try_from(us).map_or(u64::MAX, |us| us.saturating_mul(1000));
-            control.node.cores.tell_all(move |core| core.context.slow.least_ns = least_ns);
+            node.cores.tell_all(move |core| core.context.slow.least_ns = least_ns);
             Ok(())
         }
         "notify-keyspace-events" => {
             let classes = value.replace('A', CLASSES).into_bytes();
             let listens = classes.contains(&b'K') || classes.contains(&b'E');
             let reaps = listens && classes.contains(&b'x');
-            control.node.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
-            control.node.cores.tell_channels(ChannelRequest::Notify { classes });
+            node.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
+            node.cores.tell_channels(ChannelRequest::Notify { classes });
             Ok(())
         }
         "tracking-table-max-keys" => {
             let keys_max = value.parse().unwrap_or(usize::MAX);
-            control.node.cores.tell_channels(ChannelRequest::TrackAtMost { keys_max });
+            node.cores.tell_channels(ChannelRequest::TrackAtMost { keys_max });
             Ok(())
         }
         _ => Ok(()),

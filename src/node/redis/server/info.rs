@@ -15,14 +15,15 @@ use std::time::Instant;
 
 use super::{clients, config, slow};
 use crate::call::Answer;
+use crate::call::query::Memory;
 use crate::command::ChannelKind;
 use crate::engine::Statistics;
 use crate::latency::Histogram;
 use crate::metrics::Counters;
 use crate::node::control::figures::{CoreFigures, ProcessFigures, resident_bytes, totals};
-use crate::node::control_thread::Control;
-use crate::node::redis::{Done, keyspace};
+use crate::node::redis::{Done, RedisState, keyspace};
 use crate::node::start::physical_memory_bytes;
+use crate::node::state::NodeState;
 use crate::observe::commands::Count;
 use crate::runtime::client::REDIS_VERSION;
 
@@ -61,7 +62,8 @@ pub(crate) struct History {
 
 /// What all sections are made of.
 struct Figures<'a> {
-    control: &'a Control,
+    node: &'a NodeState,
+    redis: &'a RedisState,
     /// Where the database is that the client has chosen.
     place: u8,
     counters: Counters,
@@ -89,24 +91,25 @@ const SECTIONS: [(&str, bool); 12] = [
 ];
 
 /// `INFO [section ..]`.
-pub fn info(control: &mut Control, place: u8, names: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let is = |name: &str| names.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
     let (everything, default) = (is("all") || is("everything"), names.is_empty() || is("default"));
-    let cores = control.node.figures();
+    let cores = node.figures();
     let (counters, engine) = totals(&cores);
-    let per_second = control.redis.pace.take(commands(&counters));
-    let history = &mut control.redis.history;
+    let per_second = redis.pace.take(commands(&counters));
+    let history = &mut redis.history;
     history.input.take(counters.bytes_read);
     history.output.take(counters.bytes_written);
     history.peak_bytes = history.peak_bytes.max(engine.segment_bytes + engine.index_bytes);
     let figures = Figures {
         counters,
         engine,
-        process: control.node.process(),
+        process: node.process(),
         connections: cores.iter().map(|core: &CoreFigures| u64::from(core.connections)).sum(),
         resident_bytes: resident_bytes(),
         per_second,
-        control,
+        node,
+        redis,
         place,
     };
     let mut text = String::new();
@@ -160,7 +163,7 @@ fn lines<const N: usize>(rows: [(&str, String); N]) -> Lines {
 }
 
 fn server(figures: &Figures<'_>) -> Lines {
-    let (process, options) = (&figures.process, &figures.control.node.options);
+    let (process, options) = (&figures.process, &figures.node.options);
     lines([
         ("redis_version", REDIS_VERSION.into()),
         ("redis_mode", "standalone".into()),
@@ -170,7 +173,7 @@ fn server(figures: &Figures<'_>) -> Lines {
         ("arch_bits", usize::BITS.to_string()),
         ("multiplexing_api", "io_uring".into()),
         ("process_id", process.pid.to_string()),
-        ("run_id", figures.control.redis.run_id.clone()),
+        ("run_id", figures.redis.run_id.clone()),
         ("tcp_port", options.redis_port.unwrap_or(options.port).to_string()),
         ("server_time_usec", std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros().to_string()),
         ("uptime_in_seconds", process.uptime_s.to_string()),
@@ -185,17 +188,17 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
     lines([
         ("connected_clients", figures.connections.to_string()),
         ("cluster_connections", "0".into()),
-        ("maxclients", figures.control.node.options.conn_limit.to_string()),
-        ("blocked_clients", clients::blocked(figures.control).to_string()),
-        ("tracking_clients", clients::tracking(figures.control).to_string()),
+        ("maxclients", figures.node.options.conn_limit.to_string()),
+        ("blocked_clients", clients::blocked(figures.node).to_string()),
+        ("tracking_clients", clients::tracking(figures.node).to_string()),
     ])
 }
 
 fn memory_lines(figures: &Figures<'_>) -> Lines {
     let used = figures.engine.segment_bytes + figures.engine.index_bytes;
     let (limit, resident) = (figures.process.limit_bytes, figures.resident_bytes);
-    let peak = figures.control.redis.history.peak_bytes;
-    let held: usize = figures.control.node.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
+    let peak = figures.redis.history.peak_bytes;
+    let held: usize = figures.node.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
     let machine = physical_memory_bytes() as u64;
     lines([
         ("used_memory", used.to_string()),
@@ -212,7 +215,7 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("used_memory_lua", "0".into()),
         ("maxmemory", limit.to_string()),
         ("maxmemory_human", human(limit)),
-        ("maxmemory_policy", config::policy(figures.control, figures.place).into()),
+        ("maxmemory_policy", config::policy(figures.node, figures.place).into()),
         ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used.max(1) as f64)),
         ("mem_fragmentation_bytes", resident.saturating_sub(used).to_string()),
         ("mem_clients_normal", held.to_string()),
@@ -253,12 +256,12 @@ fn commands(counters: &Counters) -> u64 {
 }
 
 fn stats(figures: &Figures<'_>) -> Lines {
-    let (counters, engine, cross_node) = (&figures.counters, &figures.engine, &figures.control.redis.cross_node);
-    let tracked = figures.control.node.cores.ask(|core| core.context.shard.engine.tracked_counts());
+    let (counters, engine, cross_node) = (&figures.counters, &figures.engine, &figures.redis.cross_node);
+    let tracked = figures.node.cores.ask(|core| core.context.shard.engine.tracked_counts());
     let of_all = |index: usize| tracked.iter().map(|counts| counts[index]).sum::<usize>().to_string();
     // All cores know the same prefixes.
     let prefixes = tracked.first().map_or(0, |counts| counts[2]);
-    let (history, channels) = (&figures.control.redis.history, &figures.control.node.cores.shared.services.channels);
+    let (history, channels) = (&figures.redis.history, &figures.node.cores.shared.services.channels);
     let names = |kind: ChannelKind| channels.names[kind as usize].load(Ordering::Relaxed).to_string();
     let kbps = |pace: Pace| format!("{:.2}", pace.per_second as f64 / 1024.0);
     lines([
@@ -292,7 +295,7 @@ fn stats(figures: &Figures<'_>) -> Lines {
 /// Error replies of all cores, by code.
 fn errors(figures: &Figures<'_>) -> BTreeMap<String, u64> {
     let mut errors = BTreeMap::new();
-    for (code, count) in figures.control.node.cores.ask(|core| core.context.commands.errors().clone()).into_iter().flatten() {
+    for (code, count) in figures.node.cores.ask(|core| core.context.commands.errors().clone()).into_iter().flatten() {
         *errors.entry(code).or_default() += count;
     }
     errors
@@ -302,7 +305,7 @@ fn replication(figures: &Figures<'_>) -> Lines {
     lines([
         ("role", "master".into()),
         ("connected_slaves", "0".into()),
-        ("master_replid", figures.control.redis.run_id.clone()),
+        ("master_replid", figures.redis.run_id.clone()),
         ("master_repl_offset", "0".into()),
     ])
 }
@@ -317,7 +320,7 @@ fn commandstats(figures: &Figures<'_>) -> Lines {
             format!("calls={calls},usec={us},usec_per_call={each_us:.2},rejected_calls={rejected},failed_calls={failed}");
         (format!("cmdstat_{name}"), value)
     };
-    slow::commands(figures.control).into_iter().map(line).collect()
+    slow::commands(figures.node, figures.redis).into_iter().map(line).collect()
 }
 
 fn latencystats(figures: &Figures<'_>) -> Lines {
@@ -325,17 +328,17 @@ fn latencystats(figures: &Figures<'_>) -> Lines {
         let us = |share: f64| histogram.quantile_s(share).unwrap_or(0.0) * 1e6;
         (format!("latency_percentiles_usec_{name}"), format!("p50={:.3},p99={:.3},p99.9={:.3}", us(0.5), us(0.99), us(0.999)))
     };
-    let measured = slow::commands(figures.control).into_iter().filter(|(.., histogram)| histogram.count() > 0);
+    let measured = slow::commands(figures.node, figures.redis).into_iter().filter(|(.., histogram)| histogram.count() > 0);
     measured.map(line).collect()
 }
 
 /// The databases that have keys: those that this node tells of.
 fn keyspace(figures: &Figures<'_>) -> Lines {
-    let tallies = figures.control.redis.keyspace.quick_tallies();
+    let tallies = figures.redis.keyspace.quick_tallies();
     let line = |(database, tally): (&u8, &keyspace::Tally)| {
         let average_ms = tally.ttl_s.saturating_mul(1000).checked_div(tally.expires).unwrap_or(0);
         (
-            format!("db{}", figures.control.node.cores.shared.databases.number_of(*database)),
+            format!("db{}", figures.node.cores.shared.databases.number_of(*database)),
             format!("keys={},expires={},avg_ttl={average_ms}", tally.keys, tally.expires),
         )
     };
@@ -352,28 +355,28 @@ fn human(bytes: u64) -> String {
 }
 
 /// On how many other nodes a write is when it is answered: for `WAIT`.
-pub fn copies_elsewhere(control: &Control) -> usize {
-    let Some(view) = control.node.ring.view() else { return 0 };
-    if control.node.options.ack == crate::cluster::Ack::One { 0 } else { view.ring.redundancy().min(view.nodes.len()) - 1 }
+pub(crate) fn copies_elsewhere(node: &NodeState) -> usize {
+    let Some(view) = node.ring.view() else { return 0 };
+    if node.options.ack == crate::cluster::Ack::One { 0 } else { view.ring.redundancy().min(view.nodes.len()) - 1 }
 }
 
 /// `MEMORY STATS | DOCTOR | PURGE | MALLOC-STATS`.
-pub fn memory(control: &mut Control, name: &str, answer: &mut Answer<'_>) -> Done {
-    let (_, engine) = totals(&control.node.figures());
+pub(crate) fn memory(node: &NodeState, query: Memory, answer: &mut Answer<'_>) -> Done {
+    let (_, engine) = totals(&node.figures());
     let used = engine.segment_bytes + engine.index_bytes;
-    match name {
-        "memory|purge" => answer.ok(),
-        "memory|doctor" => answer.verbatim(&format!(
+    match query {
+        Memory::Purge => answer.ok(),
+        Memory::Doctor => answer.verbatim(&format!(
             "Items and indexes have {} of {}; {} keys were evicted to make room.\n",
             human(used),
-            human(control.node.memory.limit_bytes() as u64),
+            human(node.memory.limit_bytes() as u64),
             engine.evicted
         )),
-        "memory|malloc-stats" => answer.verbatim(&format!(
+        Memory::MallocStats => answer.verbatim(&format!(
             "segments: {} bytes leased, {} in use\nindex: {} bytes\n",
             engine.segment_bytes, engine.item_bytes, engine.index_bytes
         )),
-        _ => {
+        Memory::Stats => {
             let each = engine.item_bytes.checked_div(engine.items_count).unwrap_or(0);
             let numbers = [
                 ("peak.allocated", used),

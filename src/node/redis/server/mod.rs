@@ -9,4 +9,57 @@ pub mod clients;
 pub mod commands;
 pub mod config;
 pub mod info;
-pub mod slow;
+pub(crate) mod slow;
+
+use super::{Done, NO_INTEGER};
+use crate::call::{Answer, parse_integer};
+use crate::node::state::NodeState;
+
+/// `TIME`.
+pub(super) fn time(answer: &mut Answer<'_>) {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    answer.array(2);
+    answer.bulk(now.as_secs().to_string().as_bytes());
+    answer.bulk(now.subsec_micros().to_string().as_bytes());
+}
+
+/// `ROLE`: to clients, every node is a master without replicas.
+pub(super) fn role(answer: &mut Answer<'_>) {
+    answer.array(3);
+    answer.bulk(b"master");
+    answer.integer(0);
+    answer.array(0);
+}
+
+/// `WAIT numreplicas timeout`: answered at once, with the copies that a write has when it is acknowledged.
+pub(super) fn wait(node: &NodeState, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    parse_integer(words[0]).ok_or(NO_INTEGER)?;
+    let patience_ms = parse_integer(words[1]).ok_or("ERR timeout is not an integer or out of range")?;
+    if patience_ms < 0 {
+        return Err("ERR timeout is negative".into());
+    }
+    answer.integer(info::copies_elsewhere(node) as i64);
+    Ok(())
+}
+
+/// `DEBUG SLEEP`, for tests of clients.
+#[cfg(feature = "debugtime")]
+pub(super) fn debug(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    match words {
+        [_, word, seconds] if word.eq_ignore_ascii_case(b"sleep") => {
+            let seconds = crate::call::parse_double(seconds).ok_or("ERR value is not a valid float")?;
+            std::thread::sleep(std::time::Duration::from_secs_f64(seconds.clamp(0.0, 60.0)));
+            answer.ok();
+            Ok(())
+        }
+        _ => Err(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{}'. Try DEBUG HELP.",
+            crate::runtime::client::shown(words[1])
+        )),
+    }
+}
+
+#[cfg(not(feature = "debugtime"))]
+pub(super) fn debug(_: &[&[u8]], _: &mut Answer<'_>) -> Done {
+    Err("ERR DEBUG command not allowed. It is for tests, in programs that are built with the feature debugtime.".into())
+}

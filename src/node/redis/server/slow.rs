@@ -13,39 +13,40 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clients;
+use crate::call::query::Slow;
 use crate::call::{Answer, parse_integer};
 use crate::latency::{BUCKETS, Histogram, bound_s};
-use crate::node::control_thread::Control;
 use crate::node::redis::{Done, RedisState};
+use crate::node::state::NodeState;
 use crate::observe::commands::Count;
 use crate::observe::slow::{SlowCall, SlowRequest};
 use crate::protocol::resp::table::ROWS;
 use crate::runtime::client::shown;
 
 /// Answers a subcommand of `SLOWLOG` or `LATENCY`.
-pub fn answer(control: &mut Control, name: &str, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
-    match name {
-        "slowlog|get" => return get(control, words, answer),
-        "slowlog|len" => answer.integer(calls(control).len() as i64),
-        "slowlog|reset" => {
-            control.node.cores.tell_all(|core| core.context.slow.calls.clear());
+pub(crate) fn answer(node: &NodeState, redis: &mut RedisState, query: Slow, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    match query {
+        Slow::SlowlogGet => return get(node, words, answer),
+        Slow::SlowlogLen => answer.integer(calls(node).len() as i64),
+        Slow::SlowlogReset => {
+            node.cores.tell_all(|core| core.context.slow.calls.clear());
             answer.ok();
         }
-        "latency|graph" => match list(control) {
+        Slow::LatencyGraph => match list(node, redis) {
             slow if words[0] == EVENT.as_bytes() && !slow.is_empty() => answer.verbatim(&drawn(&slow)),
             _ => return Err(format!("ERR No samples available for event '{}'", shown(words[0]))),
         },
-        "latency|reset" => {
+        Slow::LatencyReset => {
             let wants_all = words.is_empty() || words.contains(&EVENT.as_bytes());
-            let had_any = wants_all && !list(control).is_empty();
+            let had_any = wants_all && !list(node, redis).is_empty();
             if had_any {
-                forget(control);
+                forget(node, redis);
             }
             answer.flag(had_any);
         }
-        "latency|latest" => latest(&list(control), answer),
-        "latency|history" => {
-            let slow = if words[0] == EVENT.as_bytes() { list(control) } else { Vec::new() };
+        Slow::LatencyLatest => latest(&list(node, redis), answer),
+        Slow::LatencyHistory => {
+            let slow = if words[0] == EVENT.as_bytes() { list(node, redis) } else { Vec::new() };
             answer.array(slow.len());
             for (_, request) in slow.iter().rev() {
                 answer.array(2);
@@ -53,31 +54,30 @@ pub fn answer(control: &mut Control, name: &str, words: &[&[u8]], answer: &mut A
                 answer.integer((request.took_ns / 1_000_000) as i64);
             }
         }
-        "latency|histogram" => histograms(control, words, answer),
-        _ => answer.verbatim(&doctor(&list(control))),
+        Slow::LatencyHistogram => histograms(node, redis, words, answer),
+        Slow::LatencyDoctor => answer.verbatim(&doctor(&list(node, redis))),
     }
     Ok(())
 }
 
-fn forget(control: &mut Control) {
-    control.redis.slow_since_ms = control.node.cores.shared.clock.now().unix_ms + 1;
+fn forget(node: &NodeState, redis: &mut RedisState) {
+    redis.slow_since_ms = node.cores.shared.clock.now().unix_ms + 1;
 }
 
 /// The slow ones of all cores with their numbers, the last one first. Those below a millisecond, which a low threshold of SLOWLOG brings,
 /// are not told: LATENCY counts in milliseconds.
-fn list(control: &Control) -> Vec<(u64, SlowRequest)> {
-    let RedisState { slow_since_ms, .. } = control.redis;
-    let cores = control.node.cores.ask(|core| (core.context.slow.count, core.context.slow.list()));
+fn list(node: &NodeState, redis: &RedisState) -> Vec<(u64, SlowRequest)> {
+    let cores = node.cores.ask(|core| (core.context.slow.count, core.context.slow.list()));
     let count: u64 = cores.iter().map(|(count, _)| count).sum();
     let mut all: Vec<SlowRequest> = cores.into_iter().flat_map(|(_, list)| list).collect();
     all.sort_by_key(|request| std::cmp::Reverse(request.unix_ms));
     let numbered = all.into_iter().zip(0..).map(|(request, place)| (count.saturating_sub(place + 1), request));
-    numbered.filter(|(_, request)| request.unix_ms >= slow_since_ms && request.took_ns >= 1_000_000).collect()
+    numbered.filter(|(_, request)| request.unix_ms >= redis.slow_since_ms && request.took_ns >= 1_000_000).collect()
 }
 
 /// The commands that took long, of all cores, with their numbers, the last one first.
-fn calls(control: &Control) -> Vec<(u64, SlowCall)> {
-    let cores = control.node.cores.ask(|core| (core.context.slow.calls_count, core.context.slow.calls.clone()));
+fn calls(node: &NodeState) -> Vec<(u64, SlowCall)> {
+    let cores = node.cores.ask(|core| (core.context.slow.calls_count, core.context.slow.calls.clone()));
     let count: u64 = cores.iter().map(|(count, _)| count).sum();
     let mut all: Vec<SlowCall> = cores.into_iter().flat_map(|(_, calls)| calls).collect();
     // Of the same moment, the one that was noted last comes first.
@@ -87,13 +87,13 @@ fn calls(control: &Control) -> Vec<(u64, SlowCall)> {
 }
 
 /// `SLOWLOG GET [count]`.
-fn get(control: &Control, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+fn get(node: &NodeState, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let count = words.first().map_or(Some(10), |word| parse_integer(word).filter(|count| *count >= -1));
     let count = count.ok_or("ERR count should be greater than or equal to -1")?;
-    let mut slow = calls(control);
+    let mut slow = calls(node);
     slow.truncate(usize::try_from(count).unwrap_or(usize::MAX));
     let sockets: BTreeSet<i32> = slow.iter().map(|(_, call)| call.descriptor).collect();
-    let clients = if slow.is_empty() { Vec::new() } else { clients::names_of(control, |socket| sockets.contains(&socket)) };
+    let clients = if slow.is_empty() { Vec::new() } else { clients::names_of(node, |socket| sockets.contains(&socket)) };
     answer.array(slow.len());
     for (number, call) in slow {
         answer.array(6);
@@ -139,9 +139,10 @@ fn latest(slow: &[(u64, SlowRequest)], answer: &mut Answer<'_>) {
 }
 
 /// `LATENCY HISTOGRAM [command ..]`; counts are cumulative.
-fn histograms(control: &Control, names: &[&[u8]], answer: &mut Answer<'_>) {
+fn histograms(node: &NodeState, redis: &RedisState, names: &[&[u8]], answer: &mut Answer<'_>) {
     let is_wanted = |name: &str| names.is_empty() || names.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
-    let found: Vec<_> = commands(control).into_iter().filter(|(name, count, _)| is_wanted(name) && count.calls > 0).collect();
+    let found: Vec<_> =
+        commands(node, redis).into_iter().filter(|(name, count, _)| is_wanted(name) && count.calls > 0).collect();
     answer.map(found.len());
     for (name, count, histogram) in found {
         answer.bulk(name.as_bytes());
@@ -161,14 +162,14 @@ fn histograms(control: &Control, names: &[&[u8]], answer: &mut Answer<'_>) {
 }
 
 /// What Redis clients have asked for, in the order of the names, with the samples of how long it took.
-pub fn commands(control: &Control) -> Vec<(&'static str, Count, Histogram)> {
-    let specs = control.redis.registry.specs();
+pub(crate) fn commands(node: &NodeState, redis: &RedisState) -> Vec<(&'static str, Count, Histogram)> {
+    let specs = redis.registry.specs();
     let name = |number: usize| match specs.get(number) {
         Some(spec) => spec.name,
         None => ROWS[number - specs.len()].name,
     };
     let mut all: BTreeMap<&'static str, (Count, Histogram)> = BTreeMap::new();
-    for (number, count, histogram) in control.node.cores.ask(|core| core.context.commands.list()).into_iter().flatten() {
+    for (number, count, histogram) in node.cores.ask(|core| core.context.commands.list()).into_iter().flatten() {
         let (counts, times) = all.entry(name(number)).or_default();
         counts.calls += count.calls;
         counts.failed += count.failed;

@@ -81,7 +81,6 @@ fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<u8> {
     // Closed only when the node ends.
     let _ = transactions.actions.send(Action { control: OwnedControl::Server(question.into()), done });
     match patiently(&told) {
-        Some(Ok(bytes)) if bytes.is_empty() => b"+OK\r\n".to_vec(),
         Some(Ok(bytes)) => bytes,
         Some(Err(line)) => format!("-ERR {line}\r\n").into_bytes(),
         None => b"-ERR the node does not answer\r\n".to_vec(),

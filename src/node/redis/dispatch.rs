@@ -1,0 +1,113 @@
+//! From a command about the node to the function that answers it.
+//!
+//! ```text
+//!   name --its row--> Query --+-- needs the client or takes long: `answer`      samples, orders, CLIENT, walks over keys
+//!                             +-- all others: `answer_now`                      also for a transaction, which has no client here
+//! ```
+//!
+//! Lives here: the choice. Not here: the rows (`call::server`), the answers (`server`, `keyspace`, `sample`, `orders`).
+
+use super::definitions::query_of;
+use super::server::{self, absent, clients, commands, config, info, slow};
+use super::{Done, RedisState, orders, refused, sample, unknown, written};
+use crate::call::Answer;
+use crate::call::query::{Keyspace, Query};
+use crate::call::server::NOT_AMONG_OTHERS;
+use crate::command::Reply;
+use crate::node::control::{Response, reply_to};
+use crate::node::state::NodeState;
+use crate::runtime::client::REDIS_VERSION;
+use crate::runtime::context::{ControlRequest, OwnedQuestion};
+use crate::time::Exptime;
+
+/// Answers a client, or lets another thread do so.
+pub(in crate::node) fn answer(
+    node: &mut NodeState,
+    redis: &mut RedisState,
+    question: &OwnedQuestion,
+    request: &ControlRequest,
+) -> Response {
+    let ControlRequest { core, ticket, framing, .. } = *request;
+    match query_of(question.name) {
+        Some(Query::Sample) => sample::start(node, redis, question, request),
+        Some(Query::Order(order)) => orders::hand_over(node, redis, order, question, request),
+        Some(Query::Client(query)) => {
+            let mut close = false;
+            let bytes = written(question, |words, answer| {
+                close = clients::answer(node, redis, query, request, &words[2..], answer)?;
+                Ok(())
+            });
+            reply_to(&node.cores, core, ticket, framing, &Reply::Text(&bytes), close);
+            Response::Later
+        }
+        // One step of SCAN on a lone node is short.
+        Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
+            if let Err(refusal) = allow(node, query) {
+                return refused(&refusal);
+            }
+            let (keyspace, question) = (redis.keyspace.clone(), question.clone());
+            redis.workers.run(move || {
+                let bytes = written(&question, |words, answer| keyspace.execute(query, question.database, &words[1..], answer));
+                reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
+            });
+            Response::Later
+        }
+        _ => Response::Text(answer_now(node, redis, question)),
+    }
+}
+
+/// Answers on this thread, and without a client.
+pub(in crate::node) fn answer_now(node: &mut NodeState, redis: &mut RedisState, question: &OwnedQuestion) -> Vec<u8> {
+    written(question, |words, answer| execute(node, redis, question, words, answer))
+}
+
+fn execute(
+    node: &mut NodeState,
+    redis: &mut RedisState,
+    question: &OwnedQuestion,
+    words: &[&[u8]],
+    answer: &mut Answer<'_>,
+) -> Done {
+    match query_of(question.name).ok_or_else(|| unknown(question))? {
+        Query::Help => commands::help(redis.registry, question.name.trim_end_matches("|help"), answer),
+        Query::Commands => commands::info(redis.registry, &[], answer)?,
+        Query::Command(query) => commands::answer(redis.registry, query, &words[2..], answer)?,
+        Query::Config(query) => config::answer(node, redis, query, question.database, &words[2..], answer)?,
+        Query::Info => info::info(node, redis, question.database, &words[1..], answer)?,
+        Query::Memory(query) => info::memory(node, query, answer)?,
+        Query::Slow(query) => slow::answer(node, redis, query, &words[2..], answer)?,
+        Query::Keyspace(query) => {
+            allow(node, query)?;
+            redis.keyspace.execute(query, question.database, &words[1..], answer)?;
+        }
+        Query::FlushAll => {
+            allow(node, Keyspace::FlushDb)?;
+            node.flush(Exptime::NEVER).map_err(|refused| format!("ERR {}", refused.line()))?;
+            answer.ok();
+        }
+        Query::Time => server::time(answer),
+        Query::Role => server::role(answer),
+        Query::Wait => server::wait(node, &words[1..], answer)?,
+        Query::Debug => server::debug(words, answer)?,
+        Query::Lolwut => answer.verbatim(&format!("Redis ver. {REDIS_VERSION}\n")),
+        Query::WaitAof => absent::wait_for_disks(&words[1..], answer)?,
+        Query::FunctionFlush => absent::flush_functions(&words[2..], answer)?,
+        Query::FunctionList => absent::list_functions(&words[2..], answer)?,
+        Query::ReadMode => return Err("ERR This instance has cluster support disabled".into()),
+        Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample => {
+            return Err(NOT_AMONG_OTHERS.into());
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a command that the node's options have disabled.
+fn allow(node: &NodeState, query: Keyspace) -> Done {
+    match query {
+        Keyspace::FlushDb if node.options.flush_disabled => Err("ERR flushing is disabled on this node".into()),
+        Keyspace::Keys | Keyspace::RandomKey | Keyspace::Scan if node.options.dump_disabled => {
+            Err("ERR telling names of keys is disabled on this node".into())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,113 @@
+//! Commands that the control thread checks and the thread of transactions carries out: MOVE, COPY, SWAPDB, CLIENT PAUSE and UNBLOCK.
+//!
+//! ```text
+//!   control thread --order--> the client's core --its news, then the order--> thread of transactions --answer--> core
+//! ```
+//!
+//! A core reports pushes to awaited keys only at the end of its turn. An order that was sent directly could overtake that report, and
+//! `RPUSH q x` with `CLIENT PAUSE` behind it would leave the waiter of `q` unserved during the pause.
+//!
+//! Lives here: from the words to an order. Not here: its effect (`transactions`).
+
+use super::server::clients;
+use super::{NO_INTEGER, RedisState, Refusal, SYNTAX, refused};
+use crate::call;
+use crate::call::query::Order;
+use crate::key::KeyName;
+use crate::node::control::Response;
+use crate::node::state::NodeState;
+use crate::runtime::context::{Carry, ControlRequest, OwnedControl, OwnedQuestion, OwnedTogether, Pause};
+use crate::runtime::core::{Core, ToCore};
+
+/// Sends an order on its way, or refuses it.
+pub(super) fn hand_over(
+    node: &NodeState,
+    redis: &RedisState,
+    order: Order,
+    question: &OwnedQuestion,
+    request: &ControlRequest,
+) -> Response {
+    let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
+    let order = match order {
+        Order::Move => move_key(node, question.database, &words[1..]).map(Some),
+        Order::Copy => copy(node, question.database, &words[1..]).map(Some),
+        Order::SwapDb => swap(node, redis, &words[1..]).map(Some),
+        Order::Pause => clients::pause(&words[2..]).map(Some),
+        Order::Unpause => Ok(Some(OwnedTogether::Pause { pause: Pause::No, patience_ms: 0 })),
+        Order::Unblock => clients::unblock(node, &words[2..]),
+    };
+    let order = match order {
+        Ok(Some(order)) => ControlRequest { control: OwnedControl::Together(order), ..*request },
+        Ok(None) => return Response::line(":0"),
+        Err(refusal) => return refused(&refusal),
+    };
+    let pass_on = move |core: &mut Core| {
+        core.context.tell_news();
+        core.context.ask(order);
+    };
+    node.cores.send(request.core.0.into(), ToCore::Run(Box::new(pass_on)));
+    Response::Later
+}
+
+/// `MOVE key database`.
+fn move_key(node: &NodeState, from: u8, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
+    let number = call::parse_integer(words[1]).ok_or(NO_INTEGER)?;
+    let to = u8::try_from(number).ok().filter(|to| *to < node.options.databases).ok_or(OUT_OF_RANGE)?;
+    let to = node.cores.shared.databases.place_of(to);
+    if to == from {
+        return Err("ERR source and destination objects are the same".into());
+    }
+    let place = |database| KeyName { database, name: words[0].into() };
+    Ok(OwnedTogether::Carry(Carry { from: place(from), to: place(to), copies: false, replaces: false }))
+}
+
+/// `COPY key target DB number [REPLACE]`.
+fn copy(node: &NodeState, from: u8, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
+    let (mut to, mut replaces, mut rest) = (from, false, &words[2..]);
+    while let [option, behind @ ..] = rest {
+        rest = match behind {
+            _ if option.eq_ignore_ascii_case(b"replace") => {
+                replaces = true;
+                behind
+            }
+            [number, behind @ ..] if option.eq_ignore_ascii_case(b"db") => {
+                let number = call::parse_integer(number).ok_or(NO_INTEGER)?;
+                let number = u8::try_from(number).ok().filter(|number| *number < node.options.databases);
+                to = node.cores.shared.databases.place_of(number.ok_or(OUT_OF_RANGE)?);
+                behind
+            }
+            _ => return Err(SYNTAX.into()),
+        };
+    }
+    let place = |database, name: &[u8]| KeyName { database, name: name.into() };
+    let (from, to) = (place(from, words[0]), place(to, words[1]));
+    if from == to {
+        return Err("ERR source and destination objects are the same".into());
+    }
+    Ok(OwnedTogether::Carry(Carry { from, to, copies: true, replaces }))
+}
+
+/// `SWAPDB database database`.
+fn swap(node: &NodeState, redis: &RedisState, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
+    let number = |word: &[u8], which: &str| {
+        // As Redis reads it: into 32 bits.
+        let number = call::parse_integer(word).and_then(|number| i32::try_from(number).ok());
+        number.ok_or_else(|| format!("ERR invalid {which} DB index"))
+    };
+    let numbers = [number(words[0], "first")?, number(words[1], "second")?];
+    let database = |number| u8::try_from(number).ok().filter(|number| *number < node.options.databases);
+    let [Some(one), Some(other)] = numbers.map(database) else { return Err(OUT_OF_RANGE.into()) };
+    if one != other && !redis.keyspace.is_alone() {
+        return Err("ERR SWAPDB is not possible in a ring: other nodes would go on with the old numbers".into());
+    }
+    let databases = node.cores.shared.databases;
+    if databases.properties_of(one) != databases.properties_of(other) {
+        let [one_how, other_how] = [one, other].map(|number| databases.properties_of(number));
+        return Err(format!(
+            "ERR SWAPDB exchanges databases that are alike: {one} was started with --database {one_how}, {other} with {other_how}"
+        ));
+    }
+    Ok(OwnedTogether::Swap(one, other))
+}
+
+const OUT_OF_RANGE: &str = "ERR DB index is out of range";
