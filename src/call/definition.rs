@@ -6,8 +6,8 @@
 //!       .syntax("key element...").doc("1.0.0", "Adds elements ..")       for COMMAND DOCS
 //! ```
 //!
-//! A new command is one such row and one function. Nodes of release 0.1.0 know a command by its position in the registry
-//! (`peer::agreement`), so the rows keep their order.
+//! A new command is one such row and one function. A command travels as its position in the registry; nodes whose rows differ
+//! translate the positions by name and arity (`peer::agreement`).
 //!
 //! Lives here: how a row is written. Not here: the rows (`types`, `server`, `basic`, `protocol::resp::table`).
 //! Flags, uses of keys, tips and categories are those of Redis 7.0 (`src/commands/*.json`).

@@ -28,13 +28,13 @@ pub(super) fn bitfield_ro(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, 
 /// One of the things that a command does.
 #[derive(Clone, Copy)]
 struct Step {
-    deed: Deed,
+    action: Action,
     field: Field,
     overflow: Overflow,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Deed {
+enum Action {
     Get,
     Set(i64),
     Add(i64),
@@ -103,10 +103,10 @@ fn parse(words: &[&[u8]]) -> Result<Vec<Step>, Fault> {
     let mut overflow = Overflow::default();
     let mut rest = &words[2..];
     while let [word, behind @ ..] = rest {
-        let (deed, length): (fn(i64) -> Deed, usize) = match behind.len() {
-            2.. if is(word, "get") => (|_| Deed::Get, 2),
-            3.. if is(word, "set") => (Deed::Set, 3),
-            3.. if is(word, "incrby") => (Deed::Add, 3),
+        let (action, length): (fn(i64) -> Action, usize) = match behind.len() {
+            2.. if is(word, "get") => (|_| Action::Get, 2),
+            3.. if is(word, "set") => (Action::Set, 3),
+            3.. if is(word, "incrby") => (Action::Add, 3),
             1.. if is(word, "overflow") => {
                 overflow = parse_overflow(behind[0])?;
                 rest = &behind[1..];
@@ -116,7 +116,7 @@ fn parse(words: &[&[u8]]) -> Result<Vec<Step>, Fault> {
         };
         let field = Field::parse(behind[0], behind[1])?;
         let number = if length == 3 { parse_integer(behind[2]).ok_or(Fault::NO_INTEGER)? } else { 0 };
-        steps.push(Step { deed: deed(number), field, overflow });
+        steps.push(Step { action: action(number), field, overflow });
         rest = &behind[length..];
     }
     Ok(steps)
@@ -134,7 +134,7 @@ fn parse_overflow(word: &[u8]) -> Result<Overflow, Fault> {
 fn run(work: &mut Work<'_>, words: &[&[u8]], only_reads: bool) -> Result<Done, Fault> {
     let key = words[1];
     let steps = parse(words)?;
-    let written = steps.iter().filter(|step| step.deed != Deed::Get).map(|step| step.field.bytes().0);
+    let written = steps.iter().filter(|step| step.action != Action::Get).map(|step| step.field.bytes().0);
     let start = written.clone().map(|bytes| bytes.start).min().unwrap_or(0);
     let end = written.map(|bytes| bytes.end).max().unwrap_or(0);
     if only_reads && end > 0 {
@@ -181,21 +181,21 @@ impl View<'_> {
     fn take(&mut self, step: &Step, grows: bool, answer: &mut Answer<'_>) -> bool {
         let field = step.field;
         let old = field.of_bits(self.read(field));
-        let new = match step.deed {
-            Deed::Get => {
+        let new = match step.action {
+            Action::Get => {
                 answer.integer(old as i64);
                 return false;
             }
             // A negative number is one above the greatest where there are none.
-            Deed::Set(number) if !field.is_signed => field.fit((number as u64).into(), step.overflow),
-            Deed::Set(number) => field.fit(number.into(), step.overflow),
-            Deed::Add(number) => field.fit(old + i128::from(number), step.overflow),
+            Action::Set(number) if !field.is_signed => field.fit((number as u64).into(), step.overflow),
+            Action::Set(number) => field.fit(number.into(), step.overflow),
+            Action::Add(number) => field.fit(old + i128::from(number), step.overflow),
         };
         let Some(new) = new else {
             answer.null();
             return false;
         };
-        answer.integer(if matches!(step.deed, Deed::Set(_)) { old } else { new } as i64);
+        answer.integer(if matches!(step.action, Action::Set(_)) { old } else { new } as i64);
         self.write(field, new as u128);
         grows || old != new
     }
