@@ -94,7 +94,7 @@ pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result
     let facts = Arc::new(Facts {
         shared: cores.shared.clone(),
         memory: memory.clone(),
-        options: options.clone(),
+        options: reported(options.clone(), admin.is_some()),
         published: published.clone(),
         io,
         findings,
@@ -111,6 +111,14 @@ pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result
     let control = std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests, &actions));
     let control = Some(control.map_err(StartError::no_thread)?);
     Ok(Node { cores, threads, control, admin, published, is_front, is_listed, listening, tuning_hint })
+}
+
+/// The options as other nodes learn them: without an admin port that another process holds.
+fn reported(mut options: Options, has_admin: bool) -> Options {
+    if !has_admin {
+        options.admin.address.set_port(0);
+    }
+    options
 }
 
 /// The ring of a node, how its memory is divided, and how that would be in a ring.
