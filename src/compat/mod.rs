@@ -5,6 +5,8 @@
 //!
 //! Lives here: re-exports. Not here: the list of promised paths (`tests/released`).
 
+mod signatures;
+
 pub mod cluster {
     pub use crate::cluster::EncodedReply as Answer;
 }
@@ -77,8 +79,37 @@ pub mod node {
     }
     pub mod redis {
         pub use crate::node::redis::RedisState as Door;
+        pub mod access {
+            pub use crate::node::redis::server::access::{Access, of, tips};
+        }
+        pub mod clients {
+            pub use crate::compat::signatures::{
+                clients_answer as answer, clients_names as names, clients_tracking as tracking, clients_unblock as unblock,
+                clients_waiting as waiting,
+            };
+            pub use crate::node::redis::server::clients::pause;
+        }
+        pub mod commands {
+            pub use crate::compat::signatures::commands_answer as answer;
+            pub use crate::node::redis::server::commands::{help, info};
+        }
+        pub mod config {
+            pub use crate::compat::signatures::{config_answer as answer, config_policy as policy};
+            pub use crate::node::redis::server::config::Parameters;
+        }
+        pub mod info {
+            pub use crate::compat::signatures::{copies_elsewhere, info, memory};
+            pub use crate::node::redis::server::info::Pace;
+        }
         pub mod keyspace {
+            pub use crate::compat::signatures::is_about_keys;
             pub use crate::node::redis::keyspace::Matches as Found;
+        }
+        pub mod sample {
+            pub use crate::compat::signatures::may_be_long;
+        }
+        pub mod slow {
+            pub use crate::compat::signatures::{slow_answer as answer, slow_commands as commands};
         }
     }
     pub mod secret {

@@ -643,8 +643,7 @@ mod tests {
             disable_cas disable_flush_all disable_dumping disable_watch enable_shutdown verbose udp_port max_reqs_per_event delimiter \
             slab_growth_factor slab_min_size";
         // Of the process, seen in the system; or without effect.
-        let elsewhere =
-            "config pidfile daemon user lock_memory enable_coredumps disable_tuning_hint license enable_largepages napi_ids extended";
+        let elsewhere = "config pidfile daemon user lock_memory enable_coredumps disable_tuning_hint license enable_largepages napi_ids extended";
         let mut expected: Vec<&str> = by_memcached.split_whitespace().chain(elsewhere.split_whitespace()).collect();
         let mut hidden: Vec<&str> = hidden.collect();
         expected.sort_unstable();
