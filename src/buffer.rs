@@ -105,8 +105,8 @@ impl Buffer {
         other.clear();
     }
 
-    /// Appends a number in decimal. About 3 ns.
-    #[inline]
+    /// Appends a number in decimal. Up to three digits take 26 to 40 instructions less than `itoa`, which prints all others.
+    #[inline(always)]
     pub fn put_number(&mut self, number: u64) {
         // Most flags and lengths. A fixed length is stored without a call of `memcpy`.
         let digit = |number: u64| b'0' + number as u8;
@@ -119,24 +119,8 @@ impl Buffer {
     }
 
     #[inline(never)]
-    fn put_long_number(&mut self, mut number: u64) {
-        let mut digits = [0u8; 20];
-        let mut at = digits.len();
-        // A CAS has 19 digits: two at a time.
-        while number >= 100 {
-            at -= 2;
-            let pair = (number % 100) as u8;
-            (digits[at], digits[at + 1]) = (b'0' + pair / 10, b'0' + pair % 10);
-            number /= 100;
-        }
-        if number >= 10 {
-            at -= 1;
-            digits[at] = b'0' + (number % 10) as u8;
-            number /= 10;
-        }
-        at -= 1;
-        digits[at] = b'0' + number as u8;
-        self.bytes.extend_from_slice(&digits[at..]);
+    fn put_long_number(&mut self, number: u64) {
+        self.put(itoa::Buffer::new().format(number).as_bytes());
     }
 
     /// The deferred answer that is all its content, if that is so.

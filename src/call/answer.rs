@@ -64,7 +64,7 @@ impl<'w> Answer<'w> {
 
     fn long_head(&mut self, mark: u8, number: u64) {
         self.output.push(mark);
-        self.output.extend_from_slice(itoa(number, &mut [0; 20]));
+        self.output.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         self.output.extend_from_slice(b"\r\n");
     }
 
@@ -86,7 +86,7 @@ impl<'w> Answer<'w> {
             return self.head(b':', number as u64);
         }
         self.output.extend_from_slice(b":-");
-        self.output.extend_from_slice(itoa(number.unsigned_abs(), &mut [0; 20]));
+        self.output.extend_from_slice(itoa::Buffer::new().format(number.unsigned_abs()).as_bytes());
         self.output.extend_from_slice(b"\r\n");
     }
 
@@ -184,18 +184,6 @@ impl<'w> Answer<'w> {
     /// Bytes that are an answer already.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.output.extend_from_slice(bytes);
-    }
-}
-
-fn itoa(mut number: u64, digits: &mut [u8; 20]) -> &[u8] {
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return &digits[at..];
-        }
     }
 }
 

@@ -463,19 +463,19 @@ impl Engine {
             }
             let Some(before) = number::parse(&old) else { return Reply::Error(Error::NonNumeric) };
             let after = number::apply(before, arithmetic.delta, arithmetic.decrement);
-            let mut digits = [0; number::DIGITS_MAX];
-            let start = number::print(after, &mut digits);
+            let mut digits = itoa::Buffer::new();
+            let digits = digits.format(after).as_bytes();
             // A shorter number is padded with spaces, and the item stays the one it was; a longer one makes a new item.
-            let long;
+            let (mut short, long);
             let (text, same) = match old.len() {
-                bytes if bytes < number::DIGITS_MAX - start => (&digits[start..], false),
+                bytes if bytes <= digits.len() => (digits, bytes == digits.len()),
                 bytes if bytes <= number::DIGITS_MAX => {
-                    digits.copy_within(start.., 0);
-                    digits[number::DIGITS_MAX - start..].fill(b' ');
-                    (&digits[..bytes], true)
+                    short = [b' '; number::DIGITS_MAX];
+                    short[..digits.len()].copy_from_slice(digits);
+                    (&short[..bytes], true)
                 }
                 bytes => {
-                    long = padded_number(&digits[start..], bytes);
+                    long = padded_number(digits, bytes);
                     (&long[..], true)
                 }
             };
@@ -501,9 +501,9 @@ impl Engine {
 
     fn create_number<'e>(&mut self, key: &Key<'_>, hash: u64, arithmetic: Arithmetic, now: Timestamp) -> Reply<'e> {
         let Some(exptime) = arithmetic.vivify else { return Reply::NotFound };
-        let mut digits = [0; number::DIGITS_MAX];
-        let start = number::print(arithmetic.initial, &mut digits);
-        let mut write = Write::new(key.bytes, hash, None, Source::New(Value::Bytes(&digits[start..])));
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(arithmetic.initial).as_bytes();
+        let mut write = Write::new(key.bytes, hash, None, Source::New(Value::Bytes(digits)));
         (write.expiry, write.cas_override) = (exptime.expiry(now.seconds()), arithmetic.cas_new);
         match self.put_absent(&write, now) {
             Ok(version) => created(numbered(&write, arithmetic.initial, version, None, now.seconds())),

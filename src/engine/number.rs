@@ -5,8 +5,8 @@
 //!   number          42        42        42          0     none  none          none
 //! ```
 //!
-//! Lives here: parsing, adding, printing. Not here: items.
-//! The accepted forms are those of C's `strtoull` as memcached 1.6.18 uses it, tried one by one.
+//! Lives here: parsing, adding. Not here: items.
+//! The accepted forms are those of C's `strtoull` as memcached 1.6.18 uses it.
 
 /// The number that a value begins with: blanks, a sign, digits, then the end or a blank. `None` for anything else.
 pub fn parse(bytes: &[u8]) -> Option<u64> {
@@ -35,19 +35,6 @@ pub fn parse(bytes: &[u8]) -> Option<u64> {
 /// The number after an increment (modulo 2^64) or a decrement (not below 0).
 pub fn apply(number: u64, delta: u64, decrement: bool) -> u64 {
     if decrement { number.saturating_sub(delta) } else { number.wrapping_add(delta) }
-}
-
-/// Writes a number in decimal to the end of `digits` and returns where it starts.
-pub fn print(mut number: u64, digits: &mut [u8; DIGITS_MAX]) -> usize {
-    let mut at = DIGITS_MAX;
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return at;
-        }
-    }
 }
 
 fn is_blank(byte: u8) -> bool {
@@ -80,15 +67,6 @@ mod tests {
         let refused: [&[u8]; 8] = [b"", b" ", b"-", b"-5", b"5x", b"x5", b"18446744073709551616", b"+ 5"];
         for bytes in refused {
             assert_eq!(parse(bytes), None, "{bytes:?}");
-        }
-    }
-
-    #[test]
-    fn numbers_are_printed_from_the_end() {
-        for number in [0, 9, 10, 12345, u64::MAX] {
-            let mut digits = [0; DIGITS_MAX];
-            let start = print(number, &mut digits);
-            assert_eq!(&digits[start..], number.to_string().as_bytes());
         }
     }
 }

@@ -643,21 +643,8 @@ fn encode_property(head: Head, letter: u8, item: &Item<'_>, value_bytes: usize, 
         (b'h', Name::Get) => item.fetched.into(),
         _ => return,
     };
-    // ` ` letter number, written from its end.
-    let mut text = [0; 22];
-    let mut at = text.len();
-    let mut rest = number;
-    loop {
-        at -= 1;
-        text[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    text[at - 1] = letter;
-    text[at - 2] = b' ';
-    output.put(&text[at - 2..]);
+    output.put(&[b' ', letter]);
+    output.put_number(number);
 }
 
 /// The line of `me`. We have no slab classes: `cls` is always 1.

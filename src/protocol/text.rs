@@ -605,40 +605,25 @@ pub(super) fn encode(head: Head, key: &[u8], reply: &Reply<'_>, output: &mut Buf
 /// `VALUE key flags length [cas]`, the value, and `END` if it is the last.
 #[inline]
 fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
-    // ` flags length cas\r\n` is written from its end; 1 + 10 + 1 + 20 + 1 + 20 + 2 bytes at most.
-    let mut numbers = [0u8; 64];
-    let mut at = numbers.len() - LINE_END.len();
-    numbers[at..].copy_from_slice(LINE_END);
-    match head.read {
-        Read::Cas => at = prepend_number(&mut numbers, at, item.cas),
-        Read::CasZero => at = prepend_number(&mut numbers, at, 0),
-        Read::Plain | Read::No => {}
-    }
-    at = prepend_number(&mut numbers, at, item.value.len() as u64);
-    at = prepend_number(&mut numbers, at, item.client_flags.into());
     let end: &[u8] = if head.end { b"\r\nEND\r\n" } else { LINE_END };
-    output.bytes.reserve(b"VALUE ".len() + key.len() + (numbers.len() - at) + item.value.copied_bytes() + end.len());
+    output.bytes.reserve(b"VALUE ".len() + key.len() + NUMBERS_BYTES_MAX + item.value.copied_bytes() + end.len());
     output.put(b"VALUE ");
     output.put(key);
-    output.put(&numbers[at..]);
+    output.bytes.push(b' ');
+    output.put_number(item.client_flags.into());
+    output.bytes.push(b' ');
+    output.put_number(item.value.len() as u64);
+    match head.read {
+        Read::Cas => {
+            output.bytes.push(b' ');
+            output.put_number(item.cas);
+        }
+        Read::CasZero => output.put(b" 0"),
+        Read::Plain | Read::No => {}
+    }
+    output.put(LINE_END);
     output.put_value(item.value);
     output.put(end);
-}
-
-/// Writes a space and `number` in front of `at`. Returns where they start.
-#[inline]
-fn prepend_number(buffer: &mut [u8; 64], mut at: usize, mut number: u64) -> usize {
-    loop {
-        at -= 1;
-        buffer[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            break;
-        }
-    }
-    at -= 1;
-    buffer[at] = b' ';
-    at
 }
 
 /// Every reply but a value.
@@ -703,6 +688,8 @@ pub(super) fn error_line(error: Error) -> &'static str {
     }
 }
 
+/// Longest ` flags length cas\r\n` behind the key of a value.
+const NUMBERS_BYTES_MAX: usize = 1 + 10 + 1 + 10 + 1 + 20 + 2;
 /// Words of a line that are told apart: `cas` with `noreply`, and one too many.
 const WORDS_MAX: usize = 7;
 

@@ -373,8 +373,8 @@ impl<'a> Conditions<'a> {
 
     /// What holds for an item with this CAS and length.
     fn judge(self, cas: u64, length: usize) -> Verdict {
-        let mut space = [0; 20];
-        let tag = if self.head.has(CAS_DISABLED) { None } else { Some(decimal(cas, &mut space)) };
+        let mut digits = itoa::Buffer::new();
+        let tag = if self.head.has(CAS_DISABLED) { None } else { Some(digits.format(cas).as_bytes()) };
         let names = |list: &[u8], weak: bool| {
             list == b"*" || tags(list).any(|(is_weak, other)| (weak || !is_weak) && tag == Some(other))
         };
@@ -426,19 +426,6 @@ fn part(range: &[u8], length: usize) -> Verdict {
         },
     };
     if from < to { Verdict::Part(from, to) } else { Verdict::OutOfRange }
-}
-
-/// A number in decimal, at the end of `space`.
-fn decimal(mut number: u64, space: &mut [u8; 20]) -> &[u8] {
-    let mut at = space.len();
-    loop {
-        at -= 1;
-        space[at] = b'0' + (number % 10) as u8;
-        number /= 10;
-        if number == 0 {
-            return &space[at..];
-        }
-    }
 }
 
 /// The line of a date. The last one is kept: a core answers thousands of requests a second.

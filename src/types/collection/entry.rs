@@ -153,25 +153,12 @@ impl<'a> Entry<'a> {
 
 /// Room for a number as a text.
 #[derive(Default)]
-pub struct Digits([u8; DIGITS_MAX]);
+pub struct Digits(itoa::Buffer);
 
 impl Digits {
     /// Writes a number as a text.
     pub fn write(&mut self, number: i64) -> &[u8] {
-        let (mut rest, mut at) = (number.unsigned_abs(), DIGITS_MAX);
-        loop {
-            at -= 1;
-            self.0[at] = b'0' + (rest % 10) as u8;
-            rest /= 10;
-            if rest == 0 {
-                break;
-            }
-        }
-        if number < 0 {
-            at -= 1;
-            self.0[at] = b'-';
-        }
-        &self.0[at..]
+        self.0.format(number).as_bytes()
     }
 }
 

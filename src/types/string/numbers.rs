@@ -30,8 +30,8 @@ fn add(work: &mut Work<'_>, key: &[u8], by: i64) -> Result<Done, Fault> {
         None => (0, 0, Kept::default()),
     };
     let new = old.checked_add(by).ok_or(Fault::Line("ERR increment or decrement would overflow"))?;
-    let mut digits = [0; 20];
-    let digits = print(new, &mut digits);
+    let mut digits = itoa::Buffer::new();
+    let digits = digits.format(new).as_bytes();
     // Most numbers stay as long as they are.
     if digits.len() != old_bytes || !work.keys.overwrite(key, 0, digits)? {
         write(work.keys, key, digits, kept)?;
@@ -45,25 +45,6 @@ fn add(work: &mut Work<'_>, key: &[u8], by: i64) -> Result<Done, Fault> {
 fn unpadded(text: &[u8]) -> &[u8] {
     let (digits, rest) = text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count());
     if rest.iter().all(|&byte| byte == b' ') { digits } else { text }
-}
-
-/// A whole number as text, without memory of its own.
-fn print(number: i64, digits: &mut [u8; 20]) -> &[u8] {
-    let mut rest = number.unsigned_abs();
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    if number < 0 {
-        at -= 1;
-        digits[at] = b'-';
-    }
-    &digits[at..]
 }
 
 pub(super) fn incrbyfloat(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
@@ -90,16 +71,4 @@ fn parse(text: &[u8]) -> Result<Option<LongDouble>, Fault> {
         return Ok(None);
     }
     LongDouble::parse(text).map(Some).ok_or(Fault::NO_FLOAT)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whole_numbers_are_printed_to_both_ends() {
-        for number in [0, 1, -1, 10, i64::MAX, i64::MIN] {
-            assert_eq!(print(number, &mut [0; 20]), number.to_string().as_bytes());
-        }
-    }
 }
