@@ -31,7 +31,7 @@ use crate::time::Exptime;
 
 /// A request that may be performed, but for its body.
 pub struct Request<'a> {
-    pub deed: Deed<'a>,
+    pub action: Action<'a>,
     /// How long its body is.
     pub length: Length,
     /// The connection stays open behind it.
@@ -46,7 +46,7 @@ pub struct Request<'a> {
 
 /// What a request asks for.
 #[derive(Clone, Copy)]
-pub enum Deed<'a> {
+pub enum Action<'a> {
     /// Something of a key.
     Command(Key<'a>, Verb),
     /// These words.
@@ -117,7 +117,7 @@ impl<'a> Request<'a> {
         let target = Target::read(target)?;
         let keeps = !fields.closes && (!fields.is_old || fields.keeps_alive);
         let conditional = fields.if_match.is_some() || fields.if_none_match.is_some();
-        let (deed, form) = fields.deed(method, &target)?;
+        let (action, form) = fields.action(method, &target)?;
         let mut answer = Head::of(options, form);
         answer.set_closing(!keeps);
         answer.set_keeping(keeps && fields.is_old);
@@ -126,7 +126,7 @@ impl<'a> Request<'a> {
             answer = answer.without_body();
         }
         let words = if method.reads() { fields.words(head)? } else { &[] };
-        Ok(Self { deed, length, keeps, expects: fields.expects && !fields.is_old, answer, words })
+        Ok(Self { action, length, keeps, expects: fields.expects && !fields.is_old, answer, words })
     }
 
     /// The same on a node that is about to end, or not: then the connection is closed behind the answer.
@@ -141,7 +141,7 @@ impl<'a> Request<'a> {
 
     /// Whether its body is a value.
     pub fn is_store(&self) -> bool {
-        matches!(self.deed, Deed::Command(_, Verb::Store(_)))
+        matches!(self.action, Action::Command(_, Verb::Store(_)))
     }
 }
 
@@ -268,12 +268,12 @@ impl<'a> Fields<'a> {
         Ok(authority.unwrap_or(field))
     }
 
-    fn deed(&self, method: Method, target: &Target<'a>) -> Result<(Deed<'a>, Form), Refusal> {
+    fn action(&self, method: Method, target: &Target<'a>) -> Result<(Action<'a>, Form), Refusal> {
         let key = match target.path {
-            _ if method == Method::Options => return Ok((Deed::Note(""), Form::Note(Status::Options))),
+            _ if method == Method::Options => return Ok((Action::Note(""), Form::Note(Status::Options))),
             Path::Everything => return Err((Status::BadRequest, "only OPTIONS asks for *")),
-            Path::Healthy if method.reads() => return Ok((Deed::Note("ok"), Form::Note(Status::Ok))),
-            Path::Ready if method.reads() => return Ok((Deed::Ready, Form::Note(Status::Ok))),
+            Path::Healthy if method.reads() => return Ok((Action::Note("ok"), Form::Note(Status::Ok))),
+            Path::Ready if method.reads() => return Ok((Action::Ready, Form::Note(Status::Ok))),
             Path::Healthy | Path::Ready => return Err((Status::MethodNotAllowed, "this path is only read")),
             Path::Key(key) => key,
         };
@@ -286,7 +286,7 @@ impl<'a> Fields<'a> {
         if !matches!(verb, Verb::Store(_)) && target.is_for_stores() {
             return Err((Status::BadRequest, "only a store has ttl and flags"));
         }
-        Ok((Deed::Command(key, verb), form))
+        Ok((Action::Command(key, verb), form))
     }
 
     fn store(&self, target: &Target<'_>) -> Result<Store, Refusal> {

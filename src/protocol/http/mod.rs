@@ -307,18 +307,18 @@ fn perform<'a>(session: &mut Session, request: &Request<'a>, value: Value<'a>, c
     session.state = State::Http(if request.keeps { Between::START } else { Between::LAST });
     let head = super::Head::Http(request.answer.at(session.second));
     let framing = Framing { head, words: request.words };
-    match request.deed {
-        head::Deed::Command(key, verb) => {
+    match request.action {
+        head::Action::Command(key, verb) => {
             let value = if request.is_store() { value } else { Value::EMPTY };
             Step::Command { command: Command { key, verb, value }, framing, consumed }
         }
-        head::Deed::Ready if session.leaving => {
+        head::Action::Ready if session.leaving => {
             let answer = request.answer.with_status(Status::Unavailable).at(session.second);
             let framing = Framing { head: super::Head::Http(answer), words: &[] };
             Step::Reply { reply: Reply::Text(b"the node is about to end"), framing, consumed, close: false }
         }
-        head::Deed::Ready => Step::Reply { reply: Reply::Text(b"ok"), framing, consumed, close: false },
-        head::Deed::Note(text) => Step::Reply { reply: Reply::Text(text.as_bytes()), framing, consumed, close: false },
+        head::Action::Ready => Step::Reply { reply: Reply::Text(b"ok"), framing, consumed, close: false },
+        head::Action::Note(text) => Step::Reply { reply: Reply::Text(text.as_bytes()), framing, consumed, close: false },
     }
 }
 

@@ -138,7 +138,7 @@ const VERSION: &[u8; 11] = b" HTTP/1.1\r\n";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::http::head::{Deed, Length, Request};
+    use crate::protocol::http::head::{Action, Length, Request};
     use crate::protocol::http::{Miss, Mode, Rules};
     use crate::random::Random;
 
@@ -150,7 +150,7 @@ mod tests {
         let shown = input.escape_ascii();
         assert!(head.ends_with(b"\r\n\r\n") && memchr::memmem::find(head, b"\r\n\r\n") == Some(head.len() - 4), "{shown}");
         let Ok(request) = Request::read(options, head) else { panic!("refused: {shown}") };
-        let Deed::Command(key, verb) = request.deed else { panic!("no command: {shown}") };
+        let Action::Command(key, verb) = request.action else { panic!("no command: {shown}") };
         let same = (key.bytes, key.hash, key.encoding, key.has_hash_tag)
             == (plain.key.bytes, plain.key.hash, plain.key.encoding, plain.key.has_hash_tag);
         assert!(same && verb == crate::command::Verb::Get(Default::default()), "{shown}");
