@@ -20,17 +20,15 @@
 //! A store fails only if its item cannot fit. While it waits for room, every second victim raises the uses that keep a record, and after
 //! six of them segments are emptied altogether: what one call does is bounded by a few segments.
 //!
-//! A long value is judged by itself. A segment with hardly anything but heads of such values passes to the end as it is: with values of
-//! 8 KB, emptying one gave up 900 items, half of a shard of 8 MB. A head that is moved keeps its counter, which its value's own turn
-//! needs: when the move counted as a use of it, popular values of 5 to 30 KB were lost (misses 1.06 of an LRU's, now 0.95).
+//! A long value is judged by itself and in its turn: taking large items first would lose the popular ones. A segment with hardly anything
+//! but heads of such values passes to the end as it is, since emptying it would give up hundreds of them. A head that is moved keeps its
+//! counter for the value's own turn.
 //!
-//! An item that expires in main, or that was asked for in small, leaves a ghost as well: stored again, it starts in main. That is
-//! worth 2.0 % of misses with TTL mix A and 1.1 % with B (`benches/hit_ratio.rs`).
+//! An item that expires in main, or that was asked for in small, leaves a ghost as well: stored again, it starts in main (1 to 2 % fewer
+//! misses). Once main seems stale, counters are set to 0 on the way back, so that old favourites leave after one lap.
 //!
-//! Lives here: choosing, draining. Not here: whether anything must go (`room`), what never goes (`kept`), the queues (`segment`). Once
-//! main seems stale, a counter is set to 0 on the way back: old favourites leave after one lap (misses after a shift to other keys,
-//! over those of a fresh cache: 1.046, else 1.056). The rule is S3-FIFO (SOSP'23) at the grain of segments; grouping by TTL follows
-//! Segcache (NSDI'21).
+//! Lives here: choosing, draining. Not here: whether anything must go (`room`), kept items (`kept`), the queues (`segment`).
+//! The rule is S3-FIFO (SOSP'23) at the grain of segments; grouping by TTL follows Segcache (NSDI'21).
 
 use super::execute::Found;
 use super::index::{Ghost, IndexPlace};
@@ -174,7 +172,7 @@ impl Engine {
         true
     }
 
-    /// The extent that comes next.
+    /// The next extent. Main gets no precedence for items that came there unjudged: a loop a little longer than the memory would always miss.
     fn next_victim(&mut self) -> Option<u32> {
         let first = self.queue_size.next(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main));
         let second = if first == Queue::Small { Queue::Main } else { Queue::Small };

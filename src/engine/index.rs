@@ -476,7 +476,7 @@ impl Index {
         self.overflow.commit(step_lines(self.overflow.count(), self.step_max))
     }
 
-    /// Whether lines should be committed before the next segment's worth of items comes.
+    /// Whether lines should be committed before the next segment's worth of items comes: else 1 store in 15 evicts from a full chain.
     pub fn is_short(&self) -> bool {
         let lines_short = self.lines.count() == self.count && self.crowded();
         lines_short || self.overflow.count() - (self.overflow_fresh as usize) < LINES_MIN
@@ -741,7 +741,7 @@ fn step_lines(count: usize, step_max: usize) -> usize {
 
 /// Lines of an empty index: a page.
 const LINES_MIN: usize = 64;
-/// 6 of 8 slots: 7.8 % of the items lie behind their first line then, at 12.3 B per item (engine.md 2b).
+/// 6 of 8 slots: 7.8 % of the items lie behind their first line then, at 12.3 B per item.
 const LIVE_PER_LINE: usize = 6;
 /// Below this, for two lines, the index shrinks.
 const LIVE_PER_TWO_LINES_MIN: usize = 9;

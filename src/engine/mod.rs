@@ -17,24 +17,10 @@
 //! segments, and a process of 7 MiB. Of memcached's 48 + 8 + 3 (header, CAS, ends) and what its size classes leave empty, 64 to 169
 //! B.
 //!
-//! What goes when memory is needed is S3-FIFO's choice, by the segment, with three additions, each told where it is made: how long
-//! the small queue is follows from what returns (`queue_size`); what expired while in use starts in main when it is stored again, and
-//! what is larger than others must be used more often to stay (`eviction`).
+//! Eviction adds three rules to S3-FIFO: the small queue's length follows from the keys that return (`queue_size`); an item that expired
+//! while in use starts in main when it is stored again; and a large item needs more uses to stay (`eviction`).
 //!
-//! Tried and dropped:
-//!
-//! - Last use as 4 bytes: 2 B more per item; its seconds matter only when small.
-//! - Records in units of 4 bytes: 1 B more per item, 2 B where key and value have 116 B together (items held 1.29 x memcached's,
-//!   now 1.31).
-//! - The slot's tag apart from the bits that splits need: a second line per split.
-//! - Evicting from the line when the index had no memory: 1 set in 15 lost another item; memory is now committed a segment ahead.
-//! - Overflow lines kept until a split: 14.9 B of index, now 13.1.
-//! - A small queue of a fixed tenth, or a fixed third: see `queue_size`.
-//! - Records of up to half a segment: two or three fill one, 25 % of it stays empty, and compaction frees nothing.
-//! - Large items evicted first while a store waits: popular ones go (zipf 1.1 with popular ones large, misses 1.06 of an LRU's, else 0.95).
-//! - Main gives first while it holds what came there unjudged: loops a little longer than the memory miss always, else 58 %.
-//!
-//! Figures, beside memcached where it can do the same: `benches/record/engine.md`.
+//! Figures, beside memcached's: `docs/performance.md`.
 //!
 //! Single-threaded, no locks, no clock, no I/O. Everything that the engine holds is charged to the [`Arena`].
 //!

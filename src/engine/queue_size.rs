@@ -10,15 +10,8 @@
 //! evicted items return soon and more often, by the byte, should have been longer. The share begins at a third, moves only on
 //! evidence (three standard deviations, and 1.6 times as often), and drifts to a tenth without.
 //!
-//! Figures (misses; traces as in `benches/traces.rs`, others as in `benches/hit_ratio.rs`), fixed tenth / fixed third / this: TTL
-//! mix A .3284 / .3198 / .3282, B .3624 / .3527 / .3568; after a shift, over those of a fresh cache, 1.126 / 1.062 / 1.029; zipf
-//! 0.99 with a tenth of the keys in memory .2147 / .2240 / .2140, `orm-night` .0616 / .0665 / .0609. Tried and dropped: steps of
-//! equal size (the two orm traces 5 % worse than S3-FIFO, from noise); no test of significance (the same, on small caches); moving
-//! at any difference in rates (zipf 0.99 .2322); counting late returns too (shares that swing from .60 to .10, because the returns
-//! of what main lost in a hurry come when its losses are forgotten); ghosts of main back to small instead of main (`orm-busy` .1193
-//! instead of .1178); main only when small is short (after a shift main lost nothing, so nobody learned that it was stale: 1.070
-//! with 62 MiB); a drift of 0.001 (mix A .3254, `orm-busy` .1156, 4.05 % above S3-FIFO); counters always halved, or set to 0, on
-//! their way back in main (zipf 0.99 +0.2 and +1.1 %).
+//! A fixed tenth has 9 % more misses after a shift, a fixed third 5 % more on lasting keys. Without the test of significance the share
+//! follows noise, which costs small caches 5 % (`benches/hit_ratio.rs`, `benches/traces.rs`).
 //!
 //! Lives here: counts and the share. Not here: who is evicted (`eviction`), ghosts (`index`).
 //! A relative of ARC (FAST'03), and of the dynamic variant of S3-FIFO (SOSP'23), which count ghosts hit but not how many were made.

@@ -133,7 +133,8 @@ impl Log {
         self.segment_mask + 1
     }
 
-    /// Longest record with its whole value; of a longer one the value is an extent.
+    /// Longest record with its whole value; of a longer one the value is an extent. Records of up to half a segment would leave a
+    /// quarter of it empty, which no compaction frees.
     pub fn record_bytes_max(&self) -> usize {
         self.segment_bytes() / limits::RECORDS_PER_SEGMENT_MIN
     }
