@@ -27,7 +27,6 @@ mod admission;
 mod arrivals;
 mod lending;
 
-pub(super) use arrivals::Awaited;
 pub(super) use lending::Lent;
 
 /// The keys of this engine, in one database.
@@ -111,18 +110,16 @@ impl Engine {
         answer: &mut Vec<u8>,
         now: Timestamp,
     ) -> Result<Done, Fault> {
-        if !self.has_listeners && call.number != Call::EXEC {
+        if !self.listeners.wants_events() && call.number != Call::EXEC {
             return self.call_one(key, call, words, answer, None, now);
         }
-        let mut events = std::mem::take(&mut self.events);
-        let told = events.len();
+        let mut events = self.listeners.take_events().unwrap_or_default();
+        let start = events.len();
         let done = match call.number {
             Call::EXEC => self.call_all(words, answer, &mut events, now),
             _ => self.call_one(key, call, words, answer, Some(&mut events), now),
         };
-        // What had ended was found by the command, and is told before what it did.
-        events.splice(told..told, self.events.drain(..));
-        self.events = events;
+        self.listeners.return_events(events, start);
         done
     }
 
@@ -144,12 +141,6 @@ impl Engine {
             self.note_reads(call, words);
         }
         done
-    }
-
-    /// What commands have told since this was last asked.
-    #[inline]
-    pub fn take_events(&mut self) -> Option<Vec<Event>> {
-        (!self.events.is_empty()).then(|| std::mem::take(&mut self.events))
     }
 
     /// Most that the structure of one key may take, in bytes: an eighth of the memory. In a ring, what goes to another node in one piece, where
@@ -423,7 +414,7 @@ impl Keys for Here<'_> {
         }
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
-        self.engine.note_change(key.bytes);
+        self.engine.listeners.invalidate(key.bytes);
         let bytes = match put.value {
             New::Packed(bytes) => bytes,
             New::Large(large) => return self.put_large(key, large, None, (put.kind, put.deadline, put.client_flags)),
@@ -467,7 +458,7 @@ impl Keys for Here<'_> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.key(name, &mut buffer) else { return false };
         let Some((hash, found)) = self.find(&key) else { return false };
-        self.engine.note_change(key.bytes);
+        self.engine.listeners.invalidate(key.bytes);
         self.engine.delete_found(key.bytes, hash, found, self.now);
         true
     }
@@ -476,7 +467,7 @@ impl Keys for Here<'_> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.key(name, &mut buffer) else { return Ok(false) };
         let Some((_, found)) = self.find(&key) else { return Ok(false) };
-        self.engine.note_change(key.bytes);
+        self.engine.listeners.invalidate(key.bytes);
         let record = self.engine.log.record(found.location);
         let (expiry, typing) = Typing::ending(record.typing().kind, deadline);
         let has_room = typing.early_ms == 0 || record.typing() != Typing::default();
@@ -504,7 +495,7 @@ impl Keys for Here<'_> {
         };
         let (expiry, typing) = Typing::ending(kind, deadline);
         let Some(large) = self.take(name) else { return Ok(false) };
-        self.engine.note_change(target.bytes);
+        self.engine.listeners.invalidate(target.bytes);
         // Both keys are charged with it until the first one is gone.
         let bytes = large.footprint_bytes();
         self.engine.arena.charge_used(bytes);
@@ -531,7 +522,7 @@ impl Keys for Here<'_> {
         if record.typing().kind != Kind::STRING || !is_plain || !is_within || !log.overwrite(found.location, at, bytes) {
             return Ok(false);
         }
-        self.engine.note_change(key.bytes);
+        self.engine.listeners.invalidate(key.bytes);
         self.engine.renew(found.location, self.now);
         Ok(true)
     }
@@ -543,7 +534,7 @@ impl Keys for Here<'_> {
         match self.engine.splice((key.bytes, hash), found, splice, self.now) {
             Ok(is_done) => {
                 if is_done {
-                    self.engine.note_change(key.bytes);
+                    self.engine.listeners.invalidate(key.bytes);
                 }
                 Ok(is_done)
             }

@@ -265,7 +265,7 @@ impl Engine {
     /// misses nothing. Merges say themselves what came of them; what is evicted or has expired is no change.
     #[inline]
     pub fn poll_change(&mut self) -> Option<Version> {
-        self.changed.take()
+        self.written.take()
     }
 
     /// This core is part of a ring from now on: deletes leave tombstones, and its versions differ from those of other nodes.
@@ -280,7 +280,7 @@ impl Engine {
     /// A version that no write so far has, and that later ones exceed.
     pub fn new_version(&mut self, now: Timestamp) -> Version {
         let version = self.next_version(now);
-        self.changed = None;
+        self.written = None;
         version
     }
 

@@ -25,15 +25,15 @@ use crate::version::Version;
 
 /// What the last command has changed in structures.
 #[derive(Debug, Default)]
-pub(super) struct Noted {
+pub(super) struct Deltas {
     /// In the structure that it has written last.
     last: Delta,
     /// In the others, while those are asked for.
     others: Option<Vec<Delta>>,
 }
 
-impl Noted {
-    /// Another structure is written, which has this version: its change becomes the last one.
+impl Deltas {
+    /// Another structure is written, which has this version: its delta becomes the last one.
     fn turn_to(&mut self, base: Version) {
         let Some(others) = &mut self.others else { return };
         match others.iter().position(|other| other.version == base) {
@@ -92,43 +92,43 @@ impl Engine {
 
     /// A command begins whose changes are to be told apart from those before.
     pub fn forget_changes(&mut self) {
-        self.noted.last.version = Version::NONE;
+        self.deltas.last.version = Version::NONE;
     }
 
     /// A command begins whose copies need the changes of every key that it writes.
     pub(crate) fn note_changes_of_all_keys(&mut self) {
-        self.noted.others = Some(Vec::new());
+        self.deltas.others = Some(Vec::new());
     }
 
     /// Those copies were sent.
     pub(crate) fn note_changes_of_last_key(&mut self) {
-        self.noted.others = None;
+        self.deltas.others = None;
     }
 
     /// What the last command has changed in a structure that has this version now: the version before it, and the changes. `None` where
     /// that is not known.
     pub fn changes_to(&self, version: Version) -> Option<(Version, &[u8])> {
-        let mut all = std::iter::once(&self.noted.last).chain(self.noted.others.iter().flatten());
-        all.find(|change| change.version == version && version.is_some()).map(|change| (change.base, &change.changes[..]))
+        let mut all = std::iter::once(&self.deltas.last).chain(self.deltas.others.iter().flatten());
+        all.find(|delta| delta.version == version && version.is_some()).map(|delta| (delta.base, &delta.changes[..]))
     }
 
     /// A structure has got the latest version, and `changes` in it since `base`.
     pub(super) fn note_changes(&mut self, base: Version, changes: &[u8]) {
-        if ![base, self.last_version].contains(&self.noted.last.version) {
-            self.noted.turn_to(base);
+        if ![base, self.last_version].contains(&self.deltas.last.version) {
+            self.deltas.turn_to(base);
         }
-        let noted = &mut self.noted.last;
+        let delta = &mut self.deltas.last;
         // A transaction may change a key several times; and its new version may have been noted already.
-        let goes_on = base.is_some() && (noted.version == base || noted.version == self.last_version);
+        let goes_on = base.is_some() && (delta.version == base || delta.version == self.last_version);
         if !goes_on {
-            noted.base = base;
-            noted.changes.clear();
-            noted.changes.shrink_to(CHANGES_KEPT_BYTES_MAX);
+            delta.base = base;
+            delta.changes.clear();
+            delta.changes.shrink_to(CHANGES_KEPT_BYTES_MAX);
         }
-        noted.version = self.last_version;
-        noted.changes.extend_from_slice(changes);
-        if noted.changes.len() > changes.len().max(CHANGES_BYTES_MAX) {
-            noted.version = Version::NONE;
+        delta.version = self.last_version;
+        delta.changes.extend_from_slice(changes);
+        if delta.changes.len() > changes.len().max(CHANGES_BYTES_MAX) {
+            delta.version = Version::NONE;
         }
     }
 

@@ -235,7 +235,7 @@ impl Engine {
         let slot = self.index.slot(place);
         self.note_eviction(slot);
         let location = slot.location();
-        if self.is_told {
+        if self.listeners.is_active() {
             self.tell_gone(location, b'e', "evicted");
         }
         let record = self.log.record(location);

@@ -51,7 +51,7 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
-        if self.is_told | !self.lent.is_empty() {
+        if self.listeners.is_active() | !self.lent.is_empty() {
             return self.run_told(command, now);
         }
         self.run_plain(command, now)
@@ -105,7 +105,7 @@ impl Engine {
     #[cold]
     pub(super) fn remove_unreadable(&mut self, found: Found, hash: u64, now: Seconds) {
         let expired = self.log.record(found.location).has_ended(self.now.max(Timestamp::from_seconds(now.0)));
-        if expired && self.is_told {
+        if expired && self.listeners.is_active() {
             self.tell_gone(found.location, b'x', "expired");
         }
         self.statistics.expired += u64::from(expired);

@@ -26,19 +26,18 @@
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `number`, `write`, `calls`, `deltas`. Not here: bytes of a protocol, other cores.
+//! `listeners`, `number`, `write`, `calls`, `deltas`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
 
 use crate::arena::Arena;
 use crate::call::databases::Databases;
-use crate::call::{Event, Large, Random, Registry};
+use crate::call::{Large, Random, Registry};
 use crate::command::{Command, Reply};
 use crate::key::{self, Encoding, Key, KeyBuffer};
 use crate::limits;
 use crate::observe::events::Events;
-use crate::routing::Reader;
 use crate::time::{Seconds, Timestamp};
 use crate::version::Version;
 
@@ -55,6 +54,7 @@ mod hasher;
 mod index;
 mod item;
 mod kept;
+mod listeners;
 mod long_answers;
 mod news;
 mod number;
@@ -70,14 +70,15 @@ mod watch;
 mod write;
 
 pub use self::deltas::{Added, Arrival};
-pub use self::news::{Invalidated, Wanted};
+pub use self::listeners::{Invalidated, Wanted};
 use census::Counts;
 pub use census::{Census, KeyCount};
 pub use copies::Walk;
 use crawl::Crawl;
 use eviction::Drain;
 use index::{Index, Probe, Probed};
-use news::{Readers, Reaping};
+use listeners::Listeners;
+use news::Reaping;
 use queue_size::QueueSize;
 use segment::Log;
 use upkeep::Sweep;
@@ -147,8 +148,8 @@ pub struct Engine {
     walked: Option<Timestamp>,
     /// Hash of an evicted key whose new item is being written, in case the write must look again.
     returning: Option<u64>,
-    /// Version that the last change was given, until it is taken.
-    changed: Option<Version>,
+    /// Version of the last write, until it is taken.
+    written: Option<Version>,
     /// Tombstones among the records, and their bytes.
     tombstones: u64,
     tombstone_bytes: usize,
@@ -173,24 +174,12 @@ pub struct Engine {
     /// A structure on its way into the log.
     given: Option<Box<dyn Large>>,
     /// What the last command has changed in one.
-    noted: deltas::Noted,
-    /// What commands have told, and whether anybody listens.
-    events: Vec<Event>,
-    has_listeners: bool,
-    /// Whether anybody is told anything.
-    is_told: bool,
-    /// Who has read which keys, while some want to know.
-    readers: Option<Box<Readers>>,
-    /// Who asks for the command that is executed, and its descriptor.
-    reader: Reader,
-    writer: i32,
+    deltas: deltas::Deltas,
+    listeners: Listeners,
     /// Keys that have ended are looked for.
     reaping: Option<Reaping>,
     /// A structure is longer than half of what one may be.
     has_long: bool,
-    /// Hashes of keys that clients wait for, and of those that have come to be since.
-    awaited: calls::Awaited,
-    arrived: Vec<u64>,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -310,7 +299,7 @@ impl Engine {
             credit_bytes: None,
             walked: None,
             returning: None,
-            changed: None,
+            written: None,
             tombstones: 0,
             tombstone_bytes: 0,
             fences: vec![Version::NONE; if options.replication.is_some() { key::PARTITIONS_COUNT as usize } else { 0 }].into(),
@@ -325,17 +314,10 @@ impl Engine {
             random: Random(secret[0] ^ secret[1].rotate_left(32)),
             lent: calls::Lent::default(),
             given: None,
-            noted: deltas::Noted::default(),
-            events: Vec::new(),
-            has_listeners: false,
-            is_told: false,
-            readers: None,
-            reader: Reader::default(),
-            writer: -1,
+            deltas: deltas::Deltas::default(),
+            listeners: Listeners::new(),
             reaping: None,
             has_long: false,
-            awaited: calls::Awaited::default(),
-            arrived: Vec::new(),
             statistics: Statistics::default(),
         }
     }
@@ -468,7 +450,7 @@ impl Engine {
     /// The version of a write: above all that this core has given or seen.
     fn next_version(&mut self, now: Timestamp) -> Version {
         self.last_version = self.version_bits.first_from(self.last_version.next().max(self.fence), now);
-        self.changed = Some(self.last_version);
+        self.written = Some(self.last_version);
         self.last_version
     }
 }

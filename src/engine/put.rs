@@ -223,7 +223,7 @@ impl Engine {
         }
         self.returning = None;
         self.counts.add(write);
-        if !self.awaited.is_empty() {
+        if self.listeners.awaits_any() {
             self.note_arrival(write.key);
         }
         let slot = Slot::live(target, 0, write.fetched);

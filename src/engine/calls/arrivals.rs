@@ -7,36 +7,21 @@
 //! The hold puts waiters ahead of every later client. A ring's engine tells arrivals and holds nothing, because waiters reach their keys by
 //! ordinary commands there.
 //!
-//! Lives here: which keys are awaited and held. Not here: the waiters themselves (`node::redis::transactions`).
-
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+//! Lives here: when a key is held. Not here: the awaited keys (`listeners`), the waiters (`node::redis::transactions`).
 
 use crate::command::Command;
 use crate::engine::Engine;
 use crate::key::Key;
 
-/// The keys that clients wait for, by the hash of the whole key.
-pub(in crate::engine) type Awaited = HashMap<u64, Interest, ahash::RandomState>;
-
-/// Which writes of an awaited key are told.
-#[derive(Clone, Copy)]
-pub(in crate::engine) enum Interest {
-    /// The next one, without a hold.
-    Once,
-    /// All, until `Engine::stop_awaiting`.
-    Lasting,
-}
-
 impl Engine {
     /// Somebody waits for a key: it is told when it comes to be, once.
     pub fn await_key(&mut self, hash: u64) {
-        self.awaited.entry(hash).or_insert(Interest::Once);
+        self.listeners.await_once(hash);
     }
 
     /// Tells every arrival of a key from now on, and holds the key each time until `release_key`.
     pub(crate) fn start_awaiting(&mut self, hash: u64) {
-        self.awaited.insert(hash, Interest::Lasting);
+        self.listeners.start_awaiting(hash);
     }
 
     /// The same for all keys that a command names.
@@ -48,19 +33,19 @@ impl Engine {
 
     /// The last waiter of a key has left.
     pub(crate) fn stop_awaiting(&mut self, hash: u64) {
-        self.awaited.remove(&hash);
+        self.listeners.stop_awaiting(hash);
     }
 
     /// Whether a client waits for any key.
     #[inline]
     pub(crate) fn awaits_any(&self) -> bool {
-        !self.awaited.is_empty()
+        self.listeners.awaits_any()
     }
 
     /// Hashes of the awaited keys that a command names.
     pub(crate) fn awaited_among(&self, command: &Command<'_>) -> Vec<u64> {
         let mut hashes = Vec::new();
-        self.each_hash(command, |hash| hashes.extend(self.awaited.contains_key(&hash).then_some(hash)));
+        self.each_hash(command, |hash| hashes.extend(self.listeners.awaits(hash).then_some(hash)));
         hashes
     }
 
@@ -68,19 +53,13 @@ impl Engine {
     #[cold]
     pub(in crate::engine) fn note_arrival(&mut self, key: &[u8]) {
         let hash = Key::new(key).whole_hash();
-        let Entry::Occupied(awaited) = self.awaited.entry(hash) else { return };
-        match awaited.get() {
-            Interest::Once => _ = awaited.remove(),
-            Interest::Lasting if self.lent.hold(hash, self.now) => {}
-            Interest::Lasting => return,
-        }
-        self.arrived.push(hash);
+        self.listeners.note_arrival(hash, || self.lent.hold(hash, self.now));
     }
 
     /// The awaited keys that have come to be since this was last asked.
     #[inline]
     pub fn take_arrived(&mut self) -> Option<Vec<u64>> {
-        (!self.arrived.is_empty()).then(|| std::mem::take(&mut self.arrived))
+        self.listeners.take_arrived()
     }
 
     /// The waiters of a key have had their turn: other commands may go on.
@@ -90,6 +69,6 @@ impl Engine {
 
     /// The same for all keys, because no waiter will be served for a while.
     pub(crate) fn release_keys(&mut self) {
-        self.awaited.keys().for_each(|hash| self.lent.release(*hash));
+        self.listeners.awaited().for_each(|hash| self.lent.release(hash));
     }
 }

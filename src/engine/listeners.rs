@@ -1,0 +1,221 @@
+//! The clients that listen to the keys of one shard, and the news that waits for them.
+//!
+//! ```text
+//!   write, eviction, expiry --+-- events          notify-keyspace-events --> subscribers of channels
+//!                             +-- invalidations   CLIENT TRACKING        --> clients that have read the key
+//!                             +-- arrivals        BLPOP and relatives    --> clients that wait for the key
+//! ```
+//!
+//! The core takes the news once a turn. Without listeners a command pays for the test of one flag.
+//!
+//! Lives here: subscriptions and pending news. Not here: items; which command makes which news (`news`), delivery (`node::redis`).
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::mem;
+
+use crate::arena::Arena;
+use crate::call::databases::Databases;
+use crate::call::{Event, Random};
+use crate::key::{Key, database_of};
+use crate::routing::Reader;
+
+mod readers;
+
+pub use readers::{Invalidated, Wanted};
+use readers::{NO_WRITER, Readers};
+
+/// The listeners of one shard.
+#[derive(Default)]
+pub(super) struct Listeners {
+    /// Events or invalidations are wanted, and not muted.
+    is_active: bool,
+    wants_events: bool,
+    events: Vec<Event>,
+    /// `None` while no client tracks keys.
+    readers: Option<Box<Readers>>,
+    /// The client of the running command, as a reader and by its descriptor.
+    reader: Reader,
+    writer: i32,
+    /// Keys that clients wait for, and those among them that were written, by the hash of the whole key.
+    awaited: HashMap<u64, Interest, ahash::RandomState>,
+    arrived: Vec<u64>,
+}
+
+/// Which writes of an awaited key are arrivals.
+#[derive(Clone, Copy)]
+enum Interest {
+    /// The next one, without a hold.
+    Once,
+    /// All, until `stop_awaiting`.
+    Lasting,
+}
+
+impl Listeners {
+    pub fn new() -> Self {
+        Self { writer: NO_WRITER, ..Self::default() }
+    }
+
+    /// Whether writes, evictions and expiries must be reported.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Asks for no reports until `unmute`.
+    pub fn mute(&mut self) {
+        self.is_active = false;
+    }
+
+    pub fn unmute(&mut self) {
+        self.is_active = self.wants_events || self.readers.is_some();
+    }
+
+    #[inline]
+    pub fn has_news(&self) -> bool {
+        let has_invalidations = || self.readers.as_ref().is_some_and(|readers| !readers.invalidations.is_empty());
+        !self.events.is_empty() || !self.arrived.is_empty() || has_invalidations()
+    }
+}
+
+/// Keyspace events.
+impl Listeners {
+    pub fn want_events(&mut self, wants_events: bool) {
+        self.wants_events = wants_events;
+        self.unmute();
+    }
+
+    #[inline]
+    pub fn wants_events(&self) -> bool {
+        self.wants_events
+    }
+
+    /// Adds an event on a stored key, if events are wanted.
+    pub fn notify(&mut self, class: u8, name: &'static str, key: &[u8], numbers: &Databases) {
+        if self.wants_events {
+            let (place, key) = database_of(key);
+            self.events.push(Event { class, name, database: numbers.number_of(place), key: key.into() });
+        }
+    }
+
+    /// Puts back the list to which a command has added its events from `start` on. The expiries that it came upon go in front of those.
+    pub fn return_events(&mut self, mut events: Vec<Event>, start: usize) {
+        events.splice(start..start, self.events.drain(..));
+        self.events = events;
+    }
+
+    #[inline]
+    pub fn take_events(&mut self) -> Option<Vec<Event>> {
+        take_any(&mut self.events)
+    }
+}
+
+/// Invalidations.
+impl Listeners {
+    pub fn track(&mut self, wanted: &Wanted, arena: &Arena) {
+        if !wanted.reads && wanted.prefixes.is_empty() {
+            self.forget_readers(arena);
+            self.readers = None;
+        } else {
+            self.readers.get_or_insert_default().wanted = wanted.clone();
+        }
+        self.unmute();
+    }
+
+    pub fn forget_readers(&mut self, arena: &Arena) {
+        if let Some(readers) = &mut self.readers {
+            readers.clear(arena);
+        }
+    }
+
+    pub fn tracked_counts(&self) -> [usize; 3] {
+        self.readers.as_deref().map_or([0; 3], Readers::counts)
+    }
+
+    pub fn reader(&self) -> Reader {
+        self.reader
+    }
+
+    pub fn set_reader(&mut self, reader: Reader) {
+        self.reader = reader;
+    }
+
+    pub fn set_writer(&mut self, descriptor: i32) {
+        self.writer = descriptor;
+    }
+
+    /// See [`Readers::note_read`].
+    pub fn note_read(&mut self, key: &Key<'_>, reader: Reader, bytes_max: usize, arena: &Arena, random: &mut Random) {
+        if let Some(readers) = &mut self.readers {
+            readers.note_read(key, reader, bytes_max, arena, random);
+        }
+    }
+
+    /// The running command writes a key.
+    #[inline]
+    pub fn invalidate(&mut self, key: &[u8]) {
+        if let Some(readers) = &mut self.readers {
+            readers.invalidate(key, self.writer);
+        }
+    }
+
+    /// A key expires or is evicted, so the client of the running command hears of it too.
+    pub fn invalidate_for_all(&mut self, key: &[u8]) {
+        if let Some(readers) = &mut self.readers {
+            readers.invalidate(key, NO_WRITER);
+        }
+    }
+
+    pub fn take_invalidations(&mut self) -> Option<Vec<Invalidated>> {
+        take_any(&mut self.readers.as_mut()?.invalidations)
+    }
+}
+
+/// Arrivals.
+impl Listeners {
+    pub fn await_once(&mut self, hash: u64) {
+        self.awaited.entry(hash).or_insert(Interest::Once);
+    }
+
+    pub fn start_awaiting(&mut self, hash: u64) {
+        self.awaited.insert(hash, Interest::Lasting);
+    }
+
+    pub fn stop_awaiting(&mut self, hash: u64) {
+        self.awaited.remove(&hash);
+    }
+
+    #[inline]
+    pub fn awaits_any(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    pub fn awaits(&self, hash: u64) -> bool {
+        self.awaited.contains_key(&hash)
+    }
+
+    pub fn awaited(&self) -> impl Iterator<Item = u64> {
+        self.awaited.keys().copied()
+    }
+
+    /// A key gets a new value. `hold` keeps it for lasting waiters, and is false if they know of an earlier arrival already.
+    pub fn note_arrival(&mut self, hash: u64, hold: impl FnOnce() -> bool) {
+        let Entry::Occupied(awaited) = self.awaited.entry(hash) else { return };
+        match awaited.get() {
+            Interest::Once => _ = awaited.remove(),
+            Interest::Lasting if hold() => {}
+            Interest::Lasting => return,
+        }
+        self.arrived.push(hash);
+    }
+
+    #[inline]
+    pub fn take_arrived(&mut self) -> Option<Vec<u64>> {
+        take_any(&mut self.arrived)
+    }
+}
+
+#[inline]
+fn take_any<T>(news: &mut Vec<T>) -> Option<Vec<T>> {
+    (!news.is_empty()).then(|| mem::take(news))
+}
