@@ -21,10 +21,7 @@ use super::put::Form;
 use super::segment::Queue;
 use super::write::Write;
 use crate::arena::PAGE_BYTES;
-use crate::call::{Fault, flag};
-use crate::command::Call;
 use crate::key::database_of;
-use crate::time::Timestamp;
 
 impl Engine {
     /// Whether the item of a key stays until it is deleted or expires.
@@ -62,16 +59,5 @@ impl Engine {
         };
         let before = write.found().map_or(0, |found| self.log.extent_bytes(self.log.record(found.location)));
         bytes.saturating_sub(before)
-    }
-
-    /// Whether a command is refused because it may add to a database or a node that is above its bound and may not evict: the growth of a
-    /// long structure is seen only afterwards.
-    pub(super) fn keeps_no_more(&mut self, call: Call, now: Timestamp) -> bool {
-        self.note_kept();
-        let is_over = (self.options.eviction_disabled && self.arena.excess_bytes() > 0)
-            || (self.numbers.is_kept(call.database) && self.arena.kept_bytes() > self.arena.kept_bytes_max());
-        is_over
-            && self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0)
-            && self.ensure_room(0, call.database, now) == Err(Fault::Full)
     }
 }

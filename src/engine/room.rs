@@ -14,16 +14,17 @@
 //!
 //! Writes that belong together ask first (`ensure_room`) and then cannot fail (`overdraw`), as in Redis.
 //!
-//! Lives here: how much is enough, shares, refusals. Not here: which item goes (`eviction`), the order of work in a tick (`upkeep`).
+//! Lives here: how much is enough, shares, overdrafts, refusals. Not here: which item goes (`eviction`), the order of work in a tick (`upkeep`).
 
 use super::Engine;
+use super::eviction::Reason;
 use super::execute::Refusal;
 use super::segment::{Location, Queue};
 use crate::arena::PAGE_BYTES;
-use crate::call::Fault;
-use crate::command::Error;
+use crate::call::{Fault, flag};
+use crate::command::{Call, Error};
 use crate::limits;
-use crate::time::Timestamp;
+use crate::time::{Seconds, Timestamp};
 
 /// What a store needs.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +46,7 @@ enum Demand<'a> {
     Bytes { bytes: usize, is_kept: bool },
 }
 
+/// Room for one write.
 impl Engine {
     /// Makes room for about `bytes` more in the database at this place. Reserves nothing; O(1) where there is room.
     ///
@@ -53,21 +55,6 @@ impl Engine {
     pub fn ensure_room(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
         let is_kept = self.numbers.is_kept(database);
         self.provide(Demand::Bytes { bytes, is_kept }, now).map_err(Refusal::fault)
-    }
-
-    /// Runs writes that may not fail for want of memory: where no room can be made, they exceed the limit and the bound of kept items, up to
-    /// the arena's ceiling. The caller bounds the excess by asking `ensure_room` first.
-    pub fn overdraw<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        if self.credit_bytes.is_some() {
-            return work(self);
-        }
-        self.credit_bytes = Some(0);
-        let result = work(self);
-        if let Some(bytes @ 1..) = self.credit_bytes.take() {
-            self.arena.note_credit(bytes, 0);
-            self.note_kept();
-        }
-        result
     }
 
     /// Writes refused for good since the start. A `Merge::Busy` during which this has risen means "full": another try will not help.
@@ -281,7 +268,7 @@ impl Engine {
     }
 
     /// Gives a free segment and all free pages back to the arena. Returns their bytes.
-    pub(super) fn give_free_back(&mut self) -> usize {
+    fn give_free_back(&mut self) -> usize {
         self.log.give_back(self.spare()) + self.log.give_pages_back(0)
     }
 
@@ -307,7 +294,196 @@ impl Engine {
         }
         leased
     }
+}
 
+/// Room for writes that belong together.
+impl Engine {
+    /// Decides whether writes of about `bytes` to the database at this place may begin.
+    ///
+    /// # Errors
+    /// [`Fault::Full`] or [`Fault::Busy`].
+    pub(crate) fn admit(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
+        // Where items may be evicted, each write makes its own room.
+        if self.evicts_for(database) && self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max() {
+            return Ok(());
+        }
+        self.ensure_room(bytes, database, now)
+    }
+
+    /// Runs writes that may not fail for want of memory: where no room can be made, they exceed the limit and the bound of kept items, up to
+    /// the arena's ceiling. The caller bounds the excess by asking `ensure_room` first.
+    pub fn overdraw<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        if self.credit_bytes.is_some() {
+            return work(self);
+        }
+        self.credit_bytes = Some(0);
+        let result = work(self);
+        if let Some(bytes @ 1..) = self.credit_bytes.take() {
+            self.arena.note_credit(bytes, 0);
+            self.note_kept();
+        }
+        result
+    }
+
+    /// Whether a command is refused because it may add to a database or a node that is above its bound and may not evict: the growth of a
+    /// long structure is seen only afterwards.
+    pub(super) fn keeps_no_more(&mut self, call: Call, now: Timestamp) -> bool {
+        self.note_kept();
+        let is_over = (self.options.eviction_disabled && self.arena.excess_bytes() > 0)
+            || (self.numbers.is_kept(call.database) && self.arena.kept_bytes() > self.arena.kept_bytes_max());
+        is_over
+            && self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0)
+            && self.ensure_room(0, call.database, now) == Err(Fault::Full)
+    }
+
+    pub(super) fn may_overdraw(&mut self, database: u8) -> bool {
+        self.note_kept();
+        self.spare_bytes(database) > 0 && self.arena.excess_bytes() < self.overdraft_bytes_max()
+    }
+
+    /// Bytes by which a database can still grow, the overdraft included.
+    pub(super) fn spare_bytes(&self, database: u8) -> usize {
+        let arena = &self.arena;
+        let spare = |limit: usize, taken| (limit + self.overdraft_bytes_max()).saturating_sub(taken);
+        let staying = if self.options.eviction_disabled { arena.used_bytes() } else { arena.kept_bytes() };
+        let kept = if self.numbers.is_kept(database) { spare(arena.kept_bytes_max(), arena.kept_bytes()) } else { usize::MAX };
+        spare(arena.limit_bytes(), staying).min(kept)
+    }
+
+    fn evicts_for(&self, database: u8) -> bool {
+        !self.options.eviction_disabled && !self.numbers.is_kept(database)
+    }
+
+    fn overdraft_bytes_max(&self) -> usize {
+        self.arena.limit_bytes() / OVERDRAFT_PART
+    }
+}
+
+/// Room ahead of need and for other cores, in a tick.
+impl Engine {
+    /// Frees memory before a store needs it. Returns whether there may be more to do.
+    pub(super) fn free_ahead(&mut self, now: Timestamp, budget: u32) -> bool {
+        if self.drain.is_none() {
+            self.sweep(now);
+        }
+        // Without eviction no core keeps free memory, so that a full arena is a full node.
+        if self.options.eviction_disabled
+            && self.log.give_back(self.spare().max(self.drain.is_some().into())) + self.log.give_pages_back(0) > 0
+        {
+            return true;
+        }
+        if self.drain.is_none() && self.gives(self.owed_bytes(now), now) {
+            if let bytes @ 1.. = self.give_free_back() {
+                self.arena.satisfy(bytes);
+                return true;
+            }
+            let held = self.held_bytes();
+            if !self.choose(now.seconds()) {
+                return false;
+            }
+            self.arena.satisfy(held.saturating_sub(self.held_bytes()));
+            if self.drain.is_none() {
+                return true;
+            }
+        }
+        if self.log.free_pages_count() > PAGES_KEPT_MAX {
+            self.log.give_pages_back(PAGES_KEPT_MAX);
+        }
+        if self.drain.is_none() && self.short_of_free() {
+            self.choose(now.seconds());
+        }
+        if self.drain.is_none() && !self.is_arena_full() {
+            self.compact_ahead(now);
+        }
+        if self.drain.is_none() && !(self.is_near_refusal() && self.compact()) {
+            return !self.log.leaving.is_empty();
+        }
+        self.drain_slice(budget, now.seconds());
+        true
+    }
+
+    /// Begins to empty a segment that is hardly worth its memory, though there is more. What was written a moment ago changes again, and
+    /// makes others dead for nothing: more is done while nothing is written.
+    fn compact_ahead(&mut self, now: Timestamp) {
+        let is_quiet = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms) >= QUIET_MS;
+        if let Some(id) = self.log.dispensable(is_quiet)
+            && (self.log.free_count() > 0 || self.lease_free())
+        {
+            self.start(id, Reason::Compaction);
+        }
+    }
+
+    /// As `grow_index`, with memory of a free segment where the arena has none. Small shards leave it at longer chains.
+    pub(super) fn feed_index(&mut self) {
+        if self.index.is_short()
+            && !self.index.commit_ahead()
+            && self.log.segments_count() >= RESERVE_SEGMENTS_MIN
+            && self.log.give_back(self.spare()) > 0
+        {
+            self.index.commit_ahead();
+        }
+        self.grow_index();
+    }
+
+    /// Tells the other cores from when on they should wait for a tick of this one before they refuse a write.
+    pub(super) fn note_dead(&self) {
+        let has_free = self.log.free_count() > self.spare() || self.log.free_pages_count() > 0 || !self.log.leaving.is_empty();
+        let is_draining = self.drain.is_some_and(|drain| matches!(drain.reason, Reason::Expired | Reason::Compaction));
+        let is_sparse = self.is_near_refusal() && self.log.sparsest(self.log.free_count() == 0).is_some();
+        let second = if self.is_sweeping() || is_draining || is_sparse || (has_free && self.options.eviction_disabled) {
+            0
+        } else {
+            let flush_s = self.planned.map_or(u32::MAX, |at| at.seconds().0);
+            self.counts.earliest_s.max(self.sweep.next_second()).min(flush_s)
+        };
+        self.arena.note_dead_from(self.options.core, Seconds(second));
+    }
+
+    /// Bytes that the cores are to give back in their ticks. Ends a wish that is met, or that no eviction may meet.
+    fn owed_bytes(&self, now: Timestamp) -> usize {
+        let wanted = self.arena.wanted_bytes();
+        // Others lease too while the core that asked waits for its turn: a little more than the wish must be free.
+        let margin = wanted.min(self.arena.limit_bytes() / MARGIN_PART);
+        if !self.options.eviction_disabled && self.missing_bytes(wanted.saturating_add(margin)) > 0 {
+            return wanted.max(self.missing_bytes(0));
+        }
+        // A wish also wakes the cores that have dead memory.
+        if wanted > 0 && !self.arena.has_dead_beside(self.options.core, now.seconds()) {
+            self.arena.satisfy(wanted);
+        }
+        0
+    }
+
+    /// Whether this shard gives a part of the bytes that all owe.
+    fn gives(&self, owed_bytes: usize, now: Timestamp) -> bool {
+        if owed_bytes == 0 || self.log.held_bytes() == 0 {
+            return false;
+        }
+        // What was stored a moment ago would be the first to go, where it is all that this shard has: others give before it.
+        let age_ms = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms);
+        if self.options.cores > 1 && self.index.live <= 1 && age_ms < LONE_ITEM_MS {
+            return false;
+        }
+        // Each core gives its part of what is wanted, at least a segment, down to its share less that part.
+        let part = (owed_bytes / usize::from(self.options.cores.max(1))).max(self.log.segment_bytes());
+        // What is on its way in and out of connections belongs to no core, and leaves less than a share for each: a core that
+        // holds half of what would be its part of everything in use gives too, or nobody would.
+        let cores = usize::from(self.options.cores.max(1));
+        let (held, used) = (self.held_bytes(), self.arena.used_bytes().saturating_sub(self.arena.kept_bytes()));
+        held + part > self.share_bytes() || 2 * held * cores >= used
+    }
+
+    /// Whether fewer segments are free than should be, and the arena has no more.
+    fn short_of_free(&self) -> bool {
+        if self.options.eviction_disabled || self.log.segments_count() < RESERVE_SEGMENTS_MIN {
+            return false;
+        }
+        self.is_arena_full() && self.log.free_count() < 2 + self.log.segments_count() / RESERVE_PART
+    }
+}
+
+/// Shares, and how much is missing.
+impl Engine {
     /// Whether this shard may take more from the arena. One that has its share leaves the memory that another one waits for.
     fn may_lease(&self) -> bool {
         let wanted = self.arena.wanted_bytes();
@@ -346,55 +522,13 @@ impl Engine {
             || (self.keeps && self.arena.kept_bytes() + margin > self.arena.kept_bytes_max())
     }
 
-    /// Bytes that the cores are to give back in their ticks. Ends a wish that is met, or that no eviction may meet.
-    pub(super) fn owed_bytes(&self, now: Timestamp) -> usize {
-        let wanted = self.arena.wanted_bytes();
-        // Others lease too while the core that asked waits for its turn: a little more than the wish must be free.
-        let margin = wanted.min(self.arena.limit_bytes() / MARGIN_PART);
-        if !self.options.eviction_disabled && self.missing_bytes(wanted.saturating_add(margin)) > 0 {
-            return wanted.max(self.missing_bytes(0));
-        }
-        // A wish also wakes the cores that have dead memory.
-        if wanted > 0 && !self.arena.has_dead_beside(self.options.core, now.seconds()) {
-            self.arena.satisfy(wanted);
-        }
-        0
-    }
-
-    /// Whether this shard gives a part of the bytes that all owe.
-    pub(super) fn gives(&self, owed_bytes: usize, now: Timestamp) -> bool {
-        if owed_bytes == 0 || self.log.held_bytes() == 0 {
-            return false;
-        }
-        // What was stored a moment ago would be the first to go, where it is all that this shard has: others give before it.
-        let age_ms = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms);
-        if self.options.cores > 1 && self.index.live <= 1 && age_ms < LONE_ITEM_MS {
-            return false;
-        }
-        // Each core gives its part of what is wanted, at least a segment, down to its share less that part.
-        let part = (owed_bytes / usize::from(self.options.cores.max(1))).max(self.log.segment_bytes());
-        // What is on its way in and out of connections belongs to no core, and leaves less than a share for each: a core that
-        // holds half of what would be its part of everything in use gives too, or nobody would.
-        let cores = usize::from(self.options.cores.max(1));
-        let (held, used) = (self.held_bytes(), self.arena.used_bytes().saturating_sub(self.arena.kept_bytes()));
-        held + part > self.share_bytes() || 2 * held * cores >= used
-    }
-
-    /// Whether fewer segments are free than should be, and the arena has no more.
-    pub(super) fn short_of_free(&self) -> bool {
-        if self.options.eviction_disabled || self.log.segments_count() < RESERVE_SEGMENTS_MIN {
-            return false;
-        }
-        self.is_arena_full() && self.log.free_count() < 2 + self.log.segments_count() / RESERVE_PART
-    }
-
     /// Free segments that stores leave for the copies that a drain makes. A tiny shard has none to spare and copies less.
     pub(super) fn spare(&self) -> usize {
         usize::from(self.log.held_bytes() >= SPARE_SEGMENTS_MIN * self.log.segment_bytes())
     }
 
     /// Bytes of the arena that this shard holds, but for kept items.
-    pub(super) fn held_bytes(&self) -> usize {
+    fn held_bytes(&self) -> usize {
         self.log.held_bytes() + self.index.bytes() - self.kept_bytes()
     }
 
@@ -430,11 +564,17 @@ const MARGIN_PART: usize = 32;
 /// Shards with fewer segments leave none to spare.
 const SPARE_SEGMENTS_MIN: usize = 4;
 /// Shards with fewer segments keep none free ahead of need.
-pub(super) const RESERVE_SEGMENTS_MIN: usize = 8;
+const RESERVE_SEGMENTS_MIN: usize = 8;
 /// One free segment is kept for this many in use, beside two.
 const RESERVE_PART: usize = 512;
 /// Milliseconds for which the only item of a shard is not given up for others.
 const LONE_ITEM_MS: u64 = 20;
+/// How long nothing must have been written for the rest to be compacted, in milliseconds.
+const QUIET_MS: u64 = 50;
+/// Free pages that a shard keeps for its next long values.
+const PAGES_KEPT_MAX: usize = 32;
+/// Admitted writes may exceed the memory by one part in this many: as much as the longest collection takes.
+const OVERDRAFT_PART: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -13,17 +13,23 @@
 
 use super::eviction::Reason;
 use super::index::Slot;
-use super::room::RESERVE_SEGMENTS_MIN;
 use super::segment::Extent;
 use super::{Cursor, Engine};
 use crate::key::Key;
-use crate::time::{Seconds, Timestamp};
+use crate::time::Timestamp;
 
 /// How far the look through the segments has come.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sweep {
     second: u32,
     next: usize,
+}
+
+impl Sweep {
+    /// The second in which the next look begins.
+    pub fn next_second(&self) -> u32 {
+        self.second.saturating_add(1)
+    }
 }
 
 impl Engine {
@@ -43,58 +49,6 @@ impl Engine {
             self.note_dead();
         }
         has_more || self.is_sweeping()
-    }
-
-    /// Frees memory before a store needs it. Returns whether there may be more to do.
-    fn free_ahead(&mut self, now: Timestamp, budget: u32) -> bool {
-        if self.drain.is_none() {
-            self.sweep(now);
-        }
-        // Without eviction no core keeps free memory, so that a full arena is a full node.
-        if self.options.eviction_disabled
-            && self.log.give_back(self.spare().max(self.drain.is_some().into())) + self.log.give_pages_back(0) > 0
-        {
-            return true;
-        }
-        if self.drain.is_none() && self.gives(self.owed_bytes(now), now) {
-            if let bytes @ 1.. = self.give_free_back() {
-                self.arena.satisfy(bytes);
-                return true;
-            }
-            let held = self.held_bytes();
-            if !self.choose(now.seconds()) {
-                return false;
-            }
-            self.arena.satisfy(held.saturating_sub(self.held_bytes()));
-            if self.drain.is_none() {
-                return true;
-            }
-        }
-        if self.log.free_pages_count() > PAGES_KEPT_MAX {
-            self.log.give_pages_back(PAGES_KEPT_MAX);
-        }
-        if self.drain.is_none() && self.short_of_free() {
-            self.choose(now.seconds());
-        }
-        if self.drain.is_none() && !self.is_arena_full() {
-            self.tidy(now);
-        }
-        if self.drain.is_none() && !(self.is_near_refusal() && self.compact()) {
-            return !self.log.leaving.is_empty();
-        }
-        self.drain_slice(budget, now.seconds());
-        true
-    }
-
-    /// Begins to empty a segment that is hardly worth its memory, though there is more. What was written a moment ago changes again, and
-    /// makes others dead for nothing: more is done while nothing is written.
-    fn tidy(&mut self, now: Timestamp) {
-        let is_quiet = now.unix_ms.saturating_sub(self.last_version.given_at().unix_ms) >= QUIET_MS;
-        if let Some(id) = self.log.dispensable(is_quiet)
-            && (self.log.free_count() > 0 || self.lease_free())
-        {
-            self.start(id, Reason::Compaction);
-        }
     }
 
     /// Looks at some extents whether they are expired, at all of them once a second. False when this second's look is over.
@@ -126,7 +80,7 @@ impl Engine {
         true
     }
 
-    fn is_sweeping(&self) -> bool {
+    pub(super) fn is_sweeping(&self) -> bool {
         self.sweep.next < self.log.extents_end()
     }
 
@@ -138,20 +92,6 @@ impl Engine {
         }
     }
 
-    /// Tells the other cores from when on they should wait for a tick of this one before they refuse a write.
-    fn note_dead(&self) {
-        let has_free = self.log.free_count() > self.spare() || self.log.free_pages_count() > 0 || !self.log.leaving.is_empty();
-        let is_draining = self.drain.is_some_and(|drain| matches!(drain.reason, Reason::Expired | Reason::Compaction));
-        let is_sparse = self.is_near_refusal() && self.log.sparsest(self.log.free_count() == 0).is_some();
-        let second = if self.is_sweeping() || is_draining || is_sparse || (has_free && self.options.eviction_disabled) {
-            0
-        } else {
-            let flush_s = self.planned.map_or(u32::MAX, |at| at.seconds().0);
-            self.counts.earliest_s.max(self.sweep.second.saturating_add(1)).min(flush_s)
-        };
-        self.arena.note_dead_from(self.options.core, Seconds(second));
-    }
-
     /// Splits lines while there are too many items for them.
     pub(super) fn grow_index(&mut self) {
         for _ in 0..SPLITS_MAX {
@@ -159,18 +99,6 @@ impl Engine {
                 return;
             }
         }
-    }
-
-    /// As `grow_index`, with memory of a free segment where the arena has none. Small shards leave it at longer chains.
-    fn feed_index(&mut self) {
-        if self.index.is_short()
-            && !self.index.commit_ahead()
-            && self.log.segments_count() >= RESERVE_SEGMENTS_MIN
-            && self.log.give_back(self.spare()) > 0
-        {
-            self.index.commit_ahead();
-        }
-        self.grow_index();
     }
 
     /// Merges some lines where there are far too many, but not during a walk: it would miss items that move behind it.
@@ -225,12 +153,8 @@ impl Engine {
     }
 }
 
-/// How long nothing must have been written for the rest to be compacted, in milliseconds.
-const QUIET_MS: u64 = 50;
 /// Extents looked at in one tick: about 100 ns.
 const SWEEP_EXTENTS: usize = 64;
-/// Free pages that a shard keeps for its next long values.
-const PAGES_KEPT_MAX: usize = 32;
 /// Lines merged in one tick: about 200 ns each.
 const MERGES_MAX: usize = 16;
 /// How long after a walk's last step the index does not shrink, in milliseconds. A walk that pauses longer starts again.

@@ -8,7 +8,7 @@
 //! Structures change in place, so there is no way back after the first write. The overdraft is bounded: a transaction that makes far more than
 //! its words tell (`COPY`, `SETRANGE`) gets an error for each growing command beyond the bound.
 //!
-//! Lives here: the estimate, the bound, transactions of one core. Not here: making room (`room`), several cores (`node::redis::transactions`).
+//! Lives here: transactions of one core. Not here: admission and the bound (`room`), several cores (`node::redis::transactions`).
 
 use super::Here;
 use crate::call::batch::{self, Runner};
@@ -20,18 +20,6 @@ use crate::key::Key;
 use crate::time::Timestamp;
 
 impl Engine {
-    /// Decides whether writes of about `bytes` to the database at this place may begin.
-    ///
-    /// # Errors
-    /// [`Fault::Full`] or [`Fault::Busy`].
-    pub(crate) fn admit(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
-        // Where items may be evicted, each write makes its own room.
-        if self.evicts_for(database) && self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max() {
-            return Ok(());
-        }
-        self.ensure_room(bytes, database, now)
-    }
-
     /// The bounds for copies of keys in the database at this place, within which `take_back` cannot fail.
     pub(crate) fn bounds(&self, database: u8) -> Bounds {
         Bounds {
@@ -90,29 +78,4 @@ impl Engine {
         }
         self.overdraw(|engine| engine.call_with(key, call, &words.to_vec(), answer, now))
     }
-
-    fn may_overdraw(&mut self, database: u8) -> bool {
-        self.note_kept();
-        self.spare_bytes(database) > 0 && self.arena.excess_bytes() < self.overdraft_bytes_max()
-    }
-
-    /// Bytes by which a database can still grow, the overdraft included.
-    fn spare_bytes(&self, database: u8) -> usize {
-        let arena = &self.arena;
-        let spare = |limit: usize, taken| (limit + self.overdraft_bytes_max()).saturating_sub(taken);
-        let staying = if self.options.eviction_disabled { arena.used_bytes() } else { arena.kept_bytes() };
-        let kept = if self.numbers.is_kept(database) { spare(arena.kept_bytes_max(), arena.kept_bytes()) } else { usize::MAX };
-        spare(arena.limit_bytes(), staying).min(kept)
-    }
-
-    fn evicts_for(&self, database: u8) -> bool {
-        !self.options.eviction_disabled && !self.numbers.is_kept(database)
-    }
-
-    fn overdraft_bytes_max(&self) -> usize {
-        self.arena.limit_bytes() / OVERDRAFT_PART
-    }
 }
-
-/// Admitted writes may exceed the memory by one part in this many: as much as the longest collection takes.
-const OVERDRAFT_PART: usize = 8;
