@@ -1,12 +1,5 @@
 //! Hash index of one shard: from a key to the place of its item.
 //!
-//! ```text
-//!   line (64 B) = | slot 0 | slot 1 | ... | slot 6 | slot 7, or the link to an overflow line |
-//!
-//!   slot (8 B)  =   63        42 41  40  39        38  37 36        0
-//!                 | hash 22 bits | kind | fetched | freq | location |      kind: empty, live, ghost, link
-//! ```
-//!
 //! A miss costs one line, a hit two: this one and the item's. It grows by linear hashing, one line per step:
 //!
 //! ```text
@@ -20,16 +13,20 @@
 //! A ghost tells that an item was evicted lately, or expired while it was in use: 22 + 16 bits of its hash, when, and where from,
 //! in a slot that nobody needs. It never answers for an item and gives way to any.
 //!
-//! Unsafe lives here for one call of what every x86-64 has, see `matches`.
-//! Lives here: lines, slots, chains, growth. Not here: item bytes (`item`), who is evicted (`eviction`).
+//! Lives here: chains, growth. Not here: the bits of a line and its slots (`line`), item bytes (`item`), victims (`eviction`).
 //! Tags in a line follow Swiss tables, linear hashing is Litwin's (1980), the ghost is that of S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
 
 use super::hasher::Hasher;
-use super::segment::{LOCATION_BITS, Location, Queue};
+use super::segment::Location;
 use crate::arena::{Arena, Line, Lines};
 use crate::key::Key;
+
+mod line;
+
+use line::{GHOST, LINK, LINK_SLOT, LIVE, link_of, matches, take_ghost, vacancy, wanted, window, window_start};
+pub(super) use line::{Ghost, Slot};
 
 /// The index.
 pub(super) struct Index {
@@ -81,70 +78,6 @@ pub(super) enum Probed {
     Line(Probe),
     /// It ends here.
     Nothing,
-}
-
-/// One slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Slot(pub u64);
-
-impl Slot {
-    /// A live slot without its hash bits.
-    #[inline]
-    pub fn live(location: Location, frequency: u32, fetched: bool) -> Self {
-        Self(location.0 | u64::from(frequency) << FREQUENCY_SHIFT | u64::from(fetched) << FETCHED_SHIFT | LIVE)
-    }
-
-    #[inline]
-    fn kind(self) -> u64 {
-        self.0 & KIND_MASK
-    }
-
-    #[inline]
-    pub fn location(self) -> Location {
-        Location(self.0 & LOCATION_MASK)
-    }
-
-    #[inline]
-    pub fn frequency(self) -> u32 {
-        (self.0 >> FREQUENCY_SHIFT & 3) as u32
-    }
-
-    #[inline]
-    pub fn fetched(self) -> bool {
-        self.0 & FETCHED != 0
-    }
-
-    #[inline]
-    fn window(self) -> u64 {
-        self.0 >> HASH_SHIFT
-    }
-
-    #[inline]
-    fn with_window(self, window: u64) -> Self {
-        Self(self.0 & !HASH_MASK | window << HASH_SHIFT)
-    }
-}
-
-/// What became of an item that is not here any more.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ghost {
-    /// It was evicted from this queue.
-    Evicted(Queue),
-    /// It was in use and expired.
-    Expired,
-}
-
-impl Ghost {
-    fn to_bits(self) -> u64 {
-        match self {
-            Self::Evicted(queue) => queue as u64,
-            Self::Expired => 2,
-        }
-    }
-
-    fn from_bits(bits: u64) -> Self {
-        [Self::Evicted(Queue::Small), Self::Evicted(Queue::Main)].get(bits as usize).copied().unwrap_or(Self::Expired)
-    }
 }
 
 /// The chain of a line is full and no line can be had: something in it must go.
@@ -281,20 +214,14 @@ impl Index {
     pub fn update(&mut self, place: IndexPlace, slot: Slot) {
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
         debug_assert_eq!(Slot(*word).kind(), LIVE);
-        *word = *word & HASH_MASK | slot.0 & !HASH_MASK;
+        *word = slot.with_hash_of(Slot(*word)).0;
     }
 
     /// Counts a use: once 3 are counted, nothing is written.
     #[inline]
     pub fn touch(&mut self, place: IndexPlace, fetched: bool) {
         let word = self.line(place.line).0[place.slot as usize];
-        let mut slot = word;
-        if Slot(word).frequency() < 3 {
-            slot += 1 << FREQUENCY_SHIFT;
-        }
-        if fetched {
-            slot |= FETCHED;
-        }
+        let Slot(slot) = Slot(word).used(fetched);
         if slot != word {
             self.line_mut(place.line).0[place.slot as usize] = slot;
         }
@@ -402,8 +329,7 @@ impl Index {
         let epoch = self.epoch;
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
         debug_assert_eq!(Slot(*word).kind(), LIVE);
-        let kind = ghost.to_bits() << GHOST_KIND_SHIFT;
-        *word = *word & HASH_MASK | GHOST | kind | (hash >> 48) << 20 | (epoch >> EPOCH_SHIFT) & EPOCH_MASK;
+        *word = Slot(*word).to_ghost(hash, ghost, epoch).0;
     }
 
     /// Gives an overflow line back if it is the last of its chain and has at most one slot, which takes the link's place.
@@ -435,17 +361,8 @@ impl Index {
     /// What became of the key's last item and how many ghosts ago, if within `ghosts_max`. Takes the ghost away.
     pub fn take_ghost(&mut self, hash: u64, ghosts_max: usize) -> Option<(Ghost, u64)> {
         let (number, depth) = self.line_of(hash);
-        let wanted = window(hash, depth) << HASH_SHIFT | GHOST | (hash >> 48) << 20;
         let epoch = self.epoch;
-        for word in &mut self.line_mut(number).0 {
-            if (*word ^ wanted) & (HASH_MASK | KIND_MASK | GHOST_HASH_MASK) == 0 {
-                let age = ghost_age(*word, epoch);
-                let ghost = Ghost::from_bits(*word >> GHOST_KIND_SHIFT & 3);
-                *word = 0;
-                return (age <= ghosts_max as u64).then_some((ghost, age));
-            }
-        }
-        None
+        take_ghost(self.line_mut(number), hash, depth, epoch).filter(|&(_, age)| age <= ghosts_max as u64)
     }
 
     /// A live slot of the chain that can best be missed, for when an insertion found it full.
@@ -589,7 +506,7 @@ impl Index {
             let line = *self.line(at);
             number = link_of(&line);
             for word in line.0 {
-                match word & KIND_MASK {
+                match Slot(word).kind() {
                     LIVE => moved.push(word),
                     GHOST if !ghosts.is_full() => ghosts.push(word),
                     _ => {}
@@ -646,94 +563,6 @@ impl Index {
     }
 }
 
-/// Bits of `line` whose slots hold what is `wanted`.
-///
-/// Hash and kind lie in the upper halves of the slots, so that eight halves are compared at once with what every x86-64 has.
-#[cfg(target_arch = "x86_64")]
-#[inline]
-fn matches(line: &Line, wanted: u64) -> u32 {
-    // SAFETY: every x86-64 has SSE2.
-    unsafe { matches_sse2(line, wanted) }
-}
-
-#[cfg(target_arch = "x86_64")]
-#[target_feature(enable = "sse2")]
-#[inline]
-fn matches_sse2(line: &Line, wanted: u64) -> u32 {
-    use std::arch::x86_64::*;
-    let pair = |at: usize| _mm_castsi128_ps(_mm_set_epi64x(line.0[at + 1].cast_signed(), line.0[at].cast_signed()));
-    let wanted = _mm_set1_epi32((wanted >> 32) as i32);
-    let mask = _mm_set1_epi32(UPPER_MASK as i32);
-    let equal = |at: usize| {
-        let upper = _mm_castps_si128(_mm_shuffle_ps::<0b11_01_11_01>(pair(at), pair(at + 2)));
-        _mm_cmpeq_epi32(_mm_and_si128(upper, mask), wanted)
-    };
-    let words = _mm_packs_epi32(equal(0), equal(4));
-    _mm_movemask_epi8(_mm_packs_epi16(words, _mm_setzero_si128())) as u32
-}
-
-/// Bits of `line` whose slots hold what is `wanted`.
-#[cfg(not(target_arch = "x86_64"))]
-#[inline]
-fn matches(line: &Line, wanted: u64) -> u32 {
-    matches_one_by_one(line, wanted)
-}
-
-#[cfg(any(test, not(target_arch = "x86_64")))]
-fn matches_one_by_one(line: &Line, wanted: u64) -> u32 {
-    let mut found = 0;
-    for (at, word) in line.0.iter().enumerate() {
-        found |= u32::from(word & (HASH_MASK | KIND_MASK) == wanted) << at;
-    }
-    found
-}
-
-/// The line behind this one.
-#[inline]
-fn link_of(line: &Line) -> Option<u32> {
-    let word = line.0[LINK_SLOT];
-    (word & KIND_MASK == LINK).then_some(!(word as u32))
-}
-
-/// A slot that a live one may take: an empty one, or else the oldest ghost.
-fn vacancy(line: &Line, epoch: u64) -> Option<usize> {
-    let mut oldest: Option<(u64, usize)> = None;
-    for (at, &word) in line.0.iter().enumerate() {
-        match word & KIND_MASK {
-            EMPTY => return Some(at),
-            GHOST => {
-                let age = ghost_age(word, epoch);
-                if oldest.is_none_or(|(most, _)| age > most) {
-                    oldest = Some((age, at));
-                }
-            }
-            _ => {}
-        }
-    }
-    oldest.map(|(_, at)| at)
-}
-
-/// Evictions since a ghost was made, about.
-fn ghost_age(word: u64, epoch: u64) -> u64 {
-    ((epoch >> EPOCH_SHIFT).wrapping_sub(word) & EPOCH_MASK) << EPOCH_SHIFT
-}
-
-#[inline]
-fn wanted(hash: u64, depth: u32) -> u64 {
-    window(hash, depth) << HASH_SHIFT | LIVE
-}
-
-#[inline]
-fn window(hash: u64, depth: u32) -> u64 {
-    hash >> window_start(depth) & ((1 << HASH_BITS) - 1)
-}
-
-/// First bit of the hash that a slot of a line of this depth keeps.
-#[inline]
-const fn window_start(depth: u32) -> u32 {
-    depth & !7
-}
-
 /// Lines to commit when `count` are full: a sixteenth, in pages.
 fn step_lines(count: usize, step_max: usize) -> usize {
     (count / 16).next_multiple_of(LINES_MIN).clamp(LINES_MIN, step_max)
@@ -750,36 +579,12 @@ const MERGED_ITEMS_MAX: usize = 35;
 /// Lines behind the first one of a chain, at most. Reached only by keys that were made to collide.
 const CHAIN_LINES_MAX: usize = 8;
 const CHAIN_SLOTS_MAX: usize = (CHAIN_LINES_MAX + 2) * 8;
-const LINK_SLOT: usize = 7;
 const OVERFLOW_BASE: u32 = 1 << 31;
-
-const LOCATION_MASK: u64 = (1 << LOCATION_BITS) - 1;
-const FREQUENCY_SHIFT: u32 = LOCATION_BITS;
-const FETCHED_SHIFT: u32 = FREQUENCY_SHIFT + 2;
-const FETCHED: u64 = 1 << FETCHED_SHIFT;
-const KIND_SHIFT: u32 = FETCHED_SHIFT + 1;
-const KIND_MASK: u64 = 3 << KIND_SHIFT;
-const EMPTY: u64 = 0;
-const LIVE: u64 = 1 << KIND_SHIFT;
-const GHOST: u64 = 2 << KIND_SHIFT;
-const LINK: u64 = 3 << KIND_SHIFT;
-const HASH_SHIFT: u32 = KIND_SHIFT + 2;
-const HASH_BITS: u32 = 64 - HASH_SHIFT;
-const HASH_MASK: u64 = !0 << HASH_SHIFT;
-/// Hash and kind within the upper half of a slot.
-const UPPER_MASK: u32 = ((HASH_MASK | KIND_MASK) >> 32) as u32;
-const _: () = assert!((HASH_MASK | KIND_MASK) as u32 == 0);
-/// Ghosts: 16 more bits of the hash in place of the location's upper part, the epoch in its lower 20 bits.
-const GHOST_HASH_MASK: u64 = 0xffff << 20;
-const EPOCH_MASK: u64 = (1 << 20) - 1;
-const GHOST_KIND_SHIFT: u32 = 36;
-const _: () = assert!(GHOST_KIND_SHIFT + 2 <= KIND_SHIFT);
-/// A ghost's age is counted in steps of 64 ghosts, so that 20 bits last for 67 million.
-const EPOCH_SHIFT: u32 = 6;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::segment::Queue;
 
     fn index() -> Index {
         let arena = Arena::new(16 << 20, 16 << 20, 1).unwrap();
@@ -787,21 +592,8 @@ mod tests {
     }
 
     /// Hashes whose low bits are spread, by number.
-    fn hash_of(number: u64) -> u64 {
+    pub(super) fn hash_of(number: u64) -> u64 {
         (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(31).wrapping_mul(0xd6e8_feb8_6659_fd93)
-    }
-
-    #[test]
-    fn eight_halves_compared_at_once_are_eight_slots_compared_one_by_one() {
-        for number in 0..if cfg!(miri) { 100 } else { 10_000u64 } {
-            let wanted = hash_of(number) & HASH_MASK | LIVE;
-            let line = Line(std::array::from_fn(|at| match hash_of(number * 8 + at as u64) {
-                word if word % 3 == 0 => word & !(HASH_MASK | KIND_MASK) | wanted,
-                word if word % 3 == 1 => word & !KIND_MASK & !HASH_MASK | wanted & HASH_MASK | GHOST,
-                word => word,
-            }));
-            assert_eq!(matches(&line, wanted), matches_one_by_one(&line, wanted));
-        }
     }
 
     #[test]
