@@ -69,7 +69,7 @@ impl Engine {
             if extent.state == segment::State::Open {
                 return;
             }
-            self.pass(id);
+            self.log.pass(id);
         }
     }
 
@@ -151,7 +151,7 @@ impl Engine {
             let extent = self.log.extent(id);
             match extent.value_record() {
                 // Nothing would come of it: what it holds goes with the values behind it.
-                None if extent.is_of_heads() && extent.state == segment::State::Sealed => self.pass(id),
+                None if extent.is_of_heads() && extent.state == segment::State::Sealed => self.log.pass(id),
                 None => {
                     self.start(id, Reason::Eviction);
                     return true;
@@ -179,12 +179,6 @@ impl Engine {
         self.log.oldest(first).or_else(|| self.log.oldest(second))
     }
 
-    /// Lets an extent go to the end of main.
-    fn pass(&mut self, id: u32) {
-        self.log.unlink(id);
-        self.log.push(Queue::Main, id);
-    }
-
     /// Evicts a long value, or lets it pass to the end of main. True if memory came of it.
     fn keep_or_evict_value(&mut self, id: u32, location: Location, now: Seconds) -> bool {
         self.statistics.judged += 1;
@@ -202,7 +196,7 @@ impl Engine {
         }
         let frequency = self.frequency_after(queue, slot.frequency());
         self.index.update(place, super::index::Slot::live(location, frequency, slot.fetched()));
-        self.pass(id);
+        self.log.pass(id);
         false
     }
 

@@ -19,7 +19,7 @@
 //! Both queues are first in, first out over all TTL groups. A long value is an extent of its own, so that it is evicted by itself and
 //! weighed by its bytes; its record (header, key, number of the extent) lies in a segment like any other.
 //!
-//! Lives here: where bytes lie, live and dead counts, queues. Not here: which key a record belongs to (`index`), who goes
+//! Lives here: where bytes lie, live and dead counts. Not here: their order (`queues`), which key a record belongs to (`index`), who goes
 //! (`eviction`), the layout of a record (`item`).
 //! Unsafe lives here: records are read and written at addresses computed from their location.
 
@@ -40,23 +40,17 @@ use crate::version::Version;
 mod extent;
 mod holes;
 mod leaving;
+mod queues;
 
 use extent::Content;
 pub(super) use extent::{Extent, Queue, State};
 use holes::{BIRTHS, Hole, Holes};
 use leaving::Leaving;
+use queues::Queues;
 
 /// Where a record starts: in units of 2 bytes behind the arena's base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Location(pub u64);
-
-/// One queue of extents.
-#[derive(Clone, Copy, Debug)]
-struct QueueEnds {
-    head: u32,
-    tail: u32,
-    bytes: usize,
-}
 
 /// The log.
 pub(super) struct Log {
@@ -71,7 +65,7 @@ pub(super) struct Log {
     /// Extent + 1 of each segment of the arena that is ours, 0 for others: most are never ours, and zeros take no memory until they
     /// are written.
     owner: Vec<u32>,
-    queues: [QueueEnds; 3],
+    queues: Queues,
     open: [[u32; GROUPS_MAX]; 3],
     free: Vec<Segment>,
     free_pages: Vec<u32>,
@@ -102,7 +96,6 @@ unsafe impl Send for Log {}
 
 impl Log {
     pub fn new(arena: &Arc<Arena>, cores: u16) -> Self {
-        let ends = QueueEnds { head: NONE, tail: NONE, bytes: 0 };
         Self {
             base: arena.base(),
             segment_shift: arena.segment_bytes().trailing_zeros(),
@@ -110,7 +103,7 @@ impl Log {
             end_bytes: arena.segments_count() as usize * arena.segment_bytes(),
             extents: Slab::new(),
             owner: vec![0; arena.segments_count() as usize],
-            queues: [ends; 3],
+            queues: Queues::new(arena.segment_bytes()),
             open: [[NONE; GROUPS_MAX]; 3],
             free: Vec::new(),
             free_pages: Vec::new(),
@@ -166,7 +159,7 @@ impl Log {
 
     /// Bytes in a queue.
     pub fn queue_bytes(&self, queue: Queue) -> usize {
-        self.queues[queue as usize].bytes
+        self.queues.bytes(queue)
     }
 
     pub fn extent(&self, id: u32) -> &Extent {
@@ -328,8 +321,7 @@ impl Log {
         let after = large.footprint_bytes();
         let was = std::mem::replace(before, after);
         *place = Some(large);
-        let queue = &mut self.queues[extent.queue as usize];
-        queue.bytes = queue.bytes - was + after;
+        self.queues.resize(extent.queue, was, after);
         self.values_bytes = self.values_bytes - was + after;
         if after > was { self.arena.charge_used(after - was) } else { self.arena.discharge(was - after) }
     }
@@ -425,55 +417,19 @@ impl Log {
             next: NONE,
         }) as u32;
         self.candidates.expect(id);
-        self.push(queue, id);
+        self.queues.push(queue, id, &mut self.extents);
         id
     }
 
-    /// Puts an extent at the end of a queue.
-    pub fn push(&mut self, queue: Queue, id: u32) {
-        let bytes = self.extents[id as usize].footprint_bytes(self.segment_bytes());
-        let ends = &mut self.queues[queue as usize];
-        let previous = std::mem::replace(&mut ends.tail, id);
-        ends.bytes += bytes;
-        if previous == NONE {
-            ends.head = id;
-        } else {
-            self.extents[previous as usize].next = id;
-        }
-        let extent = &mut self.extents[id as usize];
-        (extent.previous, extent.next, extent.queue) = (previous, NONE, queue);
+    /// Lets an extent go to the end of main.
+    pub fn pass(&mut self, id: u32) {
+        self.queues.unlink(id, &mut self.extents);
+        self.queues.push(Queue::Main, id, &mut self.extents);
     }
 
-    /// Takes an extent out of its queue.
-    pub fn unlink(&mut self, id: u32) {
-        let extent = &self.extents[id as usize];
-        let (previous, next, queue) = (extent.previous, extent.next, extent.queue);
-        let bytes = extent.footprint_bytes(self.segment_bytes());
-        let ends = &mut self.queues[queue as usize];
-        ends.bytes -= bytes;
-        if previous == NONE {
-            ends.head = next
-        } else {
-            self.extents[previous as usize].next = next
-        }
-        if next == NONE { ends.tail = previous } else { self.extents[next as usize].previous = previous }
-    }
-
-    /// The oldest extent of a queue, open ones passed over: they still fill, slowly. The oldest of all if all are open.
+    /// See [`Queues::oldest`].
     pub fn oldest(&self, queue: Queue) -> Option<u32> {
-        let head = self.queues[queue as usize].head;
-        let mut id = head;
-        for _ in 0..=GROUPS_MAX {
-            if id == NONE {
-                break;
-            }
-            let extent = &self.extents[id as usize];
-            if extent.state != State::Open {
-                return Some(id);
-            }
-            id = extent.next;
-        }
-        (head != NONE).then_some(head)
+        self.queues.oldest(queue, &self.extents)
     }
 
     /// Takes a segment out of its queue, to be emptied record by record.
@@ -482,7 +438,7 @@ impl Log {
         if self.open[queue as usize][group as usize] == id {
             self.seal(queue, group);
         }
-        self.unlink(id);
+        self.queues.unlink(id, &mut self.extents);
         self.candidates.take(id);
         let extent = &mut self.extents[id as usize];
         extent.state = State::Draining;
@@ -498,7 +454,7 @@ impl Log {
         self.sealed_count += 1;
         self.sealed_live_bytes += live_bytes as usize;
         self.candidates.put(id, eighths(live_bytes, self.segment_shift));
-        self.push(queue, id);
+        self.queues.push(queue, id, &mut self.extents);
     }
 
     /// Frees a segment that was drained.
@@ -626,7 +582,7 @@ impl Log {
             body.write(at, slice);
             at += slice.len();
         });
-        self.queues[*queue as usize].bytes += body.footprint_bytes() - before;
+        self.queues.resize(*queue, before, body.footprint_bytes());
         self.values_bytes += body.footprint_bytes() - before;
         true
     }
@@ -648,7 +604,7 @@ impl Log {
     pub fn remove_extent(&mut self, location: Location) {
         let record = self.record(location);
         let id = record.extent_id();
-        self.unlink(id);
+        self.queues.unlink(id, &mut self.extents);
         let extent = self.extents.remove(id as usize);
         self.values_bytes -= extent.footprint_bytes(self.segment_bytes());
         if let Content::Large(large, bytes, _) = extent.content {
@@ -772,19 +728,7 @@ impl Log {
 
     /// Checks lists and sums. Live counts are compared with `live(location)`, which tells whether the index knows a record.
     pub fn verify(&self, mut live: impl FnMut(Location) -> bool) {
-        let mut queued = 0;
-        for queue in [Queue::Small, Queue::Main, Queue::Kept] {
-            let (mut id, mut previous, mut bytes) = (self.queues[queue as usize].head, NONE, 0);
-            while id != NONE {
-                let extent = &self.extents[id as usize];
-                assert_eq!((extent.queue, extent.previous), (queue, previous));
-                assert_ne!(extent.state, State::Draining);
-                bytes += extent.footprint_bytes(self.segment_bytes());
-                queued += 1;
-                (previous, id) = (id, extent.next);
-            }
-            assert_eq!((previous, bytes), (self.queues[queue as usize].tail, self.queues[queue as usize].bytes));
-        }
+        let mut queued = self.queues.verify(&self.extents);
         let (mut segments, mut values_bytes, mut live_bytes) = (0, 0, 0);
         let mut numbers = self.free_pages.clone();
         let mut sealed = (0, 0);

@@ -5,7 +5,7 @@
 //!                     ^---- no room for what stays ----'
 //! ```
 //!
-//! Lives here: what is known of an extent. Not here: the queues, records in a segment (`segment`).
+//! Lives here: what is known of an extent. Not here: the queues (`queues`), records in a segment (`segment`).
 
 use std::sync::Arc;
 
