@@ -94,7 +94,10 @@ impl Chunks {
         let in_trailers =
             matches!(self.stage, Stage::Trailers | Stage::TrailerName | Stage::Trailer | Stage::TrailerEnd | Stage::LastEnd);
         if self.line_bytes > if in_trailers { HTTP_HEAD_BYTES_MAX } else { HTTP_CHUNK_LINE_BYTES_MAX } {
-            return Err(Fault((Status::FieldsTooLarge, "a chunk has too much beside its data")));
+            return Err(Fault((
+                Status::FieldsTooLarge,
+                "a chunk's extensions or the trailer fields are too long; leave them out",
+            )));
         }
         let printable = byte == b'\t' || !byte.is_ascii_control();
         match (self.stage, byte) {
@@ -160,7 +163,7 @@ impl Chunks {
 /// Digits of a size: 32 bits.
 const SIZE_DIGITS_MAX: usize = 8;
 
-const TOO_LONG: &str = "the body is longer than an item may be";
+const TOO_LONG: &str = "the body is too long for an item; raise --max_item_size";
 
 #[cfg(test)]
 mod tests {

@@ -152,7 +152,7 @@ impl<'a> Fields<'a> {
         let mut parsed = httparse::Request::new(&mut []);
         match parsed.parse_with_uninit_headers(head, &mut space) {
             Ok(httparse::Status::Complete(bytes)) if bytes == head.len() => {}
-            Ok(_) => return Err((Status::BadRequest, "the head does not end where it seems to")),
+            Ok(_) => return Err((Status::BadRequest, "the header section is malformed; end each line with CRLF")),
             Err(error) => return Err(refusal(error)),
         }
         // In a URI it is written with `%`: who reads it as it is may take it for another character.
@@ -183,7 +183,7 @@ impl<'a> Fields<'a> {
             5 if is("Range") => self.need(head, name, value),
             6 if is("Expect") => {
                 if !value.eq_ignore_ascii_case(b"100-continue") {
-                    return Err((Status::ExpectationFailed, "this expectation is not met here"));
+                    return Err((Status::ExpectationFailed, "Expect supports only 100-continue"));
                 }
                 self.expects = true;
             }
@@ -247,7 +247,7 @@ impl<'a> Fields<'a> {
         let Codings { named, chunked, other } = self.codings;
         match (named, self.length) {
             (false, length) => Ok(Length::Bytes(length.unwrap_or(0))),
-            (true, Some(_)) => Err((Status::BadRequest, "Content-Length beside Transfer-Encoding")),
+            (true, Some(_)) => Err((Status::BadRequest, "send Content-Length or Transfer-Encoding, not both")),
             (true, None) if self.is_old => Err((Status::BadRequest, "Transfer-Encoding in HTTP/1.0")),
             (true, None) if !chunked => Err((Status::BadRequest, "the last transfer coding is not chunked")),
             (true, None) if other => Err((Status::NotImplemented, "no such transfer coding")),
@@ -271,10 +271,10 @@ impl<'a> Fields<'a> {
     fn action(&self, method: Method, target: &Target<'a>) -> Result<(Action<'a>, Form), Refusal> {
         let key = match target.path {
             _ if method == Method::Options => return Ok((Action::Note(""), Form::Note(Status::Options))),
-            Path::Everything => return Err((Status::BadRequest, "only OPTIONS asks for *")),
+            Path::Everything => return Err((Status::BadRequest, "the target * is valid only with OPTIONS")),
             Path::Healthy if method.reads() => return Ok((Action::Note("ok"), Form::Note(Status::Ok))),
             Path::Ready if method.reads() => return Ok((Action::Ready, Form::Note(Status::Ok))),
-            Path::Healthy | Path::Ready => return Err((Status::MethodNotAllowed, "this path is only read")),
+            Path::Healthy | Path::Ready => return Err((Status::MethodNotAllowed, "this path is read-only; use GET or HEAD")),
             Path::Key(key) => key,
         };
         let (verb, form) = match method {
@@ -284,7 +284,7 @@ impl<'a> Fields<'a> {
             _ => (Verb::Get(Get::default()), Form::Get),
         };
         if !matches!(verb, Verb::Store(_)) && target.is_for_stores() {
-            return Err((Status::BadRequest, "only a store has ttl and flags"));
+            return Err((Status::BadRequest, "ttl and flags are valid only when a value is stored"));
         }
         Ok((Action::Command(key, verb), form))
     }
@@ -311,8 +311,10 @@ impl<'a> Fields<'a> {
     /// The CAS that If-Match wants of a write.
     fn compare(&self) -> Result<Option<u64>, Refusal> {
         match (self.if_match, self.if_none_match) {
-            (_, Some(_)) => Err((Status::BadRequest, "If-None-Match of a write is *, and alone")),
-            (Some(_), None) if self.conditions_repeated => Err((Status::BadRequest, "If-Match of a write is one tag")),
+            (_, Some(_)) => Err((Status::BadRequest, "a write takes If-None-Match only as *, and without If-Match")),
+            (Some(_), None) if self.conditions_repeated => {
+                Err((Status::BadRequest, "a write takes exactly one ETag in If-Match"))
+            }
             (None | Some(b"*"), None) => Ok(None),
             (Some([b'"', tag @ .., b'"']), None) if !tag.contains(&b'"') => match digits(tag) {
                 // The one way to write it: no other tag was ever given.
@@ -320,7 +322,7 @@ impl<'a> Fields<'a> {
                 _ => Err((Status::PreconditionFailed, "no item has this tag")),
             },
             (Some([b'W', b'/', ..]), None) => Err((Status::PreconditionFailed, "a weak tag never matches If-Match")),
-            (Some(_), None) => Err((Status::BadRequest, "If-Match of a write is one tag")),
+            (Some(_), None) => Err((Status::BadRequest, "a write takes exactly one ETag in If-Match")),
         }
     }
 }
@@ -330,7 +332,7 @@ impl Codings {
         self.named = true;
         for coding in list(value) {
             if self.chunked {
-                return Err((Status::BadRequest, "a transfer coding behind chunked"));
+                return Err((Status::BadRequest, "chunked must be the last transfer coding"));
             }
             match coding.eq_ignore_ascii_case(b"chunked") {
                 true => self.chunked = true,
@@ -389,7 +391,7 @@ fn version_is_old(head: &[u8]) -> Result<bool, Refusal> {
         b"HTTP/1.1" => Ok(false),
         b"HTTP/1.0" => Ok(true),
         [b'H', b'T', b'T', b'P', b'/', major, b'.', minor] if major.is_ascii_digit() && minor.is_ascii_digit() => {
-            Err((Status::VersionNotSupported, "HTTP/1.0 and HTTP/1.1 are spoken"))
+            Err((Status::VersionNotSupported, "this HTTP version is not supported; use HTTP/1.1 or HTTP/1.0"))
         }
         _ => Err((Status::BadRequest, "the first line does not end with a version of HTTP")),
     }
@@ -399,9 +401,9 @@ fn refusal(error: httparse::Error) -> Refusal {
     use httparse::Error;
     match error {
         Error::TooManyHeaders => (Status::FieldsTooLarge, "there are too many fields"),
-        Error::HeaderName => (Status::BadRequest, "the name of a field is no token"),
+        Error::HeaderName => (Status::BadRequest, "a header name has an invalid character"),
         Error::HeaderValue => (Status::BadRequest, "the value of a field has a control character"),
-        Error::NewLine => (Status::BadRequest, "a carriage return is no end of a line"),
+        Error::NewLine => (Status::BadRequest, "a carriage return lacks its line feed; end each line with CRLF"),
         Error::Token | Error::Status | Error::Version => (Status::BadRequest, "the first line is malformed"),
     }
 }

@@ -53,14 +53,14 @@ const OF_NAME: [bool; 256] = {
 /// 421 for a name that is not ours, 403 for a page of somewhere else.
 pub fn admit(rules: &Rules, host: &[u8], origin: Option<&[u8]>, is_cross_site: bool) -> Result<(), Refusal> {
     if !host.is_empty() && !parse(host).is_some_and(|name| is_ours(rules, name)) {
-        return Err((Status::Misdirected, "this node has no such name; --http_host names it"));
+        return Err((Status::Misdirected, "this Host is not allowed; add it with --http_host"));
     }
     let is_own = |origin: &[u8]| {
         let rest = origin.strip_prefix(b"http://").or(origin.strip_prefix(b"https://"));
         rest.is_some_and(|authority| !authority.is_empty() && authority.eq_ignore_ascii_case(host))
     };
     if is_cross_site || !origin.is_none_or(is_own) {
-        return Err((Status::Forbidden, "requests of pages of other hosts are refused"));
+        return Err((Status::Forbidden, "cross-origin requests are refused"));
     }
     Ok(())
 }

@@ -253,7 +253,12 @@ fn request<'a>(session: &mut Session, between: Between, input: &'a [u8], head_by
         false => HTTP_LINGER_BYTES_MAX as u64,
     };
     if matches!(request.length, Length::Bytes(bytes) if bytes > body_bytes_max) {
-        return refuse_of(session, (Status::ContentTooLarge, "the body is longer than an item may be"), input, head_bytes);
+        return refuse_of(
+            session,
+            (Status::ContentTooLarge, "the body is too long for an item; raise --max_item_size"),
+            input,
+            head_bytes,
+        );
     }
     if request.expects && request.length != Length::Bytes(0) && !between.continued {
         session.state = State::Http(Between { continued: true, ..Between::START });

@@ -57,7 +57,7 @@ pub fn split(target: &[u8]) -> Result<(&[u8], Option<&[u8]>), Refusal> {
             let end = rest.iter().position(|byte| matches!(byte, b'/' | b'?' | b'#')).unwrap_or(rest.len());
             Ok((&rest[end..], Some(&rest[..end])))
         }
-        _ => Err((Status::BadRequest, "the target begins with no slash")),
+        _ => Err((Status::BadRequest, "the target must begin with a slash")),
     }
 }
 
@@ -81,12 +81,12 @@ impl<'a> Target<'a> {
         let (read, name) = nothing.read_query(query)?;
         let path = match (path, name) {
             (b"/get" | b"/get/", Some(name)) => Path::Key(key(name)?),
-            (_, Some(_)) => return Err((Status::BadRequest, "key= stands behind /get/ only")),
+            (_, Some(_)) => return Err((Status::BadRequest, "key= is valid only with the path /get/")),
             (b"/_/healthz", None) => Path::Healthy,
             (b"/_/readyz", None) => Path::Ready,
             ([b'/', b'_', b'/', rest @ ..], None) => match rest.strip_prefix(b"key/") {
                 Some(name) => Path::Key(key(name)?),
-                None => return Err((Status::NotFound, "there is nothing here; such a key is /_/key/KEY")),
+                None => return Err((Status::NotFound, "paths under /_/ are reserved; write such a key as /_/key/KEY")),
             },
             ([b'/', name @ ..], None) => Path::Key(key(name)?),
             _ => return Err((Status::BadRequest, "there is no key")),
@@ -112,10 +112,10 @@ impl<'a> Target<'a> {
                     self.client_flags = flags.ok_or((Status::BadRequest, "flags are a number of 32 bits"))?;
                     std::mem::replace(&mut self.has_flags, true)
                 }
-                _ => return Err((Status::BadRequest, "the query means nothing; ? in a key is %3F")),
+                _ => return Err((Status::BadRequest, "unknown query parameter; write ? in a key as %3F")),
             };
             if repeated {
-                return Err((Status::BadRequest, "a word of the query is there twice"));
+                return Err((Status::BadRequest, "a query parameter is given twice"));
             }
         }
         Ok((self, key))
@@ -131,7 +131,7 @@ impl<'a> Target<'a> {
 fn key(text: &[u8]) -> Result<Key<'_>, Refusal> {
     if memchr::memchr(b'%', text).is_some() {
         return Key::from_percent(text)
-            .ok_or((Status::BadRequest, "the key is empty, too long, or has a % that means nothing"));
+            .ok_or((Status::BadRequest, "the key is empty, too long, or has a % without two hexadecimal digits"));
     }
     match text.len() {
         0 => Err((Status::BadRequest, "there is no key: /KEY is wanted; the admin page is at --admin_port, 11280 by default")),
