@@ -179,6 +179,29 @@ impl Shards {
         }
     }
 
+    /// Stores a new key at one core, which then has its tick. The others sleep unless memory is wanted.
+    fn store_at(&mut self, core: usize, length: usize) {
+        self.number += 1;
+        let name = self.number.to_string();
+        for _ in 0..TICKS_MAX {
+            let (verb, value) = (Verb::Store(Store::default()), Value::Bytes(&self.bytes[..length]));
+            let set = Command { key: Key::new(name.as_bytes()), verb, value };
+            let is_stored = matches!(self.engines[core].execute(&set, self.now), Reply::Stored(_));
+            self.engines[core].tick(self.now, 64);
+            if self.arena.wanted_bytes() > 0 {
+                // The core that is awake comes first. Each goes on until it has nothing to do.
+                for core in std::iter::once(core).chain(0..self.engines.len()) {
+                    assert!((0..TICKS_MAX).any(|_| !self.engines[core].tick(self.now, 64)), "core {core} never rests");
+                }
+            }
+            if is_stored {
+                return;
+            }
+            self.now = self.now.plus_ms(1);
+        }
+        panic!("{length} B are not stored at core {core}");
+    }
+
     /// Share of the memory that items and their indexes take.
     fn held(&self) -> f64 {
         let held = self.engines.iter().map(Engine::statistics).map(|held| held.item_bytes + held.index_bytes).sum::<u64>();
@@ -250,6 +273,27 @@ fn every_distribution_fits_several_cores() {
 }
 
 /// Keys as only Redis clients have: with the values beside them, records are longer than others may be.
+/// Symptom: a core that was empty when the node filled up kept a few segments for good. Cause: the other core leased back each segment that
+/// it gave, and a core that evicts ahead of need asked for none. Cure: a standing claim.
+#[test]
+fn a_core_that_begins_on_a_full_node_gets_its_share() {
+    const MEMORY_BYTES: usize = 16 << 20;
+    let mut starved = Vec::new();
+    for (length, early_stores) in [(2000, 0), (2000, 1), (2000, 4), (30_000, 0), (30_000, 4), (300_000, 1)] {
+        let mut shards = Shards::new(MEMORY_BYTES, 2);
+        (0..MEMORY_BYTES / length).for_each(|_| shards.store_at(0, length));
+        for _ in 0..2 * MEMORY_BYTES / length {
+            (0..early_stores).for_each(|_| shards.store_at(0, length));
+            shards.store_at(1, length);
+        }
+        let counts = [0, 1].map(|core| shards.engines[core].statistics().items_count as usize);
+        if counts.iter().any(|count| count * length < MEMORY_BYTES * 3 / 8) {
+            starved.push((length, early_stores, counts));
+        }
+    }
+    assert_eq!(starved, []);
+}
+
 #[test]
 fn long_keys_fit_as_short_ones_do() {
     for memory_mb in [1, 8] {

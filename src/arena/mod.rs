@@ -48,6 +48,7 @@ pub struct Arena {
     first_limit_bytes: usize,
     ceded_bytes: AtomicUsize,
     wanted_bytes: AtomicUsize,
+    claimed_bytes: AtomicUsize,
     kept_bytes: AtomicUsize,
     answers_bytes: AtomicUsize,
     leaving_bytes: AtomicUsize,
@@ -91,6 +92,7 @@ impl Arena {
             first_limit_bytes: limit_bytes,
             ceded_bytes: AtomicUsize::new(0),
             wanted_bytes: AtomicUsize::new(0),
+            claimed_bytes: AtomicUsize::new(0),
             kept_bytes: AtomicUsize::new(0),
             answers_bytes: AtomicUsize::new(0),
             leaving_bytes: AtomicUsize::new(0),
@@ -334,6 +336,16 @@ impl Arena {
     /// A core has `after` such bytes, and had `before`.
     pub fn note_kept(&self, before: usize, after: usize) {
         self.kept_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Bytes that the cores above their share leave free for those below it.
+    pub(crate) fn claimed_bytes(&self) -> usize {
+        self.claimed_bytes.load(Ordering::Relaxed)
+    }
+
+    /// A core claims `after` such bytes, and claimed `before`.
+    pub(crate) fn note_claim(&self, before: usize, after: usize) {
+        self.claimed_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Asks the cores that hold more than their share to give back `bytes`. A core that starves calls this, answers `Busy`, and

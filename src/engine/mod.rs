@@ -144,6 +144,8 @@ pub struct Engine {
     waiting_since: Timestamp,
     /// Within `Engine::overdraw`: by how many bytes the limit may be exceeded so far.
     credit_bytes: Option<usize>,
+    /// Free memory that this shard claims while it is below its share.
+    claimed_bytes: usize,
     /// When a walk last made a step.
     walked: Option<Timestamp>,
     /// Hash of an evicted key whose new item is being written, in case the write must look again.
@@ -297,6 +299,7 @@ impl Engine {
             may_refuse: options.eviction_disabled,
             waiting_since: Timestamp::default(),
             credit_bytes: None,
+            claimed_bytes: 0,
             walked: None,
             returning: None,
             written: None,
@@ -458,6 +461,7 @@ impl Engine {
 impl Drop for Engine {
     fn drop(&mut self) {
         self.arena.note_kept(self.kept_bytes_noted, 0);
+        self.arena.note_claim(self.claimed_bytes, 0);
         self.arena.note_dead_from(self.options.core, Seconds(u32::MAX));
     }
 }

@@ -93,7 +93,7 @@ impl Engine {
         let more_bytes = self.more_bytes(write, &form);
         let need = Need { queue: self.queue_for(write), group, record_bytes: shape.record_bytes(), pages, more_bytes };
         if !self.has_room(&need) {
-            self.make_room(&need, now)?;
+            self.make_room(&need, now).inspect_err(|refusal| self.want_body_again(&form, *refusal))?;
             return Err(Refusal::Again);
         }
         if write.found.is_none() && self.tombstones > 0 {

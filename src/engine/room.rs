@@ -12,13 +12,19 @@
 //! Every write that lacks room goes through one loop (`gather`), and a tick evicts only while bytes are missing. So no victim is chosen while
 //! the memory of an earlier one is still on its way back.
 //!
+//! A shard that evicts while it is well below its share also claims memory. Shards above their share keep the claimed bytes free until the
+//! claim ends; a wish alone ends as soon as memory is given back, and a busy giver would lease it again first.
+//!
 //! Writes that belong together ask first (`ensure_room`) and then cannot fail (`overdraw`), as in Redis.
 //!
 //! Lives here: how much is enough, shares, overdrafts, refusals. Not here: which item goes (`eviction`), the order of work in a tick (`upkeep`).
 
+use std::sync::Arc;
+
 use super::Engine;
 use super::eviction::Reason;
 use super::execute::Refusal;
+use super::put::Form;
 use super::segment::{Location, Queue};
 use crate::arena::PAGE_BYTES;
 use crate::call::{Fault, flag};
@@ -104,6 +110,16 @@ impl Engine {
         self.provide(Demand::Bytes { bytes, is_kept: false }, now)
     }
 
+    /// A store that must wait drops the body that it has leased. Those bytes would seem to meet its wish for a segment, so it asks for both.
+    #[cold]
+    pub(super) fn want_body_again(&self, form: &Form, refusal: Refusal) {
+        if let (Form::Body(body), Refusal::Busy) = (form, refusal)
+            && Arc::strong_count(body) == 1
+        {
+            self.arena.want(body.footprint_bytes() + self.log.segment_bytes());
+        }
+    }
+
     /// Charges the memory of a structure, after making room if need be.
     pub(super) fn charge(&mut self, bytes: usize, now: Timestamp) -> Result<(), Fault> {
         if !self.arena.charge(bytes) {
@@ -170,6 +186,7 @@ impl Engine {
                 if self.held_bytes() < self.share_bytes() {
                     self.arena.want(self.log.segment_bytes());
                 }
+                self.claim(self.bytes_of(demand));
                 if !self.free_one(now.seconds(), victims, |engine| engine.has_pages_for(demand)) {
                     break;
                 }
@@ -363,6 +380,9 @@ impl Engine {
 impl Engine {
     /// Frees memory before a store needs it. Returns whether there may be more to do.
     pub(super) fn free_ahead(&mut self, now: Timestamp, budget: u32) -> bool {
+        if self.claimed_bytes > 0 && !self.is_below_share() {
+            self.arena.note_claim(std::mem::take(&mut self.claimed_bytes), 0);
+        }
         if self.drain.is_none() {
             self.sweep(now);
         }
@@ -390,6 +410,7 @@ impl Engine {
             self.log.give_pages_back(PAGES_KEPT_MAX);
         }
         if self.drain.is_none() && self.short_of_free() {
+            self.claim(self.log.segment_bytes());
             self.choose(now.seconds());
         }
         if self.drain.is_none() && !self.is_arena_full() {
@@ -487,21 +508,53 @@ impl Engine {
     /// Whether this shard may take more from the arena. One that has its share leaves the memory that another one waits for.
     fn may_lease(&self) -> bool {
         let wanted = self.arena.wanted_bytes();
-        wanted == 0
+        (wanted == 0 && self.yielded_bytes() == 0)
             || self.held_bytes() < self.share_bytes()
             || self.options.eviction_disabled
             || self.has_credit()
             || self.missing_bytes(wanted.saturating_add(self.log.segment_bytes())) == 0
     }
 
+    /// This shard evicts for `bytes`: claims them from the others if it is below its share.
+    fn claim(&mut self, bytes: usize) {
+        if self.options.cores > 1 && self.is_below_share() {
+            let bytes = bytes + self.log.segment_bytes();
+            self.arena.note_claim(std::mem::replace(&mut self.claimed_bytes, bytes), bytes);
+            // The least wish wakes sleeping cores.
+            self.arena.want(1);
+        }
+    }
+
+    fn is_below_share(&self) -> bool {
+        let share = self.share_bytes();
+        self.held_bytes() + self.log.segment_bytes() <= share - share / TOLERANCE_PART
+    }
+
+    /// Free bytes that this shard leaves to the claims of others.
+    #[inline]
+    fn yielded_bytes(&self) -> usize {
+        match self.arena.claimed_bytes() {
+            claimed @ 1.. if self.is_above_share() => claimed.min(self.arena.limit_bytes() / MARGIN_PART),
+            _ => 0,
+        }
+    }
+
+    #[cold]
+    fn is_above_share(&self) -> bool {
+        // A shard with nothing but a large index has no victims, and must be able to lease.
+        let evictable_bytes = self.log.queue_bytes(Queue::Small) + self.log.queue_bytes(Queue::Main);
+        let segment_bytes = self.log.segment_bytes();
+        self.held_bytes() > self.share_bytes() + segment_bytes && evictable_bytes >= SPARE_SEGMENTS_MIN * segment_bytes
+    }
+
     fn has_credit(&self) -> bool {
         self.credit_bytes.is_some_and(|bytes| bytes > 0)
     }
 
-    /// Bytes that must still be evicted on this node for `bytes` to be free.
+    /// Bytes that must still be evicted on this node for `bytes` to be free for this shard.
     fn missing_bytes(&self, bytes: usize) -> usize {
         let staying = self.arena.used_bytes().saturating_sub(self.arena.leaving_bytes());
-        staying.saturating_add(bytes).saturating_sub(self.usable_bytes())
+        (staying + self.yielded_bytes()).saturating_add(bytes).saturating_sub(self.usable_bytes())
     }
 
     /// The limit; less on a node that has run out of segments below it.
@@ -559,8 +612,10 @@ const CREDIT_SEGMENTS: usize = 3;
 /// that always have some cannot hold refusals up.
 const WAIT_MS_MAX: u64 = 50;
 const WAIT_PERIOD_MS: u64 = 1000;
-/// At most one part in this many of the memory is freed beyond a wish.
+/// At most one part in this many of the memory is freed beyond a wish, or kept free for claims.
 const MARGIN_PART: usize = 32;
+/// A shard may lack one part in this many of its share without a claim: the buffers of connections take from all shares.
+const TOLERANCE_PART: usize = 8;
 /// Shards with fewer segments leave none to spare.
 const SPARE_SEGMENTS_MIN: usize = 4;
 /// Shards with fewer segments keep none free ahead of need.
