@@ -245,7 +245,7 @@ impl Members {
                 self.gossip = Some(gossip);
             }
             Err(error) => log::error!(
-                "gossip cannot use UDP on {}: {error}; links go on, and nobody is removed by this node itself",
+                "gossip cannot use UDP on {}: {error}; requests are not affected, but this node will not remove dead members",
                 self.begin.bind
             ),
         }
@@ -460,7 +460,7 @@ impl Members {
             let _ = sender.send(Compared { address, result });
         };
         if start_thread("pbcache-compare", run).is_err() {
-            log::warn!("no thread to tell other nodes of the ring; it is tried again");
+            log::warn!("no thread can be started to send the member table to another node");
         }
     }
 
@@ -475,7 +475,7 @@ impl Members {
         };
         match trouble {
             Some(why) if self.troubles.get(&address) != Some(&why) => {
-                log::warn!("{address} does not take the table of the ring: {why}");
+                log::warn!("the member table cannot be exchanged with {address}: {why}");
                 self.troubles.insert(address.clone(), why);
             }
             Some(_) => {}
@@ -531,7 +531,12 @@ impl Members {
         }
         let away_ms = self.head_absence.note(&head.node, at);
         if let Some(record) = driver::give_up(&self.begin.table, &self.begin.me, &reports, away_ms, unix_ms()) {
-            log::warn!("the {} of {} is given up: it is away for {} s", head.kind.name(), head.node, away_ms / 1000);
+            log::warn!(
+                "the {} of {} is cancelled: the node has been away for {} s",
+                head.kind.name(),
+                head.node,
+                away_ms / 1000
+            );
             self.write_or_say(record);
         }
     }

@@ -36,7 +36,7 @@ pub(super) fn look_for_gone(members: &mut Members, at: Monotonic) {
     let gone_ms = |id: &NodeId| Some(gossip.gone_ms(id)?.min(at - *members.away_since.get(id)?));
     let (table, me, after_ms) = (&members.begin.table, &members.begin.me, members.begin.removal_after_ms);
     if let Some(record) = driver::write_off(table, me, &reports, gone_ms, after_ms, unix_ms()) {
-        log::warn!("{} is removed: nobody has heard of it for {} s", record.id, after_ms / 1000);
+        log::warn!("{} is removed: it has been unreachable for {} s", record.id, after_ms / 1000);
         members.write_or_say(record);
     }
 }

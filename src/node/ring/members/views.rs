@@ -17,7 +17,7 @@ pub(super) fn publish(members: &mut Members) {
     let Some(view) = &members.view else { return begin_ring(members, &plan) };
     let next = match view.next_planned(&plan) {
         Ok(next) => Arc::new(next),
-        Err(error) => return log::error!("the table makes no ring: {error}"),
+        Err(error) => return log::error!("the member table is not a valid ring, so the old owners stay: {error}"),
     };
     if next.id() == view.id() && same_nodes(&next, view) {
         return;
@@ -42,7 +42,7 @@ fn begin_ring(members: &mut Members, plan: &Plan) {
     let alone = View::new(&own, &members.begin.me, plan.buckets, plan.redundancy);
     let (alone, view) = match alone.and_then(|alone| Ok((Arc::new(alone.next_planned(plan)?), alone))) {
         Ok((view, alone)) => (Arc::new(alone), view),
-        Err(error) => return log::error!("the table makes no ring: {error}"),
+        Err(error) => return log::error!("the member table is not a valid ring, so the old owners stay: {error}"),
     };
     let (arena, bytes) = &members.begin.arena;
     arena.cede(*bytes);
