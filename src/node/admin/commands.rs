@@ -96,7 +96,5 @@ fn submit(core: &mut Core, options: &Options, request: &Request, sender: Sender<
 /// A stored key by database and name, for another node reads plain bytes as a name of database 0. Bytes that name no database are such a name.
 fn travelling(stored: &[u8]) -> Key<'_> {
     let (place, name) = key::database_of(stored);
-    Key::named(name, place)
-        .filter(|_| place < key::TOGETHER + limits::DATABASES_MAX)
-        .unwrap_or_else(|| Key::from_client(stored))
+    Key::named(name, place).unwrap_or_else(|| Key::from_client(stored))
 }

@@ -95,7 +95,7 @@ impl Facts {
 
     /// Why the node is not healthy, a sentence each; none if it is.
     pub fn ailments(&self) -> Vec<String> {
-        let sentence = |(core, ms): (usize, u64)| format!("core {core} has not turned for {} s", ms / 1000);
+        let sentence = |(core, ms): (usize, u64)| format!("core {core} has been stuck for {} s", ms / 1000);
         self.silent_cores().into_iter().map(sentence).collect()
     }
 

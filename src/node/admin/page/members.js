@@ -64,7 +64,7 @@ function showStatus({ nodes, pace, settled, changes, waits_for }) {
   const members = nodes.filter((member) => !["left", "removed"].includes(member.state));
   table($("#members"), [...COLUMNS, { title: "Change", cell: buttonsOf, kind: "buttons" }], members);
   const limit = pace ? `${counted(pace, "item")}/s per core` : "no limit";
-  const paceText = html("span", { class: "soft end" }, `Pace: ${pace === null ? "--handoff_rate" : limit}`);
+  const paceText = html("span", { class: "soft end" }, `Pace: ${pace === null ? "default" : limit}`);
   update($("#standing"), settled ? badge("ok", "settled") : badge("warn", "not settled"), paceText, button("pace", "Set pace", "", pace ?? ""));
   update($("#changes"), ...(changes.length > 0 ? changes.map(changeOf) : waits_for.map((reason) => notice("idle", sentence(reason)))));
 }

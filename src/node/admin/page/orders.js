@@ -46,7 +46,7 @@ const ORDERS = {
 const COLUMNS = [
   left("Node", nameOf),
   right("Share of copies", ({ share, share_next }) => `${becoming(share.toFixed(1), share_next.toFixed(1))} %`),
-  right("Gets", ({ items_in }) => number(items_in)),
+  right("Receives", ({ items_in }) => number(items_in)),
   right("Drops", ({ items_out }) => number(items_out)),
   right("Full", ({ full_percent }) => known(full_percent, (full) => `${number(full)} %`)),
 ];
