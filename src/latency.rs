@@ -12,9 +12,11 @@
 
 use crate::command::Verb;
 
+old_paths!(latency);
+
 /// Which protocol a request came in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum Protocol {
     /// Classic text.
     Text,
     /// Meta commands.
@@ -27,7 +29,7 @@ pub enum Door {
     Resp,
 }
 
-impl Door {
+impl Protocol {
     /// All of them, in the order of their numbers.
     pub const ALL: [Self; 5] = [Self::Text, Self::Meta, Self::Binary, Self::Http, Self::Resp];
 
@@ -93,7 +95,7 @@ impl Operation {
 }
 
 /// Doors times operations.
-pub const KINDS: usize = Door::ALL.len() * Operation::ALL.len();
+pub const KINDS: usize = Protocol::ALL.len() * Operation::ALL.len();
 
 /// A door and an operation, as a number below `KINDS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,19 +104,19 @@ pub struct Kind(u8);
 impl Kind {
     /// The kind of a request.
     #[inline]
-    pub fn of(door: Door, verb: &Verb) -> Self {
+    pub fn of(door: Protocol, verb: &Verb) -> Self {
         Self((door as usize * Operation::ALL.len() + Operation::of(verb) as usize) as u8)
     }
 
     /// The door and the operation.
-    pub fn parts(self) -> (Door, Operation) {
+    pub fn parts(self) -> (Protocol, Operation) {
         let (door, operation) = (usize::from(self.0) / Operation::ALL.len(), usize::from(self.0) % Operation::ALL.len());
-        (Door::ALL[door % Door::ALL.len()], Operation::ALL[operation])
+        (Protocol::ALL[door % Protocol::ALL.len()], Operation::ALL[operation])
     }
 
     /// All kinds, in the order of their numbers.
-    pub fn all() -> impl Iterator<Item = (Door, Operation)> {
-        Door::ALL.into_iter().flat_map(|door| Operation::ALL.into_iter().map(move |operation| (door, operation)))
+    pub fn all() -> impl Iterator<Item = (Protocol, Operation)> {
+        Protocol::ALL.into_iter().flat_map(|door| Operation::ALL.into_iter().map(move |operation| (door, operation)))
     }
 }
 
@@ -238,7 +240,7 @@ mod tests {
     #[test]
     fn all_requests_of_a_turn_take_as_long_as_the_turn() {
         let mut latency = Latency::default();
-        let kind = Kind::of(Door::Meta, &Verb::Get(Get::default()));
+        let kind = Kind::of(Protocol::Meta, &Verb::Get(Get::default()));
         latency.count(kind);
         latency.count(kind);
         assert_eq!(latency.turn_so_far(), (Some(kind), 2));
@@ -254,7 +256,7 @@ mod tests {
 
     #[test]
     fn numbers_follow_the_order_of_the_lists() {
-        let (doors, operations) = (Door::ALL.map(|door| door as usize), Operation::ALL.map(|operation| operation as usize));
+        let (doors, operations) = (Protocol::ALL.map(|door| door as usize), Operation::ALL.map(|operation| operation as usize));
         assert!(doors.iter().enumerate().all(|(index, &door)| index == door));
         assert!(operations.iter().enumerate().all(|(index, &operation)| index == operation));
         assert_eq!(Kind::all().count(), KINDS);

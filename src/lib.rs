@@ -80,6 +80,8 @@ pub mod time;
 pub mod types;
 pub mod version;
 
+old_paths!();
+
 #[cfg(test)]
 #[path = "../tests/random/mod.rs"]
 mod random;

@@ -5,6 +5,8 @@
 //!
 //! Lives here: numbers. Not here: what happens when one is reached (where it is used), what an operator sets (`node::options`).
 
+old_paths!(limits);
+
 /// Longest key of a memcached or HTTP client, in bytes. protocol.txt, *Keys*; the same for binary keys.
 pub const KEY_BYTES_MAX: usize = 250;
 

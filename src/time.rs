@@ -20,6 +20,8 @@
 
 use std::ops::{Add, Sub};
 
+old_paths!(time);
+
 /// A moment of the wall clock: milliseconds since the Unix epoch. Read once per turn of a core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp {

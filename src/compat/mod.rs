@@ -9,9 +9,36 @@ mod signatures;
 
 pub mod cluster {
     pub use crate::cluster::EncodedReply as Answer;
+    pub mod handshake {
+        pub use crate::peer::handshake::{
+            Accepting, Connecting, Identity, Local, MAGIC, NONCE_BYTES, PROTOCOL, Progress, key_of,
+        };
+    }
+    pub mod hints {
+        pub use crate::cluster::handoff::hints::{Account, End, HINT_BYTES, Hint, Hints, Target};
+    }
+    pub mod members {
+        pub use crate::cluster::view::{Entry, Node, View};
+    }
+    pub mod wire {
+        pub use crate::peer::frame::{
+            Along, BATCH_COUNT_MAX, Execute, FLAG_CLEAN, FLAG_SYNCED, FRAMING_BYTES, Frame, FrameError as Garbled, HEAD_BYTES,
+            Head, Kind, OpenBatch, Put, PutDone, Stamp, VALUE_BYTES_SLACK, element_bytes, read_element, read_execute, read_key,
+            read_lacking, read_replica, read_version, write, write_execute, write_key, write_lacking, write_replica,
+            write_reply, write_version,
+        };
+    }
 }
 pub mod engine {
     pub use crate::engine::Invalidated as Change;
+}
+pub mod latency {
+    pub use crate::latency::Protocol as Door;
+}
+pub mod limits {
+    pub use crate::limits::{
+        MESH_BYTES_PER_CORE as LINKS_BYTES_PER_CORE, QUEUE_BYTES_MAX as LINK_BYTES_MAX, QUEUE_BYTES_MIN as LINK_BYTES_MIN,
+    };
 }
 pub mod node {
     pub mod admin {
@@ -63,12 +90,15 @@ pub mod node {
     pub mod operator {
         pub use crate::node::tools::operator::{Done, run};
     }
+    pub mod options {
+        pub use crate::node::options::IoChoice as EngineChoice;
+    }
     pub mod orders {
         pub use crate::node::ring::orders::Outcome;
     }
     pub mod preflight {
         pub use crate::node::start::preflight::{
-            assign_cpus, choose_io, cpus_count, descriptors_max, raise_limits, start_failure,
+            assign_cpus, choose_io as choose_engine, choose_io, cpus_count, descriptors_max, raise_limits, start_failure,
         };
     }
     pub mod preview {
@@ -150,6 +180,9 @@ pub mod node {
     pub mod tracking {
         pub use crate::node::redis::tracking::KEYS_MAX;
     }
+    pub mod tune {
+        pub use crate::node::memcached::tuning::{CLASS_MAX, Crawl, crawl, number, tune, words};
+    }
     pub mod waits {
         pub use crate::node::ring::settle_waiters::Waits;
     }
@@ -167,8 +200,64 @@ pub mod observe {
         pub use crate::observe::events::Lookup as Found;
     }
 }
+pub mod protocol {
+    pub use crate::protocol::Protocols as Doors;
+}
+pub mod ring {
+    pub use crate::placement::{
+        Assignment, LOG_FRACTION_BITS, LOG2, Layout, MEMBERS_MAX, Member, Move, Moves, NAME_BYTES_MAX, NodeId, NodeIndex,
+        Owners, OwnersCache, PARTITIONS_COUNT, REDUNDANCY_MAX, Ranking, Ring, RingError, ViewId, WEIGHT_MAX, moved,
+    };
+}
+pub mod runtime {
+    pub use crate::runtime::IoBackend as Engine;
+    pub mod context {
+        pub use crate::runtime::mesh::{AWAKE, CorePeer, CoreState, Mesh as Links, Shared, WAITING};
+    }
+    pub mod core {
+        pub use crate::runtime::core::CoreDeps as Parts;
+    }
+    pub mod link {
+        pub use crate::runtime::mesh::queue::{Consumer, Producer, RECORD_HEAD_BYTES, queue};
+    }
+    pub mod message {
+        pub use crate::runtime::mesh::record::{ReplyBytes, Request};
+    }
+    pub mod nodes {
+        pub use crate::runtime::bridge::{Bridge as Nodes, Resolve};
+    }
+    pub mod peer {
+        pub use crate::peer::frame::value_bytes_max;
+        pub use crate::runtime::peer_socket::{Peer, PeerSetup};
+    }
+    pub mod ring {
+        pub use crate::limits::RECEIVE_BUFFER_BYTES as BUFFER_BYTES;
+        pub use crate::runtime::uring::{BUFFER_GROUP, Buffers, Completion, Kind, Mark, Uring as Ring};
+    }
+    pub mod sys {
+        pub use crate::runtime::sys::ring_doorbell as ring;
+    }
+}
+pub mod shard {
+    pub use crate::routing::Ticket;
+    pub mod handoff {
+        pub use crate::cluster::handoff::{Handoff, TICK_MS};
+    }
+    pub mod peers {
+        pub use crate::cluster::links::{Link, LinkId, Node, Reach, State};
+    }
+    pub mod ringed {
+        pub use crate::cluster::{Ack, ClusterOptions as RingOptions, Figures, Mistake, Origin, PeerRequest};
+    }
+}
+pub mod time {
+    pub use crate::time::Timestamp as Instant;
+}
 pub mod types {
     pub mod collection {
+        pub mod changes {
+            pub use crate::types::collection::changes::Action as Deed;
+        }
         pub mod sequence {
             pub use crate::types::collection::sequence::Position as Place;
         }

@@ -41,6 +41,8 @@ pub mod resp;
 pub mod scan;
 pub mod text;
 
+old_paths!(protocol);
+
 /// What `version` answers: the memcached release whose behaviour is offered. Clients compare it (Dalli wants 1.6 or later).
 pub const VERSION: &str = "1.6.45";
 
@@ -133,7 +135,7 @@ enum State {
     /// A conversation in RESP.
     Resp(resp::Conversation),
     /// Data of a refused command that is still to come, and the protocol behind it.
-    Swallow { remaining: u64, door: Door },
+    Swallow { remaining: u64, resume: Resume },
 }
 
 /// A place in the stream that a session can return to.
@@ -142,7 +144,7 @@ pub struct Mark(State);
 
 /// The protocols between whose requests data may have to be dropped. Meta commands are among those of text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Door {
+enum Resume {
     Text,
     Binary,
     Http,
@@ -264,13 +266,13 @@ impl Head {
 
     /// The door that the request came in by.
     #[inline]
-    pub fn door(&self) -> latency::Door {
+    pub fn door(&self) -> latency::Protocol {
         match self {
-            Head::Text(_) => latency::Door::Text,
-            Head::Meta(_) => latency::Door::Meta,
-            Head::Binary(_) => latency::Door::Binary,
-            Head::Http(_) => latency::Door::Http,
-            Head::Resp(_) => latency::Door::Resp,
+            Head::Text(_) => latency::Protocol::Text,
+            Head::Meta(_) => latency::Protocol::Meta,
+            Head::Binary(_) => latency::Protocol::Binary,
+            Head::Http(_) => latency::Protocol::Http,
+            Head::Resp(_) => latency::Protocol::Resp,
         }
     }
 
@@ -343,9 +345,9 @@ impl Session {
             State::LongRead(read) => text::long_read::step(self, read, input),
             State::Binary => binary::step(self, input),
             State::Http(between) => http::step(self, between, input),
-            State::Swallow { remaining, door } => {
+            State::Swallow { remaining, resume } => {
                 let consumed = remaining.min(input.len() as u64) as usize;
-                self.swallow(remaining - consumed as u64, door);
+                self.swallow(remaining - consumed as u64, resume);
                 Step::Skip { consumed }
             }
         }
@@ -403,18 +405,18 @@ impl Session {
     /// line end that are still to come are swallowed.
     pub fn refuse<'a>(&mut self, head: &'a [u8], rest: usize) -> Step<'a> {
         let value = Value::Dropped { bytes: 0 };
-        let (door, step) = match self.state {
-            State::Binary => (Door::Binary, binary::resume(self, head, value)),
-            State::Http(_) => (Door::Http, http::resume(self, head, value)),
+        let (resume, step) = match self.state {
+            State::Binary => (Resume::Binary, binary::resume(self, head, value)),
+            State::Http(_) => (Resume::Http, http::resume(self, head, value)),
             State::Resp(conversation) => {
                 let step = resp::resume(self, conversation, head, value, b"");
-                (Door::Resp(self.conversation()), step)
+                (Resume::Resp(self.conversation()), step)
             }
-            _ => (Door::Text, text::resume(self, head, value, text::LINE_END)),
+            _ => (Resume::Text, text::resume(self, head, value, text::LINE_END)),
         };
         // Where the connection is closed behind the answer, what is still to come is dropped anyway.
         if !matches!(self.state, State::Http(between) if between.is_over()) {
-            self.swallow(rest as u64, door);
+            self.swallow(rest as u64, resume);
         }
         step
     }
@@ -425,13 +427,13 @@ impl Session {
     }
 
     /// Skips the next `bytes` of the input.
-    fn swallow(&mut self, bytes: u64, door: Door) {
-        self.state = match (bytes, door) {
-            (0, Door::Text) => State::Text,
-            (0, Door::Binary) => State::Binary,
-            (0, Door::Http) => State::Http(http::Between::START),
-            (0, Door::Resp(conversation)) => State::Resp(conversation),
-            (remaining, door) => State::Swallow { remaining, door },
+    fn swallow(&mut self, bytes: u64, resume: Resume) {
+        self.state = match (bytes, resume) {
+            (0, Resume::Text) => State::Text,
+            (0, Resume::Binary) => State::Binary,
+            (0, Resume::Http) => State::Http(http::Between::START),
+            (0, Resume::Resp(conversation)) => State::Resp(conversation),
+            (remaining, resume) => State::Swallow { remaining, resume },
         };
     }
 
@@ -475,7 +477,7 @@ impl Session {
     /// The conversation, where this is one in RESP.
     fn conversation(&self) -> resp::Conversation {
         match self.state {
-            State::Resp(conversation) | State::Swallow { door: Door::Resp(conversation), .. } => conversation,
+            State::Resp(conversation) | State::Swallow { resume: Resume::Resp(conversation), .. } => conversation,
             _ => resp::Conversation::NEW,
         }
     }
@@ -494,7 +496,7 @@ impl Session {
     /// Two databases were exchanged: each connection stays with the number that it has chosen. Their places.
     pub fn swap_databases(&mut self, places: (u8, u8)) {
         match &mut self.state {
-            State::Resp(conversation) | State::Swallow { door: Door::Resp(conversation), .. } => conversation.swap(places),
+            State::Resp(conversation) | State::Swallow { resume: Resume::Resp(conversation), .. } => conversation.swap(places),
             _ => {}
         }
     }
@@ -538,17 +540,17 @@ impl Session {
 
     /// Whether this connection speaks binary (its errors at close look different).
     pub fn is_binary(&self) -> bool {
-        matches!(self.state, State::Binary | State::Swallow { door: Door::Binary, .. })
+        matches!(self.state, State::Binary | State::Swallow { resume: Resume::Binary, .. })
     }
 
     /// Whether this connection speaks HTTP, or may do so as far as its first line has come.
     pub fn is_http(&self) -> bool {
-        matches!(self.state, State::Http(_) | State::Open | State::Swallow { door: Door::Http, .. })
+        matches!(self.state, State::Http(_) | State::Open | State::Swallow { resume: Resume::Http, .. })
     }
 
     /// Whether this connection speaks RESP.
     pub fn is_resp(&self) -> bool {
-        matches!(self.state, State::Resp(_) | State::Swallow { door: Door::Resp(_), .. })
+        matches!(self.state, State::Resp(_) | State::Swallow { resume: Resume::Resp(_), .. })
     }
 
     /// Whether an HTTP request was refused.

@@ -20,7 +20,7 @@
 
 pub(super) mod long_read;
 
-use super::{Door, Framing, Session, State, Step, VERSION, meta, scan};
+use super::{Framing, Resume, Session, State, Step, VERSION, meta, scan};
 use crate::buffer::Buffer;
 use crate::command::{Arithmetic, Command, Control, Delete, Error, Get, Item, Reply, Store, StoreMode, Value, Verb};
 use crate::key::Key;
@@ -374,12 +374,12 @@ fn store_line<'a>(session: &mut Session, input: &'a [u8], words: &Words<'a>, hea
         Ok(line) => line,
         Err(StoreFault::Length) => return refuse(BAD_FORMAT, false, head_bytes),
         Err(StoreFault::Field { noreply, length }) => {
-            session.swallow((length + LINE_END.len()) as u64, Door::Text);
+            session.swallow((length + LINE_END.len()) as u64, Resume::Text);
             return refuse(BAD_FORMAT, noreply, head_bytes);
         }
     };
     if item_total_bytes(line.key.len(), line.length) > session.options.item_bytes_max as usize {
-        session.swallow((line.length + LINE_END.len()) as u64, Door::Text);
+        session.swallow((line.length + LINE_END.len()) as u64, Resume::Text);
         return store(&line, Value::Dropped { bytes: line.length }, head_bytes);
     }
     if line.length > INLINE_VALUE_BYTES_MAX {

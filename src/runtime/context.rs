@@ -29,6 +29,8 @@ use crate::routing::{Place, Reader, ShardId, Ticket};
 use crate::shard::Shard;
 use crate::time::{Monotonic, Timestamp};
 
+old_paths!(runtime::context);
+
 /// What one core's conversations share.
 pub struct Context {
     /// The core's items and counters.

@@ -24,7 +24,9 @@ use super::client::Identity;
 use super::connection::{Connection, Flow, State, redis};
 use super::context::{Context, ControlRequest, MembersRequest, Pause};
 use super::listening::Message;
-use super::mesh::record::{Handover, Received, ReplyBytes, Request, Writer};
+#[doc(hidden)] // also its path in an earlier release: see `compat`
+pub use super::mesh::record::Handover;
+use super::mesh::record::{Received, ReplyBytes, Request, Writer};
 use super::mesh::{CorePeer, Mesh, Shared};
 use super::peer_socket::{Peer, PeerSetup};
 use super::tracking::Tracking;
@@ -44,6 +46,8 @@ use crate::protocol::{self, Session};
 use crate::routing::{Place, Reader, ShardId, Ticket};
 use crate::shard::Shard;
 use crate::time::{Monotonic, Timestamp};
+
+old_paths!(runtime::core);
 
 /// A message of the control plane to a core.
 pub enum ToCore {

@@ -44,6 +44,8 @@ use self::listener::Listener;
 use self::pump::Pump;
 use self::streams::Streams;
 
+old_paths!(runtime);
+
 /// Which I/O a core uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IoBackend {

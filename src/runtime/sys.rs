@@ -9,6 +9,8 @@ use std::os::fd::{BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 use socket2::SockRef;
 
+old_paths!(runtime::sys);
+
 /// A new eventfd in blocking mode: glommio and the ring wait on it by reading.
 pub fn new_eventfd() -> io::Result<OwnedFd> {
     // SAFETY: no pointers; the descriptor is ours alone.

@@ -15,8 +15,11 @@ use crate::key::Key;
 use crate::metrics::Counters;
 use crate::observe::events::{Batch, Kinds};
 use crate::observe::{Client, ItemBefore, Observer};
-use crate::routing::{Place, Routes, ShardId};
+#[doc(hidden)] // also their paths in an earlier release: see `compat`
+pub use crate::routing::{Place, Routes, ShardId};
 use crate::time::{Monotonic, Timestamp};
+
+old_paths!(shard);
 
 /// One core's items, counters and view of who owns what.
 pub struct Shard {

@@ -121,7 +121,7 @@ fn put_latencies(families: &mut Families, snapshots: &[Snapshot]) {
         let turns = Value::Times(Box::new(snapshot.turns));
         let help = "Length of a core's turns in which there was something to do";
         families.put("pbcache_turn_seconds", Kind::Histogram, help, vec![("core", core.to_string())], turns);
-        for door in latency::Door::ALL {
+        for door in latency::Protocol::ALL {
             let of_door = latency::Kind::all().zip(&snapshot.kinds).filter(|((other, _), _)| *other == door);
             let count: u64 = of_door.map(|(_, histogram)| histogram.count()).sum();
             let labels = vec![("core", core.to_string()), ("door", door.name().into())];

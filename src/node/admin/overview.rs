@@ -11,8 +11,7 @@ use super::facts::{Facts, peer_total};
 use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
-use crate::node::control::figures::Lines;
-use crate::node::control::figures::resident_bytes;
+use crate::node::control::figures::{Lines, resident_bytes};
 use crate::node::control::units::{duration, grouped};
 use crate::node::ring::survey::link_state;
 use crate::node::start::host;
@@ -424,7 +423,7 @@ pub fn stats(facts: &Facts) -> StatsFacts {
     let mut kinds = vec![Histogram::default(); latency::KINDS];
     snapshots.iter().for_each(|core| kinds.iter_mut().zip(&core.kinds).for_each(|(total, kind)| total.merge(kind)));
     let told = latency::Kind::all().zip(&kinds).filter(|(_, histogram)| histogram.count() > 0);
-    let latency = |((door, operation), histogram): ((latency::Door, latency::Operation), &Histogram)| LatencyNow {
+    let latency = |((door, operation), histogram): ((latency::Protocol, latency::Operation), &Histogram)| LatencyNow {
         door: door.name(),
         operation: operation.name(),
         count: histogram.count(),

@@ -31,6 +31,8 @@ use crate::cluster::Ack;
 use crate::limits;
 use crate::protocol::{Protocols, http};
 
+old_paths!(node::options);
+
 /// Everything a node is started with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {

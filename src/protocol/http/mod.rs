@@ -34,7 +34,7 @@ pub use self::host::{check as check_host, parse as parse_host};
 
 use self::answer::Status;
 use self::head::{Length, Request};
-use super::{Door, Framing, Session, State, Step, scan, text};
+use super::{Framing, Resume, Session, State, Step, scan, text};
 use crate::buffer::Buffer;
 use crate::command::{Command, Get, Reply, Value, Verb};
 use crate::limits::{HTTP_HEAD_BYTES_MAX, HTTP_LINE_BYTES_MAX, HTTP_LINGER_BYTES_MAX, INLINE_VALUE_BYTES_MAX};
@@ -273,7 +273,7 @@ fn request<'a>(session: &mut Session, between: Between, input: &'a [u8], head_by
             let step = perform(session, &request, Value::EMPTY, head_bytes);
             match request.keeps {
                 _ if bytes == 0 => {}
-                true => session.swallow(bytes, Door::Http),
+                true => session.swallow(bytes, Resume::Http),
                 false => session.state = State::Http(Between::LAST_UNREAD),
             }
             step

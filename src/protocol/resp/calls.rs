@@ -250,7 +250,7 @@ fn too_long<'a>(
     let quiet = conversation.take_quiet();
     conversation.lose_transaction();
     let stage = if scanned.left > 1 { Stage::Drop { left: scanned.left - 1 } } else { Stage::Start };
-    session.swallow(length as u64 + 2, crate::protocol::Door::Resp(Conversation { stage, ..conversation }));
+    session.swallow(length as u64 + 2, crate::protocol::Resume::Resp(Conversation { stage, ..conversation }));
     let framing = framing(Head::new(Form::Flag, conversation.resp3, quiet), b"");
     debug_assert!(start <= front.input.len());
     Step::Reply { reply: Reply::Error(Error::TooLarge), framing, consumed: start, close: false }

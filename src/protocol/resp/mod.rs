@@ -40,7 +40,7 @@ use self::answer::Form;
 use self::commands::{Action, Call, Refusal, WORDS_MAX};
 use self::table::{Fan, ROWS, Row, row_of};
 use self::wire::{Bulk, Fault, Header, Word};
-use super::{Door, Framing, Session, State, Step, scan};
+use super::{Framing, Resume, Session, State, Step, scan};
 use crate::call::databases::{Databases, swapped};
 use crate::call::{Protocol, Registry};
 use crate::command::{Error, Reply, Value};
@@ -516,7 +516,7 @@ fn drop_argument<'a>(session: &mut Session, behind: Conversation, input: &'a [u8
         Bulk::Part(needed) => Step::Incomplete { needed },
         Bulk::Wrong(fault, at) => broken(behind, Stop::Broken(fault, at)),
         Bulk::Known(start, length) => {
-            session.swallow(length as u64 + 2, Door::Resp(behind));
+            session.swallow(length as u64 + 2, Resume::Resp(behind));
             Step::Skip { consumed: start }
         }
     }
@@ -591,7 +591,7 @@ fn next_key<'a>(session: &mut Session, conversation: Conversation, keys: Keys, f
     if is_long {
         let behind = Keys { left: left + u32::from(pair), drops: pair, ..keys };
         let step = key_step(session, conversation, (row, keys, left == 0), (key, Value::EMPTY), key_at);
-        session.swallow(key_bytes as u64 + 2, Door::Resp(conversation.behind(behind)));
+        session.swallow(key_bytes as u64 + 2, Resume::Resp(conversation.behind(behind)));
         return step;
     }
     let behind = Keys { left, ..keys };
@@ -611,7 +611,7 @@ fn next_key<'a>(session: &mut Session, conversation: Conversation, keys: Keys, f
         ValueStart::Dropped(bytes, start, rest) => {
             let value = Value::Dropped { bytes };
             let step = key_step(session, conversation, (row, keys, left == 0), (key, value), start);
-            session.swallow(rest, Door::Resp(conversation.behind(behind)));
+            session.swallow(rest, Resume::Resp(conversation.behind(behind)));
             step
         }
     }
@@ -734,7 +734,7 @@ fn whole<'a>(session: &mut Session, conversation: Conversation, row: &'static Ro
                     let dropped = Value::Dropped { bytes };
                     let step = perform(session, conversation, row, (words, index - 1, dropped), (b"", is_line), start);
                     let stage = if left > 0 { Stage::Drop { left } } else { Stage::Start };
-                    session.swallow(rest, Door::Resp(Conversation { stage, ..session.conversation() }));
+                    session.swallow(rest, Resume::Resp(Conversation { stage, ..session.conversation() }));
                     return step;
                 }
             }
@@ -823,7 +823,7 @@ fn too_long<'a>(
         Bulk::Known(start, length) => {
             let is_tail = is_tail(front, input);
             let come = if is_tail { input.len() - start } else { 0 };
-            session.swallow((length + 2 - come.min(length + 2)) as u64, Door::Resp(behind));
+            session.swallow((length + 2 - come.min(length + 2)) as u64, Resume::Resp(behind));
             let consumed = if is_tail { front.input.len() } else { start };
             Step::Reply { reply, framing, consumed, close: false }
         }

@@ -19,10 +19,12 @@ use arrayvec::ArrayVec;
 use super::entry::{self, Entry};
 use crate::limits::CHANGES_BYTES_MAX;
 
+old_paths!(types::collection::changes);
+
 /// What takes place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Deed {
+pub enum Action {
     /// An element is there, in place of the one that is found by the same entry. In a list it is the last one.
     Write = 1,
     /// The element that is found by an entry goes.
@@ -37,7 +39,7 @@ pub enum Deed {
     Remove = 6,
 }
 
-impl Deed {
+impl Action {
     fn of(number: u8) -> Option<Self> {
         [Self::Write, Self::Erase, Self::Cut, Self::Insert, Self::Replace, Self::Remove]
             .into_iter()
@@ -76,13 +78,13 @@ impl Changes {
 
     /// Notes a change: so many entries, in any number of pieces.
     #[inline]
-    pub fn add(&mut self, deed: Deed, entries: u8, pieces: &[&[u8]]) {
+    pub fn add(&mut self, deed: Action, entries: u8, pieces: &[&[u8]]) {
         if self.is_told {
             self.note(deed, entries, pieces);
         }
     }
 
-    fn note(&mut self, deed: Deed, entries: u8, pieces: &[&[u8]]) {
+    fn note(&mut self, deed: Action, entries: u8, pieces: &[&[u8]]) {
         let is_first = self.bytes.is_empty();
         write(&mut self.bytes, deed, entries, pieces);
         self.is_told = is_first || self.bytes.len() <= CHANGES_BYTES_MAX;
@@ -104,7 +106,7 @@ impl Drop for Changes {
 }
 
 /// Writes one change.
-pub fn write(output: &mut Vec<u8>, deed: Deed, entries: u8, pieces: &[&[u8]]) {
+pub fn write(output: &mut Vec<u8>, deed: Action, entries: u8, pieces: &[&[u8]]) {
     output.push(deed as u8 | entries << 4);
     pieces.iter().for_each(|piece| output.extend_from_slice(piece));
 }
@@ -113,7 +115,7 @@ pub fn write(output: &mut Vec<u8>, deed: Deed, entries: u8, pieces: &[&[u8]]) {
 #[derive(Clone, Debug)]
 pub struct Change<'a> {
     /// What takes place.
-    pub deed: Deed,
+    pub deed: Action,
     /// All entries.
     pub bytes: &'a [u8],
     /// Each of them.
@@ -138,7 +140,7 @@ impl Change<'_> {
 /// The first change; the rest stays. `None` where there is none, whatever these bytes are.
 fn read<'a>(changes: &mut &'a [u8]) -> Option<Change<'a>> {
     let (&head, behind) = changes.split_first()?;
-    let (deed, count) = (Deed::of(head & 0xf)?, usize::from(head >> 4));
+    let (deed, count) = (Action::of(head & 0xf)?, usize::from(head >> 4));
     let (mut rest, mut entries) = (behind, ArrayVec::new());
     for _ in 0..count {
         let (entry, others) = rest.split_at(entry::check(rest)?);
@@ -180,17 +182,17 @@ mod tests {
         let mut changes = Changes::begin(true);
         let (field, value) = (Packed::of(b"field"), Packed::of(b"7"));
         let [first, second] = field.parts();
-        changes.add(Deed::Write, 2, &[first, second, value.parts()[0]]);
-        changes.add(Deed::Erase, 1, &field.parts());
+        changes.add(Action::Write, 2, &[first, second, value.parts()[0]]);
+        changes.add(Action::Erase, 1, &field.parts());
         let told = changes.told().unwrap().to_vec();
         let read: Vec<_> =
             all(&told, |change| change.is_text(0)).unwrap().map(|change| (change.deed, change.entries.len())).collect();
-        assert_eq!(read, [(Deed::Write, 2), (Deed::Erase, 1)]);
+        assert_eq!(read, [(Action::Write, 2), (Action::Erase, 1)]);
         let ends = [0, 1 + first.len() + second.len() + 1, told.len()];
         for end in 0..=told.len() {
             assert_eq!(all(&told[..end], |_| true).is_some(), ends.contains(&end), "cut at {end}");
         }
-        assert!(all(&told, |change| change.deed == Deed::Write).is_none());
+        assert!(all(&told, |change| change.deed == Action::Write).is_none());
     }
 
     #[test]
@@ -198,10 +200,10 @@ mod tests {
         let text = vec![b'x'; CHANGES_BYTES_MAX];
         let long = Packed::of(&text);
         let mut changes = Changes::begin(true);
-        changes.add(Deed::Erase, 1, &long.parts());
+        changes.add(Action::Erase, 1, &long.parts());
         assert!(changes.told().is_some());
-        changes.add(Deed::Erase, 1, &long.parts());
-        changes.add(Deed::Erase, 1, &[b"\0"]);
+        changes.add(Action::Erase, 1, &long.parts());
+        changes.add(Action::Erase, 1, &[b"\0"]);
         assert!(changes.told().is_none() && Changes::untold().told().is_none());
     }
 }

@@ -10,7 +10,7 @@
 
 use std::any::Any;
 
-use super::changes::{self, Change, Deed};
+use super::changes::{self, Action, Change};
 use super::page::Page;
 use super::run::{Layout, Run};
 use super::snapshot::Show;
@@ -134,7 +134,7 @@ where
                 }
             },
             Self::Large(table, changes) => {
-                changes.add(Deed::Write, L::ENTRIES, &pieces);
+                changes.add(Action::Write, L::ENTRIES, &pieces);
                 let hash = key.hash();
                 match table.find(hash, |element| key.leads(element)) {
                     Some(place) => table.replace(place, &pieces),
@@ -160,7 +160,7 @@ where
             },
             Self::Large(table, changes) => match table.find(key.hash(), |element| key.leads(element)) {
                 Some(place) => {
-                    changes.add(Deed::Erase, 1, &key.parts());
+                    changes.add(Action::Erase, 1, &key.parts());
                     table.remove(place);
                     true
                 }
@@ -208,8 +208,8 @@ impl<L: Layout> Large for Table<L> {
 
     fn change(&mut self, changes: &[u8], is_part: bool) -> bool {
         let is_right = |change: &Change<'_>| {
-            let entries = if change.deed == Deed::Write { L::ENTRIES.into() } else { 1 };
-            matches!(change.deed, Deed::Write | Deed::Erase)
+            let entries = if change.deed == Action::Write { L::ENTRIES.into() } else { 1 };
+            matches!(change.deed, Action::Write | Action::Erase)
                 && change.entries.len() == entries
                 && (0..entries).all(|index| change.is_text(index))
         };
@@ -218,8 +218,8 @@ impl<L: Layout> Large for Table<L> {
             let key = change.entries[0];
             let hash = entry::hash(key);
             match (change.deed, self.find(hash, |element| element.starts_with(key))) {
-                (Deed::Write, Some(place)) => self.replace(place, &[change.bytes]),
-                (Deed::Write, None) => self.insert(hash, &[change.bytes]),
+                (Action::Write, Some(place)) => self.replace(place, &[change.bytes]),
+                (Action::Write, None) => self.insert(hash, &[change.bytes]),
                 (_, Some(place)) => self.remove(place),
                 (_, None) => {}
             }
@@ -230,7 +230,7 @@ impl<L: Layout> Large for Table<L> {
     fn show_part(&self, cursor: &mut Vec<u8>, bytes: usize, part: &mut Vec<u8>) -> bool {
         let mut next = changes::place(cursor);
         while part.len() < bytes {
-            next = self.scan(next, 1, |element| changes::write(part, Deed::Write, L::ENTRIES, &[element]));
+            next = self.scan(next, 1, |element| changes::write(part, Action::Write, L::ENTRIES, &[element]));
             if next == 0 {
                 return false;
             }

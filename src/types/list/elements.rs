@@ -11,7 +11,7 @@ use std::any::Any;
 use std::ops::Range;
 
 use crate::call::{Kind, Large};
-use crate::types::collection::changes::{self, Change, Changes, Deed};
+use crate::types::collection::changes::{self, Action, Change, Changes};
 use crate::types::collection::page::Page;
 use crate::types::collection::run::{Members, Run};
 use crate::types::collection::sequence::{Position, Sequence};
@@ -64,25 +64,25 @@ impl Large for Elements {
     /// While parts come, only those in front are there: what changes behind them comes with a later part.
     fn change(&mut self, changes: &[u8], is_part: bool) -> bool {
         let is_right = |change: &Change<'_>| match change.deed {
-            Deed::Write => change.entries.len() == 1,
-            Deed::Insert | Deed::Replace => change.entries.len() == 2 && change.number(0).is_some(),
-            Deed::Remove => change.entries.len() == 2 && change.number(0).is_some() && change.number(1).is_some(),
-            Deed::Erase | Deed::Cut => false,
+            Action::Write => change.entries.len() == 1,
+            Action::Insert | Action::Replace => change.entries.len() == 2 && change.number(0).is_some(),
+            Action::Remove => change.entries.len() == 2 && change.number(0).is_some() && change.number(1).is_some(),
+            Action::Erase | Action::Cut => false,
         };
         let Some(changes) = changes::all(changes, is_right) else { return false };
         for change in changes {
             let index = change.number(0).unwrap_or(0);
-            let place = if change.deed == Deed::Write { None } else { self.seek(index) };
+            let place = if change.deed == Action::Write { None } else { self.seek(index) };
             match (change.deed, place) {
-                (Deed::Insert, None) if is_part => {}
-                (Deed::Insert, place) => {
+                (Action::Insert, None) if is_part => {}
+                (Action::Insert, place) => {
                     self.insert(place.unwrap_or(self.end()), &[change.entries[1]], &mut untold);
                 }
-                (Deed::Write, _) => {
+                (Action::Write, _) => {
                     self.insert(self.end(), &[change.bytes], &mut untold);
                 }
-                (Deed::Replace, Some(place)) => self.replace(place, &[change.entries[1]], &mut untold),
-                (Deed::Remove, Some(_)) => {
+                (Action::Replace, Some(place)) => self.replace(place, &[change.entries[1]], &mut untold),
+                (Action::Remove, Some(_)) => {
                     let end = index.saturating_add(change.number(1).unwrap_or(0)).min(self.count());
                     self.remove_range(index..end, &mut |_, _| {}, &mut untold);
                 }
@@ -96,7 +96,7 @@ impl Large for Elements {
         let first = changes::place(cursor);
         let mut next = first;
         self.each(first as usize, &mut |element| {
-            changes::write(part, Deed::Write, 1, &[element]);
+            changes::write(part, Action::Write, 1, &[element]);
             next += 1;
             part.len() < bytes
         });
@@ -109,8 +109,8 @@ impl Large for Elements {
         for change in changes::all(changes, |_| true).into_iter().flatten() {
             let (index, count) = (change.number(0).unwrap_or(0), change.number(1).unwrap_or(0));
             match change.deed {
-                Deed::Insert if index < front => front += 1,
-                Deed::Remove => front -= index.saturating_add(count).min(front) - index.min(front),
+                Action::Insert if index < front => front += 1,
+                Action::Remove => front -= index.saturating_add(count).min(front) - index.min(front),
                 _ => {}
             }
         }
@@ -181,7 +181,7 @@ pub trait ListEdit {
 }
 
 /// Notes what becomes of the element with a number.
-fn note(changes: &mut Changes, deed: Deed, index: usize, behind: &[&[u8]]) {
+fn note(changes: &mut Changes, deed: Action, index: usize, behind: &[&[u8]]) {
     let index = Packed::number(index as i64);
     let [first, second] = [0, 1].map(|piece| behind.get(piece).copied().unwrap_or_default());
     changes.add(deed, 2, &[index.parts()[0], first, second]);
@@ -198,7 +198,7 @@ impl ListEdit for Form<Elements> {
                 page.count += 1;
             }
             Self::Large(sequence, changes) => {
-                note(changes, Deed::Insert, index.min(sequence.count()), &element.parts());
+                note(changes, Action::Insert, index.min(sequence.count()), &element.parts());
                 let place = match index {
                     0 => Position::default(),
                     _ => sequence.seek(index).unwrap_or_else(|| sequence.end()),
@@ -218,7 +218,7 @@ impl ListEdit for Form<Elements> {
             }
             Self::Large(sequence, changes) => {
                 if let Some(place) = sequence.seek(index) {
-                    note(changes, Deed::Replace, index, &element.parts());
+                    note(changes, Action::Replace, index, &element.parts());
                     sequence.replace(place, &element.parts(), &mut untold);
                 }
             }
@@ -238,7 +238,7 @@ impl ListEdit for Form<Elements> {
             }
             Self::Large(sequence, changes) => {
                 if !range.is_empty() {
-                    note(changes, Deed::Remove, range.start, &[Packed::number(range.len() as i64).parts()[0]]);
+                    note(changes, Action::Remove, range.start, &[Packed::number(range.len() as i64).parts()[0]]);
                 }
                 sequence.remove_range(range, &mut |_, _| {}, &mut untold);
             }
@@ -261,7 +261,7 @@ impl ListEdit for Form<Elements> {
             }
             Self::Large(sequence, changes) => {
                 let one = Packed::number(1);
-                indexes.iter().rev().for_each(|&index| note(changes, Deed::Remove, index, &[one.parts()[0]]));
+                indexes.iter().rev().for_each(|&index| note(changes, Action::Remove, index, &[one.parts()[0]]));
                 sequence.retain(&mut keep);
             }
         }

@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::call::{Kind, Large, Random};
-use crate::types::collection::changes::{self, Change, Deed};
+use crate::types::collection::changes::{self, Action, Change};
 use crate::types::collection::entry::{self, Digits, Entry};
 use crate::types::collection::keyed::Keyed;
 use crate::types::collection::run::{Layout as _, Links, Run, Scored, second};
@@ -174,7 +174,7 @@ impl Ranking {
 
     /// Takes over what has changed in another one.
     fn take_change(&mut self, change: &Change<'_>) {
-        if change.deed == Deed::Cut {
+        if change.deed == Action::Cut {
             let (first, last) = change.bytes.split_at(change.entries[0].len() + change.entries[1].len());
             let range = self.ranks_around(first)[0]..self.ranks_around(last)[1];
             if !range.is_empty() {
@@ -187,7 +187,7 @@ impl Ranking {
         if let Some(score) = self.find(&Packed::of(member)).map(Scored::least) {
             self.remove(score, member);
         }
-        if change.deed == Deed::Write {
+        if change.deed == Action::Write {
             self.insert(Entry::read(change.entries[0]).score(), member);
         }
     }
@@ -242,10 +242,10 @@ impl Large for Ranking {
             is_score && change.is_text(index + 1)
         };
         let is_right = |change: &Change<'_>| match change.deed {
-            Deed::Write => change.entries.len() == 2 && is_element(change, 0),
-            Deed::Erase => change.entries.len() == 1 && change.is_text(0),
-            Deed::Cut => change.entries.len() == 4 && is_element(change, 0) && is_element(change, 2),
-            Deed::Insert | Deed::Replace | Deed::Remove => false,
+            Action::Write => change.entries.len() == 2 && is_element(change, 0),
+            Action::Erase => change.entries.len() == 1 && change.is_text(0),
+            Action::Cut => change.entries.len() == 4 && is_element(change, 0) && is_element(change, 2),
+            Action::Insert | Action::Replace | Action::Remove => false,
         };
         let Some(changes) = changes::all(changes, is_right) else { return false };
         changes.for_each(|change| self.take_change(&change));
@@ -257,7 +257,7 @@ impl Large for Ranking {
         let last = std::mem::take(cursor);
         let first = if last.is_empty() { 0 } else { self.ranks_around(&last)[1] };
         self.order.each(first, &mut |element| {
-            changes::write(part, Deed::Write, 2, &[element]);
+            changes::write(part, Action::Write, 2, &[element]);
             let goes_on = part.len() < bytes;
             if !goes_on {
                 cursor.extend_from_slice(element);
@@ -380,7 +380,7 @@ impl RankedEdit for Form<Ranking> {
             Self::Small(_) if old.is_some() => _ = self.erase(member),
             Self::Large(ranking, changes) => {
                 if let Some(old) = old {
-                    changes.add(Deed::Erase, 1, &[first, second]);
+                    changes.add(Action::Erase, 1, &[first, second]);
                     ranking.remove(old, member);
                 }
             }
@@ -395,7 +395,7 @@ impl RankedEdit for Form<Ranking> {
                 page.count += 1;
             }
             Self::Large(ranking, changes) => {
-                changes.add(Deed::Write, 2, &[score_packed.parts()[0], first, second]);
+                changes.add(Action::Write, 2, &[score_packed.parts()[0], first, second]);
                 ranking.insert(score, member);
             }
         }
@@ -420,7 +420,7 @@ impl RankedEdit for Form<Ranking> {
             Self::Large(ranking, changes) => {
                 let Some(element) = ranking.find(&packed) else { return false };
                 let score = Entry::read(element).score();
-                changes.add(Deed::Erase, 1, &packed.parts());
+                changes.add(Action::Erase, 1, &packed.parts());
                 ranking.remove(score, member);
             }
         }
@@ -441,7 +441,7 @@ impl RankedEdit for Form<Ranking> {
                 if let (false, Some(first), Some(last)) =
                     (range.is_empty(), element(range.start), element(range.end.saturating_sub(1)))
                 {
-                    changes.add(Deed::Cut, 4, &[first, last]);
+                    changes.add(Action::Cut, 4, &[first, last]);
                 }
                 ranking.remove_range(range);
             }
