@@ -5,6 +5,8 @@
 //! Lives here: rules that the compiler and clippy do not know. Not here: style that formatting settles.
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
+#[path = "tidy/fields.rs"]
+mod fields;
 #[path = "tidy/manual.rs"]
 mod manual;
 #[path = "tidy/rooms.rs"]

@@ -10,7 +10,7 @@
 //! Lives here: both sides of that. Not here: sockets (`runtime::pump::drain`), who waits for whom (`node`), what is kept for others (`handoff`).
 //! After GOAWAY of HTTP/2 (RFC 9113, 6.8).
 
-use super::links::{LinkId, State};
+use super::links::{LinkId, LinkState};
 use super::{Cluster, Turn};
 use crate::buffer::Buffer;
 use crate::command::Value;
@@ -40,7 +40,7 @@ pub(super) fn write_go_away(turn: &Turn<'_>, output: &mut Buffer) {
 
 /// The node at the other end of a link ends. It answers what was sent, and acts for no key any more.
 pub(super) fn on_go_away(turn: &mut Turn<'_>, link: LinkId) {
-    if turn.cluster.links.link(link).state != State::Up {
+    if turn.cluster.links.link(link).state != LinkState::Up {
         return;
     }
     let Cluster { links, leases, uncommitted, .. } = &mut *turn.cluster;

@@ -37,13 +37,15 @@ use crate::time::Monotonic;
 
 pub(super) use self::capacity::{Capacity, Fit};
 
+old_paths!(cluster::links);
+
 /// One of this core's links: an index into its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LinkId(pub u32);
 
 /// Where a link stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum LinkState {
     /// Never needed so far.
     Idle,
     /// Being made for the first time, since this millisecond: requests wait for it.
@@ -60,7 +62,7 @@ pub enum State {
     Removed,
 }
 
-impl State {
+impl LinkState {
     /// Whether the other side is taken to be away.
     pub fn is_away(self) -> bool {
         matches!(self, Self::Down(_) | Self::Probing(_) | Self::Draining(_) | Self::Removed)
@@ -109,7 +111,7 @@ pub struct Link {
     /// Which of its cores.
     pub core: u16,
     /// Where it stands.
-    pub state: State,
+    pub state: LinkState,
     /// Requests under way.
     pub outstanding: u32,
     outgoing: SendBuffer,
@@ -147,7 +149,7 @@ impl Link {
         Self {
             node,
             core,
-            state: State::Idle,
+            state: LinkState::Idle,
             outstanding: 0,
             outgoing: SendBuffer::default(),
             other_tables: None,
@@ -172,7 +174,7 @@ impl Link {
     fn reconnect(&mut self, sign: Sign, at: Monotonic) {
         (self.reconnecting, self.reconnecting_since) = (Some(sign), at);
         match &mut self.state {
-            State::Down(until) => *until = Monotonic::LONG_AGO,
+            LinkState::Down(until) => *until = Monotonic::LONG_AGO,
             // That began before, if only in the same millisecond.
             _ => self.reconnecting_since = at + 1,
         }
@@ -273,7 +275,7 @@ impl Links {
         for &node in self.everyone().iter() {
             for link in std::mem::take(&mut self.nodes[node.index()].links) {
                 let link_mut = &mut self.links[link.0 as usize];
-                if link_mut.state == State::Removed {
+                if link_mut.state == LinkState::Removed {
                     *link_mut = Link::new(node, link_mut.core);
                 }
                 self.nodes[node.index()].links.push(link);
@@ -293,31 +295,34 @@ impl Links {
 
     /// Closes a link to a node that is not in the ring any more.
     pub(super) fn close(&mut self, link: LinkId, at: Monotonic) {
-        if matches!(self.link(link).state, State::Connecting(_) | State::Up | State::Probing(_) | State::Draining(_)) {
+        if matches!(
+            self.link(link).state,
+            LinkState::Connecting(_) | LinkState::Up | LinkState::Probing(_) | LinkState::Draining(_)
+        ) {
             self.hang_up(link);
         }
         self.down(link, at);
-        self.links[link.0 as usize].state = State::Removed;
+        self.links[link.0 as usize].state = LinkState::Removed;
         self.outputs.dial.retain(|&dial| dial != link);
     }
 
     /// So many commands are under way over a link to a node that is not in the ring any more: they are still answered.
     pub(super) fn drain(&mut self, link: LinkId, outstanding: u32, at: Monotonic) {
         let link = &mut self.links[link.0 as usize];
-        (link.state, link.outstanding) = (State::Draining(at + limits::LINK_DRAIN_MS_MAX), outstanding);
+        (link.state, link.outstanding) = (LinkState::Draining(at + limits::LINK_DRAIN_MS_MAX), outstanding);
     }
 
     /// The node at the other end has said that it ends: what was sent is still answered.
     pub(super) fn finish(&mut self, link: LinkId, at: Monotonic) {
         let target = &mut self.links[link.0 as usize];
-        target.state = State::Draining(at + limits::PEER_OPERATION_MS_MAX);
+        target.state = LinkState::Draining(at + limits::PEER_OPERATION_MS_MAX);
         let node = &mut self.nodes[target.node.index()];
         (node.lost, node.has_ended) = (true, true);
     }
 
     /// Whether only what was sent before is answered over a link.
     pub(super) fn is_draining(&self, link: LinkId) -> bool {
-        matches!(self.link(link).state, State::Draining(_))
+        matches!(self.link(link).state, LinkState::Draining(_))
     }
 
     /// Whether a node has started again since it said something in this life.
@@ -397,7 +402,7 @@ impl Links {
 
     /// A handshake with a member was refused, by either side. While a link to the member is up that means nothing: a caller may name any id.
     pub fn handle_refusal(&mut self, node: PeerId, why: &str, at: Monotonic) {
-        if self.of_node(node).iter().any(|&link| self.link(link).state == State::Up) {
+        if self.of_node(node).iter().any(|&link| self.link(link).state == LinkState::Up) {
             return;
         }
         let known = &mut self.nodes[node.index()];
@@ -440,14 +445,14 @@ impl Links {
     pub(super) fn reach(&mut self, node: PeerId, hash: u64, buckets: u32, at: Monotonic) -> Reach {
         let link = self.link_of(node, hash, buckets);
         match self.link(link).state {
-            State::Up | State::Connecting(_) | State::Idle if self.node(node).cores.is_some() => Reach::There(link),
-            State::Idle => {
+            LinkState::Up | LinkState::Connecting(_) | LinkState::Idle if self.node(node).cores.is_some() => Reach::There(link),
+            LinkState::Idle => {
                 self.connect(link, at);
                 Reach::Unknown
             }
-            State::Up | State::Connecting(_) => Reach::Unknown,
-            State::Draining(_) | State::Removed => Reach::Away,
-            State::Down(_) | State::Probing(_) => {
+            LinkState::Up | LinkState::Connecting(_) => Reach::Unknown,
+            LinkState::Draining(_) | LinkState::Removed => Reach::Away,
+            LinkState::Down(_) | LinkState::Probing(_) => {
                 self.probe(link, at);
                 if self.link(link).reconnecting.is_some() { Reach::Unknown } else { Reach::Away }
             }
@@ -470,8 +475,8 @@ impl Links {
         for &node in self.everyone().iter() {
             let (cores, link) = (self.node(node).cores, self.node(node).links[0]);
             match self.link(link).state {
-                State::Idle if cores.is_none() => self.connect(link, at),
-                State::Connecting(_) | State::Up if cores.is_none() => {}
+                LinkState::Idle if cores.is_none() => self.connect(link, at),
+                LinkState::Connecting(_) | LinkState::Up if cores.is_none() => {}
                 _ => continue,
             }
             unknown = true;
@@ -481,7 +486,8 @@ impl Links {
 
     /// Whether a link that is away leads to a node that may be there; it is tried then.
     pub(super) fn probe_unsure(&mut self, at: Monotonic) -> bool {
-        let is_unsure = |link: &Link| link.reconnecting.is_some() && matches!(link.state, State::Down(_) | State::Probing(_));
+        let is_unsure =
+            |link: &Link| link.reconnecting.is_some() && matches!(link.state, LinkState::Down(_) | LinkState::Probing(_));
         let unsure: Vec<LinkId> = self.ids().filter(|&link| is_unsure(self.link(link))).collect();
         unsure.iter().for_each(|&link| self.probe(link, at));
         !unsure.is_empty()
@@ -491,15 +497,15 @@ impl Links {
     pub fn is_lost(&self, node: PeerId) -> bool {
         let links = &self.node(node).links;
         let state = |link: &LinkId| self.link(*link).state;
-        !links.iter().any(|link| state(link) == State::Up) && links.iter().any(|link| state(link).is_away())
+        !links.iter().any(|link| state(link) == LinkState::Up) && links.iter().any(|link| state(link).is_away())
     }
 
     /// Tries a link again that is away, if its pause is over.
     fn probe(&mut self, link: LinkId, at: Monotonic) {
-        if let State::Down(until) = self.link(link).state
+        if let LinkState::Down(until) = self.link(link).state
             && until <= at
         {
-            self.links[link.0 as usize].state = State::Probing(at);
+            self.links[link.0 as usize].state = LinkState::Probing(at);
             self.outputs.dial.push_back(link);
         }
     }
@@ -539,13 +545,13 @@ impl Links {
     }
 
     fn connect(&mut self, link: LinkId, at: Monotonic) {
-        self.links[link.0 as usize].state = State::Connecting(at);
+        self.links[link.0 as usize].state = LinkState::Connecting(at);
         self.outputs.dial.push_back(link);
     }
 
     /// Makes a link if it was never needed.
     pub(super) fn need(&mut self, link: LinkId, at: Monotonic) {
-        if self.link(link).state == State::Idle {
+        if self.link(link).state == LinkState::Idle {
             self.connect(link, at);
         }
     }
@@ -553,7 +559,7 @@ impl Links {
     /// Whether the other core's clock was heard so lately that it may execute a command when that arrives.
     pub(super) fn may_execute(&self, link: LinkId, at: Monotonic) -> bool {
         let link = self.link(link);
-        link.state == State::Up && link.their_ms_at > Monotonic::LONG_AGO && at < link.their_ms_at + limits::PEER_FRESH_MS
+        link.state == LinkState::Up && link.their_ms_at > Monotonic::LONG_AGO && at < link.their_ms_at + limits::PEER_FRESH_MS
     }
 
     /// From when on the other core executes none of the commands that were sent over a link so far.
@@ -564,7 +570,7 @@ impl Links {
     /// Whether a core whose clock is wanted is to be asked for it: it was not just now.
     pub(super) fn may_request_clock(&mut self, link: LinkId, at: Monotonic) -> bool {
         let link = &mut self.links[link.0 as usize];
-        let asks = link.state == State::Up && at >= link.clock_requested_at + ASK_PAUSE_MS;
+        let asks = link.state == LinkState::Up && at >= link.clock_requested_at + ASK_PAUSE_MS;
         if asks {
             link.clock_requested_at = at;
         }
@@ -611,7 +617,7 @@ impl Links {
     /// Takes the output of a link that is up.
     pub fn take_output(&mut self, link: LinkId, output: &mut Buffer) {
         let link = &mut self.links[link.0 as usize];
-        if matches!(link.state, State::Up | State::Draining(_)) {
+        if matches!(link.state, LinkState::Up | LinkState::Draining(_)) {
             (link.is_ready, link.outgoing.batch) = (false, None);
             output.append(&mut link.outgoing.output);
         }
@@ -643,7 +649,7 @@ impl Links {
     pub(super) fn up(&mut self, link: LinkId, at: Monotonic) {
         self.set_relaying(link, false);
         let target = &mut self.links[link.0 as usize];
-        target.state = State::Up;
+        target.state = LinkState::Up;
         self.nodes[target.node.index()].refusal = None;
         (target.heard_at, target.pinged_at, target.up_at) = (at, at, at);
         (target.their_ms_at, target.clock_requested_at) = (Monotonic::LONG_AGO, at);
@@ -679,12 +685,12 @@ impl Links {
     /// A link is lost or could not be made. Returns whether it was open: what was under way may have arrived.
     pub(super) fn down(&mut self, link: LinkId, at: Monotonic) -> bool {
         let target = &mut self.links[link.0 as usize];
-        let (was_up, was_open) = (target.state == State::Up, target.state.is_open());
-        let since = if let State::Probing(since) = target.state { since } else { at };
-        target.state = State::Down(at + target.backoff_ms);
+        let (was_up, was_open) = (target.state == LinkState::Up, target.state.is_open());
+        let since = if let LinkState::Probing(since) = target.state { since } else { at };
+        target.state = LinkState::Down(at + target.backoff_ms);
         if target.reconnecting.is_some() && since < target.reconnecting_since {
             // Tried before the node made contact: that it failed means nothing. It is tried again.
-            target.state = State::Down(at);
+            target.state = LinkState::Down(at);
         } else if target.reconnecting.take() == Some(Sign::Contact) {
             target.contact_ignored_until = at + target.contact_ignored_ms;
             target.contact_ignored_ms = (2 * target.contact_ignored_ms).min(limits::PEER_CONTACT_IGNORED_MS_MAX);
@@ -704,7 +710,7 @@ impl Links {
     /// process has died, the next try says so within a round trip. Not for ever where a link breaks whenever it is made. Returns as `down` does.
     pub(super) fn broken(&mut self, link: LinkId, at: Monotonic) -> bool {
         let target = &mut self.links[link.0 as usize];
-        let was_up = target.state == State::Up;
+        let was_up = target.state == LinkState::Up;
         target.short_lives = if at >= target.up_at + SHORT_LIFE_MS { 0 } else { target.short_lives + 1 };
         let tries_again = was_up && target.short_lives <= SHORT_LIVES_MAX && !self.nodes[target.node.index()].has_ended;
         let was_open = self.down(link, at);
@@ -718,10 +724,10 @@ impl Links {
     /// Links that have timed out: silent, not made in time, or drained. Their sockets are to be closed, and `down` called.
     pub(super) fn timed_out(&mut self, at: Monotonic) -> ArrayVec<LinkId, 16> {
         let is_timed_out = |link: &Link| match link.state {
-            State::Connecting(since) | State::Probing(since) => at - since > limits::PEER_CONNECT_MS_MAX,
-            State::Up => link.outstanding > 0 && at - link.heard_at > limits::PEER_SILENCE_MS_MAX,
-            State::Draining(until) => (link.outstanding == 0 && !link.is_relaying) || at >= until,
-            State::Idle | State::Down(_) | State::Removed => false,
+            LinkState::Connecting(since) | LinkState::Probing(since) => at - since > limits::PEER_CONNECT_MS_MAX,
+            LinkState::Up => link.outstanding > 0 && at - link.heard_at > limits::PEER_SILENCE_MS_MAX,
+            LinkState::Draining(until) => (link.outstanding == 0 && !link.is_relaying) || at >= until,
+            LinkState::Idle | LinkState::Down(_) | LinkState::Removed => false,
         };
         self.ids().filter(|&link| is_timed_out(self.link(link))).take(16).collect()
     }
@@ -746,7 +752,7 @@ impl Links {
     pub(super) fn forgive_silence(&mut self, ms: u64, at: Monotonic) {
         for link in &mut self.links {
             link.heard_at = at.min(link.heard_at + ms);
-            if let State::Connecting(since) | State::Probing(since) = &mut link.state {
+            if let LinkState::Connecting(since) | LinkState::Probing(since) = &mut link.state {
                 *since = at.min(*since + ms);
             }
         }
@@ -769,7 +775,7 @@ impl Links {
     }
 
     fn is_heartbeat_due(&self, link: LinkId, at: Monotonic) -> bool {
-        self.link(link).state == State::Up && at >= self.link(link).pinged_at + limits::PEER_PING_MS
+        self.link(link).state == LinkState::Up && at >= self.link(link).pinged_at + limits::PEER_PING_MS
     }
 
     /// Makes the links that overlap with us, where they were never needed: for a core that wants leases.
@@ -778,8 +784,8 @@ impl Links {
             let overlapping: Vec<LinkId> = self.overlapping(node).collect();
             for link in overlapping {
                 match self.link(link).state {
-                    State::Idle => self.connect(link, at),
-                    State::Down(_) => self.probe(link, at),
+                    LinkState::Idle => self.connect(link, at),
+                    LinkState::Down(_) => self.probe(link, at),
                     _ => {}
                 }
             }
@@ -788,7 +794,9 @@ impl Links {
 
     /// Whether a link is being made, or is to be closed soon.
     pub(super) fn is_turning(&self) -> bool {
-        self.links.iter().any(|link| matches!(link.state, State::Connecting(_) | State::Probing(_) | State::Draining(_)))
+        self.links
+            .iter()
+            .any(|link| matches!(link.state, LinkState::Connecting(_) | LinkState::Probing(_) | LinkState::Draining(_)))
     }
 }
 

@@ -12,7 +12,7 @@
 //! Lives here: these decisions, and that question. Not here: the agreement (`peer::agreement`), the search (`links::capacity`), copies
 //! that are too long all the same (`send_copy`).
 
-use super::links::{Capacity, Fit, LinkId, State};
+use super::links::{Capacity, Fit, LinkId, LinkState};
 use super::operations::OperationId;
 use super::requests::{Purpose, Request};
 use super::view::PeerId;
@@ -45,7 +45,7 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, link: LinkId) -> bool 
     });
     match links.fit(links.link(link).node, value.len()) {
         // Its number there is not known before the handshake.
-        _ if call.is_some() && links.link(link).state != State::Up => {
+        _ if call.is_some() && links.link(link).state != LinkState::Up => {
             links.need(link, turn.at);
             operations.park(id);
         }

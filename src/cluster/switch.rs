@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 
-use super::links::{LinkId, State};
+use super::links::{LinkId, LinkState};
 use super::requests::Purpose;
 use super::view::{PeerId, View};
 use super::{Mistake, Turn, answers, handoff, leases};
@@ -52,7 +52,7 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     // Who has taken the view over is asked at once: requests may wait for that.
     let overlapping: Vec<_> = view.others().flat_map(|node| turn.cluster.links.overlapping(node).collect::<Vec<_>>()).collect();
     for link in overlapping {
-        if turn.cluster.links.link(link).state == State::Up {
+        if turn.cluster.links.link(link).state == LinkState::Up {
             leases::request(turn, link);
         }
     }

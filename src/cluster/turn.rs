@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::drain::{self, Drain};
 use super::handoff::{self, TICK_MS, purge, replay};
-use super::links::{Known, LinkId, Links, Reach, State};
+use super::links::{Known, LinkId, LinkState, Links, Reach};
 use super::operations::{Moved, OpState, Operation, OperationId, Passage};
 use super::origin::{Origin, PeerRequest};
 use super::output::Outputs;
@@ -170,7 +170,7 @@ impl Turn<'_> {
 
     /// A link of ours is up.
     pub fn handle_link_up(&mut self, link: LinkId, identity: &Identity) {
-        if self.cluster.links.link(link).state == State::Removed {
+        if self.cluster.links.link(link).state == LinkState::Removed {
             return self.cluster.links.hang_up(link);
         }
         let node = self.cluster.links.link(link).node;
@@ -196,12 +196,12 @@ impl Turn<'_> {
     fn lose_link(&mut self, link: LinkId, why: &str, down: fn(&mut Links, LinkId, Monotonic) -> bool) {
         let (node, state) = (self.cluster.links.link(link).node, self.cluster.links.link(link).state);
         let why = match state {
-            State::Removed => return,
-            State::Draining(_) if !self.cluster.view.has(node) => {
+            LinkState::Removed => return,
+            LinkState::Draining(_) if !self.cluster.view.has(node) => {
                 switch::end_drain(self, link);
                 return answers::retry(self);
             }
-            State::Draining(_) => {
+            LinkState::Draining(_) => {
                 self.cluster.links.hang_up(link);
                 "it was stopped"
             }

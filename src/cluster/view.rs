@@ -27,6 +27,8 @@ use crate::membership::changes::{self, Layouts};
 use crate::membership::table::{Record, Table};
 use crate::placement::{Layout, Member, NodeId, NodeIndex, OwnersCache, REDUNDANCY_MAX, Ring, RingError, ViewId};
 
+old_paths!(cluster::view);
+
 /// One node as the table has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
@@ -53,7 +55,7 @@ pub struct Node {
 
 /// The layout that comes next.
 #[derive(Debug)]
-pub struct Target {
+pub struct TargetLayout {
     /// Who owns what then.
     pub ring: Ring,
     /// The data moves: everybody writes to both layouts already.
@@ -62,7 +64,7 @@ pub struct Target {
     peers: Box<[PeerId]>,
 }
 
-impl Target {
+impl TargetLayout {
     /// Whether a node owns something then.
     pub fn has(&self, peer: PeerId) -> bool {
         self.peers.contains(&peer)
@@ -142,7 +144,7 @@ pub struct View {
     /// Who owns what.
     pub ring: Ring,
     /// Who owns what next, where that differs.
-    pub target: Option<Target>,
+    pub target: Option<TargetLayout>,
     /// All nodes of either layout and this one, in the order of their ids.
     pub nodes: Box<[Node]>,
     /// This node.
@@ -224,7 +226,8 @@ impl View {
         let (mut indexes, mut places) = (vec![None; seen.len()], vec![None; seen.len()]);
         peers.iter().zip(0..).for_each(|(peer, index)| indexes[peer.index()] = Some(NodeIndex(index)));
         nodes.iter().zip(0..).for_each(|(node, place)| places[node.peer.index()] = Some(place));
-        let target = target.map(|(ring, is_moving)| Ok(Target { peers: peers_in(&ring)?, ring, is_moving })).transpose()?;
+        let target =
+            target.map(|(ring, is_moving)| Ok(TargetLayout { peers: peers_in(&ring)?, ring, is_moving })).transpose()?;
         let id = id_of_both(&ring, target.as_ref());
         let (indexes, places, seen) = (indexes.into(), places.into(), seen.into());
         Ok(Self { ring, target, nodes, me, me_index, id, peers, indexes, places, seen })
@@ -319,8 +322,14 @@ impl View {
     }
 
     /// Whether what this node has counts for nothing: it owns nothing, and no data moves to it.
-    pub fn is_guest(&self) -> bool {
+    pub fn owns_nothing(&self) -> bool {
         self.me_index.is_none() && !self.target.as_ref().is_some_and(|target| target.is_moving && target.has(self.me))
+    }
+
+    /// `owns_nothing`, as release 0.1.0 named it.
+    #[doc(hidden)]
+    pub fn is_guest(&self) -> bool {
+        self.owns_nothing()
     }
 
     /// Whether a node owns a bucket next and does not now.
@@ -379,7 +388,7 @@ fn members(entries: &[Entry]) -> Vec<Member> {
 }
 
 /// A digest of both layouts; with one, that of its ring.
-fn id_of_both(ring: &Ring, target: Option<&Target>) -> ViewId {
+fn id_of_both(ring: &Ring, target: Option<&TargetLayout>) -> ViewId {
     let Some(target) = target else { return ring.view() };
     let mut bytes = [0; 17];
     bytes[..8].copy_from_slice(&ring.view().0.to_le_bytes());

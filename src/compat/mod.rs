@@ -5,27 +5,40 @@
 //!
 //! Lives here: re-exports. Not here: the list of promised paths (`tests/released`).
 
+mod flags;
 mod signatures;
 
 pub mod cluster {
     pub use crate::cluster::EncodedReply as Answer;
+    pub mod handoff {
+        pub mod hints {
+            pub use crate::cluster::handoff::hints::Backlog as Target;
+        }
+    }
     pub mod handshake {
         pub use crate::peer::handshake::{
             Accepting, Connecting, Identity, Local, MAGIC, NONCE_BYTES, PROTOCOL, Progress, key_of,
         };
     }
     pub mod hints {
-        pub use crate::cluster::handoff::hints::{Account, End, HINT_BYTES, Hint, Hints, Target};
+        pub use crate::cluster::handoff::hints::{Account, Backlog as Target, End, HINT_BYTES, Hint, Hints};
+    }
+    pub mod links {
+        pub use crate::cluster::links::LinkState as State;
     }
     pub mod members {
         pub use crate::cluster::view::{Entry, Node, View};
     }
+    pub mod view {
+        pub use crate::cluster::view::TargetLayout as Target;
+    }
     pub mod wire {
+        pub use crate::compat::flags::{FLAG_CLEAN, FLAG_SYNCED};
         pub use crate::peer::frame::{
-            Along, BATCH_COUNT_MAX, Execute, FLAG_CLEAN, FLAG_SYNCED, FRAMING_BYTES, Frame, FrameError as Garbled, HEAD_BYTES,
-            Head, Kind, OpenBatch, Put, PutDone, Stamp, VALUE_BYTES_SLACK, element_bytes, read_element, read_execute, read_key,
-            read_lacking, read_replica, read_version, write, write_execute, write_key, write_lacking, write_replica,
-            write_reply, write_version,
+            Along, BATCH_COUNT_MAX, Execute, FRAMING_BYTES, Frame, FrameError as Garbled, HEAD_BYTES, Head, Kind, OpenBatch,
+            Put, PutDone, Stamp, VALUE_BYTES_SLACK, element_bytes, read_element, read_execute, read_key, read_lacking,
+            read_replica, read_version, write, write_execute, write_key, write_lacking, write_replica, write_reply,
+            write_version,
         };
     }
 }
@@ -200,6 +213,14 @@ pub mod observe {
         pub use crate::observe::events::Lookup as Found;
     }
 }
+pub mod peer {
+    pub mod frame {
+        pub use crate::compat::flags::{
+            FLAG_APART, FLAG_AUTHORITATIVE, FLAG_CLEAN, FLAG_DROPPED, FLAG_FOLLOWS, FLAG_GAVE_ALL, FLAG_MORE, FLAG_OVERTAKEN,
+            FLAG_PASSED_ON, FLAG_REPEATED, FLAG_SETTLED, FLAG_SYNCED, FLAG_WHOLE, PART_FIRST, PART_LAST,
+        };
+    }
+}
 pub mod protocol {
     pub use crate::protocol::Protocols as Doors;
 }
@@ -244,7 +265,7 @@ pub mod shard {
         pub use crate::cluster::handoff::{Handoff, TICK_MS};
     }
     pub mod peers {
-        pub use crate::cluster::links::{Link, LinkId, Node, Reach, State};
+        pub use crate::cluster::links::{Link, LinkId, LinkState as State, Node, Reach};
     }
     pub mod ringed {
         pub use crate::cluster::{Ack, ClusterOptions as RingOptions, Figures, Mistake, Origin, PeerRequest};

@@ -180,7 +180,7 @@ impl Snapshot {
         for id in cluster.links.ids() {
             let link = cluster.links.link(id);
             let Some(peer) = self.peers.get_mut(link.node.index()) else { continue };
-            peer.links_up += u64::from(link.state == crate::cluster::links::State::Up);
+            peer.links_up += u64::from(link.state == crate::cluster::links::LinkState::Up);
             peer.links_away += u64::from(link.state.is_away());
             peer.waiting += u64::from(link.outstanding);
         }

@@ -21,6 +21,8 @@ use crate::key::PARTITIONS_COUNT;
 use crate::time::Timestamp;
 use crate::version::Version;
 
+old_paths!(cluster::handoff::hints);
+
 /// Bytes that a hint takes beside its key: entry, queue, allocation.
 pub const HINT_BYTES: usize = 112;
 
@@ -97,7 +99,7 @@ pub struct Hint {
 
 /// Hints and dirty partitions for one owner.
 #[derive(Debug, Default)]
-pub struct Target {
+pub struct Backlog {
     hints: HashMap<Box<[u8]>, Hint, ahash::RandomState>,
     /// Keys in the order in which they are replayed. A key may stand here though its hint has gone.
     queue: VecDeque<Box<[u8]>>,
@@ -117,7 +119,7 @@ pub struct Target {
 /// What one core keeps for others.
 #[derive(Debug)]
 pub struct Hints {
-    targets: Vec<Target>,
+    targets: Vec<Backlog>,
     bytes: usize,
     bytes_max: usize,
     window_ms: u64,
@@ -126,12 +128,12 @@ pub struct Hints {
 impl Hints {
     /// Nothing for any of `nodes` owners.
     pub fn new(nodes: usize, bytes_max: usize, window_ms: u64) -> Self {
-        Self { targets: (0..nodes).map(|_| Target::default()).collect(), bytes: 0, bytes_max, window_ms }
+        Self { targets: (0..nodes).map(|_| Backlog::default()).collect(), bytes: 0, bytes_max, window_ms }
     }
 
     /// So many nodes were ever seen: there is a place for each.
     pub fn grow(&mut self, nodes: usize) {
-        self.targets.resize_with(nodes, Target::default);
+        self.targets.resize_with(nodes, Backlog::default);
     }
 
     /// A node is not in the ring any more: it gets nothing.
@@ -140,11 +142,11 @@ impl Hints {
         let bytes: usize = target.hints.keys().map(|key| bytes_of(key)).sum();
         let account = Account { rerouted: target.account.rerouted + target.hints.len() as u64, ..target.account };
         self.bytes -= bytes;
-        *target = Target { account, ..Target::default() };
+        *target = Backlog { account, ..Backlog::default() };
     }
 
     /// What is kept for one owner.
-    pub fn target(&self, node: PeerId) -> &Target {
+    pub fn target(&self, node: PeerId) -> &Backlog {
         &self.targets[node.index()]
     }
 
@@ -227,7 +229,7 @@ impl Hints {
 
     /// The greatest version of a key that somebody lacks; 0 for none. The item itself may have been evicted here.
     pub fn newest(&self, key: &[u8]) -> Version {
-        let of_target = |target: &Target| target.hints.get(key).map_or(Version::NONE, |hint| hint.version);
+        let of_target = |target: &Backlog| target.hints.get(key).map_or(Version::NONE, |hint| hint.version);
         if self.bytes == 0 { Version::NONE } else { self.targets.iter().map(of_target).max().unwrap_or_default() }
     }
 
@@ -317,7 +319,7 @@ impl Hints {
     }
 }
 
-impl Target {
+impl Backlog {
     fn mark(&mut self, partition: u32, version: Version) {
         if self.dirty.is_empty() {
             self.dirty = vec![Version::NONE; PARTITIONS_COUNT as usize].into();

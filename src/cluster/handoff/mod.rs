@@ -340,7 +340,7 @@ pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
     turn.cluster.handoffs.viewed = turn.now;
     turn.cluster.handoffs.settling = (Monotonic::LONG_AGO, Version::NONE);
     // A node that has just started joins without a look at its empty index.
-    let has_leftovers = turn.cluster.view.is_guest() && turn.engine.statistics().items_count > 0;
+    let has_leftovers = turn.cluster.view.owns_nothing() && turn.engine.statistics().items_count > 0;
     turn.cluster.handoffs.purges.on_view(has_leftovers);
     // Nobody takes a node for an owner that was none.
     if before.me_index.is_some() {

@@ -152,7 +152,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
 fn waits_for_view(turn: &mut Turn<'_>, node: PeerId) -> bool {
     let Cluster { hints, progress, links, view, .. } = &*turn.cluster;
     // The others may not know this node, and report nothing to it.
-    let waits = !view.is_guest() && !hints.target(node).lacks_partitions() && !progress.has_node_settled(links, node);
+    let waits = !view.owns_nothing() && !hints.target(node).lacks_partitions() && !progress.has_node_settled(links, node);
     if waits {
         // It is asked while something waits for it.
         turn.cluster.active_now(turn.at);

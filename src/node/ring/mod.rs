@@ -30,7 +30,7 @@ use crossbeam_channel::bounded;
 use self::members::RingState;
 pub use self::plan::{RingPlan, plan};
 pub use self::reports::{Whereabouts, dirty_partitions, stats_handoff, stats_peers, stats_ring, stats_where, whereabouts};
-use crate::cluster::links::State;
+use crate::cluster::links::LinkState;
 use crate::cluster::{Cluster, Turn};
 use crate::limits;
 use crate::node::control::{Cores, patiently};
@@ -70,8 +70,8 @@ pub fn looks_settled(cores: &Cores) -> (bool, bool) {
 
 /// Whether this node has its share from all members that are there. A front node has no share and gets no leases: it needs a link to an owner.
 pub(super) fn has_share(cores: &Cores) -> bool {
-    holds_on_all(cores, |cluster, at| match cluster.view.is_guest() {
-        true => cluster.links.ids().any(|link| cluster.links.link(link).state == State::Up),
+    holds_on_all(cores, |cluster, at| match cluster.view.owns_nothing() {
+        true => cluster.links.ids().any(|link| cluster.links.link(link).state == LinkState::Up),
         false => cluster.leases.has_all(at),
     })
 }

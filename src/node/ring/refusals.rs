@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::cluster::Turn;
-use crate::cluster::links::State;
+use crate::cluster::links::LinkState;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::node::control::Cores;
 use crate::node::control::exchange::{AskError, Caller, at_once};
@@ -107,7 +107,7 @@ impl Refusals {
             let Turn { cluster, at, .. } = core.context.turn()?;
             cluster.active_now(at);
             let links = &cluster.links;
-            let is_up = links.ids().map(|link| links.link(link)).any(|link| link.node == node && link.state == State::Up);
+            let is_up = links.ids().map(|link| links.link(link)).any(|link| link.node == node && link.state == LinkState::Up);
             (!is_up).then(|| links.refusal(node).map(String::from))
         };
         for _ in 1..LINK_LOOKS {

@@ -5,7 +5,7 @@
 use super::survey::{dirty_count, link_state};
 use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;
-use crate::cluster::links::State;
+use crate::cluster::links::LinkState;
 use crate::cluster::view::{PeerId, View};
 use crate::key;
 use crate::node::control::Cores;
@@ -245,7 +245,7 @@ fn snapshot(core: &mut Core) -> Option<Snapshot> {
         let link = cluster.links.link(link);
         let Some(index) = view.nodes.iter().position(|node| node.peer == link.node) else { continue };
         let node = &mut nodes[index];
-        node.up += u32::from(link.state == State::Up);
+        node.up += u32::from(link.state == LinkState::Up);
         node.away += u32::from(link.state.is_away());
         node.waiting += link.outstanding;
     }

@@ -46,7 +46,11 @@ pub use copies::{
 pub use digests::{
     DIGESTS_COUNT_MAX, Digest, VERSIONS_BYTES_MAX, differing, read_digest, read_version_of, write_digest, write_version_of,
 };
-pub use flags::*;
+pub use flags::{
+    ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, RefusedFlags, ReplyFlags, ReportFlags, VersionsFlags, part_uses,
+};
+
+old_paths!(peer::frame);
 
 /// Bytes of the head of a frame.
 pub const HEAD_BYTES: usize = 44;

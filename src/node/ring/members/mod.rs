@@ -543,7 +543,8 @@ impl Members {
 
     /// Tells the table to owners that are away: one of them may run again and know nobody.
     fn call_absent(&mut self, at: Monotonic) {
-        let Some(view) = self.view.as_ref().filter(|view| !view.is_guest() && at >= self.called_at + founder::CALL_MS) else {
+        let Some(view) = self.view.as_ref().filter(|view| !view.owns_nothing() && at >= self.called_at + founder::CALL_MS)
+        else {
             return;
         };
         let absent = founder::absent_owners(view, &self.cores.shared, |id| self.heard(id));

@@ -128,7 +128,7 @@ fn of_core(core: &mut Core, is_ending: bool) -> Vec<String> {
     let me = cluster.view.id_of(cluster.view.me);
     let others = cluster.links.others().zip(cluster.reports().others);
     let mut reasons: Vec<String> = others.filter_map(|(node, (_, report))| of_peer(cluster, node, report)).collect();
-    let has_all = cluster.view.is_guest() || (cluster.leases.has_all(at) && cluster.leases.missing_count() == 0);
+    let has_all = cluster.view.owns_nothing() || (cluster.leases.has_all(at) && cluster.leases.missing_count() == 0);
     if !has_all && reasons.is_empty() {
         reasons.push(format!("{me} has not received all of its share"));
     }
@@ -156,7 +156,8 @@ fn of_peer(cluster: &Cluster, node: PeerId, report: Report) -> Option<String> {
         return Some(format!("{id} lacks items that {me} has for it"));
     }
     // A guest is in no other node's view, and gets no reports.
-    (!report.shares_view && !view.is_guest()).then(|| format!("{id} has not told {me} that it has the same list of members"))
+    (!report.shares_view && !view.owns_nothing())
+        .then(|| format!("{id} has not told {me} that it has the same list of members"))
 }
 
 fn is_ending(cores: &Cores) -> bool {
