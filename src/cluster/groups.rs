@@ -13,8 +13,9 @@
 
 use super::conclude::{self, with_command};
 use super::holds::{self, Hold};
+use super::mistakes::planted;
 use super::operations::{NewOperation, OpState, OperationId, Passage};
-use super::{Mistake, Origin, Turn, replicate, send_copy};
+use super::{Origin, Turn, replicate, send_copy};
 use crate::buffer::Buffer;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::key::{Key, KeyBuffer, KeyName};
@@ -109,7 +110,7 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[
     for member in members {
         let key_hash = member.name.hash();
         holds::release(turn, key_hash, token);
-        if turn.is_planted(Mistake::SecondKeyForgotten) && !group.sent.is_empty() {
+        if planted!(turn.cluster.options, SecondKeyForgotten) && !group.sent.is_empty() {
             continue;
         }
         let Some((version, goes_in_parts)) = written(turn, member) else { continue };

@@ -13,9 +13,10 @@
 use std::collections::HashMap;
 
 use super::conclude::{self, with_command, with_plain_key};
+use super::mistakes::planted;
 use super::operations::OperationId;
 use super::view::PeerId;
-use super::{Mistake, Origin, PeerRequest, Turn, refuse};
+use super::{Origin, PeerRequest, Turn, refuse};
 use crate::call::Fault;
 use crate::command::{Command, Error, Verb};
 use crate::key::Key;
@@ -157,8 +158,8 @@ pub(super) fn version_of(turn: &mut Turn<'_>, key: &Key<'_>) -> u64 {
 
 /// The commands of a request were executed on a key that had this version: begins or ends the hold, and tells the holder the version.
 pub(super) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim), version: u64) {
-    let (at, is_forgotten) = (turn.at, turn.is_planted(Mistake::HoldsForgotten));
-    let is_endless = turn.is_planted(Mistake::HoldsEndless);
+    let (at, is_forgotten) = (turn.at, planted!(turn.cluster.options, HoldsForgotten));
+    let is_endless = planted!(turn.cluster.options, HoldsEndless);
     let Some(op) = turn.op(id) else { return };
     let (key_hash, known_until) = (op.key_hash, op.known_until);
     let reply = &mut op.write_state().reply;

@@ -4,6 +4,19 @@
 //!
 //! Lives here: the list. Not here: the law and the seed that catch each (`tests/simulation`).
 
+/// Whether these options have a mistake that exists only with the feature. New mistakes are of that kind: a new variant would break programs
+/// that match the released enum.
+macro_rules! planted {
+    ($options:expr, $mistake:ident) => {{
+        #[cfg(feature = "planted_faults")]
+        let is_planted = $options.has($crate::cluster::Mistake::$mistake);
+        #[cfg(not(feature = "planted_faults"))]
+        let is_planted = false;
+        is_planted
+    }};
+}
+pub(super) use planted;
+
 /// Mistakes that a test plants to see that a check catches them. Never set by the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mistake {
@@ -86,11 +99,15 @@ pub enum Mistake {
     /// What has changed in a copy is taken over whatever it was before.
     BaseIgnored,
     /// A key is said to be held, and is not.
+    #[cfg(feature = "planted_faults")]
     HoldsForgotten,
     /// A hold outlives its holder.
+    #[cfg(feature = "planted_faults")]
     HoldsEndless,
     /// Of the keys that a group has written, only the first is copied.
+    #[cfg(feature = "planted_faults")]
     SecondKeyForgotten,
     /// A read shares the answer of one that has left already.
+    #[cfg(feature = "planted_faults")]
     SharedLate,
 }

@@ -13,8 +13,9 @@
 use std::collections::HashMap;
 
 use super::links::LinkId;
+use super::mistakes::planted;
 use super::operations::{Attempt, OpState, OperationId};
-use super::{Cluster, Mistake, Origin, Turn};
+use super::{Cluster, Origin, Turn};
 use crate::command::{Effect, Value, Verb};
 
 /// The shared reads of one core.
@@ -74,7 +75,7 @@ pub(super) fn on_forwarded(turn: &mut Turn<'_>, id: OperationId, ahead_count: u3
 /// Frames leave this core.
 #[inline]
 pub(super) fn close(cluster: &mut Cluster) {
-    if !cluster.sharing.open.is_empty() && !cluster.options.has(Mistake::SharedLate) {
+    if !cluster.sharing.open.is_empty() && !planted!(cluster.options, SharedLate) {
         cluster.sharing.open.clear();
     }
 }
