@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use super::Arena;
 use super::system::{self, HUGE_PAGE_BYTES};
+use super::tail::Tail;
 
 /// One cache line of a table: eight words.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +27,7 @@ pub struct Lines {
     count_max: usize,
     /// Lines that may be used.
     count: usize,
+    tail: Tail,
 }
 
 // SAFETY: the mapping belongs to this value alone; moving it to another thread moves all access.
@@ -42,7 +44,7 @@ impl Lines {
             // SAFETY: within the range that was mapped just above.
             system::prefer_huge_pages(unsafe { base.add(HUGE_PAGE_BYTES) }, bytes - HUGE_PAGE_BYTES, true);
         }
-        Some(Self { arena: arena.clone(), base: base.cast(), count_max, count: 0 })
+        Some(Self { arena: arena.clone(), base: base.cast(), count_max, count: 0, tail: Tail::default() })
     }
 
     /// Makes `more` further lines usable and charges them. False, and nothing changed, when they cannot be had.
@@ -51,6 +53,7 @@ impl Lines {
             return false;
         }
         self.count += more;
+        self.tail.advance(self.base.cast(), self.count_max * LINE_BYTES, self.bytes(), &self.arena);
         true
     }
 

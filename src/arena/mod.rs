@@ -16,7 +16,7 @@
 //! the limit. A heap would keep what it was once given, and its holes.
 //!
 //! Lives here: leasing, charging, the limit. In reading order: `pool` (units of one size), `body` (large values), `lines` (tables that
-//! grow in place), `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
+//! grow in place), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
 //! Unsafe lives here: the mappings are shared raw memory; each unit is owned by exactly one value.
 
 use std::ptr::NonNull;
@@ -31,15 +31,18 @@ pub mod deferred;
 mod lines;
 mod pool;
 mod system;
+mod tail;
 
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
 pub use lines::{Line, Lines};
 use pool::Pool;
 pub use system::{prefetch, prefetch_far};
+use tail::Tail;
 
 /// The node's memory. Shared by all cores; every operation is a few atomics.
 pub struct Arena {
     segments: Pool,
+    segments_tail: Tail,
     chunks: Pool,
     pages: Pool,
     charged_bytes: AtomicUsize,
@@ -83,6 +86,7 @@ impl Arena {
         let ceiling_bytes = ceiling_bytes.max(limit_bytes).max(segment_bytes).next_multiple_of(segment_bytes);
         Ok(Arc::new(Self {
             segments: Pool::new(segment_bytes, ceiling_bytes.min(segments_bytes), true)?,
+            segments_tail: Tail::default(),
             chunks: Pool::new(body::CHUNK_BYTES, ceiling_bytes, true)?,
             // Small pages: a huge one would be resident as a whole when the first of its pages is used.
             pages: Pool::new(PAGE_BYTES, ceiling_bytes, false)?,
@@ -131,11 +135,12 @@ impl Arena {
         if !self.count(self.segment_bytes()) {
             return None;
         }
-        let index = self.take(&self.segments);
-        if index.is_none() {
+        let Some(index) = self.take(&self.segments) else {
             self.uncount(self.segment_bytes());
-        }
-        Some(Segment { arena: self.clone(), index: index? })
+            return None;
+        };
+        self.segments_tail.advance(self.base(), self.segments.bytes(), (index as usize + 1) * self.segment_bytes(), self);
+        Some(Segment { arena: self.clone(), index })
     }
 
     /// Takes pages until `pages` has `count` of them. False when the limit is reached, and then nothing changed.

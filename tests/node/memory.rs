@@ -4,12 +4,15 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::CommandExt;
 use std::time::Duration;
 
+use pbcache::arena::{Arena, Lines};
 use pbcache::limits;
 
 use crate::random::Random;
-use crate::server::{Client, Server};
+use crate::server::{Client, Server, command, free_port};
 
 /// Resident memory that a node may have.
 fn allowance(memory_mb: usize, cores: usize) -> usize {
@@ -143,4 +146,73 @@ fn a_core_with_all_the_keys_may_use_most_of_the_memory() {
     // The other cores still find room.
     fill(&mut client, "other", 10_000, 1000);
     client.ask("get other9999\r\n", format!("VALUE other9999 0 1000\r\n{}\r\nEND\r\n", "v".repeat(1000)));
+}
+
+/// Whether the page at an address of this process is resident.
+fn is_resident(address: usize) -> bool {
+    let mut entry = [0; 8];
+    std::fs::File::open("/proc/self/pagemap").unwrap().read_exact_at(&mut entry, address as u64 / 4096 * 8).unwrap();
+    u64::from_ne_bytes(entry) >> 63 == 1
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs pages of 4 KiB")]
+fn nothing_is_resident_behind_the_segments_or_the_lines_of_a_full_arena() {
+    // Lines begin anywhere in a huge page: of two lengths, one ends inside of one.
+    for limit_bytes in [9 << 19, 11 << 19] {
+        let arena = Arena::new(limit_bytes, 64 << 20, 1).unwrap();
+        let ends_at_limit = |start: usize| is_resident(start + limit_bytes - 1) && !is_resident(start + limit_bytes);
+        let mut segments = Vec::new();
+        while let Some(mut segment) = arena.lease() {
+            segment.bytes_mut().fill(1);
+            segments.push(segment);
+        }
+        assert!(ends_at_limit(arena.base().addr().get()), "segments");
+        drop(segments);
+        let mut lines = Lines::reserve(&arena, 1 << 20).unwrap();
+        while lines.commit(64) {
+            lines.get_mut(lines.count() - 1).0[0] = 1;
+        }
+        assert!(ends_at_limit(std::ptr::from_ref(lines.get(0)).addr()), "lines");
+    }
+}
+
+/// A figure of the node's `/proc/PID/status`, in KiB.
+fn status_kib(server: &Server, name: &str) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    status.split_once(&format!("{name}:")).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+/// Bounds of several times what `benches/footprint.py` prints. Code is left out: its size depends on the build.
+#[test]
+fn an_idle_node_its_cores_and_its_connections_take_little_memory() {
+    let start = |cores| {
+        let port = free_port();
+        let mut command = command(port, &["--cores", cores]);
+        // Where huge pages are `always` on, stacks and heaps may get them.
+        // SAFETY: one system call without pointers between fork and exec.
+        unsafe {
+            command.pre_exec(|| {
+                libc::prctl(libc::PR_SET_THP_DISABLE, 1usize, 0usize, 0usize, 0usize);
+                Ok(())
+            })
+        };
+        Server::spawn(command, port)
+    };
+    let (one, five) = (start("1"), start("5"));
+    let node_kib = status_kib(&one, "RssAnon");
+    assert!(node_kib < 4096, "{node_kib} KiB for a node");
+    let core_kib = status_kib(&five, "RssAnon").saturating_sub(node_kib) / 4;
+    assert!(core_kib < 1536, "{core_kib} KiB for a core");
+    let connect = |_| {
+        let mut client = one.connect();
+        client.ask("get key\r\n", "END\r\n");
+        client
+    };
+    // The receive buffers are touched first: they belong to the core.
+    (0..limits::RECEIVE_BUFFERS_COUNT).map(connect).for_each(drop);
+    let before_kib = status_kib(&one, "RssAnon");
+    let clients: Vec<Client> = (0..200).map(connect).collect();
+    let connection_kib = status_kib(&one, "RssAnon").saturating_sub(before_kib) / clients.len();
+    assert!(connection_kib < 6, "{connection_kib} KiB for a connection");
 }
