@@ -66,7 +66,8 @@ fn the_key_that_is_asked_for_most_stands_first() {
     };
     let answer = until(port, "/api/v1/top", |answer| {
         ask();
-        json(answer)["samples"].as_u64() >= Some(50)
+        // With 200 samples, the bounds below are more than five standard deviations from a half.
+        json(answer)["samples"].as_u64() >= Some(200)
     });
     let top = json(&answer);
     let (first, share) = (&top["keys"][0], |name: &str| top["keys"][0][name].as_f64().unwrap());
