@@ -11,6 +11,8 @@
 
 use std::fmt::Write as _;
 
+use arrayvec::ArrayString;
+
 use super::LongDouble;
 
 /// Which version of the protocol a client speaks.
@@ -31,6 +33,7 @@ pub struct Answer<'w> {
 
 impl<'w> Answer<'w> {
     /// Writes behind what is in `output`.
+    #[inline]
     pub fn new(output: &'w mut Vec<u8>, protocol: Protocol) -> Self {
         Self { output, protocol }
     }
@@ -85,8 +88,14 @@ impl<'w> Answer<'w> {
         if number >= 0 {
             return self.head(b':', number as u64);
         }
-        self.output.extend_from_slice(b":-");
-        self.output.extend_from_slice(itoa::Buffer::new().format(number.unsigned_abs()).as_bytes());
+        self.printed_integer(itoa::Buffer::new().format(number).as_bytes());
+    }
+
+    /// A whole number whose digits are at hand.
+    #[inline]
+    pub(crate) fn printed_integer(&mut self, digits: &[u8]) {
+        self.output.push(b':');
+        self.output.extend_from_slice(digits);
         self.output.extend_from_slice(b"\r\n");
     }
 
@@ -127,9 +136,7 @@ impl<'w> Answer<'w> {
 
     /// A whole number as a text (`HINCRBY`'s relatives in lists of texts).
     pub fn bulk_integer(&mut self, number: i64) {
-        let mut text = String::new();
-        _ = write!(text, "{number}");
-        self.bulk(text.as_bytes());
+        self.bulk(itoa::Buffer::new().format(number).as_bytes());
     }
 
     /// Nothing, where a text might be.
@@ -164,8 +171,8 @@ impl<'w> Answer<'w> {
 
     /// A fraction: a text in RESP2.
     pub fn double(&mut self, number: f64) {
-        let mut text = String::new();
-        print_double(number, &mut text);
+        let mut text = DoubleText::new();
+        write_double(number, &mut text);
         if !self.is_resp3() {
             return self.bulk(text.as_bytes());
         }
@@ -188,6 +195,7 @@ impl<'w> Answer<'w> {
 }
 
 /// A whole number of 64 bits as Redis reads it: no plus, no spaces, no zeros in front.
+#[inline]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     let (negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
@@ -215,6 +223,9 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 /// A fraction as Redis reads scores and increments: `strtod` of the whole text, `inf` in all its spellings, no NaN, and no number
 /// so large or so small that it would become infinity or 0.
 pub fn parse_double(text: &[u8]) -> Option<f64> {
+    if let Some(whole) = parse_integer(text) {
+        return Some(whole as f64);
+    }
     let text = std::str::from_utf8(text).ok()?;
     let number: f64 = text.parse().ok()?;
     let has_digits = || text.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
@@ -225,20 +236,31 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
 /// Writes a fraction as Redis 7.2 does: the fewest digits that read back as the same number. Whole numbers up to 2^62 are written in full,
 /// larger ones get an exponent from 8 zeros on; fractions get one from 7 decimals on, unless they lie between 0.001 and 10,000.
 pub fn print_double(number: f64, text: &mut String) {
-    let (start, size) = (text.len(), number.abs());
+    let mut printed = DoubleText::new();
+    write_double(number, &mut printed);
+    text.push_str(&printed);
+}
+
+/// Room for any fraction without an exponent: a sign, `0.` and up to 324 decimals.
+type DoubleText = ArrayString<336>;
+
+/// As `print_double`, to an empty text.
+fn write_double(number: f64, text: &mut DoubleText) {
+    let size = number.abs();
     if (1.0..=(1u64 << 62) as f64).contains(&size) && number as i64 as f64 == number {
-        _ = write!(text, "{}", number as i64);
-        return;
+        return text.push_str(itoa::Buffer::new().format(number as i64));
     }
     _ = write!(text, "{number}");
     let has_exponent = !(1e-3..1e4).contains(&size)
-        && text[start..].split_once('.').map_or(text[start..].ends_with("00000000"), |(_, decimals)| decimals.len() >= 7);
+        && text.split_once('.').map_or(text.ends_with("00000000"), |(_, decimals)| decimals.len() >= 7);
     if has_exponent {
-        text.truncate(start);
+        text.clear();
         _ = write!(text, "{number:e}");
         // Rust writes 1e22, C 1e+22.
-        if let Some(at) = text.rfind('e').filter(|_| size >= 1.0) {
-            text.insert(at + 1, '+');
+        let unsigned = *text;
+        if let Some((digits, exponent)) = unsigned.split_once('e').filter(|_| size >= 1.0) {
+            text.clear();
+            _ = write!(text, "{digits}e+{exponent}");
         }
     }
 }
@@ -264,6 +286,9 @@ mod tests {
             (1e20, "1e+20"),
             (1e22, "1e+22"),
             (1.5e-9, "1.5e-9"),
+            (-5e-324, "-5e-324"),
+            (-f64::MIN_POSITIVE, "-2.2250738585072014e-308"),
+            (f64::MIN, "-1.7976931348623157e+308"),
             (f64::INFINITY, "inf"),
             (f64::NEG_INFINITY, "-inf"),
             (17179869184.0, "17179869184"),

@@ -135,6 +135,7 @@ impl Runner<'_> {
     ///
     /// # Errors
     /// Why it failed; nothing was written then.
+    #[inline(always)]
     pub fn run(&mut self, call: Call, words: &[u8], keys: &mut dyn Keys, answer: &mut Vec<u8>) -> Result<Done, Fault> {
         let Some(spec) = self.registry.spec(call.number) else { return Err(Fault::Line("ERR unknown command")) };
         let protocol = if call.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };

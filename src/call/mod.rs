@@ -157,6 +157,21 @@ impl Splice<'_> {
     }
 }
 
+/// Writes pieces one behind another to the front of `room`, which is long enough.
+#[inline(always)]
+pub(crate) fn copy_pieces(pieces: &[&[u8]], room: &mut [u8]) {
+    let mut at = 0;
+    for piece in pieces {
+        // Most are empty or the head of an entry, and not worth a call of `memcpy`.
+        match piece {
+            [] => {}
+            [byte] => room[at] = *byte,
+            _ => room[at..at + piece.len()].copy_from_slice(piece),
+        }
+        at += piece.len();
+    }
+}
+
 /// A value too long to be copied at every write, in a structure of its type's own.
 pub trait Large: Any + Send {
     /// Bytes of memory that it takes, those that lie idle in its allocations included. O(1): asked after every write.
@@ -350,10 +365,17 @@ impl Work<'_> {
     }
 
     /// Tells who listens that a key has changed (*Redis keyspace notifications*). `class` is the letter of `notify-keyspace-events`.
+    #[inline]
     pub fn event(&mut self, class: u8, name: &'static str, key: &[u8]) {
-        let database = self.keys.database();
+        if self.events.is_some() {
+            self.push_event(class, name, key);
+        }
+    }
+
+    #[inline(never)]
+    fn push_event(&mut self, class: u8, name: &'static str, key: &[u8]) {
         if let Some(events) = &mut self.events {
-            events.push(Event { class, name, database, key: key.into() });
+            events.push(Event { class, name, database: self.keys.database(), key: key.into() });
         }
     }
 }

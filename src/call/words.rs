@@ -74,49 +74,47 @@ pub fn split_first(bytes: &[u8], is_line: bool) -> Option<(&[u8], &[u8])> {
 /// The framed word that begins at `at`, and where the next one does. `None` where it has more than 9999 bytes, is wrong, or not all there.
 #[inline(always)]
 pub fn short_word(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
-    let digit = |byte: u8| usize::from(byte - b'0');
-    let (length, start) = match *bytes.get(at..)? {
-        [b'$', a @ b'0'..=b'9', b'\r', ..] => (digit(a), at + 4),
-        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', ..] => (10 * digit(a) + digit(b), at + 5),
-        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', ..] => {
-            (100 * digit(a) + 10 * digit(b) + digit(c), at + 6)
+    // The shortest word has six bytes.
+    let [b'$', first @ b'0'..=b'9', more @ ..] = bytes.get(at..)?.first_chunk::<6>()? else { return None };
+    let mut length = usize::from(first - b'0');
+    for (index, &byte) in more.iter().enumerate() {
+        if byte == b'\r' {
+            let start = at + 4 + index;
+            return Some((&bytes.get(start..start + length + 2)?[..length], start + length + 2));
         }
-        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', d @ b'0'..=b'9', b'\r', ..] => {
-            (1000 * digit(a) + 100 * digit(b) + 10 * digit(c) + digit(d), at + 7)
+        if !byte.is_ascii_digit() || *first == b'0' {
+            break;
         }
-        _ => return None,
-    };
-    let with_end = bytes.get(start..start + length + 2)?;
-    Some((&with_end[..length], start + length + 2))
+        length = 10 * length + usize::from(byte - b'0');
+    }
+    None
 }
 
 /// Calls `with` with all words. Few of them need no allocation.
-pub fn with_words<T>(mut bytes: &[u8], is_line: bool, with: impl FnOnce(&[&[u8]]) -> T) -> T {
-    let mut few = ArrayVec::<&[u8], WORDS_FEW>::new();
-    if !is_line {
-        let mut at = 0;
-        while !few.is_full()
-            && let Some((word, next)) = short_word(bytes, at)
-        {
-            few.push(word);
-            at = next;
-        }
-        bytes = &bytes[at..];
+#[inline(always)]
+pub fn with_words<T>(bytes: &[u8], is_line: bool, with: impl FnOnce(&[&[u8]]) -> T) -> T {
+    let (mut few, mut at) = (Few::new(), 0);
+    while !is_line
+        && let Some((word, next)) = short_word(bytes, at)
+        && few.try_push(word).is_ok()
+    {
+        at = next;
     }
-    while let Some((word, rest)) = split_first(bytes, is_line) {
-        if few.is_full() {
-            let mut many = few.to_vec();
-            while let Some((word, rest)) = split_first(bytes, is_line) {
-                many.push(word);
-                bytes = rest;
-            }
-            return with(&many);
-        }
-        few.push(word);
-        bytes = rest;
-    }
-    with(&few)
+    let many = if at < bytes.len() { add_words(&mut few, &bytes[at..], is_line) } else { None };
+    with(many.as_deref().unwrap_or(&few))
 }
+
+/// Adds words of any form to `few`. If they do not fit, gives all words instead.
+#[inline(never)]
+fn add_words<'a>(few: &mut Few<'a>, bytes: &'a [u8], is_line: bool) -> Option<Vec<&'a [u8]>> {
+    let splits = std::iter::successors(split_first(bytes, is_line), |(_, rest)| split_first(rest, is_line));
+    let mut words = splits.map(|(word, _)| word);
+    few.extend(words.by_ref().take(few.remaining_capacity()));
+    let next = words.next()?;
+    Some(few.iter().copied().chain([next]).chain(words).collect())
+}
+
+type Few<'a> = ArrayVec<&'a [u8], WORDS_FEW>;
 
 /// As many words take no allocation.
 const WORDS_FEW: usize = 32;
@@ -136,6 +134,19 @@ mod tests {
                     assert!(words.iter().copied().eq(expected.iter().map(String::as_bytes)), "{text}");
                 });
             }
+        }
+    }
+
+    #[test]
+    fn a_short_word_is_whole_and_has_up_to_four_digits_without_zeros_in_front() {
+        for length in [0, 9, 10, 99, 100, 999, 1000, 9999, 10_000] {
+            let word = "w".repeat(length);
+            let text = format!("..${length}\r\n{word}\r\n").into_bytes();
+            assert_eq!(short_word(&text, 2), (length <= 9999).then_some((word.as_bytes(), text.len())));
+            assert_eq!(short_word(&text[..text.len() - 1], 2), None);
+        }
+        for text in ["$01\r\na\r\n", "$-1\r\na\r\n", "$\r\nabc\r\n", "$1 \r\na\r\n", "*1\r\na\r\n"] {
+            assert_eq!(short_word(text.as_bytes(), 0), None, "{text}");
         }
     }
 

@@ -26,8 +26,10 @@ use crate::time::{Expiry, Timestamp};
 mod admission;
 mod arrivals;
 mod lending;
+mod located;
 
 pub(super) use lending::Lent;
+pub(super) use located::Located;
 
 /// The keys of this engine, in one database.
 pub(super) struct Here<'e> {
@@ -35,9 +37,9 @@ pub(super) struct Here<'e> {
     database: u8,
     now: Timestamp,
     /// The key by which the command came: its hash is known.
-    named: Option<Key<'e>>,
-    /// Where it was shown last, if nothing has been looked for or written since.
-    shown: Option<(u64, Found)>,
+    named: Option<&'e Key<'e>>,
+    /// Its item, if no other key has been looked for and no record written since.
+    shown: Option<Located>,
     /// A structure for which there was no record.
     refused: Option<Box<dyn Large>>,
     /// `prepare` has promised memory to the writes of this command.
@@ -47,6 +49,7 @@ pub(super) struct Here<'e> {
 }
 
 impl<'e> Here<'e> {
+    #[inline]
     pub(super) fn new(engine: &'e mut Engine, database: u8, now: Timestamp) -> Self {
         Self { engine, database, now, named: None, shown: None, refused: None, is_prepared: false, is_returned: false }
     }
@@ -54,12 +57,24 @@ impl<'e> Here<'e> {
     /// The key of a name.
     #[inline]
     fn key<'b>(&self, name: &'b [u8], buffer: &'b mut KeyBuffer) -> Option<Key<'b>> {
-        match self.named {
-            // The same bytes at the same place.
-            Some(named) if std::ptr::eq(named.bytes, name) => Some(Key { bytes: name, ..named }),
-            _ => Key::in_database(name, self.database, buffer),
+        match self.named(name) {
+            Some(named) => Some(Key { bytes: name, ..*named }),
+            None => Key::in_database(name, self.database, buffer),
         }
     }
+
+    /// The key by which the command came, if it has this name.
+    #[inline(always)]
+    fn named(&self, name: &[u8]) -> Option<&'e Key<'e>> {
+        self.named.filter(|named| std::ptr::eq(named.bytes, name) || is_copy_of(named, name))
+    }
+}
+
+/// Whether a key that came from another core or node, apart from its words, is that of a name in database 0.
+#[inline(never)]
+fn is_copy_of(key: &Key<'_>, name: &[u8]) -> bool {
+    // A name that begins with 0 may be stored with an escape.
+    name.first() != Some(&0) && name.len() <= limits::RESP_KEY_BYTES_MAX && key.bytes == name
 }
 
 impl Engine {
@@ -77,14 +92,34 @@ impl Engine {
         if answer.capacity() > limits::OUTPUT_TURN_BYTES_MAX {
             answer = Vec::new();
         }
-        let mut done = match value {
-            Value::Bytes(bytes) => self.call_with(key, call, bytes, &mut answer, now),
+        let done = match value {
+            Value::Bytes(words) if !self.needs_events(call) => self.call_one(key, call, words, &mut answer, None, now),
+            Value::Bytes(words) => self.call_with(key, call, words, &mut answer, now),
             value => self.call_with(key, call, &value.to_vec(), &mut answer, now),
         };
-        if matches!(done, Err(Fault::Full)) {
-            done = self.call_when_full(key, call, value, &mut answer, now);
-        }
         self.answer = answer;
+        if !matches!(done, Ok(Done::Answered)) {
+            return self.unanswered(key, call, value, done, now);
+        }
+        self.trim_joined();
+        self.answered(call)
+    }
+
+    /// The reply to a command that has failed or waits.
+    #[cold]
+    fn unanswered(
+        &mut self,
+        key: &Key<'_>,
+        call: Call,
+        value: Value<'_>,
+        mut done: Result<Done, Fault>,
+        now: Timestamp,
+    ) -> Reply<'_> {
+        if matches!(done, Err(Fault::Full)) {
+            let mut answer = std::mem::take(&mut self.answer);
+            done = self.call_when_full(key, call, value, &mut answer, now);
+            self.answer = answer;
+        }
         self.trim_joined();
         match done {
             Ok(Done::Answered) => self.answered(call),
@@ -102,6 +137,13 @@ impl Engine {
         }
     }
 
+    /// Whether somebody listens to events, or the command is a transaction, whose messages are events.
+    #[inline]
+    fn needs_events(&self, call: Call) -> bool {
+        self.listeners.wants_events() || call.number == Call::EXEC
+    }
+
+    #[inline(never)]
     fn call_with(
         &mut self,
         key: &Key<'_>,
@@ -110,7 +152,7 @@ impl Engine {
         answer: &mut Vec<u8>,
         now: Timestamp,
     ) -> Result<Done, Fault> {
-        if !self.listeners.wants_events() && call.number != Call::EXEC {
+        if !self.needs_events(call) {
             return self.call_one(key, call, words, answer, None, now);
         }
         let mut events = self.listeners.take_events().unwrap_or_default();
@@ -123,7 +165,7 @@ impl Engine {
         done
     }
 
-    #[inline]
+    #[inline(always)]
     fn call_one(
         &mut self,
         key: &Key<'_>,
@@ -133,7 +175,7 @@ impl Engine {
         events: Option<&mut Vec<Event>>,
         now: Timestamp,
     ) -> Result<Done, Fault> {
-        let (named, mut random) = (Some(*key).filter(|_| call.database == 0), self.random);
+        let (named, mut random) = (Some(key).filter(|_| call.database == 0), self.random);
         let mut runner = Runner { registry: self.registry, now, random: &mut random, events };
         let done = runner.run(call, words, &mut Here { named, ..Here::new(self, call.database, now) }, answer);
         self.random = random;
@@ -198,34 +240,66 @@ impl Here<'_> {
         Some((hash, self.engine.find(hash, key.bytes, self.now.seconds())?))
     }
 
-    /// The same of a key that may have been shown just now, to be changed.
-    #[inline]
-    fn find_again(&mut self, key: &Key<'_>) -> Option<(u64, Found)> {
-        match (self.shown.take(), self.named) {
-            (Some(shown), Some(named)) if std::ptr::eq(named.bytes, key.bytes) => Some(shown),
-            _ => self.find(key),
+    /// The item of a name. The command's own key is looked up once.
+    #[inline(always)]
+    fn locate(&mut self, name: &[u8]) -> Option<Located> {
+        let Some(key) = self.named(name) else { return self.locate_anew(name) };
+        let located = match self.shown {
+            Some(shown) => shown,
+            None => self.engine.locate_item(key, self.now)?,
+        };
+        self.shown = Some(located);
+        Some(located)
+    }
+
+    /// The same for a write, which nearly always follows a read.
+    #[inline(always)]
+    fn locate_again(&mut self, name: &[u8]) -> Option<Located> {
+        if self.shown.is_some() && self.named(name).is_some() { self.shown } else { self.locate_anew(name) }
+    }
+
+    #[inline(never)]
+    fn locate_anew(&mut self, name: &[u8]) -> Option<Located> {
+        self.shown = None;
+        let mut buffer = KeyBuffer::new();
+        let key = self.key(name, &mut buffer)?;
+        self.engine.locate_item(&key, self.now)
+    }
+
+    /// Gives `change` the key and the item of a name. False where there is no item.
+    #[inline(always)]
+    fn change(
+        &mut self,
+        name: &[u8],
+        change: impl FnOnce(&mut Engine, &[u8], &Located, Timestamp) -> Result<bool, Fault>,
+    ) -> Result<bool, Fault> {
+        let mut buffer = KeyBuffer::new();
+        let (key, located) = match (self.named(name), self.shown.take()) {
+            (Some(_), Some(shown)) => (name, shown),
+            _ => match (self.key(name, &mut buffer), self.locate_anew(name)) {
+                (Some(key), Some(located)) => (key.bytes, located),
+                _ => return Ok(false),
+            },
+        };
+        let is_changed = change(self.engine, key, &located, self.now)?;
+        if is_changed {
+            self.engine.listeners.invalidate(key);
         }
+        Ok(is_changed)
     }
 
     fn show(&mut self, name: &[u8], is_use: bool) -> Option<Stored<'_>> {
-        let mut buffer = KeyBuffer::new();
-        let key = self.key(name, &mut buffer)?;
-        let (hash, found) = self.find(&key)?;
-        self.shown = self.named.filter(|named| std::ptr::eq(named.bytes, name)).map(|_| (hash, found));
+        let Located { found, record_bytes, value_offset, value_bytes, is_extended, .. } = self.locate(name)?;
         if is_use {
             self.note_use(found);
         }
-        let engine = &mut *self.engine;
-        let record = engine.log.record(found.location);
-        let value = match engine.log.value(record) {
-            Value::Bytes(bytes) => Content::Packed(bytes),
-            Value::Large(large) => Content::Large(large),
-            value => {
-                engine.joined.clear();
-                engine.joined.reserve_exact(value.len());
-                value.each_slice(|slice| engine.joined.extend_from_slice(slice));
-                Content::Packed(&engine.joined)
-            }
+        let Engine { log, joined, .. } = &mut *self.engine;
+        let (record, value) = if is_extended {
+            let record = log.record_of(found.location, record_bytes);
+            (record, content(log.value(record), joined))
+        } else {
+            let bytes = &*log.bytes_mut(found.location, record_bytes);
+            (item::Record::new(bytes), Content::Packed(&bytes[value_offset..][..value_bytes]))
         };
         let typing = record.typing();
         Some(Stored {
@@ -246,6 +320,7 @@ impl Here<'_> {
     }
 
     /// Notes a use of an item.
+    #[inline(always)]
     fn note_use(&mut self, found: Found) {
         self.engine.index.touch(found.place, true);
         item::used(self.engine.log.header_mut(found.location), self.now.seconds());
@@ -261,14 +336,15 @@ impl Here<'_> {
     /// Writes a structure: where it was taken from, or anew. `changes`: in what the key had.
     fn put_large(
         &mut self,
-        key: Key<'_>,
+        (name, key): (&[u8], Key<'_>),
         large: Box<dyn Large>,
         changes: Option<&[u8]>,
         around: (Kind, Deadline, u32),
     ) -> Result<(), Fault> {
-        let found = changes.and_then(|_| self.find(&key));
-        let base = found.map(|(_, found)| self.engine.log.record(found.location).version());
-        self.write_large(key, large, around)?;
+        let old = self.locate_again(name);
+        self.shown = None;
+        let base = changes.and(old).map(|old| self.engine.log.record_of(old.found.location, old.record_bytes).version());
+        self.write_large(key, old, large, around)?;
         match (base, changes) {
             // With the version that it has now, it is what was there and these.
             (Some(base), Some(changes)) => self.engine.note_changes(base, changes),
@@ -277,27 +353,28 @@ impl Here<'_> {
         Ok(())
     }
 
+    #[inline]
     fn write_large(
         &mut self,
         key: Key<'_>,
+        old: Option<Located>,
         large: Box<dyn Large>,
         (kind, deadline, client_flags): (Kind, Deadline, u32),
     ) -> Result<(), Fault> {
         let (expiry, typing) = Typing::ending(kind, deadline);
-        let bytes = large.footprint_bytes();
         let bytes_max = self.engine.collection_bytes_max(kind);
         self.engine.has_long |= large.packed_bytes() > bytes_max / 2;
-        let taken = self.find(&key).map(|(_, found)| found).filter(|found| self.engine.log.lacks_large(found.location));
-        if let Some(found) = taken {
+        if let Some(Located { found, record_bytes, .. }) = old.filter(|old| self.engine.log.lacks_large(old.found.location)) {
             self.engine.log.return_large(found.location, large);
             self.note_written(key);
-            let record = self.engine.log.record(found.location);
+            let record = self.engine.log.record_of(found.location, record_bytes);
             if (record.expiry(), record.typing(), record.client_flags()) == (expiry, typing, client_flags) {
                 self.engine.renew(found.location, self.now);
                 return Ok(());
             }
             return self.restamp_large(key, (expiry, typing, client_flags));
         }
+        let bytes = large.footprint_bytes();
         if bytes > bytes_max && !self.is_returned {
             return Err(Fault::TooLarge);
         }
@@ -369,6 +446,21 @@ impl Here<'_> {
     }
 }
 
+/// A value as commands see it. One that lies in pieces is copied to `joined`.
+#[inline]
+fn content<'v>(value: Value<'v>, joined: &'v mut Vec<u8>) -> Content<'v> {
+    match value {
+        Value::Bytes(bytes) => Content::Packed(bytes),
+        Value::Large(large) => Content::Large(large),
+        value => {
+            joined.clear();
+            joined.reserve_exact(value.len());
+            value.each_slice(|slice| joined.extend_from_slice(slice));
+            Content::Packed(joined)
+        }
+    }
+}
+
 /// What is said of a name that no key can have.
 const NAME: Fault = Fault::Line(NAME_REFUSED);
 
@@ -417,9 +509,9 @@ impl Keys for Here<'_> {
         self.engine.listeners.invalidate(key.bytes);
         let bytes = match put.value {
             New::Packed(bytes) => bytes,
-            New::Large(large) => return self.put_large(key, large, None, (put.kind, put.deadline, put.client_flags)),
+            New::Large(large) => return self.put_large((name, key), large, None, (put.kind, put.deadline, put.client_flags)),
             New::Changed(large, changes) => {
-                return self.put_large(key, large, Some(changes), (put.kind, put.deadline, put.client_flags));
+                return self.put_large((name, key), large, Some(changes), (put.kind, put.deadline, put.client_flags));
             }
         };
         if limits::item_total_bytes(key.bytes.len(), bytes.len()) > self.engine.options.item_bytes_max as usize {
@@ -433,10 +525,8 @@ impl Keys for Here<'_> {
     }
 
     fn take(&mut self, name: &[u8]) -> Option<Box<dyn Large>> {
-        let mut buffer = KeyBuffer::new();
-        let key = self.key(name, &mut buffer)?;
-        let (_, found) = self.find(&key)?;
-        self.engine.log.take_large(found.location)
+        let location = self.locate_again(name)?.found.location;
+        self.engine.log.take_large(location)
     }
 
     fn reform(&mut self, name: &[u8], large: Box<dyn Large>) {
@@ -511,38 +601,17 @@ impl Keys for Here<'_> {
     }
 
     fn overwrite(&mut self, name: &[u8], at: usize, bytes: &[u8]) -> Result<bool, Fault> {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = self.key(name, &mut buffer) else { return Ok(false) };
-        let Some((_, found)) = self.find_again(&key) else { return Ok(false) };
-        let log = &mut self.engine.log;
-        let record = log.record(found.location);
-        // What only memcached's commands set ends with a new value, and is written anew.
-        let is_plain = !record.stale() && !record.token_sent() && record.cas_override().is_none();
-        let is_within = at.checked_add(bytes.len()).is_some_and(|end| end <= log.value(record).len());
-        if record.typing().kind != Kind::STRING || !is_plain || !is_within || !log.overwrite(found.location, at, bytes) {
-            return Ok(false);
-        }
-        self.engine.listeners.invalidate(key.bytes);
-        self.engine.renew(found.location, self.now);
-        Ok(true)
+        self.change(name, |engine, _, old, now| Ok(engine.overwrite_string(old, at, bytes, now)))
     }
 
     fn splice(&mut self, name: &[u8], splice: &Splice<'_>) -> Result<bool, Fault> {
-        let mut buffer = KeyBuffer::new();
-        let Some(key) = self.key(name, &mut buffer) else { return Ok(false) };
-        let Some((hash, found)) = self.find_again(&key) else { return Ok(false) };
-        match self.engine.splice((key.bytes, hash), found, splice, self.now) {
-            Ok(is_done) => {
-                if is_done {
-                    self.engine.listeners.invalidate(key.bytes);
-                }
-                Ok(is_done)
-            }
+        self.change(name, |engine, key, old, now| match engine.splice(key, old, splice, now) {
+            Ok(is_done) => Ok(is_done),
             // Making room may have taken the key: who asks looks at it again.
             Err(Refusal::Again) => Ok(false),
             Err(Refusal::Busy) => Err(Fault::Busy),
             Err(Refusal::Final(_)) => Err(Fault::Full),
-        }
+        })
     }
 
     fn tells_changes(&self) -> bool {

@@ -199,13 +199,17 @@ impl Engine {
     }
 
     /// Gives a record a version.
+    #[inline]
     pub(super) fn restamp(&mut self, location: Location, version: Version, now: Timestamp) {
         let id = self.log.extent_of(location);
         let extent = self.log.extent_mut(id);
         extent.version_max = extent.version_max.max(version);
         let header = self.log.header_mut(location);
         item::set_version(header, version);
-        item::used(header, now.seconds());
+        // A version of this moment tells the last use by itself.
+        if version < Version::first_at(now) {
+            item::used(header, now.seconds());
+        }
     }
 
     /// Writes what has come as a structure, whose memory is not charged.

@@ -10,52 +10,79 @@
 use std::ops::Range;
 
 use super::Engine;
-use super::execute::{Found, Refusal};
-use super::item::{self, Room, Shape, Stamp, TypeField};
+use super::calls::Located;
+use super::execute::Refusal;
+use super::item::{self, Record, Room, Shape, Stamp, TypeField};
 use super::room::Need;
 use super::segment::Location;
 use super::write::{Source, Write};
-use crate::call::{Kind, Splice};
+use crate::call::{Kind, Splice, copy_pieces};
 use crate::command::Value;
 use crate::limits;
 use crate::time::Timestamp;
 
 impl Engine {
+    /// Writes over some bytes of a string, within its length. False where it must be written as a whole, and then nothing changed.
+    #[inline]
+    pub(super) fn overwrite_string(&mut self, old: &Located, at: usize, bytes: &[u8], now: Timestamp) -> bool {
+        let location = old.found.location;
+        let record = self.log.record_of(location, old.record_bytes);
+        let length = if old.is_extended { self.log.value(record).len() } else { old.value_bytes };
+        if record.typing().kind != Kind::STRING || has_meta_marks(record) || at.saturating_add(bytes.len()) > length {
+            return false;
+        }
+        if !old.is_extended {
+            copy_pieces(&[bytes], &mut self.log.bytes_mut(location, old.record_bytes)[old.value_offset + at..]);
+        } else if !self.log.overwrite(location, at, bytes) {
+            return false;
+        }
+        self.renew(location, now);
+        true
+    }
+
     /// Changes some bytes of a value that is there. False where it must be written as a whole, and then nothing changed. On a refusal others may
     /// have been evicted.
-    pub(super) fn splice(
+    #[inline]
+    pub(super) fn splice(&mut self, key: &[u8], old: &Located, splice: &Splice<'_>, now: Timestamp) -> Result<bool, Refusal> {
+        if old.is_extended {
+            return self.splice_long((key, old.hash), old.found, splice, now);
+        }
+        let record = self.log.record_of(old.found.location, old.record_bytes);
+        let Some(value_bytes) = splice.length_behind(old.value_bytes) else { return Ok(false) };
+        if has_meta_marks(record) || limits::item_total_bytes(key.len(), value_bytes) > self.options.item_bytes_max as usize {
+            return Ok(false);
+        }
+        if value_bytes == old.value_bytes && splice.front_bytes == 0 && splice.front.is_empty() {
+            let record = self.log.bytes_mut(old.found.location, old.record_bytes);
+            copy_pieces(&splice.pieces, &mut record[old.value_offset + splice.at..]);
+        } else if record.record_bytes_with(value_bytes) == old.record_bytes {
+            self.splice_in_place(old, splice, value_bytes);
+        } else {
+            return self.splice_anew(key, *old, splice, value_bytes, now);
+        }
+        self.renew(old.found.location, now);
+        self.statistics.items_total += 1;
+        Ok(true)
+    }
+
+    /// The same where the value needs a record of another length.
+    #[inline(never)]
+    fn splice_anew(
         &mut self,
-        (key, hash): (&[u8], u64),
-        found: Found,
+        key: &[u8],
+        old: Located,
         splice: &Splice<'_>,
+        value_bytes: usize,
         now: Timestamp,
     ) -> Result<bool, Refusal> {
-        let record = self.log.record(found.location);
-        if record.is_extended() {
-            return self.splice_long((key, hash), found, splice, now);
-        }
-        // What only memcached's commands set ends with a new value.
-        if record.stale() || record.token_sent() || record.cas_override().is_some() {
-            return Ok(false);
-        }
-        let old_bytes = record.value().len();
-        let Some(value_bytes) = splice.length_behind(old_bytes) else { return Ok(false) };
-        if limits::item_total_bytes(key.len(), value_bytes) > self.options.item_bytes_max as usize {
-            return Ok(false);
-        }
-        if record.record_bytes_with(value_bytes) == record.record_bytes() {
-            self.splice_in_place(found, splice, value_bytes);
-            self.renew(found.location, now);
-            self.statistics.items_total += 1;
-            return Ok(true);
-        }
-        let mut write = Write::new(key, hash, Some(found), Source::New(Value::EMPTY));
+        let record = self.log.record_of(old.found.location, old.record_bytes);
+        let mut write = Write::new(key, old.hash, Some(old.found), Source::New(Value::EMPTY));
         (write.client_flags, write.expiry, write.typing) = (record.client_flags(), record.expiry(), record.typing());
         let type_field = TypeField::new(write.typing, key.len());
         let shape =
             Shape { key_bytes: key.len(), value_bytes, client_flags: write.client_flags, type_field, ..Shape::default() };
         // At the end where it grows.
-        let room = if 2 * splice.at < old_bytes { Room::InFront } else { Room::Behind };
+        let room = if 2 * splice.at < old.value_bytes { Room::InFront } else { Room::Behind };
         let shape = self.with_room(shape, write.typing.kind, room);
         if shape.record_bytes() > self.log.record_bytes_max() {
             return Ok(false);
@@ -70,12 +97,13 @@ impl Engine {
         let target = self.place_for(&write, &need, version);
         let record = self.log.bytes_mut(target, need.record_bytes);
         shape.write(record, key, Stamp { version, expiry: write.expiry, ..Stamp::default() });
-        self.splice_over(found, splice, target, &shape);
+        self.splice_over(&old, splice, target, &shape);
         self.link(&write, target);
         Ok(true)
     }
 
     /// The shape with room for the value of a type to grow, if that is worth it.
+    #[inline]
     pub(super) fn with_room(&self, exact: Shape, kind: Kind, room: Room) -> Shape {
         if kind == Kind::STRING || exact.record_bytes() < item::ROOMY_BYTES_MIN {
             return exact;
@@ -85,13 +113,13 @@ impl Engine {
     }
 
     /// Writes a changed value to a record of its own.
-    fn splice_over(&mut self, found: Found, splice: &Splice<'_>, target: Location, shape: &Shape) {
-        let old = self.log.record(found.location);
-        let (start, old_bytes) = (old.value_offset(), old.value().len());
+    #[inline]
+    fn splice_over(&mut self, old: &Located, splice: &Splice<'_>, target: Location, shape: &Shape) {
+        let Located { found, value_offset: start, value_bytes: old_bytes, .. } = *old;
         let (front_end, middle_bytes) = (shape.value_offset() + splice.front.len(), splice.at - splice.front_bytes);
         let record = self.log.bytes_mut(target, shape.record_bytes());
-        record[shape.value_offset()..front_end].copy_from_slice(splice.front);
-        put_pieces(splice, &mut record[front_end + middle_bytes..]);
+        copy_pieces(&[splice.front], &mut record[shape.value_offset()..]);
+        copy_pieces(&splice.pieces, &mut record[front_end + middle_bytes..]);
         let (rest_at, behind) = (splice.at + splice.removed, front_end + middle_bytes + splice.added());
         self.log.copy(found.location, start + splice.front_bytes, target, front_end, middle_bytes);
         self.log.copy(found.location, start + rest_at, target, behind, old_bytes - rest_at);
@@ -103,11 +131,11 @@ impl Engine {
     ///   | front | middle |removed| rest |            room behind: the front stays where it is
     ///   | front  | middle | pieces | rest |          room in front: the rest does
     /// ```
-    fn splice_in_place(&mut self, found: Found, splice: &Splice<'_>, value_bytes: usize) {
-        let old = self.log.record(found.location);
-        let (start, old_bytes, is_in_front) = (old.value_offset(), old.value().len(), old.room() == Room::InFront);
-        let record_bytes = old.record_bytes();
+    #[inline]
+    fn splice_in_place(&mut self, old: &Located, splice: &Splice<'_>, value_bytes: usize) {
+        let Located { found, record_bytes, value_offset: start, value_bytes: old_bytes, .. } = *old;
         let record = self.log.bytes_mut(found.location, record_bytes);
+        let is_in_front = Record::new(record).room() == Room::InFront;
         item::set_value_bytes(record, value_bytes);
         let new_start = if is_in_front { start + old_bytes - value_bytes } else { start };
         let middle = start + splice.front_bytes..start + splice.at;
@@ -123,8 +151,8 @@ impl Engine {
             move_within(record, middle, new_middle);
             move_within(record, rest, new_rest);
         }
-        record[new_start..new_middle].copy_from_slice(splice.front);
-        put_pieces(splice, &mut record[pieces_at..]);
+        copy_pieces(&[splice.front], &mut record[new_start..]);
+        copy_pieces(&splice.pieces, &mut record[pieces_at..]);
     }
 }
 
@@ -136,14 +164,10 @@ fn move_within(record: &mut [u8], range: Range<usize>, to: usize) {
     }
 }
 
-/// Writes what comes to the front of `room`.
+/// Whether a record has something that only memcached's meta commands set. That ends with a new value, which is written as a whole.
 #[inline]
-fn put_pieces(splice: &Splice<'_>, room: &mut [u8]) {
-    let mut at = 0;
-    for piece in splice.pieces {
-        room[at..at + piece.len()].copy_from_slice(piece);
-        at += piece.len();
-    }
+fn has_meta_marks(record: Record<'_>) -> bool {
+    record.stale() || record.token_sent() || record.cas_override().is_some()
 }
 
 #[cfg(test)]

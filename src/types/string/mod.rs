@@ -101,6 +101,7 @@ pub(super) struct Kept {
 }
 
 /// The string of a key; `None` where there is no key.
+#[inline]
 pub(super) fn text<'k>(keys: &'k mut dyn Keys, key: &[u8]) -> Result<Option<Text<'k>>, Fault> {
     match keys.get(key) {
         None => Ok(None),

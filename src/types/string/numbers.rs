@@ -37,7 +37,7 @@ fn add(work: &mut Work<'_>, key: &[u8], by: i64) -> Result<Done, Fault> {
         write(work.keys, key, digits, kept)?;
     }
     work.event(b'$', "incrby", key);
-    work.answer.integer(new);
+    work.answer.printed_integer(digits);
     Ok(Done::Answered)
 }
 
