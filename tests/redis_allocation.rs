@@ -19,7 +19,7 @@ use pbcache::protocol::{self, Session, Step, encode};
 use pbcache::time::Timestamp;
 use pbcache::types;
 
-const REQUESTS: [&str; 9] = [
+const REQUESTS: [&str; 12] = [
     "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nhello\r\n",
     "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
     "*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n",
@@ -29,6 +29,9 @@ const REQUESTS: [&str; 9] = [
     "*3\r\n$5\r\nLPUSH\r\n$1\r\nl\r\n$7\r\nelement\r\n",
     "*2\r\n$4\r\nLPOP\r\n$1\r\nl\r\n",
     "*2\r\n$4\r\nLPOP\r\n$1\r\nl\r\n",
+    "ZADD board CH 7 ann\r\n",
+    "ZINCRBY board 0.5 ann\r\n",
+    "ZSCORE board ann\r\n",
 ];
 
 fn drive(session: &mut Session, engine: &mut Engine, requests: &[impl AsRef<str>], now: Timestamp, output: &mut Buffer) {

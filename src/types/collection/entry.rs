@@ -84,6 +84,35 @@ fn long_length(bytes: &[u8]) -> Option<usize> {
     }
 }
 
+/// The first entry and its length, if it is a whole number. Quick for counts and most scores.
+#[inline(always)]
+pub(super) fn number(bytes: &[u8]) -> Option<(i64, usize)> {
+    let (&head, rest) = bytes.split_first()?;
+    match (head, rest.first_chunk()) {
+        (SMALL.., _) => Some((i64::from(head - SMALL), 1)),
+        (0xc1..=NEGATIVE, Some(chunk)) => {
+            let magnitude = u64::from_le_bytes(*chunk) & (u64::MAX >> (8 * (NEGATIVE - head)));
+            Some((magnitude as i64, 1 + usize::from(head - NUMBER)))
+        }
+        _ => any_number(bytes),
+    }
+}
+
+#[inline(never)]
+fn any_number(bytes: &[u8]) -> Option<(i64, usize)> {
+    let Entry::Number(number) = Entry::read(bytes) else { return None };
+    Some((number, length(bytes)?))
+}
+
+/// The first entry as a score: see [`Entry::score`].
+#[inline(always)]
+pub(super) fn score(bytes: &[u8]) -> f64 {
+    match bytes.first_chunk::<9>() {
+        Some([FRACTION, bits @ ..]) => f64::from_le_bytes(*bits),
+        _ => number(bytes).map_or(0.0, |(number, _)| number as f64),
+    }
+}
+
 /// What an entry is.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Entry<'a> {
@@ -189,8 +218,16 @@ pub struct Packed<'a> {
 
 impl<'a> Packed<'a> {
     /// Packs a text.
-    #[inline]
+    #[inline(always)]
     pub fn of(text: &'a [u8]) -> Self {
+        if text.len() <= TEXT_SHORT_MAX && (text.len() > DIGITS_MAX || !matches!(text, [b'-' | b'0'..=b'9', ..])) {
+            return Self { head: [text.len() as u8, 0, 0, 0, 0, 0, 0, 0, 0], head_bytes: 1, text };
+        }
+        Self::of_any(text)
+    }
+
+    /// The same of a text that may be long or a number.
+    fn of_any(text: &'a [u8]) -> Self {
         if let [b'-' | b'0'..=b'9', ..] = text
             && text.len() <= DIGITS_MAX
             && let Some(number) = parse_integer(text)
@@ -218,6 +255,7 @@ impl<'a> Packed<'a> {
     }
 
     /// Packs a whole number.
+    #[inline]
     pub fn number(number: i64) -> Self {
         let mut head = [0; 9];
         if (0..=SMALL_MAX).contains(&number) {
@@ -232,8 +270,9 @@ impl<'a> Packed<'a> {
     }
 
     /// Packs a score.
+    #[inline]
     pub fn score(score: f64) -> Self {
-        if score.abs() <= EXACT_MAX && score.fract() == 0.0 && !(score == 0.0 && score.is_sign_negative()) {
+        if score.abs() <= EXACT_MAX && (score as i64 as f64).to_bits() == score.to_bits() {
             return Self::number(score as i64);
         }
         let mut head = [FRACTION; 9];
@@ -256,15 +295,18 @@ impl<'a> Packed<'a> {
     /// Whether these bytes begin with it.
     #[inline(always)]
     pub fn leads(&self, bytes: &[u8]) -> bool {
-        // Most others differ in their length, or in their last byte.
-        let length = self.length();
-        if bytes.first() != self.head.first() || bytes.len() < length {
+        let [head, text] = self.parts();
+        if bytes.first() != self.head.first() {
             return false;
         }
-        let [head, text] = self.parts();
-        text.last().is_none_or(|last| *last == bytes[length - 1])
-            && &bytes[..head.len()] == head
-            && &bytes[head.len()..length] == text
+        let Some(other) = bytes.get(head.len()..self.length()) else { return false };
+        // Most other texts of the same length differ at one of their ends.
+        let is_same_text = match text.len() {
+            ..4 => text.iter().eq(other),
+            4..8 => have_same_ends::<4>(text, other),
+            length => have_same_ends::<8>(text, other) && (length <= 16 || text == other),
+        };
+        is_same_text && (head.len() == 1 || head.iter().eq(&bytes[..head.len()]))
     }
 
     /// Decides in which page of a table it lies.
@@ -274,6 +316,12 @@ impl<'a> Packed<'a> {
         let payload = if head[0] <= LONG { text } else { head };
         xxh3_64_with_seed(payload, SEED.load(atomic::Ordering::Relaxed))
     }
+}
+
+/// Whether two texts have the same first `N` bytes, and the same last ones.
+#[inline(always)]
+fn have_same_ends<const N: usize>(text: &[u8], other: &[u8]) -> bool {
+    text.last_chunk::<N>() == other.last_chunk() && text.first_chunk::<N>() == other.first_chunk()
 }
 
 /// Whether the first entry is one, and the only form of what it means. Total: any bytes.
@@ -315,6 +363,18 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_leads_no_bytes_that_differ_from_it() {
+        for text in (0..40).chain([200]).flat_map(|length| [vec![b'x'; length], vec![b'7'; length]]) {
+            let entry = Packed::of(&text);
+            for at in 0..entry.length() {
+                let mut other = packed(entry);
+                other[at] ^= 1;
+                assert!(entry.leads(&packed(entry)) && !entry.leads(&other), "{text:?} {at}");
+            }
+        }
+    }
+
+    #[test]
     fn scores_come_back_to_the_last_bit() {
         for score in [0.0, -0.0, 1.0, -1.0, 0.1, 1e300, f64::INFINITY, f64::NEG_INFINITY, 9_007_199_254_740_992.0, 1.7e9] {
             let entry = packed(Packed::score(score));
@@ -329,6 +389,8 @@ mod tests {
         let mut random = Random(1);
         for _ in 0..200_000 {
             let bytes: Vec<u8> = (0..random.below(12)).map(|_| random.number() as u8).collect();
+            assert_eq!(number(&bytes), any_number(&bytes), "{bytes:?}");
+            assert_eq!(score(&bytes).to_bits(), Entry::read(&bytes).score().to_bits(), "{bytes:?}");
             let Some(length) = check(&bytes) else { continue };
             if let entry @ (Entry::Text(_) | Entry::Number(_)) = Entry::read(&bytes) {
                 assert_eq!(packed(Packed::of(entry.text(&mut Digits::default()))), bytes[..length], "{bytes:?}");

@@ -71,15 +71,12 @@ pub enum View<'a, S: Structure> {
 
 impl<'a, S: Structure> View<'a, S> {
     /// Of a value with the right type.
+    #[inline]
     pub fn of(content: &Content<'a>) -> Result<Self, Fault> {
         match content {
             Content::Packed(packed) => {
-                let count = match Entry::read(packed) {
-                    Entry::Number(count) => count as usize,
-                    _ => 0,
-                };
-                let head = entry::length(packed).unwrap_or(0);
-                Ok(Self::Small(Run::new(&packed[head..]), count))
+                let (count, head) = entry::number(packed).unwrap_or_else(|| (0, entry::length(packed).unwrap_or(0)));
+                Ok(Self::Small(Run::new(&packed[head..]), count as usize))
             }
             Content::Large(large) => large.as_any().downcast_ref().map(Self::Large).ok_or(Fault::WrongType),
         }
@@ -303,6 +300,7 @@ pub fn check<L: Layout>(packed: &[u8], mut is_right: impl FnMut(&[u8]) -> bool) 
 }
 
 /// Length of the count in front of a packed form.
+#[inline]
 pub fn head_bytes(count: usize) -> usize {
     Packed::number(count as i64).length()
 }

@@ -30,11 +30,11 @@ pub enum One {
 }
 
 /// The elements of a packed collection, their count, and the length of what stands in front of them.
+#[inline(always)]
 fn packed<'k>(keys: &'k mut dyn Keys, key: &[u8], kind: Kind) -> Option<(&'k [u8], usize, usize)> {
     let stored = keys.get(key)?;
     let Content::Packed(packed) = stored.value else { return None };
-    let front_bytes = entry::length(packed).filter(|_| stored.kind == kind)?;
-    let entry::Entry::Number(count) = entry::Entry::read(packed) else { return None };
+    let (count, front_bytes) = entry::number(packed).filter(|_| stored.kind == kind)?;
     Some((&packed[front_bytes..], count as usize, front_bytes))
 }
 
@@ -42,6 +42,7 @@ fn packed<'k>(keys: &'k mut dyn Keys, key: &[u8], kind: Kind) -> Option<(&'k [u8
 ///
 /// # Errors
 /// As [`Keys::put`].
+#[inline]
 pub fn write<S: Structure>(
     keys: &mut dyn Keys,
     key: &[u8],
@@ -91,6 +92,7 @@ pub fn write<S: Structure>(
 ///
 /// # Errors
 /// As [`Keys::put`].
+#[inline]
 pub fn push<S: Structure>(
     keys: &mut dyn Keys,
     key: &[u8],

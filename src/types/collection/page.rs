@@ -14,10 +14,14 @@
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Weak};
 
+use crate::arena::prefetch;
+use crate::call::copy_pieces;
+
 /// Pages whose places are allocated together.
 const CHUNK_PAGES: usize = 128;
 
 /// What the system's allocator takes for a block: a head of 8 bytes, rounded up to 16.
+#[inline]
 pub const fn heap_bytes(size: usize) -> usize {
     if size == 0 {
         0
@@ -41,7 +45,11 @@ pub struct Page {
 /// Length of most pages that are full: up to it there is a quarter more room than is needed, and no more when it is near.
 const FULL_BYTES: usize = 2048;
 
+/// A longer page has long elements, whose bytes a search skips.
+const FETCHED_BYTES_MAX: usize = 1024;
+
 /// Capacity of a page for so many bytes, and what the allocator adds anyway.
+#[inline]
 fn capacity_for(bytes: usize) -> usize {
     let wanted = if bytes <= FULL_BYTES { (bytes + bytes / 4).clamp(1, FULL_BYTES) } else { bytes + bytes / 8 };
     heap_bytes(wanted) - 8
@@ -72,8 +80,17 @@ impl Page {
     }
 
     /// The same, to be changed within their lengths.
+    #[inline]
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         &mut self.space[self.start as usize..self.end as usize]
+    }
+
+    /// Its elements, for a search. The cache fetches their lines side by side; the search alone would wait for one after the other.
+    #[inline]
+    pub(super) fn fetch(&self) -> &[u8] {
+        let bytes = self.bytes();
+        bytes[..bytes.len().min(FETCHED_BYTES_MAX)].chunks(64).for_each(|line| prefetch(line.as_ptr()));
+        bytes
     }
 
     /// Length of its elements.
@@ -135,11 +152,7 @@ impl Page {
             self.end = new_end as u32;
         }
         debug_assert_eq!(self.length(), length + added - removed);
-        let mut place = self.start as usize + at;
-        for piece in pieces {
-            self.space[place..place + piece.len()].copy_from_slice(piece);
-            place += piece.len();
-        }
+        copy_pieces(pieces, &mut self.space[self.start as usize + at..]);
     }
 
     /// Adds the elements of another page behind its own.
@@ -158,6 +171,7 @@ impl Page {
     }
 
     /// Gives memory back if more than half of it is idle.
+    #[inline]
     pub fn fit(&mut self) {
         if self.space.len() > 2 * capacity_for(self.length()) {
             self.renew(0, false);

@@ -11,7 +11,7 @@
 
 use std::marker::PhantomData;
 
-use super::entry::{self, Entry};
+use super::entry;
 
 /// Of what an element consists.
 pub trait Layout: Send + Sync + 'static {
@@ -83,8 +83,9 @@ impl Layout for Scored {
     fn hash(element: &[u8]) -> u64 {
         entry::hash(second(element))
     }
+    #[inline(always)]
     fn least(element: &[u8]) -> f64 {
-        Entry::read(element).score()
+        entry::score(element)
     }
 }
 
@@ -157,7 +158,7 @@ impl<'a, L: Layout> Run<'a, L> {
 impl<'a, L: Layout> Iterator for Run<'a, L> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<&'a [u8]> {
         let (element, rest) = self.bytes.split_at(L::length(self.bytes)?);
         self.bytes = rest;

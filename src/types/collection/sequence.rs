@@ -57,6 +57,13 @@ pub struct Position {
     at: usize,
 }
 
+impl Position {
+    /// The place at this offset of the same page.
+    pub(crate) fn with_offset(self, at: usize) -> Self {
+        Self { at, ..self }
+    }
+}
+
 /// Elements in order.
 pub struct Sequence<L> {
     pages: Pages,
@@ -139,8 +146,27 @@ impl<L: Layout> Sequence<L> {
         Run::new(self.pages.get(number as usize).bytes())
     }
 
+    #[inline]
     fn run(&self, place: Position) -> Run<'_, L> {
         self.page(self.groups[place.group].slots[place.slot].page)
+    }
+
+    /// The elements of a page, for a search: see `Page::fetch`.
+    #[inline]
+    pub(crate) fn fetch(&self, number: u32) -> Run<'_, L> {
+        Run::new(self.pages.get(number as usize).fetch())
+    }
+
+    /// The number of the page of a place. `None` in an empty sequence.
+    #[inline]
+    pub(crate) fn page_at(&self, place: Position) -> Option<u32> {
+        Some(self.groups.get(place.group)?.slots.get(place.slot)?.page)
+    }
+
+    /// How many pages are in use. A removal that keeps them all also keeps the places of their starts.
+    #[inline]
+    pub(crate) fn pages_count(&self) -> usize {
+        self.pages.count() - self.free.len()
     }
 
     /// The element at a place.
@@ -199,21 +225,47 @@ impl<L: Layout> Sequence<L> {
     /// The first place whose element is not before a bound, and how many elements are. `by_least` compares the least score of a page with
     /// that of the bound, `is_before` an element that has the same.
     pub fn partition(&self, by_least: impl Fn(f64) -> Ordering, is_before: impl Fn(&[u8]) -> bool) -> (usize, Position) {
-        let begins_before = |slot: &Slot| match by_least(slot.least) {
-            Ordering::Equal => self.page(slot.page).next().is_some_and(&is_before),
-            order => order == Ordering::Less,
-        };
+        let start = self.partition_pages(&by_least, &is_before);
+        let (mut before, place) = self.partition_page(start, by_least, is_before);
+        if let Some(group) = self.groups.get(place.group) {
+            before += self.groups[..place.group].iter().map(|group| group.count).sum::<usize>();
+            before += group.slots[..place.slot].iter().map(|slot| slot.count as usize).sum::<usize>();
+        }
+        (before, place)
+    }
+
+    /// The first step of `partition`: the start of the last page that begins before the bound, or else of the first page.
+    #[inline]
+    pub(crate) fn partition_pages(&self, by_least: impl Fn(f64) -> Ordering, is_before: impl Fn(&[u8]) -> bool) -> Position {
         let group = self.groups.partition_point(|group| match by_least(group.least) {
-            Ordering::Equal => begins_before(&group.slots[0]),
+            Ordering::Equal => self.begins_with(group.slots[0].page, &is_before),
             order => order == Ordering::Less,
         });
-        let Some(group) = group.checked_sub(1) else { return (0, Position::default()) };
-        let slots = &self.groups[group].slots;
-        let slot = slots.partition_point(begins_before).saturating_sub(1);
-        let mut before = self.groups[..group].iter().map(|group| group.count).sum::<usize>();
-        before += slots[..slot].iter().map(|slot| slot.count as usize).sum::<usize>();
-        let mut at = 0;
-        for element in self.page(slots[slot].page) {
+        let Some(group) = group.checked_sub(1) else { return Position::default() };
+        let slot = self.groups[group].slots.partition_point(|slot| match by_least(slot.least) {
+            Ordering::Equal => self.begins_with(slot.page, &is_before),
+            order => order == Ordering::Less,
+        });
+        Position { group, slot: slot.saturating_sub(1), at: 0 }
+    }
+
+    /// Out of line, so that a search among different scores has no branch to guess.
+    #[inline(never)]
+    fn begins_with(&self, page: u32, is_it: &impl Fn(&[u8]) -> bool) -> bool {
+        self.page(page).next().is_some_and(is_it)
+    }
+
+    /// The second step: `partition` within that page.
+    #[inline]
+    pub(crate) fn partition_page(
+        &self,
+        start: Position,
+        by_least: impl Fn(f64) -> Ordering,
+        is_before: impl Fn(&[u8]) -> bool,
+    ) -> (usize, Position) {
+        let Some(page) = self.page_at(start) else { return (0, start) };
+        let (mut before, mut at) = (0, 0);
+        for element in self.page(page) {
             let is_less = match by_least(L::least(element)) {
                 Ordering::Equal => is_before(element),
                 order => order == Ordering::Less,
@@ -224,7 +276,7 @@ impl<L: Layout> Sequence<L> {
             at += element.len();
             before += 1;
         }
-        (before, Position { group, slot, at })
+        (before, start.with_offset(at))
     }
 
     /// Shows the elements page by page.

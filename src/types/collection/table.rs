@@ -103,6 +103,18 @@ impl<L: Layout> Table<L> {
         None
     }
 
+    /// The elements among which those with this hash lie.
+    #[inline]
+    pub(crate) fn page(&self, hash: u64) -> &[u8] {
+        self.pages.get(Self::page_of(hash, self.pages.count())).fetch()
+    }
+
+    /// Changes these elements, but neither their lengths nor their hashes.
+    #[inline]
+    pub(crate) fn change_page(&mut self, hash: u64, change: impl FnOnce(&mut [u8])) {
+        self.pages.change(Self::page_of(hash, self.pages.count()), |page| change(page.bytes_mut()));
+    }
+
     /// The element at a place.
     #[inline]
     pub fn at(&self, place: Address) -> &[u8] {

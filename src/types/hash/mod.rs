@@ -142,6 +142,7 @@ fn hsetnx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 /// Writes one field. True if it is new.
+#[inline(always)]
 fn write(work: &mut Work<'_>, key: &[u8], field: &Packed<'_>, value: &Packed<'_>, event: &'static str) -> Result<bool, Fault> {
     let is_new = match one::write::<Fields>(work.keys, key, field, Some(value))? {
         One::Long => {

@@ -206,14 +206,15 @@ impl Adding {
     /// Reads options, and gives the number of the first word that is none.
     fn parse(mut self, words: &[&[u8]]) -> (Self, usize) {
         for (index, word) in words.iter().enumerate().skip(2) {
-            let option = match word.to_ascii_lowercase().as_slice() {
-                b"nx" => &mut self.only_new,
-                b"xx" => &mut self.only_known,
-                b"gt" => &mut self.only_greater,
-                b"lt" => &mut self.only_less,
-                b"ch" => &mut self.counts_changed,
-                b"incr" => &mut self.is_sum,
-                _ => return (self, index),
+            let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
+            let option = match () {
+                () if is(b"nx") => &mut self.only_new,
+                () if is(b"xx") => &mut self.only_known,
+                () if is(b"gt") => &mut self.only_greater,
+                () if is(b"lt") => &mut self.only_less,
+                () if is(b"ch") => &mut self.counts_changed,
+                () if is(b"incr") => &mut self.is_sum,
+                () => return (self, index),
             };
             *option = true;
         }
@@ -260,20 +261,21 @@ fn add(work: &mut Work<'_>, words: &[&[u8]], adding: Adding) -> Result<Done, Fau
     let (adding, first) = adding.parse(words);
     let pairs = &words[first..];
     adding.check(pairs)?;
-    let mut scores = Vec::with_capacity(pairs.len() / 2);
-    for pair in pairs.chunks_exact(2) {
-        scores.push(parse_double(pair[0]).ok_or(Fault::NO_FLOAT)?);
-    }
+    let parse = |pair: &[&[u8]]| parse_double(pair[0]).ok_or(Fault::NO_FLOAT);
+    // A single pair needs no allocation.
+    let scores: &[f64] =
+        if pairs.len() == 2 { &[parse(pairs)?] } else { &pairs.chunks_exact(2).map(parse).collect::<Result<Vec<_>, _>>()? };
     let members = || pairs.chunks_exact(2).map(|pair| pair[1]).zip(scores.iter().copied());
 
-    // What it does to the first member that it does something to, and the score that INCR answers with; the score that this member has.
+    // What it does to the first member that it does something to, and the score that INCR answers with; this member as it is.
     let (mut is_there, mut last, mut known) = (false, Ok(None), None);
     let is_any_changed = |zset: View<'_, Ranking>| {
         is_there = true;
         members().any(|(member, score)| {
-            known = zset.score(member);
-            last = adding.score(known, score);
-            matches!(last, Ok(Some(new)) if known != Some(new))
+            known = zset.member(member);
+            let old = known.map(|known| known.score);
+            last = adding.score(old, score);
+            matches!(last, Ok(Some(new)) if old != Some(new))
         })
     };
     let edit = Edit::open(work.keys, words[1], is_any_changed)?;
@@ -282,10 +284,11 @@ fn add(work: &mut Work<'_>, words: &[&[u8]], adding: Adding) -> Result<Done, Fau
     if edit.is_some() || (!is_there && !adding.only_known) {
         let mut edit = edit.unwrap_or_else(Edit::new);
         for (member, score) in members() {
-            let old = if pairs.len() == 2 { known } else { edit.form.view().score(member) };
+            let known = if pairs.len() == 2 { known } else { edit.form.view().member(member) };
+            let old = known.map(|known| known.score);
             last = adding.score(old, score)?;
             if let Some(new) = last.filter(|&new| old != Some(new)) {
-                edit.form.write(new, member, old);
+                edit.form.write(new, member, known);
                 *if old.is_none() { &mut added } else { &mut changed } += 1;
             }
         }

@@ -13,7 +13,7 @@
 //! Lives here: reading and changing sorted sets in either form. Not here: what commands do with them.
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -22,7 +22,7 @@ use crate::types::collection::changes::{self, Action, Change};
 use crate::types::collection::entry::{self, Digits, Entry};
 use crate::types::collection::keyed::Keyed;
 use crate::types::collection::run::{Layout as _, Links, Run, Scored, second};
-use crate::types::collection::sequence::Sequence;
+use crate::types::collection::sequence::{Position, Sequence};
 use crate::types::collection::table::Table;
 use crate::types::collection::{Form, Packed, Structure, View, head_bytes};
 
@@ -31,6 +31,22 @@ use crate::types::collection::{Form, Packed, Structure, View, head_bytes};
 pub struct Ranking {
     pub(super) order: Sequence<Scored>,
     index: Table<Links>,
+}
+
+/// A member that was found. Valid until its set changes.
+#[derive(Clone, Copy)]
+pub struct Member {
+    pub score: f64,
+    /// `None` in a packed set.
+    address: Option<Address>,
+}
+
+/// Where a member of a large set lies: its entry in the index, and its offset in that page.
+#[derive(Clone, Copy)]
+struct Address {
+    hash: u32,
+    page: u32,
+    at: usize,
 }
 
 /// A place between two members.
@@ -56,8 +72,19 @@ pub enum Edge<'a> {
 }
 
 impl Bound<'_> {
+    #[inline(always)]
     fn by_least(&self, least: f64) -> Ordering {
-        self.score.and_then(|score| least.partial_cmp(&score)).unwrap_or(Ordering::Equal)
+        // No score is NaN.
+        match self.score {
+            Some(score) if least != score => {
+                if least < score {
+                    Ordering::Less
+                } else {
+                    Ordering::Greater
+                }
+            }
+            _ => Ordering::Equal,
+        }
     }
 
     /// Whether an element with the same score lies in front of it.
@@ -98,64 +125,108 @@ fn read_link(link: &[u8]) -> (u32, u32) {
 /// Tells the index in which page some elements are now.
 fn relink(index: &mut Table<Links>, elements: &[u8], from: u32, to: u32) {
     for element in Run::<Scored>::new(elements) {
-        let hash = Scored::hash(element) as u32;
-        if let Some(place) = index.find(hash.into(), |other| other == link(hash, from)) {
-            index.replace(place, &[&link(hash, to)]);
-        }
+        relink_one(index, Scored::hash(element) as u32, from, to);
     }
 }
 
-fn unlink(index: &mut Table<Links>, element: &[u8], page: u32) {
-    let hash = Scored::hash(element) as u32;
+fn relink_one(index: &mut Table<Links>, hash: u32, from: u32, to: u32) {
+    index.change_page(hash.into(), |links| {
+        if let Some(found) = links.as_chunks_mut().0.iter_mut().find(|other| **other == link(hash, from)) {
+            *found = link(hash, to);
+        }
+    });
+}
+
+fn unlink(index: &mut Table<Links>, hash: u32, page: u32) {
     if let Some(place) = index.find(hash.into(), |other| other == link(hash, page)) {
         index.remove(place);
     }
 }
 
+/// The element of a member, and its offset.
+#[inline]
+fn search<'a>(run: Run<'a, Scored>, member: &Packed<'_>) -> Option<(&'a [u8], usize)> {
+    let mut rest = run.bytes;
+    loop {
+        let score_bytes = entry::length(rest)?;
+        let other = &rest[score_bytes..];
+        if member.leads(other) {
+            return Some((&rest[..score_bytes + member.length()], run.bytes.len() - rest.len()));
+        }
+        rest = &other[entry::length(other)?..];
+    }
+}
+
 impl Ranking {
     /// The element of a member.
-    fn find(&self, member: &Packed<'_>) -> Option<&[u8]> {
+    fn find(&self, member: &Packed<'_>) -> Option<(&[u8], Address)> {
         let hash = member.hash() as u32;
-        let found = Cell::new(None);
-        self.index.find(hash.into(), |link| {
-            let (other, page) = read_link(link);
-            if other == hash {
-                found.set(self.order.page(page).find(|element| member.leads(second(element))));
+        let mut links = self.index.page(hash.into()).as_chunks::<8>().0.iter().map(|link| read_link(link));
+        loop {
+            let (_, page) = links.find(|&(other, _)| other == hash)?;
+            if let Some((element, at)) = search(self.order.fetch(page), member) {
+                return Some((element, Address { hash, page, at }));
             }
-            found.get().is_some()
-        });
-        found.get()
+        }
     }
 
-    fn insert(&mut self, score: f64, text: &[u8]) {
+    /// The start of the page in which a place lies.
+    fn page_of(&self, score: f64, edge: Edge<'_>) -> Position {
+        let bound = || Bound { score: Some(score), edge };
+        self.order.partition_pages(|least| bound().by_least(least), |element| bound().is_behind(element))
+    }
+
+    /// Adds a member, or moves it from its old address.
+    fn write(&mut self, score: f64, text: &[u8], old: Option<Address>) {
+        let bound = || Bound { score: Some(score), edge: Edge::Before(text) };
+        let (mut target, pages_count) = (self.page_of(score, bound().edge), self.order.pages_count());
+        // The new page reaches the cache while the member leaves the old one.
+        if let Some(page) = self.order.page_at(target) {
+            self.order.fetch(page);
+        }
+        if let Some(old) = old {
+            self.cut(old, text);
+        }
+        if self.order.pages_count() != pages_count {
+            target = self.page_of(score, bound().edge);
+        }
+        let (_, place) =
+            self.order.partition_page(target, |least| bound().by_least(least), |element| bound().is_behind(element));
         let (packed, member) = (Packed::score(score), Packed::of(text));
-        let bound = Bound { score: Some(score), edge: Edge::Before(text) };
-        let (_, place) = self.order.partition(|least| bound.by_least(least), |element| bound.is_behind(element));
         let [first, second] = member.parts();
         let pieces = [packed.parts()[0], first, second];
         let page = self.order.insert(place, &pieces, &mut |elements, from, to| relink(&mut self.index, elements, from, to));
-        let hash = member.hash() as u32;
-        self.index.insert(hash.into(), &[&link(hash, page)]);
+        match old {
+            Some(old) => relink_one(&mut self.index, old.hash, old.page, page),
+            None => {
+                let hash = member.hash() as u32;
+                self.index.insert(hash.into(), &[&link(hash, page)]);
+            }
+        }
     }
 
-    fn remove(&mut self, score: f64, text: &[u8]) {
-        let bound = Bound { score: Some(score), edge: Edge::Before(text) };
-        let (_, place) = self.order.partition(|least| bound.by_least(least), |element| bound.is_behind(element));
-        let Some(place) = self.order.element_at(place) else { return };
-        let index = RefCell::new(&mut self.index);
-        self.order.remove(
-            place,
-            1,
-            &mut |element, page| unlink(&mut index.borrow_mut(), element, page),
-            &mut |elements, from, to| relink(&mut index.borrow_mut(), elements, from, to),
-        );
+    /// Takes a member out of the order. Its entry in the index stays.
+    fn cut(&mut self, address: Address, text: &[u8]) {
+        let score = Scored::least(&self.order.page(address.page).bytes[address.at..]);
+        let place = self.page_of(score, Edge::Behind(text)).with_offset(address.at);
+        if self.order.page_at(place) == Some(address.page) {
+            self.order.remove(place, 1, &mut |_, _| {}, &mut |elements, from, to| relink(&mut self.index, elements, from, to));
+        }
+    }
+
+    /// Takes a member away. False if it is not there.
+    fn remove(&mut self, text: &[u8]) -> bool {
+        let Some((_, address)) = self.find(&Packed::of(text)) else { return false };
+        unlink(&mut self.index, address.hash, address.page);
+        self.cut(address, text);
+        true
     }
 
     fn remove_range(&mut self, range: Range<usize>) {
         let index = RefCell::new(&mut self.index);
         self.order.remove_range(
             range,
-            &mut |element, page| unlink(&mut index.borrow_mut(), element, page),
+            &mut |element, page| unlink(&mut index.borrow_mut(), Scored::hash(element) as u32, page),
             &mut |elements, from, to| relink(&mut index.borrow_mut(), elements, from, to),
         );
     }
@@ -184,11 +255,9 @@ impl Ranking {
         }
         let mut digits = Digits::default();
         let member = Entry::read(change.entries[change.entries.len() - 1]).text(&mut digits);
-        if let Some(score) = self.find(&Packed::of(member)).map(Scored::least) {
-            self.remove(score, member);
-        }
+        self.remove(member);
         if change.deed == Action::Write {
-            self.insert(Entry::read(change.entries[0]).score(), member);
+            self.write(Entry::read(change.entries[0]).score(), member, None);
         }
     }
 }
@@ -286,8 +355,8 @@ impl<'a> Keyed<'a> for View<'a, Ranking> {
 
     fn find(&self, member: &Packed<'_>) -> Option<&'a [u8]> {
         match *self {
-            Self::Small(mut run, _) => run.find(|element| member.leads(second(element))),
-            Self::Large(ranking) => ranking.find(member),
+            Self::Small(run, _) => Some(search(run, member)?.0),
+            Self::Large(ranking) => Some(ranking.find(member)?.0),
         }
     }
 
@@ -323,8 +392,12 @@ impl<'a> Keyed<'a> for View<'a, Ranking> {
 
 /// Reading members in order.
 pub trait Ranked<'a> {
+    /// Finds a member.
+    fn member(&self, member: &[u8]) -> Option<Member>;
     /// The score of a member.
-    fn score(&self, member: &[u8]) -> Option<f64>;
+    fn score(&self, member: &[u8]) -> Option<f64> {
+        Some(self.member(member)?.score)
+    }
     /// How many elements lie in front of a place.
     fn rank(&self, bound: &Bound<'_>) -> usize;
     /// Shows elements from this rank on, for as long as `visit` says so.
@@ -334,8 +407,13 @@ pub trait Ranked<'a> {
 }
 
 impl<'a> Ranked<'a> for View<'a, Ranking> {
-    fn score(&self, member: &[u8]) -> Option<f64> {
-        Some(Entry::read(self.find(&Packed::of(member))?).score())
+    fn member(&self, member: &[u8]) -> Option<Member> {
+        let member = Packed::of(member);
+        let (element, address) = match *self {
+            Self::Small(run, _) => (search(run, &member)?.0, None),
+            Self::Large(ranking) => ranking.find(&member).map(|(element, address)| (element, Some(address)))?,
+        };
+        Some(Member { score: Scored::least(element), address })
     }
 
     fn rank(&self, bound: &Bound<'_>) -> usize {
@@ -365,7 +443,7 @@ impl<'a> Ranked<'a> for View<'a, Ranking> {
 /// Changing a sorted set.
 pub trait RankedEdit {
     /// Gives a member a score in the place of the one that it has, if it has one.
-    fn write(&mut self, score: f64, member: &[u8], old: Option<f64>);
+    fn write(&mut self, score: f64, member: &[u8], old: Option<Member>);
     /// Takes a member away. False if it is not there.
     fn erase(&mut self, member: &[u8]) -> bool;
     /// Takes the elements with these ranks away.
@@ -373,18 +451,13 @@ pub trait RankedEdit {
 }
 
 impl RankedEdit for Form<Ranking> {
-    fn write(&mut self, score: f64, member: &[u8], old: Option<f64>) {
+    fn write(&mut self, score: f64, member: &[u8], old: Option<Member>) {
         let (score_packed, packed) = (Packed::score(score), Packed::of(member));
         let [first, second] = packed.parts();
-        match self {
-            Self::Small(_) if old.is_some() => _ = self.erase(member),
-            Self::Large(ranking, changes) => {
-                if let Some(old) = old {
-                    changes.add(Action::Erase, 1, &[first, second]);
-                    ranking.remove(old, member);
-                }
-            }
-            Self::Small(_) => {}
+        // The set may have changed its form when it was opened.
+        let address = old.and_then(|old| old.address).filter(|_| matches!(self, Self::Large(..)));
+        if old.is_some() && address.is_none() {
+            self.erase(member);
         }
         self.settle();
         match self {
@@ -395,8 +468,11 @@ impl RankedEdit for Form<Ranking> {
                 page.count += 1;
             }
             Self::Large(ranking, changes) => {
+                if address.is_some() {
+                    changes.add(Action::Erase, 1, &[first, second]);
+                }
                 changes.add(Action::Write, 2, &[score_packed.parts()[0], first, second]);
-                ranking.insert(score, member);
+                ranking.write(score, member, address);
             }
         }
     }
@@ -405,23 +481,15 @@ impl RankedEdit for Form<Ranking> {
         let packed = Packed::of(member);
         match self {
             Self::Small(page) => {
-                let (mut at, mut found) = (0, None);
-                for element in Run::<Scored>::new(page.bytes()) {
-                    if packed.leads(second(element)) {
-                        found = Some(element.len());
-                        break;
-                    }
-                    at += element.len();
-                }
-                let Some(length) = found else { return false };
-                page.splice(at, length, &[]);
+                let Some((element, at)) = search(Run::new(page.bytes()), &packed) else { return false };
+                page.splice(at, element.len(), &[]);
                 page.count -= 1;
             }
             Self::Large(ranking, changes) => {
-                let Some(element) = ranking.find(&packed) else { return false };
-                let score = Entry::read(element).score();
+                if !ranking.remove(member) {
+                    return false;
+                }
                 changes.add(Action::Erase, 1, &packed.parts());
-                ranking.remove(score, member);
             }
         }
         true
@@ -461,4 +529,39 @@ pub fn is_in_order(before: &mut Option<(f64, Vec<u8>)>, element: &[u8]) -> bool 
     let is_behind = before.as_ref().is_none_or(|(other, others)| (*other, others) < (score, &text));
     *before = Some((score, text));
     is_behind
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::types::collection::changes::Changes;
+
+    /// Scores drift, so that pages are divided at one end and joined at the other; many are equal.
+    #[test]
+    #[cfg_attr(miri, ignore = "30,000 changes take hours there")]
+    fn members_that_move_stay_in_order_and_in_the_index() {
+        let (mut form, mut random) = (Form::Large(Box::<Ranking>::default(), Changes::untold()), Random(5));
+        let mut model = BTreeMap::new();
+        for step in 0..30_000 {
+            let number = random.below(1 + step.min(1500));
+            let name = format!("{number:0width$}", width = [1, 12, 24, 24, 90, 90, 200, 700][number % 8]).into_bytes();
+            let old = form.view().member(&name);
+            assert_eq!(old.map(|old| old.score), model.remove(&name), "{step}");
+            if random.below(8) == 0 {
+                assert_eq!(form.erase(&name), old.is_some());
+            } else {
+                let score = (step / 30 + random.below(60)) as f64 / 2.0 - 100.0;
+                form.write(score, &name, old);
+                model.insert(name, score);
+            }
+            if let (0, Form::Large(ranking, _)) = (step % 500, &form) {
+                ranking.index.verify();
+                assert_eq!([ranking.order.count(), ranking.index.count()], [model.len(); 2]);
+                let mut before = None;
+                form.view().each(&mut |element| assert!(is_in_order(&mut before, element), "{step}"));
+            }
+        }
+    }
 }
