@@ -58,13 +58,13 @@ impl Buffer {
     }
 
     /// Appends bytes.
-    #[inline]
+    #[inline(always)]
     pub fn put(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Appends a value; a large one without copying it. A dropped one has no bytes.
-    #[inline]
+    #[inline(always)]
     pub fn put_value(&mut self, value: Value<'_>) {
         if let Value::Bytes(bytes) = value { self.put(bytes) } else { self.put_long(value) }
     }
@@ -138,11 +138,13 @@ impl Buffer {
     }
 
     /// Total length with the bodies, in bytes.
+    #[inline]
     pub fn total_bytes(&self) -> usize {
         self.bytes.len() + self.bodies.iter().map(Inset::len).sum::<usize>()
     }
 
     /// Empties the buffer and keeps its capacity, unless a long answer has blown that up. Unpins the bodies.
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         if self.bytes.capacity() > limits::ANSWER_COPIED_BYTES_MAX {

@@ -151,6 +151,16 @@ impl Body {
         }
     }
 
+    /// All pieces to receive into, from `offset` on.
+    pub(crate) fn rooms(&mut self, mut offset: usize) -> impl Iterator<Item = &mut [u8]> {
+        std::iter::from_fn(move || {
+            let (pointer, bytes) = self.piece(offset)?;
+            offset += bytes;
+            // SAFETY: as in `room`; each piece lies in another unit.
+            Some(unsafe { std::slice::from_raw_parts_mut(pointer.as_ptr(), bytes) })
+        })
+    }
+
     /// Copies `bytes` to `offset`, as far as the value goes.
     pub fn write(&mut self, mut offset: usize, mut bytes: &[u8]) {
         while !bytes.is_empty() && offset < self.length {

@@ -1,7 +1,7 @@
 //! Output that a socket did not take at once: bytes and pinned bodies, sent when the reader drains.
 //!
 //! ```text
-//!   pieces:  | bytes | body (pinned, from `offset` on) | bytes | ...      -> one sendmsg of up to 32 parts at a time
+//!   pieces:  | bytes | body (pinned, from `offset` on) | bytes | ...      -> one sendmsg of up to 256 parts at a time
 //! ```
 //!
 //! Lives here: the pieces and the message header that points into them. Not here: when it is sent (`pump`).
@@ -18,8 +18,8 @@ use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::limits;
 
-/// Parts of one sendmsg: a megabyte in chunks of 64 KiB, or a value with 15 pages and what is around it.
-const PARTS_MAX: usize = 32;
+/// Parts of one sendmsg: a megabyte in pages.
+const PARTS_MAX: usize = 256;
 
 /// What is still to be sent on one connection.
 pub struct Backlog {
@@ -31,7 +31,7 @@ pub struct Backlog {
     /// Whether a send is under way; `pieces` only grows at its end meanwhile.
     pub sending: bool,
     header: libc::msghdr,
-    parts: [libc::iovec; PARTS_MAX],
+    parts: Vec<libc::iovec>,
 }
 
 enum Piece {
@@ -56,14 +56,13 @@ impl Backlog {
     pub fn new(held: &Rc<Cell<usize>>) -> Box<Self> {
         // SAFETY: `msghdr` is plain data; all zero means no name, no parts, no control data.
         let header = unsafe { std::mem::zeroed() };
-        let nothing = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
         Box::new(Self {
             pieces: VecDeque::new(),
             sent: 0,
             held: held.clone(),
             sending: false,
             header,
-            parts: [nothing; PARTS_MAX],
+            parts: Vec::with_capacity(32),
         })
     }
 
@@ -128,7 +127,7 @@ impl Backlog {
 
     /// The message to send next. Valid until `advance`; the backlog must not be dropped before the send has ended.
     pub fn message(&mut self) -> *const libc::msghdr {
-        let mut count = 0;
+        self.parts.clear();
         let mut skip = self.sent;
         'pieces: for piece in &self.pieces {
             let slices: &mut dyn Iterator<Item = &[u8]> = match piece {
@@ -137,16 +136,15 @@ impl Backlog {
                 Piece::Deferred(_) => break,
             };
             for slice in slices {
-                if count == PARTS_MAX {
+                if self.parts.len() == PARTS_MAX {
                     break 'pieces;
                 }
-                self.parts[count] = libc::iovec { iov_base: slice.as_ptr().cast_mut().cast(), iov_len: slice.len() };
-                count += 1;
+                self.parts.push(libc::iovec { iov_base: slice.as_ptr().cast_mut().cast(), iov_len: slice.len() });
             }
             skip = 0;
         }
         self.header.msg_iov = self.parts.as_mut_ptr();
-        self.header.msg_iovlen = count;
+        self.header.msg_iovlen = self.parts.len();
         &raw const self.header
     }
 

@@ -99,6 +99,18 @@ impl Receiving {
         }
     }
 
+    /// The leased memory that the next bytes of the socket belong in. None for a value in chunks, which have lines between them.
+    pub(crate) fn rooms(&mut self) -> impl Iterator<Item = &mut [u8]> {
+        let offset = if self.chunks.is_some() { self.length } else { self.filled };
+        self.body.iter_mut().flat_map(move |body| body.rooms(offset))
+    }
+
+    /// Notes that `count` bytes were written to `rooms`.
+    pub(crate) fn advance(&mut self, count: usize) {
+        self.filled += count;
+        assert!(self.filled <= self.length);
+    }
+
     /// Takes what belongs to the value and its tail from the front of `bytes`; returns how much.
     pub fn fill(&mut self, bytes: &[u8]) -> usize {
         if let (Some(body), true) = (&mut self.body, self.length > 0)

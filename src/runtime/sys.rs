@@ -3,9 +3,9 @@
 //! Lives here: eventfd, pipe, descriptor helpers. Not here: io_uring (`uring`), sockets with options (`listener`).
 //! Unsafe lives here: foreign calls with plain integers and owned descriptors.
 
-use std::io;
+use std::io::{self, IoSliceMut};
 use std::net::IpAddr;
-use std::os::fd::{BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 use socket2::SockRef;
 
@@ -84,6 +84,18 @@ pub(crate) fn has_input_ended(fd: RawFd) -> bool {
     let mut asked = libc::pollfd { fd, events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: one entry, a live local.
     unsafe { libc::poll(&raw mut asked, 1, 0) > 0 }
+}
+
+/// Reads the bytes that a socket has into `parts`, in order; returns their number. Does not wait, even on a blocking socket.
+pub(crate) fn receive_now(fd: BorrowedFd<'_>, parts: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+    // SAFETY: a `msghdr` of zeroes has no name and no control data. An `IoSliceMut` has the layout of an `iovec`, and the kernel writes
+    // only within the parts, during the call.
+    let count = unsafe {
+        let mut header: libc::msghdr = std::mem::zeroed();
+        (header.msg_iov, header.msg_iovlen) = (parts.as_mut_ptr().cast(), parts.len());
+        libc::recvmsg(fd.as_raw_fd(), &raw mut header, libc::MSG_DONTWAIT)
+    };
+    usize::try_from(count).map_err(|_| io::Error::last_os_error())
 }
 
 /// Shuts a socket down in both directions and discards what has come, so that the other side sees an end: closed with bytes that

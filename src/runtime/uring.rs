@@ -121,6 +121,8 @@ impl Completion {
 pub struct Uring {
     io_uring: IoUring,
     buffers: Buffers,
+    /// Buffers in use; the memory of the others is untouched.
+    buffers_count: u16,
     /// Why nothing is submitted any more.
     broken: Option<String>,
 }
@@ -131,9 +133,17 @@ impl Uring {
     /// # Errors
     /// The kernel's: not allowed, too old, or out of memory. `node::start::preflight` has words for them.
     pub fn new() -> io::Result<Self> {
+        Self::with_buffers(RECEIVE_BUFFERS_COUNT)
+    }
+
+    /// As `new`, with only `count` receive buffers in use until `add_buffers`.
+    pub(crate) fn with_buffers(count: u16) -> io::Result<Self> {
         let mut builder = Self::builder();
         builder.setup_submit_all();
-        Self::build(&builder)
+        let mut uring = Self::build(&builder)?;
+        uring.add_buffers(count);
+        uring.publish_buffers();
+        Ok(uring)
     }
 
     fn builder() -> io_uring::Builder<squeue::Entry, cqueue::Entry> {
@@ -152,10 +162,7 @@ impl Uring {
         unsafe {
             uring.submitter().register_buf_ring_with_flags(buffers.entries as u64, RECEIVE_BUFFERS_COUNT, BUFFER_GROUP, 0)?
         };
-        let mut uring = Self { io_uring: uring, buffers, broken: None };
-        (0..RECEIVE_BUFFERS_COUNT).for_each(|id| uring.recycle(id));
-        uring.publish_buffers();
-        Ok(uring)
+        Ok(Self { io_uring: uring, buffers, buffers_count: 0, broken: None })
     }
 
     /// The descriptor of the io_uring, for wake-up messages from other cores.
@@ -277,6 +284,13 @@ impl Uring {
     /// Gives a receive buffer back; the kernel sees it after `publish_buffers`.
     pub fn recycle(&mut self, buffer: u16) {
         self.buffers.recycle(buffer);
+    }
+
+    /// Takes `count` more receive buffers into use, as far as there are any; the kernel sees them after `publish_buffers`.
+    pub(crate) fn add_buffers(&mut self, count: u16) {
+        let end = RECEIVE_BUFFERS_COUNT.min(self.buffers_count + count);
+        (self.buffers_count..end).for_each(|id| self.recycle(id));
+        self.buffers_count = end;
     }
 
     /// Tells the kernel which buffers are free again.

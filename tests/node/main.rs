@@ -15,6 +15,7 @@ mod descriptors;
 mod exporter;
 mod http;
 mod items;
+mod large;
 mod life;
 mod memcached;
 mod memory;

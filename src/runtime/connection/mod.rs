@@ -37,6 +37,7 @@ use crate::runtime::context::Context;
 use crate::runtime::listener::FULL;
 use crate::runtime::mesh::record::ReplyBytes;
 use crate::runtime::peer_socket::Peer;
+use crate::runtime::receiving::Receiving;
 use crate::runtime::replies::Sent;
 use crate::runtime::sys;
 use crate::time::Timestamp;
@@ -306,6 +307,29 @@ impl Connection {
     /// Key of the request that `fresh` begins with, if that request is complete. Changes nothing.
     pub fn first_key<'a>(&self, fresh: &'a [u8]) -> Option<Key<'a>> {
         self.client()?.first_key(fresh)
+    }
+
+    /// Whether the client is in the middle of a value that is longer than a receive buffer.
+    pub(crate) fn awaits_long_value(&self) -> bool {
+        self.client().is_some_and(|client| client.receiving.is_some() || client.input.needed > limits::RECEIVE_BUFFER_BYTES)
+    }
+
+    /// The large value that the next bytes of the socket belong to.
+    pub(crate) fn receiving(&mut self) -> Option<&mut Receiving> {
+        self.client_mut().filter(|client| client.input.bytes.is_empty())?.receiving.as_deref_mut()
+    }
+
+    /// Moves an unfinished request of at most `limits::INPUT_SHORT_BYTES` to the front of `target`, and returns its length. The caller hands
+    /// it to `receive` again with the bytes behind it, which are then parsed where they lie.
+    pub(crate) fn take_cut_request(&mut self, target: &mut [u8]) -> usize {
+        match self.client_mut() {
+            Some(client) if client.receiving.is_none() && client.input.bytes.len() <= limits::INPUT_SHORT_BYTES => {
+                let bytes = std::mem::take(&mut client.input.bytes);
+                target[..bytes.len()].copy_from_slice(&bytes);
+                bytes.len()
+            }
+            _ => 0,
+        }
     }
 
     /// Puts a reply from elsewhere into its slot. `flush` moves it on.

@@ -77,6 +77,9 @@ impl Pump {
         if let Some(backlog) = socket.backlog.take().filter(|_| sending) {
             self.dying_sends.push((Mark::new(Kind::Backlog, socket.generation, id), backlog));
         }
+        if socket.receiving || sending {
+            self.dying_fds.push(socket.fd);
+        }
     }
 
     /// Once a second: idle connections, and those past their deadlines.

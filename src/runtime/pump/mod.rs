@@ -5,13 +5,14 @@
 //!          -> one send per connection with output -> wake-ups for other cores -> enter (submits, waits)
 //! ```
 //!
-//! The files follow the life of a socket: `accept` or `dial`, `receive`, `send`, `moves`, `close`. `idle` is the time between two turns,
+//! The files follow the life of a socket: `accept` or `dial`, `receive`, `burst`, `send`, `moves`, `close`. `idle` is the time between two turns,
 //! `drain` the end of the core. A new kind of I/O gets a [`Kind`], an arm in `handle_completion` and a file.
 //!
 //! Lives here: the pump's state and the order of a turn. Not here: the meaning of bytes (`core`, `connection`), the io_uring (`uring`).
 //! Unsafe lives here: cancellations are submitted; they point to no memory.
 
 mod accept;
+mod burst;
 mod close;
 mod dial;
 mod drain;
@@ -44,6 +45,8 @@ use crate::runtime::uring::{Completion, Kind, Mark, Uring};
 /// Output of a turn that is sent before the turn goes on, in bytes: many connections with long replies do not make it grow. Smaller
 /// values (32 KiB) were tried for the cache's sake and gained nothing: the client wakes earlier and batches less.
 const OUTPUT_FLUSH_BYTES: usize = 192 << 10;
+/// Receive buffers in use at first. The kernel takes them in turn, so each one in use is resident and takes room in the cache.
+const FIRST_BUFFERS_COUNT: u16 = 32;
 /// Items that upkeep may touch in one turn.
 const UPKEEP_BUDGET: u32 = 64;
 
@@ -51,13 +54,13 @@ const UPKEEP_BUDGET: u32 = 64;
 struct Socket {
     fd: OwnedFd,
     generation: u32,
-    /// A multishot receive is armed.
+    /// A receive is armed.
     receiving: bool,
-    /// Its cancellation is under way: to pause, or to move.
+    /// Its cancellation is under way: to pause, to move, or for single receives.
     cancelling: bool,
-    /// Receives are armed one by one: a multishot receive brings up to 256 KiB before it can be stopped, which would have to be
-    /// held for a client that sends faster than it reads.
-    single: bool,
+    /// Receives are armed one by one until so many short ones have come. A multishot receive brings up to 256 KiB before it can be
+    /// stopped, which would have to be held for a client that sends faster than it reads, and copied for a long value.
+    singles_count: u8,
     /// In the list of blocked ones.
     blocked: bool,
     /// In the list of those to be closed.
@@ -85,7 +88,7 @@ impl Socket {
             generation,
             receiving: false,
             cancelling: false,
-            single: false,
+            singles_count: 0,
             blocked: false,
             closing: false,
             lingering: None,
@@ -97,6 +100,11 @@ impl Socket {
             active_s,
             address: None,
         }
+    }
+
+    /// Whether this turn's output for it is long enough to block its conversation.
+    fn has_full_output(&self) -> bool {
+        self.output.is_some_and(|(start, end)| (end - start) as usize >= limits::OUTPUT_TURN_BYTES_MAX)
     }
 }
 
@@ -114,6 +122,10 @@ pub struct Pump {
     spare: Vec<Completion>,
     /// Output of this turn.
     output: Buffer,
+    /// Input of a burst that belongs to no body. Empty until the first burst.
+    scratch: Vec<u8>,
+    /// Input of this turn's bursts.
+    burst_bytes: usize,
     /// Connections with a range of `output`, in order.
     senders: Vec<u32>,
     /// Connections that could not go on.
@@ -126,6 +138,8 @@ pub struct Pump {
     closers: Vec<u32>,
     /// Backlogs of closed connections whose last send has not ended.
     dying_sends: Vec<(Mark, Box<Backlog>)>,
+    /// Descriptors of closed connections that a queued submission may name: no new socket may get their numbers before the next `enter`.
+    dying_fds: Vec<OwnedFd>,
     /// Addresses of links that are being connected: the kernel reads them until it is done.
     connecting: Vec<(Mark, Box<SockAddr>)>,
     /// Ticks since the last traffic.
@@ -146,7 +160,7 @@ impl Pump {
     /// When the io_uring or the doorbell cannot be had.
     pub fn new(mut core: Core, listeners: Vec<Listener>, idle_timeout_s: u32) -> io::Result<Self> {
         core.context.shard.engine.defer_long_answers();
-        let mut uring = Uring::new()?;
+        let mut uring = Uring::with_buffers(FIRST_BUFFERS_COUNT)?;
         let doorbell = Doorbell::new()?;
         uring.register_eventfd(doorbell.signal_fd())?;
         let state = core.context.mesh.own_state();
@@ -162,12 +176,15 @@ impl Pump {
             completions: Vec::with_capacity(1024),
             spare: Vec::with_capacity(1024),
             output: Buffer::with_capacity(4 * limits::OUTPUT_TURN_BYTES_MAX),
+            scratch: Vec::new(),
+            burst_bytes: 0,
             senders: Vec::new(),
             blocked: Vec::new(),
             starved: Vec::new(),
             resting: Vec::new(),
             closers: Vec::new(),
             dying_sends: Vec::new(),
+            dying_fds: Vec::new(),
             connecting: Vec::new(),
             idle_ticks: 0,
             ticking: false,
@@ -200,6 +217,7 @@ impl Pump {
     /// Handles what the last `enter` brought. Returns whether there is more to do at once.
     fn turn(&mut self) -> bool {
         self.core.begin_turn();
+        self.burst_bytes = 0;
         let mut completions = std::mem::replace(&mut self.completions, std::mem::take(&mut self.spare));
         let mut any = false;
         for batch in completions.chunks(limits::BATCH_COMMANDS_MAX) {
@@ -217,7 +235,8 @@ impl Pump {
         any |= self.core.pull();
         any |= self.core.pull_inbox();
         self.take_over_arrivals();
-        self.retry_blocked();
+        let more_replies = self.retry_blocked();
+        any |= more_replies;
         self.attend_nodes();
         self.flush_connections();
         let more_pieces = self.attend_long_answers();
@@ -234,7 +253,8 @@ impl Pump {
         self.push_sends();
         self.wake_others();
         self.uring.publish_buffers();
-        more_upkeep || more_pieces
+        // An early send may have collected completions, which would not end a wait.
+        more_upkeep || more_pieces || more_replies || !self.completions.is_empty() || !self.dying_fds.is_empty()
     }
 
     fn handle_completion(&mut self, completion: Completion) {

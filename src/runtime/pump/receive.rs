@@ -13,8 +13,8 @@ use std::os::fd::AsRawFd;
 
 use io_uring::{opcode, squeue, types};
 
-use super::Pump;
 use super::close::close_later;
+use super::{OUTPUT_FLUSH_BYTES, Pump};
 use crate::limits;
 use crate::observe::events::CloseReason;
 use crate::runtime::connection::Flow;
@@ -23,13 +23,15 @@ use crate::runtime::uring::{BUFFER_GROUP, Completion, Kind, Mark};
 
 /// Received bytes up to which they are taken for one request.
 const SINGLE_REQUEST_BYTES: i32 = 256;
+/// Short receives behind a long value or a pause after which a socket gets a multishot receive again.
+const SINGLES_COUNT: u8 = 200;
 
 impl Pump {
     pub(super) fn arm_receive(&mut self, id: u32) {
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
         socket.receiving = true;
         let fd = types::Fd(socket.fd.as_raw_fd());
-        let entry = if socket.single {
+        let entry = if socket.singles_count > 0 {
             let receive = opcode::Recv::new(fd, std::ptr::null_mut(), limits::RECEIVE_BUFFER_BYTES as u32)
                 .buf_group(BUFFER_GROUP)
                 .build();
@@ -64,6 +66,8 @@ impl Pump {
                 if !completion.more() {
                     socket.receiving = false;
                     socket.cancelling = false;
+                    let is_short = result < limits::RECEIVE_BUFFER_BYTES as i32;
+                    socket.singles_count = socket.singles_count.saturating_sub(u8::from(is_short));
                 }
                 // A reader that has not taken its last output gets no more: its requests wait.
                 // Answers of other nodes are always taken: they would wait for each other's readers.
@@ -82,7 +86,7 @@ impl Pump {
                 let start = self.output.bytes.len();
                 let received = self.uring.received(buffer, result as usize);
                 self.core.context.shard.counters.bytes_read += result as u64;
-                let flow = match self.core.connections.get_mut(id as usize) {
+                let mut flow = match self.core.connections.get_mut(id as usize) {
                     Some(connection) if holds => {
                         connection.buffer(received, &self.core.context);
                         Flow::Blocked
@@ -90,6 +94,13 @@ impl Pump {
                     _ => self.core.receive(id, received, &mut self.output),
                 };
                 self.uring.recycle(buffer);
+                let is_full = result as usize >= limits::RECEIVE_BUFFER_BYTES;
+                if is_full || flow == Flow::Blocked {
+                    if self.core.connections[id as usize].awaits_long_value() {
+                        self.receive_singly(id);
+                    }
+                    flow = self.burst(id, flow, (start, bodies_start), is_full && !completion.more());
+                }
                 self.queue_output(id, start, bodies_start);
                 self.apply_flow(id, flow);
                 return;
@@ -101,7 +112,11 @@ impl Pump {
         }
         match -result {
             0 => self.handle_end(id),
-            libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.resume_receive(id),
+            libc::ENOBUFS => {
+                self.uring.add_buffers(2);
+                self.resume_receive(id);
+            }
+            libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.resume_receive(id),
             _ => self.close_now(id, CloseReason::Error),
         }
     }
@@ -137,15 +152,25 @@ impl Pump {
                     socket.blocked = true;
                     self.blocked.push(id);
                 }
-                if socket.receiving && !socket.cancelling && !connection.takes_input() {
-                    socket.single = true;
-                    socket.cancelling = true;
-                    self.cancel(Mark::new(Kind::Receive, self.sockets_generation(id), id));
-                } else if connection.key_waiter().is_some() {
+                if !connection.takes_input() {
+                    self.receive_singly(id);
+                } else if connection.key_waiter().is_some() || (socket.singles_count > 0 && connection.waits_for_control()) {
+                    // The wait may be endless, so the end of the socket must be seen.
                     self.resume_receive(id);
                 }
             }
             Flow::Closing => close_later(socket, id, &mut self.closers),
+        }
+    }
+
+    /// Ends the receive that is armed; the next ones are armed one by one.
+    fn receive_singly(&mut self, id: u32) {
+        let Some(socket) = self.sockets[id as usize].as_mut() else { return };
+        socket.singles_count = SINGLES_COUNT;
+        if socket.receiving && !socket.cancelling {
+            socket.cancelling = true;
+            let mark = Mark::new(Kind::Receive, socket.generation, id);
+            self.cancel(mark);
         }
     }
 
@@ -174,25 +199,35 @@ impl Pump {
         let (start, bodies_start) = (self.output.bytes.len(), self.output.bodies.len());
         self.core.flush(id, &mut self.output);
         let flow = self.core.receive(id, &[], &mut self.output);
+        let flow = self.burst(id, flow, (start, bodies_start), false);
         self.queue_output(id, start, bodies_start);
         self.apply_flow(id, flow);
     }
 
-    pub(super) fn retry_blocked(&mut self) {
+    /// Returns whether a conversation waits only for this turn's sends.
+    pub(super) fn retry_blocked(&mut self) -> bool {
+        let mut more_replies = false;
         let mut blocked = std::mem::take(&mut self.blocked);
         for id in blocked.drain(..) {
             let Some(socket) = self.sockets[id as usize].as_mut() else { continue };
+            // With a second range of the output, both would be copied to a backlog.
+            if socket.has_full_output() {
+                self.blocked.push(id);
+                more_replies = true;
+                continue;
+            }
             socket.blocked = false;
             if socket.backlog.is_none() {
                 self.resume_conversation(id);
+            }
+            more_replies |= self.sockets[id as usize].as_ref().is_some_and(|socket| socket.blocked && socket.has_full_output());
+            if self.output.bytes.len() >= OUTPUT_FLUSH_BYTES {
+                self.send_early();
             }
         }
         if self.blocked.is_empty() {
             self.blocked = blocked;
         }
-    }
-
-    fn sockets_generation(&self, id: u32) -> u32 {
-        self.sockets[id as usize].as_ref().map_or(0, |socket| socket.generation)
+        more_replies
     }
 }

@@ -117,6 +117,7 @@ impl Pump {
 
     /// Takes the completions. Sends that did not go out whole are handled at once, because the turn's output is reused.
     pub(super) fn collect(&mut self) {
+        self.dying_fds.clear();
         let (completions, sockets) = (&mut self.completions, &mut self.sockets);
         let (output, held) = (&self.output, &self.core.context.held_bytes);
         let (mut leftovers, mut broken) = (false, Vec::new());
