@@ -23,6 +23,11 @@ use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
 
+/// Shortest value that stays in its body, in bytes.
+const KEPT_BODY_BYTES_MIN: usize = 32 << 10;
+/// Such a body wastes at most one part in this many.
+const KEPT_BODY_WASTE_PART: usize = 32;
+
 /// Where the value of a record goes.
 pub(super) enum Form {
     /// Into the record.
@@ -125,6 +130,13 @@ impl Engine {
         if let Source::Large(bytes) = write.source {
             shape.extended = true;
             return Ok(Form::Large(bytes));
+        }
+        if let Source::New(Value::Body(body)) = write.source
+            && write.typing.kind == Kind::STRING
+            && is_worth_keeping(body)
+        {
+            (shape.value_bytes, shape.extended) = (EXTENT_ID_BYTES, true);
+            return Ok(Form::Body(body.clone()));
         }
         // A long key alone is no reason for an extent, which would have no pages.
         if shape.record_bytes() <= self.log.record_bytes_max() || shape.value_bytes < PAGE_BYTES {
@@ -343,6 +355,12 @@ impl Engine {
             }
         }
     }
+}
+
+/// Whether a value that could be copied stays in the body that it came in. That saves a copy in the store and in each get, and costs the
+/// rest of the last page.
+fn is_worth_keeping(body: &Body) -> bool {
+    body.len() >= KEPT_BODY_BYTES_MIN && body.footprint_bytes() <= body.len() + body.len() / KEPT_BODY_WASTE_PART
 }
 
 /// Copies a value to the front of `room`.
