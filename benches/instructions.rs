@@ -25,7 +25,7 @@ use pbcache::protocol::{Options, Session, Step};
 /// Name, calls per repetition, what is repeated.
 type Line = (&'static str, fn(u64) -> u64);
 
-const LINES: [Line; 18] = [
+const LINES: &[Line] = &[
     ("hash of a 16-byte key", |calls| {
         (0..calls).map(|_| Key::new(black_box(b"key:000000000007")).hash).fold(0, u64::wrapping_add)
     }),
@@ -46,6 +46,13 @@ const LINES: [Line; 18] = [
     ("core: ZADD and ZSCORE, 16 at once", |calls| core(1, calls, 16, &resp(&["zadd z 1.5 {}", "zscore z {}"]))),
     ("core: LPUSH on a long list, 16 at once", |calls| core(1, calls, 16, &resp(&["lpush list {}"]))),
     ("two cores: get, 16 at once", |calls| core(2, calls, 16, "get {}\r\n")),
+    ("two cores: set, 16 at once", |calls| core(2, calls, 16, "set {} 0 0 100\r\nV\r\n")),
+    ("core: get of 100 keys, a key", |calls| repeat(1, calls / 100, format!("get{}\r\n", each(100, " {}")).as_bytes())),
+    ("core: MGET of 100 keys, a key", |calls| repeat(1, calls / 100, resp(&[&format!("mget{}", each(100, " {}"))]).as_bytes())),
+    ("core: mg k v, 16 at once", |calls| core(1, calls, 16, "mg {} k v\r\n")),
+    ("core: ms, 16 at once", |calls| core(1, calls, 16, "ms {} 100\r\nV\r\n")),
+    ("core: binary GetK, 16 at once", |calls| repeat(1, calls / 16, &(0..16).flat_map(binary_get).collect::<Vec<_>>())),
+    ("core: get and touch, 16 at once", |calls| core(1, calls, 16, "get {}\r\ntouch {} 0\r\n")),
 ];
 
 const HTTP_GET: &str = "GET /{} HTTP/1.1\r\nHost: localhost:11211\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n";
@@ -110,18 +117,31 @@ fn filled(form: &str, number: u64) -> String {
     form.replace("{}", &key(number * 37 % 1_000)).replace('V', &"v".repeat(100))
 }
 
+/// The form once for each of so many keys.
+fn each(count: u64, form: &str) -> String {
+    (0..count).map(|number| filled(form, number)).collect()
+}
+
+fn binary_get(number: u64) -> Vec<u8> {
+    [&[0x80, 0x0c, 0, 16, 0, 0, 0, 0, 0, 0, 0, 16], &[0; 12], filled("{}", number).as_bytes()].concat()
+}
+
 fn core(count: u16, calls: u64, depth: u64, form: &str) -> u64 {
+    repeat(count, calls / depth, each(depth, form).as_bytes())
+}
+
+/// The first of `count` cores receives a piece so many times.
+fn repeat(count: u16, times: u64, piece: &[u8]) -> u64 {
     let mut cores = cores(count, 16 << 20);
     fill(&mut cores, 1_000);
     cores[0].context.protocol.registry = pbcache::types::built_in();
     cores[0].context.shard.engine.serve(pbcache::types::built_in());
     let id = cores[0].open(None, Vec::new(), None);
     let mut output = Buffer::with_capacity(1 << 16);
-    let piece: String = (0..depth).map(|number| filled(form, number)).collect();
     let mut sum = 0;
-    for _ in 0..calls / depth {
+    for _ in 0..times {
         output.clear();
-        cores[0].receive(id, piece.as_bytes(), &mut output);
+        cores[0].receive(id, piece, &mut output);
         bare::turn(&mut cores, id, &mut output);
         sum += output.bytes.len() as u64;
     }

@@ -64,6 +64,7 @@ impl Value<'_> {
     pub const EMPTY: Value<'static> = Value::Bytes(&[]);
 
     /// Length in bytes; of a dropped value, the announced one.
+    #[inline]
     pub fn len(&self) -> usize {
         match self {
             Value::Bytes(bytes) => bytes.len(),
@@ -302,6 +303,14 @@ pub struct Store {
     pub vivify: Option<Exptime>,
     /// A store that fails for size or memory removes the old value (`set`, every `ms` mode, binary Set).
     pub remove_on_failure: bool,
+}
+
+/// A write without conditions, with its value: see `protocol::plain`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Set<'a> {
+    pub value: &'a [u8],
+    pub client_flags: u32,
+    pub exptime: Exptime,
 }
 
 /// A removal.

@@ -108,6 +108,11 @@ impl<'a> Key<'a> {
     /// The key of these bytes, hashed. About 4 ns for a 16-byte key.
     #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
+        Self::hashed(bytes)
+    }
+
+    #[inline(always)]
+    fn hashed(bytes: &'a [u8]) -> Self {
         let part = routing_part(bytes);
         let hash = xxh3_64_with_seed(part, ROUTING_SEED);
         Self { bytes, hash, encoding: Encoding::Plain, has_hash_tag: part.len() != bytes.len() }
@@ -117,6 +122,12 @@ impl<'a> Key<'a> {
     #[inline]
     pub fn from_client(name: &'a [u8]) -> Self {
         if name.first() == Some(&0) { Self::perhaps_escaped(name) } else { Self::new(name) }
+    }
+
+    /// As `from_client`, for a loop over many keys: the key stays in registers.
+    #[inline(always)]
+    pub(crate) fn from_client_inline(name: &'a [u8]) -> Self {
+        if name.first() == Some(&0) { Self::perhaps_escaped(name) } else { Self::hashed(name) }
     }
 
     #[cold]
@@ -327,7 +338,7 @@ pub fn routing_hash(key: &[u8]) -> u64 {
 }
 
 /// The part of a key that decides its place: the text in the first `{...}` if there is one and it is not empty.
-#[inline]
+#[inline(always)]
 pub fn routing_part(key: &[u8]) -> &[u8] {
     if has_brace(key) { tag_of(key) } else { key }
 }
@@ -345,7 +356,7 @@ fn tag_of(key: &[u8]) -> &[u8] {
 }
 
 /// Whether a `{` is among the bytes: sixteen at a time, in line, because a call costs more than the search in a short key.
-#[inline]
+#[inline(always)]
 fn has_brace(bytes: &[u8]) -> bool {
     const LOW: u64 = u64::from_le_bytes([1; 8]);
     const HIGH: u64 = u64::from_le_bytes([0x80; 8]);

@@ -105,7 +105,12 @@ impl Kind {
     /// The kind of a request.
     #[inline]
     pub fn of(door: Protocol, verb: &Verb) -> Self {
-        Self((door as usize * Operation::ALL.len() + Operation::of(verb) as usize) as u8)
+        Self::new(door, Operation::of(verb))
+    }
+
+    #[inline]
+    pub(crate) fn new(door: Protocol, operation: Operation) -> Self {
+        Self((door as usize * Operation::ALL.len() + operation as usize) as u8)
     }
 
     /// The door and the operation.
@@ -193,13 +198,13 @@ impl Latency {
     /// Counts a request that this turn has answered.
     #[inline]
     pub fn count(&mut self, kind: Kind) {
-        self.turn[usize::from(kind.0) % KINDS] += 1;
+        self.turn[usize::from(kind.0)] += 1;
     }
 
     /// Counts a request whose answer came from elsewhere.
     #[inline]
     pub fn waited(&mut self, kind: Kind, ns: u64) {
-        self.kinds[usize::from(kind.0) % KINDS].add(ns, 1);
+        self.kinds[usize::from(kind.0)].add(ns, 1);
     }
 
     /// A turn with something to do has ended, which took so long. Returns the requests that it has answered.

@@ -10,7 +10,7 @@
 //! Inputs are requests of all doors, whole and mutated, from a seed: PROTOCOL_SEED, or the moment; PROTOCOL_ROUNDS for long runs.
 //! A failure prints seed, round and input.
 //!
-//! Lives here: sessions alone. Not here: what is answered (`transcripts`).
+//! Lives here: sessions alone, and whole cores in `plain`. Not here: what is answered (`transcripts`).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 use std::sync::Arc;
@@ -22,8 +22,12 @@ use pbcache::limits;
 use pbcache::protocol::http::Chunks;
 use pbcache::protocol::{Framing, Head, Options, Session, Step, encode};
 
+#[path = "../benches/bare/mod.rs"]
+mod bare;
 #[path = "transcripts/inputs.rs"]
 mod inputs;
+#[path = "protocol/plain.rs"]
+mod plain;
 mod random;
 
 use inputs::{input, rounds, seed, shorten};

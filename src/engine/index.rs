@@ -163,7 +163,7 @@ impl Index {
     }
 
     /// What the next line of a probe holds: for fetching ahead, so only the first item that may be the one.
-    #[inline]
+    #[inline(always)]
     pub fn probe(&self, probe: &Probe) -> Probed {
         let line = self.line(probe.line);
         let found = matches(line, u64::from(probe.wanted) << 32);
@@ -203,6 +203,22 @@ impl Index {
         None
     }
 
+    /// The first live slot with the tag of this hash: nearly always the key's own.
+    #[inline(always)]
+    pub fn first_match(&self, hash: u64) -> Option<(IndexPlace, Slot)> {
+        let (mut number, depth) = self.line_of(hash);
+        let (wanted, mut line) = (wanted(hash, depth), self.lines.get(number as usize));
+        for _ in 0..CHAIN_LINES_MAX + 1 {
+            let slot = matches(line, wanted).trailing_zeros();
+            if let Some(&word) = line.0.get(slot as usize) {
+                return Some((IndexPlace { line: number, slot }, Slot(word)));
+            }
+            number = link_of(line)?;
+            line = self.line(number);
+        }
+        None
+    }
+
     /// The slot at a place.
     #[inline]
     pub fn slot(&self, place: IndexPlace) -> Slot {
@@ -218,7 +234,7 @@ impl Index {
     }
 
     /// Counts a use: once 3 are counted, nothing is written.
-    #[inline]
+    #[inline(always)]
     pub fn touch(&mut self, place: IndexPlace, fetched: bool) {
         let word = self.line(place.line).0[place.slot as usize];
         let Slot(slot) = Slot(word).used(fetched);

@@ -25,7 +25,7 @@
 //! Lives here: the layout, reading and writing it. Not here: where records lie (`segment`), the index, what a command means.
 
 use crate::call::Kind;
-use crate::command::Typing;
+use crate::command::{Item, Set, Typing, Value};
 use crate::time::{Expiry, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -248,7 +248,7 @@ impl<'a> Record<'a> {
                 && u64::from(expiry.0) * 1000 - u64::from(self.typing().early_ms) <= now.unix_ms)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn key(&self) -> &'a [u8] {
         let (start, length) = key_place(self.bytes);
         &self.bytes[start..start + length]
@@ -280,7 +280,7 @@ impl<'a> Record<'a> {
     }
 
     /// The value, or what stands for it.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self) -> &'a [u8] {
         let start = self.value_offset();
         &self.bytes[start..start + (self.word() & VALUE_MASK) as usize]
@@ -336,6 +336,83 @@ impl<'a> Record<'a> {
     pub fn unreadable(&self, now: Seconds, fence: Version) -> bool {
         self.expiry().expired(now) || self.version() < fence
     }
+}
+
+/// The record of a readable string that lies in it, without marks or a client's CAS, split into its parts.
+pub(super) struct PlainRecord<'a> {
+    header: &'a mut [u8; HEADER_BYTES],
+    client_flags: u32,
+    value: &'a [u8],
+}
+
+impl<'a> PlainRecord<'a> {
+    /// The record at the front of `bytes`, if it is plain and has this key.
+    #[inline(always)]
+    pub fn of(bytes: &'a mut [u8], key: &[u8], now: Seconds, fence: Version) -> Option<Self> {
+        let (header, rest) = bytes.split_first_chunk_mut::<HEADER_BYTES>()?;
+        // An item may end within the second before its expiry.
+        let may_have_ended = Expiry(u32_at(header, 8)).expired(Seconds(now.0.saturating_add(1)));
+        if may_have_ended || Version::from_bits(u64_at(header, 0)) < fence || is_marked(header) {
+            return None;
+        }
+        let (word, mut rest, mut client_flags) = (u32_at(header, 12), &*rest, 0);
+        if word & (CAS_BIT | EXTENT_BIT | TOMBSTONE_BIT) != 0 {
+            return None;
+        }
+        if word & FLAGS_BIT != 0 {
+            (client_flags, rest) = (u32_at(rest, 0), &rest[4..]);
+        }
+        if word & TYPE_BIT != 0 {
+            // A string with a short key has nothing there but the milliseconds of its end.
+            rest = rest.get(TYPE_BYTES..).filter(|_| u32_at(rest, 0) & !(EARLY_MASK << EARLY_SHIFT) == 0)?;
+        }
+        let (own_key, rest) = rest.split_at_checked((word >> KEY_SHIFT & KEY_MASK) as usize)?;
+        let value = rest.get(..(word & VALUE_MASK) as usize)?;
+        is_same_key(own_key, key).then_some(Self { header, client_flags, value })
+    }
+
+    #[inline]
+    pub fn expiry(&self) -> Expiry {
+        Expiry(u32_at(self.header, 8))
+    }
+
+    /// Whether the record of `set` would have the same fields, of the same lengths.
+    #[inline]
+    pub fn has_shape_of(&self, set: &Set<'_>) -> bool {
+        let fields = if set.client_flags != 0 { FLAGS_BIT } else { 0 };
+        self.value.len() == set.value.len() && u32_at(self.header, 12) & (FLAGS_BIT | TYPE_BIT) == fields
+    }
+
+    /// Notes a use, and tells value, flags, CAS and expiry.
+    #[inline(always)]
+    pub fn read(self, now: Seconds) -> Item<'a> {
+        used(self.header, now);
+        let (value, client_flags, expiry) = (Value::Bytes(self.value), self.client_flags, self.expiry());
+        Item { value, client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(u64_at(self.header, 0)) }
+    }
+}
+
+/// Compares keys of 8 to 32 bytes in two pieces that may overlap: a call of `memcmp` costs more than the comparison.
+#[inline(always)]
+fn is_same_key(one: &[u8], other: &[u8]) -> bool {
+    match one.len() {
+        length if length != other.len() => false,
+        8..16 => one.first_chunk::<8>() == other.first_chunk() && one.last_chunk::<8>() == other.last_chunk(),
+        16..=32 => one.first_chunk::<16>() == other.first_chunk() && one.last_chunk::<16>() == other.last_chunk(),
+        _ => one == other,
+    }
+}
+
+/// Writes `set` over a plain record that has its shape.
+#[inline]
+pub(super) fn overwrite(record: &mut [u8], key_bytes: usize, set: &Set<'_>, version: Version, expiry: Expiry) {
+    let (header, mut rest) = record.split_at_mut(HEADER_BYTES);
+    restamp(header, Stamp { version, expiry, ..Stamp::default() });
+    if set.client_flags != 0 {
+        rest[..4].copy_from_slice(&set.client_flags.to_le_bytes());
+        rest = &mut rest[4..];
+    }
+    rest[key_bytes..][..set.value.len()].copy_from_slice(set.value);
 }
 
 /// Length of the record that starts with these bytes: its header, and its type if it has one.
@@ -456,7 +533,7 @@ pub(super) fn set_token_sent(record: &mut [u8]) {
 }
 
 /// Notes a use at `now`. Writes only when the second has changed, so that a hot item's line stays clean.
-#[inline]
+#[inline(always)]
 pub(super) fn used(record: &mut [u8], now: Seconds) {
     let before = u16::from_le_bytes([record[16], record[17]]);
     let age_s = now.0.saturating_sub(written(record).0);
@@ -575,6 +652,7 @@ const ROOMS_PER_DOUBLING: usize = 4;
 pub(super) const ROOMY_BYTES_MIN: usize = 256;
 
 const _: () = assert!(crate::limits::ITEM_KEY_BYTES_MAX - KEY_MASK as usize <= KEY_MORE_MASK as usize);
+const _: () = assert!(Kind::STRING.0 == 0);
 const _: () = assert!(CAS_BIT == 2 * FLAGS_BIT);
 const _: () = assert!(crate::limits::SEGMENT_BYTES_MAX / crate::limits::RECORDS_PER_SEGMENT_MIN <= VALUE_BYTES_MAX);
 
@@ -639,6 +717,19 @@ mod tests {
                 assert_eq!(size_by_header(&bytes[..HEADER_BYTES]).unwrap_or_else(|front| size(&bytes[..front])), bytes.len());
             }
             assert!(Record::new(&bytes).record_bytes_with(bytes.len() - shape.head_bytes() + 1) > bytes.len());
+        }
+    }
+
+    #[test]
+    fn keys_that_differ_in_any_byte_or_in_length_are_not_the_same() {
+        for length in 1..50 {
+            let key = vec![b'k'; length];
+            assert!(is_same_key(&key, &key) && !is_same_key(&key, &key[1..]));
+            for at in 0..length {
+                let mut other = key.clone();
+                other[at] = b'x';
+                assert!(!is_same_key(&key, &other), "byte {at} of {length}");
+            }
         }
     }
 

@@ -24,7 +24,7 @@
 //!
 //! Single-threaded, no locks, no clock, no I/O. Everything that the engine holds is charged to the [`Arena`].
 //!
-//! Lives here: the contract. In reading order: `execute` (verbs), `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
+//! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
 //! `listeners`, `number`, `write`, `calls`, `deltas`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
@@ -58,6 +58,7 @@ mod listeners;
 mod long_answers;
 mod news;
 mod number;
+mod plain;
 mod put;
 mod queue_size;
 mod room;
@@ -71,6 +72,7 @@ mod write;
 
 pub use self::deltas::{Added, Arrival};
 pub use self::listeners::{Invalidated, Wanted};
+pub(crate) use self::plain::NotPlain;
 use census::Counts;
 pub use census::{Census, KeyCount};
 pub use copies::Walk;
@@ -185,6 +187,10 @@ pub struct Engine {
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
+
+/// Searches of a batch whose index lines are on their way into the cache.
+#[derive(Default)]
+pub(crate) struct Prefetch(arrayvec::ArrayVec<Probe, { limits::BATCH_COMMANDS_MAX }>);
 
 /// Where a walk over all items stands. `Cursor::default()` is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -342,28 +348,39 @@ impl Engine {
     /// the items that those point to. Fetching overflow lines saves a fifth of a get at 10 million items.
     #[inline]
     pub fn prepare<'k>(&mut self, keys: impl Iterator<Item = &'k Key<'k>>) {
-        let mut probes = arrayvec::ArrayVec::<Probe, { limits::BATCH_COMMANDS_MAX }>::new();
+        let mut prefetch = Prefetch::default();
         for key in keys.take(limits::BATCH_COMMANDS_MAX) {
-            let next = self.index.start_probe(self.index.hash(key));
-            self.index.prefetch(&next);
-            probes.push(next);
+            self.prefetch_line(key, &mut prefetch);
         }
+        self.prefetch_items(&mut prefetch);
+    }
+
+    /// The first stage of `prepare`, for one key.
+    #[inline(always)]
+    pub(crate) fn prefetch_line(&self, key: &Key<'_>, Prefetch(probes): &mut Prefetch) {
+        let probe = self.index.start_probe(self.index.hash(key));
+        self.index.prefetch(&probe);
+        probes.push(probe);
+    }
+
+    /// The other stages of `prepare`.
+    #[inline]
+    pub(crate) fn prefetch_items(&self, Prefetch(probes): &mut Prefetch) {
+        let mut probes = &mut probes[..];
         for _ in 0..LINES_AHEAD {
-            let mut behind = arrayvec::ArrayVec::new();
-            for next in &probes {
-                match self.index.probe(next) {
+            let mut open_count = 0;
+            for at in 0..probes.len() {
+                match self.index.probe(&probes[at]) {
                     Probed::Item(location) => self.log.prefetch(location),
                     Probed::Line(next) => {
                         self.index.prefetch(&next);
-                        behind.push(next);
+                        probes[open_count] = next;
+                        open_count += 1;
                     }
                     Probed::Nothing => {}
                 }
             }
-            if behind.is_empty() {
-                return;
-            }
-            probes = behind;
+            probes = &mut probes[..open_count];
         }
     }
 
@@ -451,6 +468,7 @@ impl Engine {
     }
 
     /// The version of a write: above all that this core has given or seen.
+    #[inline]
     fn next_version(&mut self, now: Timestamp) -> Version {
         self.last_version = self.version_bits.first_from(self.last_version.next().max(self.fence), now);
         self.written = Some(self.last_version);

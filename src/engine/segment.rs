@@ -162,10 +162,12 @@ impl Log {
         self.queues.bytes(queue)
     }
 
+    #[inline]
     pub fn extent(&self, id: u32) -> &Extent {
         &self.extents[id as usize]
     }
 
+    #[inline]
     pub fn extent_mut(&mut self, id: u32) -> &mut Extent {
         &mut self.extents[id as usize]
     }
@@ -257,6 +259,12 @@ impl Log {
     pub fn record_mut(&mut self, location: Location) -> &mut [u8] {
         let bytes = self.record(location).record_bytes();
         self.bytes_mut(location, bytes)
+    }
+
+    /// The bytes from a record to the end of its segment, for a caller that finds the record's length itself.
+    #[inline(always)]
+    pub fn rest_mut(&mut self, location: Location) -> &mut [u8] {
+        self.bytes_mut(location, self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
     }
 
     /// Room that `append` gave, to be filled with a record of exactly `bytes`.

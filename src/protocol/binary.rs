@@ -17,6 +17,8 @@
 //! Lives here: packets to commands, replies to packets. Not here: what a command does, the text protocols.
 //! Layout, statuses and texts follow memcached's doc/protocol-binary.xml and the behaviour of its release 1.6.18.
 
+pub(super) mod plain;
+
 use super::{Framing, Resume, Session, Step, VERSION};
 use crate::buffer::Buffer;
 use crate::command::{Arithmetic, Command, Control, Delete, Error, Get, Item, Reply, Store, StoreMode, Value, Verb};
@@ -227,6 +229,7 @@ const fn shows_key(opcode: u8) -> bool {
     matches!(opcode, GETK | GETKQ | GATK | GATKQ)
 }
 
+#[inline]
 fn framing<'a>(session: &Session, header: &Header) -> Framing<'a> {
     let head = Head { opcode: header.opcode, cas_disabled: session.options.cas_disabled, opaque: header.opaque };
     Framing { head: super::Head::Binary(head), words: &[] }
@@ -404,8 +407,8 @@ pub(super) fn encode(head: Head, key: &[u8], reply: &Reply<'_>, output: &mut Buf
 }
 
 /// A hit: the client flags as extras, the key if it was asked for, the value.
-#[inline]
-fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
+#[inline(always)]
+pub(super) fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
     let key = if shows_key(head.opcode) { key } else { &[] };
     let total_bytes = 4 + key.len() + item.value.len();
     let mut front = [0; HEADER_BYTES + 4];

@@ -18,6 +18,8 @@
 //! Lives here: meta lines to commands, replies to lines. Not here: what a command does, when a line is complete (`text`).
 //! Words and answers follow memcached's doc/protocol.txt, *Meta Commands*; error texts are those of release 1.6.45.
 
+pub(super) mod plain;
+
 use super::text::{self, BAD_DATA, BAD_FORMAT, LINE_END, error_line};
 use super::{Framing, Resume, Session, Step, scan};
 use crate::buffer::Buffer;
@@ -148,6 +150,7 @@ fn keyed<'a>(session: &Session, line: &'a [u8], letter: u8, consumed: usize) -> 
     }
 }
 
+#[inline]
 fn framing<'a>(session: &Session, name: Name, letters: Letters, words: &'a [u8]) -> Framing<'a> {
     let head = Head {
         name,
@@ -279,7 +282,7 @@ struct Tokens<'a> {
 impl<'a> Iterator for Tokens<'a> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<&'a [u8]> {
         if self.words.is_empty() {
             return None;
@@ -528,7 +531,9 @@ fn number(token: &[u8], fault: &'static str) -> Result<u64, &'static str> {
 pub(super) fn encode(head: Head, words: &[u8], key: &[u8], reply: &Reply<'_>, output: &mut Buffer) {
     match (reply, head.name) {
         (Reply::Item(item), Name::Inspect) => encode_inspected(key, item, output),
-        (Reply::Item(item), _) => encode_item(head, words, key, item, output),
+        (Reply::Item(item), _) => {
+            encode_item(Head { value: head.value && !is_known(words, item.cas), ..head }, words, key, item, output)
+        }
         (Reply::NotFound, Name::Inspect) => output.put(b"EN\r\n"),
         (Reply::NotFound, Name::Get) if head.quiet => {}
         (Reply::NotFound, Name::Get) => encode_status(head, b"EN", words, key, None, output),
@@ -551,10 +556,9 @@ pub(super) fn encode(head: Head, words: &[u8], key: &[u8], reply: &Reply<'_>, ou
 }
 
 /// A hit of `mg`.
-#[inline]
-fn encode_item(head: Head, words: &[u8], key: &[u8], item: &Item<'_>, output: &mut Buffer) {
-    let value = head.value && !is_known(words, item.cas);
-    if value {
+#[inline(always)]
+pub(super) fn encode_item(head: Head, words: &[u8], key: &[u8], item: &Item<'_>, output: &mut Buffer) {
+    if head.value {
         output.put(b"VA ");
         output.put_number(item.value.len() as u64);
     } else {
@@ -567,7 +571,7 @@ fn encode_item(head: Head, words: &[u8], key: &[u8], item: &Item<'_>, output: &m
         }
     }
     output.put(LINE_END);
-    if value {
+    if head.value {
         output.put_value(item.value);
         output.put(LINE_END);
     }
@@ -599,9 +603,11 @@ fn encode_status(head: Head, status: &[u8], words: &[u8], key: &[u8], item: Opti
 }
 
 /// The flags that a reply repeats, in the order of the request, with the item and the length of its value if there is one.
+#[inline(always)]
 fn encode_words(head: Head, words: &[u8], key: &[u8], item: Option<(&Item<'_>, usize)>, output: &mut Buffer) {
     for word in (Tokens { words }) {
         match word[0] {
+            b'v' | b'q' => {}
             b'O' => {
                 output.put(b" ");
                 output.put(word);
@@ -624,6 +630,7 @@ fn encode_words(head: Head, words: &[u8], key: &[u8], item: Option<(&Item<'_>, u
 }
 
 /// One flag that tells of the item, if the command has it.
+#[inline(always)]
 fn encode_property(head: Head, letter: u8, item: &Item<'_>, value_bytes: usize, output: &mut Buffer) {
     let number = match (letter, head.name) {
         (b'c', _) => {

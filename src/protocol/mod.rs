@@ -37,6 +37,7 @@ use crate::latency;
 pub mod binary;
 pub mod http;
 pub mod meta;
+pub(crate) mod plain;
 pub mod resp;
 pub mod scan;
 pub mod text;

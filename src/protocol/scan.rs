@@ -10,6 +10,8 @@
 //!
 //! Lives here: what text and meta parsing share. Not here: commands.
 
+use crate::limits::KEY_BYTES_MAX;
+
 /// Index of the first newline at or behind `from`.
 #[inline]
 pub(super) fn newline(input: &[u8], from: usize) -> Option<usize> {
@@ -94,6 +96,26 @@ pub(super) fn trim_end(mut line: &[u8]) -> &[u8] {
         line = rest;
     }
     line
+}
+
+/// The key at the front of `input`, and the input from the space or control character behind it.
+#[inline(always)]
+pub(super) fn split_key(input: &[u8]) -> Option<(&[u8], &[u8])> {
+    blank(input, 0).filter(|end| (1..=KEY_BYTES_MAX).contains(end)).map(|end| input.split_at(end))
+}
+
+/// The number of up to ten digits and 32 bits at the front of `input`, and the input behind it, which is not empty.
+#[inline(always)]
+pub(super) fn split_number(input: &[u8]) -> Option<(u32, &[u8])> {
+    let mut number = 0u64;
+    for at in 0..11 {
+        match input.get(at)?.wrapping_sub(b'0') {
+            digit @ 0..=9 => number = number * 10 + u64::from(digit),
+            _ if at == 0 => break,
+            _ => return Some((number.try_into().ok()?, &input[at..])),
+        }
+    }
+    None
 }
 
 /// The first `N` words of a line.

@@ -19,6 +19,7 @@
 //! or nothing (spaces in front of a command), earlier releases.
 
 pub(super) mod long_read;
+pub(super) mod plain;
 
 use super::{Framing, Resume, Session, State, Step, VERSION, meta, scan};
 use crate::buffer::Buffer;
@@ -156,6 +157,7 @@ fn hang_up<'a>(consumed: usize) -> Step<'a> {
     Step::Reply { reply: Reply::Bye, framing: framing(Head::default()), consumed, close: true }
 }
 
+#[inline]
 fn framing<'a>(head: Head) -> Framing<'a> {
     Framing { head: super::Head::Text(head), words: &[] }
 }
@@ -244,36 +246,36 @@ pub(super) fn step_keys<'a>(session: &mut Session, input: &'a [u8]) -> Step<'a> 
     next_key(session, input, 0)
 }
 
-/// One key from the front of `input`, which lies `before` bytes behind the front of what was not consumed yet. The state is
-/// changed where it lies: a copy of it would wait for the stores of the step before.
+/// One key from the front of `input`, which lies `before` bytes behind the front of what was not consumed yet.
 #[inline]
 fn next_key<'a>(session: &mut Session, input: &'a [u8], before: usize) -> Step<'a> {
-    let State::Keys(keys) = &mut session.state else { return step_line(session, 0, input) };
-    let line_bytes = (keys.keys_bytes + keys.tail_bytes) as usize;
-    if input.len() < line_bytes {
-        return Step::Incomplete { needed: line_bytes };
+    let State::Keys(Keys { keys_bytes, tail_bytes, touch, .. }) = session.state else { return step_line(session, 0, input) };
+    let Some((name, head, consumed)) = take_key(session, input) else {
+        return Step::Incomplete { needed: (keys_bytes + tail_bytes) as usize };
+    };
+    Step::Command {
+        command: Command { key: Key::from_client(name), verb: Verb::Get(Get { touch, ..Get::default() }), value: Value::EMPTY },
+        framing: framing(head),
+        consumed: before + consumed,
     }
-    let text = &input[..keys.keys_bytes as usize];
+}
+
+/// The next key of a read, its head and the bytes consumed, if the rest of the line is there. The state is changed where it lies: a copy
+/// of it would wait for the stores of the step before.
+#[inline(always)]
+fn take_key<'a>(session: &mut Session, input: &'a [u8]) -> Option<(&'a [u8], Head, usize)> {
+    let State::Keys(keys) = &mut session.state else { return None };
+    let line = input.get(..keys.keys_bytes as usize + keys.tail_bytes as usize)?;
+    let text = &line[..keys.keys_bytes as usize];
     let end = scan::word_end(text, 0);
     let next = scan::word_start(text, end);
-    let last = next == text.len();
-    let (read, touch) = (keys.read, keys.touch);
-    let mut consumed = before + next;
-    if last {
-        consumed += keys.tail_bytes as usize;
+    let head = Head { read: keys.read, end: next == text.len(), noreply: false };
+    if head.end {
         session.state = State::Text;
-    } else {
-        keys.keys_bytes -= next as u32;
+        return Some((&text[..end], head, line.len()));
     }
-    Step::Command {
-        command: Command {
-            key: Key::from_client(&text[..end]),
-            verb: Verb::Get(Get { touch, ..Get::default() }),
-            value: Value::EMPTY,
-        },
-        framing: framing(Head { read, end: last, noreply: false }),
-        consumed,
-    }
+    keys.keys_bytes -= next as u32;
+    Some((&text[..end], head, next))
 }
 
 type Words<'a> = scan::Words<'a, WORDS_MAX>;
@@ -603,15 +605,19 @@ pub(super) fn encode(head: Head, key: &[u8], reply: &Reply<'_>, output: &mut Buf
 }
 
 /// `VALUE key flags length [cas]`, the value, and `END` if it is the last.
-#[inline]
-fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
-    let end: &[u8] = if head.end { b"\r\nEND\r\n" } else { LINE_END };
-    output.bytes.reserve(b"VALUE ".len() + key.len() + NUMBERS_BYTES_MAX + item.value.copied_bytes() + end.len());
+#[inline(always)]
+pub(super) fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
+    const END: &[u8] = b"\r\nEND\r\n";
+    output.bytes.reserve(b"VALUE ".len() + key.len() + NUMBERS_BYTES_MAX + item.value.copied_bytes() + END.len());
     output.put(b"VALUE ");
     output.put(key);
-    output.bytes.push(b' ');
-    output.put_number(item.client_flags.into());
-    output.bytes.push(b' ');
+    if item.client_flags == 0 {
+        output.put(b" 0 ");
+    } else {
+        output.bytes.push(b' ');
+        output.put_number(item.client_flags.into());
+        output.bytes.push(b' ');
+    }
     output.put_number(item.value.len() as u64);
     match head.read {
         Read::Cas => {
@@ -623,7 +629,7 @@ fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
     }
     output.put(LINE_END);
     output.put_value(item.value);
-    output.put(end);
+    if head.end { output.put(END) } else { output.put(LINE_END) }
 }
 
 /// Every reply but a value.

@@ -14,7 +14,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use arrayvec::ArrayVec;
 use crossbeam_channel::{Receiver, Sender};
 use slab::Slab;
 
@@ -34,6 +33,7 @@ use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::cluster::{OperationId, Origin};
 use crate::command::{Call, Error, Reply, Verb};
+use crate::engine::Prefetch;
 use crate::key::Key;
 use crate::latency::Latency;
 use crate::limits;
@@ -42,10 +42,11 @@ use crate::observe::commands::Commands;
 use crate::observe::events::What;
 use crate::observe::slow::SlowRequests;
 use crate::protocol::resp::table::ROWS;
-use crate::protocol::{self, Session};
+use crate::protocol::{self, Session, plain};
 use crate::routing::{Place, Reader, ShardId, Ticket};
 use crate::shard::Shard;
 use crate::time::{Monotonic, Timestamp};
+use crate::version::Version;
 
 old_paths!(runtime::core);
 
@@ -271,14 +272,15 @@ impl Core {
     /// Lets the engine fetch what the first requests of several connections will need; `received` is what each of them got. Parses
     /// them once more than needed, about 40 ns each, where the engine would wait three times as long for memory.
     pub fn foresee<'a>(&mut self, received: impl Iterator<Item = (u32, &'a [u8])>) {
-        let connections = &self.connections;
-        let Shard { engine, routes, id: own, .. } = &mut self.context.shard;
-        let keys = received.filter_map(|(id, bytes)| connections.get(id as usize)?.first_key(bytes));
-        let keys: ArrayVec<Key<'a>, { limits::BATCH_COMMANDS_MAX }> =
-            keys.filter(|key| routes.core_of(key.hash) == *own).take(limits::BATCH_COMMANDS_MAX).collect();
-        if keys.len() > 1 {
-            engine.prepare(keys.iter());
+        let (shard, mut prefetch) = (&self.context.shard, Prefetch::default());
+        for (id, bytes) in received.take(limits::BATCH_COMMANDS_MAX) {
+            if let Some(key) = self.connections.get(id as usize).and_then(|connection| connection.first_key(bytes))
+                && shard.route(key.hash) == Place::Here
+            {
+                shard.engine.prefetch_line(&key, &mut prefetch);
+            }
         }
+        shard.engine.prefetch_items(&mut prefetch);
     }
 
     /// Moves the due replies of a connection to `output`.
@@ -323,17 +325,28 @@ impl Core {
                 prepared = self.prepare(peer);
             }
             prepared = prepared.saturating_sub(1);
+            if let Some(mut record) = peer.requests_in.oldest_plain() {
+                let (ticket, request, key) = record.plain_request();
+                if !self.serve_plain(ticket, &request, &key, &mut peer.replies_out) {
+                    let request = Request {
+                        ticket,
+                        repeated_since: Version::NONE,
+                        command: request.command(key),
+                        framing: request.framing,
+                    };
+                    if !self.serve(core, &request, &mut peer.replies_out, &mut peer.starved_since) {
+                        record.leave();
+                        break;
+                    }
+                }
+                (any, peer.starved_since) = (true, None);
+                continue;
+            }
             match peer.requests_in.oldest() {
                 Some(Received::Request(mut record)) => {
-                    let request = record.request();
-                    let taken = self.take_request(core, &request, &mut peer.replies_out, &mut peer.starved_since);
-                    if !taken {
-                        let waited_ms = peer.starved_since.map_or(0, |since| self.context.at - since);
-                        let is_free = self.context.shard.engine.lift_later_holds(&request.command, waited_ms);
+                    if !self.serve(core, &record.request(), &mut peer.replies_out, &mut peer.starved_since) {
                         record.leave();
-                        if !is_free {
-                            break;
-                        }
+                        break;
                     }
                 }
                 Some(Received::Handover(handover)) => self.adopted.push(*handover),
@@ -343,6 +356,39 @@ impl Core {
             any = true;
         }
         any
+    }
+
+    /// Executes a plain request of another core. False if it must be served as a command.
+    #[inline(always)]
+    fn serve_plain(&mut self, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>, replies: &mut Writer) -> bool {
+        let Self { context, scratch, .. } = self;
+        if context.shard.cluster.is_some() || context.shard.observer.is_on() {
+            return false;
+        }
+        scratch.clear();
+        if super::plain::execute(request, key, context, scratch).is_err() {
+            return false;
+        }
+        let written = replies.reply(ticket, scratch);
+        debug_assert!(written, "has_room was asked before");
+        true
+    }
+
+    /// As `take_request`, and again where only later pushes were in the command's way.
+    fn serve(
+        &mut self,
+        core: ShardId,
+        request: &Request<'_>,
+        replies: &mut Writer,
+        starved_since: &mut Option<Monotonic>,
+    ) -> bool {
+        while !self.take_request(core, request, replies, starved_since) {
+            let waited_ms = starved_since.map_or(0, |since| self.context.at - since);
+            if !self.context.shard.engine.lift_later_holds(&request.command, waited_ms) {
+                return false;
+            }
+        }
+        true
     }
 
     /// Executes a command of another core, or passes it on to its node. False when it must wait where it is.
@@ -387,15 +433,17 @@ impl Core {
 
     /// Lets the engine fetch what the next commands of a peer will need. Returns how many they are.
     fn prepare(&mut self, peer: &mut CorePeer) -> usize {
-        let requests = peer.requests_in.requests_ahead().take(limits::BATCH_COMMANDS_MAX);
-        let keys: ArrayVec<Key<'_>, { limits::BATCH_COMMANDS_MAX }> = requests.map(|request| request.command.key).collect();
-        if keys.len() > 1 {
-            self.context.shard.engine.prepare(keys.iter());
+        let (engine, mut prefetch, mut count) = (&self.context.shard.engine, Prefetch::default(), 0);
+        for key in peer.requests_in.keys_ahead().take(limits::BATCH_COMMANDS_MAX) {
+            engine.prefetch_line(&key, &mut prefetch);
+            count += 1;
         }
-        keys.len()
+        engine.prefetch_items(&mut prefetch);
+        count
     }
 
     /// Puts a reply into the slot that waits for it, unless its connection has gone.
+    #[inline]
     pub(super) fn place(&mut self, ticket: Ticket, mut bytes: ReplyBytes<'_>) {
         if let ReplyBytes::Carried(buffer) = &mut bytes {
             buffer.defer_if_long(&self.context.arena);

@@ -24,6 +24,7 @@ pub mod listening;
 pub mod mesh;
 pub mod park;
 pub mod peer_socket;
+mod plain;
 pub mod pump;
 pub mod receiving;
 pub mod replies;

@@ -28,8 +28,8 @@ pub struct Replies {
     slots: VecDeque<Slot>,
     /// Number of the first slot.
     first: u32,
-    /// Bytes of the replies that are ready before their turn.
-    stash: Vec<u8>,
+    /// Bytes of the replies that are ready before their turn. Keeps no bodies.
+    stash: Buffer,
     /// Slots that wait.
     waiting: u32,
     /// Number of the slot behind the group that goes out next.
@@ -80,18 +80,21 @@ impl Replies {
     }
 
     /// Whether the replies under way fill the output already: their number is bounded, and so is their expected length.
+    #[inline]
     pub fn are_enough(&self) -> bool {
         let count = self.slots.len();
-        count >= limits::REPLIES_WAITING_MAX
-            || (count >= limits::REPLIES_WAITING_MIN && count * self.recent_bytes >= limits::OUTPUT_TURN_BYTES_MAX)
+        count >= limits::REPLIES_WAITING_MIN
+            && (count >= limits::REPLIES_WAITING_MAX || count * self.recent_bytes >= limits::OUTPUT_TURN_BYTES_MAX)
     }
 
     /// Number that the next slot will have.
+    #[inline]
     pub fn next_slot(&self) -> u32 {
         self.first.wrapping_add(self.slots.len() as u32)
     }
 
     /// Adds a slot for a reply that will come from elsewhere.
+    #[inline]
     pub fn push_waiting(&mut self, sent: Option<Sent>, part: Option<Part>) {
         self.slots.push_back(Slot::Waiting(sent, part));
         self.waiting += 1;
@@ -99,9 +102,9 @@ impl Replies {
 
     /// Keeps a reply whose turn has not come.
     pub fn push(&mut self, framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>) {
-        let start = self.stash.len();
-        let mut buffer = Buffer { bytes: std::mem::take(&mut self.stash), bodies: Vec::new() };
-        protocol::encode(framing, key, reply, &mut buffer);
+        let start = self.stash.bytes.len();
+        let buffer = &mut self.stash;
+        protocol::encode(framing, key, reply, buffer);
         let slot = if buffer.bodies.is_empty() {
             Slot::Ready { start, end: buffer.bytes.len(), part: framing.head.part() }
         } else {
@@ -109,25 +112,40 @@ impl Replies {
             buffer.bodies.iter_mut().for_each(|inset| inset.offset -= start);
             Slot::Carried(Box::new(Buffer { bytes, bodies: std::mem::take(&mut buffer.bodies) }))
         };
-        self.stash = buffer.bytes;
         self.slots.push_back(slot);
+    }
+
+    /// Where the next reply is to be written, which has no bodies and is no part: to the output if its turn has come, or else to the stash
+    /// from this offset on. `push_written` follows.
+    #[inline(always)]
+    pub(crate) fn target<'a>(&'a mut self, output: &'a mut Buffer) -> (&'a mut Buffer, Option<usize>) {
+        let start = self.stash.bytes.len();
+        if self.is_empty() { (output, None) } else { (&mut self.stash, Some(start)) }
+    }
+
+    /// A reply was written to its `target`.
+    #[inline(always)]
+    pub(crate) fn push_written(&mut self, stash_start: Option<usize>) {
+        if let Some(start) = stash_start {
+            self.slots.push_back(Slot::Ready { start, end: self.stash.bytes.len(), part: None });
+        }
     }
 
     /// Adds bytes that answer no request, behind what was asked so far.
     pub fn push_bytes(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        let start = self.stash.len();
-        write(&mut self.stash);
-        self.slots.push_back(Slot::Ready { start, end: self.stash.len(), part: None });
+        let start = self.stash.bytes.len();
+        write(&mut self.stash.bytes);
+        self.slots.push_back(Slot::Ready { start, end: self.stash.bytes.len(), part: None });
     }
 
     /// Adds such bytes ahead of what is waited for.
     pub fn push_ahead(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        let start = self.stash.len();
-        write(&mut self.stash);
+        let start = self.stash.bytes.len();
+        write(&mut self.stash.bytes);
         let at = self.slots.iter().position(|slot| matches!(slot, Slot::Waiting(..))).unwrap_or(self.slots.len());
         // Nobody asks for the numbers of those in front of it.
         self.first = self.first.wrapping_sub(1);
-        self.slots.insert(at, Slot::Ready { start, end: self.stash.len(), part: None });
+        self.slots.insert(at, Slot::Ready { start, end: self.stash.bytes.len(), part: None });
     }
 
     /// Puts a piece of a long answer ahead of its end, which the first slot waits for.
@@ -141,6 +159,7 @@ impl Replies {
     }
 
     /// Puts a reply from elsewhere into its slot. `flush` moves it on. Tells what the slot was made with.
+    #[inline]
     pub fn fill(&mut self, number: u32, reply: ReplyBytes<'_>) -> Option<Sent> {
         let index = number.wrapping_sub(self.first) as usize;
         let Some(slot) = self.slots.get_mut(index) else {
@@ -158,15 +177,15 @@ impl Replies {
         self.recent_bytes = length.max(self.recent_bytes - self.recent_bytes / 8);
         *slot = match reply {
             ReplyBytes::Inline(bytes) => {
-                let start = self.stash.len();
-                self.stash.extend_from_slice(bytes);
-                Slot::Ready { start, end: self.stash.len(), part }
+                let start = self.stash.bytes.len();
+                self.stash.bytes.extend_from_slice(bytes);
+                Slot::Ready { start, end: self.stash.bytes.len(), part }
             }
             // A part is a number or a line.
             ReplyBytes::Carried(buffer) if part.is_some() => {
-                let start = self.stash.len();
-                self.stash.extend_from_slice(&buffer.bytes);
-                Slot::Ready { start, end: self.stash.len(), part }
+                let start = self.stash.bytes.len();
+                self.stash.bytes.extend_from_slice(&buffer.bytes);
+                Slot::Ready { start, end: self.stash.bytes.len(), part }
             }
             ReplyBytes::Carried(buffer) => Slot::Carried(buffer),
         };
@@ -180,16 +199,17 @@ impl Replies {
 
     /// A received batch has ended. What it put into `output`, from `bytes_start` and `bodies_start` on, is taken back if the rest of
     /// the batch waits and the piece is small.
+    #[inline]
     pub fn close_batch(&mut self, output: &mut Buffer, bytes_start: usize, bodies_start: usize) {
         if self.waiting == 0 || self.group_waiting > 0 {
             return;
         }
         let piece = output.bytes.len() - bytes_start;
         if piece > 0 && piece <= limits::REPLIES_GROUPED_BYTES_MAX && output.bodies.len() == bodies_start {
-            let start = self.stash.len();
-            self.stash.extend_from_slice(&output.bytes[bytes_start..]);
+            let start = self.stash.bytes.len();
+            self.stash.bytes.extend_from_slice(&output.bytes[bytes_start..]);
             output.bytes.truncate(bytes_start);
-            self.push_front(Slot::Ready { start, end: self.stash.len(), part: None });
+            self.push_front(Slot::Ready { start, end: self.stash.bytes.len(), part: None });
         }
         self.open_group();
     }
@@ -202,7 +222,7 @@ impl Replies {
 
     /// Moves the replies whose turn has come to the output.
     pub fn flush(&mut self, output: &mut Buffer) {
-        if self.group_waiting > 0 && self.stash.len() <= limits::REPLIES_GROUPED_BYTES_MAX {
+        if self.group_waiting > 0 && self.stash.bytes.len() <= limits::REPLIES_GROUPED_BYTES_MAX {
             return;
         }
         self.flush_ready(output);
@@ -218,9 +238,9 @@ impl Replies {
                     }
                     return;
                 }
-                &mut Slot::Ready { start, end, part: None } => output.put(&self.stash[start..end]),
+                &mut Slot::Ready { start, end, part: None } => output.put(&self.stash.bytes[start..end]),
                 &mut Slot::Ready { start, end, part: Some(part) } => {
-                    self.gathered.add(&self.stash[start..end]);
+                    self.gathered.add(&self.stash.bytes[start..end]);
                     self.gathered.finish(part, output);
                 }
                 Slot::Carried(buffer) => output.append(buffer),
@@ -228,9 +248,9 @@ impl Replies {
             self.slots.pop_front();
             self.first = self.first.wrapping_add(1);
         }
-        self.stash.clear();
-        if self.stash.capacity() > limits::STASH_KEPT_BYTES_MAX {
-            self.stash = Vec::new();
+        self.stash.bytes.clear();
+        if self.stash.bytes.capacity() > limits::STASH_KEPT_BYTES_MAX {
+            self.stash.bytes = Vec::new();
         }
     }
 }

@@ -44,6 +44,12 @@ impl Slot {
         self.0 & FETCHED != 0
     }
 
+    /// Whether one more read would change nothing.
+    #[inline]
+    pub fn is_saturated(self) -> bool {
+        self.frequency() == 3 && self.fetched()
+    }
+
     #[inline]
     pub(super) fn window(self) -> u64 {
         self.0 >> HASH_SHIFT

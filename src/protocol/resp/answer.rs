@@ -19,7 +19,7 @@
 use super::table::{ROWS, place_of};
 use super::wire::{Args, Fault};
 use crate::buffer::Buffer;
-use crate::command::{Error, Reply};
+use crate::command::{Error, Reply, Value};
 
 /// What a RESP reply must remember of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,19 +205,34 @@ impl Head {
 /// Writes the reply of one command, or of one key of it.
 #[inline]
 pub(in crate::protocol) fn encode(head: Head, words: &[u8], reply: &Reply<'_>, output: &mut Buffer) {
-    if head.bits & (QUIET | BEGINS) != 0 {
-        if head.is_quiet() {
-            return;
+    match (head.form, reply) {
+        _ if head.is_quiet() => {}
+        (Form::Value | Form::ValueOrNull, Reply::Item(item)) => encode_value(head, item.value, output),
+        (Form::Raw, Reply::Encoded(bytes)) if head.bits & BEGINS == 0 => output.put(bytes),
+        _ => {
+            begin_array(head, output);
+            encode_other(head, words, reply, output);
         }
+    }
+}
+
+/// The value that a read has found.
+#[inline(always)]
+pub(in crate::protocol) fn encode_value(head: Head, value: Value<'_>, output: &mut Buffer) {
+    begin_array(head, output);
+    output.bytes.reserve(LENGTH_BYTES_MAX + value.copied_bytes());
+    output.put(b"$");
+    output.put_number(value.len() as u64);
+    output.put(LINE_END);
+    output.put_value(value);
+    output.put(LINE_END);
+}
+
+#[inline(always)]
+fn begin_array(head: Head, output: &mut Buffer) {
+    if head.bits & BEGINS != 0 {
         put_number(b'*', u64::from(head.number), output);
     }
-    if let (Form::Value | Form::ValueOrNull, Reply::Item(item)) = (head.form, reply) {
-        output.bytes.reserve(LENGTH_BYTES_MAX + item.value.copied_bytes());
-        put_number(b'$', item.value.len() as u64, output);
-        output.put_value(item.value);
-        return output.put(LINE_END);
-    }
-    encode_other(head, words, reply, output);
 }
 
 /// Every reply but a value.

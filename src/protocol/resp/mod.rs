@@ -21,6 +21,7 @@ mod calls;
 mod commands;
 mod gather;
 mod last;
+pub(super) mod plain;
 mod quick;
 pub mod table;
 mod tracks;
@@ -28,8 +29,8 @@ mod wire;
 
 use arrayvec::ArrayVec;
 
-pub(super) use self::answer::encode;
 pub use self::answer::{Head, Part, put_bulk, put_integer, put_map, put_number};
+pub(super) use self::answer::{encode, encode_value};
 pub(crate) use self::commands::{ABORTED, ABORTED_COUNT};
 pub use self::gather::Gathered;
 pub(super) use self::last::LastCommand;
@@ -183,10 +184,12 @@ impl Conversation {
     }
 
     /// Whether nothing is unusual about it.
+    #[inline]
     fn is_plain(&self) -> bool {
         self.quiet == Quiet::No && self.database == 0 && self.queue == Queue::No && !self.listens && self.tracks == Tracks::No
     }
 
+    #[inline]
     fn head(&self, form: Form) -> Head {
         Head::new(form, self.resp3, false)
     }
@@ -310,6 +313,7 @@ pub(super) fn resume<'a>(
     }
 }
 
+#[inline]
 fn framing(head: Head, words: &[u8]) -> Framing<'_> {
     Framing { head: super::Head::Resp(head), words }
 }

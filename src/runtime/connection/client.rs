@@ -13,13 +13,15 @@ use crate::buffer::Buffer;
 use crate::command::Reply;
 use crate::key::Key;
 use crate::limits;
+use crate::protocol::plain;
+use crate::protocol::resp::Part;
 use crate::protocol::{self, Framing, Session, Step};
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::client::Identity;
 use crate::runtime::context::{ChannelRequest, Context};
 use crate::runtime::listening::Listening;
 use crate::runtime::receiving::Receiving;
-use crate::runtime::replies::Replies;
+use crate::runtime::replies::{Replies, Sent};
 use crate::runtime::transaction::Transaction;
 use crate::time::Timestamp;
 
@@ -141,7 +143,11 @@ impl ClientState {
         if !self.input.bytes.is_empty() || self.receiving.is_some() || self.input.closing || self.http.applies {
             return None;
         }
-        let mut session = self.session;
+        let (mut session, mut batch) = (self.session, plain::Batch::new());
+        plain::parse(&mut session, fresh, 1, &mut batch);
+        if let Some(request) = batch.first() {
+            return Some(Key::from_client(request.name));
+        }
         match session.step(fresh) {
             Step::Command { command, .. } => Some(command.key),
             _ => None,
@@ -160,9 +166,17 @@ impl ClientState {
     }
 
     /// The address of the next slot in `replies`.
+    #[inline]
     pub fn next_ticket(&self, requester: &Requester<'_>) -> Ticket {
         let &Requester { id, generation, descriptor, .. } = requester;
         Ticket { connection: id, generation, slot: self.replies.next_slot(), descriptor }
+    }
+
+    /// A request has gone to another core: the next slot waits for its reply.
+    #[inline]
+    pub fn await_core(&mut self, core: ShardId, sent: Sent, part: Option<Part>) {
+        self.replies.push_waiting(Some(sent), part);
+        self.steering = if self.steering.0 == core { (core, self.steering.1 + 1) } else { (core, 1) };
     }
 
     /// Writes a reply to the output, or keeps it behind the replies that are awaited.

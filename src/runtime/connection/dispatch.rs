@@ -9,6 +9,8 @@
 //!
 //! Lives here: this choice. Not here: parsing (`parse`), commands that only Redis has (`redis`), the effect of a command (`shard`).
 
+use std::ops::ControlFlow;
+
 use super::client::{ClientState, Requester};
 use super::{redis, waiting};
 use crate::buffer::Buffer;
@@ -81,12 +83,25 @@ pub(super) fn execute(
     }
     let place = match context.shard.cluster.is_some() {
         false => context.shard.route(command.key.hash),
-        true if waiting::gives_way(client, requester, command, context) => return Outcome::Blocked,
-        true => match context.place(command) {
-            Some(place) => place,
-            None => return submit(client, requester, command, framing, context),
+        true => match place_in_ring(client, requester, command, framing, context) {
+            ControlFlow::Continue(place) => place,
+            ControlFlow::Break(outcome) => return outcome,
         },
     };
+    execute_at(place, client, requester, command, framing, context, output)
+}
+
+/// Executes a command whose core is known.
+#[inline(always)]
+pub(super) fn execute_at(
+    place: Place,
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
     match place {
         Place::Here => {
             client.steering.1 = 0;
@@ -127,10 +142,27 @@ pub(super) fn execute(
                 return Outcome::Blocked;
             }
             context.shard.counters.requests_crossed += 1;
-            client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
-            client.steering = if client.steering.0 == core { (core, client.steering.1 + 1) } else { (core, 1) };
+            client.await_core(core, sent(command, framing, context), framing.head.part());
             Outcome::Done
         }
+    }
+}
+
+/// The core that may execute a command of a ring node at once. Any other command is handed to the cluster, or must wait.
+#[inline]
+pub(super) fn place_in_ring(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> ControlFlow<Outcome, Place> {
+    if waiting::gives_way(client, requester, command, context) {
+        return ControlFlow::Break(Outcome::Blocked);
+    }
+    match context.place(command) {
+        Some(place) => ControlFlow::Continue(place),
+        None => ControlFlow::Break(submit(client, requester, command, framing, context)),
     }
 }
 

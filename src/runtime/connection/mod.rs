@@ -18,6 +18,7 @@ mod http;
 mod input;
 mod node;
 mod parse;
+mod plain;
 pub mod redis;
 pub(crate) mod waiting;
 

@@ -7,6 +7,8 @@
 //! Bytes are parsed in the receive buffer; only an unfinished or blocked rest is copied. A request that cannot be executed now is not
 //! kept: the session returns to the mark in front of it, and parses it again in a later turn.
 //!
+//! Plain gets and sets have a loop of their own (`plain`), which is tried before each batch.
+//!
 //! Lives here: this loop and its bounds. Not here: the protocols (`protocol`), execution (`dispatch`), large values (`bodies`).
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,11 +18,11 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
-use super::{Flow, bodies, http, redis, waiting};
+use super::{Flow, bodies, http, plain, redis, waiting};
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::protocol::http::GivenUp;
-use crate::protocol::{self, Step};
+use crate::protocol::{self, Session, Step};
 use crate::runtime::context::{Context, Pause};
 use crate::runtime::receiving::Receiving;
 
@@ -163,39 +165,26 @@ fn run_batches(
     output_start: usize,
 ) -> Stop {
     loop {
-        let mut batch: ArrayVec<Planned<'_>, { limits::BATCH_COMMANDS_MAX }> = ArrayVec::new();
-        let (mut stop, mut end) = (None, *at);
-        while !batch.is_full() && stop.is_none() {
-            // Made in its place: a step is long, and a move of it is a copy.
-            batch.push(Planned { before: client.session.mark(), offset_before: end, step: client.session.step(&input[end..]) });
-            let (consumed, is_request) = match &batch[batch.len() - 1].step {
-                Step::Command { consumed, .. } => (*consumed, true),
-                Step::Reply { consumed, close, .. } => {
-                    stop = close.then_some(Stop::Close);
-                    (*consumed, true)
-                }
-                Step::Control { consumed, .. } => {
-                    stop = Some(Stop::Blocked);
-                    (*consumed, true)
-                }
-                Step::Skip { consumed } => (*consumed, false),
-                step => {
-                    stop = Stop::before(step);
-                    (0, false)
-                }
-            };
-            end += consumed;
-            batch.truncate(batch.len() - usize::from(!is_request));
+        let is_paused_or_timed = context.pause != Pause::No || context.slow.is_exact();
+        let output_end = output_start + context.output_bytes_max();
+        if !(context.shard.observer.is_on() || client.control_pending || (is_paused_or_timed && client.session.is_resp())) {
+            let start = *at;
+            match plain::run(client, requester, input, at, context, output, output_end) {
+                Outcome::Blocked => return Stop::Blocked,
+                Outcome::Done if *at == input.len() && *at > start => return Stop::Incomplete(1),
+                Outcome::Done => {}
+            }
         }
+        let mut batch = Batch::new();
+        let (end, stop) = plan(&mut client.session, input, *at, &mut batch);
         client.last_command = if batch.is_empty() { client.last_command } else { context.now };
         client.http.midway &= batch.is_empty();
         if batch.len() > 1 {
             context.shard.prepare(batch.iter().filter_map(|planned| planned.step.key()));
         }
-        let is_unusual = (context.pause != Pause::No || context.slow.is_exact()) && client.session.is_resp();
+        let is_unusual = is_paused_or_timed && client.session.is_resp();
         for planned in &batch {
-            let full = output.total_bytes() - output_start >= context.output_bytes_max();
-            if full
+            if output.total_bytes() >= output_end
                 || client.control_pending
                 || client.replies.are_enough()
                 || (is_unusual && redis::pause(client, &planned.step, context))
@@ -218,6 +207,39 @@ fn run_batches(
             return stop;
         }
     }
+}
+
+/// Fills a batch with the requests from `at` on. Returns where they end, and why if the batch is the last one.
+#[inline]
+fn plan<'a>(session: &mut Session, input: &'a [u8], mut at: usize, batch: &mut Batch<'a>) -> (usize, Option<Stop>) {
+    let mut stop = None;
+    while !batch.is_full() && stop.is_none() {
+        // Made in its place: a step is long, and a move of it is a copy.
+        batch.push(Planned { before: session.mark(), offset_before: at, step: session.step(&input[at..]) });
+        let (consumed, is_request) = match &batch[batch.len() - 1].step {
+            Step::Command { consumed, .. } => {
+                // Only HTTP has a step that needs no input.
+                stop = (at + consumed == input.len() && !session.is_http()).then_some(Stop::Incomplete(1));
+                (*consumed, true)
+            }
+            Step::Reply { consumed, close, .. } => {
+                stop = close.then_some(Stop::Close);
+                (*consumed, true)
+            }
+            Step::Control { consumed, .. } => {
+                stop = Some(Stop::Blocked);
+                (*consumed, true)
+            }
+            Step::Skip { consumed } => (*consumed, false),
+            step => {
+                stop = Stop::before(step);
+                (0, false)
+            }
+        };
+        at += consumed;
+        batch.truncate(batch.len() - usize::from(!is_request));
+    }
+    (at, stop)
 }
 
 /// A request that is long and not complete, on a core that holds too much already: it ends here, as on memcached.
@@ -246,6 +268,8 @@ fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut
         client.input.closing = true;
     }
 }
+
+type Batch<'a> = ArrayVec<Planned<'a>, { limits::BATCH_COMMANDS_MAX }>;
 
 /// One step made ahead of execution.
 struct Planned<'a> {

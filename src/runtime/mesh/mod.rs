@@ -22,8 +22,9 @@ use self::record::{Handover, Reader, Writer};
 use crate::buffer::Buffer;
 use crate::call::databases::Databases;
 use crate::command::Command;
+use crate::key::Key;
 use crate::limits;
-use crate::protocol::Framing;
+use crate::protocol::{Framing, plain};
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::board::Board;
 use crate::runtime::clock::Clock;
@@ -185,6 +186,12 @@ impl Mesh {
             Some(peer) => peer.requests_out.request(ticket, repeated_since, command, framing),
             None => false,
         }
+    }
+
+    /// Sends a plain request to its core. False when that queue is full, or the request too long for a record.
+    #[inline]
+    pub(crate) fn request_plain(&mut self, core: ShardId, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>) -> bool {
+        self.peers[core.0 as usize].as_mut().is_some_and(|peer| peer.requests_out.request_plain(ticket, request, key))
     }
 
     /// Sends the bytes of a reply to the core whose client waits for it. False when that queue is full.

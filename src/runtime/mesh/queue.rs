@@ -118,11 +118,13 @@ fn part_of(block: &Arc<Block>, start: usize, capacity_bytes: usize, dispose: Dis
 }
 
 impl Queue {
+    #[inline]
     fn capacity(&self) -> usize {
         self.mask + 1
     }
 
     /// Where the byte of a position lies; what comes of it may reach to the end of the queue. Positions are multiples of 8.
+    #[inline]
     fn pointer(&self, position: usize) -> *mut u8 {
         let offset = position & self.mask;
         // `UnsafeCell<u64>` has the layout of `u64`, so the block is contiguous bytes. Of the whole block, and not through one of its words:
@@ -134,6 +136,7 @@ impl Queue {
     ///
     /// # Safety
     /// - A record starts there, and nobody writes to it meanwhile.
+    #[inline]
     unsafe fn record(&self, position: usize) -> Record {
         // SAFETY: the caller's promise; records are aligned to 8 bytes.
         let word = unsafe { self.pointer(position).cast::<u64>().read() };
@@ -172,11 +175,13 @@ struct Record {
 
 impl Producer {
     /// Largest payload that any record of this queue may have: a quarter of the capacity, so that a skip never starves it.
+    #[inline]
     pub fn payload_bytes_max(&self) -> usize {
         self.queue.capacity() / 4 - RECORD_HEAD_BYTES
     }
 
     /// Room for one more record of the largest size, skip included.
+    #[inline]
     pub fn has_room(&mut self) -> bool {
         let needed = self.queue.capacity() / 2;
         if self.free() < needed {
@@ -185,12 +190,14 @@ impl Producer {
         self.free() >= needed
     }
 
+    #[inline]
     fn free(&self) -> usize {
         self.queue.capacity() - (self.tail - self.head_seen)
     }
 
     /// Space for the payload of a new record, 8-byte aligned, or `None` when the queue is full. Visible to the consumer after
     /// `publish`; the bytes are whatever was there.
+    #[inline]
     pub fn reserve(&mut self, kind: u32, payload_bytes: usize) -> Option<&mut [u8]> {
         debug_assert!(payload_bytes <= self.payload_bytes_max());
         let record = (RECORD_HEAD_BYTES + payload_bytes).next_multiple_of(8);
@@ -217,6 +224,7 @@ impl Producer {
         Some(payload)
     }
 
+    #[inline]
     fn write_head(&mut self, length: usize, kind: u32) {
         // SAFETY: at least 8 bytes are free at an 8-byte aligned tail (records are multiples of 8).
         unsafe { self.queue.pointer(self.tail).cast::<u64>().write(length as u64 | (kind as u64) << 32) };
@@ -235,6 +243,7 @@ impl Producer {
 
 impl Consumer {
     /// The oldest record: kind and payload. Stays until `pop`.
+    #[inline]
     pub fn peek(&mut self) -> Option<(u32, &mut [u8])> {
         loop {
             if self.head == self.tail_seen {
@@ -254,6 +263,7 @@ impl Consumer {
     }
 
     /// The published records from the oldest on, without taking any. For prefetching.
+    #[inline]
     pub fn ahead(&mut self) -> impl Iterator<Item = (u32, &[u8])> {
         self.tail_seen = self.queue.tail.0.load(Ordering::Acquire);
         let (queue, tail) = (&*self.queue, self.tail_seen);
@@ -274,6 +284,7 @@ impl Consumer {
     }
 
     /// Drops the record that `peek` showed. Without one, nothing happens.
+    #[inline]
     pub fn pop(&mut self) {
         if self.head != self.tail_seen {
             // SAFETY: a published record starts between head and tail.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   request:   | head: ticket, hash, verb, framing, lengths, what is large | key | words | value |        what is small
+//!   plain:     | head: ticket, hash, flags, exptime, framing, lengths      | key | words | value |
 //!   reply:     | head: ticket, length, bytes if large                       | bytes if small              |
 //!   handover:  | a box with the connection                                  |
 //! ```
@@ -24,14 +25,15 @@ use std::sync::Arc;
 use super::queue::{self, Consumer, Producer, RECORD_HEAD_BYTES};
 use crate::arena::Body;
 use crate::buffer::Buffer;
-use crate::command::{Command, Value, Verb};
+use crate::command::{Command, Set, Value, Verb};
 use crate::key::{Encoding, Key};
 use crate::limits::{KEY_BYTES_MAX, QUEUE_BYTES_MIN};
-use crate::protocol::{Framing, Head, Session};
+use crate::protocol::{Framing, Head, Session, plain};
 use crate::routing::Ticket;
 use crate::runtime::client::Identity;
 use crate::runtime::peer_socket::Peer;
 use crate::runtime::service::ServiceId;
+use crate::time::Exptime;
 use crate::version::Version;
 
 /// The end of a queue that messages are written to.
@@ -57,6 +59,8 @@ const REQUEST: u32 = 1;
 const REPLY: u32 = 2;
 /// Kind of a record that carries a connection.
 const HANDOVER: u32 = 3;
+/// Kind of a record that carries a plain request.
+const PLAIN: u32 = 4;
 
 /// What a command's record begins with.
 pub struct RequestHead {
@@ -80,6 +84,21 @@ enum Carried {
     Boxed(Box<[u8]>),
     Body(Arc<Body>),
     Dropped(usize),
+}
+
+/// What a plain request's record begins with. It owns nothing, and is short: each cache line of a record moves between two cores.
+#[derive(Clone, Copy)]
+pub(crate) struct PlainHead {
+    ticket: Ticket,
+    hash: u64,
+    framing: Head,
+    key_bytes: u16,
+    key_encoding: Encoding,
+    key_tagged: bool,
+    words_bytes: u16,
+    is_set: bool,
+    client_flags: u32,
+    exptime: Exptime,
 }
 
 /// What a reply's record begins with.
@@ -146,6 +165,7 @@ pub enum ReplyBytes<'a> {
 }
 
 const _: () = assert!(align_of::<RequestHead>() <= 8 && align_of::<ReplyHead>() <= 8 && align_of::<Box<Handover>>() <= 8);
+const _: () = assert!(align_of::<PlainHead>() <= 8);
 /// The smallest queue takes a command with the longest key of a memcached client and a few words in its record.
 const _: () = assert!(size_of::<RequestHead>() + KEY_BYTES_MAX + 64 <= QUEUE_BYTES_MIN / 4 - RECORD_HEAD_BYTES);
 
@@ -187,7 +207,38 @@ impl Writer {
         true
     }
 
+    /// Writes a plain request. False, and nothing written, when the queue is full or the request longer than a record may be.
+    pub(crate) fn request_plain(&mut self, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>) -> bool {
+        let Framing { head: framing, words } = request.framing;
+        let Set { value, client_flags, exptime } = request.set.unwrap_or_default();
+        let rest_bytes = key.bytes.len() + words.len() + value.len();
+        if size_of::<PlainHead>() + rest_bytes > self.0.payload_bytes_max() {
+            return false;
+        }
+        let head = PlainHead {
+            ticket,
+            hash: key.hash,
+            framing,
+            key_bytes: key.bytes.len() as u16,
+            key_encoding: key.encoding,
+            key_tagged: key.has_hash_tag,
+            words_bytes: words.len() as u16,
+            is_set: request.set.is_some(),
+            client_flags,
+            exptime,
+        };
+        let Ok(rest) = self.write(PLAIN, head, rest_bytes) else { return false };
+        let (name, rest) = rest.split_at_mut(key.bytes.len());
+        name.copy_from_slice(key.bytes);
+        if !rest.is_empty() {
+            rest[..words.len()].copy_from_slice(words);
+            rest[words.len()..].copy_from_slice(value);
+        }
+        true
+    }
+
     /// Writes the encoded reply of a request. The caller asked `has_room` before it executed.
+    #[inline]
     pub fn reply(&mut self, ticket: Ticket, reply: &mut Buffer) -> bool {
         let fits = reply.bodies.is_empty() && size_of::<ReplyHead>() + reply.bytes.len() <= self.0.payload_bytes_max();
         let (carried, inline) = if fits { (None, reply.bytes.len()) } else { (Some(Box::new(std::mem::take(reply))), 0) };
@@ -203,6 +254,7 @@ impl Writer {
     }
 
     /// Writes a head, and gives the bytes behind it; gives the head back when the queue is full.
+    #[inline(always)]
     fn write<H: Send>(&mut self, kind: u32, head: H, rest_bytes: usize) -> Result<&mut [u8], H> {
         let Some(payload) = self.0.reserve(kind, size_of::<H>() + rest_bytes) else { return Err(head) };
         let (place, rest) = payload.split_at_mut(size_of::<H>());
@@ -212,6 +264,7 @@ impl Writer {
     }
 
     /// Room for one more message of the largest size.
+    #[inline]
     pub fn has_room(&mut self) -> bool {
         self.0.has_room()
     }
@@ -223,15 +276,25 @@ impl Writer {
 }
 
 impl Reader {
-    /// The oldest message.
+    /// The oldest message, if it is a plain request.
+    #[inline]
+    pub(crate) fn oldest_plain(&mut self) -> Option<Record<'_, PlainHead>> {
+        let (PLAIN, payload) = self.0.peek()? else { return None };
+        let payload = NonNull::from(payload);
+        Some(Record { consumer: &mut self.0, payload, head: PhantomData })
+    }
+
+    /// The oldest message, unless it is a plain request, which only a core sends and takes.
+    #[inline]
     pub fn oldest(&mut self) -> Option<Received<'_>> {
         let (kind, payload) = self.0.peek()?;
         let payload = NonNull::from(payload);
         Some(match kind {
             REQUEST => Received::Request(Record { consumer: &mut self.0, payload, head: PhantomData }),
             REPLY => Received::Reply(Record { consumer: &mut self.0, payload, head: PhantomData }),
+            PLAIN => return None,
             _ => {
-                // SAFETY: only a `Writer` writes to the queue, and it makes records of three kinds. This one has such a box, which leaves
+                // SAFETY: only a `Writer` writes to the queue, and it makes records of four kinds. This one has such a box, which leaves
                 // the queue with it: the record is popped and not read again.
                 let handover = unsafe { payload.cast::<Box<Handover>>().read() };
                 self.0.pop();
@@ -243,9 +306,27 @@ impl Reader {
     /// The commands that wait, from the oldest on, without taking any. For prefetching.
     pub fn requests_ahead(&mut self) -> impl Iterator<Item = Request<'_>> {
         self.0.ahead().filter(|&(kind, _)| kind == REQUEST).map(|(_, payload)| {
-            let (head, rest) = payload.split_at(size_of::<RequestHead>());
-            // SAFETY: a record of this kind begins with such a head, 8-byte aligned, which is there until its `Record` is dropped.
-            read_request(unsafe { &*head.as_ptr().cast::<RequestHead>() }, rest)
+            // SAFETY: a record of this kind begins with such a head.
+            let (head, rest) = unsafe { split_head::<RequestHead>(payload) };
+            read_request(head, rest)
+        })
+    }
+
+    /// The keys of the requests of both kinds that wait, from the oldest on. For prefetching.
+    #[inline]
+    pub(crate) fn keys_ahead(&mut self) -> impl Iterator<Item = Key<'_>> {
+        self.0.ahead().filter_map(|(kind, payload)| match kind {
+            PLAIN => {
+                // SAFETY: a record of this kind begins with such a head.
+                let (head, rest) = unsafe { split_head::<PlainHead>(payload) };
+                Some(head.key(rest))
+            }
+            REQUEST => {
+                // SAFETY: as above.
+                let (head, rest) = unsafe { split_head::<RequestHead>(payload) };
+                Some(read_request(head, rest).command.key)
+            }
+            _ => None,
         })
     }
 
@@ -261,10 +342,16 @@ impl Reader {
 }
 
 impl<H> Record<'_, H> {
+    /// Leaves it where it is: it is still the oldest.
+    pub fn leave(self) {
+        std::mem::forget(self);
+    }
+
+    #[inline]
     fn parts(&mut self) -> (&mut H, &mut [u8]) {
         // SAFETY: the payload of the oldest record, which stays where it is and is nobody else's until this value pops it.
         let (head, rest) = unsafe { self.payload.as_mut() }.split_at_mut(size_of::<H>());
-        // SAFETY: `oldest` makes a record of the type whose kind `Writer` gave it; it is 8-byte aligned, and dropped with this value only.
+        // SAFETY: `Reader` makes a record of the type whose kind `Writer` gave it; it is 8-byte aligned, and dropped with this value only.
         (unsafe { &mut *head.as_mut_ptr().cast::<H>() }, rest)
     }
 }
@@ -275,15 +362,35 @@ impl Record<'_, RequestHead> {
         let (head, rest) = self.parts();
         read_request(head, rest)
     }
+}
 
-    /// Leaves it where it is: it is still the oldest.
-    pub fn leave(self) {
-        std::mem::forget(self);
+impl Record<'_, PlainHead> {
+    /// Where the reply goes, the request, and its key.
+    #[inline(always)]
+    pub(crate) fn plain_request(&mut self) -> (Ticket, plain::Request<'_>, Key<'_>) {
+        let (head, rest) = self.parts();
+        let key = head.key(rest);
+        let (words, value) = rest[key.bytes.len()..].split_at(head.words_bytes.into());
+        let set = head.is_set.then_some(Set { value, client_flags: head.client_flags, exptime: head.exptime });
+        (head.ticket, plain::Request { name: key.bytes, set, framing: Framing { head: head.framing, words } }, key)
+    }
+}
+
+impl PlainHead {
+    #[inline]
+    fn key<'a>(&self, rest: &'a [u8]) -> Key<'a> {
+        Key {
+            bytes: &rest[..self.key_bytes.into()],
+            hash: self.hash,
+            encoding: self.key_encoding,
+            has_hash_tag: self.key_tagged,
+        }
     }
 }
 
 impl Record<'_, ReplyHead> {
     /// Takes the reply out.
+    #[inline]
     pub fn take(&mut self) -> (Ticket, ReplyBytes<'_>) {
         let (head, rest) = self.parts();
         let bytes = match head.carried.take() {
@@ -295,6 +402,7 @@ impl Record<'_, ReplyHead> {
 }
 
 impl<H> Drop for Record<'_, H> {
+    #[inline]
     fn drop(&mut self) {
         // SAFETY: the head is there, and nobody comes to it again: its record is popped.
         unsafe { std::ptr::drop_in_place(self.parts().0) };
@@ -302,7 +410,19 @@ impl<H> Drop for Record<'_, H> {
     }
 }
 
+/// The head of a record that is still in its queue, and the bytes behind it.
+///
+/// # Safety
+/// - A `Writer` wrote `payload` with an `H`, and its `Record` has not been dropped.
+#[inline]
+unsafe fn split_head<H>(payload: &[u8]) -> (&H, &[u8]) {
+    let (head, rest) = payload.split_at(size_of::<H>());
+    // SAFETY: the caller's promise; a payload is 8-byte aligned.
+    (unsafe { &*head.as_ptr().cast::<H>() }, rest)
+}
+
 /// The command that a head and the bytes behind it tell of.
+#[inline(always)]
 fn read_request<'a>(head: &'a RequestHead, rest: &'a [u8]) -> Request<'a> {
     let (names, rest) = match &head.names {
         Some(names) => (&names[..], rest),
@@ -335,6 +455,7 @@ unsafe fn dispose(kind: u32, payload: &mut [u8]) {
         match kind {
             REQUEST => std::ptr::drop_in_place(head.cast::<RequestHead>()),
             REPLY => std::ptr::drop_in_place(head.cast::<ReplyHead>()),
+            PLAIN => {}
             _ => std::ptr::drop_in_place(head.cast::<Box<Handover>>()),
         }
     }

@@ -1,0 +1,151 @@
+//! A client's plain gets and sets, in batches.
+//!
+//! ```text
+//!   parse up to 16 --> hash, route, prefetch index lines --> prefetch items --> execute here, or send to the key's core
+//! ```
+//!
+//! The same as `parse` and `dispatch` do for any request, in less than half of the instructions. A request whose item is not plain is
+//! handed to `dispatch` as a command, and the batch goes on behind it.
+//!
+//! Lives here: this loop. Not here: which requests are plain (`protocol::plain`), their execution (`runtime::plain`).
+
+use std::ops::ControlFlow;
+
+use arrayvec::ArrayVec;
+
+use super::client::{ClientState, Requester};
+use super::dispatch::{self, Outcome};
+use crate::buffer::Buffer;
+use crate::engine::Prefetch;
+use crate::key::Key;
+use crate::limits::BATCH_COMMANDS_MAX;
+use crate::protocol::plain::{self, Batch, Request};
+use crate::routing::Place;
+use crate::runtime::context::Context;
+use crate::runtime::replies::Sent;
+use crate::shard::Shard;
+
+/// The key of each request of a batch, and the core of this node that it belongs to.
+type Targets<'a> = ArrayVec<(Key<'a>, Place), BATCH_COMMANDS_MAX>;
+
+/// Executes the plain requests from `at` on and moves `at` behind them. Blocks when the output has `output_end` bytes.
+#[inline]
+pub(super) fn run(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    input: &[u8],
+    at: &mut usize,
+    context: &mut Context,
+    output: &mut Buffer,
+    output_end: usize,
+) -> Outcome {
+    loop {
+        let (before, rest, mut batch) = (client.session.mark(), &input[*at..], Batch::new());
+        let consumed = plain::parse(&mut client.session, rest, BATCH_COMMANDS_MAX, &mut batch);
+        if batch.is_empty() {
+            return Outcome::Done;
+        }
+        (client.last_command, client.http.midway) = (context.now, false);
+        let taken = take_batch(client, requester, &batch, context, output, output_end);
+        if taken < batch.len() {
+            // Parsed again up to the request that must wait, so that no request needs a mark of its own.
+            client.session.return_to(before);
+            *at += plain::parse(&mut client.session, rest, taken, &mut Batch::new());
+            return Outcome::Blocked;
+        }
+        *at += consumed;
+        if !batch.is_full() || *at == input.len() {
+            return Outcome::Done;
+        }
+    }
+}
+
+/// Returns how many requests were taken before one had to wait.
+#[inline(never)]
+fn take_batch(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    batch: &Batch<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+    output_end: usize,
+) -> usize {
+    let mut targets = Targets::new();
+    prepare(&context.shard, batch, &mut targets);
+    for (index, (request, (key, place))) in batch.iter().zip(&targets).enumerate() {
+        if output.total_bytes() >= output_end
+            || client.replies.are_enough()
+            || matches!(take(client, requester, request, key, *place, context, output), Outcome::Blocked)
+        {
+            return index;
+        }
+    }
+    batch.len()
+}
+
+/// Hashes and routes the keys. The index line of each is on its way while the next ones are hashed.
+#[inline(never)]
+fn prepare<'a>(shard: &Shard, batch: &Batch<'a>, targets: &mut Targets<'a>) {
+    let mut prefetch = Prefetch::default();
+    for request in batch {
+        let key = Key::from_client_inline(request.name);
+        let place = shard.route(key.hash);
+        if place == Place::Here && batch.len() > 1 {
+            shard.engine.prefetch_line(&key, &mut prefetch);
+        }
+        targets.push((key, place));
+    }
+    shard.engine.prefetch_items(&mut prefetch);
+}
+
+/// Executes one request, or sends it on its way.
+#[inline(always)]
+fn take(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    request: &Request<'_>,
+    key: &Key<'_>,
+    mut place: Place,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    if context.shard.cluster.is_some() {
+        match dispatch::place_in_ring(client, requester, &request.command(*key), &request.framing, context) {
+            ControlFlow::Continue(in_ring) => place = in_ring,
+            ControlFlow::Break(outcome) => return outcome,
+        }
+    }
+    match place {
+        Place::Here => {
+            let (target, stash_start) = client.replies.target(output);
+            if crate::runtime::plain::execute(request, key, context, target).is_ok() {
+                client.replies.push_written(stash_start);
+                (client.steering.1, client.input.starved_since) = (0, None);
+                context.latency.count(request.kind());
+                return Outcome::Done;
+            }
+        }
+        Place::Core(core) => {
+            if context.mesh.request_plain(core, client.next_ticket(requester), request, key) {
+                context.shard.counters.requests_crossed += 1;
+                client.await_core(core, Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }, None);
+                return Outcome::Done;
+            }
+        }
+    }
+    take_as_command(client, requester, request, key, place, context, output)
+}
+
+/// The general way, without asking for the place again: in a ring, that would let waiters go ahead a second time.
+#[inline(never)]
+fn take_as_command(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    request: &Request<'_>,
+    key: &Key<'_>,
+    place: Place,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    dispatch::execute_at(place, client, requester, &request.command(*key), &request.framing, context, output)
+}
