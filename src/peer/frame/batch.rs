@@ -46,6 +46,7 @@ impl OpenFrame {
     }
 
     /// Whether so many bytes may be added: nothing else was written since, and the frame is not full.
+    #[inline]
     fn takes(&self, output: &Buffer, stamp: Stamp, element_bytes: usize) -> bool {
         let value_bytes = output.bytes.get(self.start + 4..self.start + 8).and_then(|bytes| bytes.try_into().ok());
         let value_bytes = value_bytes.map_or(usize::MAX, |bytes| u32::from_le_bytes(bytes) as usize);
@@ -56,6 +57,7 @@ impl OpenFrame {
     }
 
     /// Mends the head after something was added.
+    #[inline]
     fn mend(&mut self, output: &mut Buffer, stamp: Stamp) {
         self.count += 1;
         let value_bytes = output.bytes.len() - self.start - HEAD_BYTES;
@@ -82,11 +84,13 @@ impl OpenBatch {
     }
 
     /// Whether a command of this length may be added: nothing else was written since, and the batch is not full.
+    #[inline]
     pub fn takes(&self, output: &Buffer, hops: u8, stamp: Stamp, element_bytes: usize) -> bool {
         (self.hops, self.life) == (hops, stamp.life) && self.frame.takes(output, stamp, element_bytes)
     }
 
     /// Adds a command: the meta of its `Execute`, and its value.
+    #[inline]
     pub fn push(&mut self, output: &mut Buffer, (id, follows): (u32, bool), stamp: Stamp, meta: &[u8], value: &[u8]) {
         let bytes = &mut output.bytes;
         let mark = if follows { ELEMENT_FOLLOWS } else { 0 };
@@ -97,7 +101,9 @@ impl OpenBatch {
         bytes.reserve(element_bytes(meta, value));
         bytes.extend_from_slice(&head);
         bytes.extend_from_slice(meta);
-        bytes.extend_from_slice(value);
+        if !value.is_empty() {
+            bytes.extend_from_slice(value);
+        }
         self.frame.mend(output, stamp);
     }
 }
@@ -119,6 +125,7 @@ pub struct Element<'a> {
 }
 
 /// Takes the next command out of the value of a `Batch`; `None` at the end.
+#[inline]
 pub fn read_element<'a>(batch: &mut &'a [u8]) -> Result<Option<Element<'a>>, FrameError> {
     if batch.is_empty() {
         return Ok(None);
@@ -138,13 +145,16 @@ pub struct OpenReplies(Option<OpenFrame>);
 
 impl OpenReplies {
     /// Adds a reply: to the open frame, or to a new one behind what is there. False if it is too long for one; then nothing is written.
+    #[inline]
     pub fn push(&mut self, output: &mut Buffer, id: u32, stamp: Stamp, reply: &Buffer) -> bool {
         let element_bytes = REPLY_HEAD_BYTES + reply.bytes.len();
         if element_bytes > BATCH_BYTES_MAX / 4 || !reply.bodies.is_empty() {
             return false;
         }
-        let open = self.0.take().filter(|frame| frame.takes(output, stamp, element_bytes));
-        let mut frame = open.unwrap_or_else(|| OpenFrame::begin(output, (Kind::Replies, 0), stamp));
+        let frame = match &mut self.0 {
+            Some(frame) if frame.takes(output, stamp, element_bytes) => frame,
+            closed => closed.insert(OpenFrame::begin(output, (Kind::Replies, 0), stamp)),
+        };
         let bytes = &mut output.bytes;
         let mut head = [0; REPLY_HEAD_BYTES];
         head[..4].copy_from_slice(&id.to_le_bytes());
@@ -153,12 +163,12 @@ impl OpenReplies {
         bytes.extend_from_slice(&head);
         bytes.extend_from_slice(&reply.bytes);
         frame.mend(output, stamp);
-        self.0 = Some(frame);
         true
     }
 }
 
 /// Takes the next reply and the id of its command out of the value of a `Replies`; `None` at the end.
+#[inline]
 pub fn read_reply<'a>(replies: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>, FrameError> {
     if replies.is_empty() {
         return Ok(None);

@@ -6,13 +6,16 @@
 //!
 //! Lives here: verbs, `Execute`. Not here: the frame around them (`frame`), several in one (`batch`), what is done with them (`cluster`).
 
-use super::{FrameError, Reader, read_key};
+use super::{FrameError, Reader};
 use crate::command::{Arithmetic, Call, Command, Delete, Get, Store, StoreMode, Value, Verb};
 use crate::key::{Encoding, Key};
+use crate::limits::ITEM_KEY_BYTES_MAX;
 use crate::time::Exptime;
 
 /// Bytes of a framing that travels: see `protocol::Head::to_bytes`.
 pub const FRAMING_BYTES: usize = 8;
+/// All of a `Verb::Get` without options.
+const VERB_PLAIN_GET: u8 = 0;
 /// First byte of a `Verb::Call`.
 const VERB_CALL: u8 = 7;
 
@@ -28,16 +31,22 @@ pub struct Execute<'a> {
 }
 
 /// Writes the meta of an `Execute`.
+#[inline]
 pub fn write_execute(command: &Command<'_>, framing: [u8; FRAMING_BYTES], words: &[u8], output: &mut Vec<u8>) {
-    write_verb(&command.verb, output);
+    match &command.verb {
+        Verb::Get(get) if *get == Get::default() => output.push(VERB_PLAIN_GET),
+        verb => write_verb(verb, output),
+    }
     output.extend_from_slice(&framing);
     let dropped = if let Value::Dropped { bytes } = command.value { bytes as u64 + 1 } else { 0 };
     output.extend_from_slice(&dropped.to_le_bytes());
-    output.push(command.key.encoding.to_byte());
-    output.extend_from_slice(&(command.key.bytes.len() as u16).to_le_bytes());
+    let [low, high] = (command.key.bytes.len() as u16).to_le_bytes();
+    output.extend_from_slice(&[command.key.encoding.to_byte(), low, high]);
     output.extend_from_slice(command.key.bytes);
     output.extend_from_slice(&(words.len() as u16).to_le_bytes());
-    output.extend_from_slice(words);
+    if !words.is_empty() {
+        output.extend_from_slice(words);
+    }
 }
 
 /// Reads the meta of an `Execute`.
@@ -57,7 +66,8 @@ pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>,
         Encoding::Base64 => Key::from_base64(key).ok_or(FrameError("a key that is no base64"))?,
         Encoding::Percent => Key::from_percent(key).ok_or(FrameError("a key with a percent sign that means nothing"))?,
         Encoding::Database(number) => Key::named(key, number).ok_or(FrameError("a key of no length that a key has"))?,
-        Encoding::Plain => Key::from_client(read_key(key)?.bytes),
+        Encoding::Plain if key.len() > ITEM_KEY_BYTES_MAX => return Err(FrameError("a key of no length that a key has")),
+        Encoding::Plain => Key::from_client(key),
     };
     let value = match dropped {
         0 => value,
@@ -90,7 +100,6 @@ fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
     }
     let bits = |flags: &[bool]| flags.iter().rev().fold(0u8, |bits, &flag| bits << 1 | u8::from(flag));
     match verb {
-        Verb::Get(get) if *get == Get::default() => output.push(0),
         Verb::Get(get) => {
             output.extend_from_slice(&[1, bits(&[get.meta, get.peek, get.remaining_before, get.recache_before])]);
             exptime(get.touch, output);
@@ -138,7 +147,7 @@ fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
 
 fn read_verb(reader: &mut Reader<'_>) -> Result<Verb, FrameError> {
     Ok(match reader.u8()? {
-        0 => Verb::Get(Get::default()),
+        VERB_PLAIN_GET => Verb::Get(Get::default()),
         1 => {
             let bits = reader.u8()?;
             Verb::Get(Get {

@@ -313,15 +313,18 @@ impl Head {
     }
 
     fn write(&self, output: &mut Vec<u8>) {
-        output.extend_from_slice(&(self.meta_bytes as u32).to_le_bytes());
-        output.extend_from_slice(&(self.value_bytes as u32).to_le_bytes());
-        output.extend_from_slice(&[self.kind as u8, self.flags, self.hops, self.life]);
-        output.extend_from_slice(&self.id.to_le_bytes());
-        output.extend_from_slice(&self.sent_ms.to_le_bytes());
-        output.extend_from_slice(&self.clock.bits().to_le_bytes());
-        output.extend_from_slice(&self.fence.bits().to_le_bytes());
-        output.extend_from_slice(&self.heard_ms.to_le_bytes());
-        output.extend_from_slice(&self.view.to_le_bytes());
+        let start = output.len();
+        output.extend_from_slice(&[0; HEAD_BYTES]);
+        let head = &mut output[start..][..HEAD_BYTES];
+        head[..4].copy_from_slice(&(self.meta_bytes as u32).to_le_bytes());
+        head[4..8].copy_from_slice(&(self.value_bytes as u32).to_le_bytes());
+        head[8..12].copy_from_slice(&[self.kind as u8, self.flags, self.hops, self.life]);
+        head[12..16].copy_from_slice(&self.id.to_le_bytes());
+        head[16..20].copy_from_slice(&self.sent_ms.to_le_bytes());
+        head[20..28].copy_from_slice(&self.clock.bits().to_le_bytes());
+        head[28..36].copy_from_slice(&self.fence.bits().to_le_bytes());
+        head[36..40].copy_from_slice(&self.heard_ms.to_le_bytes());
+        head[40..].copy_from_slice(&self.view.to_le_bytes());
     }
 
     /// The moment of the receiver's clock from which on the command of this frame must not be executed, where that clock says `at` now.
@@ -626,30 +629,36 @@ impl PutDone {
 pub(super) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], FrameError> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or(FrameError("a frame shorter than what it says"))?;
         self.0 = rest;
         Ok(taken)
     }
 
+    #[inline]
     fn array<const COUNT: usize>(&mut self) -> Result<[u8; COUNT], FrameError> {
         let mut array = [0; COUNT];
         array.copy_from_slice(self.take(COUNT)?);
         Ok(array)
     }
 
+    #[inline]
     pub fn u8(&mut self) -> Result<u8, FrameError> {
         Ok(self.array::<1>()?[0])
     }
 
+    #[inline]
     pub fn u16(&mut self) -> Result<u16, FrameError> {
         Ok(u16::from_le_bytes(self.array()?))
     }
 
+    #[inline]
     pub fn u32(&mut self) -> Result<u32, FrameError> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
+    #[inline]
     pub fn u64(&mut self) -> Result<u64, FrameError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
@@ -658,11 +667,13 @@ impl<'a> Reader<'a> {
         horizon.check(self.u64()?)
     }
 
+    #[inline]
     fn number(&mut self) -> Result<Option<u64>, FrameError> {
         let (present, number) = (self.u8()?, self.u64()?);
         Ok((present != 0).then_some(number))
     }
 
+    #[inline]
     fn exptime(&mut self) -> Result<Option<Exptime>, FrameError> {
         Ok(self.number()?.map(|number| Exptime(number as i64)))
     }
