@@ -97,9 +97,15 @@ fn reply_in_part(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result
     sharing::followers(turn, operation).into_iter().try_for_each(|id| forward::on_reply_part(turn, id, frame))
 }
 
-/// The replies to several commands.
+/// The replies to several commands. Their requests have left the cache during the round trip, and are prefetched together.
 fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
     let Value::Bytes(mut replies) = frame.value else { return Err(FrameError("replies beyond their bounds")) };
+    let mut ahead = replies;
+    while let Ok(Some((id, _))) = frame::read_reply(&mut ahead)
+        && let Some(&Purpose::Forward(operation)) = turn.cluster.requests.purpose(link, id)
+    {
+        turn.cluster.operations.prefetch(operation);
+    }
     while let Some((id, bytes)) = frame::read_reply(&mut replies)? {
         // Before it counts as answered: else its request is lost with the link.
         let Some(Purpose::Forward(operation)) = turn.cluster.requests.purpose(link, id) else {

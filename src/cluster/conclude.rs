@@ -14,7 +14,7 @@ use super::handoff::purge;
 use super::operations::{OperationId, StoredCommand};
 use super::{Cluster, Turn, commit};
 use crate::command::{Command, Error, Reply};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Encoding, Key, KeyBuffer};
 use crate::peer::frame;
 use crate::protocol::{self, Framing, Head};
 use crate::version::Version;
@@ -74,9 +74,12 @@ pub(super) fn finish(turn: &mut Turn<'_>, id: OperationId) {
 }
 
 /// Ends a request that was answered, or whose sender hears otherwise.
+#[inline]
 pub(super) fn end(turn: &mut Turn<'_>, id: OperationId) {
-    commit::track(turn, id, Version::NONE);
-    unpin(turn, id);
+    if turn.op(id).is_some_and(|op| op.write_state.is_some()) {
+        commit::track(turn, id, Version::NONE);
+        unpin(turn, id);
+    }
     turn.cluster.operations.remove(id);
 }
 
@@ -113,7 +116,7 @@ pub(super) fn with_command<T>(
     with: impl FnOnce(&mut Turn<'_>, &frame::Execute<'_>) -> T,
 ) -> Option<T> {
     let stored = std::mem::take(&mut turn.op(id)?.stored);
-    let result = stored.execute().ok().map(|execute| with(turn, &execute));
+    let result = stored.execute().as_ref().ok().map(|execute| with(turn, execute));
     restore_command(turn, id, stored);
     result
 }
@@ -127,6 +130,9 @@ pub(super) fn restore_command(turn: &mut Turn<'_>, id: OperationId, stored: Stor
 
 /// Calls `with` with the key in plain bytes.
 pub(super) fn with_plain_key<T>(command: &Command<'_>, with: impl FnOnce(&Key<'_>) -> T) -> T {
+    if command.key.encoding == Encoding::Plain {
+        return with(&command.key);
+    }
     let mut buffer = KeyBuffer::new();
     match command.key.decode(&mut buffer) {
         Some(key) => with(&key),

@@ -23,7 +23,7 @@ use super::conclude::{self, with_command, with_plain_key};
 use super::drain::Drain;
 use super::links::{LinkId, Reach};
 use super::merge::{self, Fetched};
-use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, ReadScope};
+use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
 use super::requests::Purpose;
 use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, reads, refuse, replicate};
@@ -58,7 +58,8 @@ enum Outcome {
 pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place> {
     let bucket = turn.bucket_of(command.key.hash);
     let cluster = &mut *turn.cluster;
-    let owners = cluster.cache.owners_of(&cluster.view.ring, bucket);
+    cluster.operations.prefetch_key(&command.key);
+    let owners = cluster.cache.recall(&cluster.view.ring, bucket);
     let is_mine = cluster.view.me_index.is_some() && owners.first().copied() == cluster.view.me_index;
     if !is_mine || cluster.drain != Drain::No || cluster.operations.has(&command.key) || cluster.holds.has(&command.key) {
         return None;
@@ -105,6 +106,7 @@ pub(super) fn take(
 }
 
 /// Goes on with what may have waited for something that has happened. Last of all, whatever came in.
+#[inline]
 pub(super) fn advance_woken(turn: &mut Turn<'_>) {
     loop {
         while let Some(hash) = turn.cluster.operations.next_woken() {
@@ -194,9 +196,9 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
     }
 }
 
+#[inline(always)]
 fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
-    let serves = turn.cluster.view.me_index.is_some();
-    if hops >= HOPS_MAX && serves {
+    if hops >= HOPS_MAX && turn.cluster.view.me_index.is_some() {
         return Direction::Me;
     }
     let (bucket, buckets, at) = (turn.bucket_of(hash), turn.buckets(), turn.at);
@@ -204,19 +206,26 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
     if turn.routes.core_of(hash) != turn.core && turn.cluster.progress.was_first(bucket) {
         return Direction::Me;
     }
-    let awaits_leases = !turn.is_planted(Mistake::LeaseNotAwaited);
     // Most of the time the first owner is another node, and there.
-    let Cluster { cache, view, links, leases, drain, .. } = &mut *turn.cluster;
-    let first = cache.owners_of(&view.ring, bucket).first().map(|&index| view.peer(index));
+    let Cluster { cache, view, links, .. } = &mut *turn.cluster;
+    let first = cache.recall(&view.ring, bucket).first().map(|&index| view.peer(index));
     // Also for a key that others have for this node: whoever has something newer for the first owner gives it no lease before it knows.
     if let Some(first) = first.filter(|&first| first != view.me)
         && let Reach::There(link) = links.reach(first, hash, buckets, at)
     {
         return Direction::Node(link);
     }
+    direct_by_ranking(turn, hash)
+}
+
+/// The first owner is this node, or cannot be reached.
+fn direct_by_ranking(turn: &mut Turn<'_>, hash: u64) -> Direction {
+    let (bucket, buckets, at) = (turn.bucket_of(hash), turn.buckets(), turn.at);
+    let awaits_leases = !turn.is_planted(Mistake::LeaseNotAwaited);
+    let Cluster { cache, view, links, leases, drain, .. } = &mut *turn.cluster;
     // A node that was given a lease may still answer for itself, also one that is not in the ring any more.
     let mut waits_until = leases.removed_until();
-    for node in view.ranking(bucket) {
+    for node in view.cached_ranking(cache, bucket) {
         match drain {
             Drain::Finishing if node == view.me => return Direction::Later,
             Drain::Finished if node == view.me => continue,
@@ -234,7 +243,7 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
         }
     }
     // A node that only routes waits until one of those that serve is back.
-    if serves { Direction::Me } else { Direction::Later }
+    if view.me_index.is_some() { Direction::Me } else { Direction::Later }
 }
 
 /// Gives a request to another core of this node, where its key lives. The answer comes back here: what came behind it waits for it.
@@ -259,7 +268,7 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Asks the nodes that may hold something newer, or what is not here. True if there are none.
 fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
-    let links = with_command(turn, id, |turn, execute| {
+    let needs_none = with_command(turn, id, |turn, execute| {
         let links = reads::choose_peers(turn, id, &execute.command)?;
         if !links.is_empty() {
             turn.cluster.operations.enter(id, OpState::Reading { waiting: links.len() as u32 });
@@ -268,12 +277,12 @@ fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
                 merge::fetch(turn, link, &execute.command, Purpose::Read(attempt, node));
             }
         }
-        Some(links)
+        Some(links.is_empty())
     });
-    if let Some(None) = links {
+    if let Some(None) = needs_none {
         try_at_next_tick(turn, id);
     }
-    links.is_none_or(|links| links.is_some_and(|links| links.is_empty()))
+    matches!(needs_none, None | Some(Some(true)))
 }
 
 /// A node has told what it has of a key, before the command is executed.
@@ -282,7 +291,11 @@ pub(super) fn on_found(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, fram
     let found = merge::take_over(turn, node, frame)?;
     let Some(op) = turn.cluster.operations.at(attempt) else { return Ok(()) };
     match found {
-        Fetched::Here(version) => _ = op.write_state().found.try_push((node, version)),
+        Fetched::Here(version) => {
+            let found = &mut op.write_state().found;
+            found.push((node, version));
+            found.truncate(READ_PEERS_MAX);
+        }
         Fetched::Busy => op.scope = ReadScope::Nobody,
     }
     if is_authoritative && op.scope == ReadScope::One {
@@ -460,6 +473,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
         // Perhaps because it was executed before.
         reply = Reply::Error(Error::Interrupted);
     }
+    let Some(op) = turn.cluster.operations.get_for_write(id) else { return Outcome::Done };
     let write = op.write_state();
     write.reply.clear();
     protocol::encode(&framing, command.key.bytes, &reply, &mut write.reply);

@@ -113,6 +113,7 @@ pub(super) fn on_reply_part(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<
 }
 
 /// As `on_reply`, for one of several replies.
+#[inline]
 pub(super) fn on_short_reply(turn: &mut Turn<'_>, id: OperationId, reply: &[u8]) {
     let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
     let origin = op.origin;

@@ -87,6 +87,7 @@ pub enum Reach {
 
 impl Reach {
     /// The link that requests may go over.
+    #[inline]
     pub fn link(self) -> Option<LinkId> {
         match self {
             Self::There(link) => Some(link),
@@ -321,6 +322,7 @@ impl Links {
     }
 
     /// Whether only what was sent before is answered over a link.
+    #[inline]
     pub(super) fn is_draining(&self, link: LinkId) -> bool {
         matches!(self.link(link).state, LinkState::Draining(_))
     }
@@ -339,11 +341,13 @@ impl Links {
     }
 
     /// A link.
+    #[inline]
     pub fn link(&self, link: LinkId) -> &Link {
         &self.links[link.0 as usize]
     }
 
     /// What is known of a node.
+    #[inline]
     pub fn node(&self, node: PeerId) -> &Node {
         &self.nodes[node.index()]
     }
@@ -437,11 +441,13 @@ impl Links {
     #[inline]
     pub(super) fn link_of(&self, node: PeerId, hash: u64, buckets: u32) -> LinkId {
         let known = self.node(node);
-        let core = known.cores.map_or(0, |cores| key::core_of(key::bucket_of(hash, buckets), buckets, cores));
+        let several_cores = known.cores.filter(|&cores| cores > 1);
+        let core = several_cores.map_or(0, |cores| key::core_of(key::bucket_of(hash, buckets), buckets, cores));
         known.links[usize::from(core)]
     }
 
     /// Whether requests for this hash may go to a node. A link that is away and whose pause is over is tried in the background.
+    #[inline]
     pub(super) fn reach(&mut self, node: PeerId, hash: u64, buckets: u32, at: Monotonic) -> Reach {
         let link = self.link_of(node, hash, buckets);
         match self.link(link).state {
@@ -550,6 +556,7 @@ impl Links {
     }
 
     /// Makes a link if it was never needed.
+    #[inline]
     pub(super) fn need(&mut self, link: LinkId, at: Monotonic) {
         if self.link(link).state == LinkState::Idle {
             self.connect(link, at);
@@ -557,6 +564,7 @@ impl Links {
     }
 
     /// Whether the other core's clock was heard so lately that it may execute a command when that arrives.
+    #[inline]
     pub(super) fn may_execute(&self, link: LinkId, at: Monotonic) -> bool {
         let link = self.link(link);
         link.state == LinkState::Up && link.their_ms_at > Monotonic::LONG_AGO && at < link.their_ms_at + limits::PEER_FRESH_MS
@@ -578,12 +586,14 @@ impl Links {
     }
 
     /// What the clock of the other core said when it was last heard, if it was.
+    #[inline]
     pub(super) fn heard_clock(&self, link: LinkId) -> Option<u32> {
         let link = self.link(link);
         (link.their_ms_at > Monotonic::LONG_AGO).then_some(link.their_ms)
     }
 
     /// One request more goes over a link, which is made if it was never needed. Returns where it is to be written.
+    #[inline]
     pub(super) fn expect(&mut self, link: LinkId, at: Monotonic) -> &mut SendBuffer {
         self.need(link, at);
         let target = &mut self.links[link.0 as usize];
@@ -599,6 +609,7 @@ impl Links {
     }
 
     /// A request that went over a link was answered.
+    #[inline]
     pub(super) fn answered(&mut self, link: LinkId, at: Monotonic) {
         let link = &mut self.links[link.0 as usize];
         (link.outstanding, link.heard_at) = (link.outstanding - 1, at);

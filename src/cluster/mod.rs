@@ -20,6 +20,7 @@
 //!   tables         operations    requests under way here            requests      those under way to other nodes
 //!                  links         nodes that can be reached          view          members and owners
 //!                  origin        the sender of a request            output        everything that leaves
+//!                  slots         entries by index, prefetched
 //!   tests          mistakes      planted by the simulator
 //! ```
 //!
@@ -86,6 +87,7 @@ mod requests;
 mod send_copy;
 mod serve;
 mod sharing;
+mod slots;
 mod switch;
 mod turn;
 pub mod view;
@@ -336,6 +338,7 @@ impl Cluster {
     }
 
     /// The request that a response over a link answers.
+    #[inline]
     fn answered(&mut self, link: LinkId, id: u32, at: Monotonic) -> Option<InFlight> {
         self.requests.answered(&mut self.links, link, id, at)
     }

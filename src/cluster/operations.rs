@@ -13,21 +13,22 @@
 //! - Only a request behind which none is on its way may be forwarded: a refused one is not overtaken by its successors.
 //! - The request of a key's holder goes in front of those that wait for the hold (`holds`).
 //!
-//! Lives here: the table and its chains. Not here: one request (`operation`), what a request does in a state (`coordinate`, `replicate`).
+//! Lives here: the table and this order. Not here: one request (`operation`), how a chain is found (`chains`),
+//! what a request does in a state (`coordinate`, `replicate`).
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 
-use slab::Slab;
-
-use self::operation::{Class, NONE, Source};
+use self::chains::{Chain, Chains};
+use self::operation::{Class, NONE, Source, WriteState};
 use super::links::LinkId;
+use super::slots::Slots;
 use crate::key::Key;
 use crate::limits;
 use crate::routing::ShardId;
 use crate::time::Monotonic;
 use crate::version::Version;
 
+mod chains;
 mod operation;
 
 pub use self::operation::{Attempt, Moved, OperationId, StoredCommand};
@@ -36,28 +37,11 @@ pub(super) use self::operation::{Conflict, NewOperation, OpState, Operation, Pas
 /// Emptied commands kept, and how long they may have been.
 const SPARE_MAX: usize = 1024;
 const SPARE_BYTES_MAX: usize = 2048;
+/// Emptied write states kept, and the room that the reply of each may have.
+const SPARE_WRITES_MAX: usize = 256;
+const SPARE_REPLY_BYTES_MAX: usize = 256;
 /// Requests of other sources that a new one walks past, at most. Then its chain enters the map, and stays there until it is empty.
 const WALK_MAX: usize = 16;
-
-/// The unanswered requests of one key.
-#[derive(Clone, Copy)]
-struct Chain {
-    first: u32,
-    last: u32,
-    /// Requests that wait for others of the chain, or for something else.
-    idle: u32,
-    forwarded: u32,
-    pending: u32,
-    writing: u32,
-    /// Where the forwarded ones went.
-    link: LinkId,
-    /// One of the forwarded ones has come back: none is sent until all have.
-    is_broken: bool,
-    /// Its sources are in `Operations::last_requests`.
-    is_mapped: bool,
-    /// What was written up to this version, others may have read.
-    seen_version: Version,
-}
 
 /// What the nearest earlier request of the same connection on the same key does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,14 +66,16 @@ type LastRequests = HashMap<(u64, Source), u32, ahash::RandomState>;
 /// Requests under way.
 #[derive(Default)]
 pub(super) struct Operations {
-    ops: Slab<Operation>,
-    chains: HashMap<u64, Chain, ahash::RandomState>,
+    ops: Slots<Operation>,
+    chains: Chains,
     last_requests: LastRequests,
     serial: u32,
     /// Bytes of the commands.
     stored_bytes: usize,
     /// Emptied commands, kept for the next ones.
     spare: Vec<StoredCommand>,
+    #[allow(clippy::vec_box)] // the allocations are what is kept
+    spare_writes: Vec<Box<WriteState>>,
     /// Keys in whose chains something has happened that others there may have waited for.
     woken: Vec<u64>,
     /// Requests that wait for a link, a lease to end, a time, or memory.
@@ -121,13 +107,15 @@ impl Operations {
     /// Whether an unanswered request on this key is under way.
     #[inline]
     pub fn has(&self, key: &Key<'_>) -> bool {
-        !self.chains.is_empty() && self.chains.contains_key(&key.whole_hash())
+        !self.chains.is_empty() && self.chains.index_of(key.whole_hash()).is_some()
     }
 
+    #[inline]
     pub fn get(&mut self, id: OperationId) -> Option<&mut Operation> {
         self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial)
     }
 
+    #[inline]
     pub fn peek(&self, id: OperationId) -> Option<&Operation> {
         self.ops.get(id.index as usize).filter(|op| op.serial == id.serial)
     }
@@ -143,8 +131,40 @@ impl Operations {
     }
 
     /// An emptied command.
+    #[inline]
     pub fn spare(&mut self) -> StoredCommand {
+        if let [.., next, _] = &self.spare[..] {
+            next.prefetch();
+        }
         self.spare.pop().unwrap_or_default()
+    }
+
+    /// As `get`, for a request that is executed here: it gets an emptied write state if it has none.
+    pub fn get_for_write(&mut self, id: OperationId) -> Option<&mut Operation> {
+        let op = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial)?;
+        op.write_state = op.write_state.take().or_else(|| self.spare_writes.pop());
+        Some(op)
+    }
+
+    /// Asks the cache for the memory that the end of a request touches.
+    #[inline]
+    pub fn prefetch(&self, id: OperationId) {
+        self.ops.prefetch(id.index as usize);
+        if let Some(op) = self.ops.get(id.index as usize) {
+            self.chains.prefetch(op.chain, op.key_hash);
+        }
+    }
+
+    /// Asks the cache for the memory that `has` and `insert` read first, for a key without a hash tag.
+    #[inline]
+    pub fn prefetch_key(&self, key: &Key<'_>) {
+        self.chains.prefetch_bucket(key.hash);
+    }
+
+    /// The chain of a request's key, also after the request has left it.
+    #[inline]
+    fn chain_of(&self, op: &Operation) -> Option<&Chain> {
+        self.chains.get(op.chain).or_else(|| self.chains.find(op.key_hash))
     }
 
     fn key_of(&self, index: u32) -> OperationId {
@@ -152,34 +172,24 @@ impl Operations {
     }
 
     /// Takes a request in, as the last of its chain or as the first.
+    #[inline(always)]
     pub fn insert(&mut self, new: NewOperation, at: Monotonic) -> OperationId {
         self.serial = self.serial.wrapping_add(1);
         let (serial, key_hash, is_first) = (self.serial, new.key_hash, new.is_first);
         self.stored_bytes += new.stored.bytes_count();
-        let index = self.ops.insert(Operation::new(new, serial, at)) as u32;
-        self.chain(index, key_hash, is_first);
+        let (index, op) = self.ops.insert_with(|| Operation::new(new, serial, at));
+        match self.chains.index_of(key_hash) {
+            Some(chain) => self.join(index, chain, is_first),
+            None => op.chain = self.chains.begin(key_hash, index),
+        }
         OperationId { index, serial }
     }
 
-    #[inline]
-    fn chain(&mut self, index: u32, key_hash: u64, is_first: bool) {
-        let empty = Chain {
-            first: index,
-            last: index,
-            idle: 0,
-            forwarded: 0,
-            pending: 0,
-            writing: 0,
-            link: LinkId(0),
-            is_broken: false,
-            is_mapped: false,
-            seen_version: Version::NONE,
-        };
-        let chain = self.chains.entry(key_hash).or_insert(empty);
+    /// Puts a new request into a chain that has others.
+    fn join(&mut self, index: u32, chain: u32, is_first: bool) {
+        self.ops[index as usize].chain = chain;
+        let Some(chain) = self.chains.get_mut(chain) else { return };
         chain.count(OpState::Waiting, 1);
-        if chain.last == index {
-            return;
-        }
         let (before, next) = match is_first {
             true => (index, std::mem::replace(&mut chain.first, index)),
             false => (std::mem::replace(&mut chain.last, index), index),
@@ -187,13 +197,14 @@ impl Operations {
         self.ops[before as usize].next = next;
         self.ops[next as usize].before = before;
         let Some(source) = self.ops[index as usize].source else { return };
-        if let Some(earlier) = chain.replace_last_of(source, &self.ops, &mut self.last_requests) {
+        if let Some(earlier) = replace_last_of(chain, source, &self.ops, &mut self.last_requests) {
             self.ops[earlier as usize].later = index;
             self.ops[index as usize].earlier = earlier;
         }
     }
 
     /// Puts a request into another state. Answers to what it asked in the one before are for nobody then.
+    #[inline]
     pub fn enter(&mut self, id: OperationId, state: OpState) {
         let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial) else { return };
         op.attempt = op.attempt.wrapping_add(1);
@@ -201,14 +212,15 @@ impl Operations {
     }
 
     /// As `enter`, where answers that are under way still count.
+    #[inline]
     pub fn set(&mut self, id: OperationId, state: OpState) {
         let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial) else { return };
         let before = std::mem::replace(&mut op.state, state);
-        if !op.is_chained || (before.class() == state.class() && before.is_idle() == state.is_idle()) {
+        if before.class() == state.class() && before.is_idle() == state.is_idle() {
             return;
         }
         let hash = op.key_hash;
-        let Some(chain) = self.chains.get_mut(&hash) else { return };
+        let Some(chain) = self.chains.get_mut(op.chain) else { return };
         chain.count(before, u32::MAX);
         match (before, state) {
             (OpState::Forwarded { .. }, _) => chain.is_broken = chain.forwarded > 0,
@@ -247,13 +259,14 @@ impl Operations {
     }
 
     /// Whether requests wait for room on a link.
+    #[inline]
     pub fn has_stalled_on(&self, link: LinkId) -> bool {
         self.full_links.contains(&link)
     }
 
     /// The hold of a key has ended: the first request behind it need not wait for the next tick.
     pub fn resume(&mut self, key_hash: u64) {
-        let first = self.chains.get(&key_hash).map_or(NONE, |chain| chain.first);
+        let first = self.chains.find(key_hash).map_or(NONE, |chain| chain.first);
         let blocked = walk(&self.ops, first, |op| op.next).find(|(_, op)| op.is_parked && op.state == OpState::Queued);
         if let Some((index, _)) = blocked {
             self.ops[index as usize].is_parked = false;
@@ -275,13 +288,15 @@ impl Operations {
 
     /// A request has been answered: nobody waits for it any more, though its copies may still be under way.
     pub fn unchain(&mut self, id: OperationId) {
-        let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial && op.is_chained) else {
+        let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial && !op.is_answered()) else {
             return;
         };
-        let Operation { key_hash: hash, next, before, state, source, later, earlier, .. } = *op;
-        (op.is_chained, op.next, op.before, op.later, op.earlier) = (false, NONE, NONE, NONE, NONE);
-        let Entry::Occupied(mut entry) = self.chains.entry(hash) else { return };
-        let chain = entry.get_mut();
+        let Operation { key_hash: hash, chain: chain_index, next, before, state, source, later, earlier, .. } = *op;
+        (op.chain, op.next, op.before, op.later, op.earlier) = (NONE, NONE, NONE, NONE, NONE);
+        let Some(chain) = self.chains.get_mut(chain_index) else { return };
+        if chain.first == chain.last && !chain.is_mapped {
+            return self.chains.remove(chain_index);
+        }
         chain.count(state, u32::MAX);
         match self.ops.get_mut(before as usize) {
             Some(op) => op.next = next,
@@ -301,7 +316,7 @@ impl Operations {
             (None, None) => {}
         }
         if chain.first == NONE {
-            entry.remove();
+            self.chains.remove(chain_index);
         } else if chain.idle > 0 {
             self.wake(hash);
         }
@@ -313,15 +328,24 @@ impl Operations {
         if self.get(id).is_none() {
             return;
         }
-        let mut op = self.ops.remove(id.index as usize);
-        self.stored_bytes -= op.stored_bytes;
-        if self.spare.len() < SPARE_MAX && op.stored.bytes_count() <= SPARE_BYTES_MAX {
-            op.stored.clear();
-            self.spare.push(op.stored);
+        let Some(Operation { mut stored, stored_bytes, write_state, .. }) = self.ops.remove(id.index as usize) else { return };
+        self.stored_bytes -= stored_bytes;
+        if self.spare.len() < SPARE_MAX && stored.bytes_count() <= SPARE_BYTES_MAX {
+            stored.clear();
+            self.spare.push(stored);
+        }
+        if let Some(mut write) = write_state
+            && self.spare_writes.len() < SPARE_WRITES_MAX
+            && write.reply.bytes.capacity() <= SPARE_REPLY_BYTES_MAX
+        {
+            write.reply.clear();
+            *write = WriteState { reply: std::mem::take(&mut write.reply), ..WriteState::default() };
+            self.spare_writes.push(write);
         }
     }
 
     /// What the nearest earlier request of the same connection on the same key does.
+    #[inline]
     pub fn ahead(&self, id: OperationId) -> Ahead {
         match self.peek(id).and_then(|op| self.ops.get(op.earlier as usize)).map(|earlier| earlier.state) {
             None => Ahead::Nobody,
@@ -334,15 +358,16 @@ impl Operations {
     }
 
     /// Whether a request may be forwarded over a link now, and then how many others it follows there.
+    #[inline]
     pub fn may_forward(&self, id: OperationId, link: LinkId) -> Option<u32> {
-        let chain = self.chains.get(&self.ops.get(id.index as usize)?.key_hash)?;
+        let chain = self.chain_of(self.ops.get(id.index as usize)?)?;
         (chain.forwarded == 0 || (chain.link == link && !chain.is_broken)).then_some(chain.forwarded)
     }
 
     /// Whether a request may be executed here now: those before it on its key are, and for a read, are where they belong.
     pub fn may_execute(&self, id: OperationId) -> bool {
         let Some(op) = self.ops.get(id.index as usize) else { return false };
-        let Some(chain) = self.chains.get(&op.key_hash).filter(|_| op.is_chained) else { return true };
+        let Some(chain) = self.chains.get(op.chain) else { return true };
         let others = chain.pending - u32::from(op.state.class() == Class::Pending);
         if others == 0 && (!op.effect.is_read() || chain.writing == 0) {
             return true;
@@ -369,6 +394,7 @@ impl Operations {
     }
 
     /// A key in whose chain something has happened, until there is none.
+    #[inline]
     pub fn next_woken(&mut self) -> Option<u64> {
         self.woken.pop()
     }
@@ -380,7 +406,7 @@ impl Operations {
 
     /// The first request of a chain that waits; with `behind`, the first behind that one.
     pub fn next_idle(&self, hash: u64, behind: Option<OperationId>) -> Option<OperationId> {
-        let chain = self.chains.get(&hash).filter(|chain| chain.idle > 0)?;
+        let chain = self.chains.find(hash).filter(|chain| chain.idle > 0)?;
         let first = behind.and_then(|id| self.peek(id)).map_or(chain.first, |op| op.next);
         walk(&self.ops, first, |op| op.next).find(|(_, op)| op.state.is_idle()).map(|(index, _)| self.key_of(index))
     }
@@ -402,7 +428,7 @@ impl Operations {
     }
 
     fn of_chain(&self, hash: u64, count: impl Fn(&Chain) -> u32, wanted: impl Fn(&Operation) -> bool) -> Vec<OperationId> {
-        let Some((chain, count)) = self.chains.get(&hash).map(|chain| (chain, count(chain) as usize)) else {
+        let Some((chain, count)) = self.chains.find(hash).map(|chain| (chain, count(chain) as usize)) else {
             return Vec::new();
         };
         let (mut keys, mut index) = (Vec::with_capacity(count), chain.first);
@@ -427,9 +453,9 @@ impl Operations {
         let write = op.write_state();
         write.may_be_seen = true;
         let (sent_version, hash, alone) =
-            (write.sent_version, op.key_hash, op.is_chained && op.next == NONE && op.before == NONE);
+            (write.sent_version, op.key_hash, !op.is_answered() && op.next == NONE && op.before == NONE);
         // A copy is of all that was written by then, also for those behind.
-        if !alone && let Some(chain) = self.chains.get_mut(&hash) {
+        if !alone && let Some(chain) = self.chains.index_of(hash).and_then(|index| self.chains.get_mut(index)) {
             chain.seen_version = chain.seen_version.max(sent_version);
         }
     }
@@ -438,7 +464,7 @@ impl Operations {
     pub fn was_seen(&self, id: OperationId) -> bool {
         let Some(op) = self.ops.get(id.index as usize) else { return false };
         let Some(write) = op.write_state.as_deref() else { return false };
-        write.may_be_seen || self.chains.get(&op.key_hash).is_some_and(|chain| chain.seen_version >= write.version)
+        write.may_be_seen || self.chain_of(op).is_some_and(|chain| chain.seen_version >= write.version)
     }
 
     /// A request that is executed again has written this version. For those behind it over the same connection it is not what others wrote.
@@ -496,39 +522,23 @@ impl Operations {
 }
 
 /// The requests from a place on, along one of their links.
-fn walk(ops: &Slab<Operation>, first: u32, link: impl Fn(&Operation) -> u32) -> impl Iterator<Item = (u32, &Operation)> {
+fn walk(ops: &Slots<Operation>, first: u32, link: impl Fn(&Operation) -> u32) -> impl Iterator<Item = (u32, &Operation)> {
     let at = |index: u32| Some((index, ops.get(index as usize)?));
     std::iter::successors(at(first), move |(_, op)| at(link(op)))
 }
 
-impl Chain {
-    /// A request of this source has become the last of the chain. Gives the one that was the last of that source. O(1) amortized.
-    fn replace_last_of(&mut self, source: Source, ops: &Slab<Operation>, map: &mut LastRequests) -> Option<u32> {
-        let Operation { key_hash, before, .. } = ops[self.last as usize];
-        if !self.is_mapped {
-            let mut ahead = walk(ops, before, |op| op.before);
-            let found = ahead.by_ref().take(WALK_MAX).find(|(_, op)| op.source == Some(source));
-            if found.is_some() || ahead.next().is_none() {
-                return found.map(|(index, _)| index);
-            }
-            let last_ones = walk(ops, before, |op| op.before).filter(|(_, op)| op.later == NONE);
-            map.extend(last_ones.filter_map(|(index, op)| Some(((key_hash, op.source?), index))));
-            self.is_mapped = true;
+/// A request of this source has become the last of the chain. Gives the one that was the last of that source. O(1) amortized.
+fn replace_last_of(chain: &mut Chain, source: Source, ops: &Slots<Operation>, map: &mut LastRequests) -> Option<u32> {
+    let Operation { key_hash, before, .. } = ops[chain.last as usize];
+    if !chain.is_mapped {
+        let mut ahead = walk(ops, before, |op| op.before);
+        let found = ahead.by_ref().take(WALK_MAX).find(|(_, op)| op.source == Some(source));
+        if found.is_some() || ahead.next().is_none() {
+            return found.map(|(index, _)| index);
         }
-        map.insert((key_hash, source), self.last)
+        let last_ones = walk(ops, before, |op| op.before).filter(|(_, op)| op.later == NONE);
+        map.extend(last_ones.filter_map(|(index, op)| Some(((key_hash, op.source?), index))));
+        chain.is_mapped = true;
     }
-
-    /// Counts a request in, or out where `step` is -1, which wraps.
-    fn count(&mut self, state: OpState, step: u32) {
-        let add = |count: &mut u32| *count = count.wrapping_add(step);
-        if state.is_idle() {
-            add(&mut self.idle);
-        }
-        match state.class() {
-            Class::Forwarded => add(&mut self.forwarded),
-            Class::Pending => add(&mut self.pending),
-            Class::Writing => add(&mut self.writing),
-            Class::Waiting | Class::Moved => {}
-        }
-    }
+    map.insert((key_hash, source), chain.last)
 }

@@ -124,6 +124,7 @@ impl Outbox {
     }
 
     /// Adds a reply whose bytes are elsewhere.
+    #[inline]
     pub(super) fn put_bytes(&mut self, origin: Origin, bytes: &[u8]) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
@@ -142,6 +143,7 @@ pub struct Outputs {
 impl Outputs {
     /// The next one; none when all that was taken out is done with.
     #[expect(clippy::should_implement_trait, reason = "what it gives borrows from it")]
+    #[inline]
     pub fn next(&mut self) -> Option<Output<'_>> {
         if let Some(link) = self.links.hang_up.pop_front() {
             return Some(Output::HangUp(link));

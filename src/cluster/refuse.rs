@@ -33,9 +33,6 @@ struct OfConnection {
 impl Refused {
     /// Whether a command was sent behind another one of its key that was refused, before its sender knew that.
     fn includes(&mut self, from: PeerRequest, follows: bool, key_hash: u64, at: Monotonic) -> bool {
-        if self.0.is_empty() {
-            return false;
-        }
         let connection = (from.connection, from.generation);
         let Some(refused) = self.0.get_mut(&connection) else { return false };
         if follows {
@@ -75,7 +72,7 @@ impl Refused {
 #[inline]
 pub(super) fn follows_refused(turn: &mut Turn<'_>, from: PeerRequest, follows: bool, key_hash: u64) -> bool {
     let follows = follows && !turn.is_planted(Mistake::RefusalForgotten);
-    turn.cluster.refused.includes(from, follows, key_hash, turn.at)
+    !turn.cluster.refused.0.is_empty() && turn.cluster.refused.includes(from, follows, key_hash, turn.at)
 }
 
 /// Refuses a command, and with it those of its key that its sender sends before it knows that.

@@ -103,7 +103,7 @@ fn choose(turn: &mut Turn<'_>, hash: u64, failed: &[PeerId]) -> Choice {
     let Choice { mut chosen, mut missing, mut is_unsure } = Choice::default();
     // This node has one whether or not its place in the ranking asks for it.
     let wanted = view.ring.redundancy() - 1;
-    for node in view.ranking(bucket).filter(|&node| node != view.me) {
+    for node in view.cached_ranking(cache, bucket).filter(|&node| node != view.me) {
         let reach = match failed.contains(&node) {
             true => Reach::Away,
             false => links.reach(node, hash, buckets, at),
@@ -124,7 +124,7 @@ fn choose(turn: &mut Turn<'_>, hash: u64, failed: &[PeerId]) -> Choice {
 
 /// Keeps hints for owners that lack what was written.
 fn hint(turn: &mut Turn<'_>, command: &Command<'_>, version: Version, missing: &[PeerId]) {
-    if turn.is_planted(Mistake::NoHints) {
+    if missing.is_empty() || turn.is_planted(Mistake::NoHints) {
         return;
     }
     let partition = turn.partition_of(command.key.hash);

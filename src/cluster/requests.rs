@@ -10,10 +10,9 @@
 //!
 //! Lives here: the table and the bounds. Not here: where a link stands (`links`), what an answer leads to (`answers`).
 
-use slab::Slab;
-
 use super::links::{LinkId, Links, SendBuffer};
 use super::operations::{Attempt, OperationId};
+use super::slots::Slots;
 use super::view::PeerId;
 use crate::call::batch;
 use crate::command::{Call, Value};
@@ -173,7 +172,7 @@ pub(super) struct Forward<'a> {
 /// All requests of a core that are not answered.
 #[derive(Default)]
 pub struct Requests {
-    in_flight: Slab<InFlight>,
+    in_flight: Slots<InFlight>,
     /// Bytes of these requests, and whether they are too many, until they are half as many.
     bytes: usize,
     is_full: bool,
@@ -193,6 +192,7 @@ impl Requests {
     }
 
     /// Whether one more command may go over a link.
+    #[inline]
     pub(super) fn has_room(&self, links: &Links, link: LinkId) -> bool {
         !self.is_full && links.link(link).outstanding < limits::PEER_WINDOW
     }
@@ -213,6 +213,7 @@ impl Requests {
     }
 
     /// Sends a command, in one frame with those just before it that go the same way.
+    #[inline]
     pub(super) fn execute(
         &mut self,
         links: &mut Links,
@@ -233,10 +234,11 @@ impl Requests {
         match value {
             Value::Bytes(value) if is_plain && frame::element_bytes(meta, value) <= BATCHED_BYTES_MAX => {
                 let element_bytes = frame::element_bytes(meta, value);
-                let open = target.batch.take().filter(|batch| batch.takes(output, hops, stamp, element_bytes));
-                let mut batch = open.unwrap_or_else(|| OpenBatch::begin(output, hops, stamp));
+                let batch = match &mut target.batch {
+                    Some(batch) if batch.takes(output, hops, stamp, element_bytes) => batch,
+                    closed => closed.insert(OpenBatch::begin(output, hops, stamp)),
+                };
                 batch.push(output, (id, follows), stamp, meta, value);
-                target.batch = Some(batch);
             }
             _ => {
                 let flags = ExecuteFlags::FOLLOWS.when(follows)
@@ -258,13 +260,15 @@ impl Requests {
     }
 
     /// Makes room for a request that is about to be written: its id, and where it goes.
+    #[inline(always)]
     fn expect<'l>(&mut self, links: &'l mut Links, link: LinkId, purpose: Purpose, at: Monotonic) -> (u32, &'l mut SendBuffer) {
-        let id = self.in_flight.insert(InFlight { link, sent_at: at, number: self.sent, bytes: 0, purpose }) as u32;
+        let (id, _) = self.in_flight.insert_with(|| InFlight { link, sent_at: at, number: self.sent, bytes: 0, purpose });
         self.sent += 1;
         (id, links.expect(link, at))
     }
 
     /// Counts the bytes of a request that was just written.
+    #[inline]
     fn charge(&mut self, id: u32, bytes: usize) {
         let Some(in_flight) = self.in_flight.get_mut(id as usize) else { return };
         in_flight.bytes = bytes;
@@ -279,16 +283,18 @@ impl Requests {
     }
 
     /// What a request that is under way over this link was sent for.
+    #[inline]
     pub(super) fn purpose(&self, link: LinkId, id: u32) -> Option<&Purpose> {
         self.in_flight.get(id as usize).filter(|in_flight| in_flight.link == link).map(|in_flight| &in_flight.purpose)
     }
 
     /// The request that a response answers; `None` if there is none, which no peer of ours does.
+    #[inline(always)]
     pub(super) fn answered(&mut self, links: &mut Links, link: LinkId, id: u32, at: Monotonic) -> Option<InFlight> {
         let in_flight = self.in_flight.get(id as usize).filter(|in_flight| in_flight.link == link)?;
         debug_assert!(in_flight.sent_at <= at);
         links.answered(link, at);
-        let in_flight = self.in_flight.remove(id as usize);
+        let in_flight = self.in_flight.remove(id as usize)?;
         self.discharge(in_flight.bytes);
         Some(in_flight)
     }
@@ -300,7 +306,7 @@ impl Requests {
         ids.sort_unstable();
         let mut lost = Vec::with_capacity(ids.len());
         for (_, id) in ids {
-            let in_flight = self.in_flight.remove(id);
+            let Some(in_flight) = self.in_flight.remove(id) else { continue };
             self.discharge(in_flight.bytes);
             lost.push(in_flight.purpose);
         }

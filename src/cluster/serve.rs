@@ -224,20 +224,18 @@ fn serve_execute(
         let before = turn.engine.glance_for(turn.observer, command, turn.now);
         let reply = turn.engine.execute(command, turn.now);
         if !matches!(reply, Reply::Busy) {
-            let mut scratch = std::mem::take(&mut turn.cluster.scratch);
             let framing = Framing { head, words: execute.words };
-            protocol::encode(&framing, command.key.bytes, &reply, &mut scratch);
+            protocol::encode(&framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
             turn.counters.record(&command.verb, &reply);
             if turn.observer.is_on() {
                 let client = Client { descriptor: 0, meta: head.is_meta() };
                 turn.observer.record(command, client, before, &reply, turn.now);
             }
-            let stamp = turn.stamp();
-            if !replies.is_some_and(|replies| replies.push(output, from.id, stamp, &scratch)) {
-                frame::write_reply(output, from.id, stamp, &mut scratch);
+            let (stamp, scratch) = (turn.stamp(), &mut turn.cluster.scratch);
+            if !replies.is_some_and(|replies| replies.push(output, from.id, stamp, scratch)) {
+                frame::write_reply(output, from.id, stamp, scratch);
             }
             scratch.clear();
-            turn.cluster.scratch = scratch;
             return Ok(());
         }
     }

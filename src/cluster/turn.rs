@@ -61,12 +61,14 @@ impl Turn<'_> {
     }
 
     /// Takes over a request of a client; its answer will be an output. False if too much is under way: ask again later.
+    #[inline]
     pub fn submit(&mut self, origin: Origin, command: &Command<'_>, framing: Head, words: &[u8]) -> bool {
         self.submit_repeated(origin, Version::NONE, command, framing, words)
     }
 
     /// As `submit`, for a request of another core of this node. Where a node that has gone away may have executed it, it is not executed
     /// again if its key was written since `repeated_since` by others; 0 where none can have.
+    #[inline]
     pub fn submit_repeated(
         &mut self,
         origin: Origin,
@@ -298,6 +300,7 @@ impl Turn<'_> {
     }
 
     /// What every frame says.
+    #[inline]
     pub fn stamp(&self) -> Stamp {
         Stamp {
             clock: self.engine.clock(),
@@ -314,6 +317,7 @@ impl Turn<'_> {
     }
 
     /// What a frame says of now.
+    #[inline]
     pub(super) fn moment(&self) -> Moment {
         Moment { stamp: self.stamp(), at: self.at }
     }
@@ -353,7 +357,7 @@ impl Turn<'_> {
     pub(super) fn owns(&mut self, node: PeerId, hash: u64) -> bool {
         let bucket = self.bucket_of(hash);
         let Cluster { cache, view, .. } = &mut *self.cluster;
-        let owners = cache.owners_of(&view.ring, bucket);
+        let owners = cache.recall(&view.ring, bucket);
         view.index_of(node).is_some_and(|index| owners.contains(&index))
     }
 
@@ -389,6 +393,7 @@ impl Turn<'_> {
         self.cluster.view.me
     }
 
+    #[inline]
     pub(super) fn op(&mut self, id: OperationId) -> Option<&mut Operation> {
         self.cluster.operations.get(id)
     }

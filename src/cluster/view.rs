@@ -296,10 +296,16 @@ impl View {
         self.ring.ranking(bucket).map(|index| self.peer(index))
     }
 
+    /// As `ranking`, with the owners from the cache.
+    #[inline]
+    pub(super) fn cached_ranking(&self, cache: &mut OwnersCache, bucket: u32) -> impl Iterator<Item = PeerId> + use<'_> {
+        self.ring.ranking_from(bucket, *cache.recall(&self.ring, bucket)).map(|index| self.peer(index))
+    }
+
     /// The owners of a bucket, best first.
     #[inline]
     pub fn owners(&self, cache: &mut OwnersCache, bucket: u32) -> Owners {
-        cache.owners_of(&self.ring, bucket).iter().map(|&index| self.peer(index)).collect()
+        cache.recall(&self.ring, bucket).iter().map(|&index| self.peer(index)).collect()
     }
 
     /// Nodes that own a bucket next and do not now: they get copies of what is written, and count for nothing else so far.

@@ -111,7 +111,11 @@ impl Engine {
 
     /// Whether a readable item of this key is here. Does not count as a use.
     pub fn contains(&mut self, key: &Key<'_>, now: Timestamp) -> bool {
-        self.copy_of(key, now).is_some_and(|copy| !copy.tombstone)
+        if now != self.now {
+            self.advance(now);
+        }
+        let found = self.locate(self.index.hash(key), key.bytes, now.seconds());
+        found.is_some_and(|(_, location)| !self.log.record(location).is_tombstone())
     }
 
     /// Deletes what this key has here up to `version`, and leaves a tombstone of that version: what a delete does whose item is

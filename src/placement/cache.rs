@@ -25,15 +25,43 @@ const EMPTY: u32 = u32::MAX;
 const NONE: u16 = u16::MAX;
 
 /// A cache of [`Ring::owners_of`] for one core. It notices by the view id when it is asked for another ring.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct OwnersCache {
     view: ViewId,
     redundancy: usize,
     buckets: Box<[[u32; WAYS_COUNT]]>,
     nodes: Box<[u16]>,
+    /// The last question to `recall`, and its answer.
+    last: Option<(ViewId, u32)>,
+    last_owners: Owners,
+}
+
+impl Default for OwnersCache {
+    fn default() -> Self {
+        let (buckets, nodes) = Default::default();
+        Self { view: ViewId::default(), redundancy: 0, buckets, nodes, last: None, last_owners: Owners::of(&[]) }
+    }
 }
 
 impl OwnersCache {
+    /// As `owners_of`, and free for the bucket of the call before: the steps of one request all ask for the same bucket.
+    #[inline]
+    pub(crate) fn recall(&mut self, ring: &Ring, bucket: u32) -> &Owners {
+        if self.last != Some((ring.view(), bucket)) {
+            self.remember(ring, bucket);
+        }
+        &self.last_owners
+    }
+
+    #[inline(never)]
+    fn remember(&mut self, ring: &Ring, bucket: u32) {
+        self.last = Some((ring.view(), bucket));
+        match ring.members().len() {
+            ..=COMPUTED_MEMBERS_MAX => ring.write_owners(bucket, &mut self.last_owners),
+            _ => self.last_owners = self.owners_of(ring, bucket),
+        }
+    }
+
     /// What [`Ring::owners_of`] says. The first question after a change of view clears the places.
     #[inline]
     pub fn owners_of(&mut self, ring: &Ring, bucket: u32) -> Owners {

@@ -79,7 +79,24 @@ impl Ring {
 
     /// All members in the order in which they are asked for a bucket.
     pub fn ranking(&self, bucket: u32) -> Ranking<'_> {
-        Ranking { ring: self, bucket, owners: self.owners_of(bucket), given: 0, last: Weighted(u128::MAX) }
+        self.ranking_from(bucket, self.owners_of(bucket))
+    }
+
+    /// As `ranking`, where the owners of the bucket are known.
+    #[inline]
+    pub(crate) fn ranking_from(&self, bucket: u32, owners: Owners) -> Ranking<'_> {
+        Ranking { ring: self, bucket, owners, given: 0, last: Weighted(u128::MAX) }
+    }
+
+    /// As `owners_of`. The usual rings write in place: a copy of owners just written stalls on their small fields.
+    #[inline]
+    pub(super) fn write_owners(&self, bucket: u32, owners: &mut Owners) {
+        let is_usual = self.equal && self.assigned.is_empty() && self.zones_count == 1;
+        match self.owners_count {
+            1 if is_usual => *owners = self.owners_unzoned::<Equal, 1>(stride(bucket)),
+            2 if is_usual => *owners = self.owners_unzoned::<Equal, 2>(stride(bucket)),
+            _ => *owners = self.owners_of(bucket),
+        }
     }
 
     #[inline(always)]
@@ -103,7 +120,7 @@ impl Ring {
     }
 
     /// The greatest keys of all.
-    #[inline]
+    #[inline(always)]
     fn owners_unzoned<K: Key, const COUNT: usize>(&self, stride: u64) -> Owners {
         let mut best = [K::FLOOR; COUNT];
         self.nodes.iter().for_each(|node| offer(&mut best, K::of(node, stride)));

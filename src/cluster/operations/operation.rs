@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
-use crate::arena::Body;
+use crate::arena::{Body, prefetch};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
 use crate::cluster::origin::Origin;
@@ -65,8 +65,8 @@ pub(in crate::cluster) struct Operation {
     pub(super) attempt: u32,
     /// Tried again at the next tick.
     pub(super) is_parked: bool,
-    /// In a chain, until it is answered.
-    pub(super) is_chained: bool,
+    /// The index of its chain; `NONE` once it is answered.
+    pub(super) chain: u32,
     pub(super) next: u32,
     pub(super) before: u32,
     /// Whose order it keeps; `None` if it went to the front of its chain.
@@ -77,8 +77,8 @@ pub(in crate::cluster) struct Operation {
 }
 
 impl Operation {
-    /// A request that waits, and has no neighbours yet.
-    #[inline]
+    /// A request that waits, and is about to enter a chain.
+    #[inline(always)]
     pub(super) fn new(new: NewOperation, serial: u32, at: Monotonic) -> Self {
         let NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first } = new;
         let Passage { hops, deadline, follows, repeated_since } = passage;
@@ -107,7 +107,7 @@ impl Operation {
             state: OpState::Waiting,
             attempt: 0,
             is_parked: false,
-            is_chained: true,
+            chain: NONE,
             next: NONE,
             before: NONE,
             source: (!is_first).then(|| Source::of(&origin)),
@@ -116,6 +116,7 @@ impl Operation {
         }
     }
 
+    #[inline]
     pub fn write_state(&mut self) -> &mut WriteState {
         self.write_state.get_or_insert_default()
     }
@@ -126,7 +127,7 @@ impl Operation {
 
     /// Whether its answer has gone out.
     pub fn is_answered(&self) -> bool {
-        !self.is_chained
+        self.chain == NONE
     }
 }
 
@@ -282,8 +283,8 @@ pub(in crate::cluster) struct WriteState {
     pub sent_to_pending: Version,
     /// What it wrote lies on this node though it does not own the key: it is pinned there by `fallback_pins`.
     pub is_pinned: bool,
-    /// What nodes had when they were asked.
-    pub found: ArrayVec<(PeerId, Version), READ_PEERS_MAX>,
+    /// What nodes had when they were asked: at most `READ_PEERS_MAX`.
+    pub found: Vec<(PeerId, Version)>,
 }
 
 /// Where something newer of a key is than what a request wrote.
@@ -337,14 +338,23 @@ pub struct StoredCommand {
 
 impl StoredCommand {
     /// Keeps a command in place of the one before.
+    #[inline]
     pub fn keep(&mut self, command: &Command<'_>, framing: Head, words: &[u8]) {
         self.clear();
         frame::write_execute(command, framing.to_bytes(), words, &mut self.bytes);
         self.meta_bytes = self.bytes.len();
         match command.value {
             Value::Body(body) => self.body = Some(body.clone()),
+            Value::Bytes([]) => {}
             value => value.each_slice(|slice| self.bytes.extend_from_slice(slice)),
         }
+    }
+
+    /// Asks the cache for the memory that `keep` writes a short command to.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        prefetch(self.bytes.as_ptr());
+        prefetch(self.bytes.as_ptr().wrapping_add(SHORT_COMMAND_BYTES));
     }
 
     /// Bytes that are kept.
@@ -353,17 +363,20 @@ impl StoredCommand {
     }
 
     /// Forgets the command.
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         (self.meta_bytes, self.body) = (0, None);
     }
 
     /// The command as it travels, without its value.
+    #[inline]
     pub fn meta(&self) -> &[u8] {
         &self.bytes[..self.meta_bytes]
     }
 
     /// Its value.
+    #[inline]
     pub fn value(&self) -> Value<'_> {
         match &self.body {
             Some(body) => Value::Body(body),
@@ -382,6 +395,8 @@ impl StoredCommand {
 
 /// Peers that are read for one key at most.
 pub(in crate::cluster) const READ_PEERS_MAX: usize = 32;
+/// A get with a key of usual length, as it travels.
+const SHORT_COMMAND_BYTES: usize = 48;
 /// No operation.
 pub(super) const NONE: u32 = u32::MAX;
 /// No connection has this index.
