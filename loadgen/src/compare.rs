@@ -2,16 +2,15 @@
 //!
 //! ```text
 //!   for each row of the table:   A: measure | B: measure | A: measure | B: measure | ...      rounds times
-//!                                   CPU time of the server from /proc at both edges of each measurement
+//!                                   CPU time of the server from /proc before and after each measurement
 //! ```
 //!
 //! All servers are started before and stay up, each with its keys stored once; those not measured have nothing to do. What
 //! is compared first is requests per second of the server's CPU time: it does not depend on how busy the client kept it.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::Duration;
 
 use clap::ValueEnum;
 
@@ -21,8 +20,8 @@ use crate::options::{Compare, LoadOptions, Over, Table, WorkOptions};
 use crate::report::comparison::{Column, Comparison, ComparisonRow, Sample};
 use crate::report::{self, Context};
 use crate::run::UNJUDGED;
-use crate::server::Server;
-use crate::session::{Client, Outcome, Session};
+use crate::server::{Server, quoted};
+use crate::session::{Client, Pace, Session};
 use crate::stats;
 use crate::tally::{INVALID_SHARE, Tally};
 use crate::target::Target;
@@ -124,24 +123,15 @@ fn measure_row(
     for _ in 0..rounds {
         for ((contestant, session), column) in contestants.iter_mut().zip(&sessions).zip(&mut columns) {
             let Some(server) = &mut contestant.server else { continue };
-            let edges = RefCell::new(Vec::new());
-            let outcome =
-                session.measure(row.load.pace(), || edges.borrow_mut().push((Instant::now(), server.cpu_ns())), |_| {});
-            if interrupt::CAUGHT.load(Ordering::Relaxed) {
-                return Err("interrupted".into());
-            }
-            if let Some(words) = outcome.failure {
-                let end = server.ended().unwrap_or(words);
-                return Err(format!("{}: {end}", contestant.name));
-            }
-            let mut sample = sample(&outcome, &edges.borrow(), server.resident_bytes());
+            let (mut sample, tally) = round(session, row.load.pace(), std::slice::from_mut(server))
+                .map_err(|words| format!("{}: {words}", contestant.name))?;
             let grown = sample.resident_bytes.saturating_sub(contestant.resident_empty) as f64;
-            let items =
-                stats::read(&Target::Tcp(server.address), "").and_then(|stats| stats.get("curr_items")?.parse::<f64>().ok());
+            let stats = if contestant.echo { None } else { stats::read(&Target::Tcp(server.address), "") };
+            let items = stats.and_then(|stats| stats.get("curr_items")?.parse::<f64>().ok());
             sample.bytes_per_item = items.filter(|items| *items > 0.0).map(|items| grown / items);
             column.samples.push(sample);
-            column.invalid = column.invalid.take().or_else(|| outcome.tally.unserved("measurement", INVALID_SHARE));
-            faults.merge(outcome.tally.into_counts());
+            column.invalid = column.invalid.take().or_else(|| tally.unserved("measurement", INVALID_SHARE));
+            faults.merge(tally.into_counts());
         }
     }
     Ok(columns)
@@ -155,9 +145,8 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
     }
     let raw = exchange(work);
     if contestant.echo {
-        let sizes = format!(" --request_bytes {} --reply_bytes {}", raw.request_bytes, raw.reply_bytes);
         contestant.server = None;
-        contestant.server = Some(Server::start(&(contestant.command.clone() + &sizes), place.server_cpus)?);
+        contestant.server = Some(Server::start(&echo_command(raw), place.server_cpus)?);
     }
     let Some(server) = &contestant.server else { return Err("the server is not running".into()) };
     let base = row.load.client(vec![Target::Tcp(server.address)]);
@@ -175,33 +164,51 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
         contestant.ledger = Arc::new(Ledger::new(row.work.keys, writer_name(), row.load.shared));
     }
     if let Some(mix) = row.stored.as_ref().filter(|_| !contestant.echo) {
-        let few = Client { connections: client.connections.min(LOAD_CONNECTIONS_MAX), ..client.clone() };
-        let work = Arc::new(Work { mix: mix.clone(), ..Work::clone(work) });
-        let session = Session::open(&few, &work, &contestant.ledger)?;
-        let tally = session.load(|_| {}).map_err(|words| format!("{}: {words}", contestant.name))?;
+        let work = Work { mix: mix.clone(), ..Work::clone(work) };
+        let tally = store(&client, work, &contestant.ledger).map_err(|words| format!("{}: {words}", contestant.name))?;
         contestant.unloaded = tally.unserved("load", INVALID_SHARE);
     }
     Session::open(&client, work, &contestant.ledger)
 }
 
-fn sample(outcome: &Outcome, edges: &[(Instant, u64)], resident_bytes: u64) -> Sample {
-    let tally = &outcome.tally;
+/// Stores every key of the work once.
+pub fn store(client: &Client, work: Work, ledger: &Arc<Ledger>) -> Result<Tally, String> {
+    let few = Client { connections: client.connections.min(LOAD_CONNECTIONS_MAX), ..client.clone() };
+    Session::open(&few, &Arc::new(work), ledger)?.load(|_| {})
+}
+
+/// One round of one server, or of all nodes of a ring: warm-up, then measurement. The tally has the faults of both.
+///
+/// CPU time is read while no request is in flight, so it belongs to exactly the requests that were answered. Under load, the kernel's
+/// figure lags by up to a tick, and the server is ahead of the client by the contents of the sockets.
+pub fn round(session: &Session, pace: Pace, servers: &mut [Server]) -> Result<(Sample, Tally), String> {
+    let mut work_for = |duration| {
+        let before: u64 = servers.iter().map(Server::cpu_ns).sum();
+        let outcome = session.measure(Pace { warm_up: Duration::ZERO, duration, ..pace }, |_| {});
+        let after: u64 = servers.iter().map(Server::cpu_ns).sum();
+        if interrupt::CAUGHT.load(Ordering::Relaxed) {
+            return Err("interrupted".to_owned());
+        }
+        // A thread that ended meanwhile took its time along.
+        let cpu_ns = if after > before { (after - before) as f64 } else { f64::NAN };
+        servers.iter_mut().find_map(Server::ended).or(outcome.failure).map_or(Ok((outcome.tally, cpu_ns)), Err)
+    };
+    let (warm_up, _) = work_for(pace.warm_up)?;
+    let (mut tally, cpu_ns) = work_for(pace.duration)?;
+    let sample = sample(&tally, cpu_ns, servers.iter().map(Server::resident_bytes).sum());
+    tally.merge(warm_up.into_counts());
+    Ok((sample, tally))
+}
+
+fn sample(tally: &Tally, cpu_ns: f64, resident_bytes: u64) -> Sample {
     let requests = tally.requests().max(1) as f64;
     let latency = tally.latency();
     let elapsed = tally.elapsed_ns.max(1) as f64;
-    // The edges are read by another thread than the one that measures, and may be a little late: use their own distance.
-    let cpu_ns = match edges {
-        // A thread that ended meanwhile took its time along.
-        [(begin, before), (end, after), ..] if after > before => {
-            (after - before) as f64 / (*end - *begin).as_nanos().max(1) as f64 * elapsed
-        }
-        // The measurement ended before its edges were seen.
-        _ => f64::NAN,
-    };
+    let server_cpu_us = cpu_ns / 1e3 / (tally.answers - tally.refusals).max(1) as f64;
     Sample {
         rate: tally.rate(),
-        server_cpu_us: cpu_ns / 1e3 / requests,
-        server_busy: cpu_ns / elapsed,
+        server_cpu_us,
+        server_busy: server_cpu_us * tally.rate() / 1e6,
         client_cpu_us: tally.client_cpu_us(),
         client_busy: tally.cpu_ns as f64 / elapsed,
         batch: requests / tally.turns.max(1) as f64,
@@ -227,12 +234,7 @@ fn contestant(command: &str, options: &Compare) -> Contestant {
     };
     let program = command.split_whitespace().next().unwrap_or(command);
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
-    let command = if echo {
-        let own = std::env::current_exe().map_or("loadgen".into(), |path| path.display().to_string());
-        format!("{own} echo --port {{port}}")
-    } else {
-        command.to_owned()
-    };
+    let command = command.to_owned();
     let ledger = Arc::new(Ledger::new(options.work.keys, writer_name(), options.load.shared));
     Contestant { name, command, echo, protocol, server: None, ledger, resident_empty: 0, unloaded: None }
 }
@@ -248,8 +250,14 @@ fn placement(options: &Compare) -> (Vec<usize>, Vec<usize>) {
     (or(&options.server_cpus, first), or(&options.load.client_cpus, second))
 }
 
+/// The command that starts this program as the echo server.
+pub fn echo_command(raw: Raw) -> String {
+    let own = quoted(&std::env::current_exe().unwrap_or_else(|_| "loadgen".into()).to_string_lossy());
+    format!("{own} echo --port {{port}} --request_bytes {} --reply_bytes {}", raw.request_bytes, raw.reply_bytes)
+}
+
 /// Bytes of the mean exchange of this work in the text protocol: what the echo server is to answer.
-fn exchange(work: &Work) -> Raw {
+pub fn exchange(work: &Work) -> Raw {
     let value = work.sizes.mean(work.seed);
     let key = work.keys.size as f64;
     let (get, keys) = (work.mix.share(Kind::Get), work.multi_get as f64);

@@ -80,8 +80,7 @@ fn measure_work(
         }
     }
     let pace = Pace { rate: options.rate.map(|rate| (rate, options.arrival)), ..options.load.pace() };
-    let Outcome { mut tally, failure } =
-        session.measure(pace, || {}, |interval| eprintln!("{}", report::text::second(interval)));
+    let Outcome { mut tally, failure } = session.measure(pace, |interval| eprintln!("{}", report::text::second(interval)));
     judge("measurement", &tally);
     let mut audited = None;
     if options.audit && failure.is_none() && work.trace.is_none() && !interrupt::CAUGHT.load(Ordering::Relaxed) {

@@ -20,7 +20,11 @@ pub struct Server {
 impl Server {
     /// Starts a command, with `{port}` replaced by a free port, on the given CPUs (empty: all), and waits until it accepts.
     pub fn start(command: &str, cpus: &[usize]) -> Result<Self, String> {
-        let port = free_port().map_err(|error| format!("no free port: {error}"))?;
+        Self::start_on(command, free_ports(1)?[0], cpus, Stdio::inherit())
+    }
+
+    /// The same on a given port, with the server's standard error going to `log`.
+    pub fn start_on(command: &str, port: u16, cpus: &[usize], log: Stdio) -> Result<Self, String> {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         let words = words(&command.replace("{port}", &port.to_string()))?;
         let Some((program, arguments)) = words.split_first() else { return Err("the command is empty".into()) };
@@ -28,7 +32,7 @@ impl Server {
             return Err(format!("`{command}` lacks the placeholder {{port}}"));
         }
         let mut process = Command::new(program);
-        process.args(arguments).stdin(Stdio::null()).stdout(Stdio::null());
+        process.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let cpus = cpus.to_vec();
         // SAFETY: only async-signal-safe calls run between fork and exec.
         unsafe { process.pre_exec(move || die_with_parent().and_then(|()| pin(&cpus))) };
@@ -125,8 +129,17 @@ fn pin(cpus: &[usize]) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+/// Different ports of 127.0.0.1 that are free now.
+pub fn free_ports(count: usize) -> Result<Vec<u16>, String> {
+    let listeners: io::Result<Vec<_>> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
+    let ports = listeners.and_then(|listeners| listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect());
+    ports.map_err(|error| format!("no free port: {error}"))
+}
+
+/// Text as one word of a command line, for `Server::start` and for a shell.
+pub fn quoted(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|character| character.is_alphanumeric() || "/._-".contains(character));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r#"'"'"'"#)) }
 }
 
 /// Splits a command line at blanks; single and double quotes keep a word together.
@@ -161,6 +174,7 @@ mod tests {
     #[test]
     fn quotes_keep_words_together() {
         assert_eq!(words("a  'b c' d\"e f\"").expect("closed"), ["a", "b c", "de f"]);
+        assert_eq!(words(&quoted("it's \"a\" b")).expect("closed"), ["it's \"a\" b"]);
         assert!(words("a 'b").is_err());
     }
 

@@ -7,7 +7,7 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -158,8 +158,8 @@ impl Session {
         Ok(all)
     }
 
-    /// Works and counts. `edges` is called when counting begins and when it ends; `second` once a second.
-    pub fn measure(&self, pace: Pace, mut edges: impl FnMut(), mut second: impl FnMut(&Interval)) -> Outcome {
+    /// Works and counts. `second` is called once a second.
+    pub fn measure(&self, pace: Pace, mut second: impl FnMut(&Interval)) -> Outcome {
         let begin = Instant::now() + pace.warm_up;
         let end = begin + pace.duration;
         let rate = pace.rate.map(|(rate, arrival)| (rate / self.threads.len() as f64, arrival));
@@ -171,13 +171,8 @@ impl Session {
         let mut waiting = self.threads.len();
         let mut seconds: Vec<Interval> = Vec::new();
         let mut told = 0;
-        let mut next_edges = [Some(begin), Some(end)].into_iter().flatten().peekable();
         while waiting > 0 {
-            let now = Instant::now();
-            while next_edges.next_if(|edge| *edge <= now).is_some() {
-                edges();
-            }
-            let wait = next_edges.peek().map_or(self.patience, |edge| edge.saturating_duration_since(now));
+            let wait = end.saturating_duration_since(Instant::now()) + self.patience;
             match self.messages.recv_timeout(wait) {
                 Ok((_, Message::Second(interval))) => {
                     let number = interval.second;
@@ -199,15 +194,11 @@ impl Session {
                     waiting -= 1;
                 }
                 Ok(_) => {}
-                Err(RecvTimeoutError::Timeout) if next_edges.peek().is_some() => {}
                 Err(_) => {
                     outcome.failure = Some("a client thread fell silent".into());
                     break;
                 }
             }
-        }
-        for _ in next_edges {
-            edges();
         }
         outcome
     }

@@ -1,7 +1,7 @@
 //! The sending half of a lane: from the work to bytes in an outbox, and a note of what is in flight.
 //!
-//! A write is begun in the ledger before its bytes are made; where another write of the key is in flight, a get is sent in
-//! its place, so that the order of writes stays certain.
+//! A write is begun in the ledger before its bytes are made; where another write of the key is in flight, another key is
+//! written or a get is sent in its place, so that the order of writes stays certain.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::arrivals::Arrivals;
 use crate::doors::collections::{self, Call};
 use crate::doors::{Get, Store, resp};
 use crate::verify::Expectation;
-use crate::work::keys::COLLECTIONS_MAX;
+use crate::work::keys::{COLLECTIONS_MAX, Distribution};
 use crate::work::mix::{Kind, Subject};
 use crate::work::values::{self, Label};
 
@@ -69,7 +69,7 @@ impl Lane {
         let index = self.pick(number);
         let sent = match kind {
             Kind::Get | Kind::Gets | Kind::CounterSet | Kind::Prepare => false,
-            Kind::Set => self.store(number, index, times),
+            Kind::Set => self.store_any(number, index, |index| index, times),
             Kind::Mset => self.store_many(number, index, times),
             Kind::Delete => self.delete(number, index, times),
             Kind::Touch => self.touch_item(number, index, times),
@@ -185,10 +185,10 @@ impl Lane {
     /// Reads the field of a hash, or stores it.
     fn field(&mut self, number: usize, kind: Kind, index: u32, times: Times) -> bool {
         let keys = self.setup.work.keys.count;
-        let index = keys + index % keys.min(COLLECTIONS_MAX);
+        let field = |index| keys + index % keys.min(COLLECTIONS_MAX);
         // Where another store of the field is in flight, it is read: as with items.
-        if kind == Kind::Hget || !self.store(number, index, times) {
-            self.hget(number, index, times);
+        if kind == Kind::Hget || !self.store_any(number, index, field, times) {
+            self.hget(number, field(index), times);
         }
         true
     }
@@ -217,6 +217,16 @@ impl Lane {
     fn store(&mut self, number: usize, index: u32, times: Times) -> bool {
         let shape = self.shape(index);
         self.store_shaped(number, index, shape, times)
+    }
+
+    /// Stores the item or field that `place` gives for a key. If that is being written and all keys are equally likely, another key does as
+    /// well: so a deep pipeline of stores is not diluted with reads.
+    fn store_any(&mut self, number: usize, first: u32, place: impl Fn(u32) -> u32, times: Times) -> bool {
+        let tries = if self.setup.work.distribution == Distribution::Uniform { STORE_TRIES_MAX } else { 1 };
+        (0..tries).any(|tried| {
+            let index = if tried == 0 { first } else { self.pick(number) };
+            self.store(number, place(index), times)
+        })
     }
 
     /// The size of a key's value and how long the item is to live. A field has no time of its own.
@@ -392,6 +402,8 @@ impl Lane {
 const MSET_KEYS: usize = 10;
 /// Counters or collections that are tried, until an item is read instead.
 const TRIES_MAX: usize = 8;
+/// Keys that a store tries: with four of five being written, fewer than 0.1 % of the stores become reads.
+const STORE_TRIES_MAX: usize = 32;
 /// Draws of a key until one of the right core must come, or one that is not being written.
 const PICKS_MAX: usize = 1000;
 const SECOND_NS: u64 = 1_000_000_000;
