@@ -7,7 +7,8 @@
 //!                           lane   -> doors, verify, tally protocols, truth, counts
 //!           -> report                                      what is read
 //!   compare: starts servers itself (server), several sessions in alternating rounds
-//!   misses: the same with one plain client (lookaside), for miss ratios of recorded traces
+//!   table: the rounds of compare for every row of pbcache's performance page
+//!   misses: as compare, with one plain client (lookaside), for miss ratios of recorded traces
 //! ```
 //!
 //! It shares no code with the server that lives beside it: an opponent must not inherit the mistakes that it looks for.
@@ -31,6 +32,7 @@ mod session;
 mod shards;
 mod stats;
 mod sweep;
+mod table;
 mod tally;
 mod target;
 mod topics;
@@ -71,6 +73,7 @@ fn act(action: &Action) -> Result<u8, String> {
         Action::Sweep(options) => sweep::sweep(options),
         Action::Search(options) => sweep::search(options),
         Action::Compare(options) => compare::compare(options),
+        Action::Table(options) => table::table(options),
         Action::Misses(options) => misses::misses(options),
         Action::Echo(options) => {
             let exchange =

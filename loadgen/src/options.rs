@@ -51,6 +51,9 @@ pub enum Action {
     /// Start several servers, give them the same work in alternating rounds, and report the ratios
     #[command(args_override_self = true, disable_help_flag = true, help_template = TEMPLATE, before_help = COMPARE_EXAMPLES, after_help = MORE)]
     Compare(Compare),
+    /// Measure pbcache beside its peers under many loads, and write a page with tables and plots
+    #[command(args_override_self = true, disable_help_flag = true, help_template = TEMPLATE, before_help = TABLE_EXAMPLES)]
+    Table(TableOptions),
     /// Start several servers and find their miss ratios on recorded traces, over how much of them fits
     #[command(args_override_self = true, disable_help_flag = true, help_template = TEMPLATE, before_help = MISSES_EXAMPLES, after_help = MORE)]
     Misses(MissesOptions),
@@ -252,7 +255,8 @@ const COMPARE_EXAMPLES: &str =
     "  loadgen compare --table node -- 'pbcache --ip 127.0.0.1 --port {port}' 'memcached -p {port}' echo
   loadgen compare --table redis -- 'pbcache --port {port}' 'redis-server --port {port}'
   loadgen compare --over depth=1,16 --svg out.svg -- 'pbcache --port {port}' 'memcached -p {port}'";
-
+const TABLE_EXAMPLES: &str = "  loadgen table --pbcache target/release/pbcache --memcached memcached --valkey valkey-server
+  loadgen table --pbcache ./new --earlier ./old --sections small,ring --out figures";
 const MISSES_EXAMPLES: &str = "  loadgen misses --trace orm-busy.trace.xz --svg . --html misses.html -- \\
     'pbcache --cores 1 --memory_size {mib} --ip 127.0.0.1 --port {port}' \\
     'memcached -t 1 -m {mib} -l 127.0.0.1 -U 0 -p {port}'";
@@ -369,6 +373,73 @@ pub struct Compare {
 }
 
 #[derive(Args, Clone, Debug, Serialize)]
+pub struct TableOptions {
+    /// The node to measure
+    #[arg(long = "pbcache", value_name = "PROGRAM", help_heading = "Servers")]
+    pub pbcache: String,
+    /// A peer; a missing one has no column
+    #[arg(long = "memcached", value_name = "PROGRAM", help_heading = "Servers")]
+    pub memcached: Option<String>,
+    /// A peer: valkey-server
+    #[arg(long = "valkey", value_name = "PROGRAM", help_heading = "Servers")]
+    pub valkey: Option<String>,
+    /// A peer: redis-server
+    #[arg(long = "redis", value_name = "PROGRAM", help_heading = "Servers")]
+    pub redis: Option<String>,
+    /// An earlier pbcache
+    #[arg(long = "earlier", value_name = "PROGRAM", help_heading = "Servers")]
+    pub earlier: Option<String>,
+    /// Its name on the page, such as its commit
+    #[arg(long = "earlier_name", value_name = "NAME", default_value = "earlier", help_heading = "Servers")]
+    pub earlier_name: String,
+    /// Only these: small, protocols, commands, large, keys, connections,
+    /// cores, ring, memory
+    #[arg(
+        long = "sections",
+        value_name = "LIST",
+        value_enum,
+        value_delimiter = ',',
+        hide_possible_values = true,
+        verbatim_doc_comment,
+        help_heading = "Rounds"
+    )]
+    pub sections: Vec<SectionName>,
+    /// Rounds of a row: each server measures once per round
+    #[arg(long = "rounds", value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Rounds")]
+    pub rounds: u32,
+    /// Seconds of one measurement
+    #[arg(long = "duration", value_name = "SECONDS", default_value_t = 1.0, value_parser = positive, help_heading = "Rounds")]
+    pub duration: f64,
+    /// Seconds of work before each measurement
+    #[arg(long = "warm_up", value_name = "SECONDS", default_value_t = 0.2, value_parser = positive, help_heading = "Rounds")]
+    pub warm_up: f64,
+    /// For a trial: divide keys, connections and memory
+    #[arg(long = "shrink", value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100), help_heading = "Rounds")]
+    pub shrink: u32,
+    /// For table.md, its plots and table.json
+    #[arg(long = "out", value_name = "FOLDER", default_value = "table", help_heading = "Files to write")]
+    pub out: PathBuf,
+    #[arg(long = "help", short = 'h', action = clap::ArgAction::Help, hide = true)]
+    #[serde(skip)]
+    help: Option<bool>,
+}
+
+/// The sections of `table`, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum SectionName {
+    Small,
+    Protocols,
+    Commands,
+    Large,
+    Keys,
+    Connections,
+    Cores,
+    Ring,
+    Memory,
+}
+
+#[derive(Args, Clone, Debug, Serialize)]
 pub struct MissesOptions {
     /// Servers: command lines with {port} and {mib}
     #[arg(last = true, required = true, num_args = 1..)]
@@ -428,7 +499,7 @@ impl Action {
             Action::Sweep(SweepOptions { run, .. }) | Action::Search(Search { run, .. }) => &run.output,
             Action::Compare(options) => &options.output,
             Action::Misses(options) => &options.output,
-            Action::Explain(_) | Action::Echo(_) => return Ok(Vec::new()),
+            Action::Table(_) | Action::Explain(_) | Action::Echo(_) => return Ok(Vec::new()),
         };
         if output.hgrm.is_some() && !matches!(self, Action::Run(_) | Action::Replay(_)) {
             return Err("--hgrm holds one measurement: it belongs to run and replay".into());
@@ -545,7 +616,9 @@ mod tests {
 
     #[test]
     fn a_help_text_fits_two_screens_and_begins_with_examples() {
-        for (action, lines_more) in [("run", 0), ("sweep", 4), ("search", 6), ("replay", 5), ("compare", 9), ("misses", 0)] {
+        for (action, lines_more) in
+            [("run", 0), ("sweep", 4), ("search", 6), ("replay", 5), ("compare", 9), ("misses", 0), ("table", 0)]
+        {
             let text = help(action);
             let lines: Vec<&str> = text.trim_end().lines().collect();
             assert!(lines.len() <= LINES_MAX + lines_more, "{action}: {} lines\n{text}", lines.len());

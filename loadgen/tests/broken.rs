@@ -292,3 +292,25 @@ fn an_audit_reads_every_key_once() {
     check(Vice::None, "--ratio set:1 --audit", 0, "audit: 500 keys found, 0 not found");
     check(Vice::LosesWrites, "--ratio set:1 --audit", 1, "FAULT lost");
 }
+
+#[test]
+fn a_table_goes_on_after_a_server_that_fails_and_says_why() {
+    let folder = std::env::temp_dir().join(format!("loadgen-table-failing-{}", std::process::id()));
+    let line = "table --pbcache false --memcached /no/such/program --earlier true --earlier_name a|<b> --sections small,ring \
+                --shrink 100 --rounds 1 --duration 0.02 --warm_up 0.01 --out";
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split_whitespace()).arg(&folder).output().expect("it runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(4), "{said}");
+    assert!(said.contains("its column is left out") && said.contains("[8/8, "), "{said}");
+    let page = std::fs::read_to_string(folder.join("table.md")).expect("the page");
+    for part in [
+        r"| in flight | pbcache | a\|\<b\> | pbcache ÷ echo |",
+        "| get of 100 keys | 1 | invalid ns | invalid | invalid |",
+        "- **Invalid:** pbcache, 16 in flight, two copies: ",
+        "ended at once",
+    ] {
+        assert!(page.contains(part), "`{part}` is not in {page}");
+    }
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}

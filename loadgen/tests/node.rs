@@ -283,3 +283,69 @@ fn a_store_that_is_refused_is_told() {
     let server = &value["traces"][0]["points"][0]["servers"][0];
     assert!(server["refused"] == 800 && server["misses"] == 1.0, "{server}");
 }
+
+/// A trial of `table` with the node alone, and the folder that it writes to.
+fn table(name: &str, more: &str) -> (Command, PathBuf) {
+    let folder = std::env::temp_dir().join(format!("loadgen-table-{name}-{}", std::process::id()));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+    command.args(format!("table --shrink 100 --rounds 2 --warm_up 0.01 {more}").split_whitespace());
+    command.arg("--pbcache").arg(program()).arg("--out").arg(&folder);
+    (command, folder)
+}
+
+#[test]
+fn a_table_has_a_figure_in_every_cell_of_the_chosen_sections() {
+    let (mut command, folder) = table("whole", "--duration 0.02 --sections small,protocols,ring");
+    let output = command.output().expect("loadgen runs");
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    let read = |name: &str| std::fs::read_to_string(folder.join(name)).expect(name);
+    let page = read("table.md");
+    for part in ["| get and set | 1 / 16 / 100 | ", "| RESP | HTTP |", "(performance-small.svg)", "--pbcache pbcache\n"] {
+        assert!(page.contains(part), "`{part}` is not in {page}");
+    }
+    assert!(!page.contains("invalid") && !page.contains("## Memory"), "{page}");
+    assert_eq!(read("performance-small.svg").matches("<circle").count(), 3);
+    let figures: Value = serde_json::from_str(&read("table.json")).expect("JSON");
+    let cpu = |cell: usize, round: usize| {
+        figures["sections"][2]["rows"][1]["cells"][cell]["samples"][round]["server_cpu_us"].as_f64().expect("a sample")
+    };
+    let two_copies = f64::max(cpu(2, 0) / cpu(0, 0), cpu(2, 1) / cpu(0, 1));
+    assert!(page.ends_with(&format!(" / {two_copies:.2} |\n")), "{two_copies}: {page}");
+    std::fs::remove_dir_all(&folder).unwrap();
+}
+
+#[test]
+fn an_interrupted_table_ends_its_servers_and_writes_its_page() {
+    let (mut command, folder) = table("interrupted", "--duration 60 --sections protocols");
+    let mut child = command.stderr(Stdio::piped()).spawn().expect("loadgen runs");
+    // Once progress is shown, every child is a server.
+    child.stderr.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    let server = loop {
+        assert!(child.try_wait().unwrap().is_none(), "loadgen ended by itself");
+        let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", child.id())).unwrap();
+        if let Some(server) = children.split_whitespace().next() {
+            break Path::new("/proc").join(server);
+        }
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    };
+    assert!(Command::new("kill").args(["-INT", &child.id().to_string()]).status().unwrap().success());
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(2), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(!server.exists() && folder.join("table.md").exists());
+    std::fs::remove_dir_all(&folder).unwrap();
+}
+
+#[test]
+fn a_deep_pipeline_of_stores_is_not_diluted_with_reads() {
+    let node = Node::start();
+    let path = std::env::temp_dir().join(format!("loadgen-stores-{}.json", std::process::id()));
+    let line = format!(
+        "run --target 127.0.0.1:{} --keys 100 --ratio set:1 --connections 2 --depth 10 --duration 0.2 --warm_up 0.01 --json",
+        node.port
+    );
+    let output = Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split_whitespace()).arg(&path).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    let figures: Value = serde_json::from_str(&std::fs::read_to_string(&path).unwrap()).expect("JSON");
+    assert_eq!(figures["totals"]["hits"], 0);
+    std::fs::remove_file(&path).unwrap();
+}

@@ -95,7 +95,7 @@ impl Column {
 }
 
 /// Lowest, median and highest.
-fn spread(mut values: Vec<f64>) -> (f64, f64, f64) {
+pub fn spread(mut values: Vec<f64>) -> (f64, f64, f64) {
     values.retain(|value| !value.is_nan());
     values.sort_by(f64::total_cmp);
     match values[..] {

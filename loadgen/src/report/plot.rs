@@ -24,6 +24,15 @@ pub struct Plot<'a> {
     pub x_words: fn(f64) -> String,
 }
 
+/// Size of a picture and its margins, in pixels.
+#[derive(Clone, Copy, PartialEq)]
+struct Frame {
+    width: f64,
+    height: f64,
+    top: f64,
+    right: f64,
+}
+
 /// One axis: from values to places.
 struct Axis {
     low: f64,
@@ -90,34 +99,41 @@ impl Axis {
 impl Plot<'_> {
     /// The plot as an `svg` element.
     pub fn svg(&self) -> String {
+        self.draw(WIDE)
+    }
+
+    /// The plot in half the width of a page. The names of its lines must fit in one row.
+    pub fn small_svg(&self) -> String {
+        self.draw(SMALL)
+    }
+
+    fn draw(&self, frame: Frame) -> String {
+        let Frame { width, height, top, right } = frame;
         let points = || self.series.iter().flat_map(|(_, points)| points.iter().filter(|point| self.usable(point)));
         let marks = if points().next().is_some() { &self.x_ticks[..] } else { &[] };
         let x_axis = Axis::new(points().map(|point| point.0).chain(marks.iter().copied()), self.x_log, marks);
         let y_axis = Axis::new(points().map(|point| point.1), self.y_log, &[]);
-        let x = |value: f64| LEFT + x_axis.place(value) * (WIDTH - LEFT - RIGHT);
-        let y = |value: f64| HEIGHT - BOTTOM - y_axis.place(value) * (HEIGHT - TOP - BOTTOM);
+        let x = |value: f64| LEFT + x_axis.place(value) * (width - LEFT - right);
+        let y = |value: f64| height - BOTTOM - y_axis.place(value) * (height - top - BOTTOM);
         // Also a picture by itself, outside of a page.
         let mut svg = format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" width=\"{WIDTH}\" height=\"{HEIGHT}\" role=\"img\">\n\
-             <style>text{{font:12px sans-serif}}.t{{text-anchor:middle}}.e{{text-anchor:end}}.g{{stroke:#ddd}}</style>\n\
-             <rect width=\"{WIDTH}\" height=\"{HEIGHT}\" fill=\"#fff\"/>\n"
+            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\" role=\"img\">\n\
+             <style>text{{font:12px sans-serif}}.t{{text-anchor:middle}}.e{{text-anchor:end}}.g{{stroke:#ddd}}{DARK}</style>\n\
+             <rect width=\"{width}\" height=\"{height}\" fill=\"#fff\"/>\n"
         );
-        self.labels(&mut svg);
+        self.labels(frame, &mut svg);
         for tick in x_axis.ticks() {
             let at = x(tick);
-            let _ = writeln!(svg, "<path d=\"M{at:.1} {TOP}V{:.1}\" class=\"g\"/>", HEIGHT - BOTTOM);
+            let _ = writeln!(svg, "<path d=\"M{at:.1} {top}V{:.1}\" class=\"g\"/>", height - BOTTOM);
             let words = (self.x_words)(tick);
-            let _ = writeln!(svg, "<text x=\"{at:.1}\" y=\"{}\" class=\"t\">{words}</text>", HEIGHT - BOTTOM + 16.0);
+            let _ = writeln!(svg, "<text x=\"{at:.1}\" y=\"{}\" class=\"t\">{words}</text>", height - BOTTOM + 16.0);
         }
         for tick in y_axis.ticks() {
             let at = y(tick);
-            let _ = writeln!(svg, "<path d=\"M{LEFT} {at:.1}H{:.1}\" class=\"g\"/>", WIDTH - RIGHT);
+            let _ = writeln!(svg, "<path d=\"M{LEFT} {at:.1}H{:.1}\" class=\"g\"/>", width - right);
             let _ = writeln!(svg, "<text x=\"{}\" y=\"{:.1}\" class=\"e\">{}</text>", LEFT - 6.0, at + 4.0, short(tick));
         }
-        // Names stand where lines that fall leave room, or lines that rise.
-        let falls = self.series.iter().map(|(_, points)| fall(points)).sum::<f64>() > 0.0;
-        let (beside, class) = if falls { (WIDTH - RIGHT - 10.0, " class=\"e\"") } else { (LEFT + 10.0, "") };
-        for (number, (name, points)) in self.series.iter().enumerate() {
+        for (number, (_, points)) in self.series.iter().enumerate() {
             let colour = COLOURS[number % COLOURS.len()];
             let dashes = if number + self.references >= self.series.len() { " stroke-dasharray=\"5 4\"" } else { "" };
             let mut path = String::new();
@@ -129,11 +145,26 @@ impl Plot<'_> {
             for point in dots {
                 let _ = writeln!(svg, "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"3\" fill=\"{colour}\"/>", x(point.0), y(point.1));
             }
-            let down = TOP + 16.0 + 16.0 * number as f64;
-            let _ = writeln!(svg, "<text x=\"{beside}\" y=\"{down}\" fill=\"{colour}\"{class}>{}</text>", escape(name));
         }
+        self.legend(frame, &mut svg);
         svg += "</svg>\n";
         svg
+    }
+
+    fn legend(&self, frame: Frame, svg: &mut String) {
+        let names = self.series.iter().map(|(name, _)| escape(name)).zip(COLOURS.iter().cycle());
+        if frame == SMALL {
+            let names: Vec<_> = names.map(|(name, colour)| format!("<tspan fill=\"{colour}\">● {name}</tspan>")).collect();
+            let _ = writeln!(svg, "<text x=\"{}\" y=\"40\" class=\"t\">{}</text>", frame.width / 2.0, names.join("&#160; "));
+            return;
+        }
+        // Names stand where lines that fall leave room, or lines that rise.
+        let falls = self.series.iter().map(|(_, points)| fall(points)).sum::<f64>() > 0.0;
+        let (beside, class) = if falls { (frame.width - frame.right - 10.0, " class=\"e\"") } else { (LEFT + 10.0, "") };
+        for (number, (name, colour)) in names.enumerate() {
+            let down = frame.top + 16.0 + 16.0 * number as f64;
+            let _ = writeln!(svg, "<text x=\"{beside}\" y=\"{down}\" fill=\"{colour}\"{class}>{name}</text>");
+        }
     }
 
     fn usable(&self, point: &(f64, f64)) -> bool {
@@ -141,10 +172,10 @@ impl Plot<'_> {
     }
 
     /// Title and names of the axes.
-    fn labels(&self, svg: &mut String) {
-        let (middle, half) = ((LEFT + WIDTH - RIGHT) / 2.0, (TOP + HEIGHT - BOTTOM) / 2.0);
+    fn labels(&self, Frame { width, height, top, right }: Frame, svg: &mut String) {
+        let (middle, half) = ((LEFT + width - right) / 2.0, (top + height - BOTTOM) / 2.0);
         let _ = writeln!(svg, "<text x=\"{middle}\" y=\"20\" class=\"t\">{}</text>", escape(self.title));
-        let _ = writeln!(svg, "<text x=\"{middle}\" y=\"{}\" class=\"t\">{}</text>", HEIGHT - 8.0, escape(self.x_label));
+        let _ = writeln!(svg, "<text x=\"{middle}\" y=\"{}\" class=\"t\">{}</text>", height - 8.0, escape(self.x_label));
         let turned = format!("transform=\"rotate(-90 14 {half})\"");
         let _ = writeln!(svg, "<text x=\"14\" y=\"{half}\" class=\"t\" {turned}>{}</text>", escape(self.y_label));
     }
@@ -177,11 +208,11 @@ pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-const WIDTH: f64 = 760.0;
-const HEIGHT: f64 = 340.0;
+const WIDE: Frame = Frame { width: 760.0, height: 340.0, top: 34.0, right: 40.0 };
+const SMALL: Frame = Frame { width: 410.0, height: 280.0, top: 54.0, right: 20.0 };
+/// A picture in a file of its own follows the reader's theme; one inside an HTML report stays light, like the report.
+const DARK: &str = "@media(prefers-color-scheme:dark){svg:root{filter:invert(.93) hue-rotate(180deg)}}";
 const LEFT: f64 = 70.0;
-const RIGHT: f64 = 40.0;
-const TOP: f64 = 34.0;
 const BOTTOM: f64 = 48.0;
 /// Room beyond the first and the last of given marks, as a share of the axis.
 const MARGIN: f64 = 0.04;

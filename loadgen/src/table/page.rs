@@ -1,0 +1,161 @@
+//! A measured table as Markdown: the method, then each section with its figures, plots, and reasons for invalid cells.
+
+use std::fmt::Write;
+
+use clap::ValueEnum;
+
+use super::programs::{Program, Programs, Role};
+use super::rows::{Cell, Row, Section};
+use super::{plan, plots};
+use crate::machine::Machine;
+use crate::options::{SectionName, TableOptions};
+use crate::server::quoted;
+
+/// Title, method, machine, versions and command.
+pub fn head(options: &TableOptions, programs: &Programs, machine: &Machine) -> String {
+    let version = |program: &Program| match program.role {
+        Role::Earlier => format!("an earlier pbcache {} (\"{}\")", program.version, program.name),
+        _ => format!("{} {}", program.name, program.version),
+    };
+    let versions = plain(&programs.named().map(version).collect::<Vec<_>>().join(", "));
+    let commit = machine.commit.as_ref().map_or(String::new(), |commit| format!(" Run at commit {}.", plain(commit)));
+    let trial = match options.shrink {
+        1 => String::new(),
+        shrink => format!("**A trial: keys, connections and memory are up to {shrink} times smaller than stated.**\n\n"),
+    };
+    let TableOptions { rounds, duration, .. } = options;
+    let Machine { cpus, congestion_control, load_average, .. } = machine;
+    let (cpu, kernel, memory_gib) = (plain(&machine.cpu), plain(&machine.kernel), machine.memory_mib.div_ceil(1024));
+    let (load, command) = (plan::DEFAULT_LOAD, command(options, programs));
+    format!(
+        "# Performance\n\n{trial}## Method\n\n\
+         The first figure of a row is a cost: **the server's CPU time per request**, or its memory. The other columns are multiples of it,\n\
+         so 2.00 under a peer's name means that the peer costs twice as much as pbcache.\n\n\
+         loadgen starts each server with one core on the first CPU, runs on the second, and checks every answer.\n\
+         The servers of a row take turns for {rounds} rounds of {duration} s, and a ratio is the median of the rounds' ratios.\n\
+         {load} \"In flight\" is the number of requests that each connection has pipelined.\n\n\
+         - Machine: {cpu}, {cpus} CPUs, {memory_gib} GiB, Linux {kernel}, TCP with {congestion_control}; load average {load_average} at the start.\n\
+         - Programs: {versions}.{commit}\n\n```sh\n{command}\n```\n"
+    )
+}
+
+/// The command that repeats the run, without the folders of this machine.
+fn command(options: &TableOptions, programs: &Programs) -> String {
+    let mut line =
+        format!("loadgen table --rounds {} --duration {} --warm_up {}", options.rounds, options.duration, options.warm_up);
+    if !options.sections.is_empty() {
+        let names = options.sections.iter().filter_map(|name| Some(name.to_possible_value()?.get_name().to_owned()));
+        let _ = write!(line, " --sections {}", names.collect::<Vec<_>>().join(","));
+    }
+    if options.shrink > 1 {
+        let _ = write!(line, " --shrink {}", options.shrink);
+    }
+    let word = |text: &str| quoted(&text.replace(char::is_control, " "));
+    for program in programs.named() {
+        let gap = if matches!(program.role, Role::Pbcache | Role::Earlier) { " \\\n    " } else { " " };
+        let _ = write!(line, "{gap}{} {}", program.option, word(program.path.rsplit('/').next().unwrap_or_default()));
+        if program.role == Role::Earlier {
+            let _ = write!(line, " --earlier_name {}", word(&program.name));
+        }
+    }
+    line
+}
+
+/// One section; nothing if it has no rows.
+pub fn section(section: &Section) -> String {
+    let Some(first) = section.rows.first() else { return String::new() };
+    let mut text = format!("\n## {}\n\n{}\n\n| load | in flight |", section.title, section.text);
+    text.extend(first.cells.iter().map(|cell| format!(" {} |", plain(heading(cell)))));
+    let _ = writeln!(text, "\n|---|---|{}", "---|".repeat(first.cells.len()));
+    for line in section.rows.chunk_by(|one, next| one.name == next.name) {
+        let joined = |part: &dyn Fn(&Row) -> String| line.iter().map(part).collect::<Vec<_>>().join(" / ");
+        let (name, depths) = (plain(&line[0].name), joined(&|row| row.depth.to_string()));
+        let _ = write!(text, "| {name} | {depths} | {} {} |", joined(&cost), line[0].cost.unit());
+        for (index, cell) in first.cells.iter().enumerate().skip(1) {
+            let figure =
+                if section.name == SectionName::Large && cell.role == Role::Memcached { ratio_with_range } else { ratio };
+            let _ = write!(text, " {} |", joined(&|row| figure(row, &row.cells[index])));
+        }
+        text.push('\n');
+    }
+    let mut notes = String::new();
+    for row in &section.rows {
+        for (name, reason) in row.cells.iter().filter_map(|cell| Some((&cell.name, cell.invalid.as_ref()?))) {
+            let _ = writeln!(
+                notes,
+                "- **Invalid:** {}",
+                plain(&format!("{}, {} in flight, {name}: {reason}", row.name, row.depth))
+            );
+        }
+    }
+    let pictures = plots::pictures(section).into_iter().map(|picture| format!("![{}]({})\n", picture.title, picture.file));
+    [text, notes, pictures.collect()].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// A row as one line for the terminal.
+pub fn summary(row: &Row) -> String {
+    let part = |(index, cell): (usize, &Cell)| match &cell.invalid {
+        Some(reason) => format!("{} INVALID ({reason})", cell.name),
+        None if index == 0 => format!("{} {}", cost(row), row.cost.unit()),
+        None => format!("{} {}", heading(cell), ratio(row, cell)),
+    };
+    row.cells.iter().enumerate().map(part).collect::<Vec<_>>().join(", ")
+}
+
+/// The echo is the floor, so its column alone is turned over: it tells how far pbcache is above.
+fn heading(cell: &Cell) -> &str {
+    if cell.role == Role::Echo { "pbcache ÷ echo" } else { &cell.name }
+}
+
+fn ratio(row: &Row, cell: &Cell) -> String {
+    match row.ratios(cell).1 {
+        median if !median.is_finite() => INVALID.into(),
+        median if cell.role == Role::Echo => format!("{:.2}", median.recip()),
+        median => format!("{median:.2}"),
+    }
+}
+
+fn ratio_with_range(row: &Row, cell: &Cell) -> String {
+    let (least, median, greatest) = row.ratios(cell);
+    if median.is_finite() { format!("{median:.2} ({least:.2}–{greatest:.2})") } else { INVALID.into() }
+}
+
+/// The cost of the first cell, to three digits.
+fn cost(row: &Row) -> String {
+    match row.median(&row.cells[0]) {
+        cost if !cost.is_finite() => INVALID.into(),
+        cost @ ..100.0 => format!("{cost:.1}"),
+        cost => {
+            let step = 10f64.powf(cost.log10().floor() - 2.0);
+            grouped((cost / step).round() * step)
+        }
+    }
+}
+
+/// A whole number with commas: 12,000.
+pub fn grouped(number: f64) -> String {
+    match number.round() as u64 {
+        small @ ..1000 => small.to_string(),
+        large => format!("{},{:03}", grouped((large / 1000) as f64), large % 1000),
+    }
+}
+
+/// Bytes in KiB or MiB.
+pub fn size(bytes: f64) -> String {
+    let kib = bytes / 1024.0;
+    if kib < 1024.0 { format!("{kib} KiB") } else { format!("{} MiB", kib / 1024.0) }
+}
+
+/// Text that Markdown cannot mistake for markup.
+fn plain(text: &str) -> String {
+    let mut plain = String::new();
+    for character in text.chars() {
+        if "\\`*_[]<>|&~$".contains(character) {
+            plain.push('\\');
+        }
+        plain.push(if character.is_control() { ' ' } else { character });
+    }
+    plain
+}
+
+const INVALID: &str = "invalid";

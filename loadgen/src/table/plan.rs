@@ -1,0 +1,219 @@
+//! The sections of a table: their loads, their servers, and the words that describe them. Starts nothing.
+
+use clap::ValueEnum;
+
+use super::page::{grouped, size};
+use super::programs::Role::{self, Earlier, Echo, Memcached, Pbcache, Redis, Valkey};
+use super::programs::{Program, Programs};
+use super::rows::{Cell, Cost, Row, Section, Setup};
+use crate::doors::Protocol;
+use crate::options::{SectionName, TableOptions};
+use crate::work::mix::{Kind, Mix};
+
+/// The chosen sections, not yet measured.
+pub fn sections(options: &TableOptions, programs: &Programs) -> Vec<Section> {
+    let plan = Plan { programs, shrink: options.shrink };
+    let section = |&name| {
+        let (title, (text, rows)) = match name {
+            SectionName::Small => ("Small values", plan.small()),
+            SectionName::Protocols => ("Protocols", plan.protocols()),
+            SectionName::Commands => ("Redis commands", plan.commands()),
+            SectionName::Large => ("Large values", plan.large()),
+            SectionName::Keys => ("Many keys", plan.keys()),
+            SectionName::Connections => ("Connections", plan.connections()),
+            SectionName::Cores => ("Two cores", plan.cores()),
+            SectionName::Ring => ("The ring", plan.ring()),
+            SectionName::Memory => ("Memory", plan.memory()),
+        };
+        Section { name, title, text, rows }
+    };
+    let names = SectionName::value_variants().iter();
+    names.filter(|name| options.sections.is_empty() || options.sections.contains(name)).map(section).collect()
+}
+
+struct Plan<'a> {
+    programs: &'a Programs,
+    shrink: u32,
+}
+
+/// The text and the rows of a section.
+type Contents = (String, Vec<Row>);
+
+/// How a cell differs from others of the same program.
+#[derive(Clone, Copy)]
+struct Shape {
+    protocol: Protocol,
+    cores: usize,
+    nodes: usize,
+    memory_mib: u32,
+    options: &'static str,
+    /// Before shrinking.
+    keys: u32,
+    value_bytes: u32,
+    stored: Kind,
+}
+
+impl Plan<'_> {
+    fn small(&self) -> Contents {
+        let row = self.row("get and set", self.cells(&[Pbcache, Memcached, Earlier, Echo], USUAL));
+        let mut rows = at_depths(&row, &DEPTHS);
+        rows.push(Row { name: "get of 100 keys".into(), mix: only(Kind::Get), multi_get: 100, ..row });
+        let text =
+            "The echo is a bare io_uring server that moves the same bytes and does nothing else: the cost of the kernel's TCP.";
+        (text.into(), rows)
+    }
+
+    fn protocols(&self) -> Contents {
+        use Protocol::{Binary, Http, Meta, Resp, Text};
+        let protocols = [("text", Text), ("binary", Binary), ("meta", Meta), ("RESP", Resp), ("HTTP", Http)];
+        let shapes = protocols.map(|(name, protocol)| (name, Shape { protocol, ..USUAL }));
+        ("One node, asked in each of its protocols.".into(), self.against_itself(&[Pbcache], &shapes, &DEPTHS))
+    }
+
+    fn commands(&self) -> Contents {
+        let cells = |shape| self.cells(&[Pbcache, Valkey, Redis, Earlier], Shape { protocol: Protocol::Resp, ..shape });
+        let mut rows = at_depths(&self.row("GET and SET", cells(USUAL)), &DEPTHS);
+        for kind in [Kind::Get, Kind::Set, Kind::Incr, Kind::Hset, Kind::Lpush, Kind::Zadd] {
+            let shape = match kind {
+                Kind::Get | Kind::Set | Kind::Incr => USUAL,
+                // The lists grow all the time.
+                Kind::Lpush => Shape { stored: kind, ..ROOMY },
+                _ => Shape { stored: kind, ..USUAL },
+            };
+            rows.extend(at_depths(&Row { mix: only(kind), ..self.row(&kind.name().to_uppercase(), cells(shape)) }, &DEPTHS));
+        }
+        ("The default load in RESP, then each command alone. Elements of collections have 24 bytes.".into(), rows)
+    }
+
+    fn large(&self) -> Contents {
+        let mut rows = Vec::new();
+        for value_bytes in [1 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20] {
+            let cells =
+                self.cells(&[Pbcache, Memcached, Earlier], Shape { keys: 1000, value_bytes, options: "-I 2m", ..ROOMY });
+            for kind in [Kind::Get, Kind::Set] {
+                let row = self.row(&format!("{} {}", kind.name(), size(value_bytes.into())), cells.clone());
+                rows.extend([1, 4, 16].map(|depth| {
+                    let connections = row.connections.min(IN_FLIGHT_BYTES_MAX / value_bytes / depth);
+                    Row { depth, connections, mix: only(kind), ..row.clone() }
+                }));
+            }
+        }
+        let text = format!(
+            "1,000 keys, `-m {}`, and fewer connections where more than {} would be in flight.\n\
+             In brackets, the least and the greatest ratio of the rounds.",
+            ROOMY.memory_mib,
+            size(IN_FLIGHT_BYTES_MAX.into())
+        );
+        (text, rows)
+    }
+
+    fn keys(&self) -> Contents {
+        let shapes = [("100,000 keys", ROOMY), ("10 million keys", Shape { keys: 10_000_000, ..ROOMY })];
+        let text = format!("With `-m {}`. Ten million items fit in no cache of the CPU.", ROOMY.memory_mib);
+        (text, self.against_itself(&[Pbcache, Earlier], &shapes, &DEPTHS))
+    }
+
+    fn connections(&self) -> Contents {
+        let cells = self.cells(&[Pbcache, Memcached, Valkey, Earlier, Echo], Shape { options: "-c 8192", ..USUAL });
+        let row = |count: u32| Row {
+            connections: count.div_ceil(self.shrink),
+            ..self.row(&format!("{} connections", grouped(count.into())), cells.clone())
+        };
+        ("All connections are busy.".into(), [10, 100, 1000, 4000].map(row).into())
+    }
+
+    fn cores(&self) -> Contents {
+        let shapes = [("one core", USUAL), ("two cores", Shape { cores: 2, ..USUAL })];
+        let text = "CPU time of both cores together. Half of the requests arrive at the core that does not own their key.\n\
+                    On a machine with two CPUs, the second core shares its CPU with the client.";
+        (text.into(), self.against_itself(&[Pbcache, Earlier], &shapes, &DEPTHS))
+    }
+
+    fn ring(&self) -> Contents {
+        let ring = |options| Shape { nodes: 3, options, ..USUAL };
+        let shapes = [("lone node", USUAL), ("one copy", ring("--redundancy 1")), ("two copies", ring("--redundancy 2"))];
+        let text = "CPU time of three nodes together. All clients talk to one node, so two of three requests pass through two processes.\n\
+                    The nodes share the CPUs that the client does not use.";
+        (text.into(), self.against_itself(&[Pbcache, Earlier], &shapes, &[1, 16]))
+    }
+
+    fn memory(&self) -> Contents {
+        let row = |name: String, cost, shape| {
+            let cells = self.cells(&[Pbcache, Memcached, Earlier], shape);
+            Row { cost, depth: 16, mix: only(Kind::Get), ..self.row(&name, cells) }
+        };
+        let full = [10, 32, 100].map(|value_bytes| {
+            let memory_mib = (100 / self.shrink).max(MEMORY_MIB_MIN);
+            let shape = Shape { memory_mib, keys: memory_mib * OVERFILL_KEYS_PER_MIB * self.shrink, value_bytes, ..USUAL };
+            row(format!("per item, values of {value_bytes} B"), Cost::ItemBytes, shape)
+        });
+        let nearly_empty = [100, 1024].map(|memory_mib| {
+            row(format!("process with 100,000 items, -m {memory_mib}"), Cost::ProcessMib, Shape { memory_mib, ..USUAL })
+        });
+        let text = "Resident memory of the whole process. For the figures per item, a server with `-m 100` is given 3 million keys, and its hit\n\
+                    ratio tells how many it holds. A ratio of 1.3 means that pbcache holds 1.3 times as many items in the same memory.";
+        (text.into(), full.into_iter().chain(nearly_empty).collect())
+    }
+
+    /// Rows in which each program is compared with itself in other shapes.
+    fn against_itself(&self, roles: &[Role], shapes: &[(&str, Shape)], depths: &[u32]) -> Vec<Row> {
+        let rows = |program: &Program| {
+            let cells = shapes.iter().map(|&(name, shape)| Cell { name: name.into(), ..self.cell(program, shape) });
+            at_depths(&self.row(&program.name, cells.collect()), depths)
+        };
+        roles.iter().filter_map(|role| self.programs.get(*role)).flat_map(rows).collect()
+    }
+
+    /// The default load.
+    fn row(&self, name: &str, cells: Vec<Cell>) -> Row {
+        let (connections, mix) = (50u32.div_ceil(self.shrink), Mix::new(&[(Kind::Get, 0.9), (Kind::Set, 0.1)]));
+        Row { name: name.into(), connections, depth: 1, mix, multi_get: 1, cost: Cost::RequestNs, cells }
+    }
+
+    /// A cell for each of these programs that is there.
+    fn cells(&self, roles: &[Role], shape: Shape) -> Vec<Cell> {
+        roles.iter().filter_map(|role| self.programs.get(*role)).map(|program| self.cell(program, shape)).collect()
+    }
+
+    fn cell(&self, program: &Program, shape: Shape) -> Cell {
+        let Shape { protocol, cores, nodes, memory_mib, options, keys, value_bytes, stored } = shape;
+        let protocol = match program.role {
+            Valkey | Redis => Protocol::Resp,
+            Echo => Protocol::Raw,
+            _ => protocol,
+        };
+        let command = program.command(format!("-t {cores} -m {memory_mib} {options}").trim_end());
+        let setup = Setup { command, cores, nodes, keys: keys / self.shrink, value_bytes, stored };
+        Cell { name: program.name.clone(), role: program.role, setup, protocol, samples: Vec::new(), invalid: None }
+    }
+}
+
+fn at_depths(row: &Row, depths: &[u32]) -> Vec<Row> {
+    depths.iter().map(|&depth| Row { depth, ..row.clone() }).collect()
+}
+
+fn only(kind: Kind) -> Mix {
+    Mix::new(&[(kind, 1.0)])
+}
+
+/// `USUAL` and `Plan::row`, in words.
+pub const DEFAULT_LOAD: &str = "The default load is 50 connections on loopback, 100,000 keys of 16 bytes chosen uniformly, values of 100 bytes,\n\
+                                and 90 % gets, with `-m 1024`.";
+const USUAL: Shape = Shape {
+    protocol: Protocol::Text,
+    cores: 1,
+    nodes: 1,
+    memory_mib: 1024,
+    options: "",
+    keys: 100_000,
+    value_bytes: 100,
+    stored: Kind::Set,
+};
+const ROOMY: Shape = Shape { memory_mib: 4096, ..USUAL };
+const DEPTHS: [u32; 3] = [1, 16, 100];
+/// With more, a short round would end before its first requests are answered.
+const IN_FLIGHT_BYTES_MAX: u32 = 64 << 20;
+/// Leaves 35 bytes for an item, of which the key and the smallest value take 26.
+const OVERFILL_KEYS_PER_MIB: u32 = 30_000;
+/// pbcache takes no less.
+const MEMORY_MIB_MIN: u32 = 8;
