@@ -203,6 +203,20 @@ pub fn short(value: f64) -> String {
     text + unit
 }
 
+/// A whole number with commas: 12,000.
+pub fn grouped(number: f64) -> String {
+    match number.round() as u64 {
+        small @ ..1000 => small.to_string(),
+        large => format!("{},{:03}", grouped((large / 1000) as f64), large % 1000),
+    }
+}
+
+/// Bytes in KiB or MiB.
+pub fn size(bytes: f64) -> String {
+    let kib = bytes / 1024.0;
+    if kib < 1024.0 { format!("{kib} KiB") } else { format!("{} MiB", kib / 1024.0) }
+}
+
 /// Text that HTML cannot mistake for markup.
 pub fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")

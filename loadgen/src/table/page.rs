@@ -9,6 +9,7 @@ use super::rows::{Cell, Row, Section};
 use super::{plan, plots};
 use crate::machine::Machine;
 use crate::options::{SectionName, TableOptions};
+use crate::report::plot::grouped;
 use crate::server::quoted;
 
 /// Title, method, machine, versions and command.
@@ -130,20 +131,6 @@ fn cost(row: &Row) -> String {
             grouped((cost / step).round() * step)
         }
     }
-}
-
-/// A whole number with commas: 12,000.
-pub fn grouped(number: f64) -> String {
-    match number.round() as u64 {
-        small @ ..1000 => small.to_string(),
-        large => format!("{},{:03}", grouped((large / 1000) as f64), large % 1000),
-    }
-}
-
-/// Bytes in KiB or MiB.
-pub fn size(bytes: f64) -> String {
-    let kib = bytes / 1024.0;
-    if kib < 1024.0 { format!("{kib} KiB") } else { format!("{} MiB", kib / 1024.0) }
 }
 
 /// Text that Markdown cannot mistake for markup.

@@ -2,12 +2,12 @@
 
 use clap::ValueEnum;
 
-use super::page::{grouped, size};
 use super::programs::Role::{self, Earlier, Echo, Memcached, Pbcache, Redis, Valkey};
 use super::programs::{Program, Programs};
 use super::rows::{Cell, Cost, Row, Section, Setup};
 use crate::doors::Protocol;
 use crate::options::{SectionName, TableOptions};
+use crate::report::plot::{grouped, size};
 use crate::work::mix::{Kind, Mix};
 
 /// The chosen sections, not yet measured.
@@ -114,12 +114,12 @@ impl Plan<'_> {
     }
 
     fn connections(&self) -> Contents {
-        let cells = self.cells(&[Pbcache, Memcached, Valkey, Earlier, Echo], Shape { options: "-c 8192", ..USUAL });
+        let cells = self.cells(&[Pbcache, Memcached, Valkey, Earlier, Echo], Shape { options: "-c 2048", ..USUAL });
         let row = |count: u32| Row {
             connections: count.div_ceil(self.shrink),
             ..self.row(&format!("{} connections", grouped(count.into())), cells.clone())
         };
-        ("All connections are busy.".into(), [10, 100, 1000, 4000].map(row).into())
+        ("All connections are busy.".into(), [10, 100, 1000].map(row).into())
     }
 
     fn cores(&self) -> Contents {

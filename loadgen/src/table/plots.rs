@@ -1,10 +1,9 @@
 //! The pictures of a table. An invalid cell has no point.
 
-use super::page::{grouped, size};
 use super::programs::Role;
 use super::rows::{Row, Section};
 use crate::options::SectionName;
-use crate::report::plot::Plot;
+use crate::report::plot::{Plot, grouped, size};
 use crate::work::mix::Kind;
 
 /// A plot for a file beside the page.
