@@ -251,7 +251,7 @@ impl Registry {
     }
 
     /// A command whose only key is its first word, and of which nothing else is unusual: by its name in any case. About 3 ns.
-    #[inline]
+    #[inline(always)]
     pub fn find_quick(&self, name: &[u8]) -> Option<(u16, &Spec)> {
         let code = code_of(name)?;
         let mut place = place_of(code);
@@ -309,7 +309,7 @@ impl Registry {
 }
 
 /// A name of 3 to 16 letters as a number that is the same in any case, and not 0: with its length it tells the name. `None` for others.
-#[inline]
+#[inline(always)]
 fn code_of(name: &[u8]) -> Option<u128> {
     const CASE: u128 = u128::from_le_bytes([0x20; 16]);
     // Both parts together have every letter, some of them twice.

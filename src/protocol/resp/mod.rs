@@ -22,7 +22,7 @@ mod commands;
 mod gather;
 mod last;
 pub(super) mod plain;
-mod quick;
+pub(crate) mod quick;
 pub mod table;
 mod tracks;
 mod wire;

@@ -8,10 +8,11 @@
 //!
 //! Lives here: the short way. Not here: what is wrong with a request, where it stops in the middle (`mod`, `calls`).
 
-use super::answer::{Form, Head};
-use super::{Conversation, Framing, LastCommand, Session, Step, framing, table};
+use super::answer::Form;
+use super::{Conversation, Framing, LastCommand, Session, Stage, State, Step, framing, table};
+use crate::call::batch::fits_arity;
+use crate::call::flag;
 use crate::call::words::short_word;
-use crate::call::{Spec, flag};
 use crate::command::{Call, Command, Get, Store, Value, Verb};
 use crate::key::Key;
 use crate::limits::{INLINE_VALUE_BYTES_MAX, RESP_KEY_BYTES_MAX, item_total_bytes};
@@ -29,8 +30,7 @@ pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, input:
     match input.first_chunk::<13>()? {
         b"*2\r\n$3\r\nGET\r\n" | b"*2\r\n$3\r\nget\r\n" => get(session, conversation, input),
         b"*3\r\n$3\r\nSET\r\n" | b"*3\r\n$3\r\nset\r\n" => set(session, conversation, input),
-        [b'*', count @ b'1'..=b'9', b'\r', _, ..] => call(session, conversation, u32::from(count - b'0'), input),
-        _ => None,
+        _ => call(session, input),
     }
 }
 
@@ -54,14 +54,31 @@ fn set<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8]) -
     is_short(session, consumed).then_some(step)
 }
 
-/// A command of the registry whose first word is its only key.
+/// The step of a command that `parse_call` takes.
 #[inline(never)]
-fn call<'a>(session: &mut Session, conversation: Conversation, count: u32, input: &'a [u8]) -> Option<Step<'a>> {
+fn call<'a>(session: &mut Session, input: &'a [u8]) -> Option<Step<'a>> {
+    let framing = call_framing(session)?;
+    let (command, consumed) = parse_call(session, input)?;
+    Some(Step::Command { command, framing, consumed })
+}
+
+/// The framing of the commands of `parse_call`. `None` unless the session stands in front of a request, with nothing unusual.
+#[inline]
+pub(crate) fn call_framing(session: &Session) -> Option<Framing<'static>> {
+    let State::Resp(conversation @ Conversation { stage: Stage::Start, .. }) = &session.state else { return None };
+    conversation.is_plain().then(|| framing(conversation.head(Form::Raw), b""))
+}
+
+/// A command of the registry whose first word is its only key, and the length of its request. For a session with a `call_framing`.
+#[inline(always)]
+pub(crate) fn parse_call<'a>(session: &mut Session, input: &'a [u8]) -> Option<(Command<'a>, usize)> {
+    let [b'*', count @ b'1'..=b'9', b'\r', ..] = input else { return None };
+    let count = u32::from(count - b'0');
     let (name, mut at) = short_word(input, NAME_AT)?;
     let (number, spec) = session.options.registry.find_quick(name)?;
     // What the table has, it takes where it has few enough words.
     let is_taken = |row: &table::Row| row.words_max == 0 || count <= 1 + u32::from(row.words_max);
-    if !takes(spec, count) || table::find(name).is_some_and(is_taken) {
+    if !fits_arity(spec.arity, count as usize) || table::find(name).is_some_and(is_taken) {
         return None;
     }
     session.last = LastCommand::call(number);
@@ -73,20 +90,15 @@ fn call<'a>(session: &mut Session, conversation: Conversation, count: u32, input
     let call = Call {
         number,
         writes: spec.flags & flag::WRITE != 0,
-        is_resp3: conversation.resp3,
+        is_resp3: matches!(session.state, State::Resp(Conversation { resp3: true, .. })),
         is_heavy: spec.flags & flag::FAST == 0,
         ..Call::default()
     };
-    let command = Command { key: key_of(key)?, verb: Verb::Call(call), value: Value::Bytes(&input[NAME_AT..at]) };
-    let framing = framing(Head::new(Form::Raw, conversation.resp3, false), b"");
-    is_short(session, at).then_some(Step::Command { command, framing, consumed: at })
-}
-
-/// Whether a command takes so many words, its name included.
-#[inline]
-fn takes(spec: &Spec, count: u32) -> bool {
-    let arity = i64::from(spec.arity);
-    if arity >= 0 { i64::from(count) == arity } else { i64::from(count) >= -arity }
+    if key.len() > RESP_KEY_BYTES_MAX || !is_short(session, at) {
+        return None;
+    }
+    let value = Value::Bytes(&input[NAME_AT..at]);
+    Some((Command { key: Key::from_client_inline(key), verb: Verb::Call(call), value }, at))
 }
 
 /// Whether no word of a request of so many bytes can be longer than an item may be.

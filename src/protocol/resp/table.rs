@@ -151,11 +151,15 @@ pub fn subcommands(row: &Row) -> impl Iterator<Item = &'static Row> {
 
 /// The row of a command; names are the same in any case. A few comparisons of two words; most of what is not there is told by its first
 /// letter and its length.
-#[inline]
+#[inline(always)]
 pub fn find(name: &[u8]) -> Option<&'static Row> {
     if LENGTHS[usize::from(*name.first()? & 31)] >> name.len().min(31) & 1 == 0 {
         return None;
     }
+    search(name)
+}
+
+fn search(name: &[u8]) -> Option<&'static Row> {
     let code = code_of(name)?;
     CODES.binary_search(&code).ok().map(|index| &ROWS[index])
 }

@@ -12,6 +12,7 @@
 //! Lives here: the choice between client and node. Not here: the rules for either (`client`, `node`), sockets (`pump`, `streams`).
 
 mod bodies;
+mod calls;
 mod client;
 mod dispatch;
 mod http;

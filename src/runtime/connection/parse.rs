@@ -7,7 +7,7 @@
 //! Bytes are parsed in the receive buffer; only an unfinished or blocked rest is copied. A request that cannot be executed now is not
 //! kept: the session returns to the mark in front of it, and parses it again in a later turn.
 //!
-//! Plain gets and sets have a loop of their own (`plain`), which is tried before each batch.
+//! Plain gets and sets (`plain`) and short Redis commands (`calls`) have loops of their own, which are tried before each batch.
 //!
 //! Lives here: this loop and its bounds. Not here: the protocols (`protocol`), execution (`dispatch`), large values (`bodies`).
 
@@ -18,7 +18,7 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
-use super::{Flow, bodies, http, plain, redis, waiting};
+use super::{Flow, bodies, calls, http, plain, redis, waiting};
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::protocol::http::GivenUp;
@@ -169,7 +169,11 @@ fn run_batches(
         let output_end = output_start + context.output_bytes_max();
         if !(context.shard.observer.is_on() || client.control_pending || (is_paused_or_timed && client.session.is_resp())) {
             let start = *at;
-            match plain::run(client, requester, input, at, context, output, output_end) {
+            let mut outcome = plain::run(client, requester, input, at, context, output, output_end);
+            if matches!(outcome, Outcome::Done) && input.get(*at) == Some(&b'*') {
+                outcome = calls::run(client, requester, input, at, context, output, output_end);
+            }
+            match outcome {
                 Outcome::Blocked => return Stop::Blocked,
                 Outcome::Done if *at == input.len() && *at > start => return Stop::Incomplete(1),
                 Outcome::Done => {}
