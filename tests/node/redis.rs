@@ -141,3 +141,19 @@ fn disabled_commands_are_refused_alone_and_in_a_transaction() {
         );
     }
 }
+
+/// Long answers fill the output again and again, so that batches stop in their middle.
+#[test]
+fn short_commands_in_a_blocked_pipeline_take_effect_once_and_in_order() {
+    for cores in ["1", "2"] {
+        let (server, value) = (Server::start(&["--cores", cores]), "v".repeat(9000));
+        let (mut requests, mut answers) = (array(&["HSET", "h", "f", &value]), ":1\r\n".to_string());
+        for number in 0..500 {
+            requests += &(array(&["HGET", "h", "f"]) + &array(&["INCR", &format!("n{}", number % 7)]));
+            answers += &format!("$9000\r\n{value}\r\n:{}\r\n", number / 7 + 1);
+        }
+        let mut client = server.connect();
+        client.send(requests);
+        client.expect(answers);
+    }
+}
