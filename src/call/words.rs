@@ -74,20 +74,20 @@ pub fn split_first(bytes: &[u8], is_line: bool) -> Option<(&[u8], &[u8])> {
 /// The framed word that begins at `at`, and where the next one does. `None` where it has more than 9999 bytes, is wrong, or not all there.
 #[inline(always)]
 pub fn short_word(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
+    let rest = bytes.get(at..)?;
+    let digit = |byte: u8| usize::from(byte - b'0');
     // The shortest word has six bytes.
-    let [b'$', first @ b'0'..=b'9', more @ ..] = bytes.get(at..)?.first_chunk::<6>()? else { return None };
-    let mut length = usize::from(first - b'0');
-    for (index, &byte) in more.iter().enumerate() {
-        if byte == b'\r' {
-            let start = at + 4 + index;
-            return Some((&bytes.get(start..start + length + 2)?[..length], start + length + 2));
+    let (length, start) = match *rest.first_chunk::<6>()? {
+        [b'$', a @ b'0'..=b'9', b'\r', ..] => (digit(a), 4),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', ..] => (10 * digit(a) + digit(b), 5),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', _] => (100 * digit(a) + 10 * digit(b) + digit(c), 6),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', d @ b'0'..=b'9', b'\r'] => {
+            (1000 * digit(a) + 100 * digit(b) + 10 * digit(c) + digit(d), 7)
         }
-        if !byte.is_ascii_digit() || *first == b'0' {
-            break;
-        }
-        length = 10 * length + usize::from(byte - b'0');
-    }
-    None
+        _ => return None,
+    };
+    let end = start + length + 2;
+    Some((&rest.get(start..end)?[..length], at + end))
 }
 
 /// Calls `with` with all words. Few of them need no allocation.

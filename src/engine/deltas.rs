@@ -199,7 +199,7 @@ impl Engine {
     }
 
     /// Gives a record a version.
-    #[inline]
+    #[inline(always)]
     pub(super) fn restamp(&mut self, location: Location, version: Version, now: Timestamp) {
         let id = self.log.extent_of(location);
         let extent = self.log.extent_mut(id);

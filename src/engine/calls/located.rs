@@ -8,6 +8,7 @@
 
 use crate::engine::Engine;
 use crate::engine::execute::Found;
+use crate::engine::item::Record;
 use crate::key::Key;
 use crate::time::Timestamp;
 
@@ -24,35 +25,37 @@ pub(in crate::engine) struct Located {
     pub is_extended: bool,
 }
 
-impl Engine {
-    /// As `find`, and decodes the record.
+impl Located {
     #[inline(always)]
-    pub(super) fn locate_item(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Located> {
-        let (hash, mut candidate) = (self.index.hash(key), None);
-        let place = self.index.find(hash, |location| {
-            let record = self.log.record(location);
-            candidate = Some((location, record));
-            record.key() == key.bytes
-        })?;
-        let (location, record) = candidate?;
-        if record.has_ended(self.now) || record.version() < self.fence || record.is_tombstone() {
-            self.miss_hidden(hash, key, now);
-            return None;
-        }
-        Some(Located {
+    fn new(hash: u64, found: Found, record: Record<'_>) -> Self {
+        Self {
             hash,
-            found: Found { place, location },
+            found,
             record_bytes: record.record_bytes(),
             value_offset: record.value_offset(),
             value_bytes: record.value().len(),
             is_extended: record.is_extended(),
-        })
+        }
+    }
+}
+
+impl Engine {
+    /// As `find`, and decodes the record.
+    #[inline(always)]
+    pub(super) fn locate_item(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Located> {
+        let hash = self.index.hash(key);
+        let (place, slot) = self.index.first_match(hash)?;
+        let record = self.log.record(slot.location());
+        if record.key() != key.bytes || record.has_ended(self.now) || record.version() < self.fence || record.is_tombstone() {
+            return self.locate_unusual(hash, key, now);
+        }
+        Some(Located::new(hash, Found { place, location: slot.location() }, record))
     }
 
-    /// Lets `find` count and remove an item that is no longer readable.
+    /// The same where another key has the same tag, or the item is no longer readable.
     #[cold]
-    fn miss_hidden(&mut self, hash: u64, key: &Key<'_>, now: Timestamp) {
-        let found = self.find(hash, key.bytes, now.seconds());
-        debug_assert!(found.is_none());
+    fn locate_unusual(&mut self, hash: u64, key: &Key<'_>, now: Timestamp) -> Option<Located> {
+        let found = self.find(hash, key.bytes, now.seconds())?;
+        Some(Located::new(hash, found, self.log.record(found.location)))
     }
 }

@@ -71,7 +71,7 @@ pub enum View<'a, S: Structure> {
 
 impl<'a, S: Structure> View<'a, S> {
     /// Of a value with the right type.
-    #[inline]
+    #[inline(always)]
     pub fn of(content: &Content<'a>) -> Result<Self, Fault> {
         match content {
             Content::Packed(packed) => {

@@ -48,6 +48,14 @@ const FULL_BYTES: usize = 2048;
 /// A longer page has long elements, whose bytes a search skips.
 const FETCHED_BYTES_MAX: usize = 1024;
 
+/// Asks the cache for the lines of a slice.
+#[inline(always)]
+pub(super) fn prefetch_all<T>(items: &[T]) {
+    for line in 0..size_of_val(items).div_ceil(64) {
+        prefetch(items.as_ptr().cast::<u8>().wrapping_add(64 * line));
+    }
+}
+
 /// Capacity of a page for so many bytes, and what the allocator adds anyway.
 #[inline]
 fn capacity_for(bytes: usize) -> usize {
@@ -89,7 +97,7 @@ impl Page {
     #[inline]
     pub(super) fn fetch(&self) -> &[u8] {
         let bytes = self.bytes();
-        bytes[..bytes.len().min(FETCHED_BYTES_MAX)].chunks(64).for_each(|line| prefetch(line.as_ptr()));
+        prefetch_all(&bytes[..bytes.len().min(FETCHED_BYTES_MAX)]);
         bytes
     }
 

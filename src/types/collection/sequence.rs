@@ -16,7 +16,7 @@
 use std::cmp::Ordering;
 use std::marker::PhantomData;
 
-use super::page::{Page, Pages, heap_bytes};
+use super::page::{Page, Pages, heap_bytes, prefetch_all};
 use super::run::{Layout, Run};
 use super::snapshot::{self, Snapshot};
 
@@ -242,7 +242,9 @@ impl<L: Layout> Sequence<L> {
             order => order == Ordering::Less,
         });
         let Some(group) = group.checked_sub(1) else { return Position::default() };
-        let slot = self.groups[group].slots.partition_point(|slot| match by_least(slot.least) {
+        let slots = &self.groups[group].slots;
+        prefetch_all(slots);
+        let slot = slots.partition_point(|slot| match by_least(slot.least) {
             Ordering::Equal => self.begins_with(slot.page, &is_before),
             order => order == Ordering::Less,
         });
