@@ -75,10 +75,16 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     // What is written goes to those as well who own it next.
     let is_only_mine = owners_count == 1 && turn.cluster.view.target.is_none() && !Claim::is_in(&command.verb);
-    if is_only_mine || (command.verb == Verb::Get(Get::default()) && reads::is_local(turn, command)) {
+    if is_only_mine || (is_plain_get(&command.verb) && reads::is_local(turn, command)) {
         return Some(Place::Here);
     }
     None
+}
+
+/// Whether a verb is a get without options.
+#[inline(always)]
+pub(super) fn is_plain_get(verb: &Verb) -> bool {
+    matches!(verb, Verb::Get(get) if *get == Get::default())
 }
 
 /// As `submit`, for a request that has come any way.

@@ -204,7 +204,7 @@ impl Operations {
     }
 
     /// Puts a request into another state. Answers to what it asked in the one before are for nobody then.
-    #[inline]
+    #[inline(always)]
     pub fn enter(&mut self, id: OperationId, state: OpState) {
         let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial) else { return };
         op.attempt = op.attempt.wrapping_add(1);
@@ -212,7 +212,7 @@ impl Operations {
     }
 
     /// As `enter`, where answers that are under way still count.
-    #[inline]
+    #[inline(always)]
     pub fn set(&mut self, id: OperationId, state: OpState) {
         let Some(op) = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial) else { return };
         let before = std::mem::replace(&mut op.state, state);

@@ -21,7 +21,7 @@ use super::refuse::{follows_refused, refuse, refuse_key};
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, reads, receive_copy, repair, send_copy};
 use crate::buffer::Buffer;
 use crate::call::batch;
-use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
+use crate::command::{Call, Command, Effect, Error, Get, Reply, Value, Verb};
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
@@ -132,11 +132,7 @@ fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     let mut replies = OpenReplies::default();
     for _ in 0..=frame::BATCH_COUNT_MAX / limits::BATCH_COMMANDS_MAX {
         let mut some = ArrayVec::<Element<'_>, { limits::BATCH_COMMANDS_MAX }>::new();
-        while !some.is_full()
-            && let Some(element) = frame::read_element(&mut batch)?
-        {
-            some.push(element);
-        }
+        frame::read_elements(&mut batch, &mut some)?;
         if some.is_empty() {
             return Ok(());
         }
@@ -152,7 +148,7 @@ fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     Err(FrameError("a batch beyond its bounds"))
 }
 
-/// A command of another node. A call gets this node's number for its name first.
+/// A command of another node.
 #[inline]
 fn serve_command(
     turn: &mut Turn<'_>,
@@ -161,9 +157,22 @@ fn serve_command(
     execute: &Execute<'_>,
     (output, replies): (&mut Buffer, Option<&mut OpenReplies>),
 ) -> Result<(), FrameError> {
-    let Command { key, verb: Verb::Call(call), value } = execute.command else {
-        return serve_execute(turn, from, passage, execute, (output, replies));
-    };
+    match execute.command.verb {
+        Verb::Call(call) => serve_call(turn, from, passage, (execute, call), (output, replies)),
+        _ => serve_execute(turn, from, passage, execute, (output, replies)),
+    }
+}
+
+/// A call gets this node's number for its name first.
+#[inline(never)]
+fn serve_call(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    passage: Passage,
+    (execute, call): (&Execute<'_>, Call),
+    (output, replies): (&mut Buffer, Option<&mut OpenReplies>),
+) -> Result<(), FrameError> {
+    let Command { key, value, .. } = execute.command;
     let words = match value {
         Value::Bytes(words) => Cow::Borrowed(words),
         Value::Dropped { bytes } => {
@@ -220,24 +229,17 @@ fn serve_execute(
         return Ok(());
     }
     turn.cluster.figures.served += 1;
-    if passage.repeated_since.is_none() && coordinate::place(turn, command) == Some(Place::Here) {
-        let before = turn.engine.glance_for(turn.observer, command, turn.now);
-        let reply = turn.engine.execute(command, turn.now);
-        if !matches!(reply, Reply::Busy) {
-            let framing = Framing { head, words: execute.words };
-            protocol::encode(&framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
-            turn.counters.record(&command.verb, &reply);
-            if turn.observer.is_on() {
-                let client = Client { descriptor: 0, meta: head.is_meta() };
-                turn.observer.record(command, client, before, &reply, turn.now);
-            }
-            let (stamp, scratch) = (turn.stamp(), &mut turn.cluster.scratch);
-            if !replies.is_some_and(|replies| replies.push(output, from.id, stamp, scratch)) {
-                frame::write_reply(output, from.id, stamp, scratch);
-            }
-            scratch.clear();
-            return Ok(());
+    let framing = Framing { head, words: execute.words };
+    if passage.repeated_since.is_none()
+        && coordinate::place(turn, command) == Some(Place::Here)
+        && (get_plain(turn, command, &framing) || execute_here(turn, command, &framing))
+    {
+        let (stamp, reply) = (turn.stamp(), &mut turn.cluster.scratch);
+        if !replies.is_some_and(|replies| replies.push(output, from.id, stamp, reply)) {
+            frame::write_reply(output, from.id, stamp, reply);
         }
+        reply.clear();
+        return Ok(());
     }
     let deadline = if is_pure { Monotonic::NEVER } else { passage.deadline };
     let passage = Passage { hops: passage.hops.clamp(1, coordinate::HOPS_MAX), deadline, ..passage };
@@ -245,6 +247,37 @@ fn serve_execute(
         refuse_key(turn, from, command.key.whole_hash(), output);
     }
     Ok(())
+}
+
+/// Executes a command and writes its reply to the scratch buffer. False if the engine is busy.
+fn execute_here(turn: &mut Turn<'_>, command: &Command<'_>, framing: &Framing<'_>) -> bool {
+    let before = turn.engine.glance_for(turn.observer, command, turn.now);
+    let reply = turn.engine.execute(command, turn.now);
+    if matches!(reply, Reply::Busy) {
+        return false;
+    }
+    protocol::encode(framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
+    turn.counters.record(&command.verb, &reply);
+    if turn.observer.is_on() {
+        let client = Client { descriptor: 0, meta: framing.head.is_meta() };
+        turn.observer.record(command, client, before, &reply, turn.now);
+    }
+    true
+}
+
+/// As `execute_here`, by the engine's shortcut for a plain get of a plain item. False, without any effect, for everything else.
+#[inline(always)]
+fn get_plain(turn: &mut Turn<'_>, command: &Command<'_>, framing: &Framing<'_>) -> bool {
+    // Meta and HTTP may show more of an item than the shortcut tells.
+    let shows_little = matches!(framing.head, Head::Text(_) | Head::Binary(_) | Head::Resp(_));
+    if !shows_little || !coordinate::is_plain_get(&command.verb) || turn.observer.is_on() {
+        return false;
+    }
+    let Ok(item) = turn.engine.get_plain(&command.key, turn.now) else { return false };
+    let reply = item.map_or(Reply::NotFound, Reply::Item);
+    turn.counters.record(&Verb::Get(Get::default()), &reply);
+    protocol::encode(framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
+    true
 }
 
 fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {

@@ -41,7 +41,9 @@ impl<T> Slots<T> {
         if let Some(&next) = self.free.last() {
             self.prefetch(next as usize);
         }
-        (index, self.entries[index as usize].get_or_insert_with(make))
+        let slot = &mut self.entries[index as usize];
+        assert!(slot.is_none());
+        (index, slot.insert(make()))
     }
 
     #[cold]

@@ -106,3 +106,29 @@ impl OwnersCache {
 }
 
 const _: () = assert!(PLACES_COUNT.is_multiple_of(WAYS_COUNT));
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::placement::{Layout, Member, NodeId};
+
+    #[test]
+    fn recalled_owners_are_those_of_the_ring_that_is_asked() {
+        let ring = |(count, redundancy, weights, zones): (u32, usize, u32, u32)| {
+            let id = |number: u32| NodeId::new(&format!("n{number}")).unwrap();
+            let member =
+                |number: u32| Member { id: id(number), weight: 1 + number % weights, zone: (number % zones).to_string() };
+            Ring::new(Layout { buckets: 20, redundancy, members: (0..count).map(member).collect(), assignments: Vec::new() })
+                .unwrap()
+        };
+        let rings = [(3, 1, 1, 1), (3, 2, 1, 1), (5, 3, 1, 1), (5, 2, 3, 1), (5, 2, 1, 2), (40, 2, 1, 1)].map(ring);
+        let mut cache = OwnersCache::default();
+        for first in 0..19 {
+            for ring in &rings {
+                for bucket in [first, first + 1, first + 1, first] {
+                    assert_eq!(*cache.recall(ring, bucket), ring.owners_of(bucket));
+                }
+            }
+        }
+    }
+}

@@ -11,9 +11,12 @@
 //!
 //! Lives here: open frames, their elements. Not here: what a command says (`commands`), what comes of one (`cluster`).
 
+use arrayvec::ArrayVec;
+
+use super::commands::{VERB_PLAIN_GET, read_behind_verb};
 use super::{Execute, FrameError, HEAD_BYTES, Kind, Reader, Stamp, read_execute, write};
 use crate::buffer::Buffer;
-use crate::command::Value;
+use crate::command::{Get, Value, Verb};
 use crate::limits::INLINE_VALUE_BYTES_MAX;
 
 /// Bytes in front of each command of a batch.
@@ -125,18 +128,31 @@ pub struct Element<'a> {
 }
 
 /// Takes the next command out of the value of a `Batch`; `None` at the end.
-#[inline]
 pub fn read_element<'a>(batch: &mut &'a [u8]) -> Result<Option<Element<'a>>, FrameError> {
-    if batch.is_empty() {
-        return Ok(None);
+    let mut one = ArrayVec::<_, 1>::new();
+    read_elements(batch, &mut one)?;
+    Ok(one.pop())
+}
+
+/// Takes commands out of the value of a `Batch`, up to its end or until `elements` is full.
+pub(crate) fn read_elements<'a, const COUNT: usize>(
+    batch: &mut &'a [u8],
+    elements: &mut ArrayVec<Element<'a>, COUNT>,
+) -> Result<(), FrameError> {
+    while !batch.is_empty() && !elements.is_full() {
+        let mut reader = Reader(batch);
+        let (id, meta_bytes, length) = (reader.u32()?, usize::from(reader.u16()?), reader.u16()?);
+        let (follows, value_bytes) = (length & ELEMENT_FOLLOWS != 0, usize::from(length & !ELEMENT_FOLLOWS));
+        let (meta, value) = (reader.take(meta_bytes)?, Value::Bytes(reader.take(value_bytes)?));
+        *batch = reader.0;
+        // A get is made in its place: a copy of a verb just written stalls on its many small fields.
+        if let [VERB_PLAIN_GET, rest @ ..] = meta {
+            elements.push(Element { id, follows, execute: read_behind_verb(Verb::Get(Get::default()), Reader(rest), value)? });
+        } else {
+            elements.push(Element { id, follows, execute: read_execute(meta, value)? });
+        }
     }
-    let mut reader = Reader(batch);
-    let (id, meta_bytes, length) = (reader.u32()?, usize::from(reader.u16()?), reader.u16()?);
-    let value_bytes = usize::from(length & !ELEMENT_FOLLOWS);
-    let (meta, value) = (reader.take(meta_bytes)?, reader.take(value_bytes)?);
-    *batch = reader.0;
-    let (follows, execute) = (length & ELEMENT_FOLLOWS != 0, read_execute(meta, Value::Bytes(value))?);
-    Ok(Some(Element { id, follows, execute }))
+    Ok(())
 }
 
 /// The `Replies` that commands of one batch are answered with, while more may be added.
@@ -183,7 +199,7 @@ pub fn read_reply<'a>(replies: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, Get, Verb};
+    use crate::command::Command;
     use crate::key::Key;
     use crate::peer::frame::{FRAMING_BYTES, Head, Horizon, write_execute};
     use crate::version::Version;

@@ -15,7 +15,7 @@ use crate::time::Exptime;
 /// Bytes of a framing that travels: see `protocol::Head::to_bytes`.
 pub const FRAMING_BYTES: usize = 8;
 /// All of a `Verb::Get` without options.
-const VERB_PLAIN_GET: u8 = 0;
+pub(super) const VERB_PLAIN_GET: u8 = 0;
 /// First byte of a `Verb::Call`.
 const VERB_CALL: u8 = 7;
 
@@ -53,6 +53,12 @@ pub fn write_execute(command: &Command<'_>, framing: [u8; FRAMING_BYTES], words:
 pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>, FrameError> {
     let mut reader = Reader(meta);
     let verb = read_verb(&mut reader)?;
+    read_behind_verb(verb, reader, value)
+}
+
+/// Reads the rest of the meta of an `Execute`.
+#[inline(always)]
+pub(super) fn read_behind_verb<'a>(verb: Verb, mut reader: Reader<'a>, value: Value<'a>) -> Result<Execute<'a>, FrameError> {
     let mut framing = [0; FRAMING_BYTES];
     framing.copy_from_slice(reader.take(FRAMING_BYTES)?);
     let dropped = reader.u64()?;
@@ -67,7 +73,7 @@ pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>,
         Encoding::Percent => Key::from_percent(key).ok_or(FrameError("a key with a percent sign that means nothing"))?,
         Encoding::Database(number) => Key::named(key, number).ok_or(FrameError("a key of no length that a key has"))?,
         Encoding::Plain if key.len() > ITEM_KEY_BYTES_MAX => return Err(FrameError("a key of no length that a key has")),
-        Encoding::Plain => Key::from_client(key),
+        Encoding::Plain => Key::from_client_inline(key),
     };
     let value = match dropped {
         0 => value,

@@ -36,6 +36,7 @@ use crate::placement::REDUNDANCY_MAX;
 use crate::time::{Expiry, Exptime, Monotonic, Timestamp};
 use crate::version::Version;
 
+pub(crate) use batch::read_elements;
 pub use batch::{BATCH_COUNT_MAX, Element, OpenBatch, OpenReplies, element_bytes, read_element, read_reply};
 pub use commands::{Execute, FRAMING_BYTES, read_execute, write_execute};
 pub(crate) use commands::{call_of, renumber_call};
