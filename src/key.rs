@@ -127,7 +127,12 @@ impl<'a> Key<'a> {
     /// As `from_client`, for a loop over many keys: the key stays in registers.
     #[inline(always)]
     pub(crate) fn from_client_inline(name: &'a [u8]) -> Self {
-        if name.first() == Some(&0) { Self::perhaps_escaped(name) } else { Self::hashed(name) }
+        let mut key = Self::hashed(name);
+        if name.first() == Some(&0) {
+            // Field by field: a whole key would be returned through memory, and every key would go there with it.
+            Self { hash: key.hash, encoding: key.encoding, has_hash_tag: key.has_hash_tag, .. } = Self::perhaps_escaped(name);
+        }
+        key
     }
 
     #[cold]

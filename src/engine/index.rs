@@ -135,12 +135,12 @@ impl Index {
         ((hash as usize & ((lines << split) - 1)) as u32, self.level + split)
     }
 
-    #[inline]
+    #[inline(always)]
     fn line(&self, number: u32) -> &Line {
         if number < OVERFLOW_BASE { self.lines.get(number as usize) } else { self.overflow.get((!number) as usize) }
     }
 
-    #[inline]
+    #[inline(always)]
     fn line_mut(&mut self, number: u32) -> &mut Line {
         if number < OVERFLOW_BASE { self.lines.get_mut(number as usize) } else { self.overflow.get_mut((!number) as usize) }
     }

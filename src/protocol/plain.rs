@@ -97,10 +97,46 @@ impl<'a> Request<'a> {
     }
 }
 
+/// Writes the length of a value and a line end: up to three digits in one store.
+#[inline(always)]
+pub(super) fn put_length(length: usize, output: &mut Buffer) {
+    if length >= 1000 {
+        return put_long_length(length, output);
+    }
+    let length = length as u32;
+    let digits = (length / 100) | ((length / 10 % 10) << 8) | ((length % 10) << 16);
+    let zeros = usize::from(length < 100) + usize::from(length < 10);
+    let line = (u64::from(digits) | u64::from_le_bytes(*b"000\r\n\0\0\0")) >> (8 * zeros);
+    let end = output.bytes.len() + b"000\r\n".len() - zeros;
+    output.put(&line.to_le_bytes());
+    output.bytes.truncate(end);
+}
+
+#[cold]
+fn put_long_length(length: usize, output: &mut Buffer) {
+    output.put_number(length as u64);
+    output.put(text::LINE_END);
+}
+
 /// The value of `length` bytes at the front of `input` and the input behind it, if it is all there and may be stored from there.
 #[inline(always)]
 pub(super) fn split_value<'a>(session: &Session, name: &[u8], length: usize, input: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let fits =
         length <= INLINE_VALUE_BYTES_MAX && item_total_bytes(name.len(), length) <= session.options.item_bytes_max as usize;
     input.split_at_checked(length).filter(|_| fits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_length_is_written_in_decimal_with_its_line_end() {
+        for length in 0..1100 {
+            let mut output = Buffer::default();
+            output.put(b"$");
+            put_length(length, &mut output);
+            assert_eq!(output.bytes, format!("${length}\r\n").as_bytes());
+        }
+    }
 }

@@ -67,7 +67,7 @@ pub(super) fn control(bytes: &[u8], from: usize) -> Option<usize> {
 /// ones); `is_hit` says the same of one byte.
 #[inline(always)]
 fn find(bytes: &[u8], mut from: usize, hits: impl Fn(u64) -> u64, is_hit: impl Fn(u8) -> bool) -> usize {
-    while let Some(eight) = bytes.get(from..).and_then(|rest| rest.first_chunk::<8>()) {
+    for eight in bytes.get(from..).unwrap_or_default().as_chunks::<8>().0 {
         let hits = hits(u64::from_le_bytes(*eight));
         if hits != 0 {
             return from + (hits.trailing_zeros() / 8) as usize;

@@ -21,6 +21,7 @@
 pub(super) mod long_read;
 pub(super) mod plain;
 
+use super::plain::put_length;
 use super::{Framing, Resume, Session, State, Step, VERSION, meta, scan};
 use crate::buffer::Buffer;
 use crate::command::{Arithmetic, Command, Control, Delete, Error, Get, Item, Reply, Store, StoreMode, Value, Verb};
@@ -618,16 +619,14 @@ pub(super) fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut 
         output.put_number(item.client_flags.into());
         output.bytes.push(b' ');
     }
-    output.put_number(item.value.len() as u64);
-    match head.read {
-        Read::Cas => {
-            output.bytes.push(b' ');
-            output.put_number(item.cas);
-        }
-        Read::CasZero => output.put(b" 0"),
-        Read::Plain | Read::No => {}
+    if let Read::Cas | Read::CasZero = head.read {
+        output.put_number(item.value.len() as u64);
+        output.bytes.push(b' ');
+        output.put_number(if head.read == Read::Cas { item.cas } else { 0 });
+        output.put(LINE_END);
+    } else {
+        put_length(item.value.len(), output);
     }
-    output.put(LINE_END);
     output.put_value(item.value);
     if head.end { output.put(END) } else { output.put(LINE_END) }
 }

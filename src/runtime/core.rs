@@ -298,6 +298,9 @@ impl Core {
     pub fn pull(&mut self) -> bool {
         let mut any = false;
         for index in 0..self.context.mesh.peers_count() {
+            if !self.context.mesh.has_inbound_from(index) {
+                continue;
+            }
             let Some(mut peer) = self.context.mesh.take(index) else { continue };
             any |= self.pull_replies(&mut peer);
             any |= self.pull_requests(ShardId(index as u16), &mut peer);

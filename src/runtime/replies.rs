@@ -159,7 +159,7 @@ impl Replies {
     }
 
     /// Puts a reply from elsewhere into its slot. `flush` moves it on. Tells what the slot was made with.
-    #[inline]
+    #[inline(always)]
     pub fn fill(&mut self, number: u32, reply: ReplyBytes<'_>) -> Option<Sent> {
         let index = number.wrapping_sub(self.first) as usize;
         let Some(slot) = self.slots.get_mut(index) else {

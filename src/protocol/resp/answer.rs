@@ -20,6 +20,7 @@ use super::table::{ROWS, place_of};
 use super::wire::{Args, Fault};
 use crate::buffer::Buffer;
 use crate::command::{Error, Reply, Value};
+use crate::protocol::plain::put_length;
 
 /// What a RESP reply must remember of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,6 +209,7 @@ pub(in crate::protocol) fn encode(head: Head, words: &[u8], reply: &Reply<'_>, o
     match (head.form, reply) {
         _ if head.is_quiet() => {}
         (Form::Value | Form::ValueOrNull, Reply::Item(item)) => encode_value(head, item.value, output),
+        (Form::Set, Reply::Stored(_)) if head.bits & BEGINS == 0 => output.put(b"+OK\r\n"),
         (Form::Raw, Reply::Encoded(bytes)) if head.bits & BEGINS == 0 => output.put(bytes),
         _ => {
             begin_array(head, output);
@@ -222,8 +224,7 @@ pub(in crate::protocol) fn encode_value(head: Head, value: Value<'_>, output: &m
     begin_array(head, output);
     output.bytes.reserve(LENGTH_BYTES_MAX + value.copied_bytes());
     output.put(b"$");
-    output.put_number(value.len() as u64);
-    output.put(LINE_END);
+    put_length(value.len(), output);
     output.put_value(value);
     output.put(LINE_END);
 }

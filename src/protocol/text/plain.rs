@@ -40,6 +40,7 @@ fn get<'a>(session: &mut Session, read: Read, input: &'a [u8]) -> Parsed<'a> {
 }
 
 /// The keys up to the end of the line, if that is there and no key is too long.
+#[inline(never)]
 fn keys(read: Read, input: &[u8]) -> Option<Keys> {
     let newline = scan::newline(input, 0).filter(|newline| b"gets ".len() + newline <= MULTI_GET_LINE_BYTES_MAX)?;
     let text = scan::trim_end(scan::line(input, newline));

@@ -4,7 +4,7 @@
 //!   parse up to 16 --> hash, route, prefetch index lines --> prefetch items --> execute here, or send to the key's core
 //! ```
 //!
-//! The same as `parse` and `dispatch` do for any request, in less than half of the instructions. A request whose item is not plain is
+//! The same as `parse` and `dispatch` do for any request, in about half of the instructions. A request whose item is not plain is
 //! handed to `dispatch` as a command, and the batch goes on behind it.
 //!
 //! Lives here: this loop. Not here: which requests are plain (`protocol::plain`), their execution (`runtime::plain`).
@@ -137,6 +137,7 @@ fn take(
 }
 
 /// The general way, without asking for the place again: in a ring, that would let waiters go ahead a second time.
+#[cold]
 #[inline(never)]
 fn take_as_command(
     client: &mut ClientState,

@@ -236,7 +236,13 @@ impl Mesh {
 
     /// Whether a record waits on any queue.
     pub fn has_inbound(&self) -> bool {
-        self.peers.iter().flatten().any(|peer| !peer.requests_in.is_empty() || !peer.replies_in.is_empty())
+        (0..self.peers.len()).any(|core| self.has_inbound_from(core))
+    }
+
+    /// Whether a record of this core waits.
+    #[inline]
+    pub(crate) fn has_inbound_from(&self, core: usize) -> bool {
+        self.peers[core].as_ref().is_some_and(|peer| !peer.requests_in.is_empty() || !peer.replies_in.is_empty())
     }
 
     /// This core's own state.
