@@ -390,7 +390,8 @@ fn repair_brings_what_is_lacking_of_a_kept_database() {
             story.plant(node, &format!("\0\x01job{node}"), "kept");
             story.plant(node, &format!("\0\x02job{node}"), "plain");
         }
-        story.pause(60_000);
+        // An idle node that has evicted compares one of 64 slices about every two seconds.
+        story.pause(180_000);
         ["\x01", "\x02"].map(|database| {
             let arrived = |node| story.value_at(1 - node, &format!("\0{database}job{node}")).is_some();
             [0usize, 1].map(arrived).into_iter().filter(|arrived| *arrived).count()
