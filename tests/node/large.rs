@@ -115,7 +115,9 @@ fn a_client_of_large_values_changes_its_core_and_a_drain_ends_it_amid_a_value() 
     for tag in 0..8 {
         let (key, value) = (format!("{{t{tag}}}"), noise(40_000, random));
         for _ in 0..50 {
-            Script::default().store("set", &key, &value).get(&key, &value).play(&mut client, random);
+            // Apart: a connection does not move while a body is being sent.
+            Script::default().store("set", &key, &value).play(&mut client, random);
+            Script::default().get(&key, &value).play(&mut client, random);
         }
     }
     assert!((0..2).any(|core| client.stat("shards", &format!("{core}:moved")) != "0"));
