@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use pbcache::node::options::{Options, Refusal};
-use pbcache::node::start::{image, log_lines, preflight, process, signals};
+use pbcache::node::start::{log_lines, preflight, process, signals};
 use pbcache::node::tools::{operator, reference, top};
 use pbcache::node::{self, Node, StartError, log_level};
 use sd_notify::NotifyState;
@@ -78,7 +78,6 @@ fn serve(options: Options) -> Result<(), StartError> {
     options.remarks.iter().for_each(|remark| log::warn!("{remark}"));
     let kept = options.clone();
     let node = Node::start(options).inspect_err(|_| process::clean_up_unstarted(&kept))?;
-    image::unmap_pages();
     say(&format!("{}\n", node.listening));
     node.tuning_hint.iter().for_each(|hint| log::warn!("{hint}"));
     parent.release(&kept);

@@ -216,18 +216,3 @@ fn an_idle_node_its_cores_and_its_connections_take_little_memory() {
     let connection_kib = status_kib(&one, "RssAnon").saturating_sub(before_kib) / clients.len();
     assert!(connection_kib < 6, "{connection_kib} KiB for a connection");
 }
-
-#[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "needs pages of 4 KiB")]
-fn unmapped_code_is_not_resident_and_comes_back_unchanged() {
-    // A fault maps up to 2 MiB around itself, so none in other code reaches the middle of this.
-    #[unsafe(link_section = ".text.unused")]
-    static CODE: [u8; 5 << 20] = [7; 5 << 20];
-    let middle = &CODE[CODE.len() / 2];
-    for _ in 0..2 {
-        assert_eq!(*std::hint::black_box(middle), 7);
-        assert!(is_resident(std::ptr::from_ref(middle).addr()));
-        pbcache::node::start::image::unmap_pages();
-        assert!(!is_resident(std::ptr::from_ref(middle).addr()));
-    }
-}

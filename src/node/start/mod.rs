@@ -5,7 +5,6 @@
 pub mod budget;
 pub(super) mod ending;
 pub mod host;
-pub mod image;
 pub(super) mod listeners;
 pub mod log_lines;
 pub mod preflight;
