@@ -114,10 +114,11 @@ impl NodeState {
             false => self.cores.tell_all(move |core| core.context.shard.engine.flush(at)),
             true => at > now || ring::flush(&self.cores),
         };
-        let _ = self.cores.ask_one(0, |core| core.context.shard.counters.cmd_flush += 1);
         if at <= now {
             self.cores.tell_channels(ChannelRequest::Flushed);
         }
+        // Behind the notice in that core's inbox: a client that begins to track after the reply must not get it.
+        let _ = self.cores.ask_one(0, |core| core.context.shard.counters.cmd_flush += 1);
         if flushed { Ok(()) } else { Err(Refused::FlushIncomplete) }
     }
 
