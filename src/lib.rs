@@ -24,6 +24,9 @@
 //! 7. [`protocol::encode`]: the one copy of the value, into the output of the turn.
 //! 8. [`runtime::pump`]: one send per connection, all of the turn's sends in one system call, which also waits for more.
 //!
+//! Plain gets and sets, which are most requests, take steps 3 to 7 by a shortcut with the same effects: the files named `plain` in
+//! `protocol`, `runtime` and `engine`.
+//!
 //! # The way of a SET
 //!
 //! The same, with the value borrowed from the receive buffer and copied once, into a segment of the [`arena`]. A value above

@@ -104,7 +104,7 @@ pub const LCS_CELLS_MAX: usize = 16 << 20;
 pub const INLINE_VALUE_BYTES_MAX: usize = 16 << 10;
 
 /// Longest value that a get copies out of the engine, in bytes. From here on copying costs more than a value with memory of its own
-/// (with 256 KiB, half of the CPU time of a get).
+/// (with 256 KiB, half of the CPU time of a get). From 32 KiB on, a value that nearly fills its pages is not copied either.
 pub const COPIED_VALUE_BYTES_MAX: usize = 96 << 10;
 
 /// Longest value for which a shard evicts in one go what the arena lacks, in bytes: 20,000 items of 50 bytes, about a millisecond. For longer
@@ -130,8 +130,8 @@ pub const CORES_MAX: usize = 256;
 /// and doubles the parsed requests on the stack.
 pub const BATCH_COMMANDS_MAX: usize = 16;
 
-/// Output of one connection in one turn after which its further requests wait, in bytes: a slow reader holds at most this and one
-/// reply. 64 KiB is 500 replies of 100-byte values.
+/// Output of one connection in one turn after which its further requests wait, in bytes: a slow reader holds this and one
+/// reply, or one burst of the pump. 64 KiB is 500 replies of 100-byte values.
 pub const OUTPUT_TURN_BYTES_MAX: usize = 64 << 10;
 
 /// Elements of a collection are answered from a snapshot, piece by piece, if they are longer than this together, in bytes.
@@ -284,7 +284,7 @@ pub const PROCESS_BYTES: usize = 16 << 20;
 /// See [`beside_memory_bytes`].
 pub const CORE_BYTES: usize = 4 << 20;
 
-/// Receive buffers of one core. All are free again at the end of every turn; a turn with more events than this re-arms the receives that
+/// Most receive buffers of one core. All are free again at the end of every turn; a turn with more events than this re-arms the receives that
 /// found none.
 pub const RECEIVE_BUFFERS_COUNT: u16 = 256;
 /// Bytes of one receive buffer: a hundred pipelined gets, or a set of a value that is copied.
@@ -292,7 +292,7 @@ pub const RECEIVE_BUFFER_BYTES: usize = 8 << 10;
 /// All of one core, in bytes.
 pub const RECEIVE_BUFFERS_BYTES: usize = RECEIVE_BUFFERS_COUNT as usize * RECEIVE_BUFFER_BYTES;
 
-/// Output of one turn of a core, in bytes, and a piece of it that is put together elsewhere.
+/// Usual output of one turn of a core, in bytes, and a piece of it that is put together elsewhere.
 pub const OUTPUT_BYTES_PER_CORE: usize = 4 * OUTPUT_TURN_BYTES_MAX + 2 * OUTPUT_TURN_BYTES_MAX;
 
 /// What a core holds for its connections and other nodes that is not charged to the memory of items, in bytes.
