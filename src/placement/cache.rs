@@ -109,8 +109,8 @@ const _: () = assert!(PLACES_COUNT.is_multiple_of(WAYS_COUNT));
 
 #[cfg(test)]
 mod tests {
+    use super::super::{Layout, Member, NodeId};
     use super::*;
-    use crate::placement::{Layout, Member, NodeId};
 
     #[test]
     fn recalled_owners_are_those_of_the_ring_that_is_asked() {
