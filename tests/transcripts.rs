@@ -63,6 +63,7 @@ mod memory;
 mod original;
 #[path = "transcripts/packet.rs"]
 mod packet;
+mod ports;
 mod random;
 #[path = "transcripts/run.rs"]
 mod run;

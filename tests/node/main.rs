@@ -23,6 +23,8 @@ mod memory;
 mod original;
 mod others;
 mod packages;
+#[path = "../ports/mod.rs"]
+mod ports;
 mod process;
 mod prometheus;
 mod queues;

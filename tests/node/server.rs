@@ -3,19 +3,16 @@
 //! Lives here: the process and the client. Not here: what is tested.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+pub use crate::ports::free_port;
 
 /// A running node.
 pub struct Server {
     pub child: Child,
     pub port: u16,
-}
-
-/// A port that was free a moment ago.
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// The node's program with options, on loopback, not started.

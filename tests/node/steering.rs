@@ -2,7 +2,7 @@
 //!
 //! Lives here: where connections go. Not here: the routing arithmetic (unit tests of `routing`).
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::server::{Client, Server};
@@ -46,12 +46,7 @@ fn a_pipeline_that_moves_in_the_middle_keeps_its_order() {
 
 #[test]
 fn shard_ports_reach_their_core_directly() {
-    // Below the range from which other tests get their free ports.
-    let first = 10_000 + (std::process::id() % 2000) as u16 * 8;
-    let base = (0..50)
-        .map(|i| first + i * 4)
-        .find(|&port| (0..3).all(|i| TcpListener::bind(("127.0.0.1", port + i)).is_ok()))
-        .unwrap();
+    let base = crate::ports::free_ports(3);
     let server = Server::start(&["--cores", "3", "--shard_ports", &base.to_string()]);
     for core in 0..3u16 {
         let stream = TcpStream::connect(("127.0.0.1", base + core)).unwrap();

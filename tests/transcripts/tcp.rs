@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ impl Server {
 
     fn start(binary: &str, arguments: &[&str], port_option: &str) -> Option<Self> {
         for _ in 0..10 {
-            let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
+            let port = crate::ports::free_port();
             let child = Command::new(binary)
                 .args(arguments)
                 .args([port_option, &port.to_string()])
