@@ -17,8 +17,7 @@ use super::memcached::MemcachedState;
 use super::options::Options;
 use super::redis::{RedisState, dispatch};
 use super::ring::members::RingState;
-use super::start::ending::Ending;
-use super::state::{NodeState, Refused};
+use super::state::NodeState;
 use crate::command::Reply;
 use crate::runtime::context::{ControlRequest, OwnedControl};
 
@@ -85,14 +84,8 @@ impl Control {
     /// Carries out the [`Action`] of another thread.
     fn act(&mut self, control: OwnedControl) -> Result<Vec<u8>, String> {
         match control {
-            OwnedControl::FlushAll { delay } => self.node.flush(delay).map_err(Refused::line)?,
-            OwnedControl::CacheMemlimit { megabytes } => self.node.set_limit(megabytes).map_err(Refused::line)?,
-            OwnedControl::Verbosity { level } => self.node.set_verbosity(level),
-            OwnedControl::Stats { group } if group == b"reset" => self.node.reset(),
-            OwnedControl::Shutdown { .. } if self.node.options.shutdown_enabled => self.node.ring.end(Ending::Shutdown),
-            OwnedControl::Server(question) => return Ok(dispatch::answer_now(&mut self.node, &mut self.redis, &question)),
-            _ => return Err("this action is disabled, or needs a client's connection".into()),
+            OwnedControl::Server(question) => Ok(dispatch::answer_now(&mut self.node, &mut self.redis, &question)),
+            control => self.memcached.act(&mut self.node, control).map(|()| Vec::new()),
         }
-        Ok(Vec::new())
     }
 }

@@ -22,6 +22,8 @@ use crate::node::ring::status::Status;
 use crate::node::start::ending::Ending;
 use crate::node::state::NodeState;
 use crate::observe::prefixes::Prefixes;
+use crate::protocol::Head;
+use crate::routing::{ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedControl};
 
 /// Longest `stats handoff wait`, and what it waits where no time is given, in seconds.
@@ -71,6 +73,17 @@ impl MemcachedState {
             OwnedControl::Server(_) | OwnedControl::Together(_) | OwnedControl::Channels(_) => {
                 Response::line("ERR no such request")
             }
+        }
+    }
+
+    /// Carries out a request that no client waits for. An error is the line that a client would get.
+    pub fn act(&self, node: &mut NodeState, control: OwnedControl) -> Result<(), String> {
+        let framing = Head::Text(Default::default());
+        match self.answer(node, &ControlRequest { core: ShardId(0), ticket: Ticket::NOBODY, control, framing }) {
+            Response::Reply(Reply::Ok | Reply::Reset) | Response::Close => Ok(()),
+            Response::Reply(Reply::Error(Error::Line(line))) => Err(line.into()),
+            Response::Text(text) => Err(String::from_utf8_lossy(&text).trim_end().into()),
+            _ => Err("this action needs a client's connection".into()),
         }
     }
 
