@@ -39,7 +39,7 @@ use crossbeam_channel::Receiver;
 
 use self::admin::Admin;
 use self::control::Cores;
-use self::options::Options;
+use self::options::{Config, Options};
 use self::ring::members::RingState;
 pub use self::start::ending::Ending;
 use self::start::start_thread;
@@ -83,7 +83,15 @@ impl Node {
     /// # Errors
     /// As `start`.
     pub fn start_with(options: Options, registry: &'static Registry) -> Result<Self, StartError> {
-        assembly::start(options, registry)
+        Self::start_from(options.into(), registry)
+    }
+
+    /// The same with the options of the disk. Returns when the items on disk are loaded and every core listens.
+    ///
+    /// # Errors
+    /// As `start`.
+    pub fn start_from(config: Config, registry: &'static Registry) -> Result<Self, StartError> {
+        assembly::start(config.options, registry)
     }
 
     /// Calls `ready` when this node has all that it is to own and no member refuses it: at once where it is alone, else from a thread. Until then

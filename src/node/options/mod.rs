@@ -1,4 +1,4 @@
-//! From the command line and its configuration file to [`Options`], or to one sentence that names the mistake.
+//! From the command line and its configuration file to a [`Config`], or to one sentence that names the mistake.
 //!
 //! ```text
 //!   words ---------------------+
@@ -9,6 +9,7 @@
 //! Lives here: the options and their relations. Not here: names and bounds (`table`), help (`help`), the effect of options (`node`).
 
 mod addresses;
+mod disk;
 mod file;
 pub(super) mod help;
 mod mistakes;
@@ -17,11 +18,12 @@ pub mod table;
 mod values;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
 pub use self::addresses::with_port;
+pub(crate) use self::disk::{DiskOptions, Durability};
 use self::file::ConfigFile;
 use self::mistakes::{Mistake, conflict};
 use self::values::Values;
@@ -34,6 +36,15 @@ use crate::protocol::{Protocols, http};
 old_paths!(node::options);
 
 /// Everything a node is started with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Config {
+    /// The options that a program may also set by hand.
+    pub options: Options,
+    pub(crate) disk: DiskOptions,
+}
+
+/// The options of a node that keeps its items in memory only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// Data cores.
@@ -198,13 +209,27 @@ pub enum Refusal {
     Wrong(String),
 }
 
-impl Options {
+impl Config {
     /// Reads a command line and its `--config`; the first word is the program, unless it is an option. `cpus` bounds the default of `--cores`.
     ///
     /// # Errors
     /// [`Refusal`]: the first thing that is wrong, or text that was asked for.
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
-        let words = mistakes::forgive(words.into_iter().collect());
+        Self::parse_without(&[], words.into_iter().collect(), cpus)
+    }
+
+    /// `--memory_file`.
+    pub fn memory_file(&self) -> Option<&Path> {
+        self.disk.memory_file.as_deref()
+    }
+
+    /// `--takeover`.
+    pub fn takeover(&self) -> Option<&Path> {
+        self.disk.takeover.as_deref()
+    }
+
+    fn parse_without(refused: &[&str], words: Vec<String>, cpus: usize) -> Result<Self, Refusal> {
+        let words = mistakes::forgive(words);
         let mut parser = table::parser();
         let given = settings::parse(&mut parser, &words)?;
         if given.iter().any(|setting| setting.name == "license") {
@@ -215,9 +240,14 @@ impl Options {
             None => ConfigFile::default(),
         };
         let values = Values(file.settings.iter().chain(&given).collect());
-        let mut options = Self::checked(&values, cpus).map_err(|mistake| file.refusal(mistake))?;
-        options.notices.extend(file.notices);
-        Ok(options)
+        if let Some(name) = refused.iter().find(|name| values.text(name).is_some()) {
+            return Err(Refusal::Wrong(format!(
+                "option --{name} is not part of `Options`; this program must use `Config::parse` and `Node::start_from`."
+            )));
+        }
+        let mut config = Self::checked(&values, cpus).map_err(|mistake| file.refusal(mistake))?;
+        config.options.notices.extend(file.notices);
+        Ok(config)
     }
 
     fn checked(values: &Values<'_>, cpus: usize) -> Result<Self, Mistake> {
@@ -228,8 +258,27 @@ impl Options {
         options.check_memory()?;
         options.check_shard_ports()?;
         options.check_redis_port()?;
-        options.check_ring()?;
-        Ok(options)
+        let disk = DiskOptions::checked(values, &options)?;
+        if disk.durability == Durability::None {
+            options.check_ring()?;
+        }
+        Ok(Self { options, disk })
+    }
+}
+
+impl From<Options> for Config {
+    fn from(options: Options) -> Self {
+        Self { disk: DiskOptions::none(&options), options }
+    }
+}
+
+impl Options {
+    /// As [`Config::parse`], for a node that keeps no items on disk.
+    ///
+    /// # Errors
+    /// [`Refusal`]: the first thing that is wrong, an option that only a [`Config`] holds, or text that was asked for.
+    pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
+        Config::parse_without(&disk::NAMES, words.into_iter().collect(), cpus).map(|config| config.options)
     }
 
     /// What HTTP is told: the names of the ring's nodes are names of this one, too.

@@ -10,7 +10,7 @@ use std::fmt;
 
 use clap::{Arg, ArgAction, Command};
 
-use super::help;
+use super::{Durability, help};
 use crate::limits;
 
 /// How an option takes its value.
@@ -73,6 +73,7 @@ pub struct Row {
 const NODE: &str = "Node";
 const NETWORK: &str = "Network";
 const RING: &str = "Ring";
+const DISK: &str = "Disk";
 const LIMITS: &str = "Limits";
 const PROTOCOL: &str = "Protocol";
 const ADMIN: &str = "Administration";
@@ -205,7 +206,7 @@ fn size(text: &str) -> Option<u64> {
 impl Row {
     /// Whether the nodes of a ring are given the same value, or tell each other by it: given twice, it must be the same.
     pub fn is_of_ring(&self) -> bool {
-        self.group == RING
+        self.group == RING || self.name == "data_dir"
     }
 }
 
@@ -280,8 +281,6 @@ pub const ROWS: &[Row] = &[
     row(RING, "join", Many("HOST[:PORT]"), "")
         .bounds(Form("HOST, HOST:PORT or [IPv6]:PORT"))
         .doc("Join the ring of this running node. Several addresses are tried in turn."),
-    row(RING, "data_dir", One("DIR"), "")
-        .doc("Folder for the list of ring members, so that a restarted node finds its ring. Items are not stored there."),
     row(RING, "removal_after", One("SECONDS"), "900")
         .bounds(Number(0, 30 * 24 * 3600))
         .note(", 0 for never")
@@ -318,6 +317,31 @@ pub const ROWS: &[Row] = &[
         .doc("Name of the ring. Nodes with another name are refused."),
     row(RING, "cluster_secret_file", One("FILE"), "")
         .doc("File with the secret that the nodes of a ring share. Needed for --join between machines."),
+    row(DISK, "data_dir", One("DIR"), "")
+        .doc("Folder for the log, the snapshots and the list of ring members, by which a restarted node finds its ring."),
+    row(DISK, "durability", One("MODE"), "none")
+        .bounds(Words(Durability::NAMES))
+        .doc("What survives a crash. `snapshot` keeps the last snapshot, `everysec` all but the last second, `always` every acknowledged write. Needs --data_dir."),
+    row(DISK, "disk_size", One("MB"), "2.25 times --memory_size")
+        .bounds(Megabytes(1 << 26))
+        .note(", at least 1.5 times --memory_size")
+        .doc("Maximum size of the log. Snapshots need additional space."),
+    row(DISK, "snapshot_every", One("SECONDS"), "3600 with --durability snapshot, else 0")
+        .bounds(Number(0, 365 * 24 * 3600))
+        .note(", 0 for no schedule")
+        .doc("Write a snapshot this long after the last one, if an item has changed."),
+    row(DISK, "on_disk_error", One("ACTION"), "refuse")
+        .bounds(Words(&["refuse", "serve"]))
+        .doc("What to do when the log cannot be written. `refuse` fails writes and serves reads; `serve` gives up the log and serves from memory."),
+    row(DISK, "adopt", Nothing, "")
+        .doc("Load a --data_dir that another node or cluster wrote, such as a backup, and make it this node's."),
+    row(DISK, "memory_file", One("FILE"), "")
+        .short('e')
+        .bounds(Form("the path of a file"))
+        .doc("Warm restart. Write the items to this file at a graceful stop, and load them at the next start. After a crash the cache is empty."),
+    row(DISK, "takeover", One("PATH"), "")
+        .bounds(Form("the path of a unix socket"))
+        .doc("Restart without refusing a connection. A new process with the same path takes the listening sockets from the running one, which then stops."),
     row(LIMITS, "max_item_size", One("BYTES"), "1m")
         .short('I')
         .bounds(Size(1 << 10, limits::ITEM_BYTES_MAX as u64))
@@ -506,7 +530,6 @@ pub const REFUSED: &[(char, &str, &str)] = &[
     ('S', "enable_sasl", "SASL authentication is not supported; bind to a private address or use --incoming_ip"),
     ('Y', "auth_file", "text authentication is not supported; bind to a private address or use --incoming_ip"),
     ('Z', "enable_ssl", "TLS is not supported; put a TLS proxy in front"),
-    ('e', "memory_file", "warm restart is not supported; remove the option"),
 ];
 
 /// The parser that the rows describe.

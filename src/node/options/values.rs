@@ -127,7 +127,7 @@ impl<'a> Values<'a> {
     }
 
     /// The last value given, `-o` included.
-    fn text(&self, name: &str) -> Option<&str> {
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.all(name).next_back()
     }
 
@@ -140,12 +140,12 @@ impl<'a> Values<'a> {
         self.all(name).rev().map_while(|value| value.parse().ok().filter(|count| *count > 0)).fold(0, u8::saturating_add)
     }
 
-    fn is_set(&self, name: &str) -> bool {
+    pub(super) fn is_set(&self, name: &str) -> bool {
         self.count(name) > 0
     }
 
     /// The value of an option that `check` let pass, or its default; 0 for one that has none.
-    fn number(&self, name: &str) -> u64 {
+    pub(super) fn number(&self, name: &str) -> u64 {
         let row = table::find(name);
         row.bounds.read(self.text(name).unwrap_or(row.default)).unwrap_or(0)
     }
