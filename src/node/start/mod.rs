@@ -10,6 +10,7 @@ pub mod log_lines;
 pub mod preflight;
 pub mod process;
 pub mod signals;
+pub mod supervisor;
 
 use std::io;
 
