@@ -7,7 +7,7 @@
 //! | floor | modules | what they are |
 //! |---|---|---|
 //! | 0 words | [`command`], [`key`], [`time`], [`version`], [`limits`], [`metrics`], [`latency`], [`observe`], [`buffer`], [`call`], [`arena`], [`routing`], [`placement`], [`sync`] | plain types that every floor speaks; which core and which nodes own a key |
-//! | 1 strangers | [`protocol`], [`engine`], [`types`], [`peer`], [`membership`] | sans-io state machines: bytes to commands, commands to replies, words between nodes, who is in the ring |
+//! | 1 strangers | [`protocol`], [`engine`], [`types`], [`peer`], [`membership`], [`storage`] | sans-io state machines: bytes to commands, commands to replies, words between nodes, who is in the ring, logs and snapshots |
 //! | 2 cluster | [`cluster`] | which nodes hold a key, and what to do while they do not; still pure |
 //! | 3 shard | [`shard`] | what one core owns: items, counters, its part of the cluster; still pure |
 //! | 4 runtime | [`runtime`] | glommio and io_uring: sockets, queues between the cores, clocks |
@@ -78,6 +78,7 @@ pub mod protocol;
 pub mod routing;
 pub mod runtime;
 pub mod shard;
+pub mod storage;
 pub mod sync;
 pub mod time;
 pub mod types;

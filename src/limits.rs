@@ -458,6 +458,42 @@ pub const GOSSIP_PACKET_BYTES_MAX: usize = 1200;
 /// Largest record in a datagram of gossip, in bytes: names, their three lengths, and numbers.
 pub const GOSSIP_RECORD_BYTES_MAX: usize = 400;
 
+/// Alignment of addresses, offsets and lengths in direct I/O, in bytes: the physical block of common disks.
+pub const DISK_BLOCK_BYTES: usize = 4096;
+/// Longest frame of a log or a snapshot, in bytes. Part of the format.
+pub const DISK_FRAME_BYTES_MAX: usize = 256 << 10;
+/// Full frames that may wait for the disk before writes wait. With the open frame, the one being written and cleaning's read, a log takes
+/// 2.5 MiB beside [`CORE_BYTES`].
+pub const DISK_QUEUED_FRAMES_MAX: usize = 4;
+/// One read of recovery or cleaning, in bytes.
+pub const DISK_READ_BYTES: usize = 1 << 20;
+/// Pause before a failed write to the disk is tried again, in milliseconds.
+pub const DISK_RETRY_MS: u64 = 1000;
+
+/// Least bound of one core's log, in bytes.
+pub const LOG_BYTES_MIN: u64 = 8 << 20;
+/// Largest file of a log, in bytes.
+pub const LOG_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Longest wait of a record for its write with `everysec`, in milliseconds: the loss at `kill -9`.
+pub const LOG_WRITE_MS: u64 = 10;
+/// Longest wait of a record for its sync with `everysec`, in milliseconds: the loss at a power failure.
+pub const LOG_SYNC_MS: u64 = 1000;
+/// Age of the oldest unsynced record from which writes wait for the disk, in milliseconds.
+pub const LOG_BEHIND_MS_MAX: u64 = 2000;
+/// Distance between the last version on disk and the first after a restart, in milliseconds. It matters only while versions are ahead of the
+/// wall clock. The gaps of a rolling restart add up, so one of seconds would soon exceed the skew that nodes allow each other.
+pub const RESTART_VERSION_GAP_MS: u64 = 100;
+
+/// Changes of one turn from which further writes wait for the next one, in bytes.
+pub const JOURNAL_TURN_BYTES_MAX: usize = 8 << 20;
+/// Keys evicted while loading that are remembered, in bytes; beyond, the whole log is cleaned.
+pub const LOAD_EVICTIONS_BYTES_MAX: usize = 16 << 20;
+/// Repeated records of a log that one start remembers, for cleaning to drop.
+pub const LOAD_DUPLICATES_MAX: usize = 1 << 19;
+/// Largest file `state` of a data folder, in bytes.
+pub const STATE_BYTES_MAX: u64 = 64 << 10;
+
+const _: () = assert!(DISK_FRAME_BYTES_MAX + DISK_BLOCK_BYTES <= DISK_READ_BYTES);
 const _: () = assert!(MEMBER_TEXT_BYTES_MAX + 64 <= GOSSIP_RECORD_BYTES_MAX);
 const _: () = assert!(PEER_FRESH_MS < PEER_LEASE_MS && PEER_LEASE_MS < PEER_SILENCE_MS_MAX);
 const _: () = assert!(PEER_PING_MS < PEER_FRESH_MS);

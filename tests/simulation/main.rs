@@ -13,6 +13,7 @@ mod change;
 mod clients;
 mod controls;
 mod coordinators;
+mod disk;
 mod evil;
 mod histories;
 mod laws;

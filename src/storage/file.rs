@@ -1,0 +1,172 @@
+//! The name and the head of a file. All numbers on disk are little-endian.
+//!
+//! ```text
+//!   file = | head, padded to a block | the same again | frame | frame | .. | zeros, or frames of an earlier use |
+//!   head = | "pbcache\n" | format 2 | generation 4 | core 2 | cores 2 | buckets 4 | block 2 | sequence 8 | size 8 | salt 8 |
+//!          | salt of the file before 8 | first frame 8 | oldest file 8 | clock 8 | version floor 8 | zeros | XXH3-64 8 |     128 bytes
+//! ```
+//!
+//! Every format keeps magic, format and checksum at these places, so that each release can tell a newer file from a damaged one. The head is
+//! there twice because no frame can be read without its salt.
+//!
+//! Lives here: names and heads. Not here: frames (`frame`), which files count (`survey`).
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ask::Blocks;
+use super::errors::ReadError;
+use super::record::Fields;
+use crate::version::Version;
+
+/// The format that this release writes. It reads every format up to this one.
+pub const FORMAT: u16 = 1;
+
+/// The core that has written a file, and so the keys that the file can hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The generation of the logs.
+    pub generation: u32,
+    /// The index of the core.
+    pub core: u16,
+    /// The cores of the node.
+    pub cores: u16,
+    /// The buckets of the ring.
+    pub buckets: u32,
+}
+
+/// The name of a file of a log: `GGGG-CCCC-SSSSSSSS`, in decimal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileName {
+    /// The generation.
+    pub generation: u32,
+    /// The core.
+    pub core: u16,
+    /// Counts the files of the core, from 1.
+    pub sequence: u64,
+}
+
+impl FileName {
+    /// `None` for a name that no log gives.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (generation, rest) = text.split_once('-')?;
+        let (core, sequence) = rest.split_once('-')?;
+        let name = Self { generation: generation.parse().ok()?, core: core.parse().ok()?, sequence: sequence.parse().ok()? };
+        ((1..COUNT_MAX).contains(&name.sequence) && name.to_string() == text).then_some(name)
+    }
+
+    pub(super) fn within(self, folder: &Path) -> Arc<Path> {
+        folder.join(self.to_string()).into()
+    }
+}
+
+impl fmt::Display for FileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:04}-{:04}-{:08}", self.generation, self.core, self.sequence)
+    }
+}
+
+/// A file that holds frames.
+#[derive(Clone, Debug)]
+pub(super) struct File {
+    pub path: Arc<Path>,
+    pub head: Head,
+    /// The frames that were written to it, or that recovery has taken from it.
+    pub frames_count: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Head {
+    pub origin: Origin,
+    pub block_bytes: usize,
+    /// 0 in a snapshot.
+    pub sequence: u64,
+    /// 0 in a snapshot, whose size is not known in advance.
+    pub file_bytes: u64,
+    /// Seeds the checksums of the frames: neither frames of an earlier use nor a client's value can pass for one.
+    pub salt: u64,
+    pub previous_salt: u64,
+    /// All frames below this number are durable. Frames of earlier files from this number on are void: a crash has torn their turn.
+    pub first_frame: u64,
+    /// The sequence of the oldest file that counts.
+    pub oldest: u64,
+    pub clock: Version,
+    /// The process that wrote the file began its versions here.
+    pub version_floor: Version,
+}
+
+impl Head {
+    /// The offset of the first frame.
+    pub fn frames_offset(&self) -> u64 {
+        2 * self.block_bytes as u64
+    }
+
+    /// Both copies.
+    pub fn encode(&self) -> Blocks {
+        let mut blocks = Blocks::with_capacity(2 * self.block_bytes);
+        blocks.put(MAGIC);
+        blocks.put(&FORMAT.to_le_bytes());
+        blocks.put(&self.origin.generation.to_le_bytes());
+        blocks.put(&self.origin.core.to_le_bytes());
+        blocks.put(&self.origin.cores.to_le_bytes());
+        blocks.put(&self.origin.buckets.to_le_bytes());
+        blocks.put(&(self.block_bytes as u16).to_le_bytes());
+        for number in [self.sequence, self.file_bytes, self.salt, self.previous_salt, self.first_frame, self.oldest] {
+            blocks.put(&number.to_le_bytes());
+        }
+        blocks.put(&self.clock.bits().to_le_bytes());
+        blocks.put(&self.version_floor.bits().to_le_bytes());
+        blocks.resize(CHECKED_BYTES);
+        blocks.put(&xxh3_64(&blocks).to_le_bytes());
+        blocks.resize(2 * self.block_bytes);
+        blocks.copy_within(..self.block_bytes, self.block_bytes);
+        blocks
+    }
+
+    /// The head of this sequence in the first bytes of a file. `None` if no copy is whole, or if the head is of an earlier use of the file.
+    pub fn find(bytes: &[u8], sequence: u64, path: &Path) -> Result<Option<Self>, ReadError> {
+        for offset in [0].into_iter().chain(BLOCK_SIZES) {
+            let Some((format, fields)) = bytes.get(offset..).and_then(checked) else { continue };
+            if format > FORMAT {
+                return Err(ReadError::Newer { path: path.into(), format });
+            }
+            if let Some(head) = Self::decode(fields).filter(|head| head.sequence == sequence) {
+                return Ok(Some(head));
+            }
+        }
+        Ok(None)
+    }
+
+    fn decode(mut fields: Fields<'_>) -> Option<Self> {
+        let head = Self {
+            origin: Origin { generation: fields.u32()?, core: fields.u16()?, cores: fields.u16()?, buckets: fields.u32()? },
+            block_bytes: fields.u16()?.into(),
+            sequence: fields.u64()?,
+            file_bytes: fields.u64()?,
+            salt: fields.u64()?,
+            previous_salt: fields.u64()?,
+            first_frame: fields.u64()?,
+            oldest: fields.u64()?,
+            clock: fields.version()?,
+            version_floor: fields.version()?,
+        };
+        let is_placed = head.origin.core < head.origin.cores && head.origin.buckets > 0;
+        (is_placed && BLOCK_SIZES.contains(&head.block_bytes) && head.first_frame < COUNT_MAX).then_some(head)
+    }
+}
+
+/// The format and the other fields of a head whose magic and checksum are right.
+fn checked(bytes: &[u8]) -> Option<(u16, Fields<'_>)> {
+    let (head, rest) = bytes.split_at_checked(CHECKED_BYTES)?;
+    let mut fields = Fields(head.strip_prefix(MAGIC)?);
+    (Fields(rest).u64()? == xxh3_64(head)).then_some((fields.u16()?, fields))
+}
+
+/// No log counts so many files or frames; numbers below it can be added without overflow.
+pub(super) const COUNT_MAX: u64 = 1 << 50;
+const MAGIC: &[u8] = b"pbcache\n";
+const CHECKED_BYTES: usize = 120;
+const BLOCK_SIZES: [usize; 4] = [512, 1024, 2048, 4096];

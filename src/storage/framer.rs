@@ -1,0 +1,213 @@
+//! Gathers records into frames until the disk takes them.
+//!
+//! ```text
+//!   queue: | frame | frame | a pinned value |      open frame: | header | turns that have ended | the open turn |
+//! ```
+//!
+//! A frame is cut at the end of a turn if it holds one, so an ended turn never waits for a later one.
+//!
+//! Lives here: buffers, and the cutting of long values. Not here: when frames are written (`tail`), their headers (`frame`).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::ask::Blocks;
+use super::frame::HEADER_BYTES;
+use super::record::{self, FIELDS_BYTES_MAX, LONG, OPENING_BYTES, PIECE, Record};
+use crate::arena::Body;
+use crate::command::Value;
+use crate::limits::DISK_QUEUED_FRAMES_MAX;
+use crate::version::Version;
+
+/// A place in a log: counts the turns that have appended something. Cleaning does not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Position(pub u64);
+
+/// The state of a log at the end of a turn.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Mark {
+    /// Counts the marks.
+    pub serial: u64,
+    pub position: Position,
+    pub clock: Version,
+    /// The sequence of the oldest file that counts.
+    pub oldest: u64,
+    /// The `oldest` that was durable already. Files below it are reused once this mark is durable too: then two frames say so, and rot in one
+    /// of them cannot make recovery miss a file.
+    pub released: u64,
+}
+
+/// Records behind room for a header.
+pub(super) struct Frame {
+    pub blocks: Blocks,
+    /// The turn that ends with the frame.
+    pub mark: Option<Mark>,
+}
+
+enum Queued {
+    Frame(Frame),
+    /// The rest of a long value from an offset on, which is copied only when the disk is ready for it.
+    Body(Arc<Body>, usize),
+}
+
+pub(super) struct Framer {
+    frame_bytes: usize,
+    open: Blocks,
+    /// The last end of a turn within `open`.
+    ended: Option<(usize, Mark)>,
+    queue: VecDeque<Queued>,
+    queued_bytes: usize,
+    free: Vec<Blocks>,
+}
+
+impl Framer {
+    pub fn new(frame_bytes: usize) -> Self {
+        let mut open = Blocks::with_capacity(frame_bytes);
+        open.resize(HEADER_BYTES);
+        Self { frame_bytes, open, ended: None, queue: VecDeque::new(), queued_bytes: 0, free: Vec::new() }
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.queue.len() < DISK_QUEUED_FRAMES_MAX && self.queued_bytes < DISK_QUEUED_FRAMES_MAX * self.frame_bytes
+    }
+
+    pub fn pending_bytes(&self) -> usize {
+        self.queued_bytes + self.open.len() - HEADER_BYTES
+    }
+
+    /// The bytes of ended turns in the open frame.
+    pub fn ended_bytes(&self) -> Option<usize> {
+        self.ended.map(|(length, _)| length)
+    }
+
+    /// Returns the bytes of the record.
+    #[inline]
+    pub fn append(&mut self, record: &Record<'_>) -> usize {
+        let value = record.value();
+        let value_bytes = value.len();
+        if !self.fits(value_bytes) && !self.make_room(value_bytes) {
+            return self.append_long(record);
+        }
+        let start = self.open.len();
+        record.encode_fields(&mut self.open);
+        value.each_slice(|slice| self.open.put(slice));
+        record::close(start, &mut self.open);
+        self.open.len() - start
+    }
+
+    pub fn end_turn(&mut self, mark: Mark) {
+        self.ended = Some((self.open.len(), mark));
+    }
+
+    /// Queues the ended turns of the open frame, or all of it if no turn has ended there.
+    pub fn cut(&mut self) {
+        let next = self.buffer();
+        let mut blocks = std::mem::replace(&mut self.open, next);
+        if let Some((length, _)) = self.ended {
+            self.open.put(&blocks[length..]);
+            blocks.resize(length);
+        }
+        self.queued_bytes += blocks.len();
+        self.queue.push_back(Queued::Frame(Frame { blocks, mark: self.ended.take().map(|(_, mark)| mark) }));
+    }
+
+    /// A bound of the length of the frame that `pop` gives next.
+    pub fn next_bytes(&self) -> Option<usize> {
+        self.queue.front().map(|queued| match queued {
+            Queued::Frame(frame) => frame.blocks.len(),
+            Queued::Body(..) => self.frame_bytes,
+        })
+    }
+
+    pub fn pop(&mut self) -> Option<Frame> {
+        let (body, start) = match self.queue.pop_front()? {
+            Queued::Body(body, start) => (body, start),
+            Queued::Frame(frame) => {
+                self.queued_bytes -= frame.blocks.len();
+                return Some(frame);
+            }
+        };
+        let end = body.len().min(start + self.piece_bytes());
+        let mut blocks = self.buffer();
+        record::open(PIECE, (body.len() - end) as u64, &mut blocks);
+        body.slices_of(start..end).for_each(|slice| blocks.put(slice));
+        record::close(HEADER_BYTES, &mut blocks);
+        self.queued_bytes -= end - start;
+        if end < body.len() {
+            self.queue.push_front(Queued::Body(body, end));
+        }
+        Some(Frame { blocks, mark: None })
+    }
+
+    /// Takes back the buffer of a frame that is written.
+    pub fn recycle(&mut self, blocks: Blocks) {
+        if self.free.len() < DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.frame_bytes {
+            self.free.push(blocks);
+        }
+    }
+
+    #[inline]
+    fn fits(&self, value_bytes: usize) -> bool {
+        self.open.len() + FIELDS_BYTES_MAX + value_bytes <= self.frame_bytes
+    }
+
+    /// Returns whether the whole record fits now. If not, its fields fit, and no turn ends in the open frame.
+    #[cold]
+    fn make_room(&mut self, value_bytes: usize) -> bool {
+        if self.ended.is_some() {
+            self.cut();
+        }
+        let is_short = value_bytes <= self.frame_bytes / 4;
+        if !self.fits(if is_short { value_bytes } else { 0 }) {
+            self.cut();
+        }
+        self.fits(value_bytes)
+    }
+
+    #[cold]
+    fn append_long(&mut self, record: &Record<'_>) -> usize {
+        let (value, mut start) = (record.value(), self.open.len());
+        let mut room = self.frame_bytes - FIELDS_BYTES_MAX - start;
+        let mut missing = value.len() - room;
+        record::open(LONG, missing as u64, &mut self.open);
+        record.encode_fields(&mut self.open);
+        record::close(start + OPENING_BYTES, &mut self.open);
+        let record_bytes = self.open.len() - start + value.len();
+        if let Value::Body(body) = value
+            && missing > DISK_QUEUED_FRAMES_MAX * self.frame_bytes
+        {
+            body.slices_of(0..room).for_each(|slice| self.open.put(slice));
+            record::close(start, &mut self.open);
+            self.cut();
+            self.queued_bytes += missing;
+            self.queue.push_back(Queued::Body(Arc::clone(body), room));
+            return record_bytes;
+        }
+        value.each_slice(|mut slice| {
+            while let Some(front) = slice.split_off(..room.min(slice.len())) {
+                self.open.put(front);
+                room -= front.len();
+                if slice.is_empty() {
+                    break;
+                }
+                record::close(start, &mut self.open);
+                self.cut();
+                (start, room) = (HEADER_BYTES, self.piece_bytes());
+                missing = missing.saturating_sub(room);
+                record::open(PIECE, missing as u64, &mut self.open);
+            }
+        });
+        record::close(start, &mut self.open);
+        record_bytes
+    }
+
+    fn piece_bytes(&self) -> usize {
+        self.frame_bytes - HEADER_BYTES - OPENING_BYTES
+    }
+
+    fn buffer(&mut self) -> Blocks {
+        let mut blocks = self.free.pop().unwrap_or_else(|| Blocks::with_capacity(self.frame_bytes));
+        blocks.resize(HEADER_BYTES);
+        blocks
+    }
+}

@@ -1,0 +1,510 @@
+//! The log of one core, as a state machine: records and results go in, asks come out.
+//!
+//! ```text
+//!   | released | swept | closed, not swept yet | being written | spare | spare |
+//!     `stock`            `cleaning`              `tail`          `stock`
+//! ```
+//!
+//! Lives here: turns, when writes and syncs are due, when clients must wait. Not here: the parts named above, reading at a start (`reader`).
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+
+use super::ask::{Action, Ask, Lane, Request};
+use super::cleaning::{Pace, Stage, Sweep};
+use super::errors::{Fault, Trouble};
+use super::file::File;
+use super::framer::{Framer, Mark, Position};
+use super::mistakes::planted;
+use super::options::{LogOptions, Syncing};
+use super::reader::Recovered;
+use super::record::{Record, Records};
+use super::stock::{Demand, Retired, Stock};
+use super::tail::{Progress, Tail};
+use crate::limits::{LOG_BEHIND_MS_MAX, LOG_SYNC_MS, LOG_WRITE_MS};
+use crate::time::Monotonic;
+use crate::version::Version;
+
+/// The writer of one core's log.
+pub struct Log {
+    options: LogOptions,
+    framer: Framer,
+    tail: Tail,
+    stock: Stock,
+    sweep: Sweep,
+    pace: Pace,
+    /// Closed files that are not swept yet, oldest first.
+    closed: VecDeque<File>,
+    closed_bytes: u64,
+    /// All records of the files below this one have passed cleaning.
+    swept: u64,
+    /// `clean_all` has asked for the files below this one.
+    sweeps_below: u64,
+    /// The value of `swept` when the caller began to hold files.
+    held: Option<u64>,
+    /// Files from this one on are being copied.
+    pinned: Option<u64>,
+    /// The last end of a turn.
+    mark: Mark,
+    /// Bytes of the open turn, and those of them that cleaning has appended.
+    turn_bytes: u64,
+    moved_bytes: u64,
+    /// Marks up to this serial are written and synced without delay.
+    urgent: u64,
+    is_sealing: bool,
+    /// When the first turn in the open frame ended.
+    unwritten_since: Monotonic,
+    /// Marks that are not durable, in groups: when the first ended, and the serial of the last.
+    unsynced: VecDeque<(Monotonic, u64)>,
+    asks_count: usize,
+    broken: Option<Trouble>,
+    counts: LogStatus,
+}
+
+/// The figures of a log. Counts begin with the process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogStatus {
+    /// The size of all files, spare ones too.
+    pub log_bytes: u64,
+    /// Their number.
+    pub files_count: u64,
+    /// Bytes of records, without those that cleaning has appended again.
+    pub appended_bytes: u64,
+    /// Bytes that the disk has taken, with cleaning, padding and zeros.
+    pub written_bytes: u64,
+    /// Syncs that have made a turn durable.
+    pub syncs_count: u64,
+    /// Those that ended more than [`LOG_BEHIND_MS_MAX`] after their first turn.
+    pub delayed_syncs_count: u64,
+    /// Files that were cleaned.
+    pub cleaned_files_count: u64,
+    /// Asks that have failed.
+    pub faults_count: u64,
+    /// Bytes that wait in memory to be written.
+    pub pending_bytes: u64,
+    /// The end of the last sync.
+    pub synced_at: Option<Monotonic>,
+    /// [`Log::clean_all`] has not finished.
+    pub is_cleaning_all: bool,
+}
+
+impl Log {
+    /// A new log. The folder has no file of its generation and core.
+    pub fn create(options: LogOptions) -> Self {
+        Self::resume(options, &Recovered::default())
+    }
+
+    /// Continues, in a new file, a log that was read to its end. The records that were read are durable once [`Self::is_settled`].
+    pub fn resume(options: LogOptions, recovered: &Recovered) -> Self {
+        let mut closed = VecDeque::from(recovered.layout.files.clone());
+        let oldest = closed.front().map_or(1, |file| file.head.sequence);
+        let mark = Mark { clock: recovered.clock, oldest, released: oldest, ..Mark::default() };
+        let progress = Progress { frames: recovered.layout.end_frame, mark };
+        let tail = Tail::new(closed.pop_back(), progress, recovered.version_limit(), &options);
+        let closed_bytes = closed.iter().map(|file| file.head.file_bytes).sum();
+        Self {
+            framer: Framer::new(options.frame_bytes),
+            stock: Stock::new(tail.sequence(), recovered.layout.last_spare, &recovered.layout.retired),
+            tail,
+            sweep: Sweep::new(),
+            pace: Pace::new(closed_bytes, &options),
+            options,
+            closed,
+            closed_bytes,
+            swept: oldest,
+            sweeps_below: 0,
+            held: None,
+            pinned: None,
+            mark,
+            turn_bytes: 0,
+            moved_bytes: 0,
+            urgent: 0,
+            is_sealing: false,
+            unwritten_since: Monotonic::LONG_AGO,
+            unsynced: VecDeque::new(),
+            asks_count: 0,
+            broken: None,
+            counts: LogStatus::default(),
+        }
+    }
+
+    /// Lets the positions of a new log go on behind those of the log that it replaces.
+    pub fn continue_from(&mut self, position: Position) {
+        self.mark.position = self.mark.position.max(position);
+    }
+
+    /// Adds a record to the open turn, and returns the position of that turn. The caller bounds the memory by [`Self::has_buffer`].
+    #[inline]
+    pub fn append(&mut self, record: &Record<'_>) -> Position {
+        self.turn_bytes += if self.broken.is_none() { self.framer.append(record) as u64 } else { 1 };
+        Position(self.mark.position.0 + 1)
+    }
+
+    /// Ends the open turn. Every change that memory has had so far is appended, and `clock` is the greatest version given.
+    pub fn end_turn(&mut self, clock: Version, now: Monotonic) {
+        let oldest = self.held.unwrap_or(self.swept);
+        let retires = oldest > self.mark.oldest;
+        if self.turn_bytes == 0 && !retires {
+            return;
+        }
+        let new_bytes = self.turn_bytes - self.moved_bytes;
+        self.mark.position = self.appended();
+        self.mark.clock = self.mark.clock.max(clock);
+        self.mark.oldest = oldest;
+        (self.turn_bytes, self.moved_bytes) = (0, 0);
+        self.counts.appended_bytes += new_bytes;
+        if new_bytes > 0 {
+            let padding_bytes = if self.framer.ended_bytes().is_none() { self.options.block_bytes as u64 } else { 0 };
+            self.pace.earn(new_bytes + padding_bytes, &self.options);
+        }
+        self.set_mark(now);
+        if retires || (new_bytes > 0 && self.options.syncing == Syncing::Always) {
+            self.sync_soon();
+        }
+    }
+
+    /// The position that covers every record so far.
+    pub fn appended(&self) -> Position {
+        Position(self.mark.position.0 + u64::from(self.turn_bytes > self.moved_bytes))
+    }
+
+    /// The last turn that survives a power loss, and its clock.
+    pub fn durable(&self) -> (Position, Version) {
+        (self.tail.durable().position, self.tail.durable().clock)
+    }
+
+    /// Whether clients may write. If not they wait, or are refused if there is [`Self::trouble`].
+    pub fn has_room(&self, now: Monotonic) -> bool {
+        self.has_buffer() && !self.is_behind(now) && !self.pace.is_short() && self.trouble().is_none()
+    }
+
+    /// Whether the memory for unwritten records has room.
+    #[inline]
+    pub fn has_buffer(&self) -> bool {
+        self.framer.has_room()
+    }
+
+    /// The reason to refuse writes. A lack of space is one only when cleaning cannot help.
+    pub fn trouble(&self) -> Option<&Trouble> {
+        let of_stock =
+            self.stock.trouble().filter(|trouble| self.tail.needs_file() || !matches!(trouble, Trouble::Full { .. }));
+        let is_releasing = self.released() < self.swept || self.reusable_count() > 0 && self.stock.trouble().is_some();
+        let shortage = self.pace.lasting_shortage(self.next_to_sweep()).filter(|_| !is_releasing);
+        self.broken.as_ref().or(self.tail.trouble()).or(of_stock).or(shortage)
+    }
+
+    /// The next ask. To be called until `None` after every other call that changes the log, and at the [`Self::deadline`].
+    pub fn poll(&mut self, now: Monotonic) -> Option<Ask> {
+        if self.broken.is_some() {
+            return None;
+        }
+        self.confirm(now);
+        let (lane, (path, action)) = self
+            .poll_tail(now)
+            .or_else(|| Some((Lane::Stock, self.poll_stock(now)?)))
+            .or_else(|| Some((Lane::Cleaning, self.poll_sweep()?)))?;
+        self.asks_count += 1;
+        Some(Ask { path, action, lane, owner: self.options.owner() })
+    }
+
+    /// Takes an ask back with its result: the bytes that were read or written. Asks of others are ignored.
+    pub fn handle(&mut self, ask: Ask, result: Result<usize, Fault>, now: Monotonic) {
+        if ask.owner != self.options.owner() || ask.is_for_snapshot() {
+            return;
+        }
+        self.asks_count = self.asks_count.saturating_sub(1);
+        let (result, before) = (ask.judge(result), *self.tail.durable());
+        match (&ask.action, result) {
+            (Action::Write { blocks, .. }, Ok(())) => self.counts.written_bytes += blocks.len() as u64,
+            (_, Err(_)) => self.counts.faults_count += 1,
+            _ => {}
+        }
+        match ask.lane {
+            _ if self.broken.is_some() => return,
+            Lane::Stock => self.stock.handle(ask, result, &self.options, now),
+            _ => self.handle_own(ask, result, now),
+        }
+        if self.tail.durable().serial > before.serial {
+            self.note_sync(now);
+        }
+        if self.tail.durable().released > before.released {
+            self.stock.retry_now();
+        }
+        self.note_space();
+    }
+
+    /// When [`Self::poll`] has an ask although nothing else has happened.
+    pub fn deadline(&self) -> Option<Monotonic> {
+        let write = self.framer.ended_bytes().filter(|_| self.can_write()).map(|_| self.unwritten_since + LOG_WRITE_MS);
+        let sync = self.sync_at().filter(|_| self.tail.can_sync());
+        [write, sync, self.tail.retry_at(), self.stock.retry_at()].into_iter().flatten().min().filter(|_| self.broken.is_none())
+    }
+
+    /// Writes and syncs all turns so far without delay, the open one when it has ended.
+    pub fn sync_soon(&mut self) {
+        self.urgent = self.mark.serial + u64::from(self.turn_bytes > 0);
+    }
+
+    /// Syncs, and then adds an empty frame which says so. Without it recovery takes rot in the last frames for a torn end.
+    pub fn seal(&mut self) {
+        self.sync_soon();
+        self.is_sealing = true;
+    }
+
+    /// Whether a file is open and every record is durable.
+    pub fn is_settled(&self) -> bool {
+        self.tail.can_write() && self.turn_bytes == 0 && self.unsynced.is_empty() && !self.is_sealing && self.broken.is_none()
+    }
+
+    /// Whether no ask is under way.
+    pub fn is_idle(&self) -> bool {
+        self.asks_count == 0
+    }
+
+    /// Changes when the log is synced.
+    pub fn set_syncing(&mut self, syncing: Syncing) {
+        self.options.syncing = syncing;
+        self.sync_soon();
+    }
+
+    /// Tells about how many bytes the records of all that is in memory would take.
+    pub fn set_live_bytes(&mut self, live_bytes: u64) {
+        let was_short = self.pace.is_short();
+        self.pace.set_live_bytes(live_bytes, &self.options);
+        if was_short {
+            self.note_space();
+        }
+    }
+
+    /// Whether [`Self::clean`] and [`Self::end_turn`] have work that needs no disk.
+    pub fn wants_cleaning(&self) -> bool {
+        matches!(self.sweep.stage(), Stage::HasBytes | Stage::Done) && self.has_buffer() && self.broken.is_none()
+    }
+
+    /// Shows `keep` at most `count` records of the oldest file, in batches. It appends again those that still hold, with the values that
+    /// memory has: the value of a long item, change or part is not read.
+    pub fn clean(&mut self, mut count: usize, keep: &mut dyn FnMut(Records<'_>, &mut Log)) {
+        if !self.wants_cleaning() {
+            return;
+        }
+        let (mut sweep, before) = (std::mem::take(&mut self.sweep), self.turn_bytes);
+        while count > 0 && self.has_buffer() {
+            let sequence = self.next_to_sweep();
+            if !sweep.is_joining() {
+                self.swept = sequence;
+            }
+            let Some(records) = sweep.take(count) else { break };
+            count = count.saturating_sub(records.bound().max(1));
+            keep(records, self);
+        }
+        self.sweep = sweep;
+        let moved_bytes = self.turn_bytes.saturating_sub(before);
+        self.moved_bytes += moved_bytes;
+        self.pace.spend(moved_bytes);
+        match self.sweep.stage() {
+            Stage::Done => self.end_sweep(),
+            Stage::Damaged => {
+                self.broken = Some(Trouble::Broken { path: self.options.path(self.next_to_sweep()), fault: Fault::IO })
+            }
+            _ => {}
+        }
+    }
+
+    /// While `holds`, the file that is being cleaned goes on counting, and all later ones: the caller has yet to append some of its records.
+    pub fn hold_files(&mut self, holds: bool) {
+        self.held = holds.then(|| self.held.unwrap_or(self.swept));
+    }
+
+    /// The files that a copy of the log needs, each with the length that matters; the copy has zeros behind it, up to the file's size. It
+    /// holds at least the turns that are durable now. None of these files is reused until [`Self::unpin_files`].
+    pub fn pin_files(&mut self) -> Vec<(PathBuf, u64)> {
+        self.pinned = Some(self.released());
+        let retired = self.stock.retired().iter().skip(self.reusable_count()).map(|file| (file.sequence, file.bytes));
+        let closed = self.closed.iter().map(|file| (file.head.sequence, file.head.file_bytes));
+        let open = (!self.tail.needs_file()).then(|| (self.tail.sequence(), self.tail.offset()));
+        let files = retired.chain(closed).chain(open).chain([(self.tail.sequence() + 1, 0)]);
+        files.map(|(sequence, bytes)| (self.options.path(sequence).to_path_buf(), bytes)).collect()
+    }
+
+    /// The copy has ended.
+    pub fn unpin_files(&mut self) {
+        self.pinned = None;
+        self.note_space();
+    }
+
+    /// Cleans every file that is there now.
+    pub fn clean_all(&mut self) {
+        self.sweeps_below = self.tail.sequence() + 1;
+        self.tail.end_file();
+    }
+
+    /// The figures. `O(1)` but for files that wait for reuse.
+    pub fn status(&self) -> LogStatus {
+        let retired = self.stock.retired();
+        let ahead_count = self.stock.prepared() - self.tail.sequence() + u64::from(!self.tail.needs_file());
+        LogStatus {
+            log_bytes: retired.iter().map(|file| file.bytes).sum::<u64>()
+                + self.closed_bytes
+                + ahead_count * self.options.file_bytes,
+            files_count: (retired.len() + self.closed.len()) as u64 + ahead_count,
+            pending_bytes: self.framer.pending_bytes() as u64,
+            is_cleaning_all: self.next_to_sweep() < self.sweeps_below || self.released() < self.swept.min(self.sweeps_below),
+            ..self.counts
+        }
+    }
+
+    /// Plants a mistake, before the first ask.
+    #[cfg(feature = "planted_faults")]
+    pub fn plant(&mut self, mistake: super::Mistake) {
+        self.options.mistake = Some(mistake);
+        if mistake == super::Mistake::OldTailCounts && self.tail.sequence() > 0 {
+            self.tail.skip_frames();
+        }
+    }
+
+    fn set_mark(&mut self, now: Monotonic) {
+        self.mark.serial += 1;
+        self.mark.released = self.tail.durable().oldest;
+        if self.framer.ended_bytes().is_none() {
+            self.unwritten_since = now;
+        }
+        self.framer.end_turn(self.mark);
+        let is_behind = self.is_behind(now);
+        match self.unsynced.back_mut() {
+            Some((since, serial)) if now < *since + LOG_WRITE_MS || is_behind => *serial = self.mark.serial,
+            _ => self.unsynced.push_back((now, self.mark.serial)),
+        }
+    }
+
+    /// Adds an empty turn where a second frame must confirm a durable one.
+    fn confirm(&mut self, now: Monotonic) {
+        let seals = self.is_sealing && self.unsynced.is_empty();
+        if self.turn_bytes == 0 && (seals || self.mark.released < self.tail.durable().oldest) {
+            self.is_sealing &= !seals;
+            self.set_mark(now);
+        }
+        if self.turn_bytes == 0 && (seals || self.is_sealing || self.tail.durable().released < self.mark.released) {
+            self.sync_soon();
+        }
+    }
+
+    /// With `Always` a write waits for the sync under way, and is then its own sync.
+    fn can_write(&self) -> bool {
+        self.tail.can_write() && !(self.options.syncing == Syncing::Always && self.tail.is_syncing())
+    }
+
+    fn sync_at(&self) -> Option<Monotonic> {
+        self.unsynced.front().map(|&(since, _)| since + LOG_SYNC_MS)
+    }
+
+    fn is_behind(&self, now: Monotonic) -> bool {
+        self.unsynced.front().is_some_and(|&(since, _)| now > since + LOG_BEHIND_MS_MAX)
+    }
+
+    fn poll_tail(&mut self, now: Monotonic) -> Option<(Lane, Request)> {
+        let is_urgent = self.urgent > self.tail.durable().serial;
+        if let Some(request) = self.tail.poll_sync(is_urgent || self.sync_at().is_some_and(|at| at <= now)) {
+            return Some((Lane::Sync, request));
+        }
+        if self.can_write() {
+            let is_due =
+                |bytes| is_urgent || bytes >= self.options.frame_bytes / 2 || now >= self.unwritten_since + LOG_WRITE_MS;
+            if self.framer.next_bytes().is_none() && self.framer.ended_bytes().is_some_and(is_due) {
+                self.framer.cut();
+            }
+            let syncs = is_urgent && !planted!(self.options, DurableAtWritten);
+            if let Some(request) = self.tail.poll_frame(&mut self.framer, syncs) {
+                return Some((Lane::Write, request));
+            }
+        }
+        // The frame may have found the file full.
+        let sync = self.tail.poll_sync(false).map(|request| (Lane::Sync, request));
+        sync.or_else(|| Some((Lane::Write, self.tail.poll_file(self.stock.prepared(), &self.options, now)?)))
+    }
+
+    fn poll_stock(&mut self, now: Monotonic) -> Option<Request> {
+        // The frames that have released files before a restart are durable only after the first sync.
+        if self.tail.is_syncing() && self.stock.prepared() == self.tail.sequence() {
+            return None;
+        }
+        let released = if planted!(self.options, ReuseBeforeHead) { self.swept } else { self.released() };
+        let demand = Demand { sequence: self.tail.sequence(), released, is_urgent: self.tail.needs_file() };
+        self.stock.poll(demand, &self.options, now)
+    }
+
+    fn poll_sweep(&mut self) -> Option<Request> {
+        let file = self.closed.front()?;
+        let next = file.head.sequence;
+        // Each swept file may have filled a new one: at the bound, it is given up before the next is begun.
+        let waits = self.pace.is_short() && self.released() < self.swept;
+        if self.sweep.stage() == Stage::Idle
+            && !waits
+            && (next < self.sweeps_below || self.pace.is_due(next, self.closed_bytes, &self.options))
+        {
+            self.sweep.begin(file);
+        }
+        self.sweep.poll(file)
+    }
+
+    fn handle_own(&mut self, ask: Ask, result: Result<(), Fault>, now: Monotonic) {
+        match (ask.action, result) {
+            (Action::Close, _) if ask.lane == Lane::Cleaning => self.sweep.handle_closed(),
+            (Action::Close, _) => {
+                let file = self.tail.handle_closed();
+                self.closed_bytes += file.head.file_bytes;
+                self.closed.push_back(file);
+            }
+            (Action::Write { blocks, sync, .. }, Ok(())) => {
+                self.tail.handle_written(sync || planted!(self.options, DurableAtWritten));
+                self.framer.recycle(blocks);
+            }
+            (action @ Action::Write { .. }, Err(fault)) => self.tail.handle_failed(ask.path, action, fault, now),
+            (Action::Read { blocks, .. }, Ok(())) => self.sweep.handle_read(blocks),
+            (_, Err(fault)) if !planted!(self.options, SyncRepeated) => {
+                self.broken = Some(Trouble::Broken { path: ask.path, fault })
+            }
+            _ => self.tail.handle_synced(),
+        }
+    }
+
+    fn note_sync(&mut self, now: Monotonic) {
+        self.counts.syncs_count += 1;
+        self.counts.delayed_syncs_count += u64::from(self.is_behind(now));
+        self.counts.synced_at = Some(now);
+        let durable = self.tail.durable().serial;
+        self.unsynced.retain(|&(_, serial)| serial > durable);
+    }
+
+    fn note_space(&mut self) {
+        let held_bytes: u64 = self.stock.retired().iter().skip(self.reusable_count()).map(|file| file.bytes).sum();
+        let is_at_bound = self.closed_bytes + held_bytes > Pace::closed_bytes_max(&self.options);
+        let bound = is_at_bound.then_some(Trouble::Bound { disk_bytes: self.options.disk_bytes });
+        let full = self.stock.trouble().filter(|trouble| matches!(trouble, Trouble::Full { .. }));
+        self.pace.set_shortage(full.cloned().or(bound), self.next_to_sweep() + self.closed.len() as u64);
+    }
+
+    fn end_sweep(&mut self) {
+        self.sweep.end();
+        let Some(File { head, .. }) = self.closed.pop_front() else { return };
+        self.closed_bytes -= head.file_bytes;
+        self.counts.cleaned_files_count += 1;
+        self.stock.retire(Retired { sequence: head.sequence, bytes: head.file_bytes });
+        if !self.sweep.is_joining() {
+            self.swept = head.sequence + 1;
+        }
+    }
+
+    fn next_to_sweep(&self) -> u64 {
+        self.closed.front().map_or(self.tail.sequence() + u64::from(self.tail.needs_file()), |file| file.head.sequence)
+    }
+
+    /// Neither recovery nor a copy needs a file below this one.
+    fn released(&self) -> u64 {
+        self.pinned.unwrap_or(self.tail.durable().released)
+    }
+
+    fn reusable_count(&self) -> usize {
+        self.stock.retired().partition_point(|file| file.sequence < self.released())
+    }
+}

@@ -1,0 +1,44 @@
+//! The files that outlive a process: one append-only log for each core, and snapshots in the same format.
+//!
+//! ```text
+//!   Record --append--> framer --frames--> tail --Ask--> disk --Source--> Reader --> Records
+//!      ^                                   ^ spare files  | the oldest file
+//!      |                                 stock <------ cleaning
+//!      +------ appended again if memory still has it -----+
+//! ```
+//!
+//! A *turn* is the unit of atomicity: after a crash its records are all there or all absent, and no later turn is there without it. A
+//! *generation* is one set of logs, one for each core; its number of cores and buckets never changes.
+//!
+//! Lives here: the format, the order of writes and syncs, recovery's rules. Not here: system calls and clocks (`runtime`), which records are
+//! written and what they mean to an engine (`shard`), which generation counts (`node`).
+//! Cleaning follows Rosenblum and Ousterhout's log-structured file system; salts follow SQLite's write-ahead log.
+
+mod ask;
+mod cleaning;
+mod errors;
+mod file;
+mod frame;
+mod framer;
+mod log;
+mod mistakes;
+mod options;
+mod pieces;
+mod reader;
+mod record;
+mod snapshot;
+mod stock;
+mod survey;
+mod tail;
+
+pub use self::log::{Log, LogStatus};
+pub use ask::{Action, Ask, Blocks, Source};
+pub use errors::{Fault, ReadError, Trouble};
+pub use file::{FORMAT, FileName, Origin};
+pub use framer::Position;
+#[cfg(feature = "planted_faults")]
+pub use mistakes::Mistake;
+pub use options::{LogOptions, Syncing};
+pub use reader::{Reader, Recovered};
+pub use record::{Record, Records};
+pub use snapshot::SnapshotWriter;

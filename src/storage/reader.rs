@@ -1,0 +1,176 @@
+//! Reads a log or a snapshot from its beginning. It writes nothing, so a recovery may be cut and repeated.
+//!
+//! Only the last turn of a log can be torn. Its beginning is searched first, from the end, so that no turn has to be held in memory.
+//!
+//! Lives here: the order of frames, whole turns, the count of damage. Not here: which files count (`survey`), loading (`shard`).
+
+use std::path::Path;
+
+use super::ask::Source;
+use super::errors::ReadError;
+use super::file::Origin;
+use super::frame::{Found, Scanner};
+use super::pieces::Joiner;
+use super::record::Records;
+use super::survey::{self, Layout};
+use crate::limits::{DISK_BLOCK_BYTES, RESTART_VERSION_GAP_MS};
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// Gives the records of one core's log or snapshot in their order.
+pub struct Reader {
+    recovered: Recovered,
+    /// For each file, the number from which its frames are void.
+    ends: Vec<u64>,
+    /// The frames from this number on belong to a turn without an end.
+    torn_frame: u64,
+    file_index: usize,
+    next_frame: u64,
+    /// The size of the files before the present one.
+    passed_bytes: u64,
+    total_bytes: u64,
+    scanner: Scanner,
+    joiner: Joiner,
+}
+
+/// The findings of a [`Reader`].
+#[derive(Clone, Debug, Default)]
+pub struct Recovered {
+    /// The clock of the last whole turn.
+    pub clock: Version,
+    /// Bytes that were durable and are unreadable now. At the end of a file each lost frame counts as one block.
+    pub damaged_bytes: u64,
+    /// The frames in those bytes.
+    pub damaged_frames_count: u64,
+    /// Bytes behind the last whole turn, as a crash leaves them.
+    pub torn_bytes: u64,
+    /// Bytes of the frames that count.
+    pub read_bytes: u64,
+    pub(super) layout: Layout,
+}
+
+impl Recovered {
+    /// New versions begin above this one, so that a lost turn's are not given again. It rises with every start, even if nothing was synced.
+    pub fn version_limit(&self) -> Version {
+        let floor = self.layout.files.last().map_or(Version::NONE, |file| file.head.version_floor);
+        let gap = Version::first_at(Timestamp { unix_ms: RESTART_VERSION_GAP_MS });
+        Version::from_bits(self.clock.max(floor).bits().saturating_add(gap.bits()))
+    }
+}
+
+impl Reader {
+    /// Opens the log that one core has written in a generation.
+    pub fn log(source: &mut dyn Source, folder: &Path, generation: u32, core: u16) -> Result<Self, ReadError> {
+        let mut reader = Self::new(survey::log(source, folder, generation, core)?);
+        reader.torn_frame = reader.find_torn_frame(source)?;
+        Ok(reader)
+    }
+
+    /// Opens a snapshot, if it was written to its end.
+    pub fn snapshot(source: &mut dyn Source, path: &Path) -> Result<Self, ReadError> {
+        survey::snapshot(source, path).map(Self::new)
+    }
+
+    fn new(layout: Layout) -> Self {
+        let (mut ends, mut end) = (Vec::new(), layout.end_frame);
+        for file in layout.files.iter().rev() {
+            ends.push(end);
+            end = end.min(file.head.first_frame);
+        }
+        ends.reverse();
+        let mut scanner = Scanner::default();
+        scanner.seek(&layout.files[0].head, layout.files[0].head.frames_offset());
+        Self {
+            ends,
+            torn_frame: layout.end_frame,
+            file_index: 0,
+            next_frame: end,
+            passed_bytes: 0,
+            total_bytes: layout.files.iter().map(|file| file.head.file_bytes).sum(),
+            scanner,
+            joiner: Joiner::default(),
+            recovered: Recovered { clock: layout.clock, torn_bytes: layout.torn_bytes, layout, ..Recovered::default() },
+        }
+    }
+
+    /// The core that has written the records.
+    pub fn origin(&self) -> Origin {
+        self.recovered.layout.files[0].head.origin
+    }
+
+    /// The bytes that are done, and all bytes. No byte of a snapshot below the first number is read again.
+    pub fn progress(&self) -> (u64, u64) {
+        let offset = self.scanner.offset() - self.scanner.offset() % DISK_BLOCK_BYTES as u64;
+        (self.total_bytes.min(self.passed_bytes + offset), self.total_bytes)
+    }
+
+    /// The next records: at most those of one frame, and perhaps none. `None` at the end.
+    pub fn next(&mut self, source: &mut dyn Source) -> Result<Option<Records<'_>>, ReadError> {
+        while !self.joiner.has_unread() {
+            let Some(found) = self.read_frame(source)? else { return Ok(None) };
+            let bytes = found.place.end - found.place.start;
+            if found.header.number >= self.torn_frame {
+                self.recovered.torn_bytes += bytes;
+                continue;
+            }
+            self.recovered.read_bytes += bytes;
+            self.recovered.layout.files[self.file_index].frames_count += 1;
+            self.joiner.begin_frame(found.header.number, found.records);
+        }
+        Ok(Some(self.joiner.take(self.scanner.window(), usize::MAX)))
+    }
+
+    /// The findings, once [`Self::next`] has given `None`.
+    pub fn finish(mut self) -> Recovered {
+        self.recovered.layout.end_frame = self.torn_frame;
+        self.recovered
+    }
+
+    fn read_frame(&mut self, source: &mut dyn Source) -> Result<Option<Found>, ReadError> {
+        while let Some(file) = self.recovered.layout.files.get(self.file_index) {
+            let (head, end, offset) = (file.head, self.ends[self.file_index], self.scanner.offset());
+            let found = if self.next_frame < end { self.scanner.read(file, source)? } else { None };
+            let number = found.as_ref().map_or(end, |found| found.header.number.min(end));
+            let Some(lost_count) = number.checked_sub(self.next_frame) else { continue };
+            self.recovered.damaged_frames_count += lost_count;
+            self.recovered.damaged_bytes +=
+                found.as_ref().map_or(lost_count * head.block_bytes as u64, |found| found.place.start - offset);
+            if number < end {
+                self.next_frame = number + 1;
+                return Ok(found);
+            }
+            self.next_frame = end;
+            self.passed_bytes += head.file_bytes;
+            self.file_index += 1;
+            if let Some(next) = self.recovered.layout.files.get(self.file_index) {
+                self.scanner.seek(&next.head, next.head.frames_offset());
+            }
+        }
+        Ok(None)
+    }
+
+    /// The number behind the last frame that ends a turn.
+    fn find_torn_frame(&self, source: &mut dyn Source) -> Result<u64, ReadError> {
+        let layout = &self.recovered.layout;
+        if let Some(number) = layout.turn_end {
+            return Ok(number);
+        }
+        let mut scanner = Scanner::default();
+        for (file, &end) in layout.files.iter().zip(&self.ends).rev().skip(1) {
+            scanner.seek(&file.head, file.head.frames_offset());
+            let (mut next, mut turn_end) = (file.head.first_frame, None);
+            while next < end
+                && let Some(Found { header, .. }) = scanner.read(file, source)?
+            {
+                next = header.number + 1;
+                if header.ends_turn && next <= end {
+                    turn_end = Some(next);
+                }
+            }
+            if let Some(number) = turn_end {
+                return Ok(number);
+            }
+        }
+        Ok(self.next_frame)
+    }
+}

@@ -1,0 +1,356 @@
+//! Records: what a log says about keys. The codec is not that of `peer::frame`, because the wire may change and the disk is read for ever.
+//!
+//! ```text
+//!   record  = | length of the rest 3 | kind 1 | version 8 | fields of the kind | value |
+//!   replica = | marks 1 | expiry 4? | client flags 4? | CAS 8? | type 1, early ms 2? | uses 1? | key |      the marks tell which are there
+//!   key     = | length 2 | bytes |
+//!
+//!   1 ITEM     replica                                5 FENCE                                 9 LONG    see `pieces`
+//!   2 CHANGE   base 8, replica                        6 FLUSH_AT         ms as version       10 PIECE
+//!   3 PART     index 4, last 1, total 8, replica      7 PARTITION_FENCE  partition 4
+//!   4 DROPPED  key                                    8 NOTE             topic 1
+//! ```
+//!
+//! A type of values is stored as its fixed number (`call::Kind`), so a new type needs no new format. Neither does a new kind of record that
+//! older releases may ignore: unknown kinds are skipped.
+//!
+//! Lives here: the bytes of one record. Not here: checksums (`frame`), long values (`pieces`), what a record does to an engine (`shard`).
+
+use super::ask::Blocks;
+use crate::call::Kind;
+use crate::command::{Replica, Typing, Value};
+use crate::key::{Key, PARTITIONS_COUNT};
+use crate::limits::ITEM_KEY_BYTES_MAX;
+use crate::time::{Expiry, Timestamp};
+use crate::version::Version;
+
+/// One entry of a log or a snapshot. Keys are in plain bytes. Values may have any form, and are read back as [`Value::Bytes`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Record<'a> {
+    /// A whole item, or a tombstone.
+    Item {
+        /// The item.
+        replica: Replica<'a>,
+        /// How often it was used lately.
+        uses: u8,
+    },
+    /// Changes of a long collection.
+    Change {
+        /// The item, with the changes as its value.
+        replica: Replica<'a>,
+        /// The version that the changes apply to.
+        base: Version,
+    },
+    /// A part of a long collection.
+    Part {
+        /// The item, with the part as its value.
+        replica: Replica<'a>,
+        /// Counts the parts.
+        index: u32,
+        /// This part completes the collection.
+        is_last: bool,
+        /// The length of the packed collection.
+        total_bytes: u64,
+    },
+    /// This node no longer has a key. Unlike a tombstone, this says nothing about other nodes.
+    Dropped {
+        /// The key.
+        key: Key<'a>,
+        /// Items up to this version are dropped.
+        version: Version,
+    },
+    /// Everything below this version is flushed.
+    Fence(Version),
+    /// A flush is planned for this moment.
+    FlushAt(Timestamp),
+    /// Tombstones of a partition have given way to a fence.
+    PartitionFence {
+        /// The partition.
+        partition: u32,
+        /// The fence.
+        version: Version,
+    },
+    /// Bytes that only a higher floor understands.
+    Note {
+        /// Tells the writers of notes apart.
+        topic: u8,
+        /// Free for the writer's use.
+        version: Version,
+        /// The note.
+        bytes: &'a [u8],
+    },
+}
+
+impl<'a> Record<'a> {
+    /// The key that the record is about.
+    #[inline]
+    pub fn key(&self) -> Option<Key<'a>> {
+        match self {
+            Self::Dropped { key, .. } => Some(*key),
+            _ => self.replica().map(|replica| replica.key),
+        }
+    }
+
+    #[inline]
+    pub(super) fn value(&self) -> Value<'a> {
+        match self {
+            Self::Note { bytes, .. } => Value::Bytes(bytes),
+            _ => self.replica().map_or(Value::EMPTY, |replica| replica.value),
+        }
+    }
+
+    #[inline]
+    fn replica(&self) -> Option<&Replica<'a>> {
+        match self {
+            Self::Item { replica, .. } | Self::Change { replica, .. } | Self::Part { replica, .. } => Some(replica),
+            _ => None,
+        }
+    }
+
+    /// Writes all but the value, [`FIELDS_BYTES_MAX`] at most. [`close`] fills the length in.
+    #[inline]
+    pub(super) fn encode_fields(&self, output: &mut Blocks) {
+        match self {
+            Self::Item { replica, uses } => {
+                open(ITEM, replica.version.bits(), output);
+                encode_replica(replica, *uses, output);
+            }
+            Self::Change { replica, base } => {
+                open(CHANGE, replica.version.bits(), output);
+                output.put(&base.bits().to_le_bytes());
+                encode_replica(replica, 0, output);
+            }
+            Self::Part { replica, index, is_last, total_bytes } => {
+                open(PART, replica.version.bits(), output);
+                output.put(&index.to_le_bytes());
+                output.put(&[u8::from(*is_last)]);
+                output.put(&total_bytes.to_le_bytes());
+                encode_replica(replica, 0, output);
+            }
+            Self::Dropped { key, version } => {
+                open(DROPPED, version.bits(), output);
+                encode_key(key, output);
+            }
+            Self::Fence(version) => open(FENCE, version.bits(), output),
+            Self::FlushAt(moment) => open(FLUSH_AT, moment.unix_ms, output),
+            Self::PartitionFence { partition, version } => {
+                open(PARTITION_FENCE, version.bits(), output);
+                output.put(&partition.to_le_bytes());
+            }
+            Self::Note { topic, version, .. } => {
+                open(NOTE, version.bits(), output);
+                output.put(&[*topic]);
+            }
+        }
+    }
+
+    /// `None` for an unknown kind, and for fields that no writer gives.
+    #[inline]
+    fn decode(kind: u8, mut fields: Fields<'a>) -> Option<Self> {
+        let version = fields.version()?;
+        Some(match kind {
+            ITEM => fields.replica(version).map(|(replica, uses)| Self::Item { replica, uses })?,
+            CHANGE => Self::Change { base: fields.version()?, replica: fields.replica(version)?.0 },
+            PART => Self::Part {
+                index: fields.u32()?,
+                is_last: fields.u8()? != 0,
+                total_bytes: fields.u64()?,
+                replica: fields.replica(version)?.0,
+            },
+            DROPPED => Self::Dropped { key: fields.key()?, version },
+            FENCE => Self::Fence(version),
+            FLUSH_AT => Self::FlushAt(Timestamp { unix_ms: version.bits() }),
+            PARTITION_FENCE => {
+                Self::PartitionFence { partition: fields.u32().filter(|&index| index < PARTITIONS_COUNT)?, version }
+            }
+            NOTE => Self::Note { topic: fields.u8()?, version, bytes: fields.0 },
+            _ => return None,
+        })
+    }
+}
+
+/// Records that were read, in their order.
+#[derive(Clone, Debug, Default)]
+pub struct Records<'a> {
+    /// The kind and the rest of a record that was joined from pieces. It comes first.
+    pub(super) joined: Option<(u8, Fields<'a>)>,
+    pub(super) rest: Fields<'a>,
+}
+
+impl Records<'_> {
+    /// A bound of their number, without decoding them.
+    pub(super) fn bound(&self) -> usize {
+        let mut rest = self.rest;
+        usize::from(self.joined.is_some()) + std::iter::from_fn(|| rest.record()).count()
+    }
+}
+
+impl<'a> Iterator for Records<'a> {
+    type Item = Record<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Record<'a>> {
+        loop {
+            let (kind, fields) = self.joined.take().or_else(|| self.rest.record())?;
+            if let Some(record) = Record::decode(kind, fields) {
+                return Some(record);
+            }
+        }
+    }
+}
+
+/// Begins a record with the number that every kind has.
+#[inline]
+pub(super) fn open(kind: u8, number: u64, output: &mut Blocks) {
+    output.put(&(u128::from(number) << 32 | u128::from(kind) << 24).to_le_bytes()[..OPENING_BYTES]);
+}
+
+/// Ends the record that begins at `start`.
+#[inline]
+pub(super) fn close(start: usize, output: &mut Blocks) {
+    let record = &mut output[start..];
+    let length = record.len() - 4;
+    record[..3].copy_from_slice(&length.to_le_bytes()[..3]);
+}
+
+#[inline]
+fn encode_replica(replica: &Replica<'_>, uses: u8, output: &mut Blocks) {
+    let mark = |mark: u8, is_set: bool| if is_set { mark } else { 0 };
+    let marks = mark(HAS_EXPIRY, replica.expiry != Expiry::NEVER)
+        | mark(HAS_FLAGS, replica.client_flags != 0)
+        | mark(HAS_CAS, replica.cas_override.is_some())
+        | mark(HAS_TYPING, replica.typing != Typing::default())
+        | mark(HAS_USES, uses != 0)
+        | mark(STALE, replica.stale)
+        | mark(TOKEN_SENT, replica.token_sent)
+        | mark(TOMBSTONE, replica.tombstone);
+    output.put(&[marks]);
+    if marks & HAS_EXPIRY != 0 {
+        output.put(&replica.expiry.0.to_le_bytes());
+    }
+    if marks & HAS_FLAGS != 0 {
+        output.put(&replica.client_flags.to_le_bytes());
+    }
+    if let Some(cas) = replica.cas_override {
+        output.put(&cas.to_le_bytes());
+    }
+    if marks & HAS_TYPING != 0 {
+        output.put(&[replica.typing.kind.0]);
+        output.put(&replica.typing.early_ms.to_le_bytes());
+    }
+    if marks & HAS_USES != 0 {
+        output.put(&[uses]);
+    }
+    encode_key(&replica.key, output);
+}
+
+#[inline]
+fn encode_key(key: &Key<'_>, output: &mut Blocks) {
+    debug_assert!(key.bytes.len() <= ITEM_KEY_BYTES_MAX);
+    output.put(&(key.bytes.len() as u16).to_le_bytes());
+    output.put(key.bytes);
+}
+
+/// Bytes that are taken from the front. Each method gives `None` if too few are left.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Fields<'a>(pub &'a [u8]);
+
+impl<'a> Fields<'a> {
+    #[inline]
+    fn bytes(&mut self, length: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..length)
+    }
+
+    #[inline]
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.bytes(N)?.try_into().ok()
+    }
+
+    #[inline]
+    fn u8(&mut self) -> Option<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    #[inline]
+    pub fn u16(&mut self) -> Option<u16> {
+        self.array().map(u16::from_le_bytes)
+    }
+
+    #[inline]
+    pub fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    #[inline]
+    pub fn u64(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    #[inline]
+    pub fn version(&mut self) -> Option<Version> {
+        self.u64().map(Version::from_bits)
+    }
+
+    /// A length of three bytes, and the byte behind it.
+    #[inline]
+    pub fn length_and_byte(&mut self) -> Option<(usize, u8)> {
+        self.u32().map(|word| (word as usize & 0xff_ffff, (word >> 24) as u8))
+    }
+
+    /// The kind and the rest of a record.
+    #[inline]
+    pub fn record(&mut self) -> Option<(u8, Self)> {
+        let (length, kind) = self.length_and_byte()?;
+        Some((kind, Self(self.bytes(length)?)))
+    }
+
+    #[inline]
+    fn key(&mut self) -> Option<Key<'a>> {
+        let length = self.u16().map(usize::from).filter(|&length| length <= ITEM_KEY_BYTES_MAX)?;
+        self.bytes(length).map(Key::new)
+    }
+
+    /// A replica whose value is all the rest, and its uses.
+    #[inline]
+    fn replica(mut self, version: Version) -> Option<(Replica<'a>, u8)> {
+        let marks = self.u8()?;
+        let has = |mark: u8| marks & mark != 0;
+        let expiry = if has(HAS_EXPIRY) { Expiry(self.u32()?) } else { Expiry::NEVER };
+        let client_flags = if has(HAS_FLAGS) { self.u32()? } else { 0 };
+        let cas_override = if has(HAS_CAS) { Some(self.u64()?) } else { None };
+        let typing = match has(HAS_TYPING) {
+            true => Typing { kind: Kind(self.u8()?), early_ms: self.u16().filter(|&ms| ms < 1000)? },
+            false => Typing::default(),
+        };
+        let uses = if has(HAS_USES) { self.u8()? } else { 0 };
+        let (key, value) = (self.key()?, Value::Bytes(self.0));
+        let (stale, token_sent, tombstone) = (has(STALE), has(TOKEN_SENT), has(TOMBSTONE));
+        Some((Replica { key, value, client_flags, version, cas_override, expiry, stale, token_sent, tombstone, typing }, uses))
+    }
+}
+
+/// Length, kind and version.
+pub(super) const OPENING_BYTES: usize = 12;
+/// A bound of a record without its value, also within a `LONG`.
+pub(super) const FIELDS_BYTES_MAX: usize = ITEM_KEY_BYTES_MAX + 64;
+
+pub(super) const ITEM: u8 = 1;
+pub(super) const CHANGE: u8 = 2;
+pub(super) const PART: u8 = 3;
+const DROPPED: u8 = 4;
+const FENCE: u8 = 5;
+const FLUSH_AT: u8 = 6;
+const PARTITION_FENCE: u8 = 7;
+const NOTE: u8 = 8;
+pub(super) const LONG: u8 = 9;
+pub(super) const PIECE: u8 = 10;
+
+const HAS_EXPIRY: u8 = 1;
+const HAS_FLAGS: u8 = 2;
+const HAS_CAS: u8 = 4;
+const HAS_TYPING: u8 = 8;
+const HAS_USES: u8 = 16;
+const STALE: u8 = 32;
+const TOKEN_SENT: u8 = 64;
+const TOMBSTONE: u8 = 128;
