@@ -240,6 +240,11 @@ impl Arena {
         }
     }
 
+    /// Hands the pages of all free units back to the system.
+    pub(crate) fn release_free(&self) {
+        while [&self.segments, &self.chunks, &self.pages].iter().any(|pool| pool.cool()) {}
+    }
+
     /// Leased units and charged bytes, in bytes.
     pub fn used_bytes(&self) -> usize {
         self.used_bytes.load(Ordering::Relaxed)

@@ -26,6 +26,10 @@ pub struct Images {
     version: u64,
     /// The bounds of the engine that the keys go back to, if they are known.
     pub(crate) bounds: Option<Bounds>,
+    /// Commands tell their changes in structures: see `take_changes`.
+    pub tells_changes: bool,
+    /// All changes of a key since it was brought, where they are known.
+    changes: HashMap<Box<[u8]>, Vec<u8>, ahash::RandomState>,
 }
 
 /// One key.
@@ -72,6 +76,7 @@ impl Form {
 impl Images {
     /// Brings what a key has.
     pub fn bring(&mut self, key: &[u8], value: Option<Value>) {
+        self.note_changes(key, None);
         self.images.insert(key.into(), Image { value, is_changed: false });
     }
 
@@ -83,6 +88,25 @@ impl Images {
     /// Takes a key out, with what has become of it.
     pub fn take_out(&mut self, key: &[u8]) -> Option<Image> {
         self.images.remove(key)
+    }
+
+    /// All that has changed in the structure of a key since it was brought; `None` where that is not known.
+    pub fn take_changes(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        self.changes.remove(key)
+    }
+
+    /// A key is about to change: by these changes, or in another way.
+    fn note_changes(&mut self, key: &[u8], changes: Option<&[u8]>) {
+        if !self.tells_changes {
+            return;
+        }
+        match (changes, self.changes.get_mut(key)) {
+            (Some(changes), Some(earlier)) => earlier.extend_from_slice(changes),
+            (Some(changes), None) if self.images.get(key).is_some_and(|image| !image.is_changed) => {
+                self.changes.insert(key.into(), changes.to_vec());
+            }
+            _ => _ = self.changes.remove(key),
+        }
     }
 
     /// The version that a key was brought with or written since; 0 where there is none.
@@ -97,12 +121,14 @@ impl Images {
 
     /// Gives a key the value that another database has handed over.
     pub(crate) fn take_over(&mut self, key: &[u8], value: Option<Value>) {
+        self.note_changes(key, None);
         self.images.insert(key.into(), Image { value, is_changed: true });
     }
 
     /// Forgets everything.
     pub fn clear(&mut self) {
         self.images.clear();
+        self.changes.clear();
     }
 
     fn there(&mut self, key: &[u8]) -> Option<&mut Value> {
@@ -129,6 +155,10 @@ impl Keys for Images {
         self.database
     }
 
+    fn tells_changes(&self) -> bool {
+        self.tells_changes
+    }
+
     fn value_bytes_max(&self) -> usize {
         let around = limits::item_total_bytes(limits::KEY_BYTES_MAX, 0);
         self.bounds.map_or(limits::ITEM_BYTES_MAX, |bounds| bounds.item_bytes_max.saturating_sub(around))
@@ -153,13 +183,15 @@ impl Keys for Images {
     }
 
     fn put(&mut self, key: &[u8], put: Put<'_>) -> Result<(), Fault> {
-        let form = match put.value {
-            New::Packed(bytes) => Form::Packed(bytes.to_vec()),
-            New::Large(large) | New::Changed(large, _) => Form::Large(large),
+        let (form, changes) = match put.value {
+            New::Packed(bytes) => (Form::Packed(bytes.to_vec()), None),
+            New::Large(large) => (Form::Large(large), None),
+            New::Changed(large, changes) => (Form::Large(large), Some(changes)),
         };
         if let Some(bounds) = &mut self.bounds {
             bounds.charge(key, self.images.get(key).and_then(|image| image.value.as_ref()), &form)?;
         }
+        self.note_changes(key, changes);
         let Put { kind, deadline, client_flags, .. } = put;
         let version = self.next_version();
         let value = Some(Value { kind, form, deadline, client_flags, version });
@@ -196,6 +228,7 @@ impl Keys for Images {
         let version = self.next_version();
         let Some(value) = self.there(key) else { return Ok(false) };
         (value.deadline, value.version) = (deadline, version);
+        self.note_changes(key, Some(&[]));
         if let Some(image) = self.images.get_mut(key) {
             image.is_changed = true;
         }
@@ -209,6 +242,7 @@ impl Keys for Images {
             bounds.check_item(target, bytes)?;
         }
         value.version = version;
+        self.note_changes(target, None);
         let gone = self.images.insert(key.into(), Image { value: None, is_changed: true });
         self.images.insert(target.into(), Image { is_changed: true, ..gone.unwrap_or_default() });
         Ok(true)

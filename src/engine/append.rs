@@ -31,6 +31,7 @@ impl Engine {
             return None;
         }
         let version = self.version_of(write, now);
+        self.note_restamp(location, version, None);
         let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
         item::restamp(self.log.header_mut(location), stamp);
         self.restamp(location, version, now);

@@ -220,7 +220,9 @@ impl Engine {
     fn record_of_name(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<item::Record<'_>> {
         self.advance(now);
         let mut buffer = KeyBuffer::new();
-        let (_, found) = Here::new(self, database, now).find(&Key::in_database(name, database, &mut buffer)?)?;
+        let key = Key::in_database(name, database, &mut buffer)?;
+        self.show_key(key.bytes);
+        let (_, found) = Here::new(self, database, now).find(&key)?;
         Some(self.log.record(found.location))
     }
 
@@ -344,7 +346,7 @@ impl Here<'_> {
         let old = self.locate_again(name);
         self.shown = None;
         let base = changes.and(old).map(|old| self.engine.log.record_of(old.found.location, old.record_bytes).version());
-        self.write_large(key, old, large, around)?;
+        self.write_large(key, old, (large, changes), around)?;
         match (base, changes) {
             // With the version that it has now, it is what was there and these.
             (Some(base), Some(changes)) => self.engine.note_changes(base, changes),
@@ -358,7 +360,7 @@ impl Here<'_> {
         &mut self,
         key: Key<'_>,
         old: Option<Located>,
-        large: Box<dyn Large>,
+        (large, changes): (Box<dyn Large>, Option<&[u8]>),
         (kind, deadline, client_flags): (Kind, Deadline, u32),
     ) -> Result<(), Fault> {
         let (expiry, typing) = Typing::ending(kind, deadline);
@@ -369,9 +371,17 @@ impl Here<'_> {
             self.note_written(key);
             let record = self.engine.log.record_of(found.location, record_bytes);
             if (record.expiry(), record.typing(), record.client_flags()) == (expiry, typing, client_flags) {
-                self.engine.renew(found.location, self.now);
+                self.engine.renew_changed(found.location, changes, self.now);
                 return Ok(());
             }
+            if (record.typing().kind, record.client_flags()) == (kind, client_flags) && changes.is_some() {
+                // Only the end differs. A new record would have the log take the whole structure.
+                let location = self.engine.set_expiry(found, expiry, self.now.seconds());
+                item::set_early(self.engine.log.record_mut(location), typing.early_ms);
+                self.engine.renew_changed(location, changes, self.now);
+                return Ok(());
+            }
+            self.engine.note_restamp(found.location, record.version(), None);
             return self.restamp_large(key, (expiry, typing, client_flags));
         }
         let bytes = large.footprint_bytes();
@@ -615,7 +625,7 @@ impl Keys for Here<'_> {
     }
 
     fn tells_changes(&self) -> bool {
-        self.engine.options.replication.is_some()
+        self.engine.options.replication.is_some() || self.engine.follows_changes()
     }
 
     fn value_bytes_max(&self) -> usize {
@@ -641,7 +651,7 @@ impl Keys for Here<'_> {
 
     fn prepare(&mut self, bytes: usize) -> Result<(), Fault> {
         self.shown = None;
-        self.engine.admit(bytes, self.database, self.now)?;
+        self.engine.admit_bytes(bytes, self.database, self.now)?;
         self.is_prepared = true;
         Ok(())
     }

@@ -53,6 +53,7 @@ impl Engine {
     /// How many keys the databases have. The work does not grow with the keys.
     pub fn census(&mut self, now: Timestamp) -> Census {
         self.advance(now);
+        self.show_all();
         let is_exact = self.start_crawl(now);
         let as_of_now = |count: &KeyCount| KeyCount {
             ttl_s: count.ttl_s.saturating_sub(count.expires * u64::from(now.seconds().0)),

@@ -19,7 +19,7 @@ use std::cmp::Ordering;
 
 use super::execute::{Found, Refusal, TRIES_MAX};
 use super::index::{IndexPlace, Slot};
-use super::item::{Shape, Stamp, TypeField};
+use super::item::{Record, Shape, Stamp, TypeField};
 use super::segment::{Location, Queue};
 use super::versions::VersionBits;
 use super::write::{Source, Write};
@@ -49,6 +49,9 @@ impl Engine {
         if let Some(kept) = self.refuses(incoming.version) {
             return kept;
         }
+        if self.pass_gate().is_err() {
+            return Merge::Busy;
+        }
         let hash = self.index.hash(&incoming.key);
         for _ in 0..TRIES_MAX {
             let here = self.locate(hash, incoming.key.bytes, seconds);
@@ -74,11 +77,7 @@ impl Engine {
                 self.observe(incoming.version);
                 return Merge::Taken;
             }
-            let mut write = Write::new(incoming.key.bytes, hash, found, Source::New(incoming.value));
-            (write.client_flags, write.cas_override) = (incoming.client_flags, incoming.cas_override);
-            (write.expiry, write.version) = (incoming.expiry, Some(incoming.version));
-            (write.stale, write.token_sent, write.tombstone) = (incoming.stale, incoming.token_sent, incoming.tombstone);
-            write.typing = incoming.typing;
+            let write = Write::new(incoming.key.bytes, hash, found, Source::New(incoming.value)).like(incoming);
             match self.put(&write, now) {
                 Ok(_) => return Merge::Taken,
                 Err(Refusal::Again) => {}
@@ -121,7 +120,7 @@ impl Engine {
     /// Deletes what this key has here up to `version`, and leaves a tombstone of that version: what a delete does whose item is
     /// elsewhere.
     pub fn delete_as_of(&mut self, key: &Key<'_>, version: Version, now: Timestamp) -> Merge {
-        self.merge_past(&self.tombstone(*key, version, now), now, true)
+        self.without_waiting(|engine| engine.merge_past(&engine.tombstone(*key, version, now), now, true))
     }
 
     /// A tombstone that deletes everything up to `version`.
@@ -162,6 +161,11 @@ impl Engine {
         self.statistics.evicted
     }
 
+    /// Greatest version of a record that was evicted or has expired.
+    pub fn forgotten(&self) -> Version {
+        self.forgotten
+    }
+
     /// Makes a miss of an item that may not be the newest, if it is not newer than `version`. What is left refuses older copies, and
     /// gives way to the same item from a node that is authoritative. Returns whether it did.
     pub fn invalidate_through(&mut self, key: &Key<'_>, version: Version, now: Timestamp) -> bool {
@@ -173,7 +177,7 @@ impl Engine {
             return false;
         }
         self.remove(Found { place, location }, hash);
-        self.merge_past(&self.tombstone(*key, own.previous(), now), now, true);
+        self.delete_as_of(key, own.previous(), now);
         true
     }
 
@@ -261,7 +265,7 @@ impl Engine {
     }
 
     /// What eviction goes by, in one number: an item of the main queue was in use once.
-    fn uses_of(&self, slot: Slot) -> u8 {
+    pub(super) fn uses_of(&self, slot: Slot) -> u8 {
         (slot.frequency() as u8).max(u8::from(self.queue_of(slot.location()) == Queue::Main))
     }
 
@@ -339,8 +343,9 @@ impl Engine {
 
     /// Raises the fence of a partition: what another node no longer remembers to be deleted is refused here too.
     pub fn raise_partition_fence(&mut self, partition: u32, version: Version) {
-        if let Some(fence) = self.fences.get_mut(partition as usize) {
-            *fence = (*fence).max(version);
+        if let Some(fence) = self.fences.get_mut(partition as usize).filter(|fence| **fence < version) {
+            *fence = version;
+            self.note_partition_fence(partition, version);
         }
     }
 
@@ -360,6 +365,7 @@ impl Engine {
 
     /// The record of a key, tombstone or not. One that is out of its time is removed.
     pub(super) fn locate(&mut self, hash: u64, key: &[u8], now: Seconds) -> Option<(IndexPlace, Location)> {
+        self.show_key(key);
         let log = &self.log;
         let place = self.index.find(hash, |location| log.record(location).key() == key)?;
         let location = self.index.slot(place).location();
@@ -375,8 +381,13 @@ impl Engine {
 
     fn incoming(&self, slot: Slot) -> Replica<'_> {
         let record = self.log.record(slot.location());
+        self.replica(record, Key::new(record.key()))
+    }
+
+    #[inline(always)]
+    pub(super) fn replica<'e>(&'e self, record: Record<'e>, key: Key<'e>) -> Replica<'e> {
         Replica {
-            key: Key::new(record.key()),
+            key,
             value: self.log.value(record),
             client_flags: record.client_flags(),
             version: record.version(),
@@ -417,18 +428,25 @@ impl Engine {
         })
     }
 
-    /// A change that writes no new record still makes a new version, where copies must follow it.
+    /// A change that writes no new record still makes a new version, where copies or a log must follow it.
     pub(super) fn bump_version(&mut self, location: Location, now: Timestamp) {
-        if self.options.replication.is_some() {
+        if self.options.replication.is_some() || self.journal.is_on {
             self.renew(location, now);
         }
     }
 
     /// Gives a record a new version.
+    #[inline]
     pub(super) fn renew(&mut self, location: Location, now: Timestamp) {
+        self.renew_changed(location, Some(&[]), now);
+    }
+
+    /// The same for a structure with these changes; `None` if they are not known.
+    pub(super) fn renew_changed(&mut self, location: Location, changes: Option<&[u8]>, now: Timestamp) {
         let base =
             self.options.replication.and_then(|_| self.log.is_large(location).then(|| self.log.record(location).version()));
         let version = self.next_version(now);
+        self.note_restamp(location, version, changes);
         self.restamp(location, version, now);
         if let Some(base) = base {
             self.note_changes(base, &[]);
@@ -503,6 +521,7 @@ impl Engine {
     /// A record is about to go for want of memory or time: of a tombstone, a fence stays, if anything is left that it must keep away.
     pub(super) fn reap(&mut self, location: Location) {
         let record = self.log.record(location);
+        self.forgotten = self.forgotten.max(record.version());
         if record.is_tombstone() && record.version() > self.settled {
             let (partition, version) = (self.partition_of(&Key::new(record.key())), record.version());
             self.raise_partition_fence(partition, version);

@@ -153,7 +153,7 @@ impl Engine {
         if !is_base || marks != theirs || incoming.expiry.expired(seconds) {
             return None;
         }
-        if self.log.lacks_large(location) {
+        if self.log.lacks_large(location) || self.pass_gate().is_err() {
             return Some(Merge::Busy);
         }
         let changes = match incoming.value {
@@ -171,6 +171,7 @@ impl Engine {
             return None;
         }
         self.log.return_large(location, large);
+        self.note_restamp(location, incoming.version, Some(&changes));
         self.restamp_structure(found, incoming, now);
         Some(Merge::Taken)
     }
@@ -213,7 +214,7 @@ impl Engine {
     }
 
     /// Writes what has come as a structure, whose memory is not charged.
-    fn keep_structure(&mut self, incoming: &Replica<'_>, large: Box<dyn Large>, now: Timestamp) -> Merge {
+    pub(super) fn keep_structure(&mut self, incoming: &Replica<'_>, large: Box<dyn Large>, now: Timestamp) -> Merge {
         let bytes = large.footprint_bytes();
         // It is in use already: the next ticks make room.
         self.arena.charge_used(bytes);
@@ -284,6 +285,9 @@ impl Engine {
         }
         if incoming.expiry.expired(seconds) {
             return self.merge_past(&self.tombstone(incoming.key, incoming.version, now), now, exempt);
+        }
+        if self.without_waiting(Self::pass_gate).is_err() {
+            return Merge::Busy;
         }
         // One with nothing in it is none.
         let Some(large) = arrival.large.take_if(|large| large.change(&[], false)) else { return Merge::Busy };

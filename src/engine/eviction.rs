@@ -141,6 +141,13 @@ impl Engine {
         self.drain = Some(Drain { id, offset: 0, reason });
     }
 
+    /// Puts the segment that is being drained back into its queue.
+    pub(super) fn stop_drain(&mut self) {
+        if let Some(drain) = self.drain.take() {
+            self.log.stop_draining(drain.id);
+        }
+    }
+
     /// Picks the next victim and begins to drain it; a long value goes at once. False when there is nothing to take.
     pub(super) fn choose(&mut self, now: Seconds) -> bool {
         if self.compact() {
@@ -238,6 +245,7 @@ impl Engine {
         self.statistics.evicted_nonzero += u64::from(record.expiry() != Expiry::NEVER);
         self.statistics.evicted_time_s = u64::from(record.idle_s(self.now.seconds()));
         let (bytes, queue) = (record.record_bytes() + self.log.extent_bytes(record), self.queue_of(location));
+        self.note_loss(location);
         self.reap(location);
         self.queue_size.evicted(queue, bytes, self.log.held_bytes());
         self.remove_as(Found { place, location }, hash, ghost.then_some(Ghost::Evicted(queue)));
@@ -320,7 +328,7 @@ impl Engine {
     }
 
     /// The next records of a segment with their hashes, their index lines asked for, and the offset behind them.
-    fn look_ahead(&self, id: u32, mut offset: u32, count: u32) -> (Batch, u32) {
+    pub(super) fn look_ahead(&self, id: u32, mut offset: u32, count: u32) -> (Batch, u32) {
         let mut batch = Batch::new();
         while batch.len() < count as usize
             && let Some((location, next)) = self.log.next_record(id, offset)

@@ -51,7 +51,7 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
-        if self.listeners.is_active() | !self.lent.is_empty() {
+        if self.listeners.is_active() | !self.lent.is_empty() | self.journal.is_guarding {
             return self.run_told(command, now);
         }
         self.run_plain(command, now)
@@ -108,6 +108,9 @@ impl Engine {
         if expired && self.listeners.is_active() {
             self.tell_gone(found.location, b'x', "expired");
         }
+        if expired {
+            self.note_expiry(found.location, hash);
+        }
         self.statistics.expired += u64::from(expired);
         self.statistics.expired_unfetched += u64::from(expired && !self.index.slot(found.place).fetched());
         if expired && self.expire_to_tombstone(found, now) {
@@ -121,6 +124,7 @@ impl Engine {
 
     /// Removes an item with this hash without a trace.
     pub(super) fn remove(&mut self, found: Found, hash: u64) {
+        self.note_removal(found.location, hash);
         self.remove_as(found, hash, None);
     }
 
@@ -434,6 +438,7 @@ impl Engine {
     fn mark_stale(&mut self, found: Found, expiry: Option<Expiry>, now: Timestamp) {
         let stamp = self.log.record(found.location).stamp();
         let version = self.next_version(now);
+        self.note_restamp(found.location, version, None);
         let id = self.log.extent_of(found.location);
         let extent = self.log.extent_mut(id);
         extent.version_max = extent.version_max.max(version);

@@ -26,7 +26,7 @@
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `listeners`, `number`, `write`, `calls`, `deltas`. Not here: bytes of a protocol, other cores.
+//! `listeners`, `number`, `write`, `calls`, `deltas`, `journal`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -53,6 +53,7 @@ mod execute;
 mod hasher;
 mod index;
 mod item;
+mod journal;
 mod kept;
 mod listeners;
 mod long_answers;
@@ -71,6 +72,10 @@ mod watch;
 mod write;
 
 pub use self::deltas::{Added, Arrival};
+#[cfg(feature = "planted_faults")]
+pub use self::journal::JournalMistake;
+pub(crate) use self::journal::{Copier, Entries, Gate, Noted, Overflow, Part, Pass, Pour, Restored, Target, is_planted};
+pub use self::journal::{DISK_FAILED, DISK_SLOW};
 pub use self::listeners::{Invalidated, Wanted};
 pub(crate) use self::plain::NotPlain;
 use census::Counts;
@@ -129,6 +134,8 @@ pub struct Engine {
     /// See `Engine::settle`.
     settled: Version,
     settling: Version,
+    /// See `Engine::forgotten`.
+    forgotten: Version,
     /// When the planned flush takes effect.
     planned: Option<Timestamp>,
     /// The moment of the latest call.
@@ -180,6 +187,7 @@ pub struct Engine {
     /// What the last command has changed in one.
     deltas: deltas::Deltas,
     listeners: Listeners,
+    journal: journal::Journal,
     /// Keys that have ended are looked for.
     reaping: Option<Reaping>,
     /// A structure is longer than half of what one may be.
@@ -294,6 +302,7 @@ impl Engine {
             fence: Version::NONE,
             settled: Version::NONE,
             settling: Version::NONE,
+            forgotten: Version::NONE,
             planned: None,
             now: Timestamp::default(),
             drain: None,
@@ -325,6 +334,7 @@ impl Engine {
             given: None,
             deltas: deltas::Deltas::default(),
             listeners: Listeners::new(),
+            journal: journal::Journal::default(),
             reaping: None,
             has_long: false,
             statistics: Statistics::default(),
@@ -408,6 +418,7 @@ impl Engine {
     /// replaces it (memcached's rule).
     pub fn flush(&mut self, at: Timestamp) {
         self.planned = Some(at);
+        self.note_planned_flush();
         self.advance(self.now);
     }
 
@@ -421,6 +432,8 @@ impl Engine {
     /// during the whole walk is visited at least once.
     pub fn walk(&mut self, cursor: Cursor, now: Timestamp, budget: u32, visit: &mut dyn FnMut(Entry<'_>)) -> Option<Cursor> {
         let seconds = now.seconds();
+        self.advance(now);
+        self.show_all();
         self.walk_lines(cursor, now, budget, &mut |engine, slot| {
             let record = engine.log.record(slot.location());
             if !record.is_tombstone() && !record.unreadable(seconds, engine.fence) && !record.has_ended(now) {
@@ -465,6 +478,7 @@ impl Engine {
         self.fence = fence;
         self.counts.flush(fence, self.last_version);
         self.sweep_again();
+        self.note_fence();
     }
 
     /// The version of a write: above all that this core has given or seen.

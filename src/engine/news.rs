@@ -80,16 +80,21 @@ impl Engine {
             self.release_key(command.key.whole_hash());
         }
         self.listeners.mute();
-        let is_done = !matches!(self.execute(command, now), Reply::Busy);
+        let is_done = !self.without_waiting(|engine| matches!(engine.execute(command, now), Reply::Busy | Reply::Error(_)));
         self.listeners.unmute();
         is_done
     }
 
-    /// As `run`, where others are told, or keys are lent.
+    /// As `run`, where others are told, keys are lent, or the disk has a say.
     #[cold]
     pub(super) fn run_told<'e>(&'e mut self, command: &Command<'_>, now: Timestamp) -> Reply<'e> {
         if !self.lent.is_empty() && self.is_lent(command) {
             return Reply::Busy;
+        }
+        if self.journal.is_guarding
+            && let Some(refusal) = self.guard(command)
+        {
+            return refusal;
         }
         match &command.verb {
             Verb::Get(get) if get.touch.is_some() || get.vivify.is_some() => self.listeners.invalidate(command.key.bytes),

@@ -24,6 +24,7 @@ impl Engine {
     #[inline(always)]
     pub(crate) fn get_plain(&mut self, key: &Key<'_>, now: Timestamp) -> Result<Option<Item<'_>>, NotPlain> {
         let hash = self.begin_plain(key, now)?;
+        self.show_key(key.bytes);
         let Some((place, slot)) = self.index.first_match(hash) else { return Ok(None) };
         let record =
             PlainRecord::of(self.log.rest_mut(slot.location()), key.bytes, now.seconds(), self.fence).ok_or(NotPlain)?;
@@ -37,7 +38,9 @@ impl Engine {
     #[inline(never)]
     pub(crate) fn set_plain(&mut self, key: &Key<'_>, set: &Set<'_>, now: Timestamp) -> Result<Version, NotPlain> {
         let hash = self.begin_plain(key, now)?;
-        if limits::item_total_bytes(key.bytes.len(), set.value.len()) > self.options.item_bytes_max as usize {
+        if limits::item_total_bytes(key.bytes.len(), set.value.len()) > self.options.item_bytes_max as usize
+            || self.may_write().is_err()
+        {
             return Err(NotPlain);
         }
         let expiry = set.exptime.expiry(now.seconds());
@@ -58,6 +61,7 @@ impl Engine {
         extent.version_max = extent.version_max.max(version);
         self.index.update(place, Slot::live(location, (slot.frequency() + 1).min(3), false));
         self.statistics.items_total += 1;
+        self.journal.note_write(key.bytes, hash, version, set.value.len());
         Ok(version)
     }
 

@@ -222,6 +222,7 @@ impl Engine {
     /// Lets the index tell of a record just written, and counts the old one as dead.
     pub(super) fn link(&mut self, write: &Write<'_>, target: Location) {
         self.statistics.items_total += 1;
+        self.note_record(target, write.hash);
         if let Some(found) = write.found {
             let record = self.log.record(found.location);
             self.counts.replace(record, write);
@@ -288,6 +289,7 @@ impl Engine {
         let frequency = (self.index.slot(found.place).frequency() + 1).min(3);
         self.index.update(found.place, Slot::live(found.location, frequency, write.fetched));
         self.statistics.items_total += 1;
+        self.journal.note_write(write.key, write.hash, version, shape.value_bytes);
         version
     }
 

@@ -65,7 +65,7 @@ impl Engine {
 
     /// Writes refused for good since the start. A `Merge::Busy` during which this has risen means "full": another try will not help.
     pub fn refused_count(&self) -> u64 {
-        self.statistics.out_of_memory
+        self.statistics.out_of_memory + self.journal.refused_count
     }
 
     /// Gives memory back to the arena until `bytes` can be leased there, for a value about to be received: without it, each large value
@@ -318,8 +318,14 @@ impl Engine {
     /// Decides whether writes of about `bytes` to the database at this place may begin.
     ///
     /// # Errors
-    /// [`Fault::Full`] or [`Fault::Busy`].
+    /// [`Fault::Full`], [`Fault::Busy`], or that of `may_write`.
     pub(crate) fn admit(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
+        self.pass_gate()?;
+        self.admit_bytes(bytes, database, now)
+    }
+
+    /// The same within a command, which the disk has admitted already.
+    pub(super) fn admit_bytes(&mut self, bytes: usize, database: u8, now: Timestamp) -> Result<(), Fault> {
         // Where items may be evicted, each write makes its own room.
         if self.evicts_for(database) && self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max() {
             return Ok(());
@@ -371,7 +377,7 @@ impl Engine {
         !self.options.eviction_disabled && !self.numbers.is_kept(database)
     }
 
-    fn overdraft_bytes_max(&self) -> usize {
+    pub(super) fn overdraft_bytes_max(&self) -> usize {
         self.arena.limit_bytes() / OVERDRAFT_PART
     }
 }

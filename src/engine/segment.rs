@@ -316,6 +316,18 @@ impl Log {
         record.is_extended() && matches!(self.extents[record.extent_id() as usize].content, Content::Large(..))
     }
 
+    /// The name of a structure's whole copy on the disk; `Version::NONE` if it has none. `None` for a record without a structure.
+    pub fn copy_name(&self, location: Location) -> Option<Version> {
+        self.is_large(location).then(|| self.extent(self.record(location).extent_id()).version_max)
+    }
+
+    /// Sets that name, if the record has a structure.
+    pub fn set_copy_name(&mut self, location: Location, name: Version) {
+        if self.is_large(location) {
+            self.extent_mut(self.record(location).extent_id()).version_max = name;
+        }
+    }
+
     /// Whether the structure of a record is out.
     pub fn lacks_large(&self, location: Location) -> bool {
         let record = self.record(location);

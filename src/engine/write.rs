@@ -7,7 +7,7 @@
 //! Lives here: what a write says. Not here: how it is done (`execute`).
 
 use super::execute::Found;
-use crate::command::{Typing, Value};
+use crate::command::{Replica, Typing, Value};
 use crate::time::Expiry;
 use crate::version::Version;
 
@@ -63,6 +63,13 @@ impl<'a> Write<'a> {
     /// Writes what is there, with other things around it.
     pub(super) fn keep_value(&mut self) {
         self.source = Source::Append(Value::EMPTY);
+    }
+
+    /// The same with all that a copy has beside its key and value.
+    #[inline]
+    pub(super) fn like(self, replica: &Replica<'_>) -> Self {
+        let Replica { client_flags, cas_override, expiry, version, stale, token_sent, tombstone, typing, .. } = *replica;
+        Self { client_flags, cas_override, expiry, version: Some(version), stale, token_sent, tombstone, typing, ..self }
     }
 
     pub(super) fn new(key: &'a [u8], hash: u64, found: Option<Found>, source: Source<'a>) -> Self {

@@ -6,7 +6,7 @@
 //!                       +-- in a ring: `Turn`, which may ask and tell other nodes before it answers
 //! ```
 //!
-//! Lives here: routing and local execution. Not here: how a command travels (`runtime::mesh::record`), protocols, sockets.
+//! Lives here: routing and local execution; the way to a disk and back (`disk`). Not here: how a command travels (`runtime::mesh::record`), protocols, sockets.
 
 use crate::cluster::{Cluster, Turn};
 use crate::command::{Command, Reply};
@@ -18,6 +18,10 @@ use crate::observe::{Client, ItemBefore, Observer};
 #[doc(hidden)] // also their paths in an earlier release: see `compat`
 pub use crate::routing::{Place, Routes, ShardId};
 use crate::time::{Monotonic, Timestamp};
+
+mod disk;
+
+pub use disk::{Disk, LoadError, Loaded, Loader, Saver};
 
 old_paths!(shard);
 

@@ -41,7 +41,7 @@ impl Engine {
     ) -> Result<Done, Fault> {
         let calls = batch::calls(words);
         let growth = images::Growth::of(self.registry, words);
-        growth.databases.iter().try_for_each(|database| self.admit(growth.bytes, *database, now))?;
+        growth.databases.iter().try_for_each(|database| self.admit_bytes(growth.bytes, *database, now))?;
         let mut random = self.random;
         let mut runner = Runner { registry: self.registry, now, random: &mut random, events: Some(events) };
         Answer::new(answer, Protocol::Resp2).array(calls.clone().count());

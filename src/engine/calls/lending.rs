@@ -77,6 +77,7 @@ impl Engine {
         let key = Key::in_database(name, database, &mut buffer)?;
         self.advance(now);
         self.lent.claims.entry(key.whole_hash()).or_default().loans += 1;
+        self.note_loan(&key);
         let mut here = Here::new(self, database, now);
         let Stored { kind, value, deadline, client_flags, version } = here.get(name)?;
         let form = match value {
@@ -94,6 +95,21 @@ impl Engine {
     /// # Errors
     /// The value is too long for an item, or even an overdraft finds no place for it.
     pub fn take_back(&mut self, name: &[u8], database: u8, image: images::Image, now: Timestamp) -> Result<(), Fault> {
+        self.take_back_changed(name, database, image, None, now)
+    }
+
+    /// As `take_back`, with [`images::Images::take_changes`]: a log then takes those instead of the whole structure.
+    ///
+    /// # Errors
+    /// As `take_back`.
+    pub fn take_back_changed(
+        &mut self,
+        name: &[u8],
+        database: u8,
+        image: images::Image,
+        changes: Option<&[u8]>,
+        now: Timestamp,
+    ) -> Result<(), Fault> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
         self.lent.reduce(key.whole_hash(), |claim| claim.loans = claim.loans.saturating_sub(1));
@@ -114,7 +130,10 @@ impl Engine {
                 let images::Value { kind, form, deadline, client_flags, .. } = value;
                 let value = match form {
                     images::Form::Packed(ref bytes) => self.registry.value(kind, bytes),
-                    images::Form::Large(large) => New::Large(large),
+                    images::Form::Large(large) => match changes {
+                        Some(changes) => New::Changed(large, changes),
+                        None => New::Large(large),
+                    },
                 };
                 let put = Put { kind, value, deadline, client_flags };
                 self.overdraw(|engine| Here { is_returned: true, ..Here::new(engine, database, now) }.put(name, put))
@@ -145,7 +164,7 @@ impl Engine {
     }
 
     /// Visits the whole hash of every key that a command or a transaction names.
-    pub(super) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
+    pub(in crate::engine) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
         let call = match command.verb {
             Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
             _ => return visit(command.key.whole_hash()),

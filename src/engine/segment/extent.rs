@@ -52,7 +52,7 @@ pub(in crate::engine) struct Extent {
     pub(super) heads_bytes: u32,
     /// No record expires later; `NEVER_S` if one never does.
     pub expiry_max_s: u32,
-    /// No record has a higher version.
+    /// No record has a higher version. A structure has no records, and keeps `Log::copy_name` here.
     pub version_max: Version,
     pub(super) previous: u32,
     pub(super) next: u32,

@@ -1,0 +1,283 @@
+//! The entries of one turn, and the records that they become.
+//!
+//! An entry names a key and the version that it got; the value is read from memory at the end of the turn. An entry whose version is no
+//! longer the key's is passed over, because a later one follows. So a value is copied once a turn, however often it is written.
+//!
+//! Lives here: the calls of the write paths, and `drain_journal`. Not here: copies of structures (`structures`).
+
+use super::{Gate, Journal, Noted, Part, is_planted};
+use crate::command::{Replica, Value};
+use crate::engine::Engine;
+use crate::engine::index::Slot;
+use crate::engine::segment::Location;
+use crate::key::{Encoding, Key};
+use crate::limits;
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// Changes that are not in the log yet.
+#[derive(Default)]
+pub(crate) struct Entries {
+    list: Vec<Entry>,
+    /// The key and the value of each, one behind the other.
+    bytes: Vec<u8>,
+    /// About the length of their records.
+    record_bytes: usize,
+    /// A start has evicted more keys than are listed.
+    pub is_incomplete: bool,
+}
+
+struct Entry {
+    what: What,
+    /// Hash of the key in the index.
+    hash: u64,
+    version: Version,
+    key_bytes: usize,
+    value_bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum What {
+    /// The key got the version; with none, it was removed.
+    Key,
+    /// Counts only while the key has the structure of this copy.
+    Structure(Version, Step),
+    Fence,
+    PlannedFlush,
+    PartitionFence(u32),
+    Ring,
+}
+
+/// A record of a structure whose bytes are in the entry.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    Begin,
+    Part(Part),
+    Packed,
+    /// The changes since a version.
+    Change(Version),
+}
+
+impl Entries {
+    #[inline]
+    pub(super) fn push(&mut self, what: What, (key, hash): (&[u8], u64), version: Version, value: &[u8]) {
+        self.list.push(Entry { what, hash, version, key_bytes: key.len(), value_bytes: value.len() });
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.record_bytes += size_of::<Entry>() + key.len() + value.len();
+    }
+
+    pub(super) fn names(&self, hash: u64) -> bool {
+        self.list.iter().any(|entry| entry.hash == hash)
+    }
+
+    fn clear(&mut self) {
+        self.list.clear();
+        self.list.shrink_to(KEPT_BYTES_MAX / size_of::<Entry>());
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES_MAX);
+        self.record_bytes = 0;
+    }
+}
+
+impl Journal {
+    /// A key got a version, and a value of so many bytes.
+    #[inline(always)]
+    pub(in crate::engine) fn note_write(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
+        self.changes_count += 1;
+        if self.is_on {
+            self.enter_key(key, hash, version, value_bytes);
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn enter_key(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
+        if self.entries.list.last().is_none_or(|last| last.hash != hash) {
+            self.entries.record_bytes += value_bytes;
+        }
+        self.enter(What::Key, (key, hash), version, &[]);
+    }
+
+    /// Enters a change for which the reply of the running command waits.
+    #[inline(always)]
+    pub(super) fn enter(&mut self, what: What, (key, hash): (&[u8], u64), version: Version, value: &[u8]) {
+        self.entries.push(what, (key, hash), version, value);
+        self.position += 1;
+        if self.holds_answers {
+            self.hold(key);
+        }
+        if self.entries.record_bytes > limits::JOURNAL_TURN_BYTES_MAX && self.gate == Gate::Open {
+            (self.gate, self.is_guarding) = (Gate::Behind, true);
+        }
+    }
+
+    #[inline(never)]
+    fn hold(&mut self, key: &[u8]) {
+        self.shown = self.position;
+        if !key.is_empty() {
+            self.unsynced.insert(Key::new(key).whole_hash(), self.position);
+        }
+    }
+
+    fn enter_keyless(&mut self, what: What, version: Version, value: &[u8]) {
+        if self.is_on {
+            self.enter(what, (&[], 0), version, value);
+        }
+    }
+
+    /// A key that the log has is lost to memory. No reply waits for that but those about the key.
+    pub(super) fn enter_loss(&mut self, key: &[u8], hash: u64) {
+        if self.is_on {
+            let shown = self.shown;
+            self.enter_key(key, hash, Version::NONE, 0);
+            self.shown = shown;
+        } else if self.entries.record_bytes < limits::LOAD_EVICTIONS_BYTES_MAX {
+            self.entries.push(What::Key, (key, hash), Version::NONE, &[]);
+        } else {
+            self.entries.is_incomplete = true;
+        }
+    }
+}
+
+impl Engine {
+    /// Has the log keep bytes of the cluster, in order with the items. Does nothing without a log.
+    pub fn journal_ring_note(&mut self, bytes: &[u8]) {
+        self.journal.enter_keyless(What::Ring, Version::NONE, bytes);
+    }
+
+    /// A record was written.
+    #[inline(always)]
+    pub(in crate::engine) fn note_record(&mut self, location: Location, hash: u64) {
+        self.journal.changes_count += 1;
+        if self.journal.is_on {
+            let record = self.log.record(location);
+            self.journal.enter_key(record.key(), hash, record.version(), self.log.value(record).len());
+        }
+    }
+
+    /// A record is about to be deleted.
+    #[inline]
+    pub(in crate::engine) fn note_removal(&mut self, location: Location, hash: u64) {
+        self.journal.changes_count += 1;
+        if self.journal.is_on {
+            self.journal.enter_key(self.log.record(location).key(), hash, Version::NONE, 0);
+        }
+    }
+
+    /// A record is about to be evicted.
+    #[inline]
+    pub(in crate::engine) fn note_loss(&mut self, location: Location) {
+        if (self.journal.is_on | self.journal.is_loading) && !is_planted!(self, EvictionUnlogged) {
+            let hash = self.hash_at(location);
+            self.journal.enter_loss(self.log.record(location).key(), hash);
+        }
+    }
+
+    /// A record has expired. A replay keeps a structure beyond its end, which a later change may move, until an entry tells that it is gone.
+    pub(in crate::engine) fn note_expiry(&mut self, location: Location, hash: u64) {
+        if self.journal.is_on && self.log.is_large(location) {
+            // With its version, for the tombstone that may take its place.
+            let (record, shown) = (self.log.record(location), self.journal.shown);
+            self.journal.enter_key(record.key(), hash, record.version(), 0);
+            self.journal.shown = shown;
+        }
+    }
+
+    pub(in crate::engine) fn note_fence(&mut self) {
+        self.journal.changes_count += 1;
+        self.journal.enter_keyless(What::Fence, self.fence, &[]);
+        self.note_planned_flush();
+        self.journal.flushed = self.journal.position;
+    }
+
+    pub(in crate::engine) fn note_planned_flush(&mut self) {
+        self.journal.enter_keyless(What::PlannedFlush, Version::NONE, &[]);
+    }
+
+    pub(in crate::engine) fn note_partition_fence(&mut self, partition: u32, version: Version) {
+        let shown = self.journal.shown;
+        self.journal.enter_keyless(What::PartitionFence(partition), version, &[]);
+        self.journal.shown = shown;
+    }
+
+    /// Gives the records for all entries, in order. Returns how many entries there were.
+    #[inline]
+    pub(crate) fn drain_journal(&mut self, now: Timestamp, mut put: impl FnMut(Noted<'_>)) -> usize {
+        self.advance(now);
+        let count = self.journal.entries.list.len();
+        if count == 0 {
+            return 0;
+        }
+        let mut entries = std::mem::take(&mut self.journal.entries);
+        let mut rest = &entries.bytes[..];
+        for entry in &entries.list {
+            let (key, value);
+            (key, rest) = rest.split_at(entry.key_bytes);
+            (value, rest) = rest.split_at(entry.value_bytes);
+            match entry.what {
+                What::Key => self.drain_key(entry, key, &mut put),
+                What::Structure(copy, step) => self.step_of(entry, (copy, step), key, value).into_iter().for_each(&mut put),
+                What::Fence => put(Noted::Fence(entry.version)),
+                What::PlannedFlush => put(Noted::PlannedFlush(self.planned)),
+                What::PartitionFence(partition) => put(Noted::PartitionFence(partition, entry.version)),
+                What::Ring => put(Noted::Ring(value)),
+            }
+        }
+        entries.clear();
+        self.journal.entries = entries;
+        count
+    }
+
+    #[inline(always)]
+    fn drain_key(&mut self, entry: &Entry, key: &[u8], put: &mut impl FnMut(Noted<'_>)) {
+        let Some(slot) = self.slot_of(key, entry.hash) else { return put(Noted::Dropped(unhashed(key))) };
+        let record = self.log.record(slot.location());
+        if record.version() != entry.version {
+            return;
+        }
+        match record.is_extended().then(|| self.log.copy_name(slot.location())).flatten() {
+            None => put(Noted::Item(self.replica(record, unhashed(key)), 0)),
+            Some(Version::NONE) => self.log_structure(slot.location(), put),
+            Some(_) => {}
+        }
+    }
+
+    /// A turn is whole or absent, so each step may carry the expiry that the structure has at its end.
+    fn step_of<'e>(
+        &'e self,
+        entry: &Entry,
+        (copy, step): (Version, Step),
+        key: &'e [u8],
+        value: &'e [u8],
+    ) -> Option<Noted<'e>> {
+        let location = self.slot_of(key, entry.hash)?.location();
+        let replica = Replica { value: Value::Bytes(value), version: entry.version, ..self.replica_at(location) };
+        (self.log.copy_name(location)? == copy).then_some(match step {
+            Step::Begin => Noted::Begin { key, copy },
+            Step::Part(part) => Noted::Part(replica, part),
+            Step::Packed => Noted::Item(replica, 0),
+            Step::Change(base) => Noted::Change { replica, base },
+        })
+    }
+
+    /// The slot of a key, readable or not. Changes nothing.
+    #[inline(always)]
+    pub(super) fn slot_of(&self, key: &[u8], hash: u64) -> Option<Slot> {
+        self.index.find(hash, |location| self.log.record(location).key() == key).map(|place| self.index.slot(place))
+    }
+
+    #[inline]
+    pub(super) fn replica_at(&self, location: Location) -> Replica<'_> {
+        let record = self.log.record(location);
+        self.replica(record, unhashed(record.key()))
+    }
+}
+
+/// A key for a record, which stores no hash.
+#[inline(always)]
+fn unhashed(bytes: &[u8]) -> Key<'_> {
+    Key { bytes, hash: 0, encoding: Encoding::Plain, has_hash_tag: false }
+}
+
+/// Memory of each of the two lists that is kept for the next turn, in bytes.
+const KEPT_BYTES_MAX: usize = 512 << 10;

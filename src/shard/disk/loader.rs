@@ -1,0 +1,421 @@
+//! Records of logs or snapshots back into a shard.
+//!
+//! ```text
+//!   begin(origin) --> load, load, .. --> end        for each core that wrote; keys of other cores are passed over
+//!   finish                                          fences, the clock, and whether all that must stay fits
+//! ```
+//!
+//! Each core has its own clock, so a flush in one file says nothing about the keys of another: it removes the keys of its origin only. The
+//! time stands still while a shard loads.
+//!
+//! Lives here: other core counts, moved databases, the parts of structures. Not here: reading files (`storage`), memory (`engine::journal`).
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+
+use arrayvec::ArrayVec;
+
+use super::duplicates::Duplicates;
+use super::records::{BEGIN, NO_FLUSH, RING};
+use crate::call::{Kind, Large};
+use crate::command::{Replica, Typing, Value};
+use crate::engine::{Engine, Entries, Overflow, Restored, is_planted};
+use crate::key::{Key, KeyBuffer, database_of};
+use crate::limits;
+use crate::routing::{Place, Routes, ShardId};
+use crate::shard::Shard;
+use crate::storage::{Origin, Record, Recovered};
+use crate::time::{Expiry, Monotonic, Timestamp};
+use crate::version::Version;
+
+/// Loads one shard that has no items and serves nobody yet.
+#[derive(Default)]
+pub struct Loader {
+    /// Places of databases, then and now.
+    moves: Vec<(u8, u8)>,
+    now: Option<Timestamp>,
+    source: Source,
+    /// The lowest fence of the origins so far, which holds for all keys.
+    fence: Option<Version>,
+    planned: Option<Timestamp>,
+    /// By partition, the newest tombstone that has expired.
+    partition_fences: BTreeMap<u32, Version>,
+    /// Structures that are kept beyond their end, since a later change may move it.
+    ended: HashMap<Box<[u8]>, Version>,
+    duplicates: Duplicates,
+    version_limit: Version,
+    is_damaged: bool,
+    skipped: u64,
+}
+
+/// The state of the origin that is being read.
+#[derive(Default)]
+struct Source {
+    /// The cores that there were, and the one that wrote.
+    core: Option<(Routes, ShardId)>,
+    fence: Version,
+    planned: Option<Timestamp>,
+    /// No item of it in memory is older.
+    oldest: Option<Version>,
+    /// Records since its flushed items were last removed.
+    records_count: usize,
+    /// A copy that took many turns, and one that was written at once in its middle.
+    arrivals: ArrayVec<Arrival, 2>,
+}
+
+/// A structure of which some parts were read.
+struct Arrival {
+    key: Box<[u8]>,
+    copy: Version,
+    parts_count: u32,
+    large: Option<Box<dyn Large>>,
+}
+
+/// The outcome of a load.
+pub struct Loaded {
+    /// Items in memory.
+    pub items: u64,
+    /// Items that were left out, because they are too long for this node or are no value of their type.
+    pub skipped: u64,
+    pub(super) entries: Entries,
+    pub(super) duplicates: Duplicates,
+}
+
+/// Why a node cannot start on its data. The files are unchanged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LoadError {
+    /// The kept databases need at least so many bytes.
+    KeptTooLarge { needed_bytes: usize, room_bytes: usize },
+    /// Under `-M`, the items do.
+    TooLarge { needed_bytes: usize, room_bytes: usize },
+    /// One item that may not be evicted finds no memory.
+    NoRoom,
+    /// A value is of a type that the registry lacks.
+    UnknownType(Kind),
+}
+
+/// Records whose keys are prefetched together.
+pub(super) type Batch<'a> = ArrayVec<Record<'a>, { limits::BATCH_COMMANDS_MAX }>;
+
+impl Loader {
+    /// `moves` has the old and the new place of each database that has moved. With any, every core must read all origins.
+    pub fn new(moves: &[(u8, u8)]) -> Self {
+        Self { moves: moves.to_vec(), ..Self::default() }
+    }
+
+    /// The records that one core has written follow.
+    pub fn begin(&mut self, shard: &mut Shard, origin: Origin, now: Timestamp) {
+        shard.engine.begin_loading(*self.now.get_or_insert(now));
+        let routes = Routes::new(origin.cores.max(1), origin.buckets.max(1));
+        self.source = Source { core: Some((routes, ShardId(origin.core))), ..Source::default() };
+    }
+
+    /// Takes the next records of the origin.
+    ///
+    /// # Errors
+    /// See [`LoadError`].
+    pub fn load<'a>(
+        &mut self,
+        shard: &mut Shard,
+        mut records: impl Iterator<Item = Record<'a>>,
+        now: Timestamp,
+    ) -> Result<(), LoadError> {
+        let (now, mut batch) = (*self.now.get_or_insert(now), Batch::new());
+        loop {
+            batch.clear();
+            batch.extend(records.by_ref().take(limits::BATCH_COMMANDS_MAX));
+            if batch.is_empty() {
+                break;
+            }
+            shard.prepare(batch.iter().filter_map(key_of));
+            self.source.records_count += batch.len();
+            batch.iter().try_for_each(|record| self.take(shard, record, now))?;
+        }
+        tick(&mut shard.engine, now, TICKS_PER_LOAD);
+        self.check_room(&mut shard.engine, PEAK_FACTOR, now)
+    }
+
+    /// All records of the origin were given.
+    pub fn end(&mut self, shard: &mut Shard, recovered: &Recovered, now: Timestamp) {
+        let engine = &mut shard.engine;
+        if Engine::is_possible(recovered.clock.max(recovered.version_limit())) {
+            engine.observe(recovered.clock);
+            self.version_limit = self.version_limit.max(recovered.version_limit());
+        }
+        match self.source.planned {
+            // A write after that moment would have had the fence in front of it.
+            Some(at) if at <= now => self.source.fence = engine.clock().next(),
+            planned => self.planned = self.planned.max(planned),
+        }
+        self.remove_flushed(engine);
+        self.fence = Some(self.fence.map_or(self.source.fence, |fence| fence.min(self.source.fence)));
+        self.is_damaged |= recovered.damaged_bytes > 0;
+    }
+
+    /// All origins were read.
+    ///
+    /// # Errors
+    /// Items that may not be evicted do not fit.
+    pub fn finish(mut self, shard: &mut Shard, now: Timestamp) -> Result<Loaded, LoadError> {
+        let engine = &mut shard.engine;
+        self.ended.iter().for_each(|(key, version)| engine.end_structure(&Key::new(key), *version));
+        self.check_room(engine, 1, now)?;
+        let entries = engine.finish_loading(|engine| {
+            engine.raise_fence(self.fence.unwrap_or_default());
+            self.planned.into_iter().for_each(|at| engine.flush(at));
+            self.partition_fences.iter().for_each(|(partition, version)| engine.raise_partition_fence(*partition, *version));
+        });
+        if let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO) {
+            turn.finish_restore(self.is_damaged);
+        }
+        if !is_planted!(shard.engine, NoVersionLimit) {
+            shard.engine.observe(self.version_limit);
+        }
+        Ok(Loaded { items: shard.engine.statistics().items_count, skipped: self.skipped, entries, duplicates: self.duplicates })
+    }
+
+    #[inline]
+    fn take(&mut self, shard: &mut Shard, record: &Record<'_>, now: Timestamp) -> Result<(), LoadError> {
+        let Some(key) = key_of(record) else {
+            self.take_keyless(shard, record, now);
+            return Ok(());
+        };
+        let mut buffer = KeyBuffer::new();
+        let Some(key) = self.own_key(shard, *key, &mut buffer) else { return Ok(()) };
+        let engine = &mut shard.engine;
+        match *record {
+            Record::Item { replica, uses } if is_sound(&replica) => {
+                self.take_item(engine, &Replica { key, ..replica }, uses, now)?
+            }
+            Record::Part { replica, index, is_last, .. } if is_sound(&replica) => {
+                self.take_part(engine, &Replica { key, ..replica }, (index, is_last), now)?;
+            }
+            Record::Change { replica, base } if is_sound(&replica) => {
+                let replica = Replica { key, ..replica };
+                if engine.restore_changes(&prolonged(&replica, now), base) {
+                    self.note_end(&replica, now);
+                }
+            }
+            _ => {
+                engine.forget(&key, now);
+                if !self.ended.is_empty() {
+                    self.ended.remove(key.bytes);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take_keyless(&mut self, shard: &mut Shard, record: &Record<'_>, now: Timestamp) {
+        match *record {
+            Record::Note { topic: BEGIN, version: copy, bytes } => {
+                let mut buffer = KeyBuffer::new();
+                let Some(key) = self.own_key(shard, Key::new(bytes), &mut buffer) else { return };
+                if self.source.arrivals.is_full() {
+                    // A delete or a stop has cut that copy short.
+                    self.source.arrivals.remove(0);
+                }
+                self.source.arrivals.push(Arrival { key: key.bytes.into(), copy, parts_count: 0, large: None });
+            }
+            Record::Note { topic: RING, bytes, .. } => {
+                if let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO) {
+                    turn.restore_note(bytes);
+                }
+            }
+            Record::Fence(version) if Engine::is_possible(version) => {
+                self.source.fence = self.source.fence.max(version);
+                // Many flushes of few items must not cost a walk each.
+                if self.source.records_count * LINES_PER_RECORD >= shard.engine.lines_count() {
+                    self.remove_flushed(&mut shard.engine);
+                }
+            }
+            Record::FlushAt(at) => self.source.planned = Some(at).filter(|at| *at != NO_FLUSH),
+            Record::PartitionFence { partition, version } => shard.engine.raise_partition_fence(partition, version),
+            _ => {}
+        }
+    }
+
+    #[inline]
+    fn take_item(&mut self, engine: &mut Engine, replica: &Replica<'_>, uses: u8, now: Timestamp) -> Result<(), LoadError> {
+        let kind = replica.typing.kind;
+        if kind != Kind::STRING {
+            let check = engine.registry().type_of(kind).ok_or(LoadError::UnknownType(kind))?.check;
+            if !matches!(replica.value, Value::Bytes(packed) if check(packed)) {
+                engine.skip(&replica.key);
+                self.skipped += 1;
+                return Ok(());
+            }
+        }
+        let restored = engine.restore_item(replica);
+        if replica.tombstone
+            && (restored == Restored::Skipped || replica.expiry.expired(now.seconds()))
+            && let Some(partition) = engine.fenced_partition(&replica.key)
+        {
+            let fence = self.partition_fences.entry(partition).or_default();
+            *fence = replica.version.max(*fence);
+        }
+        if uses > 0 {
+            engine.note_uses(&replica.key, uses);
+        }
+        self.count(engine, replica, restored)
+    }
+
+    fn take_part(
+        &mut self,
+        engine: &mut Engine,
+        replica: &Replica<'_>,
+        (index, is_last): (u32, bool),
+        now: Timestamp,
+    ) -> Result<(), LoadError> {
+        let (arrivals, kind) = (&mut self.source.arrivals, replica.typing.kind);
+        let Some(at) = arrivals.iter().rposition(|arrival| *arrival.key == *replica.key.bytes) else { return Ok(()) };
+        let begin = engine.registry().type_of(kind).and_then(|row| row.begin).ok_or(LoadError::UnknownType(kind))?;
+        let mut arrival = arrivals.remove(at);
+        let mut large = arrival.large.take().unwrap_or_else(begin);
+        // A part is missing only where the reader has counted damage.
+        if index != arrival.parts_count || !matches!(replica.value, Value::Bytes(part) if large.change(part, true)) {
+            return Ok(());
+        }
+        let restored = if !engine.could_hold(&*large) {
+            engine.skip(&replica.key)
+        } else if !is_last {
+            arrivals.insert(at, Arrival { parts_count: index.saturating_add(1), large: Some(large), ..arrival });
+            return Ok(());
+        } else if large.change(&[], false) {
+            self.note_end(replica, now);
+            engine.restore_structure(&prolonged(replica, now), large, arrival.copy)
+        } else {
+            return Ok(());
+        };
+        self.count(engine, replica, restored)
+    }
+
+    #[inline]
+    fn count(&mut self, engine: &Engine, replica: &Replica<'_>, restored: Restored) -> Result<(), LoadError> {
+        self.source.oldest = Some(self.source.oldest.map_or(replica.version, |oldest| oldest.min(replica.version)));
+        match restored {
+            Restored::Taken => {}
+            Restored::Repeated => self.duplicates.add(replica),
+            Restored::Skipped if engine.is_precious(&replica.key) => return Err(LoadError::NoRoom),
+            Restored::Skipped => self.skipped += 1,
+        }
+        Ok(())
+    }
+
+    fn note_end(&mut self, replica: &Replica<'_>, now: Timestamp) {
+        if has_ended(replica, now) {
+            self.ended.insert(replica.key.bytes.into(), replica.version);
+        }
+    }
+
+    /// The key as it is stored today, if it is this shard's.
+    #[inline(always)]
+    fn own_key<'k>(&self, shard: &Shard, key: Key<'k>, buffer: &'k mut KeyBuffer) -> Option<Key<'k>> {
+        let key = if self.moves.is_empty() { key } else { moved(key, self.moves.iter().copied(), buffer)? };
+        (matches!(shard.route(key.hash), Place::Here) && (1..=limits::ITEM_KEY_BYTES_MAX).contains(&key.bytes.len()))
+            .then_some(key)
+    }
+
+    fn remove_flushed(&mut self, engine: &mut Engine) {
+        let Source { core: Some((routes, core)), fence, oldest: Some(oldest), records_count, .. } = &mut self.source else {
+            return;
+        };
+        if *oldest >= *fence {
+            return;
+        }
+        engine.remove_below(*fence, |key| {
+            let (back, mut buffer) = (self.moves.iter().map(|&(old, new)| (new, old)), KeyBuffer::new());
+            moved(Key::new(key), back, &mut buffer).is_some_and(|key| routes.core_of(key.hash) == *core)
+        });
+        (*oldest, *records_count) = (*fence, 0);
+    }
+
+    fn check_room(&mut self, engine: &mut Engine, factor: usize, now: Timestamp) -> Result<(), LoadError> {
+        if engine.overflow(factor).is_none() {
+            return Ok(());
+        }
+        self.remove_flushed(engine);
+        tick(engine, now, TICKS_BEFORE_REFUSAL);
+        match engine.overflow(factor) {
+            None => Ok(()),
+            Some(Overflow { needed_bytes, room_bytes, is_kept: true }) => {
+                Err(LoadError::KeptTooLarge { needed_bytes, room_bytes })
+            }
+            Some(Overflow { needed_bytes, room_bytes, .. }) => Err(LoadError::TooLarge { needed_bytes, room_bytes }),
+        }
+    }
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (subject, needed_bytes, room_bytes) = match *self {
+            Self::KeptTooLarge { needed_bytes, room_bytes } => ("the kept databases", needed_bytes, room_bytes),
+            Self::TooLarge { needed_bytes, room_bytes } => {
+                ("the saved items, which -M forbids to evict,", needed_bytes, room_bytes)
+            }
+            Self::NoRoom => return f.write_str("a saved item that may not be evicted does not fit: raise --memory_size"),
+            Self::UnknownType(Kind(number)) => {
+                return write!(
+                    f,
+                    "the saved items include values of an unknown type ({number}): start the program that wrote them"
+                );
+            }
+        };
+        let (needed, room) = (needed_bytes.div_ceil(1 << 20), room_bytes >> 20);
+        write!(f, "{subject} need at least {needed} MiB and have room for {room}: raise --memory_size")
+    }
+}
+
+impl std::error::Error for LoadError {}
+
+/// The key whose item a record changes.
+#[inline(always)]
+pub(super) fn key_of<'r>(record: &'r Record<'_>) -> Option<&'r Key<'r>> {
+    match record {
+        Record::Item { replica, .. } | Record::Change { replica, .. } | Record::Part { replica, .. } => Some(&replica.key),
+        Record::Dropped { key, .. } => Some(key),
+        _ => None,
+    }
+}
+
+/// The key at the place to which its database moves.
+fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'k mut KeyBuffer) -> Option<Key<'k>> {
+    let (place, name) = database_of(key.bytes);
+    match moves.find(|(source, _)| *source == place) {
+        Some((_, target)) => Key::in_database(name, target, buffer),
+        None => Some(key),
+    }
+}
+
+/// Whether an engine can have written this.
+#[inline]
+fn is_sound(replica: &Replica<'_>) -> bool {
+    let is_bare = || replica.value.is_empty() && replica.typing == Typing::default();
+    Engine::is_possible(replica.version) && replica.typing.early_ms < 1000 && (!replica.tombstone || is_bare())
+}
+
+fn has_ended(replica: &Replica<'_>, now: Timestamp) -> bool {
+    replica.typing.deadline(replica.expiry).is_some_and(|deadline| deadline <= now.unix_ms)
+}
+
+/// The same without an end that has passed.
+fn prolonged<'a>(replica: &Replica<'a>, now: Timestamp) -> Replica<'a> {
+    match has_ended(replica, now) {
+        true => Replica { expiry: Expiry::NEVER, typing: Typing { early_ms: 0, ..replica.typing }, ..*replica },
+        false => *replica,
+    }
+}
+
+/// Lets the engine free dead memory, and give other cores theirs.
+fn tick(engine: &mut Engine, now: Timestamp, count_max: usize) {
+    _ = (0..count_max).all(|_| engine.tick(now, TICK_BUDGET));
+}
+
+/// Items that may not be evicted may take so many times their room on the way: the cores are at different moments of their past.
+const PEAK_FACTOR: usize = 2;
+/// Lines of the index that a walk may visit for each record since the last walk.
+const LINES_PER_RECORD: usize = 16;
+const TICK_BUDGET: u32 = 256;
+const TICKS_PER_LOAD: usize = 16;
+const TICKS_BEFORE_REFUSAL: usize = 1 << 20;

@@ -1,0 +1,311 @@
+//! The log of one shard: joins its engine and its storage, which do not know each other. Pure.
+//!
+//! ```text
+//!   end_turn:   journal --> Log::append      then a slice of the first pass, or of cleaning      Log::end_turn
+//!   poll, told: the runtime does what the log asks --> durable position, and whether writes may go on --> engine
+//! ```
+//!
+//! The journal is drained first, so all that is written from memory afterwards is the newest state of its key.
+//!
+//! Lives here: the order of a turn, and which old records still hold. In reading order: `records`, `saver`, `loader`, `duplicates`.
+//! Not here: files (`storage`), system calls (`runtime`), generations (`node::disk`).
+
+use std::collections::VecDeque;
+
+use super::Shard;
+use crate::engine::{Copier, Entries, Gate, Target, is_planted};
+use crate::limits;
+use crate::storage::{Ask, Fault, Log, Position, Record, Syncing};
+use crate::time::{Monotonic, Timestamp};
+
+mod duplicates;
+mod loader;
+mod records;
+mod saver;
+
+use duplicates::Duplicates;
+pub use loader::{LoadError, Loaded, Loader};
+use records::record;
+pub use saver::Saver;
+
+/// Keeps the changes of one shard in a log.
+pub struct Disk {
+    log: Log,
+    stage: Stage,
+    /// Turns that are not durable yet: their position in the log and in the journal.
+    turns: VecDeque<(Position, u64)>,
+    /// The position in the journal of the last durable turn.
+    synced: u64,
+    /// Structures whose copy lies in the file that is being cleaned.
+    copier: Copier,
+    duplicates: Duplicates,
+    is_named: bool,
+    refuses_writes: bool,
+    /// The moment of the latest call.
+    at: Monotonic,
+}
+
+/// Whether a replay of the log would give the memory back.
+enum Stage {
+    /// Not until this pass has ended,
+    Passing(Box<Saver>),
+    /// and this position is durable.
+    Syncing(Position),
+    /// Not until all files are cleaned of the items that the start has evicted.
+    Cleaning,
+    Whole,
+}
+
+impl Disk {
+    /// Begins an empty log with a pass over all items.
+    pub fn new(shard: &mut Shard, log: Log, syncing: Syncing) -> Self {
+        let stage = Stage::Passing(Box::new(Saver::for_log(shard)));
+        Self::open(shard, (log, syncing), stage, Entries::default())
+    }
+
+    /// Goes on with the log from which the shard has just been loaded.
+    pub fn resume(shard: &mut Shard, mut log: Log, syncing: Syncing, loaded: Loaded) -> Self {
+        let mut stage = Stage::Whole;
+        if loaded.entries.is_incomplete {
+            log.clean_all();
+            stage = Stage::Cleaning;
+        }
+        Self { duplicates: loaded.duplicates, ..Self::open(shard, (log, syncing), stage, loaded.entries) }
+    }
+
+    fn open(shard: &mut Shard, (log, syncing): (Log, Syncing), stage: Stage, entries: Entries) -> Self {
+        let mut disk = Self {
+            log,
+            stage,
+            turns: VecDeque::new(),
+            synced: 0,
+            copier: Copier::new(Target::Log),
+            duplicates: Duplicates::default(),
+            is_named: true,
+            refuses_writes: false,
+            at: Monotonic::LONG_AGO,
+        };
+        disk.set_mode(shard, syncing);
+        shard.engine.open_journal(entries);
+        shard.engine.take_shown();
+        shard.engine.want_sync();
+        disk
+    }
+
+    /// Goes on in an empty log, with a pass over all items. Changes that were not durable become so with that pass.
+    pub fn replace_log(&mut self, shard: &mut Shard, log: Log) {
+        let syncing = if shard.engine.holds_answers() { Syncing::Always } else { Syncing::EverySecond };
+        let Self { is_named, refuses_writes, at, .. } = *self;
+        *self = Self { is_named, refuses_writes, at, ..Self::new(shard, log, syncing) };
+        self.publish(shard);
+    }
+
+    /// Ends the log. Replies that wait for it may leave.
+    pub fn close(self, shard: &mut Shard) {
+        shard.engine.close_journal();
+    }
+
+    /// Logs the changes since the last call as one turn, and does a slice of other work. True if more of that can be done at once.
+    pub fn end_turn(&mut self, shard: &mut Shard, now: Timestamp, at: Monotonic) -> bool {
+        self.at = at;
+        if let Some(mut turn) = shard.turn(now, at) {
+            turn.write_notes();
+        }
+        if self.log.trouble().is_some_and(|trouble| trouble.is_final()) {
+            // The next log begins with a pass over memory.
+            shard.engine.drain_journal(now, |_| {});
+            self.publish(shard);
+            return false;
+        }
+        let (log, splits, clock) = (&mut self.log, is_planted!(shard.engine, TurnSplit), shard.engine.clock());
+        let count = shard.engine.drain_journal(now, |noted| {
+            log.append(&record(noted));
+            if splits {
+                log.end_turn(clock, at);
+            }
+        });
+        let position = shard.engine.journal_position();
+        // Asked before the own work fills the buffers, so that clients get their share of a slow disk.
+        let gate = self.gate();
+        self.log.set_live_bytes(shard.engine.live_bytes());
+        let has_passed = self.has_work() && self.work(shard, now, count);
+        self.log.end_turn(shard.engine.clock(), at);
+        if has_passed {
+            self.stage = Stage::Syncing(self.log.appended());
+        }
+        if count > 0 {
+            self.turns.push_back((self.log.appended(), position));
+        }
+        if shard.engine.take_sync_wish() || has_passed {
+            self.log.sync_soon();
+        }
+        self.publish_durable(shard);
+        shard.engine.set_gate(gate);
+        self.has_work()
+    }
+
+    /// The next thing that the disk is to do: see [`Log::poll`].
+    #[inline]
+    pub fn poll(&mut self, at: Monotonic) -> Option<Ask> {
+        self.log.poll(at)
+    }
+
+    /// Takes the outcome of an ask, and tells the engine what follows from it.
+    pub fn told(&mut self, shard: &mut Shard, ask: Ask, outcome: Result<usize, Fault>, at: Monotonic) {
+        self.at = at;
+        self.log.handle(ask, outcome, at);
+        self.publish(shard);
+    }
+
+    /// When `poll` has something to ask at the latest.
+    pub fn deadline(&self) -> Option<Monotonic> {
+        self.log.deadline()
+    }
+
+    /// Whether no turn is needed until the next command.
+    pub fn is_idle(&self, shard: &Shard) -> bool {
+        let is_synced = self.synced == shard.engine.journal_position() || shard.engine.has_disk_failed();
+        is_synced && !self.has_work() && self.log.is_idle() && self.log.deadline().is_none()
+    }
+
+    /// Whether a start on the log would give the memory back as it is now.
+    pub fn is_settled(&self, shard: &Shard) -> bool {
+        !self.is_rewriting() && self.synced == shard.engine.journal_position()
+    }
+
+    /// Whether the pass that begins a log is not durable yet.
+    pub fn is_rewriting(&self) -> bool {
+        !matches!(self.stage, Stage::Whole)
+    }
+
+    /// Changes between `everysec` and `always`.
+    pub fn set_mode(&mut self, shard: &mut Shard, syncing: Syncing) {
+        shard.engine.hold_answers(matches!(syncing, Syncing::Always));
+        self.log.set_syncing(syncing);
+    }
+
+    /// Says whether a start would read this log. While it would not, nothing counts as durable.
+    pub fn set_named(&mut self, shard: &mut Shard, is_named: bool) {
+        self.is_named = is_named;
+        self.publish(shard);
+    }
+
+    /// Refuses writes although this log works, or takes them again.
+    pub fn refuse_writes(&mut self, shard: &mut Shard, refuses: bool) {
+        self.refuses_writes = refuses;
+        self.publish(shard);
+    }
+
+    /// The log, for its status.
+    pub fn storage(&self) -> &Log {
+        &self.log
+    }
+
+    /// The log, for orders.
+    pub fn storage_mut(&mut self) -> &mut Log {
+        &mut self.log
+    }
+
+    fn gate(&self) -> Gate {
+        match self.log.trouble() {
+            Some(_) => Gate::Failed,
+            None if self.refuses_writes => Gate::Closed,
+            None if self.log.has_room(self.at) => Gate::Open,
+            None => Gate::Behind,
+        }
+    }
+
+    fn publish(&mut self, shard: &mut Shard) {
+        self.publish_durable(shard);
+        shard.engine.set_gate(self.gate());
+    }
+
+    fn publish_durable(&mut self, shard: &mut Shard) {
+        let (durable, _) = self.log.durable();
+        while let Some(&(_, position)) = self.turns.front().filter(|(turn, _)| *turn <= durable) {
+            self.synced = position;
+            self.turns.pop_front();
+        }
+        match self.stage {
+            Stage::Syncing(end) if end <= durable => self.stage = Stage::Whole,
+            Stage::Cleaning if !self.log.status().is_cleaning_all && self.log.is_settled() => self.stage = Stage::Whole,
+            _ => {}
+        }
+        if self.is_named && !self.is_rewriting() {
+            shard.engine.set_durable(self.synced);
+        }
+    }
+
+    fn has_work(&self) -> bool {
+        (matches!(self.stage, Stage::Passing(_)) || !self.copier.is_empty() || self.log.wants_cleaning())
+            && self.log.has_buffer()
+            && !self.log.trouble().is_some_and(|trouble| trouble.is_final())
+    }
+
+    /// Does a slice of the pass or of cleaning, longer after a turn of many changes so as to stay ahead of them. True at the end of the pass.
+    fn work(&mut self, shard: &mut Shard, now: Timestamp, changes_count: usize) -> bool {
+        let mut batches = (SLICE_RECORDS + RECORDS_PER_CHANGE * changes_count) / limits::BATCH_COMMANDS_MAX;
+        if let Stage::Passing(saver) = &mut self.stage {
+            return saver.step(shard, now, batches * BATCH_BYTES, &mut |record| _ = self.log.append(&record));
+        }
+        let was_holding = !self.copier.is_empty();
+        while batches > 0 && self.has_work() {
+            if self.copier.is_empty() {
+                self.clean_batch(shard, now);
+                batches -= 1;
+                continue;
+            }
+            let Some(bytes) = self.copier.step(&mut shard.engine, &mut |noted| self.log.append_again(&record(noted))) else {
+                break;
+            };
+            batches = batches.saturating_sub(bytes.div_ceil(BATCH_BYTES));
+            self.log.hold_files(!self.copier.is_empty());
+            if was_holding && self.copier.is_empty() {
+                // Files are given up only at the end of a turn that holds none.
+                break;
+            }
+        }
+        false
+    }
+
+    /// Appends again what still holds of some of the oldest records. Nothing is older, so deletes and changes end here.
+    fn clean_batch(&mut self, shard: &mut Shard, now: Timestamp) {
+        let Self { log, copier, duplicates, at, .. } = self;
+        log.clean(limits::BATCH_COMMANDS_MAX, &mut |records, log| {
+            let records: loader::Batch<'_> = records.collect();
+            shard.engine.prepare(records.iter().filter_map(loader::key_of));
+            for old in &records {
+                let engine = &shard.engine;
+                let holds = match *old {
+                    Record::Item { ref replica, .. } if !duplicates.take(replica) => {
+                        engine.save_again(&replica.key, replica.version, copier, |noted| _ = log.append(&record(noted)));
+                        false
+                    }
+                    Record::Note { topic: records::BEGIN, version, bytes } => {
+                        engine.copy_again(bytes, version, copier);
+                        false
+                    }
+                    Record::Note { topic: records::RING, bytes, .. } => {
+                        shard.turn(now, *at).is_some_and(|turn| turn.needs_note(bytes))
+                    }
+                    Record::Fence(version) => version == engine.fence(),
+                    Record::FlushAt(at) => Some(at) == engine.planned_flush(),
+                    Record::PartitionFence { partition, version } => version == engine.partition_fence(partition),
+                    _ => false,
+                };
+                if holds {
+                    log.append(old);
+                }
+            }
+            if !copier.is_empty() {
+                log.hold_files(true);
+            }
+        });
+    }
+}
+
+/// Old records that a turn looks at, and how many more for each of its changes.
+const SLICE_RECORDS: usize = 64;
+const RECORDS_PER_CHANGE: usize = 4;
+/// Bytes of a pass or of a structure that count as much work as a batch of old records.
+const BATCH_BYTES: usize = 4 << 10;

@@ -1,0 +1,30 @@
+//! The engine's words as records of the storage, which knows no engine.
+//!
+//! Lives here: that table, and the topics of notes, which are part of the format. Not here: bytes (`storage`), the way back (`loader`).
+
+use crate::engine::{Noted, Part};
+use crate::storage::Record;
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// The parts of a structure follow. The note's bytes are the key, and its version names the copy.
+pub(super) const BEGIN: u8 = 0;
+/// Bytes of the cluster.
+pub(super) const RING: u8 = 64;
+/// The moment in a `Record::FlushAt` that cancels a planned flush.
+pub(super) const NO_FLUSH: Timestamp = Timestamp { unix_ms: 0 };
+
+#[inline(always)]
+pub(super) fn record(noted: Noted<'_>) -> Record<'_> {
+    match noted {
+        Noted::Item(replica, uses) => Record::Item { replica, uses },
+        Noted::Begin { key, copy } => Record::Note { topic: BEGIN, version: copy, bytes: key },
+        Noted::Part(replica, Part { index, is_last, total_bytes }) => Record::Part { replica, index, is_last, total_bytes },
+        Noted::Change { replica, base } => Record::Change { replica, base },
+        Noted::Dropped(key) => Record::Dropped { key, version: Version::NONE },
+        Noted::Fence(version) => Record::Fence(version),
+        Noted::PlannedFlush(at) => Record::FlushAt(at.unwrap_or(NO_FLUSH)),
+        Noted::PartitionFence(partition, version) => Record::PartitionFence { partition, version },
+        Noted::Ring(bytes) => Record::Note { topic: RING, version: Version::NONE, bytes },
+    }
+}
