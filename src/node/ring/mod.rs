@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::bounded;
 
 use self::members::RingState;
+pub(super) use self::plan::own_id;
 pub use self::plan::{RingPlan, plan};
 pub use self::reports::{Whereabouts, dirty_partitions, stats_handoff, stats_peers, stats_ring, stats_where, whereabouts};
 use crate::cluster::links::LinkState;

@@ -164,6 +164,14 @@ fn own_of(options: &Options) -> Result<(Vec<Entry>, NodeId, String), StartError>
     Ok((entries, me, own.unwrap_or_default()))
 }
 
+/// The id that this node will have; empty for a node without a TCP port or `--node_id`.
+pub(in crate::node) fn own_id(options: &Options) -> Result<String, StartError> {
+    if options.addresses.is_empty() {
+        return Ok(options.node_id.clone().unwrap_or_default());
+    }
+    own_of(options).map(|(_, me, _)| me.as_str().into())
+}
+
 /// Memory for the answers of other nodes' control planes, in bytes; resident while one is read.
 const CALLER_BYTES: usize = 4 * limits::MEMBER_TABLE_BYTES_MAX;
 
