@@ -76,7 +76,8 @@ impl Listed {
         let standing = Standing::find(cores, &self.published, Scope::Ring);
         let others = view.nodes.iter().filter(|node| node.peer != view.me);
         let others: Vec<_> = others.map(|node| (node.entry.id.to_string(), node.entry.address.clone())).collect();
-        let mut survey = Survey { nodes: self.last.ask(caller, &others), ..Survey::default() };
+        let nodes = if standing.settled { self.last.ask_all(caller, &others) } else { self.last.ask(caller, &others) };
+        let mut survey = Survey { nodes, ..Survey::default() };
         survey.nodes.push(self.own_figures());
         let status = Status {
             cluster: caller.identity.cluster.clone(),

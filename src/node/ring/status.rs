@@ -133,7 +133,7 @@ pub(crate) fn of(members: &Members, survey: &Survey) -> Status {
         NodeNow {
             address: record.address.clone(),
             state: record.state_name().into(),
-            reach: reach(record, members, reports.as_ref()).into(),
+            reach: reach(record, members, reports.as_ref(), survey).into(),
             weight: if record.is_front { 0 } else { record.weight },
             weight_next: if record.is_front { 0 } else { record.weight_next },
             zone: record.zone.clone(),
@@ -212,13 +212,15 @@ fn change_now(place: usize, change: &Change, survey: &Survey) -> ChangeNow {
 const CLOCKS_MS: u64 = 500;
 
 /// Whether a node can be reached: by the links where they know, and by gossip where no link was needed.
-fn reach(record: &Record, members: &Members, reports: Option<&Reports>) -> &'static str {
+fn reach(record: &Record, members: &Members, reports: Option<&Reports>, survey: &Survey) -> &'static str {
     if record.id == members.begin.me {
         return "here";
     }
     let of = |reports: &Reports| reports.others.iter().find(|(id, _)| *id == record.id).map(|(_, report)| report.is_there);
     match (reports.and_then(of), members.heard(&record.id)) {
         (Some(false), _) => "away",
+        // Gossip hears of a return later than the links do.
+        (Some(true), _) if survey.is_settled && !record.is_front => "up",
         (_, Reach::Down) => "down",
         (_, Reach::Suspect) => "suspect",
         (Some(true), _) | (None, Reach::Up) => "up",

@@ -233,6 +233,16 @@ impl Last {
         }
         last.1.clone()
     }
+
+    /// As `ask`, of nodes that are known to be up: answers from before the return of one do not count.
+    pub(super) fn ask_all(&self, caller: &Caller, others: &[(String, String)]) -> Vec<NodeFigures> {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.1.len() < others.len() {
+            last.0 = None;
+        }
+        drop(last);
+        self.ask(caller, others)
+    }
 }
 
 /// The figures of those among these nodes, ids and addresses, that answer now.

@@ -111,12 +111,17 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
     if members.surveys_count >= SURVEYS_MAX {
         return refuse(asker);
     }
-    let is_asked = |record: &&Record| match need {
-        Need::RollCall => !record.is_front,
-        _ => members.heard(&record.id) != Reach::Down,
+    let those = |is_asked: &dyn Fn(&Record) -> bool| -> Vec<_> {
+        members
+            .others()
+            .filter(|record| is_asked(record))
+            .map(|record| (record.id.to_string(), record.address.clone()))
+            .collect()
     };
-    let others = members.others().filter(is_asked).map(|record| (record.id.to_string(), record.address.clone()));
-    let (others, own): (Vec<_>, _) = (others.collect(), members.own_figures());
+    let is_heard = |record: &Record| members.heard(&record.id) != Reach::Down;
+    let others = if matches!(need, Need::RollCall) { those(&|record| !record.is_front) } else { those(&is_heard) };
+    // In a settled ring every owner has just answered, though gossip may not have heard of its return.
+    let (if_settled, own) = (those(&|record| !record.is_front || is_heard(record)), members.own_figures());
     let (caller, cores, last) = (members.begin.caller.clone(), members.cores.clone(), members.last.clone());
     // Where there is no thread, whoever asks is told so.
     let asker = Arc::new(Mutex::new(Some(asker)));
@@ -127,7 +132,10 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
         let (mut nodes, standing) = match need {
             Need::Standing(scope) => (Vec::new(), find(scope)),
             Need::RollCall => (survey::ask_now(&caller, &others), Standing::default()),
-            _ => (last.ask(&caller, &others), find(Scope::Ring)),
+            _ => match find(Scope::Ring) {
+                standing if standing.settled => (last.ask_all(&caller, &if_settled), standing),
+                standing => (last.ask(&caller, &others), standing),
+            },
         };
         nodes.push(own);
         let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };
