@@ -52,6 +52,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
             return Err(FrameError("an answer that nobody waits for"));
         };
         if matches!(frame.head.kind, Kind::Found | Kind::Done) {
+            turn.cluster.links.note_view(link, frame.head.view, &turn.cluster.view);
             if shares_view || turn.is_planted(Mistake::OtherViewHeard) {
                 turn.cluster.progress.note(link, ReportFlags::of(&frame.head));
                 may_coordinate = turn.cluster.progress.end_former(&turn.cluster.links, turn.at);

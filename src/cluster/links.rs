@@ -222,8 +222,8 @@ pub(super) enum Known {
     Same,
     /// It has another number of cores: what its cores have said counts no more.
     Recut,
-    /// It has started again without its items.
-    LostMemory,
+    /// It has started again.
+    Restarted,
 }
 
 /// What is to be done with the sockets of links.
@@ -355,6 +355,12 @@ impl Links {
     /// Why a node was last refused or lost, in words.
     pub(super) fn note_trouble(&mut self, node: PeerId, why: &str) {
         self.nodes[node.index()].trouble = why.into();
+    }
+
+    /// A node has answered under the view with this stamp. Of another view than ours, only the stamp is known.
+    pub(super) fn note_view(&mut self, link: LinkId, stamp: u32, own: &View) {
+        let node = self.link(link).node;
+        self.nodes[node.index()].view = if stamp == own.stamp() { own.id().0 } else { stamp.into() };
     }
 
     /// What holds between this node and another one, as of the last handshake of a link in either direction.
@@ -687,7 +693,7 @@ impl Links {
         known.trouble.clear();
         self.ensure(node, identity.cores);
         match (lost_memory, recut) {
-            (true, _) => Known::LostMemory,
+            (true, _) => Known::Restarted,
             (false, true) => Known::Recut,
             (false, false) => Known::Same,
         }

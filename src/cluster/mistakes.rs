@@ -110,4 +110,22 @@ pub enum Mistake {
     /// A read shares the answer of one that has left already.
     #[cfg(feature = "planted_faults")]
     SharedLate,
+    /// A replayed hint is confirmed before it is on disk.
+    #[cfg(feature = "planted_faults")]
+    ConfirmedBeforeSync,
+    /// Hints and dirty marks are not written to disk.
+    #[cfg(feature = "planted_faults")]
+    HintsUnsaved,
+    /// A node that starts from disk does not send its last writes to the other owners.
+    #[cfg(feature = "planted_faults")]
+    OwnTailUnsent,
+    /// A node that starts from disk is not sent the writes that its log has lost.
+    #[cfg(feature = "planted_faults")]
+    LostTailUnsent,
+    /// A node calls new versions kept while it still lacks older ones.
+    #[cfg(feature = "planted_faults")]
+    KeptBeforeCaughtUp,
+    /// A node keeps the items of an old snapshot though the others have forgotten later deletes.
+    #[cfg(feature = "planted_faults")]
+    OldStateTrusted,
 }

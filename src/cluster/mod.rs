@@ -17,6 +17,8 @@
 //!   the ring       switch        a new view                         progress      nodes that have taken it over
 //!                  handoff/      hints and transfers                repair        anti-entropy
 //!                  flush         flush_all, in two rounds           drain         a planned stop
+//!   the disk       ledger        hints that outlive a restart       notes         their bytes
+//!                  kept          versions that nobody sends again   confirmations responses that wait for a sync
 //!   tables         operations    requests under way here            requests      those under way to other nodes
 //!                  links         nodes that can be reached          view          members and owners
 //!                  origin        the sender of a request            output        everything that leaves
@@ -33,13 +35,16 @@ use std::sync::Arc;
 
 use self::commit::{Uncommitted, Writes};
 use self::conclude::Pins;
+use self::confirmations::Confirmations;
 use self::drain::Drain;
 use self::flush::Flushes;
 use self::groups::Groups;
 use self::handoff::Handoffs;
 use self::handoff::hints::Hints;
 use self::holds::Holds;
+use self::kept::Watermark;
 use self::leases::Leases;
+use self::ledger::Ledger;
 use self::links::{LinkId, Links};
 use self::mixed::Mixed;
 use self::operations::Operations;
@@ -55,6 +60,7 @@ use self::view::{PeerId, View};
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::membership::driver::Reports;
+use crate::peer::agreement::Kept;
 use crate::placement::OwnersCache;
 use crate::routing::ShardId;
 use crate::time::Monotonic;
@@ -62,6 +68,7 @@ use crate::time::Monotonic;
 mod answers;
 mod commit;
 mod conclude;
+mod confirmations;
 mod coordinate;
 mod drain;
 mod flush;
@@ -69,11 +76,14 @@ mod forward;
 mod groups;
 pub mod handoff;
 mod holds;
+mod kept;
 mod leases;
+mod ledger;
 pub mod links;
 mod merge;
 mod mistakes;
 mod mixed;
+mod notes;
 mod operations;
 mod origin;
 mod output;
@@ -93,6 +103,7 @@ mod turn;
 pub mod view;
 
 pub use self::handoff::filling::TransferFigures;
+pub use self::kept::Restored;
 pub use self::mistakes::Mistake;
 pub use self::operations::{Moved, OperationId, StoredCommand};
 pub use self::origin::{Origin, PeerRequest};
@@ -176,6 +187,10 @@ pub struct Cluster {
     handoffs: Handoffs,
     repair: Repair,
     mixed: Mixed,
+    ledger: Ledger,
+    watermark: Watermark,
+    restored: Restored,
+    confirmations: Confirmations,
     cache: OwnersCache,
     scratch: Buffer,
     /// Millisecond of the last request for which leases matter.
@@ -247,6 +262,10 @@ impl Cluster {
             handoffs: Handoffs::new(nodes),
             repair: Repair::default(),
             mixed: Mixed::default(),
+            ledger: Ledger::default(),
+            watermark: Watermark::default(),
+            restored: Restored::default(),
+            confirmations: Confirmations::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,
@@ -258,6 +277,17 @@ impl Cluster {
         }
     }
 
+    /// For a node that may load items from disk: all its cores get clones of one value.
+    #[must_use]
+    pub fn with_restored(self, restored: Restored) -> Self {
+        Self { restored, ..self }
+    }
+
+    /// The part of its former life that this node has restored, for its offers. Final once all cores have loaded.
+    pub fn kept(&self) -> Option<Kept> {
+        self.restored.least()
+    }
+
     /// Whether the core must look at the clock every few milliseconds: something is under way, or is to be tried again.
     pub fn is_busy(&self, at: Monotonic) -> bool {
         self.requests.outstanding() > 0
@@ -267,6 +297,7 @@ impl Cluster {
             || self.links.others().any(|node| !self.hints.is_clean(node))
             || self.is_changing()
             || self.has_leftovers(at)
+            || !self.confirmations.is_empty()
             || !self.parts.is_empty()
             || !self.arrivals.is_empty()
     }

@@ -510,6 +510,13 @@ impl Operations {
         self.ops.iter().filter(|(_, op)| is_here(op)).map(|(index, _)| self.key_of(index as u32)).collect()
     }
 
+    /// The least version of which copies are under way; `Version::MAX` for none. O(requests).
+    pub fn oldest_write(&self) -> Version {
+        let executed =
+            self.ops.iter().filter(|(_, op)| matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. }));
+        executed.filter_map(|(_, op)| Some(op.write_state.as_ref()?.version)).min().unwrap_or(Version::MAX)
+    }
+
     /// Requests that are under way for too long.
     pub fn older_than(&self, began: Monotonic) -> Vec<OperationId> {
         let old = |op: &Operation| op.started_at <= began && !matches!(op.state, OpState::Moved { .. });

@@ -11,7 +11,7 @@
 use super::handoff::transfer;
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
 use super::refuse::refuse;
-use super::{Mistake, PeerRequest, Turn};
+use super::{Mistake, PeerRequest, Turn, confirmations};
 use crate::buffer::Buffer;
 use crate::command::Value;
 use crate::engine::{Added, Arrival, Merge};
@@ -61,8 +61,9 @@ pub(super) fn serve_put(
         refuse(turn, from, output);
         return Ok(());
     }
+    let waits = waits_for_sync(turn, frame, &put);
     let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge_whole);
-    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), (!waits).then_some(output));
     Ok(())
 }
 
@@ -83,8 +84,9 @@ pub(super) fn serve_change(
         base = turn.engine.copy_of(&put.replica.key, turn.now).map_or(base, |here| here.version);
     }
     let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
+    let waits = waits_for_sync(turn, frame, &put);
     let done = take_copy(turn, from, &frame.head, put, 0, merge);
-    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), (!waits).then_some(output));
     Ok(())
 }
 
@@ -101,6 +103,7 @@ pub(super) fn serve_part(
         refuse(turn, from, output);
         return Ok(());
     }
+    let waits = PartFlags::LAST.is_in(&frame.head) && waits_for_sync(turn, frame, &put);
     let done = match take_part(turn, from, frame, (bytes, &put))? {
         Came::Answer(done) => done,
         Came::Whole(arrival) => {
@@ -108,7 +111,7 @@ pub(super) fn serve_part(
             take_copy(turn, from, &frame.head, put, frame::part_uses(frame.head.flags), merge)
         }
     };
-    put_done(turn, from, done, is_full(turn, frame, refused_before), output);
+    put_done(turn, from, done, is_full(turn, frame, refused_before), (!waits).then_some(output));
     Ok(())
 }
 
@@ -131,7 +134,8 @@ pub(super) fn serve_puts(
         }
         count += 1;
     }
-    frame::write(output, (Kind::PutsDone, 0, 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
+    let output = (!turn.engine.has_journal()).then_some(output);
+    respond(turn, from, (Kind::PutsDone, 0), output, |meta| {
         meta.extend_from_slice(&refused.to_le_bytes());
     });
     Ok(())
@@ -256,9 +260,33 @@ fn is_full(turn: &Turn<'_>, frame: &Frame<'_>, refused_before: u64) -> bool {
     turn.engine.refused_count() > refused_before || matches!(frame.value, Value::Dropped { .. })
 }
 
-fn put_done(turn: &Turn<'_>, from: PeerRequest, done: PutDone, is_full: bool, output: &mut Buffer) {
+/// Whether a copy is confirmed only when it is on disk: nobody would send it again.
+#[inline]
+fn waits_for_sync(turn: &Turn<'_>, frame: &Frame<'_>, put: &Put<'_>) -> bool {
+    turn.engine.has_journal() && (frame.head.is_replayed() || turn.cluster.watermark.covers(put.replica.version))
+}
+
+fn put_done(turn: &mut Turn<'_>, from: PeerRequest, done: PutDone, is_full: bool, output: Option<&mut Buffer>) {
     let flags = PutDoneFlags::FULL.when(done == PutDone::Busy && is_full);
-    frame::write(output, (Kind::PutDone, flags.bits(), 0, from.id), turn.stamp(), Value::EMPTY, |meta| done.write(meta));
+    respond(turn, from, (Kind::PutDone, flags.bits()), output, |meta| done.write(meta));
+}
+
+/// Writes a response to `output`; without one, the response follows the next sync.
+#[inline]
+fn respond(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    (kind, flags): (Kind, u8),
+    output: Option<&mut Buffer>,
+    meta: impl FnOnce(&mut Vec<u8>),
+) {
+    let (head, stamp) = ((kind, flags, 0, from.id), turn.stamp());
+    if let Some(output) = output {
+        return frame::write(output, head, stamp, Value::EMPTY, meta);
+    }
+    let mut response = Buffer::default();
+    frame::write(&mut response, head, stamp, Value::EMPTY, meta);
+    confirmations::send_after_sync(turn, from, response);
 }
 
 /// Copies that may come in parts at the same time. Their memory is charged as it is used.

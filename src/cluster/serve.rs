@@ -25,7 +25,7 @@ use crate::command::{Call, Command, Effect, Error, Get, Reply, Value, Verb};
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
-    self, Along, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, ReportFlags,
+    self, Along, BeginFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, ReportFlags,
 };
 use crate::protocol::{self, Framing, Head};
 use crate::routing::Place;
@@ -85,7 +85,9 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
 /// any more: it may end before it has sent what is newer.
 fn serve_begin(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let Value::Bytes(list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
-    if !purge::queue(turn, from, list)? {
+    let flags = BeginFlags::of(&frame.head);
+    let is_understood = !flags.contains(BeginFlags::SHARED) || turn.shares_view(&frame.head);
+    if !is_understood || !purge::queue(turn, from, flags, list)? {
         refuse(turn, from, output);
     } else if from.node.is_none() {
         done(turn, from, turn.engine.clock(), output);

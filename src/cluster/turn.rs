@@ -18,7 +18,10 @@ use super::origin::{Origin, PeerRequest};
 use super::output::Outputs;
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
-use super::{Cluster, Mistake, answers, commit, conclude, coordinate, flush, leases, mixed, repair, serve, sharing, switch};
+use super::{
+    Cluster, Mistake, answers, commit, conclude, confirmations, coordinate, flush, kept, leases, ledger, mixed, repair, serve,
+    sharing, switch,
+};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
@@ -26,6 +29,7 @@ use crate::key::{self, Key};
 use crate::limits;
 use crate::metrics::Counters;
 use crate::observe::Observer;
+use crate::peer::agreement::{Agreement, Persistence};
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Stamp};
 use crate::peer::handshake::Identity;
 use crate::protocol::Head;
@@ -130,9 +134,23 @@ impl Turn<'_> {
     /// A node has shown who it is, over a connection of its own. Returns its id here, if it is in the view: else it may be in the next one,
     /// and is to be named again with what it asks then.
     pub fn handle_inbound(&mut self, identity: &Identity) -> Option<PeerId> {
+        self.handle_inbound_agreed(identity, None)
+    }
+
+    /// As `handle_inbound`, with the agreement of the handshake.
+    pub fn handle_inbound_agreed(&mut self, identity: &Identity, agreement: Option<&Arc<Agreement>>) -> Option<PeerId> {
         let node = self.cluster.view.peer_with_id(&identity.id).filter(|&node| node != self.cluster.view.me)?;
-        self.on_identity(node, identity);
+        // A control plane calls no core, and makes no offer whatever its release.
+        let is_core = usize::from(identity.target_core) < limits::CORES_MAX;
+        self.on_identity(
+            node,
+            identity,
+            is_core.then(|| agreement.map(|agreement| agreement.persistence()).unwrap_or_default()),
+        );
         self.on_contact(node);
+        if let Some(agreement) = agreement.filter(|_| identity.target_core == self.core.0) {
+            self.cluster.links.handle_agreement(node, identity, agreement);
+        }
         Some(node)
     }
 
@@ -177,7 +195,8 @@ impl Turn<'_> {
         }
         let node = self.cluster.links.link(link).node;
         self.cluster.progress.on_link_up(link);
-        self.on_identity(node, identity);
+        let persistence = self.cluster.links.agreement(node).map(Agreement::persistence).unwrap_or_default();
+        self.on_identity(node, identity, Some(persistence));
         if self.cluster.links.reconnect_all(self.at) {
             self.cluster.leases.suspend();
         }
@@ -260,6 +279,7 @@ impl Turn<'_> {
 
     /// What is to be done now and then. Cheap when it is called too often.
     pub fn tick(&mut self) {
+        confirmations::release(self);
         handoff::pace(self);
         if self.at < self.cluster.ticked_at + TICK_MS {
             return;
@@ -297,6 +317,33 @@ impl Turn<'_> {
         purge::purge_slice(self);
         purge::unowned_slice(self);
         repair::tick(self);
+        kept::tick(self);
+        ledger::tick(self);
+    }
+
+    /// Notes in the journal the hints and marks that have changed. Before the end of every turn of the log.
+    pub fn write_notes(&mut self) {
+        ledger::write_changes(self);
+    }
+
+    /// Whether the cleaning of the log must keep a note.
+    pub fn needs_note(&self, bytes: &[u8]) -> bool {
+        ledger::is_current(self, bytes)
+    }
+
+    /// Gives all notes. Before the first item of a snapshot or of a new log: they promise the items that are here now.
+    pub fn save_notes(&mut self, put: &mut dyn FnMut(&[u8])) {
+        ledger::write_all(self, put);
+    }
+
+    /// Takes the notes of a former life, in the order of their writing.
+    pub fn restore_note(&mut self, bytes: &[u8]) {
+        ledger::restore(self, bytes);
+    }
+
+    /// This core has loaded its items and notes. `is_damaged`: some records could not be read.
+    pub fn finish_restore(&mut self, is_damaged: bool) {
+        ledger::finish_restore(self, is_damaged);
     }
 
     /// What every frame says.
@@ -340,6 +387,13 @@ impl Turn<'_> {
 
     pub(super) fn partition_of(&self, hash: u64) -> u32 {
         key::partition_of_hash(hash, self.buckets())
+    }
+
+    /// Whether keys of a partition lie on this core.
+    pub(super) fn has_partition(&self, partition: u32) -> bool {
+        let range = self.cluster.view.ring.buckets_of(partition);
+        let is_here = |bucket| self.routes.core_of(key::first_hash_of(bucket, self.buckets())) == self.core;
+        !range.is_empty() && (is_here(range.start) || is_here(range.end - 1))
     }
 
     /// The owners of a bucket, best first.
@@ -413,21 +467,21 @@ impl Turn<'_> {
         }
     }
 
-    /// What a node says of itself.
-    fn on_identity(&mut self, node: PeerId, identity: &Identity) {
+    /// What a node says of itself. Only its cores tell of its disk.
+    fn on_identity(&mut self, node: PeerId, identity: &Identity, persistence: Option<Persistence>) {
         let was_unknown = self.cluster.links.node(node).cores.is_none();
         let known = self.cluster.links.on_identity(node, identity);
         if was_unknown {
             let buckets = self.buckets();
             self.cluster.leases.sort_missing(node, &self.cluster.links, buckets);
         }
+        handoff::on_identity(self, node, identity.incarnation, persistence);
         if known == Known::Same {
             return;
         }
         self.cluster.leases.forget_node(node, &self.cluster.links);
-        if known == Known::LostMemory {
+        if known == Known::Restarted {
             self.cluster.leases.forget_grant(node);
-            handoff::on_lost_memory(self, node);
             self.cluster.progress.on_lost_memory(self.at);
         }
     }

@@ -5,7 +5,8 @@
 //! kinds and flags of frames (`frame`), and for the routing of keys.
 //!
 //! ```text
-//!   offer:   protocol u16 | oldest protocol u16 | release | features u64 | longest value u32 | tables' bytes u32 | tables | ..
+//!   offer:   protocol u16 | oldest protocol u16 | release | features u64 | longest value u32 | tables' bytes u32 | tables | disk | ..
+//!   disk:    has a log u8 | has restored items u8 | kept version u64 | its view u64                  may be absent: all zeros
 //!   tables:  count u16 | (kind u8, name of a type).. | count u16 | (arity i8, name of a command)..       text: bytes u8 | that many
 //!
 //!   protocol       the lesser of both                features    those that both have
@@ -26,6 +27,7 @@ use super::frame::{FrameError, Reader};
 use crate::call::words::with_words;
 use crate::call::{Kind, Registry, batch};
 use crate::command::Call;
+use crate::version::Version;
 
 /// The newest protocol that this release speaks. It rises with every change of released bytes between nodes.
 pub const PROTOCOL: u16 = 7;
@@ -47,6 +49,47 @@ pub enum Feature {
 /// The features of this release.
 const FEATURES: u64 = 1 << Feature::PulledReplies as u8 | 1 << Feature::HeldKeys as u8;
 
+/// The part of its former life that a node has restored from disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Kept {
+    /// Every write up to this version that the node had confirmed is back.
+    pub(crate) version: Version,
+    /// The id of the view under which it had them; 0 if its cores differ.
+    pub(crate) view: u64,
+}
+
+impl Kept {
+    /// Of two cores together.
+    pub(crate) fn least(self, other: Self) -> Self {
+        Self { version: self.version.min(other.version), view: if self.view == other.view { self.view } else { 0 } }
+    }
+}
+
+/// A node's use of its disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Persistence {
+    /// `None` if it has started empty.
+    pub kept: Option<Kept>,
+    pub has_log: bool,
+}
+
+impl Persistence {
+    fn write(self, output: &mut Vec<u8>) {
+        if self != Self::default() {
+            let Kept { version, view } = self.kept.unwrap_or_default();
+            output.extend_from_slice(&[self.has_log.into(), self.kept.is_some().into()]);
+            output.extend_from_slice(&version.bits().to_le_bytes());
+            output.extend_from_slice(&view.to_le_bytes());
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, FrameError> {
+        let (has_log, has_restored) = (reader.u8()? == 1, reader.u8()? == 1);
+        let kept = Kept { version: Version::from_bits(reader.u64()?), view: reader.u64()? };
+        Ok(Self { kept: has_restored.then_some(kept), has_log })
+    }
+}
+
 /// What this node can do, as it tells others.
 #[derive(Clone, Debug)]
 pub struct Offer {
@@ -61,6 +104,7 @@ pub struct Offer {
     registry: &'static Registry,
     /// Types and commands as they travel: equal tables are told by one comparison.
     tables: Vec<u8>,
+    persistence: Persistence,
 }
 
 impl Offer {
@@ -70,7 +114,13 @@ impl Offer {
         write_table(registry.types().iter().map(|row| (row.kind.0, row.name)), &mut tables);
         write_table(registry.specs().iter().map(|spec| (spec.arity as u8, spec.name)), &mut tables);
         let (release, protocols) = (env!("CARGO_PKG_VERSION"), PROTOCOL_MIN..=PROTOCOL);
-        Self { release, protocols, features: FEATURES, value_bytes_max, registry, tables }
+        Self { release, protocols, features: FEATURES, value_bytes_max, registry, tables, persistence: Persistence::default() }
+    }
+
+    /// Of a node that has restored items at its start, or keeps a log.
+    #[must_use]
+    pub fn with_disk(self, kept: Option<Kept>, has_log: bool) -> Self {
+        Self { persistence: Persistence { kept, has_log }, ..self }
     }
 
     pub(super) fn write(&self, output: &mut Vec<u8>) {
@@ -81,6 +131,7 @@ impl Offer {
         output.extend_from_slice(&u32::try_from(self.value_bytes_max).unwrap_or(u32::MAX).to_le_bytes());
         output.extend_from_slice(&(self.tables.len() as u32).to_le_bytes());
         output.extend_from_slice(&self.tables);
+        self.persistence.write(output);
     }
 
     /// The agreement with a node that has sent these bytes; none are those of protocol 6. The ids are for the sentence.
@@ -116,6 +167,7 @@ impl Offer {
             release: peer.release.into(),
             features: self.features & peer.features,
             value_bytes_max: peer.value_bytes_max,
+            persistence: peer.persistence,
             registry: self.registry,
             rows: peer.commands.map(|commands| rows_of(self.registry, &commands)),
         })
@@ -129,6 +181,7 @@ struct PeerOffer<'a> {
     release: &'a str,
     features: u64,
     value_bytes_max: Option<usize>,
+    persistence: Persistence,
     types: Vec<(&'a str, u8)>,
     /// `None` where its tables are those of this node.
     commands: Option<Vec<(&'a str, i8)>>,
@@ -137,7 +190,16 @@ struct PeerOffer<'a> {
 impl<'a> PeerOffer<'a> {
     fn of_protocol_6() -> Self {
         let (release, commands) = (protocol_6::RELEASE, Some(protocol_6::COMMANDS.to_vec()));
-        Self { protocol: 6, protocol_min: 6, release, features: 0, value_bytes_max: None, types: Vec::new(), commands }
+        Self {
+            protocol: 6,
+            protocol_min: 6,
+            release,
+            features: 0,
+            value_bytes_max: None,
+            persistence: Persistence::default(),
+            types: Vec::new(),
+            commands,
+        }
     }
 
     fn read(bytes: &'a [u8], own_tables: &[u8]) -> Result<Self, FrameError> {
@@ -145,7 +207,9 @@ impl<'a> PeerOffer<'a> {
         let (protocol, protocol_min, release) = (reader.u16()?, reader.u16()?, read_text(&mut reader)?);
         let (features, value_bytes_max, tables_bytes) = (reader.u64()?, Some(reader.u32()? as usize), reader.u32()?);
         let mut tables = Reader(reader.take(tables_bytes as usize)?);
-        let mut offer = Self { protocol, protocol_min, release, features, value_bytes_max, types: Vec::new(), commands: None };
+        let persistence = Persistence::read(&mut reader).unwrap_or_default();
+        let mut offer =
+            Self { protocol, protocol_min, release, features, value_bytes_max, persistence, types: Vec::new(), commands: None };
         if tables.0 != own_tables {
             offer.types = read_table(&mut tables, |kind| kind)?;
             offer.commands = Some(read_table(&mut tables, |arity| arity as i8)?);
@@ -161,6 +225,7 @@ pub struct Agreement {
     release: Box<str>,
     features: u64,
     value_bytes_max: Option<usize>,
+    persistence: Persistence,
     registry: &'static Registry,
     /// The other node's row of each of our commands, by our number. `None` where the tables are equal.
     rows: Option<Box<[Option<Row>]>>,
@@ -182,6 +247,11 @@ impl Agreement {
     /// The release of the other node.
     pub fn release(&self) -> &str {
         &self.release
+    }
+
+    /// The other node's use of its disk.
+    pub(crate) fn persistence(&self) -> Persistence {
+        self.persistence
     }
 
     /// Whether both have a feature.

@@ -3,6 +3,7 @@
 //! ```text
 //!   hint:   (owner, key) -> version, since when                  the item itself lies in the engine, readable, no second value
 //!   dirty:  owner -> one bit and one version a partition         all that this core holds of it is sent when the owner is back
+//!   tail:   owner -> a version                                   after a restart from disk: all items above it are sent
 //!   missing keys:  those of hints, told to the owner before they are sent, so that only these may be stale there
 //!
 //!   created = replayed + superseded + expired + degraded + rerouted + pending                 at all times, for each owner
@@ -14,7 +15,7 @@
 //! After Dynamo (SOSP'07, 4.6) and the lessons of Cassandra and ScyllaDB: a hint has a version, a window that flapping does not
 //! renew, and a bound that no client feels.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use crate::cluster::view::PeerId;
 use crate::key::PARTITIONS_COUNT;
@@ -97,6 +98,41 @@ pub struct Hint {
     pub sent: bool,
 }
 
+/// The latest items of all partitions, which an owner may lack after a restart from disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cluster) struct Tail {
+    /// The owner may have lost the versions above this one. They pass its fences, as a refill does.
+    pub lost_above: Version,
+    /// Versions above this one may never have reached it. Its fences count: it may have deleted them while this node was down.
+    pub unsure_above: Version,
+}
+
+impl Tail {
+    pub const NONE: Self = Self { lost_above: Version::MAX, unsure_above: Version::MAX };
+    pub const EVERYTHING: Self = Self { lost_above: Version::NONE, unsure_above: Version::NONE };
+
+    pub fn union(self, other: Self) -> Self {
+        Self { lost_above: self.lost_above.min(other.lost_above), unsure_above: self.unsure_above.min(other.unsure_above) }
+    }
+
+    pub fn contains(self, version: Version) -> bool {
+        version > self.lost_above.min(self.unsure_above)
+    }
+}
+
+impl Default for Tail {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
+/// Keys and partitions whose hints and marks are to be saved.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct Subjects {
+    pub keys: Vec<Box<[u8]>>,
+    pub partitions: BTreeSet<u32>,
+}
+
 /// Hints and dirty partitions for one owner.
 #[derive(Debug, Default)]
 pub struct Backlog {
@@ -114,6 +150,9 @@ pub struct Backlog {
     pub evicted_before: u64,
     /// What happened; `pending` is counted when asked.
     account: Account,
+    tail: Tail,
+    /// Changes since the last turn of the log; `None` without a log.
+    changes: Option<Subjects>,
 }
 
 /// What one core keeps for others.
@@ -142,7 +181,13 @@ impl Hints {
         let bytes: usize = target.hints.keys().map(|key| bytes_of(key)).sum();
         let account = Account { rerouted: target.account.rerouted + target.hints.len() as u64, ..target.account };
         self.bytes -= bytes;
-        *target = Backlog { account, ..Backlog::default() };
+        let changes = target.changes.take().map(|mut changes| {
+            let ended = target.subjects();
+            changes.keys.extend(ended.keys);
+            changes.partitions.extend(ended.partitions);
+            changes
+        });
+        *target = Backlog { account, changes, ..Backlog::default() };
     }
 
     /// What is kept for one owner.
@@ -157,7 +202,7 @@ impl Hints {
 
     /// Whether nothing is kept for this owner.
     pub fn is_clean(&self, node: PeerId) -> bool {
-        self.targets[node.index()].hints.is_empty() && self.targets[node.index()].dirty_count == 0
+        self.targets[node.index()].hints.is_empty() && !self.targets[node.index()].needs_transfer()
     }
 
     /// Notes that `node` lacks `version` of a key.
@@ -171,7 +216,7 @@ impl Hints {
             if std::mem::take(&mut hint.sent) {
                 target.queue.push_back(key.into());
             }
-            return;
+            return target.note_key(key);
         }
         let bytes = bytes_of(key);
         if self.bytes + bytes > self.bytes_max {
@@ -182,6 +227,66 @@ impl Hints {
         self.bytes += bytes;
         target.hints.insert(key.into(), Hint { version, since: now, sent: false });
         target.queue.push_back(key.into());
+        target.note_key(key);
+    }
+
+    /// Sets or ends a hint as a former life has noted it. Its window begins again: a dirty partition may cost its owner items.
+    pub(in crate::cluster) fn restore(
+        &mut self,
+        node: PeerId,
+        key: &[u8],
+        version: Option<Version>,
+        partition: u32,
+        now: Timestamp,
+    ) {
+        let target = &mut self.targets[node.index()];
+        if target.hints.remove(key).is_some() {
+            self.bytes -= bytes_of(key);
+        }
+        let Some(version) = version else { return };
+        if self.bytes + bytes_of(key) > self.bytes_max {
+            target.mark(partition, version);
+            return self.note_lost(node);
+        }
+        self.bytes += bytes_of(key);
+        target.hints.insert(key.into(), Hint { version, since: now, sent: false });
+    }
+
+    /// Queues and counts the hints that were restored.
+    pub(in crate::cluster) fn finish_restore(&mut self) {
+        for target in &mut self.targets {
+            target.queue = target.subjects().keys.into();
+            target.account = Account { created: target.hints.len() as u64, ..Account::default() };
+        }
+    }
+
+    /// The hints and marks of a node that have changed since the last call, if any; all of them at the first call.
+    pub(in crate::cluster) fn take_changes(&mut self, node: PeerId) -> Option<Subjects> {
+        let target = &mut self.targets[node.index()];
+        if target.changes.as_ref().is_some_and(|changes| changes.keys.is_empty() && changes.partitions.is_empty()) {
+            return None;
+        }
+        Some(target.changes.replace(Subjects::default()).unwrap_or_else(|| target.subjects()))
+    }
+
+    /// Nobody takes changes any more.
+    pub(in crate::cluster) fn ignore_changes(&mut self) {
+        self.targets.iter_mut().for_each(|target| target.changes = None);
+    }
+
+    /// A former life may have evicted items of a node's dirty partitions.
+    pub(in crate::cluster) fn note_lost(&mut self, node: PeerId) {
+        self.targets[node.index()].evicted_before = u64::MAX;
+    }
+
+    pub(in crate::cluster) fn add_tail(&mut self, node: PeerId, tail: Tail) {
+        let target = &mut self.targets[node.index()];
+        target.tail = target.tail.union(tail);
+    }
+
+    /// The node has confirmed its whole tail.
+    pub(super) fn end_tail(&mut self, node: PeerId) {
+        self.targets[node.index()].tail = Tail::NONE;
     }
 
     /// The next hint to send, if there is one: it counts as under way. One past the window becomes a dirty bit; `partition_of` tells
@@ -198,6 +303,7 @@ impl Hints {
                 let version = hint.version;
                 target.account.expired += 1;
                 target.hints.remove(&key);
+                target.note_key(&key);
                 self.bytes -= bytes_of(&key);
                 target.mark(partition_of(&key), version);
                 continue;
@@ -257,6 +363,7 @@ impl Hints {
             return false;
         }
         target.hints.remove(key);
+        target.note_key(key);
         self.bytes -= bytes_of(key);
         match end {
             End::Replayed => target.account.replayed += 1,
@@ -302,6 +409,7 @@ impl Hints {
             target.gained_count -= u32::from(*mark == GAINED.next());
             *mark = Version::NONE;
             target.dirty_count -= 1;
+            target.note_partition(partition);
         }
     }
 
@@ -329,6 +437,36 @@ impl Backlog {
         self.gained_count -= u32::from(*mark == GAINED.next());
         *mark = (*mark).max(version.next());
         self.gained_count += u32::from(*mark == GAINED.next());
+        self.note_partition(partition);
+    }
+
+    fn note_key(&mut self, key: &[u8]) {
+        if let Some(changes) = &mut self.changes {
+            changes.keys.push(key.into());
+        }
+    }
+
+    fn note_partition(&mut self, partition: u32) {
+        if let Some(changes) = &mut self.changes {
+            changes.partitions.insert(partition);
+        }
+    }
+
+    /// All keys with hints, oldest first, and all dirty partitions.
+    pub(in crate::cluster) fn subjects(&self) -> Subjects {
+        let mut hints: Vec<_> = self.hints.iter().map(|(key, hint)| (hint.version, key)).collect();
+        hints.sort_unstable();
+        let partitions = (0..).zip(&self.dirty).filter(|(_, mark)| mark.is_some()).map(|(partition, _)| partition).collect();
+        Subjects { keys: hints.into_iter().map(|(_, key)| key.clone()).collect(), partitions }
+    }
+
+    pub(in crate::cluster) fn tail(&self) -> Tail {
+        self.tail
+    }
+
+    /// Whether the owner may lack items that only a walk finds.
+    pub(super) fn needs_transfer(&self) -> bool {
+        self.dirty_count > 0 || self.tail != Tail::NONE
     }
 
     /// The greatest version of a partition that is not kept as a hint; `None` if the partition is clean.

@@ -10,7 +10,8 @@
 //!   filling     what a change of the ring gives         purge       what is old here, or not owned
 //! ```
 //!
-//! A node that has lost its memory gets everything again: all its partitions are dirty. A receiver that must purge does so in slices,
+//! A node that has lost its memory gets everything again: all its partitions are dirty. One that has restored its items from disk
+//! gets their tail: the versions above those that it has kept. A receiver that must purge does so in slices,
 //! and says when it is done.
 //!
 //! Lives here: the state of all handoffs, their pace, answers, and the questions of other files. Not here: links (`links`), who grants a lease meanwhile (`serve`).
@@ -29,16 +30,18 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use self::filling::{Filling, TransferFigures};
-use self::hints::{ALL, End, GAINED, Hint, PURGED};
+use self::hints::{ALL, End, GAINED, Hint, PURGED, Tail};
 pub use self::purge::Purges;
 use self::replay::Announced;
 use self::transfer::Transfer;
 use self::window::Window;
+use super::mistakes::planted;
 use super::requests::{SentCopies, SentItem};
 use super::{Cluster, Mistake, Turn};
 use crate::cluster::view::{PeerId, View};
 use crate::key::{Key, routing_hash};
 use crate::limits;
+use crate::peer::agreement::{Kept, Persistence};
 use crate::peer::frame::{self, Frame, FrameError, PutDone, ReportFlags};
 use crate::time::{Monotonic, Timestamp};
 use crate::version::Version;
@@ -58,6 +61,10 @@ pub(super) struct Handoffs {
     settling: (Monotonic, Version),
     /// When the view last changed.
     viewed: Timestamp,
+    /// The version up to which all owners had everything under this view.
+    settled: Version,
+    /// This core has loaded items of a former life.
+    is_restored: bool,
 }
 
 impl Handoffs {
@@ -69,6 +76,8 @@ impl Handoffs {
             lost: Vec::new(),
             settling: Default::default(),
             viewed: Timestamp { unix_ms: 0 },
+            settled: Version::NONE,
+            is_restored: false,
         }
     }
 
@@ -85,6 +94,20 @@ impl Handoffs {
     /// Whether stale items are being purged.
     pub(super) fn is_purging(&self) -> bool {
         self.purges.is_purging()
+    }
+
+    /// Whether some node does not know yet of a purge here.
+    pub(super) fn is_announcing_purge(&self) -> bool {
+        self.is_purging() || self.nodes.iter().any(|handoff| !handoff.has_announced_purged())
+    }
+
+    /// The life of a node that its hints and marks refer to; 0 if it is not known.
+    pub(super) fn incarnation(&self, node: PeerId) -> u64 {
+        self[node].incarnation
+    }
+
+    pub(super) fn set_incarnation(&mut self, node: PeerId, incarnation: u64) {
+        self[node].incarnation = incarnation;
     }
 
     /// Whether an item was ever purged: a key that is absent here may exist elsewhere.
@@ -141,6 +164,10 @@ pub struct Handoff {
     filling: Option<Filling>,
     /// How far that is, or what else was last brought to it.
     figures: TransferFigures,
+    /// See `Handoffs::incarnation`.
+    incarnation: u64,
+    /// It has restored so old a state that it must purge the items that both nodes own, up to this version.
+    outdated_through: Version,
 }
 
 /// When what others lack was last looked at.
@@ -223,7 +250,7 @@ pub(super) fn lease_for(turn: &Turn<'_>, node: PeerId) -> ReportFlags {
         return ReportFlags::LEASE | ReportFlags::CLEAN;
     }
     let (backlog, handoff) = (turn.cluster.hints.target(node), &turn.cluster.handoffs[node]);
-    ReportFlags::LEASE.when(backlog.all_announced() && backlog.dirty_count() == 0 && handoff.has_announced_missing())
+    ReportFlags::LEASE.when(backlog.all_announced() && !backlog.needs_transfer() && handoff.has_announced_missing())
 }
 
 /// Whether nothing is held for a node, or under way to it.
@@ -246,8 +273,73 @@ pub(super) fn grow(turn: &mut Turn<'_>, nodes: usize) {
     turn.cluster.handoffs.nodes.resize_with(nodes, Handoff::default);
 }
 
+/// A node has shown its incarnation: after a restart it gets the items that it has lost. Its control plane tells no `persistence`.
+pub(super) fn on_identity(turn: &mut Turn<'_>, node: PeerId, incarnation: u64, persistence: Option<Persistence>) {
+    let handoffs = &mut turn.cluster.handoffs;
+    if handoffs[node].incarnation == 0 && !handoffs.is_restored {
+        handoffs[node].incarnation = incarnation;
+    }
+    let former = handoffs[node].incarnation;
+    let Some(Persistence { kept, has_log }) = persistence else {
+        if former != incarnation {
+            // A link to one of its cores will tell.
+            turn.cluster.active_now(turn.at);
+        }
+        return;
+    };
+    handoffs[node].incarnation = incarnation;
+    handoffs[node].window.set_deep(has_log);
+    match kept {
+        _ if former == incarnation => {}
+        Some(kept) => on_kept(turn, node, kept),
+        // It may have been running all the time, so it is not told to purge.
+        None if former == 0 => add_tail(turn, node, Tail { unsure_above: Version::NONE, ..Tail::NONE }),
+        None => on_lost_memory(turn, node),
+    }
+}
+
+/// A node has restarted from its disk.
+fn on_kept(turn: &mut Turn<'_>, node: PeerId, kept: Kept) {
+    let settled = turn.cluster.handoffs.settled;
+    // A settled write leaves neither hint nor fence when it goes: the node's older version of that key would stay for ever.
+    let is_outdated = turn.engine.forgotten().min(settled).given_at() > kept.version.given_at().plus_ms(LOG_TAIL_MS_MAX);
+    let tail = if is_outdated && !planted!(turn.cluster.options, OldStateTrusted) {
+        turn.cluster.handoffs[node].outdated_through = settled;
+        Tail::EVERYTHING
+    } else if kept.view != turn.cluster.view.id().0 {
+        Tail { lost_above: kept.version, unsure_above: Version::NONE }
+    } else if turn.engine.clock() > kept.version && !planted!(turn.cluster.options, LostTailUnsent) {
+        Tail { lost_above: kept.version, ..Tail::NONE }
+    } else {
+        Tail::NONE
+    };
+    add_tail(turn, node, tail);
+    on_source_lost(turn, node);
+}
+
+fn add_tail(turn: &mut Turn<'_>, node: PeerId, tail: Tail) {
+    if !turn.cluster.view.owns_nothing() {
+        turn.cluster.hints.add_tail(node, tail);
+    }
+    break_off(turn, node);
+}
+
+/// This core has loaded items of a former life, in which it `has_lost` some. Its part in a change of the ring begins again.
+pub(super) fn on_restored(turn: &mut Turn<'_>, has_lost: bool) {
+    let view = turn.cluster.view.clone();
+    if view.target.as_ref().is_some_and(|target| target.is_moving) {
+        view.others().filter(|&node| view.will_gain(node)).for_each(|node| on_gain(turn, node, &view));
+    }
+    let handoffs = &mut turn.cluster.handoffs;
+    (handoffs.is_restored, handoffs.viewed) = (true, turn.now);
+    handoffs.purges.on_view(view.owns_nothing() && turn.engine.statistics().items_count > 0);
+    if has_lost {
+        handoffs.purges.note_lost();
+    }
+}
+
 /// A node has lost its memory: it gets everything of its own again.
-pub(super) fn on_lost_memory(turn: &mut Turn<'_>, node: PeerId) {
+fn on_lost_memory(turn: &mut Turn<'_>, node: PeerId) {
     if !turn.is_planted(Mistake::CursorKept) || turn.cluster.handoffs[node].transfer.is_none() {
         mark_all(turn, node, ALL);
     }
@@ -339,6 +431,8 @@ fn mark_all(turn: &mut Turn<'_>, node: PeerId, version: Version) -> bool {
 pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
     turn.cluster.handoffs.viewed = turn.now;
     turn.cluster.handoffs.settling = (Monotonic::LONG_AGO, Version::NONE);
+    turn.cluster.handoffs.settled = Version::NONE;
+    turn.cluster.handoffs.nodes.iter_mut().for_each(|handoff| handoff.outdated_through = Version::NONE);
     // A node that has just started joins without a look at its empty index.
     let has_leftovers = turn.cluster.view.owns_nothing() && turn.engine.statistics().items_count > 0;
     turn.cluster.handoffs.purges.on_view(has_leftovers);
@@ -351,8 +445,9 @@ pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
 /// A node is not in the ring any more: it gets nothing.
 pub(super) fn remove(turn: &mut Turn<'_>, node: PeerId) {
     break_off(turn, node);
-    turn.cluster.handoffs[node].filling = None;
-    turn.cluster.handoffs[node].purged.clear();
+    let handoff = &mut turn.cluster.handoffs[node];
+    (handoff.filling, handoff.incarnation) = (None, 0);
+    handoff.purged.clear();
     turn.cluster.hints.remove(node);
 }
 
@@ -391,6 +486,7 @@ pub(super) fn settle(turn: &mut Turn<'_>) {
     let (clock, (marked_at, marked)) = (turn.engine.clock(), turn.cluster.handoffs.settling);
     let settled = if turn.at >= marked_at + SETTLE_MS { marked } else { Version::NONE };
     turn.engine.settle(settled, clock);
+    turn.cluster.handoffs.settled = turn.cluster.handoffs.settled.max(settled);
     turn.cluster.handoffs.purges.on_settled();
     if settled.is_some() || marked.is_none() {
         turn.cluster.handoffs.settling = (turn.at, clock);
@@ -490,7 +586,7 @@ pub(super) fn on_streamed(
     let count = sent.partitions.len() as u32;
     let refused = frame::refused_copies(frame, turn.horizon())? & (u64::MAX >> (u64::BITS - count.clamp(1, u64::BITS)));
     let refused_count = refused.count_ones();
-    let is_slow = refused_count > 0 || turn.at - sent_at > limits::REPLAY_SLOW_MS;
+    let is_slow = refused_count > 0 || is_late(turn, sent.node, sent_at);
     let handoff = &mut turn.cluster.handoffs[sent.node];
     handoff.window.answered(sent.generation, count, is_slow);
     let taken = u64::from(count - refused_count);
@@ -550,9 +646,21 @@ pub(super) fn on_stream_lost(turn: &mut Turn<'_>, sent: &SentCopies) {
 }
 
 fn answered(turn: &mut Turn<'_>, sent: &SentItem, sent_at: Monotonic, taken: bool) {
-    let is_slow = !taken || turn.at - sent_at > limits::REPLAY_SLOW_MS;
+    let is_slow = !taken || is_late(turn, sent.node, sent_at);
     turn.cluster.handoffs[sent.node].window.answered(sent.generation, 1, is_slow);
 }
 
+/// Whether an answer shows that too much is under way. A node with a log answers after a sync, however little it was sent.
+fn is_late(turn: &Turn<'_>, node: PeerId, sent_at: Monotonic) -> bool {
+    match turn.cluster.handoffs[node].window.is_deep() {
+        true => turn.at - sent_at > SYNC_SLOW_MS || turn.cluster.held_bytes() > limits::PEER_OUTSTANDING_BYTES_MAX / 4,
+        false => turn.at - sent_at > limits::REPLAY_SLOW_MS,
+    }
+}
+
+/// A confirmation that waits for a sync counts as slow after so many milliseconds.
+const SYNC_SLOW_MS: u64 = 100;
+/// A log's `kept` is at most so many milliseconds behind: its own lag, and that of `everysec` on a slow disk.
+const LOG_TAIL_MS_MAX: u64 = 5000;
 /// How long something that was sent may be on its way, in milliseconds: longer, and its link has been given up.
 const SETTLE_MS: u64 = 1000;

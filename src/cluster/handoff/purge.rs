@@ -9,17 +9,18 @@
 //! Lives here: both walks, and the release of one item. Not here: who announces (`transfer`), pins (`conclude`).
 //! Both are Cassandra's cleanup in small steps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::hints::Tail;
 use super::partitions::{PartitionLists, PartitionSet, links_of};
 use crate::buffer::Buffer;
 use crate::cluster::requests::{Purpose, Request};
-use crate::cluster::view::PeerId;
-use crate::cluster::{Cluster, Mistake, PeerRequest, Turn};
+use crate::cluster::view::{PeerId, View};
+use crate::cluster::{Cluster, Mistake, PeerRequest, Turn, confirmations};
 use crate::command::{Replica, Value};
 use crate::engine::Cursor;
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of, partition_of_hash};
-use crate::peer::frame::{self, FrameError, Kind};
+use crate::peer::frame::{self, BeginFlags, FrameError, Kind};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -55,15 +56,20 @@ pub struct Purges {
 struct Purge {
     /// By partition: 0 for nothing to purge, else 1 + the version up to which its items are stale. Empty for no partition at all.
     stale: Box<[Version]>,
+    /// By partition and node: the version up to which the items that this node owns too are stale.
+    shared: BTreeMap<(u32, PeerId), Version>,
     /// Partitions in which something was purged.
     purged: BTreeSet<u32>,
     waiting: Vec<PeerRequest>,
 }
 
 impl Purge {
-    /// The version up to which items of this partition are purged.
-    fn stale_through(&self, partition: u32) -> Option<Version> {
-        self.stale.get(partition as usize).filter(|stale| stale.is_some()).map(|stale| stale.previous())
+    /// The version up to which items of this bucket are purged.
+    fn stale_through(&self, view: &View, bucket: u32) -> Option<Version> {
+        let partition = partition_of(bucket, view.ring.buckets());
+        let of_all = self.stale.get(partition as usize).filter(|stale| stale.is_some()).map(|stale| stale.previous());
+        let shared = self.shared.range((partition, PeerId(0))..=(partition, PeerId(u16::MAX)));
+        shared.filter(|((_, node), _)| view.owns(*node, bucket)).map(|(_, through)| *through).max().max(of_all)
     }
 }
 
@@ -124,6 +130,11 @@ impl Purges {
         self.purged > 0 || self.is_purging()
     }
 
+    /// A former life has purged or evicted items.
+    pub(super) fn note_lost(&mut self) {
+        self.purged += 1;
+    }
+
     /// Everybody has everything.
     pub(super) fn on_settled(&mut self) {
         if !self.emptied.is_empty() {
@@ -143,15 +154,24 @@ impl Purges {
 }
 
 /// Takes the fences of a `Begin`. If its sender is a member, queues the purge, whose end answers it. False if the queue is full.
-pub(in crate::cluster) fn queue(turn: &mut Turn<'_>, from: PeerRequest, mut list: &[u8]) -> Result<bool, FrameError> {
+pub(in crate::cluster) fn queue(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    flags: BeginFlags,
+    mut list: &[u8],
+) -> Result<bool, FrameError> {
     let (horizon, purges) = (turn.horizon(), &mut turn.cluster.handoffs.purges);
     if !purges.has_room() {
         return Ok(false);
     }
     while let Some(partition) = frame::read_partition(&mut list, horizon)? {
         turn.engine.raise_partition_fence(partition.number, partition.fence);
-        if from.node.is_some() {
-            purges.add(partition.number, partition.stale_through);
+        match from.node {
+            Some(node) if flags.contains(BeginFlags::SHARED) => {
+                purges.queued.shared.insert((partition.number, node), partition.stale_through);
+            }
+            Some(_) => purges.add(partition.number, partition.stale_through),
+            None => {}
         }
     }
     if from.node.is_some() {
@@ -180,8 +200,10 @@ pub(in crate::cluster) fn release_unowned(turn: &mut Turn<'_>, key: &[u8]) {
         return;
     }
     let hints = &turn.cluster.hints;
-    let lacks =
-        |owner: &PeerId| hints.get(*owner, key.bytes).is_some() || hints.target(*owner).dirty_version(partition).is_some();
+    let lacks = |&owner: &PeerId| {
+        let backlog = hints.target(owner);
+        hints.get(owner, key.bytes).is_some() || backlog.dirty_version(partition).is_some() || backlog.tail() != Tail::NONE
+    };
     if !mine && !owners.iter().chain(&pending).any(lacks) && !turn.cluster.pins.has(key.hash) {
         turn.engine.forget(&key, turn.now);
     }
@@ -290,8 +312,7 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         let (buckets, current) = (turn.buckets(), &turn.cluster.handoffs.purges.current);
         let mut keys: Vec<(Box<[u8]>, Version)> = Vec::new();
         let next = turn.engine.walk_copies(cursor, turn.now, WALK_BUDGET, &mut |replica: Replica<'_>| {
-            let partition = partition_of_hash(replica.key.hash, buckets);
-            if let Some(through) = current.stale_through(partition)
+            if let Some(through) = current.stale_through(&turn.cluster.view, bucket_of(replica.key.hash, buckets))
                 && replica.version <= through
                 && !replica.tombstone
             {
@@ -300,7 +321,8 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         });
         for (key, through) in keys {
             let key = Key::new(&key);
-            if turn.engine.invalidate_through(&key, through, turn.now) {
+            if !is_spared(turn, &key) && turn.engine.invalidate_through(&key, through, turn.now) {
+                turn.cluster.watermark.reset();
                 turn.cluster.handoffs.purges.purged += 1;
                 turn.cluster.handoffs.purges.current.purged.insert(partition_of_hash(key.hash, buckets));
             }
@@ -319,7 +341,16 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
             frame::write(&mut response, (Kind::Done, 0, 0, from.id), turn.stamp(), Value::EMPTY, |meta| {
                 frame::write_version(version, meta);
             });
-            turn.cluster.outbox.put_frame(from, response);
+            confirmations::send_after_sync(turn, from, response);
         }
     }
+}
+
+/// Whether an item stays though it may be stale: it is of a kept database on disk, and no node that asks for the purge has a copy.
+fn is_spared(turn: &Turn<'_>, key: &Key<'_>) -> bool {
+    let Cluster { handoffs, view, .. } = &*turn.cluster;
+    let mut senders = handoffs.purges.current.waiting.iter().filter_map(|from| from.node);
+    (handoffs.is_restored || turn.engine.has_journal())
+        && turn.engine.is_kept(key.bytes)
+        && !senders.any(|node| view.owns(node, turn.bucket_of(key.hash)))
 }

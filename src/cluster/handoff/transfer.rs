@@ -7,6 +7,8 @@
 //!   all have arrived: the partitions are clean, but for those of which something has not; these are sent again, and no others
 //! ```
 //!
+//! The tail that follows a restart from disk goes with the same walk.
+//!
 //! A node that is away is waited for: while it keeps its memory the walk goes on where it stood. What is marked dirty meanwhile stays so: only
 //! the versions up to which the transfer began are cleaned at its end.
 //!
@@ -16,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::filling::Walked;
-use super::hints::{ALL, GAINED, PURGED};
+use super::hints::{ALL, GAINED, PURGED, Tail};
 use super::partitions::{PartitionLists, links_of};
 use super::purge::WALK_BUDGET;
 use crate::cluster::links::{LinkId, Reach};
@@ -27,7 +29,7 @@ use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::{Replica, Value};
 use crate::engine::Walk;
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, first_hash_of, partition_of};
-use crate::peer::frame::{self, Along, Copies, Kind};
+use crate::peer::frame::{self, Along, BeginFlags, Copies, Kind};
 use crate::version::Version;
 
 /// Dirty partitions on their way.
@@ -35,7 +37,9 @@ use crate::version::Version;
 pub(super) struct Transfer {
     /// By partition: 0 for one that is not sent, else 1 + the version up to which it was dirty when this began.
     marks: Box<[Version]>,
-    /// Their fences then, where there were any.
+    /// Versions that are sent of all partitions.
+    tail: Tail,
+    /// The fences of the dirty partitions at the beginning, where there were any.
     fences: BTreeMap<u32, Version>,
     /// Announcements that were not confirmed yet.
     announced: u32,
@@ -54,7 +58,7 @@ impl Transfer {
     pub(super) fn confirmed(&mut self, cleared: bool) {
         self.announced = self.announced.saturating_sub(1);
         if !cleared {
-            (self.walk, self.hot) = (None, Vec::new());
+            (self.walk, self.hot, self.tail) = (None, Vec::new(), Tail::NONE);
             let sent = (0..PARTITIONS_COUNT).zip(&self.marks).filter(|(_, mark)| mark.is_some());
             self.failed = sent.map(|(partition, _)| partition).collect();
         }
@@ -102,11 +106,12 @@ fn is_there(turn: &mut Turn<'_>, node: PeerId) -> bool {
 
 /// Announces the partitions that the node must clear first. False if there is nothing to do, or the node is away.
 fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
-    let is_idle = turn.cluster.hints.target(node).dirty_count() == 0 || !turn.cluster.handoffs[node].window.is_empty();
+    let is_idle = !turn.cluster.hints.target(node).needs_transfer() || !turn.cluster.handoffs[node].window.is_empty();
     if is_idle || !is_there(turn, node) || waits_for_view(turn, node) || !turn.cluster.handoffs.pace.take_step(true) {
         return false;
     }
     let target = turn.cluster.hints.target(node);
+    let tail = target.tail();
     let mark = |partition| target.dirty_version(partition).map_or(Version::NONE, Version::next);
     let marks: Box<[Version]> = (0..PARTITIONS_COUNT).map(mark).collect();
     // With nothing evicted, all that is newer than what the node has is still here, and follows.
@@ -133,18 +138,37 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
             links_of(turn, node, number).into_iter().for_each(|link| lists.add(link, partition));
         }
     }
-    let (moment, generation) = (turn.moment(), turn.cluster.handoffs[node].window.generation());
-    let mut announced = 0;
-    for (link, list) in lists.iter() {
-        announced += 1;
-        let purpose = Purpose::Begin(node, generation);
-        turn.cluster.send(Request::with_value(link, Kind::Begin, Value::Bytes(list), purpose), moment, |_| {});
-    }
+    let announced = announce(turn, node, &lists, BeginFlags::NONE) + announce_outdated(turn, node);
     let (walk, hot, failed) = (Some(Walk::default()), Vec::new(), BTreeSet::new());
-    let transfer = Transfer { marks, fences, announced, walk, hot, failed, is_refused: false };
+    let transfer = Transfer { marks, tail, fences, announced, walk, hot, failed, is_refused: false };
     estimate(turn, node, &transfer);
     turn.cluster.handoffs[node].transfer = Some(transfer);
     true
+}
+
+/// Sends lists of partitions to be purged. Returns the number of frames.
+fn announce(turn: &mut Turn<'_>, node: PeerId, lists: &PartitionLists, flags: BeginFlags) -> u32 {
+    let (moment, generation) = (turn.moment(), turn.cluster.handoffs[node].window.generation());
+    for (link, list) in lists.iter() {
+        let request = Request::with_value(link, Kind::Begin, Value::Bytes(list), Purpose::Begin(node, generation));
+        turn.cluster.send(request.with_flags(flags.bits()), moment, |_| {});
+    }
+    lists.iter().count() as u32
+}
+
+/// Tells a node that has restored an old state to purge the items of which this core has the truth.
+fn announce_outdated(turn: &mut Turn<'_>, node: PeerId) -> u32 {
+    let (stale_through, mut lists) = (turn.cluster.handoffs[node].outdated_through, PartitionLists::default());
+    if stale_through.is_none() {
+        return 0;
+    }
+    for number in 0..PARTITIONS_COUNT {
+        if turn.has_partition(number) {
+            let partition = frame::Partition { number, stale_through, fence: Version::NONE };
+            links_of(turn, node, number).into_iter().for_each(|link| lists.add(link, partition));
+        }
+    }
+    announce(turn, node, &lists, BeginFlags::SHARED)
 }
 
 /// Whether a node lacks only what a change of the ring gives to it, and has not heard of that change. It would take its sender for one that does
@@ -190,11 +214,21 @@ fn estimate(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
 #[derive(Default)]
 struct Shipment {
     frames: Vec<(LinkId, Copies, Vec<u32>, u64)>,
-    long: Vec<(LinkId, Box<[u8]>, u32, u8)>,
+    long: Vec<(LinkId, Box<[u8]>, Label)>,
+}
+
+/// The facts that go with an item.
+#[derive(Clone, Copy)]
+struct Label {
+    partition: u32,
+    uses: u8,
+    /// It passes the receiver's fences.
+    exempt: bool,
 }
 
 impl Shipment {
-    fn add(&mut self, link: LinkId, replica: &Replica<'_>, partition: u32, uses: u8) {
+    fn add(&mut self, link: LinkId, replica: &Replica<'_>, label: Label) {
+        let Label { partition, uses, exempt } = label;
         match replica.value {
             Value::Bytes(value) if value.len() <= frame::SMALL_VALUE_BYTES_MAX => {
                 let open = self.frames.iter().rposition(|(other, copies, ..)| *other == link && copies.has_room(replica));
@@ -203,11 +237,11 @@ impl Shipment {
                     self.frames.len() - 1
                 });
                 let (_, copies, partitions, bytes) = &mut self.frames[open];
-                copies.push(replica, EXEMPT, uses);
+                copies.push(replica, Along { exempt, ..Along::default() }, uses);
                 partitions.push(partition);
                 *bytes += (replica.key.bytes.len() + value.len()) as u64;
             }
-            _ => self.long.push((link, replica.key.bytes.into(), partition, uses)),
+            _ => self.long.push((link, replica.key.bytes.into(), label)),
         }
     }
 
@@ -222,20 +256,18 @@ impl Shipment {
             turn.cluster.handoffs[node].window.spend(count);
             turn.cluster.figures.streamed += u64::from(count);
         }
-        for (link, key, partition, uses) in self.long {
+        for (link, key, Label { partition, uses, exempt }) in self.long {
             let key = Key::new(&key);
             let Some(replica) = turn.engine.copy_of(&key, turn.now) else { continue };
             let bytes = (key.bytes.len() + replica.value.len()) as u64;
             let purpose = |_| Purpose::Stream(SentCopies { node, generation, partitions: [partition].into(), bytes });
-            send_copy::send(turn, &key, Destination::new(node, link, EXEMPT).replayed(uses), purpose);
+            let along = Along { exempt, ..Along::default() };
+            send_copy::send(turn, &key, Destination::new(node, link, along).replayed(uses), purpose);
             turn.cluster.handoffs[node].window.spend(1);
             turn.cluster.figures.streamed += 1;
         }
     }
 }
-
-/// What goes with every item of a transfer: its partition was announced.
-const EXEMPT: Along<'static> = Along { exempt: true, missing: &[], committed_through: None };
 
 /// One step: of the walk, or behind it, of the items in use.
 fn step(turn: &mut Turn<'_>, node: PeerId) {
@@ -263,16 +295,19 @@ fn walk_on(
     let is_over = turn.engine.walk_used(&mut walk, turn.now, WALK_BUDGET, &mut |replica, used| {
         let (hash, bucket) = (replica.key.hash, bucket_of(replica.key.hash, buckets));
         let partition = partition_of(bucket, buckets);
-        let Some(mark) = transfer.mark(partition) else { return };
         // What has come since a change goes to the new owners by itself.
-        if (used.was_visited && mark == GAINED) || !is_from_here(cluster, node, (hash, bucket), mark) {
+        let mark = transfer.mark(partition).filter(|&mark| !used.was_visited || mark != GAINED);
+        let is_dirty = mark.is_some_and(|mark| is_from_here(cluster, node, (hash, bucket), mark));
+        let is_sent = is_dirty || (transfer.tail.contains(replica.version) && cluster.view.keeps(node, bucket));
+        if !is_sent {
             return;
         }
-        if used.count > 0 && transfer.hot.len() < hot_max {
+        let exempt = is_dirty || replica.version > transfer.tail.lost_above;
+        if exempt && used.count > 0 && transfer.hot.len() < hot_max {
             return transfer.hot.push(used.hash);
         }
         match cluster.links.reach(node, hash, buckets, at) {
-            Reach::There(link) => shipment.add(link, &replica, partition, used.count),
+            Reach::There(link) => shipment.add(link, &replica, Label { partition, uses: used.count, exempt }),
             Reach::Away | Reach::Unknown => _ = transfer.failed.insert(partition),
         }
     });
@@ -293,7 +328,7 @@ fn send_hot(turn: &mut Turn<'_>, node: PeerId, transfer: &mut Transfer, shipment
         let (uses, partition) = (turn.engine.uses(&key), turn.partition_of(key.hash));
         let Some(replica) = turn.engine.copy_of(&key, now) else { continue };
         match turn.cluster.links.reach(node, key.hash, buckets, at) {
-            Reach::There(link) => shipment.add(link, &replica, partition, uses),
+            Reach::There(link) => shipment.add(link, &replica, Label { partition, uses, exempt: true }),
             Reach::Away | Reach::Unknown => _ = transfer.failed.insert(partition),
         }
     }
@@ -370,8 +405,14 @@ fn end(turn: &mut Turn<'_>, node: PeerId) {
     if walked == Walked::Again {
         turn.cluster.hints.mark_all(node, GAINED);
     }
-    let is_clean = turn.cluster.hints.target(node).dirty_count() == 0;
-    if is_clean {
+    if transfer.tail != Tail::NONE {
+        turn.cluster.handoffs[node].outdated_through = Version::NONE;
+        if is_complete {
+            turn.cluster.hints.end_tail(node);
+            sent = (0..PARTITIONS_COUNT).collect();
+        }
+    }
+    if !turn.cluster.hints.target(node).needs_transfer() {
         turn.cluster.handoffs[node].figures.end(at);
     }
     // Partitions with hints too: their items were kept while the partition was dirty. Restart the scan to include them.

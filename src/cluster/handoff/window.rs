@@ -20,12 +20,22 @@ pub(super) struct Window {
     size: u32,
     /// Items that may be sent now, in thousandths; below 0 where more went in one piece than there were.
     tokens: i64,
+    /// The node confirms after a sync, so the same rate needs more items under way.
+    is_deep: bool,
 }
 
 impl Window {
     /// Names what is under way now.
     pub(super) fn generation(&self) -> u32 {
         self.generation
+    }
+
+    pub(super) fn is_deep(&self) -> bool {
+        self.is_deep
+    }
+
+    pub(super) fn set_deep(&mut self, is_deep: bool) {
+        self.is_deep = is_deep;
     }
 
     /// Whether nothing is under way.
@@ -74,6 +84,7 @@ impl Window {
         self.release(generation, count);
         self.size = match is_slow {
             true => (self.size / 2).max(limits::REPLAY_WINDOW_MIN),
+            false if self.is_deep => (self.size + count).min(limits::PEER_WINDOW / 2),
             false => (self.size + count).min(limits::REPLAY_WINDOW_MAX),
         };
     }

@@ -10,6 +10,7 @@
 //!   PUT        count of uses ..
 //!   PART       first      last           count of uses ..
 //!   PUT_DONE   full
+//!   BEGIN      shared
 //!   VERSIONS   keeps all
 //! ```
 //!
@@ -138,6 +139,12 @@ flags! {
     struct PutDoneFlags {
         /// With `Busy`: the sender is full and may not evict, so waiting does not help. Nodes of protocol 6 neither set nor read it.
         FULL = 1,
+    }
+
+    /// Flags of a `Begin`.
+    struct BeginFlags {
+        /// Only items that the sender owns too are purged. Sent only to a node whose offer says that it has restored items.
+        SHARED = 1,
     }
 
     /// Flags of a `Versions`.

@@ -48,7 +48,8 @@ pub use digests::{
     DIGESTS_COUNT_MAX, Digest, VERSIONS_BYTES_MAX, differing, read_digest, read_version_of, write_digest, write_version_of,
 };
 pub use flags::{
-    ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, RefusedFlags, ReplyFlags, ReportFlags, VersionsFlags, part_uses,
+    BeginFlags, ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, RefusedFlags, ReplyFlags, ReportFlags, VersionsFlags,
+    part_uses,
 };
 
 old_paths!(peer::frame);
@@ -627,7 +628,7 @@ impl PutDone {
 }
 
 /// Reads from the front of some bytes.
-pub(super) struct Reader<'a>(pub &'a [u8]);
+pub(crate) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
     #[inline]
