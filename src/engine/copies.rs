@@ -49,7 +49,7 @@ impl Engine {
         if let Some(kept) = self.refuses(incoming.version) {
             return kept;
         }
-        if self.pass_gate().is_err() {
+        if !self.takes_copies() {
             return Merge::Busy;
         }
         let hash = self.index.hash(&incoming.key);

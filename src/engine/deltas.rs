@@ -153,7 +153,7 @@ impl Engine {
         if !is_base || marks != theirs || incoming.expiry.expired(seconds) {
             return None;
         }
-        if self.log.lacks_large(location) || self.pass_gate().is_err() {
+        if self.log.lacks_large(location) || !self.takes_copies() {
             return Some(Merge::Busy);
         }
         let changes = match incoming.value {

@@ -209,6 +209,7 @@ impl Engine {
             return 0;
         }
         let mut entries = std::mem::take(&mut self.journal.entries);
+        self.journal.overrun_bytes = if self.waits_for_disk() { self.journal.overrun_bytes + entries.record_bytes } else { 0 };
         let mut rest = &entries.bytes[..];
         for entry in &entries.list {
             let (key, value);

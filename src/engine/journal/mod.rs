@@ -49,6 +49,8 @@ pub(super) struct Journal {
     holds_answers: bool,
     gate: Gate,
     entries: Entries,
+    /// Bytes that were logged since writes have had to wait.
+    overrun_bytes: usize,
     position: u64,
     durable: u64,
     /// See `Engine::take_shown`.
@@ -306,6 +308,14 @@ impl Engine {
     #[inline]
     pub(super) fn pass_gate(&mut self) -> Result<(), Fault> {
         self.may_write().inspect_err(|fault| self.journal.refused_count += u64::from(*fault != Fault::Busy))
+    }
+
+    /// Whether a copy from another node may be written. Its sender cannot wait and would keep a hint, so copies go on for a while when
+    /// clients wait.
+    #[inline]
+    pub(super) fn takes_copies(&mut self) -> bool {
+        self.pass_gate().is_ok()
+            || (self.waits_for_disk() && self.journal.overrun_bytes < crate::limits::JOURNAL_TURN_BYTES_MAX)
     }
 
     /// Runs work that cannot be repeated later, even though the disk is behind.

@@ -255,7 +255,7 @@ impl Disk {
                 batches -= 1;
                 continue;
             }
-            let Some(bytes) = self.copier.step(&mut shard.engine, &mut |noted| self.log.append_again(&record(noted))) else {
+            let Some(bytes) = self.copier.step(&mut shard.engine, &mut |noted| _ = self.log.append(&record(noted))) else {
                 break;
             };
             batches = batches.saturating_sub(bytes.div_ceil(BATCH_BYTES));
