@@ -14,6 +14,7 @@ mod clients;
 mod controls;
 mod coordinators;
 mod disk;
+mod durable;
 mod evil;
 mod histories;
 mod laws;
