@@ -475,6 +475,7 @@ fn failure(opcode: u8, error: Error) -> (u16, &'static str) {
         Error::Binary { status, text } => (status, text),
         Error::Unreachable => UNREACHABLE,
         Error::Interrupted => INTERRUPTED,
+        Error::Line(line) if super::is_of_disk(line) => (TEMPORARY_FAILURE, line),
         Error::Line(_) if opcode == STAT => NOT_FOUND,
         Error::Line(_) | Error::Arity(_) | Error::Listening(_) => INVALID,
     }
@@ -496,7 +497,8 @@ const NON_NUMERIC: (u16, &str) = (0x06, "Non-numeric server-side value for incr 
 /// Internal error, in the binary protocol's list of statuses.
 const INTERRUPTED: (u16, &str) = (0x84, "The node for this key went away; the command may have been executed");
 /// Temporary failure.
-const UNREACHABLE: (u16, &str) = (0x86, "No node for this key could be reached");
+const TEMPORARY_FAILURE: u16 = 0x86;
+const UNREACHABLE: (u16, &str) = (TEMPORARY_FAILURE, "No node for this key could be reached");
 const AUTHENTICATION: (u16, &str) = (0x20, "Auth failure.");
 const UNKNOWN_COMMAND: (u16, &str) = (0x81, "Unknown command");
 const OUT_OF_MEMORY: (u16, &str) = (0x82, "Out of memory");

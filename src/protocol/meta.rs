@@ -20,7 +20,7 @@
 
 pub(super) mod plain;
 
-use super::text::{self, BAD_DATA, BAD_FORMAT, LINE_END, error_line};
+use super::text::{self, BAD_DATA, BAD_FORMAT, LINE_END};
 use super::{Framing, Resume, Session, Step, scan};
 use crate::buffer::Buffer;
 use crate::command::{Arithmetic, Command, Delete, Error, Get, Item, Reply, Store, StoreMode, Value, Verb};
@@ -545,7 +545,7 @@ pub(super) fn encode(head: Head, words: &[u8], key: &[u8], reply: &Reply<'_>, ou
         (Reply::Number { number, item, .. }, _) => encode_number(head, words, key, *number, item, output),
         (Reply::Deleted, _) => encode_status(head, b"HD", words, key, None, output),
         (Reply::Error(error), _) => {
-            output.put(error_line(*error).as_bytes());
+            text::put_error(*error, output);
             output.put(LINE_END);
         }
         _ => {

@@ -582,3 +582,8 @@ pub fn encode(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>, output: &mut
         Head::Resp(head) => resp::encode(head, framing.words, reply, output),
     }
 }
+
+/// Whether an error's line is the refusal of a write for the disk's sake. Such lines are worded for Redis clients.
+fn is_of_disk(line: &str) -> bool {
+    line.starts_with("MISCONF ")
+}

@@ -659,7 +659,7 @@ fn encode_line(reply: &Reply<'_>, output: &mut Buffer) {
             b"END\r\n"
         }
         Reply::Error(error) => {
-            output.put(error_line(*error).as_bytes());
+            put_error(*error, output);
             LINE_END
         }
         Reply::Item(_) | Reply::Integer(_) | Reply::Encoded(_) | Reply::Wait(_) | Reply::Busy => {
@@ -678,8 +678,16 @@ fn put_stat(name: &str, value: &str, output: &mut Buffer) {
     output.put(LINE_END);
 }
 
-/// The words of an error, without the line end. The same for meta commands.
-pub(super) fn error_line(error: Error) -> &'static str {
+/// Writes the words of an error, without the line end. The same for meta commands.
+pub(super) fn put_error(error: Error, output: &mut Buffer) {
+    let line = error_line(error);
+    if super::is_of_disk(line) {
+        output.put(b"SERVER_ERROR ");
+    }
+    output.put(line.as_bytes());
+}
+
+fn error_line(error: Error) -> &'static str {
     match error {
         Error::TooLarge => "SERVER_ERROR object too large for cache",
         Error::OutOfMemory => "SERVER_ERROR out of memory storing object",

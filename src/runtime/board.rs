@@ -24,6 +24,7 @@ use crate::metrics::Counters;
 use crate::shard::Shard;
 
 use super::context::Context;
+use super::disk::watermarks::Watermarks;
 
 /// What one core knew of another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -223,6 +224,8 @@ pub struct Board {
     words: Box<[AtomicU64]>,
     /// Other nodes that it has room for.
     peers: usize,
+    /// Of its log. Always current, unlike the words.
+    pub(super) watermarks: Watermarks,
 }
 
 impl Board {
@@ -230,7 +233,8 @@ impl Board {
     pub fn new(peers: usize) -> Self {
         let mut count = 0;
         Snapshot::empty(peers).visit(&mut |_| count += 1);
-        Self { stamp: AtomicU64::new(0), words: (0..count).map(|_| AtomicU64::new(0)).collect(), peers }
+        let words = (0..count).map(|_| AtomicU64::new(0)).collect();
+        Self { stamp: AtomicU64::new(0), words, peers, watermarks: Watermarks::default() }
     }
 
     /// A snapshot to be written here, or to be read into.

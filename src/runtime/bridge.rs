@@ -51,8 +51,8 @@ pub struct Bridge {
     pub hang_up: Vec<u32>,
     /// An emptied buffer for answers on their way to other cores.
     scratch: Buffer,
-    /// Answers for clients of other cores whose link was full.
-    late: VecDeque<(ShardId, Ticket, Buffer)>,
+    /// Answers for clients of other cores whose link was full, and whether they wait for the log.
+    late: VecDeque<(ShardId, Ticket, Buffer, bool)>,
     resolver: Option<Sender<Resolve>>,
     /// When names were last resolved because a stranger called.
     learned_at: Monotonic,
@@ -122,6 +122,7 @@ impl Core {
         let Some(mut turn) = self.context.turn() else { return };
         turn.tick();
         turn.poll_output(&mut outputs);
+        let unsynced = self.note_ring_work();
         self.retry_late();
         while let Some(output) = outputs.next() {
             match output {
@@ -136,7 +137,12 @@ impl Core {
                         self.to_flush.push(id);
                     }
                 }
-                Output::Answer(origin, answer) => self.deliver(origin, answer),
+                Output::Answer(origin, answer) => {
+                    if unsynced > 0 {
+                        self.hold_for_ring(origin, unsynced);
+                    }
+                    self.deliver(origin, answer, unsynced > 0);
+                }
                 Output::ToCore(core, id) => {
                     if let Some(moved) = self.pass_on(core, id)
                         && let Some(mut turn) = self.context.turn()
@@ -252,7 +258,7 @@ impl Core {
     }
 
     /// Puts an answer where it belongs.
-    fn deliver(&mut self, origin: Origin, answer: EncodedReply<'_>) {
+    fn deliver(&mut self, origin: Origin, answer: EncodedReply<'_>, is_unsynced: bool) {
         match origin {
             Origin::Connection(ticket) => match answer.into_parts() {
                 (_, Some(buffer)) => self.place(ticket, ReplyBytes::Carried(buffer)),
@@ -262,8 +268,8 @@ impl Core {
                 let (bytes, carried) = answer.into_parts();
                 let mut reply = carried.map_or_else(|| std::mem::take(&mut self.bridge.scratch), |buffer| *buffer);
                 reply.put(bytes);
-                if !self.bridge.late.is_empty() || !self.context.mesh.reply(core, ticket, &mut reply) {
-                    self.bridge.late.push_back((core, ticket, reply));
+                if !self.bridge.late.is_empty() || !self.context.mesh.reply_marked(core, ticket, &mut reply, is_unsynced) {
+                    self.bridge.late.push_back((core, ticket, reply, is_unsynced));
                 } else {
                     reply.clear();
                     self.bridge.scratch = reply;
@@ -315,14 +321,15 @@ impl Core {
         peer.answer(|output| {
             frame::write(output, (Kind::Told, 0, 0, id), stamp, Value::Bytes(bytes), |meta| meta.push(code as u8));
         });
+        self.hold_for_control(connection);
         self.to_flush.push(connection);
     }
 
     /// Answers for other cores whose queue was full, in order.
     fn retry_late(&mut self) {
-        while let Some((core, ticket, mut reply)) = self.bridge.late.pop_front() {
-            if !self.context.mesh.reply(core, ticket, &mut reply) {
-                self.bridge.late.push_front((core, ticket, reply));
+        while let Some((core, ticket, mut reply, is_unsynced)) = self.bridge.late.pop_front() {
+            if !self.context.mesh.reply_marked(core, ticket, &mut reply, is_unsynced) {
+                self.bridge.late.push_front((core, ticket, reply, is_unsynced));
                 break;
             }
         }
@@ -339,10 +346,7 @@ impl Core {
 
     /// Another core has answered a request that it was given.
     pub(super) fn moved_answered(&mut self, id: OperationId, bytes: ReplyBytes<'_>) {
-        let mut reply = match bytes {
-            ReplyBytes::Inline(bytes) => Buffer { bytes: bytes.to_vec(), bodies: Vec::new() },
-            ReplyBytes::Carried(buffer) => *buffer,
-        };
+        let mut reply = bytes.into_buffer();
         if let Some(mut turn) = self.context.turn() {
             turn.handle_moved(id, &mut reply);
         }

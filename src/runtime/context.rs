@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
+use super::disk::watermarks::Scope;
 use super::mesh::Mesh;
 use super::peer_socket::PeerSetup;
 use super::replies::Sent;
@@ -17,8 +18,8 @@ use crate::call::Event;
 use crate::call::batch::Batch;
 use crate::call::words::{split_first, with_words};
 use crate::cluster::Turn;
-use crate::command::{ChannelKind, Command, Control, Question, Together, Value, Verb};
-use crate::engine::Invalidated;
+use crate::command::{ChannelKind, Command, Control, Error, Question, Together, Value, Verb};
+use crate::engine::{DISK_SLOW, Invalidated};
 use crate::key::KeyName;
 use crate::latency::Latency;
 use crate::limits;
@@ -150,6 +151,23 @@ pub enum OwnedControl {
     Channels(ChannelRequest),
     /// See [`Control::DebugTime`].
     DebugTime { words: Vec<u8> },
+}
+
+impl OwnedControl {
+    /// The items that its answer may depend on.
+    pub(super) fn scope(&self) -> Scope {
+        match self {
+            Self::Together(_) => Scope::Named,
+            Self::FlushAll { .. } | Self::LruCrawler { .. } => Scope::All,
+            Self::Stats { group } if group.starts_with(b"cachedump") => Scope::All,
+            Self::Server(question) => match question.name {
+                "copy" | "move" => Scope::Named,
+                "dbsize" | "debug" | "flushall" | "flushdb" | "keys" | "randomkey" | "scan" | "swapdb" => Scope::All,
+                _ => Scope::Nothing,
+            },
+            _ => Scope::Nothing,
+        }
+    }
 }
 
 /// [`Question`] with its words owned.
@@ -507,6 +525,12 @@ impl Context {
             self.arena.discharge(self.charged_bytes - wanted);
         }
         self.charged_bytes = wanted;
+    }
+
+    /// The error of a command that has been `Busy` for as long as it may.
+    #[cold]
+    pub(super) fn starvation(&self) -> Error {
+        if self.shard.engine.waits_for_disk() { Error::Line(DISK_SLOW) } else { Error::OutOfMemory }
     }
 
     /// Output that one connection may make in one turn: little, once slow readers hold much of what this core has for them.

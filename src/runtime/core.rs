@@ -22,6 +22,8 @@ use super::bridge::{Bridge, Resolve};
 use super::client::Identity;
 use super::connection::{Connection, Flow, State, redis};
 use super::context::{Context, ControlRequest, MembersRequest, Pause};
+use super::disk::DiskState;
+use super::disk::holding::Holding;
 use super::listening::Message;
 #[doc(hidden)] // also its path in an earlier release: see `compat`
 pub use super::mesh::record::Handover;
@@ -32,7 +34,7 @@ use super::tracking::Tracking;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::cluster::{OperationId, Origin};
-use crate::command::{Call, Error, Reply, Verb};
+use crate::command::{Call, Reply, Verb};
 use crate::engine::Prefetch;
 use crate::key::Key;
 use crate::latency::Latency;
@@ -115,6 +117,9 @@ pub struct Core {
     pub draining: bool,
     /// What is between this core and other nodes.
     pub bridge: Bridge,
+    /// `None` until the core first has a log or writes a snapshot.
+    pub(super) disk_state: Option<Box<DiskState>>,
+    pub(super) holding: Holding,
     publisher: Publisher,
     inbox: Receiver<ToCore>,
     generations: u32,
@@ -187,6 +192,8 @@ impl Core {
             to_flush: Vec::new(),
             parts: Vec::new(),
             draining: false,
+            disk_state: None,
+            holding: Holding::default(),
             publisher,
             bridge: Bridge::new(deps.resolver),
             inbox: deps.inbox,
@@ -254,6 +261,12 @@ impl Core {
     /// Handles bytes of a connection; replies that are due go to `output`.
     #[inline]
     pub fn receive(&mut self, id: u32, bytes: &[u8], output: &mut Buffer) -> Flow {
+        if self.holding.is_on { self.receive_holding(id, bytes, output) } else { self.receive_at_once(id, bytes, output) }
+    }
+
+    /// As `receive`, without regard to the disk.
+    #[inline]
+    pub(super) fn receive_at_once(&mut self, id: u32, bytes: &[u8], output: &mut Buffer) -> Flow {
         match self.connections.get_mut(id as usize) {
             Some(connection) => {
                 let flow = connection.receive(id, bytes, &mut self.context, output);
@@ -286,9 +299,13 @@ impl Core {
     /// Moves the due replies of a connection to `output`.
     pub fn flush(&mut self, id: u32, output: &mut Buffer) {
         if let Some(connection) = self.connections.get_mut(id as usize) {
+            let start = (output.bytes.len(), output.bodies.len());
             connection.flush(&mut self.context, output);
             if connection.peer().is_some_and(|peer| peer.relay.is_active()) && !self.bridge.relaying.contains(&id) {
                 self.bridge.relaying.push(id);
+            }
+            if self.holding.is_on {
+                self.hold_output(id, output, start);
             }
         }
     }
@@ -302,19 +319,20 @@ impl Core {
                 continue;
             }
             let Some(mut peer) = self.context.mesh.take(index) else { continue };
-            any |= self.pull_replies(&mut peer);
+            any |= self.pull_replies(ShardId(index as u16), &mut peer);
             any |= self.pull_requests(ShardId(index as u16), &mut peer);
             self.context.mesh.put_back(index, peer);
         }
         any
     }
 
-    fn pull_replies(&mut self, peer: &mut CorePeer) -> bool {
+    fn pull_replies(&mut self, core: ShardId, peer: &mut CorePeer) -> bool {
         let mut any = false;
         while let Some(received) = peer.replies_in.oldest() {
             if let Received::Reply(mut record) = received {
+                let is_unsynced = record.is_unsynced();
                 let (ticket, bytes) = record.take();
-                self.place(ticket, bytes);
+                if is_unsynced { self.place_unsynced(core, ticket, bytes) } else { self.place(ticket, bytes) }
             }
             any = true;
         }
@@ -372,7 +390,8 @@ impl Core {
         if super::plain::execute(request, key, context, scratch).is_err() {
             return false;
         }
-        let written = replies.reply(ticket, scratch);
+        let is_unsynced = self.shows_unsynced();
+        let written = replies.reply_marked(ticket, &mut self.scratch, is_unsynced);
         debug_assert!(written, "has_room was asked before");
         true
     }
@@ -407,7 +426,10 @@ impl Core {
         let is_repeated = repeated_since.is_some();
         if context.shard.cluster.is_some() && (is_repeated || context.place(command) != Some(Place::Here)) {
             let Some(mut turn) = context.turn() else { return false };
-            return turn.submit_repeated(Origin::Core(core, *ticket), *repeated_since, command, framing.head, framing.words);
+            let is_taken =
+                turn.submit_repeated(Origin::Core(core, *ticket), *repeated_since, command, framing.head, framing.words);
+            self.note_ring_work();
+            return is_taken;
         }
         let client = Client { descriptor: ticket.descriptor, meta: framing.head.is_meta() };
         if let Verb::Call(Call { is_tracked: true, .. }) = command.verb {
@@ -420,7 +442,7 @@ impl Core {
             if context.at < since + limits::STARVED_MS_MAX {
                 return false;
             }
-            reply = Reply::Error(Error::OutOfMemory);
+            reply = Reply::Error(context.starvation());
         }
         *starved_since = None;
         context.commands.count(number, reply.is_error());
@@ -429,7 +451,8 @@ impl Core {
         if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {
             context.note_heavy(command.value, is_line, ticket.descriptor);
         }
-        let written = replies.reply(*ticket, &mut self.scratch);
+        let is_unsynced = self.shows_unsynced();
+        let written = replies.reply_marked(*ticket, &mut self.scratch, is_unsynced);
         debug_assert!(written, "has_room was asked before");
         true
     }
@@ -485,6 +508,7 @@ impl Core {
                         && connection.generation == ticket.generation
                     {
                         connection.control_answered(close);
+                        self.hold_for_control(ticket.connection);
                         self.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
                     }
                 }
@@ -497,6 +521,7 @@ impl Core {
                         && connection.waits_for_control()
                     {
                         connection.push_part(bytes);
+                        self.hold_for_control(ticket.connection);
                         self.to_flush.push(ticket.connection);
                         self.parts.push((ticket.connection, ticket.generation, taken));
                     }
@@ -509,7 +534,7 @@ impl Core {
                         connection.start_watching(&self.context);
                     }
                 }
-                ToCore::Run(task) => task(self),
+                ToCore::Run(task) => self.run_task(task),
                 ToCore::Drain => self.draining = true,
             }
         }
@@ -580,7 +605,7 @@ impl Core {
             if connection.generation != *generation {
                 return false;
             }
-            let done = is_out(*id);
+            let done = is_out(*id) && connection.held.is_none();
             if done {
                 let _ = taken.send(());
             }
@@ -612,7 +637,7 @@ impl Core {
 
     /// Whether something waits that a sleeping core would have to be woken for.
     pub fn has_inbound(&self) -> bool {
-        !self.inbox.is_empty() || self.context.mesh.has_inbound() || self.has_news_for_nodes()
+        !self.inbox.is_empty() || self.context.mesh.has_inbound() || self.has_news_for_nodes() || self.has_news_of_disk()
     }
 
     /// The least loaded core, if it has at least two connections fewer than this one: a new connection goes there.

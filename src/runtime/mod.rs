@@ -6,7 +6,7 @@
 //!
 //! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`] (between the
 //! cores), [`peer_socket`] and [`bridge`] (other nodes), [`service`] and [`listener`] (who may come), [`board`] (what is shown of a core), [`uring`],
-//! [`park`].
+//! [`park`], `disk` (its files).
 //!
 //! Lives here: I/O, clocks, threads of the data plane. Not here: what a command does, options, the control plane (`node`).
 #![allow(clippy::disallowed_methods)]
@@ -19,6 +19,7 @@ pub mod clock;
 pub mod connection;
 pub mod context;
 pub mod core;
+pub(crate) mod disk;
 pub mod listener;
 pub mod listening;
 pub mod mesh;
@@ -68,6 +69,22 @@ pub struct CoreOptions {
     pub listeners: Vec<Listener>,
 }
 
+/// Work on a core's thread that may block.
+pub(crate) struct Hooks {
+    /// Runs before the core serves, and returns more listeners.
+    pub before: Hook<io::Result<Vec<Listener>>>,
+    /// Runs after the drain and the log's last sync.
+    pub after: Hook<Result<(), String>>,
+}
+
+type Hook<T> = Box<dyn FnOnce(&mut Core) -> T + Send>;
+
+impl Default for Hooks {
+    fn default() -> Self {
+        Self { before: Box::new(|_| Ok(Vec::new())), after: Box::new(|_| Ok(())) }
+    }
+}
+
 /// glommio's preempt timer, practically never: the pump yields by itself, and its helpers wait for rings, not for the timer.
 ///
 /// Symptom: of 128 cores on two CPUs, some listened and never answered nor ended. Cause: glommio 0.9 looks at the timer before it runs the
@@ -75,7 +92,7 @@ pub struct CoreOptions {
 const PREEMPT_TIMER: Duration = Duration::from_secs(3600);
 /// The same for streams, whose tasks keep each other from the reactor until it fires.
 const PREEMPT_TIMER_STREAMS: Duration = Duration::from_millis(100);
-/// Memory that glommio registers for direct I/O, which data cores do not do yet.
+/// Memory that glommio registers for direct I/O, which data cores do without glommio.
 const IO_MEMORY_BYTES: usize = 64 << 10;
 
 /// Starts one core on a thread of its own. `ready` is called on that thread when it listens, or with the reason why not.
@@ -86,6 +103,17 @@ pub fn start_core(
     deps: impl FnOnce() -> CoreDeps + Send + 'static,
     options: CoreOptions,
     index: u16,
+    ready: impl FnOnce(io::Result<()>) + Send + 'static,
+) -> Result<std::thread::JoinHandle<Result<(), String>>, io::Error> {
+    start_core_with(deps, options, index, Hooks::default(), ready)
+}
+
+/// As `start_core`. An error of `hooks.before` goes to `ready`; one of `hooks.after` is the thread's result.
+pub(crate) fn start_core_with(
+    deps: impl FnOnce() -> CoreDeps + Send + 'static,
+    options: CoreOptions,
+    index: u16,
+    hooks: Hooks,
     ready: impl FnOnce(io::Result<()>) + Send + 'static,
 ) -> Result<std::thread::JoinHandle<Result<(), String>>, io::Error> {
     std::thread::Builder::new().name(format!("pbcache-{index}")).spawn(move || {
@@ -104,31 +132,35 @@ pub fn start_core(
                 return Err(text);
             }
         };
-        executor.run(async move {
-            let core = Core::new(deps());
-            if options.io == IoBackend::Streams {
-                let streams = match Streams::new(core, options.idle_timeout_s) {
-                    Ok(streams) => streams,
-                    Err(error) => {
-                        let text = error.to_string();
-                        ready(Err(error));
-                        return Err(text);
-                    }
-                };
-                ready(Ok(()));
-                streams.run(options.listeners).await;
-                return Ok(());
-            }
-            let pump = match Pump::new(core, options.listeners, options.idle_timeout_s) {
-                Ok(pump) => pump,
-                Err(error) => {
-                    let text = error.to_string();
-                    ready(Err(error));
-                    return Err(text);
-                }
-            };
-            ready(Ok(()));
-            pump.run().await.map_err(|error| error.to_string())
-        })
+        executor.run(async move { run_core(Core::new(deps()), options, hooks, ready).await })
     })
+}
+
+/// The life of a core. Its I/O outlives the last hook, because other threads know the descriptors that wake it.
+async fn run_core(
+    mut core: Core,
+    options: CoreOptions,
+    hooks: Hooks,
+    ready: impl FnOnce(io::Result<()>),
+) -> Result<(), String> {
+    let CoreOptions { io, idle_timeout_s, mut listeners, .. } = options;
+    let prepared = (hooks.before)(&mut core).map(|late| listeners.extend(late));
+    let finish = |core: &mut Core| core.close_log().and((hooks.after)(core));
+    if io == IoBackend::Streams {
+        let streams = report(prepared.and_then(|()| Streams::new(core, idle_timeout_s)), ready)?;
+        streams.clone().run(listeners).await;
+        return finish(&mut streams.core());
+    }
+    let mut pump = report(prepared.and_then(|()| Pump::new(core, listeners, idle_timeout_s)), ready)?;
+    finish(pump.serve().await.map_err(|error| error.to_string())?)
+}
+
+/// Tells `ready` whether the core has started.
+fn report<T>(started: io::Result<T>, ready: impl FnOnce(io::Result<()>)) -> Result<T, String> {
+    let (result, told) = match started {
+        Ok(io) => (Ok(io), Ok(())),
+        Err(error) => (Err(error.to_string()), Err(error)),
+    };
+    ready(told);
+    result
 }

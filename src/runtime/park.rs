@@ -87,7 +87,8 @@ impl Doorbell {
         let _ = file.close().await;
     }
 
-    fn wake(&self) {
+    /// Ends the present `wait`, or the next one.
+    pub(super) fn wake(&self) {
         self.rung.set(true);
         if let Some(sleeper) = self.sleeper.take() {
             sleeper.wake();

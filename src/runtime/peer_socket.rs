@@ -26,7 +26,7 @@ use crate::cluster::view::PeerId;
 use crate::cluster::{PeerRequest, Turn};
 use crate::command::Value;
 use crate::limits;
-use crate::peer::agreement::{Agreement, Feature, Offer};
+use crate::peer::agreement::{Feature, Offer};
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, MemberVerb, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::relay::{self, Relay};
@@ -91,7 +91,9 @@ impl PeerSetup {
     /// Copies may be as long as any `--max_item_size` that this memory allows, so that the option can change one node at a time.
     fn offer(&self, context: &Context) -> Arc<Offer> {
         let by_memory = (context.arena.limit_bytes() / 2 + frame::VALUE_BYTES_SLACK).min(frame::VALUE_BYTES_MAX);
-        Arc::new(Offer::new(context.protocol.registry, self.value_bytes_max.max(by_memory)))
+        let offer = Offer::new(context.protocol.registry, self.value_bytes_max.max(by_memory));
+        let kept = context.shard.cluster.as_ref().and_then(|cluster| cluster.kept());
+        Arc::new(offer.with_disk(kept, context.shard.engine.has_journal()))
     }
 
     fn local(&self, context: &Context, target_core: u16, is_known: bool) -> Result<Local, String> {
@@ -195,7 +197,7 @@ impl Peer {
             && *elsewhere == Some(context.shard.id)
         {
             *elsewhere = None;
-            *node = context.turn().and_then(|mut turn| admit(&mut turn, identity, self.stream.agreement()));
+            *node = context.turn().and_then(|mut turn| turn.handle_inbound_agreed(identity, self.stream.agreement()));
         }
     }
 
@@ -269,7 +271,7 @@ impl Peer {
             }
             return Ok(());
         }
-        let node = context.turn().and_then(|mut turn| admit(&mut turn, &identity, self.stream.agreement()));
+        let node = context.turn().and_then(|mut turn| turn.handle_inbound_agreed(&identity, self.stream.agreement()));
         warn_of_view(&identity, context);
         let core = ShardId(identity.target_core);
         let elsewhere = (core.0 < setup.identity.cores && core != context.shard.id).then_some(core);
@@ -307,7 +309,7 @@ impl Peer {
                 Side::Inbound { identity, node, .. } => {
                     if node.is_none() {
                         // A later view may have it.
-                        *node = admit(&mut turn, identity, agreement.as_ref());
+                        *node = turn.handle_inbound_agreed(identity, agreement.as_ref());
                     }
                     let deadline = frame.head.deadline(turn.at);
                     let from = PeerRequest {
@@ -417,16 +419,6 @@ fn on_relayed(
     let Some(body) = relay.handle_response(frame, arena)? else { return Ok(()) };
     turn.cluster.links.set_relaying(link, true);
     turn.handle_response(link, &Frame { head: frame.head, meta: b"", value: Value::Body(&body) })
-}
-
-/// Tells a core of a node that has called. Returns its id there, if it is a member.
-fn admit(turn: &mut Turn<'_>, identity: &Identity, agreement: Option<&Arc<Agreement>>) -> Option<PeerId> {
-    let node = turn.handle_inbound(identity)?;
-    // A control plane calls no core, and makes no offer whatever its release.
-    if let Some(agreement) = agreement.filter(|_| identity.target_core == turn.core.0) {
-        turn.cluster.links.handle_agreement(node, identity, agreement);
-    }
-    Some(node)
 }
 
 /// Keeps why a handshake with another member was refused, in a sentence that names the member.

@@ -13,9 +13,9 @@
 //! Lives here: the services of a node and their counts. Not here: sockets (`listener`), what is spoken (`connection`).
 
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, Mutex};
 
 use ipnet::IpNet;
 
@@ -93,6 +93,10 @@ pub struct Services {
     pub(crate) channels: ChannelQueue,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
     idle_timeout_s: AtomicU32,
+    /// Another process has the listening sockets too, and goes on with them.
+    are_listeners_passed_on: AtomicBool,
+    /// Why the disk does not work now, as a sentence for the admin page.
+    pub(crate) disk_trouble: Mutex<Option<String>>,
 }
 
 /// In place of an idle timeout: `--idle_timeout` holds.
@@ -108,7 +112,18 @@ impl Services {
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
+            are_listeners_passed_on: AtomicBool::new(false),
+            disk_trouble: Mutex::default(),
         }
+    }
+
+    /// A successor has the listening sockets: the drain stops accepting, and leaves them as they are.
+    pub fn pass_listeners_on(&self) {
+        self.are_listeners_passed_on.store(true, Release);
+    }
+
+    pub(super) fn are_listeners_passed_on(&self) -> bool {
+        self.are_listeners_passed_on.load(Acquire)
     }
 
     /// Seconds after which a silent client is closed, on a node that was started with `started_s`; 0 for never.

@@ -12,7 +12,7 @@
 //! Lives here: those tasks. Not here: what bytes mean (`core`, `connection`).
 //! Unsafe lives here: descriptors are given to glommio's types for good.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
@@ -29,6 +29,7 @@ use glommio::timer::sleep;
 
 use super::connection::Flow;
 use super::core::Core;
+use super::disk;
 use super::listener::{self, Admission, Listener};
 use super::mesh::CoreState;
 use super::mesh::record::Handover;
@@ -46,6 +47,8 @@ use crate::time::Monotonic;
 const READ_BYTES: usize = 16 << 10;
 /// Wait before a blocked conversation is tried again.
 const RETRY: Duration = Duration::from_millis(1);
+/// Pause between two slices of the disk's own work, in which the sockets are served.
+const DISK_PAUSE: Duration = Duration::from_micros(20);
 /// Wait after a failed accept, most often for want of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
 /// Items that upkeep may touch after one read.
@@ -67,8 +70,10 @@ pub struct Streams {
     open: Cell<usize>,
     /// Milliseconds since start until which a draining core awaits a client's next request; 0 before it drains.
     requests_end: Cell<Monotonic>,
-    /// The listeners are shut down.
+    /// The listeners are shut down or passed on.
     deaf: Cell<bool>,
+    /// How soon the disk needs the next turn, if it does.
+    disk_tick: Cell<Option<Duration>>,
 }
 
 impl Streams {
@@ -91,6 +96,7 @@ impl Streams {
             open: Cell::new(0),
             requests_end: Cell::new(Monotonic::LONG_AGO),
             deaf: Cell::new(false),
+            disk_tick: Cell::new(None),
         }))
     }
 
@@ -106,23 +112,12 @@ impl Streams {
             })
             .collect();
         while !self.core.borrow().draining {
-            self.core.borrow().context.mesh.own_state().prepare_to_wait();
-            if !self.core.borrow().has_inbound() {
-                self.doorbell.wait().await;
-            }
-            self.core.borrow().context.mesh.own_state().awake();
+            self.wait().await;
             self.turn();
             glommio::executor().yield_if_needed().await;
         }
         // The order is that of `pump::drain`.
-        listeners.iter().for_each(|listener| listener.ignore_newcomers());
-        sleep(Duration::from_millis(limits::DRAIN_LISTEN_MS)).await;
-        self.deaf.set(true);
-        listeners.iter().for_each(|listener| listener.shut_down());
-        for task in accepting {
-            task.await;
-        }
-        drop(listeners);
+        self.stop_listening(listeners, accepting).await;
         let shared = self.core.borrow().shared().clone();
         shared.listening.fetch_sub(1, AcqRel);
         for _ in 0..DRAIN_TRIES_MAX {
@@ -144,12 +139,59 @@ impl Streams {
         helpers.end().await;
     }
 
+    pub(super) fn core(&self) -> RefMut<'_, Core> {
+        self.core.borrow_mut()
+    }
+
+    /// Waits until the next turn is due.
+    async fn wait(&self) {
+        if self.core.borrow().is_mesh_blocked_by_disk() {
+            return sleep(RETRY).await;
+        }
+        self.core.borrow().context.mesh.own_state().prepare_to_wait();
+        let (has_inbound, tick) = (self.core.borrow().has_inbound(), self.disk_tick.get());
+        match tick {
+            _ if has_inbound => {}
+            Some(tick) => futures_lite::future::or(self.doorbell.wait(), sleep(tick)).await,
+            None => self.doorbell.wait().await,
+        }
+        self.core.borrow().context.mesh.own_state().awake();
+    }
+
+    async fn stop_listening(&self, listeners: Vec<Rc<Listener>>, accepting: Vec<glommio::Task<()>>) {
+        let are_passed_on = self.core.borrow().shared().services.are_listeners_passed_on();
+        let own = if are_passed_on { &[] } else { &listeners[..] };
+        self.deaf.set(are_passed_on);
+        own.iter().for_each(|listener| listener.ignore_newcomers());
+        sleep(Duration::from_millis(limits::DRAIN_LISTEN_MS)).await;
+        self.deaf.set(true);
+        own.iter().for_each(|listener| listener.shut_down());
+        for task in accepting {
+            if are_passed_on { _ = task.cancel().await } else { task.await }
+        }
+    }
+
+    /// Logs what has changed, and sees to it that the core's task comes back in time.
+    fn attend_disk(&self, core: &mut Core) {
+        if !core.has_disk() {
+            return;
+        }
+        let has_more = core.log_turn();
+        while let Some(job) = core.poll_job() {
+            core.delegate(job);
+        }
+        let tick = if has_more { Some(DISK_PAUSE) } else { core.has_disk_work().then_some(disk::TICK) };
+        if self.disk_tick.replace(tick) != tick || core.has_news_of_disk() {
+            self.doorbell.wake();
+        }
+    }
+
     /// What came from other cores and the control plane.
     fn turn(self: &Rc<Self>) {
         let adopted = {
             let mut core = self.core.borrow_mut();
             core.begin_turn();
-            let any = core.pull() | core.pull_inbox();
+            let any = core.pull() | core.pull_inbox() | core.pull_disk();
             core.to_flush.drain(..).filter_map(|id| self.key_waiters.borrow_mut().remove(&id)).for_each(Waker::wake);
             let now = core.context.now;
             if core.draining && self.requests_end.get() == Monotonic::LONG_AGO {
@@ -157,6 +199,7 @@ impl Streams {
             }
             core.context.shard.engine.tick(now, UPKEEP_BUDGET);
             core.context.tell_news();
+            self.attend_disk(&mut core);
             publish(&mut core);
             let adopted = std::mem::take(&mut core.adopted);
             drop(core);
@@ -185,7 +228,7 @@ impl Streams {
         let Ok(fd) = listener.fd.try_clone() else { return };
         // SAFETY: a descriptor of our own, given to the listener for good. It need not be TCP: accept works on any.
         let acceptor = unsafe { TcpListener::from_raw_fd(fd.into_raw_fd()) };
-        loop {
+        while !(self.deaf.get() && self.core.borrow().shared().services.are_listeners_passed_on()) {
             let Ok(accepted) = acceptor.shared_accept().await else {
                 if self.deaf.get() {
                     return;
@@ -303,7 +346,9 @@ impl Streams {
                     return CloseReason::Shutdown;
                 }
                 length = 0;
-                if self.core.borrow().connections[id as usize].is_parked() {
+                if has_output && self.core.borrow().connections[id as usize].held.is_some() {
+                    // A sync that ended during the write woke nobody.
+                } else if self.core.borrow().connections[id as usize].is_parked() {
                     length = self.read_while_waiting(id, stream, &mut input).await;
                 } else if flow == Flow::Blocked && !control && drained {
                     sleep(RETRY).await;
@@ -423,6 +468,7 @@ impl Streams {
         let now = core.context.now;
         core.context.shard.engine.tick(now, UPKEEP_BUDGET);
         core.context.tell_news();
+        self.attend_disk(core);
         core.context.end_turn();
         let counters = &mut core.context.shard.counters;
         counters.bytes_read += bytes.len() as u64;

@@ -69,6 +69,15 @@ impl Mark {
         Self((kind as u64) << 56 | ((generation & 0xff_ffff) as u64) << 32 | index as u64)
     }
 
+    /// The mark of a job for the disk. [`Kind`] is released and cannot grow, so it counts as a `Cancel` there.
+    pub(super) const fn of_disk(index: u32) -> Self {
+        Self::new(Kind::Cancel, 1, index)
+    }
+
+    pub(super) const fn is_of_disk(self) -> bool {
+        self.0 == Self::of_disk(self.index()).0
+    }
+
     /// Which kind of request.
     pub const fn kind(self) -> Kind {
         match self.0 >> 56 {

@@ -74,7 +74,12 @@ impl Cores {
     /// Runs `question` on one core; the answer comes later.
     pub fn start<T: Send + 'static>(&self, core: usize, question: impl FnOnce(&mut Core) -> T + Send + 'static) -> Receiver<T> {
         let (sender, receiver) = bounded(1);
-        self.send(core, ToCore::Run(Box::new(move |core| drop(sender.send(question(core))))));
+        let task = move |core: &mut Core| {
+            let answer = question(core);
+            core.publish_shown();
+            _ = sender.send(answer);
+        };
+        self.send(core, ToCore::Run(Box::new(task)));
         receiver
     }
 }

@@ -19,6 +19,7 @@ use crate::protocol::{self, Framing, Session, Step};
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::client::Identity;
 use crate::runtime::context::{ChannelRequest, Context};
+use crate::runtime::disk::watermarks::Scope;
 use crate::runtime::listening::Listening;
 use crate::runtime::receiving::Receiving;
 use crate::runtime::replies::{Replies, Sent};
@@ -56,6 +57,8 @@ pub(super) struct ClientState {
     pub listening: Option<Box<Listening>>,
     /// Bytes of messages pushed to the client since it last took all its output.
     pub unread_bytes: usize,
+    /// Scope and time of its last request to the control plane.
+    pub control_request: (Scope, u64),
 }
 
 /// The connection that a request came over: the parts of `Connection` that are lent to a client's code.
@@ -87,6 +90,7 @@ impl ClientState {
             transaction: None,
             listening: None,
             unread_bytes: 0,
+            control_request: (Scope::Nothing, 0),
         }
     }
 

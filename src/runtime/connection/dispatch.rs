@@ -15,7 +15,7 @@ use super::client::{ClientState, Requester};
 use super::{redis, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
-use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
+use crate::command::{Call, Command, Control, Reply, Together, Value, Verb};
 use crate::latency::Kind;
 use crate::observe::Client;
 use crate::protocol::{self, Framing, Head, Step};
@@ -113,7 +113,7 @@ pub(super) fn execute_at(
                 if !client.input.starved_too_long(context.at) {
                     return retry_overtaken(client, requester, command, framing, context, output);
                 }
-                client.answer(framing, command.key.bytes, &Reply::Error(Error::OutOfMemory), output);
+                client.answer(framing, command.key.bytes, &Reply::Error(context.starvation()), output);
             } else if matches!(reply, Reply::Wait(_))
                     // By reference: a copy of a reply just written stalls on its many small fields.
                     && let (&Verb::Call(call), Value::Bytes(words)) = (&command.verb, command.value)
@@ -237,6 +237,7 @@ pub(super) fn await_control(
     }
     (client.key_wait, client.has_given_way) = (waiting::KeyWait::of(&control, ticket), false);
     client.input.starved_since = None;
+    client.control_request = (control.scope(), context.ns);
     context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
     client.replies.push_waiting(None, None);
     client.control_pending = true;

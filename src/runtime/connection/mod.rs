@@ -15,6 +15,7 @@ mod bodies;
 mod calls;
 mod client;
 mod dispatch;
+pub(super) mod held;
 mod http;
 mod input;
 mod node;
@@ -24,6 +25,7 @@ pub mod redis;
 pub(crate) mod waiting;
 
 use self::client::{ClientState, Requester};
+use self::held::Held;
 use self::input::Input;
 use self::node::NodeState;
 use crate::buffer::Buffer;
@@ -36,6 +38,7 @@ use crate::protocol::{self, Session};
 use crate::routing::ShardId;
 use crate::runtime::client::Identity;
 use crate::runtime::context::Context;
+use crate::runtime::disk::watermarks::Scope;
 use crate::runtime::listener::FULL;
 use crate::runtime::mesh::record::ReplyBytes;
 use crate::runtime::peer_socket::Peer;
@@ -58,6 +61,8 @@ pub struct Connection {
     pub identity: Identity,
     /// This core has received nothing so far: the other side may still prove to be a node.
     is_undecided: bool,
+    /// Output that waits for the disk.
+    pub(super) held: Option<Box<Held>>,
     conversation: Conversation,
 }
 
@@ -121,6 +126,7 @@ impl Connection {
             only_peers: false,
             identity: Identity::default(),
             is_undecided: true,
+            held: None,
             conversation: Conversation::Client(client),
         }
     }
@@ -183,7 +189,7 @@ impl Connection {
     pub fn flush(&mut self, context: &mut Context, output: &mut Buffer) {
         match &mut self.conversation {
             Conversation::Client(client) => client.flush(output),
-            Conversation::Node(node) => node.flush(!self.unsent, context, output),
+            Conversation::Node(node) => node.flush(!self.unsent && self.held.is_none(), context, output),
         }
     }
 
@@ -193,6 +199,24 @@ impl Connection {
             Conversation::Client(client) => client.end_of_input(),
             Conversation::Node(node) => node.input.end(),
         }
+    }
+
+    /// Ends the conversation without its outstanding answers.
+    #[cold]
+    pub(super) fn break_off(&mut self) {
+        // From here on, any send fails.
+        sys::shutdown(self.descriptor);
+        self.held = None;
+        self.end_of_input();
+        match &mut self.conversation {
+            Conversation::Client(client) => client.input.closing = true,
+            Conversation::Node(node) => node.input.closing = true,
+        }
+    }
+
+    /// Whether so much output waits for the disk that no more requests are taken. The connection is flushed when some of it is durable.
+    pub(super) fn waits_for_disk(&self, context: &Context) -> bool {
+        self.held.as_ref().is_some_and(|held| held.is_full(context))
     }
 
     /// Gives up everything that the core and other threads keep for this connection, because it ends or moves.
@@ -216,7 +240,7 @@ impl Connection {
     /// The other core that this connection should move to, if it can move now.
     pub fn belongs_to(&self) -> Option<ShardId> {
         match &self.conversation {
-            Conversation::Client(client) => client.belongs_to(&self.identity),
+            Conversation::Client(client) => client.belongs_to(&self.identity).filter(|_| self.held.is_none()),
             Conversation::Node(node) => node.peer.belongs_to(),
         }
     }
@@ -260,6 +284,7 @@ impl Connection {
     /// After how many silent seconds it is closed, where clients are after `client_s`; 0 for never.
     pub fn patience_s(&self, client_s: u32) -> u32 {
         match &self.conversation {
+            _ if self.held.is_some() => 0,
             Conversation::Client(client) if client.may_idle() => 0,
             Conversation::Client(_) if self.only_peers => limits::PEER_STALL_S_MAX,
             Conversation::Client(_) => client_s,
@@ -270,6 +295,7 @@ impl Connection {
     /// Whether every request has been answered into the output.
     pub fn is_drained(&self) -> bool {
         match &self.conversation {
+            _ if self.held.is_some() => false,
             Conversation::Client(client) => client.is_drained(),
             Conversation::Node(node) => node.peer.is_drained(),
         }
@@ -371,7 +397,7 @@ impl Connection {
 
     /// Whether an HTTP client has been silent, or slow with its request, for too long.
     pub fn is_overdue(&self, second: u32) -> bool {
-        !self.unsent && self.client().is_some_and(|client| http::is_overdue(client, second))
+        !self.unsent && self.held.is_none() && self.client().is_some_and(|client| http::is_overdue(client, second))
     }
 
     /// Whether its socket is closed where its reader takes nothing for `limits::HTTP_IDLE_S_MAX`.
@@ -389,6 +415,11 @@ impl Connection {
         self.client().is_some_and(|client| client.control_pending)
     }
 
+    /// Scope and time of its last request to the control plane.
+    pub(super) fn control_request(&self) -> Option<(Scope, u64)> {
+        Some(self.client()?.control_request)
+    }
+
     /// Whether it watches.
     pub fn is_watching(&self) -> bool {
         self.client().is_some_and(|client| client.watching)
@@ -396,7 +427,7 @@ impl Connection {
 
     /// Whether it watches, or waits for a key: nothing is owed to it when the node ends.
     pub fn is_owed_nothing(&self) -> bool {
-        self.client().is_some_and(|client| client.watching || client.paused || client.is_parked())
+        self.held.is_none() && self.client().is_some_and(|client| client.watching || client.paused || client.is_parked())
     }
 
     /// Whether its command has a place among the waiters for a key.

@@ -302,7 +302,8 @@ pub fn lose_redirect(connection: &mut Connection) {
 /// Tells a client something that it did not ask for now. One that takes nothing any more is closed.
 fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
     let Conversation::Client(client) = &mut connection.conversation else { return };
-    client.unread_bytes = client.unread_bytes * usize::from(connection.unsent) + bytes + MESSAGE_BYTES;
+    client.unread_bytes =
+        client.unread_bytes * usize::from(connection.unsent || connection.held.is_some()) + bytes + MESSAGE_BYTES;
     let bytes_max = client.listening.as_deref().map_or(limits::LISTENER_BYTES_MAX, Listening::unread_bytes_max);
     match () {
         () if client.unread_bytes > bytes_max => {

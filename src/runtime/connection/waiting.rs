@@ -98,6 +98,7 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
         return Err(bytes);
     }
     core.connections[ticket.connection as usize].control_answered(false);
+    core.hold_for_control(ticket.connection);
     core.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
     Ok(())
 }

@@ -196,9 +196,14 @@ impl Mesh {
 
     /// Sends the bytes of a reply to the core whose client waits for it. False when that queue is full.
     pub fn reply(&mut self, core: ShardId, ticket: Ticket, reply: &mut Buffer) -> bool {
+        self.reply_marked(core, ticket, reply, false)
+    }
+
+    /// As `reply`, for one that may have to wait for this core's log.
+    pub(crate) fn reply_marked(&mut self, core: ShardId, ticket: Ticket, reply: &mut Buffer, is_unsynced: bool) -> bool {
         match &mut self.peers[core.0 as usize] {
             // Asked first: a large reply that does not fit would be lost.
-            Some(peer) => peer.replies_out.has_room() && peer.replies_out.reply(ticket, reply),
+            Some(peer) => peer.replies_out.has_room() && peer.replies_out.reply_marked(ticket, reply, is_unsynced),
             None => true,
         }
     }

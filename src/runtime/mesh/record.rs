@@ -105,6 +105,8 @@ pub(crate) struct PlainHead {
 pub struct ReplyHead {
     ticket: Ticket,
     bytes: u32,
+    /// The reply tells of something that is not durable yet.
+    is_unsynced: bool,
     carried: Option<Box<Buffer>>,
 }
 
@@ -240,9 +242,15 @@ impl Writer {
     /// Writes the encoded reply of a request. The caller asked `has_room` before it executed.
     #[inline]
     pub fn reply(&mut self, ticket: Ticket, reply: &mut Buffer) -> bool {
+        self.reply_marked(ticket, reply, false)
+    }
+
+    /// As `reply`, for one that may have to wait for this core's log.
+    #[inline]
+    pub(crate) fn reply_marked(&mut self, ticket: Ticket, reply: &mut Buffer, is_unsynced: bool) -> bool {
         let fits = reply.bodies.is_empty() && size_of::<ReplyHead>() + reply.bytes.len() <= self.0.payload_bytes_max();
         let (carried, inline) = if fits { (None, reply.bytes.len()) } else { (Some(Box::new(std::mem::take(reply))), 0) };
-        let head = ReplyHead { ticket, bytes: inline as u32, carried };
+        let head = ReplyHead { ticket, bytes: inline as u32, is_unsynced, carried };
         let Ok(rest) = self.write(REPLY, head, inline) else { return false };
         rest.copy_from_slice(&reply.bytes[..inline]);
         true
@@ -388,7 +396,22 @@ impl PlainHead {
     }
 }
 
+impl ReplyBytes<'_> {
+    pub(crate) fn into_buffer(self) -> Buffer {
+        match self {
+            Self::Inline(bytes) => Buffer { bytes: bytes.to_vec(), bodies: Vec::new() },
+            Self::Carried(buffer) => *buffer,
+        }
+    }
+}
+
 impl Record<'_, ReplyHead> {
+    /// Whether the reply must wait for its sender's log.
+    #[inline]
+    pub(crate) fn is_unsynced(&mut self) -> bool {
+        self.parts().0.is_unsynced
+    }
+
     /// Takes the reply out.
     #[inline]
     pub fn take(&mut self) -> (Ticket, ReplyBytes<'_>) {

@@ -37,7 +37,7 @@ pub(super) struct Drain {
 enum Stage {
     /// Accepts go on, for handshakes that have begun.
     Listening,
-    /// The listeners are shut down; the kernel still holds accepts.
+    /// The listeners are shut down or passed on; the kernel still holds accepts.
     ShutDown,
     /// No connection comes from this core's listeners any more, and the other cores know.
     Deaf,
@@ -63,6 +63,9 @@ impl Pump {
         }
         let at = self.core.context.at;
         let drain = self.drain.get_or_insert_with(|| {
+            if self.core.shared().services.are_listeners_passed_on() {
+                return Drain { stage: Stage::ShutDown, ..Drain::new(at) };
+            }
             self.listeners.iter().for_each(|listener| listener.ignore_newcomers());
             Drain::new(at)
         });

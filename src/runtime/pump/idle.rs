@@ -38,7 +38,7 @@ impl Pump {
     pub(super) async fn wait(&mut self, busy: bool) -> io::Result<()> {
         if busy || !self.closers.is_empty() {
             self.uring.enter(0, None)?;
-        } else if !self.blocked.is_empty() {
+        } else if !self.blocked.is_empty() || self.core.is_mesh_blocked_by_disk() {
             self.uring.enter(1, Some(WAIT_BLOCKED))?;
         } else {
             // Sending takes long enough for others to answer: a core that sends is not asleep, and need not be woken.
@@ -52,6 +52,8 @@ impl Pump {
                 self.uring.enter(1, Some(WAIT_DRAINING))?;
             } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() || self.has_long_answers() {
                 self.arm_tick();
+                self.uring.enter(1, None)?;
+            } else if self.transfers.is_ticking {
                 self.uring.enter(1, None)?;
             } else {
                 self.park().await?;

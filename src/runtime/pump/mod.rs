@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   turn:  completions -> receive (parse, execute, encode into the turn's output) -> mesh, inbox, blocked connections, upkeep
-//!          -> one send per connection with output -> wake-ups for other cores -> enter (submits, waits)
+//!          -> the log -> one send per connection with output -> wake-ups for other cores -> enter (submits, waits)
 //! ```
 //!
 //! The files follow the life of a socket: `accept` or `dial`, `receive`, `burst`, `send`, `moves`, `close`. `idle` is the time between two turns,
-//! `drain` the end of the core. A new kind of I/O gets a [`Kind`], an arm in `handle_completion` and a file.
+//! `drain` the end of the core, `disk` its files. A new kind of I/O gets a [`Mark`], an arm in `handle_completion` and a file.
 //!
 //! Lives here: the pump's state and the order of a turn. Not here: the meaning of bytes (`core`, `connection`), the io_uring (`uring`).
 //! Unsafe lives here: cancellations are submitted; they point to no memory.
@@ -15,6 +15,7 @@ mod accept;
 mod burst;
 mod close;
 mod dial;
+mod disk;
 mod drain;
 mod idle;
 mod moves;
@@ -31,6 +32,7 @@ use io_uring::{opcode, squeue};
 use socket2::SockAddr;
 
 use self::close::Lingering;
+use self::disk::Transfers;
 use self::drain::Drain;
 use crate::buffer::Buffer;
 use crate::limits;
@@ -151,6 +153,7 @@ pub struct Pump {
     accepting: u32,
     drain: Option<Drain>,
     swept_s: u32,
+    transfers: Transfers,
 }
 
 impl Pump {
@@ -192,6 +195,7 @@ impl Pump {
             accepting: 0,
             drain: None,
             swept_s: 0,
+            transfers: Transfers::default(),
         };
         (0..pump.listeners.len()).for_each(|index| pump.arm_accept(index));
         pump.arm_doorbell();
@@ -204,6 +208,11 @@ impl Pump {
     /// # Errors
     /// A broken io_uring.
     pub async fn run(mut self) -> io::Result<()> {
+        self.serve().await.map(drop)
+    }
+
+    /// As `run`. Returns the core, with no job of its disk under way in the io_uring.
+    pub(super) async fn serve(&mut self) -> io::Result<&mut Core> {
         let helpers = self.doorbell.clone().start();
         while !self.finished() {
             let busy = self.turn();
@@ -211,7 +220,8 @@ impl Pump {
             glommio::executor().yield_if_needed().await;
         }
         helpers.end().await;
-        Ok(())
+        self.finish_transfers()?;
+        Ok(&mut self.core)
     }
 
     /// Handles what the last `enter` brought. Returns whether there is more to do at once.
@@ -234,6 +244,7 @@ impl Pump {
         self.spare = completions;
         any |= self.core.pull();
         any |= self.core.pull_inbox();
+        any |= self.core.pull_disk();
         self.take_over_arrivals();
         let more_replies = self.retry_blocked();
         any |= more_replies;
@@ -246,6 +257,7 @@ impl Pump {
         if self.core.context.second() != self.swept_s {
             self.sweep();
         }
+        let more_records = self.core.has_disk() && self.attend_disk();
         if any {
             self.idle_ticks = 0;
             self.core.context.end_turn();
@@ -254,7 +266,7 @@ impl Pump {
         self.wake_others();
         self.uring.publish_buffers();
         // An early send may have collected completions, which would not end a wait.
-        more_upkeep || more_pieces || more_replies || !self.completions.is_empty() || !self.dying_fds.is_empty()
+        more_upkeep || more_pieces || more_replies || more_records || !self.completions.is_empty() || !self.dying_fds.is_empty()
     }
 
     fn handle_completion(&mut self, completion: Completion) {
@@ -265,6 +277,8 @@ impl Pump {
             Kind::Backlog => self.handle_backlog(mark, result),
             Kind::Doorbell => self.arm_doorbell(),
             Kind::Connect => self.handle_connect(mark, result),
+            Kind::Cancel if mark.is_of_disk() => self.handle_disk(mark, result),
+            Kind::Tick if mark == disk::TICK_MARK => self.transfers.is_ticking = false,
             Kind::Tick => {
                 self.ticking = false;
                 self.idle_ticks += 1;

@@ -148,7 +148,8 @@ impl Pump {
             Flow::Read => self.resume_receive(id),
             Flow::Blocked => {
                 let connection = &self.core.connections[id as usize];
-                if !socket.blocked && socket.backlog.is_none() && !connection.waits_for_control() {
+                let is_woken_later = connection.waits_for_control() || connection.waits_for_disk(&self.core.context);
+                if !socket.blocked && socket.backlog.is_none() && !is_woken_later {
                     socket.blocked = true;
                     self.blocked.push(id);
                 }

@@ -17,8 +17,8 @@ use super::blocking::Blocking;
 use super::{Precedence, Ran, Transactions, by_core, out_of_memory, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
-use crate::call::{Fault, Protocol};
-use crate::engine::Engine;
+use crate::call::{Fault, Protocol, Registry, flag};
+use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
 use crate::runtime::core::Core;
 use crate::time::Timestamp;
@@ -32,6 +32,19 @@ pub(super) struct Notes {
     tracked: HashSet<KeyName>,
 }
 
+/// What commands ask of memory and of the disk.
+pub(super) struct Demand {
+    pub growth: Growth,
+    pub writes: bool,
+}
+
+impl Demand {
+    fn of(registry: &'static Registry, batch: &Batch) -> Self {
+        let mut specs = batch::calls(&batch.bytes).filter_map(|(call, _)| registry.spec(call.number));
+        Self { growth: Growth::of(registry, &batch.bytes), writes: specs.any(|spec| spec.flags & flag::WRITE != 0) }
+    }
+}
+
 /// Executes a command or a transaction on these keys, each with its core.
 pub(super) fn execute(
     transactions: &mut Transactions,
@@ -41,8 +54,10 @@ pub(super) fn execute(
     transaction: Option<Protocol>,
     precedence: Precedence,
 ) -> Ran {
-    let growth = Growth::of(transactions.registry, &batch.bytes);
-    let Some(mut images) = borrow(transactions, keys, &growth, precedence) else { return Ran::Answered(out_of_memory()) };
+    let mut images = match borrow(transactions, keys, &Demand::of(transactions.registry, batch), precedence) {
+        Ok(images) => images,
+        Err(answer) => return Ran::Answered(answer),
+    };
     let ran = transactions.run_on(&mut images, batch, watched, transaction);
     let mut notes = Notes::default();
     if matches!(ran, Ran::Waits(..)) {
@@ -55,39 +70,40 @@ pub(super) fn execute(
     if give_back(transactions, keys, images, &notes) { ran } else { Ran::Answered(IN_PART.to_vec()) }
 }
 
-/// Whether there is room for a whole transaction that is executed in several runs.
-pub(super) fn admits(transactions: &mut Transactions, batch: &Batch) -> bool {
-    let (keys, growth) = (transactions.keys_of(batch), Growth::of(transactions.registry, &batch.bytes));
-    let images = borrow(transactions, &keys, &growth, Precedence::Newcomer);
-    images.is_some_and(|images| give_back(transactions, &keys, images, &Notes::default()))
+/// Checks that there is room for a whole transaction that is executed in several runs. The error is the client's answer.
+pub(super) fn admit(transactions: &mut Transactions, batch: &Batch) -> Result<(), Vec<u8>> {
+    let (keys, demand) = (transactions.keys_of(batch), Demand::of(transactions.registry, batch));
+    let images = borrow(transactions, &keys, &demand, Precedence::Newcomer)?;
+    give_back(transactions, &keys, images, &Notes::default()).then_some(()).ok_or_else(out_of_memory)
 }
 
-/// Copies of these keys, by database. No other command reaches the keys until `give_back`. `None` if a core has no room for `growth`.
+/// Copies of these keys, by database. No other command reaches the keys until `give_back`. The error is the client's answer.
 pub(super) fn borrow(
     transactions: &mut Transactions,
     keys: &BTreeMap<KeyName, usize>,
-    growth: &Growth,
+    demand: &Demand,
     precedence: Precedence,
-) -> Option<HashMap<u8, Images>> {
+) -> Result<HashMap<u8, Images>, Vec<u8>> {
     let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters.awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
     let mut tries_left = ROOM_TRIES_MAX;
     loop {
-        let (images, room) = lend(transactions, keys, growth, precedence);
+        let (images, room) = lend(transactions, keys, demand, precedence);
         // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
         let arrived: Vec<KeyName> = awaited.extract_if(.., |key| version_in(&images, key) != 0).collect();
         if arrived.is_empty() && room.is_ok() {
-            return Some(images);
+            return Ok(images);
         }
         give_back(transactions, keys, images, &Notes::default());
         serving::serve(transactions, &arrived);
         match room {
             Ok(()) => {}
-            Err(Fault::Busy) if tries_left > 0 => {
+            Err(Fault::Busy | Fault::Line(DISK_SLOW)) if tries_left > 0 => {
                 tries_left -= 1;
                 std::thread::sleep(ROOM_PAUSE);
             }
-            Err(_) => return None,
+            Err(Fault::Line(line)) => return Err(format!("-{line}\r\n").into_bytes()),
+            Err(_) => return Err(out_of_memory()),
         }
     }
 }
@@ -96,9 +112,10 @@ pub(super) fn borrow(
 fn lend(
     transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
-    growth: &Growth,
+    demand: &Demand,
     precedence: Precedence,
 ) -> (HashMap<u8, Images>, Result<(), Fault>) {
+    let (growth, writes) = (&demand.growth, demand.writes);
     let (bytes, mut asked) = (growth.bytes, BTreeSet::new());
     let subjects = keys.iter().map(|(key, core)| {
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
@@ -106,6 +123,9 @@ fn lend(
     });
     let lent = ask_engines(transactions, subjects, move |engine, (key, grows), now| {
         let bounds = match precedence {
+            Precedence::Newcomer | Precedence::Waiter if writes && engine.may_write().is_err() => {
+                engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
+            }
             _ if !grows => None,
             Precedence::Undo => None,
             Precedence::Admitted => Some(Ok(engine.bounds(key.database))),
@@ -113,11 +133,12 @@ fn lend(
                 Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
             }
         };
-        (engine.lend(&key.name, key.database, now), bounds)
+        (engine.lend(&key.name, key.database, now), bounds, engine.follows_changes())
     });
     let (mut images, mut room) = (HashMap::<u8, Images>::new(), Ok(()));
-    for (key, (value, bounds)) in keys.keys().zip(lent) {
+    for (key, (value, bounds, follows_changes)) in keys.keys().zip(lent) {
         let images = images.entry(key.database).or_default();
+        images.tells_changes |= follows_changes;
         images.bring(&key.name, value);
         match bounds {
             Some(Ok(bounds)) => {
@@ -142,12 +163,13 @@ pub(super) fn give_back(
     let reader = transactions.asking.map(|client| client.reader()).unwrap_or_default();
     let writer = transactions.asking.map_or(-1, |client| client.ticket.descriptor);
     let changes = keys.iter().map(|(key, core)| {
+        let changes = images.get_mut(&key.database).and_then(|images| images.take_changes(&key.name));
         let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();
-        (*core, (key.clone(), image, notes.awaited.contains(key), notes.tracked.contains(key)))
+        (*core, (key.clone(), image, changes, notes.awaited.contains(key), notes.tracked.contains(key)))
     });
-    let taken = ask_engines(transactions, changes, move |engine, (key, image, is_awaited, is_tracked), now| {
+    let taken = ask_engines(transactions, changes, move |engine, (key, image, changes, is_awaited, is_tracked), now| {
         engine.set_writer(writer);
-        let is_taken = engine.take_back(&key.name, key.database, image, now).is_ok();
+        let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
         engine.set_writer(-1);
         if is_awaited {
             engine.start_awaiting(key.hash());

@@ -13,7 +13,7 @@
 
 use crossbeam_channel::bounded;
 
-use super::{Precedence, Ran, Transactions, lone, out_of_memory};
+use super::{Precedence, Ran, Transactions, lone};
 use crate::call::batch::{self, Batch};
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, Question};
@@ -34,8 +34,10 @@ pub(super) fn execute(
     }
     let precedence = match transactions.is_ring() {
         true => Precedence::Newcomer,
-        false if lone::admits(transactions, batch) => Precedence::Admitted,
-        false => return out_of_memory(),
+        false => match lone::admit(transactions, batch) {
+            Ok(()) => Precedence::Admitted,
+            Err(answer) => return answer,
+        },
     };
     let mut answer = Vec::new();
     Answer::new(&mut answer, protocol).array(batch::calls(&batch.bytes).count());

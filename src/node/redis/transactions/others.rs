@@ -23,8 +23,9 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
     if !transactions.is_ring() {
         let mut growth = Growth::default();
         growth.add(carry.to.database, carry.to.name.len());
-        let Some(mut images) = lone::borrow(transactions, &keys, &growth, Precedence::Newcomer) else {
-            return out_of_memory();
+        let mut images = match lone::borrow(transactions, &keys, &lone::Demand { growth, writes: true }, Precedence::Newcomer) {
+            Ok(images) => images,
+            Err(answer) => return answer,
         };
         done = carry_in(&mut images, carry, registry, now_ms);
         if !lone::give_back(transactions, &keys, images, &lone::Notes::default()) {

@@ -29,7 +29,7 @@ pub(super) fn put_back(transactions: &mut Transactions, command: Batch) {
     let Some(error) = answer.strip_prefix(b"-") else { return };
     let error = String::from_utf8_lossy(error.trim_ascii_end());
     let may_pass = answer == out_of_memory()
-        || ["CLUSTERDOWN", "TRYAGAIN", "may have been executed"].iter().any(|word| error.contains(word));
+        || ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "may have been executed"].iter().any(|word| error.contains(word));
     let refused = &mut transactions.refused;
     if may_pass && refused.bytes < BYTES_MAX {
         refused.bytes += command.bytes.len();
