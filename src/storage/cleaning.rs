@@ -108,6 +108,8 @@ impl Sweep {
 /// Keeps the log near twice its live bytes, and keeps cleaning from going round for ever where it gains nothing.
 pub(super) struct Pace {
     live_bytes: u64,
+    /// Until `live_bytes` is told, only the bound makes cleaning due.
+    is_told: bool,
     /// Bytes that cleaning may still append while the log has room. Writes and deletes earn them, so an idle log comes to rest even if
     /// `live_bytes` is too low.
     credit_bytes: u64,
@@ -124,7 +126,7 @@ struct Shortage {
 
 impl Pace {
     pub fn new(log_bytes: u64, options: &LogOptions) -> Self {
-        Self { live_bytes: options.disk_bytes, credit_bytes: log_bytes, shortage: None }
+        Self { live_bytes: 0, is_told: false, credit_bytes: log_bytes + options.file_bytes, shortage: None }
     }
 
     /// The files behind which writes wait. The rest of the bound is for the open file, the spares, the queue and cleaning's own appends.
@@ -134,7 +136,7 @@ impl Pace {
 
     pub fn set_live_bytes(&mut self, live_bytes: u64, options: &LogOptions) {
         self.earn(self.live_bytes.saturating_sub(live_bytes), options);
-        self.live_bytes = live_bytes;
+        (self.live_bytes, self.is_told) = (live_bytes, true);
         self.shortage.take_if(|shortage| shortage.live_bytes.saturating_sub(live_bytes) >= options.file_bytes);
     }
 
@@ -166,9 +168,11 @@ impl Pace {
         if let Some(shortage) = &self.shortage {
             return next < shortage.end;
         }
-        let goal_bytes =
-            self.live_bytes.saturating_mul(2).max(options.file_bytes).min(Self::closed_bytes_max(options) / 16 * 15);
-        self.credit_bytes > 0 && unswept_bytes > goal_bytes
+        // With the files that are open, spare or retired, the log takes 2.25 times its live bytes. A log of few files takes more.
+        let ample_bytes = (self.live_bytes / 4).saturating_mul(9).saturating_sub((SPARES_COUNT + 2) * options.file_bytes);
+        let least_bytes = self.live_bytes.saturating_mul(2).max(options.file_bytes);
+        let goal_bytes = ample_bytes.max(least_bytes).min(Self::closed_bytes_max(options) / 16 * 15);
+        self.is_told && self.credit_bytes > 0 && unswept_bytes > goal_bytes
     }
 }
 

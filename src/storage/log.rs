@@ -141,6 +141,13 @@ impl Log {
         Position(self.mark.position.0 + 1)
     }
 
+    /// As [`Self::append`], for a record that cleaning moves outside of [`Self::clean`].
+    pub fn append_again(&mut self, record: &Record<'_>) {
+        let new_bytes = self.new_bytes();
+        self.append(record);
+        self.count_as_moved(new_bytes);
+    }
+
     /// Ends the open turn. Every change that memory has had so far is appended, and `clock` is the greatest version given.
     pub fn end_turn(&mut self, clock: Version, now: Monotonic) {
         let oldest = self.held.unwrap_or(self.swept);
@@ -148,7 +155,7 @@ impl Log {
         if self.turn_bytes == 0 && !retires {
             return;
         }
-        let new_bytes = self.turn_bytes - self.moved_bytes;
+        let new_bytes = self.new_bytes();
         self.mark.position = self.appended();
         self.mark.clock = self.mark.clock.max(clock);
         self.mark.oldest = oldest;
@@ -166,7 +173,7 @@ impl Log {
 
     /// The position that covers every record so far.
     pub fn appended(&self) -> Position {
-        Position(self.mark.position.0 + u64::from(self.turn_bytes > self.moved_bytes))
+        Position(self.mark.position.0 + u64::from(self.new_bytes() > 0))
     }
 
     /// The last turn that survives a power loss, and its clock.
@@ -288,7 +295,7 @@ impl Log {
         if !self.wants_cleaning() {
             return;
         }
-        let (mut sweep, before) = (std::mem::take(&mut self.sweep), self.turn_bytes);
+        let (mut sweep, new_bytes) = (std::mem::take(&mut self.sweep), self.new_bytes());
         while count > 0 && self.has_buffer() {
             let sequence = self.next_to_sweep();
             if !sweep.is_joining() {
@@ -299,9 +306,7 @@ impl Log {
             keep(records, self);
         }
         self.sweep = sweep;
-        let moved_bytes = self.turn_bytes.saturating_sub(before);
-        self.moved_bytes += moved_bytes;
-        self.pace.spend(moved_bytes);
+        self.count_as_moved(new_bytes);
         match self.sweep.stage() {
             Stage::Done => self.end_sweep(),
             Stage::Damaged => {
@@ -361,6 +366,17 @@ impl Log {
         if mistake == super::Mistake::OldTailCounts && self.tail.sequence() > 0 {
             self.tail.skip_frames();
         }
+    }
+
+    fn new_bytes(&self) -> u64 {
+        self.turn_bytes - self.moved_bytes
+    }
+
+    /// All of the open turn but `new_bytes` is the work of cleaning.
+    fn count_as_moved(&mut self, new_bytes: u64) {
+        let moved_bytes = self.new_bytes().saturating_sub(new_bytes);
+        self.moved_bytes += moved_bytes;
+        self.pace.spend(moved_bytes);
     }
 
     fn set_mark(&mut self, now: Monotonic) {
@@ -429,7 +445,7 @@ impl Log {
             return None;
         }
         let released = if planted!(self.options, ReuseBeforeHead) { self.swept } else { self.released() };
-        let demand = Demand { sequence: self.tail.sequence(), released, is_urgent: self.tail.needs_file() };
+        let demand = Demand { sequence: self.tail.begun(), released, is_urgent: self.tail.needs_file() };
         self.stock.poll(demand, &self.options, now)
     }
 

@@ -57,7 +57,7 @@ pub enum Record<'a> {
     Dropped {
         /// The key.
         key: Key<'a>,
-        /// Items up to this version are dropped.
+        /// The version of the removal, or none if the order of the log decides.
         version: Version,
     },
     /// Everything below this version is flushed.

@@ -32,7 +32,7 @@ pub(super) struct Retired {
 /// What the log needs of its stock.
 #[derive(Clone, Copy)]
 pub(super) struct Demand {
-    /// The file being written.
+    /// The last file whose head is durable. Recovery takes a third file without a head for a destroyed one.
     pub sequence: u64,
     /// Files below this one may be reused.
     pub released: u64,

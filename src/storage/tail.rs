@@ -43,6 +43,8 @@ enum Phase {
 pub(super) struct Tail {
     phase: Phase,
     file: File,
+    /// The sequence of the last file whose head is written.
+    begun: u64,
     offset: u64,
     version_floor: Version,
     written: Progress,
@@ -63,6 +65,7 @@ impl Tail {
         Self {
             phase: if last.is_some() { Phase::Full } else { Phase::Closed },
             is_dirty: last.is_some(),
+            begun: last.as_ref().map_or(0, |file| file.head.sequence),
             offset: last.as_ref().map_or(0, |file| file.head.file_bytes),
             file: last.unwrap_or_else(|| File { path: options.path(0), head: Head::default(), frames_count: 0 }),
             version_floor,
@@ -78,6 +81,10 @@ impl Tail {
 
     pub fn sequence(&self) -> u64 {
         self.file.head.sequence
+    }
+
+    pub fn begun(&self) -> u64 {
+        self.begun
     }
 
     /// No frame of the present file lies behind this offset.
@@ -173,7 +180,7 @@ impl Tail {
     }
 
     pub fn handle_written(&mut self, is_synced: bool) {
-        (self.has_failed_once, self.trouble) = (false, None);
+        (self.has_failed_once, self.trouble, self.begun) = (false, None, self.sequence());
         self.written = self.writing.take().unwrap_or(self.written);
         if is_synced {
             self.durable = self.written;
