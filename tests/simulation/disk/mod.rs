@@ -2,6 +2,12 @@
 //!
 //! A power loss keeps a seeded subset of the sectors and of the changes of names that were not synced.
 
+mod damage;
+mod laws;
+mod records;
+mod store;
+mod stories;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
