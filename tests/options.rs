@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use pbcache::call::databases::Properties;
 use pbcache::cluster::Ack;
-use pbcache::node::options::{IoChoice, Options, Refusal, RingNode, table};
+use pbcache::node::options::{Config, IoChoice, Options, Refusal, RingNode, table};
 use pbcache::protocol::Protocols;
 
 const CPUS: usize = 4;
@@ -411,7 +411,36 @@ fn what_is_not_there_yet_is_refused() {
         "option -Y (--auth_file) is refused: text authentication is not supported; bind to a private address or use --incoming_ip.",
     );
     refused("-Z", "option -Z (--enable_ssl) is refused: TLS is not supported; put a TLS proxy in front.");
-    refused("-e /x", "option -e (--memory_file) is refused: warm restart is not supported; remove the option.");
+}
+
+#[test]
+fn options_of_the_disk_need_a_config_and_fit_together() {
+    let config = |line: &str| Config::parse(format!("pbcache {line}").split_whitespace().map(String::from), CPUS);
+    assert_eq!(config("-m 8 --data_dir /x"), parse("-m 8 --data_dir /x").map(Config::from));
+    refused(
+        "-e /x",
+        "option --memory_file is not part of `Options`; this program must use `Config::parse` and `Node::start_from`.",
+    );
+    let warm = config("-e /x --takeover /y").unwrap();
+    assert_eq!((warm.memory_file(), warm.takeover()), (Some("/x".as_ref()), Some("/y".as_ref())));
+    for more in ["--disk_size 150", "-m 8 --disk_size 32m", "--ringnode a", "--adopt --snapshot_every 5 --on_disk_error serve"]
+    {
+        assert!(config(&format!("--data_dir /x --durability always {more}")).is_ok(), "{more}");
+    }
+    for (line, end) in [
+        ("--durability everysec", "needs a folder; give --data_dir."),
+        ("--durability snapshot --data_dir=", "needs a folder; give --data_dir."),
+        ("--durability yes", "expected none, snapshot, everysec or always."),
+        ("--durability always --data_dir /x -e /y", "remove one of them."),
+        ("--disk_size 149", "give at least 150."),
+        ("-m 8 --disk_size 31", "give at least 32."),
+        ("--data_dir /x --snapshot_every 5", "give --durability snapshot, everysec or always."),
+        ("--data_dir /x --adopt", "give --durability snapshot, everysec or always."),
+        ("--data_dir /x --data_dir /y", "give it once."),
+        ("--memory_file=", "expected the path of a file."),
+    ] {
+        assert!(matches!(config(line), Err(Refusal::Wrong(sentence)) if sentence.ends_with(end)), "{line}: {:?}", config(line));
+    }
 }
 
 #[test]
@@ -614,7 +643,7 @@ fn help_version_and_licence_are_printed() {
         let text = lines.map(str::trim).collect::<Vec<_>>().join(" ");
         assert!(text.contains(row.doc) && text.contains(row.default) && text.contains(&row.allowed()), "{}: {text}", row.name);
     }
-    for heading in ["Node:", "Network:", "Ring:", "Limits:", "Protocol:", "Process:"] {
+    for heading in ["Node:", "Network:", "Ring:", "Disk:", "Limits:", "Protocol:", "Process:"] {
         assert!(help.lines().any(|line| line == heading), "{heading}");
     }
 }
@@ -623,7 +652,7 @@ fn help_version_and_licence_are_printed() {
 fn every_row_is_whole() {
     for (index, row) in table::ROWS.iter().enumerate() {
         assert!(row.doc.ends_with('.') && !row.doc.is_empty(), "{}", row.name);
-        let fixed = !["all CPUs", "loopback and private ranges"].contains(&row.default);
+        let fixed = !row.default.contains(' ');
         if fixed && !row.default.is_empty() {
             assert!(row.bounds.read(row.default).is_some(), "the default of {} is within its bounds", row.name);
         }

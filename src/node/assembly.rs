@@ -1,7 +1,7 @@
 //! A node is put together, in the order of its start.
 //!
 //! ```text
-//!   Options -> preflight -> ring, memory -> one thread per core, each says that it listens -> threads of the control plane -> Node
+//!   Config -> preflight -> folder, ring, memory -> one thread per core: all load, then all listen -> threads of the control plane -> Node
 //! ```
 //!
 //! Lives here: the order, and the channels between the threads. Not here: the checks themselves (`start`), the stop (`Node::stop`).
@@ -17,7 +17,8 @@ use super::admin::facts::Facts;
 use super::admin::{self, peer_questions};
 use super::control::{ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
-use super::options::Options;
+use super::disk::{Keeper, Stage};
+use super::options::{Config, Options};
 use super::redis::keyspace::Keyspace;
 use super::redis::{RedisState, channels, transactions};
 use super::ring::listed::Listed;
@@ -29,24 +30,26 @@ use super::start::{StartError, listeners, physical_memory_bytes, preflight, proc
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Restored};
 use crate::observe::Observer;
 use crate::routing::{Routes, ShardId};
 use crate::runtime::bridge::Resolve;
 use crate::runtime::clock::Clock;
 use crate::runtime::context::{ControlRequest, MembersRequest};
 use crate::runtime::core::{CoreDeps, ToCore};
+use crate::runtime::listener::Listener;
 use crate::runtime::mesh::{CoreState, Mesh, Shared};
 use crate::runtime::service::Services;
-use crate::runtime::{self, CoreOptions, IoBackend};
+use crate::runtime::{self, CoreOptions, Hooks, IoBackend};
 use crate::shard::Shard;
 use crate::{engine, limits, protocol};
 
 /// Returns when every core listens.
-pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result<Node, StartError> {
+pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Registry) -> Result<Node, StartError> {
     preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
     let io = preflight::choose_io(options.io).map_err(StartError)?;
     listeners::resolve_ports(&mut options)?;
+    let mut keeper = Keeper::open(Config { options: options.clone(), disk })?;
     let admin = admin::prepare(&options)?;
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
     let arena = map_memory(&options, arena_bytes)?;
@@ -74,9 +77,10 @@ pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result
         plan: plan.as_ref(),
         resolver: questions,
     };
-    let (inboxes, threads) = starter.start_cores(&preflight::assign_cpus(options.cores))?;
+    let (inboxes, threads, drained) = starter.start_cores(&mut keeper)?;
     drop(starter);
     let cores = Cores { inboxes, shared };
+    let (persistence, keeper) = (keeper.persistence(), keeper.spawn(cores.clone())?);
     meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
     let listening = listeners::announcement(&options);
     process::write_port_file(&options);
@@ -88,7 +92,8 @@ pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result
     channels::start(channels_requests, cores.clone(), published.clone(), caller.clone())?;
     let (actions_sender, actions) = unbounded();
     let ways = ControlHandle { cores: cores.clone(), actions: actions_sender };
-    let cross_node = transactions::start(together_requests, ways.clone(), registry, published.clone(), &options)?;
+    let cross_node =
+        transactions::start_with(together_requests, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
     let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
     start_members(members_requests, begin, cores.clone(), published.clone(), &options)?;
     let facts = Arc::new(Facts {
@@ -110,7 +115,7 @@ pub(super) fn start(mut options: Options, registry: &'static Registry) -> Result
     let mut control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting);
     let control = std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests, &actions));
     let control = Some(control.map_err(StartError::no_thread)?);
-    Ok(Node { cores, threads, control, admin, published, is_front, is_listed, listening, tuning_hint })
+    Ok(Node { cores, threads, control, admin, keeper, drained, published, is_front, is_listed, listening, tuning_hint })
 }
 
 /// The options as other nodes learn them: without an admin port that another process holds.
@@ -206,7 +211,22 @@ fn start_members(
     start_thread("pbcache-members", move || listed.run(&requests))
 }
 
-type Started = (Vec<Sender<ToCore>>, Vec<JoinHandle<Result<(), String>>>);
+/// The life of a core around its serving: the steps of one stage, the wait for its sockets, the steps of the other stage.
+fn hooks(loading: &mut Stage, listeners: Receiver<Vec<Listener>>, drained: &mut Stage) -> Hooks {
+    let (load, save) = (loading.add_core(), drained.add_core());
+    Hooks {
+        before: Box::new(move |core| {
+            load(core);
+            listeners.recv().map_err(std::io::Error::other)
+        }),
+        after: Box::new(move |core| {
+            save(core);
+            Ok(())
+        }),
+    }
+}
+
+type Started = (Vec<Sender<ToCore>>, Vec<JoinHandle<Result<(), String>>>, Stage);
 
 struct Starter<'a> {
     options: &'a Options,
@@ -225,33 +245,50 @@ struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    fn start_cores(&self, cpus: &[Option<usize>]) -> Result<Started, StartError> {
-        let count = self.options.cores as usize;
-        let (ready_sender, ready) = bounded(count);
-        let (mut inboxes, mut threads) = (Vec::new(), Vec::new());
+    /// Starts the threads, has them load their items, and only then lets them listen: clients would hang in the backlog.
+    fn start_cores(&self, keeper: &mut Keeper) -> Result<Started, StartError> {
+        let cpus = preflight::assign_cpus(self.options.cores);
+        let (ready_sender, ready) = bounded(cpus.len());
+        let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut loading, mut drained, restored) = (Stage::default(), Stage::default(), Restored::default());
         for (index, mesh) in Mesh::of_node(self.shared).into_iter().enumerate() {
-            let (inbox_sender, inbox) = unbounded();
+            let ((inbox_sender, inbox), (gate, listeners)) = (unbounded(), bounded(1));
             inboxes.push(inbox_sender);
-            let listeners = listeners::of_core(self.options, index as u16)?;
-            let deps = self.deps(index as u16, mesh, inbox);
-            let core_options =
-                CoreOptions { cpu: cpus[index], io: self.io, idle_timeout_s: self.options.idle_timeout_s, listeners };
-            let ready = ready_sender.clone();
-            let started = runtime::start_core(deps, core_options, index as u16, move |result| drop(ready.send(result)));
+            gates.push(gate);
+            let deps = self.deps(index as u16, mesh, inbox, restored.clone());
+            let idle_timeout_s = self.options.idle_timeout_s;
+            let core_options = CoreOptions { cpu: cpus[index], io: self.io, idle_timeout_s, listeners: Vec::new() };
+            let (hooks, ready) = (hooks(&mut loading, listeners, &mut drained), ready_sender.clone());
+            let started =
+                runtime::start_core_with(deps, core_options, index as u16, hooks, move |result| drop(ready.send(result)));
             threads.push(started.map_err(StartError::no_thread)?);
         }
         drop(ready_sender);
-        for _ in 0..count {
+        keeper.recover(&loading, self.shared.databases, self.plan).map_err(|sentence| match ready.try_recv() {
+            Ok(Err(error)) => StartError(preflight::start_failure(&error)),
+            _ => StartError(sentence),
+        })?;
+        drop(loading);
+        // No core may serve unless all can: an error unlocks the folder.
+        let sockets: Result<Vec<_>, _> = (0..self.options.cores).map(|index| listeners::of_core(self.options, index)).collect();
+        gates.iter().zip(sockets?).for_each(|(gate, listeners)| drop(gate.send(listeners)));
+        for _ in &threads {
             match ready.recv() {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return Err(StartError(preflight::start_failure(&error))),
                 Err(_) => return Err(StartError("a core ended before it listened; the log tells why.".into())),
             }
         }
-        Ok((inboxes, threads))
+        Ok((inboxes, threads, drained))
     }
 
-    fn deps(&self, index: u16, mesh: Mesh, inbox: Receiver<ToCore>) -> impl FnOnce() -> CoreDeps + Send + 'static {
+    fn deps(
+        &self,
+        index: u16,
+        mesh: Mesh,
+        inbox: Receiver<ToCore>,
+        restored: Restored,
+    ) -> impl FnOnce() -> CoreDeps + Send + 'static {
         let options = self.options;
         let engine_options = engine::Options {
             item_bytes_max: options.item_bytes_max,
@@ -291,7 +328,7 @@ impl Starter<'_> {
                 shard: Shard {
                     cluster: plan.as_ref().and_then(|plan| {
                         let view = plan.view.clone()?;
-                        Some(Box::new(Cluster::new(view, ShardId(index), plan.options.clone())))
+                        Some(Box::new(Cluster::new(view, ShardId(index), plan.options.clone()).with_restored(restored)))
                     }),
                     observer: Observer::new(delimiter, detail),
                     ..Shard::new(ShardId(index), routes, engine)

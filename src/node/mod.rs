@@ -8,10 +8,11 @@
 //! | [`start`] | the process: checks of the machine, memory budget, ports, log, signals | a reason not to start |
 //! | [`control`] | tools of all rooms: questions to the cores and to other nodes, figures | |
 //! | [`ring`] | joining, the member table, gossip, an operator's orders | an order of `pbcache ring` |
+//! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | an order about the disk |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
 //! | [`memcached`] | `stats`, `watch`, `lru_crawler` and their relatives | a group of `stats` |
 //! | [`redis`] | INFO, CONFIG, SCAN, channels, transactions, waiting clients | a Redis command about the node |
-//! | [`tools`] | `pbcache ring` and `pbcache top` | a subcommand |
+//! | [`tools`] | `pbcache ring`, `top`, `backup`, `check` | a subcommand |
 //! | [`admin`] | the admin listener: page, JSON, metrics | a route, a metric's name |
 //! | [`control_thread`] | gives each request about the node to its room | |
 //! | `assembly` | starts all of these | a thread |
@@ -23,6 +24,7 @@ pub mod admin;
 mod assembly;
 pub mod control;
 pub mod control_thread;
+mod disk;
 pub mod memcached;
 pub mod options;
 pub mod redis;
@@ -59,6 +61,9 @@ pub struct Node {
     threads: Vec<JoinHandle<Result<(), String>>>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
+    keeper: Option<disk::Running>,
+    /// The cores wait here after their drain.
+    drained: disk::Stage,
     published: Arc<RingState>,
     is_front: bool,
     /// Its ring is an explicit list.
@@ -91,7 +96,7 @@ impl Node {
     /// # Errors
     /// As `start`.
     pub fn start_from(config: Config, registry: &'static Registry) -> Result<Self, StartError> {
-        assembly::start(config.options, registry)
+        assembly::start(config, registry)
     }
 
     /// Calls `ready` when this node has all that it is to own and no member refuses it: at once where it is alone, else from a thread. Until then
@@ -166,15 +171,28 @@ impl Node {
     }
 
     /// Drains every core and waits for them: what is in flight is answered, within a bounded time.
-    pub fn stop(mut self) {
+    pub fn stop(self) {
+        if let Err(sentence) = self.try_stop() {
+            log::error!("{sentence}");
+        }
+    }
+
+    /// The same, and tells whether the items have reached the disk.
+    ///
+    /// # Errors
+    /// The last snapshot, the last sync or a core has failed: one sentence. The node has stopped all the same.
+    pub fn try_stop(mut self) -> Result<(), String> {
         self.leave();
         self.hand_out();
+        let keeper = self.keeper.and_then(disk::Running::stop);
         for core in 0..self.threads.len() {
             self.cores.send(core, ToCore::Drain);
         }
+        let mut result = keeper.map_or(Ok(()), |keeper| keeper.close(&self.drained));
+        drop(self.drained);
         for thread in self.threads.drain(..) {
             if let Ok(Err(error)) = thread.join() {
-                log::error!("a core ended with an error: {error}");
+                result = result.and(Err(format!("a core ended with an error: {error}")));
             }
         }
         drop(self.cores);
@@ -185,6 +203,7 @@ impl Node {
         if let Some(admin) = self.admin.take() {
             admin.stop();
         }
+        result
     }
 }
 

@@ -13,6 +13,7 @@ mod asking;
 mod databases;
 mod descriptors;
 mod exporter;
+mod folder;
 mod http;
 mod items;
 mod large;
@@ -37,6 +38,7 @@ mod sandbox;
 mod server;
 #[path = "../skip/mod.rs"]
 mod skip;
+mod snapshots;
 mod stats;
 mod steering;
 mod subcommands;

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use super::Options;
 use super::mistakes::{Mistake, conflict, wrong};
 use super::values::Values;
+use crate::limits;
 
 /// The options that only a [`Config`](super::Config) holds.
 pub(super) const NAMES: [&str; 7] =
@@ -131,7 +132,7 @@ impl DiskOptions {
 
 /// In a smaller log, cleaning would do little but copy live items.
 fn size_mb_min(options: &Options) -> u64 {
-    (options.memory_mb * 3).div_ceil(2)
+    (options.memory_mb * 3).div_ceil(2).max(u64::from(options.cores) * (limits::LOG_BYTES_MIN >> 20))
 }
 
 /// The default of `--snapshot_every` with `--durability snapshot`.

@@ -12,6 +12,8 @@ pub(crate) const ABOUT: &str = "A thread-per-core cache node for memcached, Redi
 pub(crate) const USAGE: &str = "pbcache [OPTIONS]
        pbcache ring ORDER           show or change the ring of a running node
        pbcache top [HOST[:PORT]]    show live statistics of a running node
+       pbcache backup DIR           copy the items of a running node
+       pbcache check DIR            verify a data folder
        pbcache man                  print the man page
        pbcache completions SHELL    print completions for bash, zsh or fish";
 

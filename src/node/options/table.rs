@@ -324,7 +324,7 @@ pub const ROWS: &[Row] = &[
         .doc("What survives a crash. `snapshot` keeps the last snapshot, `everysec` all but the last second, `always` every acknowledged write. Needs --data_dir."),
     row(DISK, "disk_size", One("MB"), "2.25 times --memory_size")
         .bounds(Megabytes(1 << 26))
-        .note(", at least 1.5 times --memory_size")
+        .note(", at least 1.5 times --memory_size and 8m per core")
         .doc("Maximum size of the log. Snapshots need additional space."),
     row(DISK, "snapshot_every", One("SECONDS"), "3600 with --durability snapshot, else 0")
         .bounds(Number(0, 365 * 24 * 3600))

@@ -1,7 +1,9 @@
-//! Subcommands: `pbcache ring` and `top` talk to a running node, `man` and `completions` describe the program.
+//! Subcommands: `pbcache ring`, `top` and `backup` talk to a running node, `check` reads its folder, `man` and `completions` describe the program.
 //!
 //! Lives here: their arguments and their output. Not here: the node's answers (`ring::orders`, `admin`).
 
+pub mod backup;
+mod check;
 mod columns;
 pub mod operator;
 pub mod reference;

@@ -7,7 +7,7 @@ use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
 use roff::{Inline, Roff, bold, italic, roman};
 
-use super::{operator, top};
+use super::{backup, operator, top};
 use crate::node::options::help;
 use crate::node::options::table::{self, Bounds, ROWS, Row};
 
@@ -27,6 +27,8 @@ pub fn man_page() -> String {
     }
     subcommand(&mut page, operator::command());
     subcommand(&mut page, top::command());
+    subcommand(&mut page, backup::command());
+    subcommand(&mut page, backup::check_command());
     page.control("SH", ["EXAMPLES"]);
     verbatim(&mut page, help::EXAMPLES.lines().filter_map(|line| line.strip_prefix("  ")));
     for (heading, text) in LAST_SECTIONS {
@@ -80,6 +82,8 @@ pub fn completions(shell: &str) -> Option<String> {
         .args(ROWS.iter().map(completed).map(without_colon))
         .disable_help_subcommand(true)
         .subcommands([
+            backup::command(),
+            backup::check_command(),
             operator::command().mut_args(without_colon),
             top::command(),
             Command::new("man").about("Print the man page."),
@@ -126,7 +130,10 @@ const LAST_SECTIONS: [(&str, &str); 4] = [
          `no`. Quotes and `#` comments work as in a shell. The lines `-d` and `logfile` of a memcached.conf are skipped. The service of \
          the Debian package reads `/etc/pbcache/pbcache.conf`.",
     ),
-    ("SIGNALS", "SIGTERM and SIGINT stop a node after it has finished its open requests. It stays a member of its ring."),
-    ("EXIT STATUS", "0 after a requested stop, 2 if the node could not start."),
+    (
+        "SIGNALS",
+        "SIGTERM, SIGINT and SIGUSR1 stop a node after it has finished its open requests. It stays a member of its ring.",
+    ),
+    ("EXIT STATUS", "0 after a requested stop, 1 if the items could not be saved at the stop, 2 if the node could not start."),
     ("SEE ALSO", "`pbtune`(1), and the manual in /usr/share/doc/pbcache/docs or in docs/ of the source."),
 ];

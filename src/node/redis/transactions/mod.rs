@@ -29,6 +29,7 @@ use crate::call::{Answer, Done, Event, OUT_OF_MEMORY, Protocol, Random, Registry
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::node::control::{Action, ControlHandle, Cores};
+use crate::node::disk::Persistence;
 use crate::node::options::Options;
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
@@ -53,10 +54,22 @@ mod watches;
 /// No thread.
 pub fn start(
     requests: Receiver<ControlRequest>,
+    control: ControlHandle,
+    registry: &'static Registry,
+    published: Arc<RingState>,
+    options: &Options,
+) -> Result<Arc<CrossNode>, StartError> {
+    start_with(requests, control, registry, published, options, Persistence::default())
+}
+
+/// The same on a node whose disk must hear of SWAPDB.
+pub(in crate::node) fn start_with(
+    requests: Receiver<ControlRequest>,
     ControlHandle { cores, actions }: ControlHandle,
     registry: &'static Registry,
     published: Arc<RingState>,
     options: &Options,
+    persistence: Persistence,
 ) -> Result<Arc<CrossNode>, StartError> {
     let cross_node = Arc::new(CrossNode { is_disabled: options.cross_node_disabled, ..CrossNode::default() });
     let random = Random(ahash::RandomState::new().hash_one(0));
@@ -67,6 +80,7 @@ pub fn start(
         registry,
         routes: Routes::new(options.cores, options.buckets),
         published,
+        persistence,
         random,
         watches: Watches::default(),
         waiters: Waiters::default(),
@@ -88,6 +102,7 @@ struct Transactions {
     registry: &'static Registry,
     routes: Routes,
     published: Arc<RingState>,
+    persistence: Persistence,
     random: Random,
     watches: Watches,
     /// What commands have told.
@@ -192,7 +207,7 @@ impl Transactions {
                 pause::begin(self, pause, Duration::from_millis(patience_ms));
                 OK.to_vec()
             }
-            OwnedTogether::Swap(one, other) => if pause::swap(self, one, other) { OK } else { pause::BUSY }.to_vec(),
+            OwnedTogether::Swap(one, other) => pause::swap(self, one, other).err().unwrap_or_else(|| OK.to_vec()),
             OwnedTogether::Arrived { hashes } => {
                 serving::handle_arrivals(self, core, hashes);
                 Vec::new()

@@ -37,10 +37,10 @@ fn tell_cores(transactions: &Transactions) {
     transactions.cores.tell_all(move |core| core.pause(pause));
 }
 
-/// Exchanges two databases of a lone node. False if requests were on their way for too long, and then nothing has changed.
-pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> bool {
+/// Exchanges two databases of a lone node. The error is the reply, and then nothing has changed.
+pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> Result<(), Vec<u8>> {
     if one == other {
-        return true;
+        return Ok(());
     }
     transactions.cores.tell_all(|core| core.pause(Pause::All));
     let is_still = (0..LOOKS_MAX).any(|look| {
@@ -49,9 +49,12 @@ pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> bool {
         transactions.cores.tell_all(|core| core.context.shard.engine.release_keys());
         transactions.cores.ask(|core| core.has_under_way()).iter().all(|has| !has)
     });
-    if is_still {
-        let places = (transactions.cores.shared.databases.place_of(one), transactions.cores.shared.databases.place_of(other));
-        transactions.cores.shared.databases.swap(one, other);
+    let databases = transactions.cores.shared.databases;
+    let places = (databases.place_of(one), databases.place_of(other));
+    let unsaved = |why: String| format!("-MISCONF nothing was exchanged: {}\r\n", why.replace(['\r', '\n'], " ")).into_bytes();
+    let swapped =
+        if is_still { transactions.persistence.swap_numbers(databases, one, other).map_err(unsaved) } else { Err(BUSY.into()) };
+    if swapped.is_ok() {
         transactions.cores.tell_all(move |core| core.swap_databases(places));
         serving::swap_databases(transactions, places);
         watches::swap_databases(transactions, places);
@@ -59,11 +62,11 @@ pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> bool {
     }
     tell_cores(transactions);
     serving::serve_all(transactions);
-    is_still
+    swapped
 }
 
 /// What is said where requests do not end.
-pub const BUSY: &[u8] = b"-TRYAGAIN requests of other clients take long; nothing was exchanged\r\n";
+const BUSY: &[u8] = b"-TRYAGAIN requests of other clients take long; nothing was exchanged\r\n";
 /// Looks at the cores before a swap is given up: about a second.
 const LOOKS_MAX: u64 = 100;
 /// Longest pause: a hundred years.

@@ -1,0 +1,228 @@
+//! The data folder as the property of one process.
+//!
+//! ```text
+//!   state          names the files that count      log/          the logs of all cores
+//!   members        the member table                snapshot-N/   a snapshot, and a data folder in its own right
+//!   control        the socket of `pbcache backup`  aside-N/      the items of a membership that has ended
+//! ```
+//!
+//! Lives here: the lock, folders that are refused, removal of files that no longer count. Not here: the bytes of `state` (`state`).
+//! Unsafe lives here: `flock`.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
+use std::path::{Path, PathBuf};
+
+use super::state::{self, ITEMS_PREFIX, LOG_FOLDER, Membership, SNAPSHOT_PREFIX, Snapshot, State};
+use crate::node::options::Options;
+use crate::node::ring::{self, members};
+use crate::storage::FileName;
+
+/// A locked folder.
+pub(super) struct Folder {
+    /// Absolute.
+    pub path: PathBuf,
+    /// As committed last; before the first commit, with this node as the owner.
+    pub state: State,
+    /// The file is known to hold `state`. Nothing is removed otherwise.
+    is_committed: bool,
+    /// The greatest number given to a generation or a snapshot.
+    number: u32,
+    /// The lock is on the folder itself, so a folder that is refused gets no new file.
+    _lock: File,
+}
+
+impl Folder {
+    /// Makes, locks and checks the folder.
+    pub fn open(path: &Path, options: &Options, adopts: bool) -> Result<Self, String> {
+        let place = path.display();
+        let made = std::path::absolute(path).and_then(|path| make(&path).map(|()| path));
+        let path = made.map_err(|error| format!("--data_dir {place} cannot be made: {error}; give another folder."))?;
+        let lock = lock(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => {
+                format!("--data_dir {place} is in use by another process; stop it, or give another folder.")
+            }
+            _ => format!("--data_dir {place} cannot be locked: {error}; check the folder and its owner."),
+        })?;
+        let (node, cluster) = (ring::own_id(options).map_err(|error| error.0)?, options.cluster_name.clone());
+        let mut state = match State::read(&path)? {
+            Some(state) => state,
+            None => {
+                check_unused(&path, options)?;
+                State { node: node.clone(), cluster: cluster.clone(), ..State::default() }
+            }
+        };
+        if state.node != node || state.cluster != cluster {
+            if !adopts {
+                return Err(of_another(&path, &state, &node, &cluster));
+            }
+            log::warn!("adopting {place} from the node '{}' of the cluster {}", state.node, state.cluster);
+            // With the other node's table, this one would appear in that node's ring.
+            let moved = fs::rename(path.join(members::FILE_NAME), path.join("members.old"));
+            unless_absent(moved).map_err(|error| unwritable(&path, &error))?;
+            state = State { node, cluster, membership: None, ..state };
+        }
+        State::reserve(&path).map_err(|error| unwritable(&path, &error))?;
+        let number = state.log.as_ref().map(|log| log.number).max(state.snapshot.as_ref().and_then(|one| one.number));
+        Ok(Self { path, state, is_committed: false, number: number.unwrap_or(0), _lock: lock })
+    }
+
+    /// Notes the node's membership. A new member must begin empty, because its ring has kept no deletes for it: its items are moved aside.
+    pub fn enter(&mut self, membership: Option<Membership>, is_joining: bool) -> Result<(), String> {
+        let old = self.state.membership;
+        let is_new = old.is_some_and(|old| old.has_ended(membership)) || (is_joining && old != membership);
+        if !is_new || !self.state.has_items() {
+            self.state.membership = membership;
+            return Ok(());
+        }
+        let aside = self.path.join(format!("{ASIDE_PREFIX}{}", old.map_or(0, |old| old.epoch)));
+        self.move_items(&aside).map_err(|error| unwritable(&self.path, &error))?;
+        let reason =
+            format!("this node is new in its ring, or had left it or was removed; its old items are in {}", aside.display());
+        self.commit(State { membership, cold_reason: Some(reason), ..self.state.emptied() })
+    }
+
+    /// May be cut and done again. Only the newest such folder is kept.
+    fn move_items(&self, aside: &Path) -> io::Result<()> {
+        let names = names(&self.path)?;
+        // An earlier move is complete, and had the same epoch in another ring.
+        if aside.join(state::FILE_NAME).exists() && names.iter().any(|name| holds_items(name)) {
+            fs::remove_dir_all(aside)?;
+        }
+        make(aside)?;
+        for name in names {
+            let path = self.path.join(&name);
+            if holds_items(&name) {
+                fs::rename(path, aside.join(name))?;
+            } else if is_numbered(&name, ASIDE_PREFIX) && path != aside {
+                fs::remove_dir_all(path)?;
+            }
+        }
+        self.state.write(aside)
+    }
+
+    /// Makes `state` the truth of the next start.
+    pub fn commit(&mut self, state: State) -> Result<(), String> {
+        self.is_committed = false;
+        state.write(&self.path).map_err(|error| unwritable(&self.path, &error))?;
+        (self.state, self.is_committed) = (state, true);
+        // Without the reserve, only a commit on a full disk fails.
+        _ = State::reserve(&self.path);
+        Ok(())
+    }
+
+    /// A number for a new generation or snapshot.
+    pub fn next_number(&mut self) -> u32 {
+        self.number = self.number.wrapping_add(1);
+        self.number
+    }
+
+    /// Removes all logs but that of `state` and the generation that is being written.
+    pub fn sweep_logs(&self, growing: Option<u32>) -> io::Result<()> {
+        let (logs, current) = (self.path.join(LOG_FOLDER), self.state.log.as_ref().map(|log| log.number));
+        if !self.is_committed || !logs.exists() {
+            return Ok(());
+        }
+        for name in names(&logs)? {
+            if FileName::parse(&name).is_some_and(|file| ![current, growing].contains(&Some(file.generation))) {
+                unless_absent(fs::remove_file(logs.join(name)))?;
+            }
+        }
+        File::open(logs)?.sync_all()
+    }
+
+    /// Removes all snapshots but that of `state` and the one that is being written.
+    pub fn sweep_snapshots(&self, growing: Option<&Snapshot>) -> io::Result<()> {
+        if !self.is_committed {
+            return Ok(());
+        }
+        let kept: Vec<PathBuf> = self.state.snapshot.iter().chain(growing).map(|one| one.folder(&self.path)).collect();
+        for name in names(&self.path)? {
+            let path = self.path.join(&name);
+            if is_numbered(&name, SNAPSHOT_PREFIX) && !kept.contains(&path) {
+                fs::remove_dir_all(path)?;
+            } else if is_numbered(&name, ITEMS_PREFIX) && !kept.contains(&self.path) {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes a folder and its parents durably, for the owner alone. The path is absolute.
+pub(super) fn make(path: &Path) -> io::Result<()> {
+    let missing_count = path.ancestors().take_while(|folder| !folder.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    path.ancestors().skip(1).take(missing_count).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+/// The sentence for a write that has failed.
+pub(super) fn unwritable(path: &Path, error: &io::Error) -> String {
+    let remedy = match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
+        _ => "check the disk and the folder's owner",
+    };
+    format!("{} cannot be written to: {error}; {remedy}.", path.display())
+}
+
+fn lock(path: &Path) -> io::Result<File> {
+    let folder = File::open(path)?;
+    // SAFETY: the descriptor is open, and the call takes no pointer.
+    let result = unsafe { libc::flock(folder.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
+    if result == 0 { Ok(folder) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Refuses a folder without `state` that holds items, or the files of another program.
+fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
+    let place = path.display();
+    let names = names(path).map_err(|error| format!("--data_dir {place} cannot be read: {error}; check its owner."))?;
+    if let Some(name) = names.iter().find(|name| holds_items(name)) {
+        return Err(format!(
+            "--data_dir {place} has '{name}' but no file 'state'; copy the whole folder again, or give an empty one."
+        ));
+    }
+    if names.iter().any(|name| name == members::FILE_NAME || name == state::NEXT_NAME) {
+        return Ok(());
+    }
+    let given = [&options.pidfile, &options.cluster_secret_file, &options.admin.token_file];
+    let is_foreign = |name: &&String| {
+        let is_given = given.into_iter().flatten().any(|file| file.ends_with(name));
+        let is_socket = fs::metadata(path.join(name)).is_ok_and(|file| file.file_type().is_socket());
+        !(is_given || is_socket || name.starts_with('.') || ["lost+found", "members.new"].contains(&name.as_str()))
+    };
+    match names.iter().find(is_foreign) {
+        Some(name) => Err(format!("--data_dir {place} holds {name:?}, which is not a file of pbcache; give an empty folder.")),
+        None => Ok(()),
+    }
+}
+
+fn of_another(path: &Path, state: &State, node: &str, cluster: &str) -> String {
+    let (kind, option, theirs, own) = match state.cluster == cluster {
+        true => ("node", "node_id", &state.node, node),
+        false => ("cluster", "cluster_name", &state.cluster, cluster),
+    };
+    format!(
+        "--data_dir {} is that of the {kind} '{theirs}', and this is '{own}'; give the same --{option}, or --adopt to take over the items.",
+        path.display()
+    )
+}
+
+fn names(folder: &Path) -> io::Result<Vec<String>> {
+    fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+}
+
+fn holds_items(name: &str) -> bool {
+    name == LOG_FOLDER || is_numbered(name, SNAPSHOT_PREFIX) || is_numbered(name, ITEMS_PREFIX)
+}
+
+fn is_numbered(name: &str, prefix: &str) -> bool {
+    name.strip_prefix(prefix).is_some_and(|number| number.parse::<u64>().is_ok())
+}
+
+fn unless_absent(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+const ASIDE_PREFIX: &str = "aside-";

@@ -1,0 +1,166 @@
+//! Reading items into the cores, with progress.
+//!
+//! All cores load at once. Each reads the files of the old cores whose keys it may own now.
+//!
+//! Lives here: which core reads which file, progress, the report. Not here: which files count (`recovery`), records (`shard::Loader`).
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Instant;
+
+use super::state::Layout;
+use super::status::{Loading, Published, Recovered};
+use super::{Keeper, Stage, numbers};
+use crate::key;
+use crate::node::control::units;
+use crate::node::start::{signals, supervisor};
+use crate::runtime::clock::unix_ms;
+use crate::shard::{Loaded, Loader, Shard};
+use crate::storage::{self, Reader, Source};
+use crate::time::Timestamp;
+
+/// The result of one core.
+pub(super) struct CoreLoad {
+    pub loaded: Loaded,
+    /// By old core.
+    pub parts: Vec<(u16, storage::Recovered)>,
+}
+
+/// One load of all cores.
+struct Load<O> {
+    /// Opens the files of an old core.
+    open: O,
+    old: Layout,
+    new: Layout,
+    moves: Vec<(u8, u8)>,
+    published: Arc<Published>,
+    /// A core has failed or a signal has come, so the others need not go on.
+    is_cancelled: AtomicBool,
+}
+
+impl Keeper {
+    /// Restores the numbers of the databases and loads the items. `open` gives the reader of one old core.
+    pub(super) fn load<S: Source>(
+        &self,
+        stage: &Stage,
+        old: &Layout,
+        open: impl Fn(u16) -> Result<(S, Reader), String> + Send + Sync + 'static,
+    ) -> Result<Vec<CoreLoad>, String> {
+        let (published, started) = (&self.handle.published, Instant::now());
+        published.node().loading_since = Some(started);
+        let moves = numbers::restore(self.databases, &old.places);
+        let (old, new) = (old.clone(), self.layout());
+        let load = Arc::new(Load { open, old, new, moves, published: published.clone(), is_cancelled: false.into() });
+        let (of_cores, mut looks_count) = (load.clone(), 0u64);
+        let mut watch = || {
+            load.is_cancelled.fetch_or(signals::is_pending(), Relaxed);
+            let text = progress(&published.loading().unwrap_or_default());
+            supervisor::status(&text);
+            if looks_count.is_multiple_of(LOOKS_PER_LINE) {
+                log::warn!("{text}");
+            }
+            looks_count += 1;
+        };
+        let loads = stage.run_watched(
+            move |core| of_cores.fill(&mut core.context.shard).inspect_err(|_| of_cores.is_cancelled.store(true, Relaxed)),
+            &mut watch,
+        )?;
+        let loads: Vec<_> =
+            loads.into_iter().collect::<Option<_>>().ok_or("a signal has ended this node while it loaded its items.")?;
+        if looks_count > 0 {
+            supervisor::status("");
+        }
+        published.node().recovery = report(&loads, started);
+        Ok(loads)
+    }
+}
+
+impl<S: Source, O: Fn(u16) -> Result<(S, Reader), String>> Load<O> {
+    /// `None` if the load is cancelled.
+    fn fill(&self, shard: &mut Shard) -> Result<Option<CoreLoad>, String> {
+        let now = || Timestamp { unix_ms: unix_ms() };
+        let (mut loader, mut parts, mut before_bytes) = (Loader::new(&self.moves), Vec::new(), 0);
+        let old_cores = old_cores(&self.old, &self.new, shard.id.0);
+        for old_core in old_cores.clone() {
+            let (mut source, mut reader) = (self.open)(old_core)?;
+            let origin = reader.origin();
+            if origin != self.old.origin(origin.generation, old_core) {
+                return Err(format!(
+                    "the saved items of core {old_core} do not belong to the others; copy the whole folder again."
+                ));
+            }
+            loader.begin(shard, origin, now());
+            while let Some(records) = reader.next(&mut source).map_err(|error| error.to_string())? {
+                loader.load(shard, records, now()).map_err(|error| error.to_string())?;
+                if self.is_cancelled.load(Relaxed) {
+                    return Ok(None);
+                }
+                let (read_bytes, part_bytes) = reader.progress();
+                self.published.core(shard).loading = Loading {
+                    read_bytes: before_bytes + read_bytes,
+                    total_bytes: before_bytes + part_bytes * u64::from(old_cores.end() - old_core + 1),
+                    items: shard.engine.statistics().items_count,
+                    elapsed_ms: 0,
+                };
+            }
+            before_bytes += reader.progress().1;
+            let recovered = reader.finish();
+            loader.end(shard, &recovered, now());
+            parts.push((old_core, recovered));
+        }
+        let loaded = loader.finish(shard, now()).map_err(|error| error.to_string())?;
+        Ok(Some(CoreLoad { loaded, parts }))
+    }
+}
+
+/// The old cores whose files may hold keys of this core.
+pub(super) fn old_cores(old: &Layout, new: &Layout, core: u16) -> RangeInclusive<u16> {
+    if old == new {
+        return core..=core;
+    }
+    let first_bucket = |core: u16| (u64::from(core) * u64::from(new.buckets)).div_ceil(new.cores.into()) as u32;
+    let (first, end) = (first_bucket(core), first_bucket(core + 1));
+    if old.places != new.places || old.buckets != new.buckets || first == end {
+        return 0..=old.cores - 1;
+    }
+    key::core_of(first, old.buckets, old.cores)..=key::core_of(end - 1, old.buckets, old.cores)
+}
+
+fn progress(loading: &Loading) -> String {
+    let [read, total] = [loading.read_bytes, loading.total_bytes].map(|bytes| units::bytes(bytes as f64));
+    format!("loading: {read} of {total}, {} items", units::grouped(loading.items))
+}
+
+/// Logs the result.
+fn report(loads: &[CoreLoad], started: Instant) -> Recovered {
+    // Several cores may have read the same files.
+    let parts: BTreeMap<_, _> = loads.iter().flat_map(|load| &load.parts).map(|(core, part)| (core, part)).collect();
+    let sum = |figure: fn(&storage::Recovered) -> u64| parts.values().map(|part| figure(part)).sum::<u64>();
+    let (items, elapsed) = (loads.iter().map(|load| load.loaded.items).sum(), started.elapsed());
+    let (damaged_bytes, torn_bytes) = (sum(|part| part.damaged_bytes), sum(|part| part.torn_bytes));
+    let skipped: u64 = loads.iter().map(|load| load.loaded.skipped).sum();
+    log::warn!("loaded {} items in {}", units::grouped(items), units::short_time(elapsed.as_secs_f64()));
+    if torn_bytes > 0 {
+        log::warn!("the last {torn_bytes} bytes of the log were not written completely, and are ignored");
+    }
+    if skipped > 0 {
+        log::warn!("{skipped} saved items do not fit this node, and are left out; check --memory_size and --max_item_size");
+    }
+    if damaged_bytes > 0 {
+        log::error!(
+            "{damaged_bytes} bytes on disk are damaged and were skipped: items may be missing or outdated; check the disk"
+        );
+    }
+    Recovered {
+        items,
+        bytes: sum(|part| part.read_bytes),
+        duration_ms: elapsed.as_millis() as u64,
+        damaged_bytes,
+        cold_reason: None,
+    }
+}
+
+/// Progress is looked at each second, and logged this seldom.
+const LOOKS_PER_LINE: u64 = 5;

@@ -1,0 +1,331 @@
+//! The log while the node serves: turning it on and off, and `--on_disk_error`.
+//!
+//! ```text
+//!   off --appendonly yes--> growing --every core's pass is durable, `state` names it--> named
+//!                              ^--------------- a sync has failed, `refuse` -------------'|
+//!   off <--`state` names no log-- appendonly no, or any trouble with `serve` -------------'
+//! ```
+//!
+//! A core goes on without its log only after `state` has dropped that log. Otherwise a restart would bring deleted items back.
+//!
+//! Lives here: these changes. Not here: trouble that passes, such as a full disk, which a log retries by itself (`storage`).
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::bounded;
+
+use super::folder::{self, unwritable};
+use super::keeper::{Done, Keeper};
+use super::state::{Generation, LOG_FOLDER, Layout};
+use super::status::{CoreFigures, LogStatus};
+use super::{Fsync, Persistence, Refused};
+use crate::node::control::Cores;
+use crate::runtime::core::{Core, ToCore};
+use crate::shard::{Disk, Shard};
+use crate::storage::{Log, LogOptions, Syncing, Trouble};
+
+/// The keeper's knowledge of the log.
+#[derive(Default)]
+pub(super) struct Logging {
+    /// The cores have logs.
+    pub is_on: bool,
+    /// The generation that the cores write, while `state` does not name it.
+    pub growing: Option<u32>,
+    /// Why writes are refused, or why the log was given up.
+    error: Option<String>,
+    /// The last look found trouble, or could not make a change.
+    is_stuck: bool,
+    is_abandoned: bool,
+    /// Faults of generations that have been closed.
+    faults_count: u64,
+    /// When a broken log was last replaced.
+    renewed_at: Option<Instant>,
+    rewrite: Option<Done>,
+}
+
+/// All that a core needs to open its log.
+#[derive(Clone)]
+pub(super) struct LogPlan {
+    folder: PathBuf,
+    generation: u32,
+    layout: Layout,
+    pub syncing: Syncing,
+    size_bytes: u64,
+    handle: Persistence,
+}
+
+impl Logging {
+    /// Whether waiting will let `state` name a new generation.
+    pub fn is_about_to_count(&self) -> bool {
+        self.growing.is_some() && !self.is_stuck
+    }
+
+    /// The figures that no core knows.
+    pub fn status(&self) -> LogStatus {
+        LogStatus {
+            is_rewriting: self.is_rewriting(),
+            error: self.error.clone(),
+            errors: self.faults_count,
+            is_abandoned: self.is_abandoned,
+            ..LogStatus::default()
+        }
+    }
+
+    fn is_rewriting(&self) -> bool {
+        self.growing.is_some() || self.rewrite.is_some()
+    }
+}
+
+impl LogPlan {
+    pub fn options(&self, shard: &Shard) -> LogOptions {
+        let (origin, seed) = (self.layout.origin(self.generation, shard.id.0), super::seed());
+        LogOptions::new(self.folder.clone(), origin, self.syncing, self.size_bytes / u64::from(self.layout.cores), seed)
+    }
+
+    /// A new log, which begins with a pass over memory.
+    pub fn create(&self, shard: &mut Shard) -> Disk {
+        let log = Log::create(self.options(shard));
+        Disk::new(shard, log, self.syncing)
+    }
+
+    /// Gives a core its log. The core publishes the figures, and wakes the keeper when trouble begins.
+    pub fn attach(self, core: &mut Core, disk: Disk) {
+        let mut had_trouble = false;
+        core.attach_disk(Box::new(disk));
+        core.watch_disk(Box::new(move |disk, shard| {
+            self.handle.published.update(Some(disk), shard);
+            let has_trouble = disk.storage().trouble().is_some();
+            if has_trouble && !had_trouble {
+                self.handle.send(|_| ());
+            }
+            had_trouble = has_trouble;
+        }));
+    }
+}
+
+impl Keeper {
+    pub(super) fn plan_log(&mut self, generation: u32) -> Result<LogPlan, String> {
+        let folder = self.claim()?.path.join(LOG_FOLDER);
+        folder::make(&folder).map_err(|error| unwritable(&folder, &error))?;
+        let (syncing, size_bytes) = (self.handle.settings().fsync.syncing(), self.config.disk.size_bytes);
+        Ok(LogPlan { folder, generation, layout: self.layout(), syncing, size_bytes, handle: self.persistence() })
+    }
+
+    /// Makes a generation the one that the next start loads.
+    pub(super) fn name_log(&mut self, number: u32) -> Result<(), String> {
+        let ordered = (!self.config.disk.durability.has_log()).then(|| self.handle.settings().fsync);
+        let log = Generation { number, layout: self.layout(), ordered };
+        self.commit(|state| (state.log, state.cold_reason) = (Some(log), None))
+    }
+
+    pub(super) fn turn_log_on(&mut self) -> Result<(), String> {
+        if !self.logging.is_on {
+            self.begin_generation()?;
+            (self.logging.is_on, self.logging.is_abandoned, self.logging.error) = (true, false, None);
+        }
+        Ok(())
+    }
+
+    pub(super) fn turn_log_off(&mut self) -> Result<(), String> {
+        if self.logging.is_on {
+            self.commit(|state| state.log = None)?;
+            self.close_logs();
+        }
+        (self.logging.is_abandoned, self.logging.error) = (false, None);
+        Ok(())
+    }
+
+    pub(super) fn set_fsync(&mut self, fsync: Fsync) -> Result<(), String> {
+        if self.logging.is_on && !self.config.disk.durability.has_log() {
+            self.commit(|state| state.log.iter_mut().for_each(|log| log.ordered = Some(fsync)))?;
+        }
+        self.handle.published.node().settings.fsync = fsync;
+        self.on_disks(move |disk, shard| disk.set_mode(shard, fsync.syncing()));
+        Ok(())
+    }
+
+    pub(super) fn order_rewrite(&mut self, done: Done) -> Result<(), Refused> {
+        if !self.logging.is_on {
+            return Err(Refused::NoLog);
+        }
+        if self.logging.is_rewriting() {
+            return Err(Refused::Rewriting);
+        }
+        self.on_disks(|disk, _| disk.storage_mut().clean_all());
+        self.logging.rewrite = Some(done);
+        Ok(())
+    }
+
+    pub(super) fn swap_numbers(&mut self, one: u8, other: u8) -> Result<(), String> {
+        // A first generation takes the numbers when it is named. In `always` the answer cannot wait for that.
+        let is_first = self.logging.growing.is_some() && self.logging.error.is_none();
+        if self.logging.is_on && (!is_first || self.handle.settings().fsync == Fsync::Always) {
+            // The exchange must not outlive the writes before it.
+            self.sync_log()?;
+            let mut layout = self.layout();
+            layout.places.swap(one.into(), other.into());
+            self.commit(|state| state.log.iter_mut().for_each(|log| log.layout = layout.clone()))?;
+        }
+        self.databases.swap(one, other);
+        self.handle.published.node().swaps_count += 1;
+        Ok(())
+    }
+
+    /// Keeps the logs from giving up files. Returns the files, each with its durable bytes.
+    pub(super) fn hold_log(&self) -> Result<Vec<(PathBuf, u64)>, String> {
+        self.sync_log()?;
+        let cores = self.cores()?;
+        let files = cores.ask(|core| core.disk().map(|(disk, _)| disk.storage_mut().pin_files()));
+        let files: Vec<_> = files.into_iter().flatten().collect();
+        if files.len() == cores.inboxes.len() { Ok(files.concat()) } else { Err("a core does not answer; try again.".into()) }
+    }
+
+    fn sync_log(&self) -> Result<(), String> {
+        match (&self.logging.error, self.logging.growing) {
+            (Some(error), _) => Err(error.clone()),
+            (None, Some(_)) => Err(CHANGING.into()),
+            (None, None) => sync_cores(self.cores()?, SYNC_WAIT),
+        }
+    }
+
+    /// Looks at the logs and takes the next step. Returns the time until the next look.
+    pub(super) fn tend_log(&mut self) -> Option<Duration> {
+        if !self.logging.is_on {
+            return None;
+        }
+        // Older figures may be those of an earlier generation.
+        if !self.handle.published.refresh() {
+            return Some(TROUBLE_LOOK);
+        }
+        let figures = self.handle.published.all_cores();
+        let worst = figures.iter().filter_map(|core| core.trouble.as_ref()).max_by_key(|trouble| trouble.is_final());
+        let step = match worst {
+            Some(trouble) => self.handle_trouble(trouble),
+            None => self.advance(&figures),
+        };
+        self.logging.is_stuck = step.is_err();
+        if let Err(sentence) = step {
+            if self.logging.error.is_none() {
+                log::error!("writes are refused: {sentence}");
+            }
+            self.logging.error = Some(sentence);
+            return Some(TROUBLE_LOOK);
+        }
+        self.logging.is_rewriting().then_some(PASS_LOOK)
+    }
+
+    /// The error says why writes stay refused.
+    fn handle_trouble(&mut self, trouble: &Trouble) -> Result<(), String> {
+        if self.config.disk.serves_on_error && self.abandon(&trouble.to_string()).is_ok() {
+            return Ok(());
+        }
+        if trouble.is_final() && self.logging.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_PAUSE) {
+            self.logging.renewed_at = Some(Instant::now());
+            self.begin_generation()?;
+        }
+        Err(trouble.to_string())
+    }
+
+    fn abandon(&mut self, trouble: &str) -> Result<(), String> {
+        let reason = format!("the log was given up after an error: {trouble}");
+        self.commit(|state| {
+            if state.log.take().is_some() {
+                state.cold_reason = Some(reason.clone());
+            }
+        })?;
+        self.close_logs();
+        log::error!("items are in memory only, until `CONFIG SET appendonly yes`: {reason}");
+        (self.logging.is_abandoned, self.logging.error) = (true, Some(reason));
+        Ok(())
+    }
+
+    /// The next step while no core has trouble.
+    fn advance(&mut self, figures: &[CoreFigures]) -> Result<(), String> {
+        if let Some(generation) = self.logging.growing {
+            if figures.iter().any(|core| core.is_rewriting) {
+                return Ok(());
+            }
+            let named = self.name_log(generation);
+            let is_named = named.is_ok();
+            self.on_disks(move |disk, shard| {
+                disk.set_named(shard, is_named);
+                disk.refuse_writes(shard, !is_named);
+            });
+            named?;
+            self.logging.growing = None;
+        }
+        if self.logging.error.take().is_some() {
+            log::warn!("the log works again");
+        }
+        if let Some(done) = self.logging.rewrite.take_if(|_| figures.iter().all(|core| !core.log.is_cleaning_all)) {
+            done(Ok(()));
+        }
+        Ok(())
+    }
+
+    fn begin_generation(&mut self) -> Result<(), String> {
+        let generation = self.claim()?.next_number();
+        let plan = self.plan_log(generation)?;
+        self.logging.faults_count += self.handle.published.sum(|core| core.log.faults_count);
+        self.on_cores(move |core| {
+            if let Some((disk, shard)) = core.disk() {
+                let log = Log::create(plan.options(shard));
+                // A crash would load the old generation, which takes no more writes.
+                disk.refuse_writes(shard, true);
+                disk.replace_log(shard, log);
+                disk.set_named(shard, false);
+                core.close_disk_files();
+            } else {
+                let mut disk = plan.create(&mut core.context.shard);
+                disk.set_named(&mut core.context.shard, false);
+                plan.attach(core, disk);
+            }
+        });
+        (self.logging.growing, self.wants_sweep) = (Some(generation), true);
+        Ok(())
+    }
+
+    fn close_logs(&mut self) {
+        self.logging.faults_count += self.handle.published.sum(|core| core.log.faults_count);
+        let published = self.handle.published.clone();
+        self.on_cores(move |core| {
+            if let Some(disk) = core.detach_disk() {
+                disk.close(&mut core.context.shard);
+            }
+            published.update_from(core);
+        });
+        (self.logging.is_on, self.logging.growing) = (false, None);
+        if let Some(done) = self.logging.rewrite.take() {
+            done(Err(Refused::NoLog.to_string()));
+        }
+    }
+
+    pub(super) fn on_disks(&self, task: impl FnOnce(&mut Disk, &mut Shard) + Clone + Send + 'static) {
+        self.on_cores(move |core| {
+            if let Some((disk, shard)) = core.disk() {
+                task(disk, shard);
+            }
+        });
+    }
+}
+
+/// Returns when every core has synced all writes that it took before the call.
+pub fn sync_cores(cores: &Cores, patience: Duration) -> Result<(), String> {
+    let (count, deadline) = (cores.inboxes.len(), Instant::now() + patience);
+    let (sender, results) = bounded(count);
+    let sync = move |core: &mut Core| core.when_synced(move |is_synced| _ = sender.send(is_synced));
+    (0..count).for_each(|core| cores.send(core, ToCore::Run(Box::new(sync.clone()))));
+    (0..count).try_for_each(|_| match results.recv_deadline(deadline) {
+        Ok(true) => Ok(()),
+        Ok(false) => Err("the log is off or has failed; see INFO persistence".into()),
+        Err(_) => Err(format!("the disk has not synced within {} s; ask again", patience.as_secs())),
+    })
+}
+
+pub(super) const CHANGING: &str = "a new log is being written; try again when it is whole.";
+const SYNC_WAIT: Duration = Duration::from_secs(10);
+const PASS_LOOK: Duration = Duration::from_millis(20);
+const TROUBLE_LOOK: Duration = Duration::from_millis(250);
+/// Each new generation is a pass over all memory.
+const RENEWAL_PAUSE: Duration = Duration::from_secs(5);

@@ -1,0 +1,153 @@
+//! The start on a data folder, before any socket listens.
+//!
+//! | the folder holds | the node keeps a log | it keeps none |
+//! |---|---|---|
+//! | a log of the same layout | load, go on with it | load, replace it by a snapshot |
+//! | a log of another layout | load, new generation | the same |
+//! | a snapshot | load, new generation | load |
+//!
+//! No item file changes before all cores have loaded, and old files go only after `state` names new ones. So a start may be cut anywhere.
+//!
+//! Lives here: this order. Not here: reading (`loading`), folders that are refused unread (`folder`).
+
+use std::sync::{Arc, Mutex};
+
+use super::loading::CoreLoad;
+use super::state::{LOG_FOLDER, Membership};
+use super::status::lock;
+use super::{Keeper, Stage};
+use crate::call::databases::Databases;
+use crate::membership::table;
+use crate::node::options::Durability;
+use crate::node::ring::RingPlan;
+use crate::runtime::core::Core;
+use crate::runtime::disk::files::Files;
+use crate::shard::Disk;
+use crate::storage::{Log, Reader};
+
+impl Keeper {
+    /// Decides whether the node keeps a log. Refuses options with which the folder's items would be ignored.
+    pub(super) fn choose_mode(&mut self) -> Result<(), String> {
+        let disk = &self.config.disk;
+        self.logging.is_on = disk.durability.has_log();
+        let Some(folder) = &self.folder else { return Ok(()) };
+        let (state, place) = (&folder.state, folder.path.display());
+        if disk.memory_file.is_some() && state.has_items() {
+            return Err(format!(
+                "--data_dir {place} holds items, which --memory_file would ignore; give --durability instead, or another folder."
+            ));
+        }
+        let Some(log) = state.log.as_ref().filter(|_| !self.logging.is_on) else { return Ok(()) };
+        if let Some(fsync) = log.ordered {
+            log::warn!("the log that a client has turned on is continued; `CONFIG SET appendonly no` ends it");
+            (self.logging.is_on, self.handle.published.node().settings.fsync) = (true, fsync);
+        } else if disk.durability == Durability::None {
+            return Err(format!(
+                "--data_dir {place} holds a log, which --durability none would ignore; give --durability everysec, always or snapshot, or another folder."
+            ));
+        }
+        Ok(())
+    }
+
+    /// Loads the items and opens the logs.
+    pub fn recover(&mut self, stage: &Stage, databases: &'static Databases, plan: Option<&RingPlan>) -> Result<(), String> {
+        (self.databases, self.membership) = (databases, Membership::of(plan));
+        if self.folder.is_some() && self.config.disk.memory_file.is_none() {
+            let own = plan.and_then(|plan| plan.begun.as_ref()).and_then(|begun| begun.table.get(begun.me.as_str()));
+            self.claim()?.enter(Membership::of(plan), own.is_some_and(|own| own.state == table::State::Joining))?;
+            self.recover_folder(stage)?;
+        }
+        let published = self.handle.published.clone();
+        stage.run(move |core| {
+            published.update_from(core);
+            Ok(())
+        })?;
+        let changes_count = self.handle.published.changes_count();
+        let mut node = self.handle.published.node();
+        (node.loading_since, node.saved_changes_count) = (None, changes_count);
+        Ok(())
+    }
+
+    fn recover_folder(&mut self, stage: &Stage) -> Result<(), String> {
+        let loads = self.load_folder(stage)?;
+        // Writes the owner. Files that a crash has left must go before their numbers are used again.
+        self.commit(|_| ())?;
+        self.sweep()?;
+        match (self.claim()?.state.log.clone(), self.logging.is_on) {
+            (Some(log), true) if log.layout == self.layout() => self.resume_log(stage, log.number, loads)?,
+            (_, true) => self.create_log(stage).inspect_err(|_| self.sweep_failure())?,
+            (Some(_), false) => {
+                self.save_now(stage).inspect_err(|_| self.sweep_failure())?;
+                self.commit(|state| state.log = None)?;
+            }
+            (None, false) => {}
+        }
+        self.sweep()
+    }
+
+    /// Gives back the space of an attempt that has filled the disk.
+    fn sweep_failure(&mut self) {
+        self.wants_sweep = true;
+        _ = self.sweep();
+    }
+
+    fn load_folder(&mut self, stage: &Stage) -> Result<Vec<CoreLoad>, String> {
+        let folder = self.claim()?;
+        let (path, state) = (folder.path.clone(), folder.state.clone());
+        if let Some(snapshot) = &state.snapshot {
+            self.handle.published.node().snapshots.last_unix_s = snapshot.unix_s;
+        }
+        match (state.log, state.snapshot, state.cold_reason) {
+            (Some(log), ..) => self.load(stage, &log.layout, move |core| {
+                let mut files = Files::default();
+                let reader = Reader::log(&mut files, &path.join(LOG_FOLDER), log.number, core);
+                Ok((files, reader.map_err(|error| error.to_string())?))
+            }),
+            (None, Some(snapshot), None) => self.load(stage, &snapshot.layout.clone(), move |core| {
+                let mut files = Files::default();
+                let reader = Reader::snapshot(&mut files, &snapshot.path(&path, core));
+                Ok((files, reader.map_err(|error| error.to_string())?))
+            }),
+            (None, _, reason) => {
+                reason.iter().for_each(|reason| log::warn!("the cache starts empty: {reason}"));
+                self.handle.published.node().recovery.cold_reason = reason.or_else(|| Some("the folder held no items".into()));
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn resume_log(&mut self, stage: &Stage, generation: u32, loads: Vec<CoreLoad>) -> Result<(), String> {
+        let plan = self.plan_log(generation)?;
+        let loads: Arc<[_]> = loads.into_iter().map(|load| Mutex::new(Some(load))).collect();
+        stage.run(move |core| {
+            let shard = &mut core.context.shard;
+            let CoreLoad { loaded, parts } = lock(&loads[usize::from(shard.id.0)]).take().expect("a core runs a step once");
+            let log = Log::resume(plan.options(shard), &parts[0].1);
+            let disk = Disk::resume(shard, log, plan.syncing, loaded);
+            plan.attach(core, disk);
+            settle(core)
+        })?;
+        self.name_log(generation)
+    }
+
+    fn create_log(&mut self, stage: &Stage) -> Result<(), String> {
+        let generation = self.claim()?.next_number();
+        let plan = self.plan_log(generation)?;
+        stage.run(move |core| {
+            let disk = plan.create(&mut core.context.shard);
+            plan.attach(core, disk);
+            settle(core)
+        })?;
+        self.name_log(generation)
+    }
+}
+
+/// Drives a core's log until all of it is durable.
+fn settle(core: &mut Core) -> Result<(), String> {
+    let mut trouble = None;
+    core.run_disk(|disk, shard| {
+        trouble = disk.storage().trouble().map(ToString::to_string);
+        trouble.is_some() || (disk.is_settled(shard) && disk.storage().is_settled())
+    });
+    trouble.map_or(Ok(()), Err)
+}

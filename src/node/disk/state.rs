@@ -1,0 +1,212 @@
+//! The file `state`: whose folder this is, and which of its files count.
+//!
+//! ```text
+//!   pbcache data 1 \n  one line of JSON \n  XXH3-64 of both lines, in hex \n
+//! ```
+//!
+//! A log or a snapshot exists from the moment at which `state` names it. The file is replaced as a whole, so a crash leaves the old items
+//! or the new ones.
+//!
+//! Lives here: the contents, their bytes, the names of the other files. Not here: when the file changes (`folder`, `keeper`).
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Fsync;
+use crate::limits;
+use crate::node::ring::RingPlan;
+use crate::storage::{FORMAT, Origin};
+
+/// The contents of the file. The names of the fields are part of the format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct State {
+    pub node: String,
+    pub cluster: String,
+    /// `None` without a member table.
+    pub membership: Option<Membership>,
+    /// A start prefers the log to the snapshot.
+    pub log: Option<Generation>,
+    pub snapshot: Option<Snapshot>,
+    /// Why the next start is empty. The snapshot is then not loaded either: it would bring deleted items back.
+    pub cold_reason: Option<String>,
+}
+
+/// One stay of a node in a ring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    pub ring_id: u64,
+    pub epoch: u32,
+}
+
+/// One set of logs, one for each core.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Generation {
+    pub number: u32,
+    pub layout: Layout,
+    /// The mode of a log that a client has turned on. Such a log goes on after a restart with the same options.
+    pub ordered: Option<Fsync>,
+}
+
+/// One set of snapshot files, one for each core.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// Names its folder; `None` where the files lie beside `state`, as they do inside that folder.
+    pub number: Option<u32>,
+    pub unix_s: u64,
+    pub layout: Layout,
+}
+
+/// How keys are divided among files and databases.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    pub cores: u16,
+    pub buckets: u32,
+    /// The place of each database, by its number.
+    pub places: Vec<u8>,
+}
+
+impl State {
+    /// The state of a folder; `None` if it has none. Changes nothing.
+    pub fn read(folder: &Path) -> Result<Option<Self>, String> {
+        let (path, mut bytes) = (folder.join(FILE_NAME), Vec::new());
+        // A pipe of this name must not hang the start.
+        let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        match file.and_then(|file| file.take(limits::STATE_BYTES_MAX).read_to_end(&mut bytes)) {
+            Ok(_) => Self::decode(&bytes).map(Some).map_err(|fault| format!("{} {fault}.", path.display())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("{} cannot be read: {error}; check the folder and its owner.", path.display())),
+        }
+    }
+
+    /// Replaces the file. After an error it is the old one or the new one.
+    pub fn write(&self, folder: &Path) -> io::Result<()> {
+        let (next, bytes) = (folder.join(NEXT_NAME), self.encode()?);
+        // Not truncated first: the block of `reserve` is used.
+        let mut file = File::options().write(true).create(true).truncate(false).open(&next)?;
+        file.write_all(&bytes)?;
+        file.set_len(bytes.len() as u64)?;
+        file.sync_all()?;
+        fs::rename(next, folder.join(FILE_NAME))?;
+        File::open(folder)?.sync_all()
+    }
+
+    /// Sets a block aside, so that the log can be given up on a full disk.
+    pub fn reserve(folder: &Path) -> io::Result<()> {
+        fs::write(folder.join(NEXT_NAME), [0; 4096])
+    }
+
+    pub fn has_items(&self) -> bool {
+        self.log.is_some() || self.snapshot.is_some()
+    }
+
+    /// The same owner, without items.
+    pub fn emptied(&self) -> Self {
+        Self { log: None, snapshot: None, cold_reason: None, ..self.clone() }
+    }
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        let lines = format!("{MAGIC}{FORMAT}\n{}\n", serde_json::to_string(self)?);
+        Ok(format!("{lines}{}", digest(lines.as_bytes())).into_bytes())
+    }
+
+    /// The error continues a sentence that begins with the path.
+    fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let damaged = || "is damaged or cut short; copy the folder again, or restore a backup".to_string();
+        let text = String::from_utf8_lossy(bytes);
+        let Some(rest) = text.strip_prefix(MAGIC) else {
+            return Err(if MAGIC.starts_with(&*text) {
+                damaged()
+            } else {
+                "is not a file of pbcache; give another folder".into()
+            });
+        };
+        let (format, rest) = rest.split_once('\n').ok_or_else(damaged)?;
+        let format: u32 = format.parse().map_err(|_| damaged())?;
+        if format > u32::from(FORMAT) {
+            return Err(format!(
+                "was written by a newer pbcache (format {format}), and this one reads up to format {FORMAT}; use the newer release"
+            ));
+        }
+        let (json, last_line) = rest.split_once('\n').ok_or_else(damaged)?;
+        if last_line != digest(&text.as_bytes()[..text.len() - last_line.len()]) {
+            return Err(damaged());
+        }
+        let state: Self = serde_json::from_str(json).map_err(|_| damaged())?;
+        let is_valid =
+            state.log.iter().all(|log| log.layout.is_valid()) && state.snapshot.iter().all(|one| one.layout.is_valid());
+        if is_valid { Ok(state) } else { Err(damaged()) }
+    }
+}
+
+impl Membership {
+    /// That of a node with this plan.
+    pub fn of(plan: Option<&RingPlan>) -> Option<Self> {
+        let begun = plan?.begun.as_ref()?;
+        Some(Self { ring_id: begun.table.ring().ring_id, epoch: begun.table.get(begun.me.as_str())?.epoch })
+    }
+
+    /// Whether the node has left this ring, or was removed, before its present stay.
+    pub fn has_ended(self, present: Option<Self>) -> bool {
+        present.is_some_and(|present| present.ring_id == self.ring_id && present.epoch != self.epoch)
+    }
+}
+
+impl Snapshot {
+    /// The folder of its files, inside the data folder.
+    pub fn folder(&self, data_dir: &Path) -> PathBuf {
+        self.number.map_or_else(|| data_dir.into(), |number| data_dir.join(format!("{SNAPSHOT_PREFIX}{number}")))
+    }
+
+    /// The file of one core.
+    pub fn path(&self, data_dir: &Path, core: u16) -> PathBuf {
+        self.folder(data_dir).join(format!("{ITEMS_PREFIX}{core:04}"))
+    }
+}
+
+impl Layout {
+    /// The head of one core's files.
+    pub fn origin(&self, generation: u32, core: u16) -> Origin {
+        Origin { generation, core, cores: self.cores, buckets: self.buckets }
+    }
+
+    pub fn is_valid(&self) -> bool {
+        (1..=limits::CORES_MAX).contains(&usize::from(self.cores))
+            && self.buckets > 0
+            && self.places.len() <= usize::from(limits::DATABASES_MAX)
+    }
+}
+
+fn digest(bytes: &[u8]) -> String {
+    format!("{:016x}\n", xxh3_64(bytes))
+}
+
+const MAGIC: &str = "pbcache data ";
+pub const FILE_NAME: &str = "state";
+pub const NEXT_NAME: &str = "state.new";
+pub const LOG_FOLDER: &str = "log";
+pub const SNAPSHOT_PREFIX: &str = "snapshot-";
+pub const ITEMS_PREFIX: &str = "items-";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_that_is_cut_or_has_a_flipped_bit_is_refused() {
+        let layout = Layout { cores: 2, buckets: 7, places: vec![1, 0, 130] };
+        let log = Some(Generation { number: 3, layout, ordered: Some(Fsync::Always) });
+        let state = State { node: "a".into(), log, cold_reason: Some("two\nlines".into()), ..State::default() };
+        let bytes = state.encode().unwrap();
+        assert_eq!(State::decode(&bytes), Ok(state));
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(State::decode(&flipped).is_err() && State::decode(&bytes[..bit / 8]).is_err(), "{bit}");
+        }
+    }
+}
