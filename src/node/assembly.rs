@@ -55,30 +55,23 @@ pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Reg
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some());
-    let (control_sender, requests) = unbounded();
-    let (together_sender, together_requests) = unbounded();
-    let (channels_sender, channels_requests) = unbounded();
-    let (members_sender, members_requests) = unbounded();
-    let (facts_sender, facts_requests) = bounded(limits::FACTS_QUESTIONS_MAX);
-    let (questions, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
+    let (queues, requests) = queues();
+    let (resolver, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
+    // Sessions hold it as long as they live, which nobody knows; there is one in a process.
+    let http = Box::leak(Box::new(options.http_rules()));
+    let channels_sender = queues.channels.clone();
     let starter = Starter {
         options: &options,
-        // Sessions hold it as long as they live, which nobody knows; there is one in a process.
-        http: Box::leak(Box::new(options.http_rules())),
+        http,
         registry,
         arena: &arena,
         shared: &shared,
-        control: control_sender,
-        together: together_sender,
-        channels: channels_sender.clone(),
-        members: members_sender,
-        facts: facts_sender,
+        queues,
         io,
         plan: plan.as_ref(),
-        resolver: questions,
+        resolver,
     };
     let (inboxes, threads, drained) = starter.start_cores(&mut keeper)?;
-    drop(starter);
     let cores = Cores { inboxes, shared };
     let (persistence, keeper) = (keeper.persistence(), keeper.spawn(cores.clone())?);
     meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
@@ -89,13 +82,13 @@ pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Reg
     let memory = Memory { arena, reserve_bytes };
     let caller = plan.as_ref().map(|plan| plan.caller(&memory.arena));
     let published = Arc::new(RingState::new(view).with_caller(caller.clone(), &cores));
-    channels::start(channels_requests, cores.clone(), published.clone(), caller.clone())?;
+    channels::start(requests.channels, cores.clone(), published.clone(), caller.clone())?;
     let (actions_sender, actions) = unbounded();
     let ways = ControlHandle { cores: cores.clone(), actions: actions_sender };
     let cross_node =
-        transactions::start_with(together_requests, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
+        transactions::start_with(requests.together, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
     let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
-    start_members(members_requests, begin, cores.clone(), published.clone(), &options)?;
+    start_members(requests.members, begin, cores.clone(), published.clone(), &options)?;
     let facts = Arc::new(Facts {
         shared: cores.shared.clone(),
         memory: memory.clone(),
@@ -107,13 +100,14 @@ pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Reg
     });
     let keyspace = Keyspace { cores: cores.clone(), published: published.clone(), caller: caller.clone(), registry };
     if plan.is_some() {
-        peer_questions::start(facts_requests, facts.clone(), keyspace.clone(), channels_sender)?;
+        peer_questions::start(requests.facts, facts.clone(), keyspace.clone(), channels_sender)?;
     }
     let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
     let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
     let redis = RedisState::new(registry, keyspace, cross_node);
     let mut control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting);
-    let control = std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests, &actions));
+    let control =
+        std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests.control, &actions));
     let control = Some(control.map_err(StartError::no_thread)?);
     Ok(Node { cores, threads, control, admin, keeper, drained, published, is_front, is_listed, listening, tuning_hint })
 }
@@ -211,6 +205,33 @@ fn start_members(
     start_thread("pbcache-members", move || listed.run(&requests))
 }
 
+/// From the cores to the threads of the control plane, which end with the last sender.
+struct Queues {
+    control: Sender<ControlRequest>,
+    together: Sender<ControlRequest>,
+    channels: Sender<ControlRequest>,
+    members: Sender<MembersRequest>,
+    facts: Sender<MembersRequest>,
+}
+
+/// The other ends of [`Queues`].
+struct Requests {
+    control: Receiver<ControlRequest>,
+    together: Receiver<ControlRequest>,
+    channels: Receiver<ControlRequest>,
+    members: Receiver<MembersRequest>,
+    facts: Receiver<MembersRequest>,
+}
+
+fn queues() -> (Queues, Requests) {
+    let (control, together, channels, members) = (unbounded(), unbounded(), unbounded(), unbounded());
+    let facts = bounded(limits::FACTS_QUESTIONS_MAX);
+    (
+        Queues { control: control.0, together: together.0, channels: channels.0, members: members.0, facts: facts.0 },
+        Requests { control: control.1, together: together.1, channels: channels.1, members: members.1, facts: facts.1 },
+    )
+}
+
 /// The life of a core around its serving: the steps of one stage, the wait for its sockets, the steps of the other stage.
 fn hooks(loading: &mut Stage, listeners: Receiver<Vec<Listener>>, drained: &mut Stage) -> Hooks {
     let (load, save) = (loading.add_core(), drained.add_core());
@@ -234,11 +255,7 @@ struct Starter<'a> {
     registry: &'static Registry,
     arena: &'a Arc<Arena>,
     shared: &'a Arc<Shared>,
-    control: Sender<ControlRequest>,
-    together: Sender<ControlRequest>,
-    channels: Sender<ControlRequest>,
-    members: Sender<MembersRequest>,
-    facts: Sender<MembersRequest>,
+    queues: Queues,
     io: IoBackend,
     plan: Option<&'a RingPlan>,
     resolver: Option<Sender<Resolve>>,
@@ -246,7 +263,7 @@ struct Starter<'a> {
 
 impl Starter<'_> {
     /// Starts the threads, has them load their items, and only then lets them listen: clients would hang in the backlog.
-    fn start_cores(&self, keeper: &mut Keeper) -> Result<Started, StartError> {
+    fn start_cores(self, keeper: &mut Keeper) -> Result<Started, StartError> {
         let cpus = preflight::assign_cpus(self.options.cores);
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
@@ -309,10 +326,10 @@ impl Starter<'_> {
             http: self.http,
         };
         let routes = Routes::new(options.cores, options.buckets);
-        let (arena, control) = (self.arena.clone(), self.control.clone());
-        let (together, channels) = (self.together.clone(), self.channels.clone());
-        let members = self.plan.is_some().then(|| self.members.clone());
-        let facts = self.plan.is_some().then(|| self.facts.clone());
+        let (arena, control) = (self.arena.clone(), self.queues.control.clone());
+        let (together, channels) = (self.queues.together.clone(), self.queues.channels.clone());
+        let members = self.plan.is_some().then(|| self.queues.members.clone());
+        let facts = self.plan.is_some().then(|| self.queues.facts.clone());
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
         let (registry, numbers) = (self.registry, self.shared.databases);
