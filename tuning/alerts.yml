@@ -61,3 +61,28 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} uses more than 80 % of its connections" }
+      - alert: PbcacheLogFailed
+        expr: pbcache_log_failed == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} cannot write its log: writes are refused or not durable; `stats storage` tells why" }
+      - alert: PbcacheDiskSlow
+        expr: rate(pbcache_log_delayed_syncs_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "the disk of {{ $labels.instance }} syncs late, and writes may wait for it" }
+      - alert: PbcacheSnapshotFailed
+        expr: pbcache_snapshot_failed == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "the last snapshot of {{ $labels.instance }} failed; `stats storage` tells why" }
+      - alert: PbcacheDataDamaged
+        expr: pbcache_recovery_damaged_bytes > 0 and time() - process_start_time_seconds < 86400
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} skipped {{ $value | humanize1024 }}B of damaged data at its start; check its disk" }
+      - alert: PbcacheLoadingStuck
+        expr: pbcache_loading == 1 and changes(pbcache_loading_ratio[5m]) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "the recovery of {{ $labels.instance }} makes no progress" }

@@ -37,7 +37,7 @@ fn unwatch(work: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
 
 /// Whether a row of the node can be one of several behind `MULTI`.
 pub fn may_be_queued(spec: &Spec) -> bool {
-    !["connection", "cluster", "pubsub"].contains(&spec.group) && !["debug", "move", "swapdb"].contains(&spec.name)
+    !["connection", "cluster", "pubsub"].contains(&spec.group) && !["debug", "move", "save", "swapdb"].contains(&spec.name)
 }
 
 /// No core runs it.
@@ -243,7 +243,15 @@ pub(crate) const COMMANDS: &[Definition] = &[
         .syntax("numreplicas milliseconds").doc("3.0.0", "Shows how many copies on other nodes a write has."),
     Group::Generic.query("waitaof", 4, flag::NOSCRIPT, Query::WaitAof).categories("connection")
         .tips("request_policy:all_shards response_policy:agg_min")
-        .syntax("numlocal numreplicas milliseconds").doc("7.2.0", "Shows on how many disks a write is: on none."),
+        .syntax("numlocal numreplicas milliseconds").doc("7.2.0", "Waits until earlier writes are on disk."),
+    Group::Server.query("save", 1, flag::ADMIN | flag::NOSCRIPT, Query::Save)
+        .doc("1.0.0", "Writes a snapshot, and waits for it."),
+    Group::Server.query("bgsave", -1, flag::ADMIN | flag::NOSCRIPT, Query::BgSave)
+        .syntax("[SCHEDULE]").doc("1.0.0", "Begins a snapshot."),
+    Group::Server.query("bgrewriteaof", 1, flag::ADMIN | flag::NOSCRIPT, Query::BgRewriteAof)
+        .doc("1.0.0", "Begins to write the log anew from memory."),
+    Group::Server.query("lastsave", 1, PLAIN | flag::FAST, Query::LastSave).categories("admin dangerous")
+        .tips("nondeterministic_output").doc("1.0.0", "Shows the time of the last snapshot."),
     Group::Server.container("function")
         .doc("7.0.0", "About libraries of functions; there are none."),
     Group::Server.query("function|flush", -2, flag::WRITE | flag::NOSCRIPT, Query::FunctionFlush)

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use crossbeam_channel::{Receiver, after, never, select};
 
 use super::control::{Action, Cores, Memory, Response, reply_to};
+use super::disk::Persistence;
 use super::memcached::MemcachedState;
 use super::options::Options;
 use super::redis::{RedisState, dispatch};
@@ -40,6 +41,12 @@ impl Control {
     ) -> Self {
         let memcached = MemcachedState::new(cores.clone(), ring.clone(), tuning_wanting);
         Self { node: NodeState::new(cores, memory, options, ring, memcached.watch_totals()), memcached, redis }
+    }
+
+    /// The same for a node that may keep its items on disk.
+    pub(super) fn with_persistence(mut self, persistence: Persistence) -> Self {
+        self.node.persistence = persistence;
+        self
     }
 
     /// Answers requests until every core has ended.

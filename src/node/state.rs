@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use super::control::figures::{self, CoreFigures, ProcessFigures, WatchFigures, WatchTotals};
 use super::control::{Cores, Memory, Response};
+use super::disk::Persistence;
 use super::options::Options;
 use super::ring;
 use super::ring::members::RingState;
 use super::start::log_level;
+use crate::call::Fault;
 use crate::command::Reply;
-use crate::engine::Statistics;
+use crate::engine::{DISK_FAILED, Statistics};
 use crate::metrics::Counters;
 use crate::runtime::context::ChannelRequest;
 use crate::time::{Exptime, Timestamp};
@@ -32,6 +34,7 @@ pub(crate) struct NodeState {
     /// The options of the start, with the changes that clients have made since.
     pub options: Options,
     pub ring: Arc<RingState>,
+    pub persistence: Persistence,
     pub started: Timestamp,
     verbosity: u32,
     /// The delayed flush; a later `flush_all` replaces it. A node that ends takes its plan with it.
@@ -54,6 +57,8 @@ struct PlannedFlush {
 pub(crate) enum Refused {
     /// A core did not confirm the flush. Some items may be gone.
     FlushIncomplete,
+    /// The log cannot be written, so a restart would undo the flush. Nothing has changed.
+    DiskFailed,
     /// The limit is below `LIMIT_MB_MIN`. Nothing has changed.
     LimitTooSmall,
     /// The limit leaves no room for items, or is above the machine's memory. Nothing has changed.
@@ -65,6 +70,7 @@ impl Refused {
     pub fn line(self) -> &'static str {
         match self {
             Self::FlushIncomplete => "SERVER_ERROR not everything could be flushed; flush again",
+            Self::DiskFailed => DISK_FAILED,
             Self::LimitTooSmall => "MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m",
             Self::LimitOutOfBounds => "MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust",
         }
@@ -92,6 +98,7 @@ impl NodeState {
             memory,
             options,
             ring,
+            persistence: Persistence::default(),
             started,
             verbosity,
             planned_flush: None,
@@ -102,6 +109,9 @@ impl NodeState {
 
     /// Flushes the node and its ring, now or after a delay.
     pub fn flush(&mut self, delay: Exptime) -> Result<(), Refused> {
+        if self.has_disk_failed() {
+            return Err(Refused::DiskFailed);
+        }
         self.flush_if_due();
         let now = self.cores.shared.clock.now();
         let at = match delay.expiry(now.seconds()).0 {
@@ -120,6 +130,12 @@ impl NodeState {
         // Behind the notice in that core's inbox: a client that begins to track after the reply must not get it.
         let _ = self.cores.ask_one(0, |core| core.context.shard.counters.cmd_flush += 1);
         if flushed { Ok(()) } else { Err(Refused::FlushIncomplete) }
+    }
+
+    /// Whether a core refuses writes because its log has failed.
+    pub fn has_disk_failed(&self) -> bool {
+        self.persistence.settings().has_log
+            && self.cores.ask(|core| matches!(core.context.shard.engine.may_write(), Err(Fault::Line(_)))).contains(&true)
     }
 
     /// Carries out the delayed flush if its time has come. While it waits, returns when to look again.

@@ -14,12 +14,14 @@ from servers import REDIS_PORT
 # Scripts, streams, places, SORT; one's own data centre; users; what a server of one's own has.
 LACKING = re.compile(
     r"unknown command '((?:EVAL|FCALL)\w*|SCRIPT|FUNCTION|X[A-Z]+|GEO\w+|SORT\w*|CLUSTER|ACL|MONITOR|MODULE|MIGRATE|FAILOVER|PSYNC|"
-    r"(?:REPLICA|SLAVE)OF|(?:BG)?SAVE|LASTSAVE|BGREWRITEAOF|SHUTDOWN)\b", re.IGNORECASE)
+    r"(?:REPLICA|SLAVE)OF|SHUTDOWN)\b", re.IGNORECASE)
 
 # Cases that fail on purpose, and why. Their verdicts do not name the command.
 SCRIPT = "EVAL"
 DIFFERENT = {
     "test_auth": "CONFIG SET requirepass",
+    "test_bgsave": "snapshots without --data_dir",
+    "test_lastsave": "snapshots without --data_dir",
     "test_config_set_multi_params": "maxmemory below 8 MB",
     "test_info_with_non_utf8_errorstat": SCRIPT,
     "test_slowlog_get": "SLOWLOG of what is about no key",

@@ -6,7 +6,7 @@ use self::stories::{Redis, until};
 use crate::server::Server;
 
 mod full;
-mod stories;
+pub mod stories;
 
 /// Tells a story to a node of two cores, with each kind of I/O.
 fn with_each_io(options: &[&str], story: impl Fn(&str)) {

@@ -7,10 +7,11 @@
 // Ends with a line `N passed, N failed`.
 import { browser, check, counts, page } from "./browser.mjs";
 import { changing } from "./changing.mjs";
+import { keeping } from "./keeping.mjs";
 import { killAll } from "./nodes.mjs";
 import { watching } from "./watching.mjs";
 
-for (const story of [watching, changing]) {
+for (const story of [watching, changing, keeping]) {
   await story().catch((error) => check(`the story "${story.name}" comes to its end`, false, error.stack));
   await page.goto("about:blank").finally(killAll);
 }

@@ -58,6 +58,7 @@ async function clientsAndNode() {
   client.destroy();
   await view("node");
   await sees("options are shown", "#settings", "pbcache_cores");
+  await sees("a node without a disk says so", "#disk", "a crash loses all items");
   check("each core has a row", (await count("#cores tbody tr")) === 2);
   await looks("node");
 }

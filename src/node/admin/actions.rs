@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Extension, Path, Request, State};
@@ -19,11 +20,15 @@ use super::audit::{self, Refusal};
 use super::{App, Visitor, clients, commands, orders, problem};
 use crate::limits;
 use crate::node::control::{Action, patiently};
+use crate::node::disk::sync_cores;
 use crate::node::start::ending::Ending;
 use crate::runtime::context::OwnedControl;
 use crate::time::Exptime;
 
 old_paths!(node::admin::actions);
+
+/// Longest wait for the disk.
+const SYNC_WAIT: Duration = Duration::from_secs(10);
 
 /// The routes.
 pub fn routes() -> Router<Arc<App>> {
@@ -62,8 +67,24 @@ async fn act(
         return problem(StatusCode::NOT_FOUND, "there is no such action");
     };
     let words = audit::authorized(&app, request).await;
-    let change = async move { perform(&app, name, words?).await.map(|()| json!({ "done": name })) };
+    let change = async move {
+        perform(&app, name, words?).await?;
+        if ["flush", "set"].contains(&name) {
+            wait_for_disk(app).await?;
+        }
+        Ok(json!({ "done": name }))
+    };
     audit::logged(name.into(), visitor, change).await
+}
+
+/// With `--durability always`, an action is acknowledged when it is durable. The cores hold back only their clients' answers.
+async fn wait_for_disk(app: Arc<App>) -> Result<(), Refusal> {
+    let sync = move || match app.ways.cores.ask_one(0, |core| core.context.shard.engine.holds_answers()) {
+        Some(false) => Ok(()),
+        _ => sync_cores(&app.ways.cores, SYNC_WAIT),
+    };
+    let synced = asked(sync).await.ok_or_else(audit::unanswered)?;
+    synced.map_err(|why| (StatusCode::CONFLICT, format!("the change may not be on disk: {why}")))
 }
 
 async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(), Refusal> {

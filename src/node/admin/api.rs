@@ -9,19 +9,21 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{App, clients, events, history, items, orders, others, overview, problem, typed};
+use super::{App, clients, events, history, items, orders, others, overview, problem, storage, typed};
 use crate::key;
 use crate::limits;
+use crate::node::disk::Persistence;
 use crate::node::memcached::stats;
+use crate::node::memcached::storage::with_settings;
 use crate::node::options::Options;
 use crate::node::ring;
 use crate::protocol::Protocols;
@@ -39,6 +41,7 @@ pub fn routes() -> Router<Arc<App>> {
         .route("/api/v1/ring", get(async |State(app): State<Arc<App>>| json_of(&overview::ring(&app.facts))))
         .route("/api/v1/stats", get(async |State(app): State<Arc<App>>| json_of(&overview::stats(&app.facts))))
         .route("/api/v1/settings", get(settings))
+        .route("/api/v1/storage", get(storage::storage))
         .route("/api/v1/where", get(where_is))
         .route("/api/v1/partitions", get(partitions))
         .route("/api/v1/key", get(items::key))
@@ -69,12 +72,12 @@ async fn node(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     json_of(&overview::node(&app.facts, app.guard.has_token(), app.guard.may_see_keys(&headers)))
 }
 
-async fn settings(State(app): State<Arc<App>>) -> Response {
+async fn settings(State(app): State<Arc<App>>, persistence: Option<Extension<Persistence>>) -> Response {
     let facts = &app.facts;
     let wanting = facts.findings.iter().filter(|finding| finding.state == crate::node::start::host::State::Wanting).count();
     let verbosity = log::max_level() as u32;
     let lines = stats::settings(&facts.options, facts.memory.limit_bytes() as u64, verbosity.saturating_sub(2), wanting);
-    json_of(&overview::object(lines))
+    json_of(&overview::object(with_settings(lines, &persistence.unwrap_or_default().settings())))
 }
 
 async fn where_is(State(app): State<Arc<App>>, RawQuery(query): RawQuery) -> Response {

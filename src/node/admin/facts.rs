@@ -99,6 +99,11 @@ impl Facts {
         self.silent_cores().into_iter().map(sentence).collect()
     }
 
+    /// Why the disk does not work. The node stays healthy and ready: it serves reads, and a restart would lose what only memory has.
+    pub(super) fn disk_trouble(&self) -> Option<String> {
+        self.shared.services.disk_trouble.lock().ok()?.clone()
+    }
+
     /// As `hindrances`, after a handshake with each member that no link is up to. Blocks for a moment, the first time for up to 3 s.
     pub fn readiness(&self) -> Vec<String> {
         let refusals = self.published.check_refusals();

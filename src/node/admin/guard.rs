@@ -24,6 +24,7 @@ use crate::protocol::http;
 const TOKEN_BYTES_MIN: usize = 16;
 
 /// The rules of one node.
+#[derive(Clone)]
 pub struct Guard {
     /// Hash of the token: hashes are compared in constant time, and a core file has no token.
     token: Option<blake3::Hash>,

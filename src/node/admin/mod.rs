@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`facts`] (what is known), [`permits`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
 //! [`overview`] and [`api`] (JSON), [`items`], [`clients`], [`others`] (what the boards do not tell), [`events`] (once a second), [`actions`]
-//! and `orders` (changes, each through `audit`), `page` (the files for browsers).
+//! and `orders` (changes, each through `audit`), `page` (the files for browsers), `storage` and `loading` (the disk).
 //!
 //! Lives here: the socket, limits on connections, bodies and time, the routes. Not here: the protocol on the data port (`protocol`).
 
@@ -26,6 +26,7 @@ pub mod families;
 pub mod guard;
 mod history;
 pub mod items;
+mod loading;
 pub mod metrics;
 mod orders;
 pub mod others;
@@ -33,6 +34,7 @@ pub mod overview;
 mod page;
 pub mod peer_questions;
 pub mod permits;
+mod storage;
 
 use std::future::poll_fn;
 use std::io;
@@ -67,8 +69,10 @@ use self::permits::{Permit, Permits};
 use crate::limits;
 use crate::node::control::ControlHandle;
 use crate::node::control::exchange::Caller;
+use crate::node::disk::Persistence;
 use crate::node::options::Options;
 use crate::node::start::StartError;
+use crate::runtime::service::Service;
 
 old_paths!(node::admin);
 
@@ -83,6 +87,9 @@ const PARTING: Duration = Duration::from_secs(1);
 pub struct Prepared {
     listener: TcpListener,
     guard: Guard,
+    persistence: Persistence,
+    /// The thread that answers until `start`.
+    loading: Option<Admin>,
 }
 
 /// The running thread.
@@ -125,7 +132,7 @@ pub fn prepare(options: &Options) -> Result<Option<Prepared>, StartError> {
         false => TcpListener::bind(admin.address),
     };
     match bound {
-        Ok(listener) => Ok(Some(Prepared { listener, guard })),
+        Ok(listener) => Ok(Some(Prepared { listener, guard, persistence: Persistence::default(), loading: None })),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && !admin.port_given => {
             log::warn!(
                 "{} is taken: this node has no admin page and no metrics; --admin_port gives it another port",
@@ -166,6 +173,19 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> StartError {
 }
 
 impl Prepared {
+    /// Tells of the disk from now on. If the node may have items to load, a thread shows the progress until `start`.
+    pub(super) fn show_loading(&mut self, options: &Options, persistence: Persistence) -> Result<(), StartError> {
+        let settings = persistence.settings();
+        if settings.data_dir.is_some() || settings.memory_file.is_some() {
+            let listener = self.listener.try_clone().map_err(|error| cannot_listen(options.admin.address, &error))?;
+            let router = loading::router(self.guard.clone(), persistence.clone());
+            let clients = Service::new(options.incoming.clone().into(), options.conn_limit);
+            self.loading = Some(Admin::start(listener, |listener| accept(listener, router, move |ip| clients.admits(ip)))?);
+        }
+        self.persistence = persistence;
+        Ok(())
+    }
+
     /// Starts the thread.
     ///
     /// # Errors
@@ -174,21 +194,36 @@ impl Prepared {
         let watchers = Arc::new(Semaphore::new(limits::ADMIN_WATCHERS_MAX));
         let address = facts.options.admin.address;
         let app = Arc::new(App { facts, guard: self.guard, ways, others: Others::new(caller), watchers });
-        let (stop, stopped) = oneshot::channel();
-        let listener = self.listener;
+        self.loading.into_iter().for_each(Admin::stop);
         log::info!("admin page at http://{address}/");
+        Admin::start(self.listener, async move |listener| {
+            let history = Arc::new(History::default());
+            let router = router(app.clone()).route_layer(Extension(history.clone())).route_layer(Extension(self.persistence));
+            tokio::select! {
+                biased;
+                () = history.record(&app.facts) => {}
+                () = accept(listener, router, |ip| app.facts.shared.services.clients.admits(ip)) => {}
+            }
+        })
+    }
+}
+
+impl Admin {
+    fn start(
+        listener: TcpListener,
+        work: impl AsyncFnOnce(tokio::net::TcpListener) + Send + 'static,
+    ) -> Result<Self, StartError> {
+        let (stop, stopped) = oneshot::channel();
         let run = move || {
-            if let Err(error) = run(listener, app, stopped) {
+            if let Err(error) = run(listener, work, stopped) {
                 log::error!("the admin listener ended: {error}");
             }
         };
         let thread = std::thread::Builder::new().name("pbcache-admin".into()).stack_size(STACK_BYTES).spawn(run);
         let thread = thread.map_err(StartError::no_thread)?;
-        Ok(Admin { stop, thread })
+        Ok(Self { stop, thread })
     }
-}
 
-impl Admin {
     /// Ends the thread: the socket is closed, connections are cut.
     pub fn stop(self) {
         let _ = self.stop.send(());
@@ -196,17 +231,19 @@ impl Admin {
     }
 }
 
-fn run(listener: TcpListener, app: Arc<App>, stopped: oneshot::Receiver<()>) -> io::Result<()> {
+fn run(
+    listener: TcpListener,
+    work: impl AsyncFnOnce(tokio::net::TcpListener),
+    stopped: oneshot::Receiver<()>,
+) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().max_blocking_threads(4).build()?;
     let served = runtime.block_on(async {
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let history = Arc::new(History::default());
         tokio::select! {
             biased;
             _ = stopped => {}
-            () = history.record(&app.facts) => {}
-            () = accept(listener, app.clone(), history.clone()) => {}
+            () = work(listener) => {}
         }
         Ok(())
     });
@@ -215,16 +252,15 @@ fn run(listener: TcpListener, app: Arc<App>, stopped: oneshot::Receiver<()>) -> 
     served
 }
 
-async fn accept(listener: tokio::net::TcpListener, app: Arc<App>, history: Arc<History>) {
+async fn accept(listener: tokio::net::TcpListener, router: Router, admits: impl Fn(IpAddr) -> bool) {
     let places = Permits::new(limits::ADMIN_CONNECTIONS_MAX);
     let leaving = Arc::new(Semaphore::new(limits::ADMIN_LEAVING_MAX));
-    let router = router(app.clone()).route_layer(Extension(history));
     loop {
         let Ok((stream, address)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_RETRY).await;
             continue;
         };
-        if !app.facts.shared.services.clients.admits(address.ip()) && !is_own(address.ip()) {
+        if !admits(address.ip()) && !is_own(address.ip()) {
             continue;
         }
         match places.take(Instant::now()) {
@@ -291,19 +327,19 @@ fn router(app: Arc<App>) -> Router {
         .fallback(nothing_here)
         .method_not_allowed_fallback(not_so)
         .layer(DefaultBodyLimit::max(limits::ADMIN_BODY_BYTES_MAX))
-        .layer(middleware::from_fn_with_state(app.clone(), admit))
+        .layer(middleware::from_fn_with_state(Arc::new(app.guard.clone()), admit))
         .with_state(app)
 }
 
 /// In front of every route, those that do not exist included.
 async fn admit(
-    State(app): State<Arc<App>>,
+    State(guard): State<Arc<Guard>>,
     Extension(place): Extension<Arc<Permit>>,
     request: Request,
     next: Next,
 ) -> Response {
     place.is_answered();
-    let mut response = match app.guard.admit_request(&request) {
+    let mut response = match guard.admit_request(&request) {
         Ok(()) => next.run(request).await,
         Err((status, sentence)) => problem(status, sentence),
     };
@@ -364,8 +400,13 @@ async fn not_so() -> Response {
     problem(StatusCode::METHOD_NOT_ALLOWED, "this path does not take this method: see the Allow header")
 }
 
-async fn metrics_text(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
-    let families = collect(&app.facts);
+async fn metrics_text(State(app): State<Arc<App>>, persistence: Extension<Persistence>, headers: HeaderMap) -> Response {
+    metrics_response(collect(&app.facts), &persistence, &headers)
+}
+
+/// These metrics and the disk's, in the format that the client accepts.
+fn metrics_response(mut families: Families, persistence: &Persistence, headers: &HeaderMap) -> Response {
+    storage::collect(&persistence.last_status(), &mut families);
     let wanted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("");
     if !wanted.contains("application/openmetrics-text") {
         return typed("text/plain; version=0.0.4; charset=utf-8", families.text());
@@ -376,7 +417,7 @@ async fn metrics_text(State(app): State<Arc<App>>, headers: HeaderMap) -> Respon
     }
 }
 
-/// All metrics of this moment.
+/// The metrics of this moment, without the disk's.
 pub fn collect(facts: &Facts) -> Families {
     let snapshots = facts.snapshots();
     let mut families = Families::default();

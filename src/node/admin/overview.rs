@@ -497,6 +497,7 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
     let mut found = Vec::new();
     let mut say = |level: Level, text: String| found.push(Verdict { level, text });
     facts.ailments().into_iter().for_each(|text| say(Level::Bad, text));
+    facts.disk_trouble().into_iter().for_each(|text| say(Level::Bad, text));
     if let Some(view) = &facts.view() {
         for peer in view.others() {
             let (now, id) = (member_now(facts, view, snapshots, peer), view.id_of(peer).as_str());

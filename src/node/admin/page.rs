@@ -17,6 +17,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("/api.js", include_str!("page/api.js")),
     ("/clients.js", include_str!("page/clients.js")),
     ("/dialog.js", include_str!("page/dialog.js")),
+    ("/disk.js", include_str!("page/disk.js")),
     ("/dom.js", include_str!("page/dom.js")),
     ("/format.js", include_str!("page/format.js")),
     ("/handoff.js", include_str!("page/handoff.js")),
@@ -34,7 +35,6 @@ const SCRIPTS: &[(&str, &str)] = &[
 ];
 
 pub(super) fn routes() -> Router<Arc<App>> {
-    let style = async || file("text/css; charset=utf-8", include_str!("page/page.css"));
     let mut router = Router::new().route("/", get(index)).route("/page.css", get(style));
     for &(path, text) in SCRIPTS {
         router = router.route(path, get(move || async move { file("text/javascript; charset=utf-8", text) }));
@@ -50,8 +50,12 @@ async fn index(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     file("text/html; charset=utf-8", include_str!("page/index.html").replacen("FIRST", &first, 1))
 }
 
+pub(super) async fn style() -> Response {
+    file("text/css; charset=utf-8", include_str!("page/page.css"))
+}
+
 /// Browsers fetch a file anew each time: it is small, and changes with the program.
-fn file(kind: &'static str, text: impl Into<Body>) -> Response {
+pub(super) fn file(kind: &'static str, text: impl Into<Body>) -> Response {
     let mut response = typed(kind, text);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     response

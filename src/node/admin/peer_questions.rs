@@ -18,9 +18,10 @@ use super::facts::Facts;
 use super::{items, overview};
 use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
 use crate::node::control::Cores;
-use crate::node::control::exchange::BUSY;
-use crate::node::redis::channels;
+use crate::node::control::exchange::{BUSY, PATIENCE};
+use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
+use crate::node::redis::{channels, syncs};
 use crate::node::start::{StartError, start_thread};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::protocol::Head;
@@ -72,6 +73,7 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
             let copy = items::copy_here(&facts.options, cores, &request.value);
             copy.map(|copy| copy.to_string().into_bytes()).ok_or_else(|| "a core does not answer".into())
         }
+        Some(MemberVerb::Keys) if *request.value == *syncs::QUESTION => sync_cores(cores, PATIENCE).map(|()| Vec::new()),
         Some(MemberVerb::Keys) => {
             let found = serde_json::from_slice(&request.value).map(|look| keyspace.look_here(&look));
             found.and_then(|found| serde_json::to_vec(&found)).map_err(|error| error.to_string())

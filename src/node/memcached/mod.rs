@@ -4,6 +4,7 @@
 
 mod dumps;
 pub mod stats;
+pub(super) mod storage;
 pub mod tuning;
 pub mod watch;
 
@@ -96,8 +97,10 @@ impl MemcachedState {
             }
             "settings" => {
                 let limit_bytes = node.memory.limit_bytes() as u64;
-                Response::Stats(stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting))
+                let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
+                Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
+            "storage" => Response::Stats(storage::stats(&node.persistence.status())),
             "items" => Response::Stats(stats::items(&node.figures())),
             "slabs" => Response::Stats(stats::slabs(&node.figures(), node.memory.arena.segment_bytes() as u64)),
             "shards" => Response::Stats(stats::shards(&node.figures(), &node.options)),

@@ -8,12 +8,13 @@
 //! Lives here: the choice. Not here: the rows (`call::server`), the answers (`server`, `keyspace`, `sample`, `orders`).
 
 use super::definitions::query_of;
-use super::server::{self, absent, clients, commands, config, info, slow};
-use super::{Done, RedisState, orders, refused, sample, unknown, written};
+use super::server::{self, absent, clients, commands, config, info, persistence, slow};
+use super::{Done, RedisState, orders, refused, sample, syncs, unknown, written};
 use crate::call::Answer;
 use crate::call::query::{Keyspace, Query};
 use crate::call::server::NOT_AMONG_OTHERS;
 use crate::command::Reply;
+use crate::engine::DISK_FAILED;
 use crate::node::control::{Response, reply_to};
 use crate::node::state::NodeState;
 use crate::runtime::client::REDIS_VERSION;
@@ -31,6 +32,11 @@ pub(in crate::node) fn answer(
     match query_of(question.name) {
         Some(Query::Sample) => sample::start(node, redis, question, request),
         Some(Query::Order(order)) => orders::hand_over(node, redis, order, question, request),
+        Some(Query::Save) => persistence::save(node, request),
+        Some(Query::WaitAof) => {
+            let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
+            redis.syncs.wait(node, &redis.keyspace, &words[1..], request).unwrap_or_else(|refusal| refused(&refusal))
+        }
         Some(Query::Client(query)) => {
             let mut close = false;
             let bytes = written(question, |words, answer| {
@@ -90,21 +96,25 @@ fn execute(
         Query::Wait => server::wait(node, &words[1..], answer)?,
         Query::Debug => server::debug(words, answer)?,
         Query::Lolwut => answer.verbatim(&format!("Redis ver. {REDIS_VERSION}\n")),
-        Query::WaitAof => absent::wait_for_disks(&words[1..], answer)?,
+        Query::WaitAof => syncs::answer_now(node, &words[1..], answer)?,
+        Query::BgSave => persistence::save_in_background(&node.persistence, &words[1..], answer)?,
+        Query::BgRewriteAof => persistence::rewrite(&node.persistence, answer)?,
+        Query::LastSave => answer.integer(node.persistence.status().snapshots.last_unix_s as i64),
         Query::FunctionFlush => absent::flush_functions(&words[2..], answer)?,
         Query::FunctionList => absent::list_functions(&words[2..], answer)?,
         Query::ReadMode => return Err("ERR This instance has cluster support disabled".into()),
-        Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample => {
+        Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample | Query::Save => {
             return Err(NOT_AMONG_OTHERS.into());
         }
     }
     Ok(())
 }
 
-/// Refuses a command that the node's options have disabled.
+/// Refuses a command that the node's options have disabled, or that its disk cannot keep.
 fn allow(node: &NodeState, query: Keyspace) -> Done {
     match query {
         Keyspace::FlushDb if node.options.flush_disabled => Err("ERR flushing is disabled on this node".into()),
+        Keyspace::FlushDb if node.has_disk_failed() => Err(DISK_FAILED.into()),
         Keyspace::Keys | Keyspace::RandomKey | Keyspace::Scan if node.options.dump_disabled => {
             Err("ERR telling names of keys is disabled on this node".into())
         }

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,7 @@ use crate::cluster::view::View;
 use crate::command::{Call, Command, Delete, Reply, Value, Verb};
 use crate::engine::Cursor;
 use crate::key::{Key, bucket_of, database_of};
+use crate::limits;
 use crate::node::control::exchange::{self, Caller};
 use crate::node::ring::members::RingState;
 use crate::peer::frame::MemberVerb;
@@ -302,9 +304,18 @@ impl Keyspace {
         };
         if !self.is_alone() {
             let is_asked = self.cores.ask_one(0, order).unwrap_or(false);
-            return is_asked && names.iter().all(|_| super::super::control::patiently(&receiver).is_some());
+            let is_gone = |reply: Vec<u8>| !reply.starts_with(b"SERVER_ERROR");
+            return is_asked && names.iter().all(|_| super::super::control::patiently(&receiver).is_some_and(is_gone));
         }
-        self.cores.ask(order).iter().all(|all| *all)
+        // Many deletes outrun a slow disk. They wait for it as long as a client's would.
+        let try_once = move |core: &mut Core| (order(core), core.context.shard.engine.waits_for_disk());
+        for _ in 0..limits::STARVED_MS_MAX / DISK_PAUSE_MS {
+            match self.cores.ask(try_once.clone()).into_iter().find(|(is_done, _)| !is_done) {
+                Some((_, true)) => std::thread::sleep(Duration::from_millis(DISK_PAUSE_MS)),
+                undone => return undone.is_none(),
+            }
+        }
+        false
     }
 
     /// Nodes that have keys.
@@ -516,6 +527,7 @@ const PIECES_MAX: usize = 64;
 /// Most keys of a node of a ring that `INFO` counts one by one.
 const WALKED_KEYS_MAX: u64 = 4_000;
 const DELETED_AT_ONCE: usize = 200;
+const DISK_PAUSE_MS: u64 = 5;
 const RANDOM_TRIES: usize = 32;
 
 #[cfg(test)]

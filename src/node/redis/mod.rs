@@ -3,6 +3,7 @@
 //! ```text
 //!   core --+--> control thread: dispatch --+-- server              answered at once, from figures and tables
 //!          |                               +-- keyspace, sample    on threads of their own: they look at keys
+//!          |                               +-- syncs               on threads of their own: they wait for disks
 //!          |                               +-- orders              passed on to `transactions`
 //!          +--> transactions, channels                             one thread each
 //! ```
@@ -18,6 +19,7 @@ use std::sync::atomic::AtomicUsize;
 use self::keyspace::Keyspace;
 use self::server::config::Parameters;
 use self::server::info::{History, Pace};
+use self::syncs::Syncs;
 use self::transactions::ring::CrossNode;
 use self::workers::Workers;
 use crate::call::{Answer, Protocol, Registry};
@@ -32,6 +34,7 @@ pub mod keyspace;
 mod orders;
 pub mod sample;
 pub mod server;
+pub(super) mod syncs;
 pub mod tracking;
 pub mod transactions;
 mod workers;
@@ -64,6 +67,7 @@ pub struct RedisState {
     workers: Workers,
     /// Threads that draw long samples.
     busy: Arc<AtomicUsize>,
+    syncs: Syncs,
 }
 
 impl RedisState {
@@ -73,8 +77,8 @@ impl RedisState {
         // Without random numbers two runs have one name, which is no harm.
         _ = getrandom::fill(&mut bytes);
         let run_id = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (parameters, pace, history, workers, busy) = Default::default();
-        Self { registry, keyspace, cross_node, parameters, run_id, pace, slow_since_ms: 0, history, workers, busy }
+        let (parameters, pace, history, workers, busy, syncs) = Default::default();
+        Self { registry, keyspace, cross_node, parameters, run_id, pace, slow_since_ms: 0, history, workers, busy, syncs }
     }
 }
 

@@ -16,6 +16,7 @@ import { drawView, startViews } from "./views.js";
 const FIGURES_KEPT = 300;
 const HOUR_MS = 3600000;
 const RETRY_MS = 2000;
+const SILENT = { level: "bad", text: "This node does not answer, or too many pages watch it already. The figures below are old." };
 /** Time between two samples of the hour. */
 let periodMs = 10000;
 
@@ -79,9 +80,12 @@ function listen() {
     });
   }
   stream.addEventListener("open", handleOpen);
-  stream.addEventListener("error", () => {
-    showVerdicts([{ level: "bad", text: "This node does not answer, or too many pages watch it already. The figures below are old." }]);
-    if (stream.readyState === EventSource.CLOSED) setTimeout(listen, RETRY_MS);
+  stream.addEventListener("error", async () => {
+    if (stream.readyState !== EventSource.CLOSED) return showVerdicts([SILENT]);
+    // The node has refused the stream. One that is loading its items tells its progress with every refusal.
+    const refusal = await get("node").catch((error) => error);
+    showVerdicts([refusal.status === 503 ? { level: "warn", text: refusal.message } : SILENT]);
+    setTimeout(listen, RETRY_MS);
   });
 }
 

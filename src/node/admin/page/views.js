@@ -1,6 +1,7 @@
 // The five views, chosen by the address's fragment. Only the visible view is drawn, and only it sends requests.
 
 import { loadClients } from "./clients.js";
+import { loadDisk } from "./disk.js";
 import { $, all, update } from "./dom.js";
 import { loadGrid, showHandoff } from "./handoff.js";
 import { loadMemory, loadOwners, loadTop } from "./keys.js";
@@ -18,7 +19,7 @@ const VIEWS = new Map([
   ["#ring", { draw: [showHandoff], poll: [loadMembers, loadGrid] }],
   ["#clients", { poll: [loadClients] }],
   ["#keys", { poll: [loadOwners, loadTop], open: [loadMemory] }],
-  ["#node", { draw: [showMachine], open: [loadSettings] }],
+  ["#node", { draw: [showMachine], poll: [loadDisk], open: [loadSettings] }],
 ]);
 
 const chosen = () => (VIEWS.has(location.hash) ? location.hash : "#overview");

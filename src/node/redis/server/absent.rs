@@ -1,9 +1,9 @@
 //! Commands about features that a node lacks, answered as by a Redis that does not use them: tools ask before they begin.
 //!
-//! Lives here: `FUNCTION FLUSH`, `FUNCTION LIST` and `WAITAOF`. Not here: their rows (`call::server`).
+//! Lives here: `FUNCTION FLUSH` and `FUNCTION LIST`. Not here: their rows (`call::server`).
 
-use crate::call::{Answer, parse_integer};
-use crate::node::redis::{Done, NO_INTEGER};
+use crate::call::Answer;
+use crate::node::redis::Done;
 use crate::runtime::client::shown;
 
 /// `FUNCTION FLUSH [ASYNC|SYNC]`.
@@ -27,18 +27,5 @@ pub(crate) fn list_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
         }
     }
     answer.array(0);
-    Ok(())
-}
-
-/// `WAITAOF numlocal numreplicas timeout`: answered at once, for no node will ever have the write on a disk.
-pub(crate) fn wait_for_disks(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
-    let number = |word: &&[u8]| parse_integer(word).filter(|number| *number >= 0).ok_or(NO_INTEGER);
-    let numbers: Vec<i64> = words.iter().map(number).collect::<Result<_, _>>()?;
-    if numbers[0] > 0 {
-        return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".into());
-    }
-    answer.array(2);
-    answer.integer(0);
-    answer.integer(0);
     Ok(())
 }

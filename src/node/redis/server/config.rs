@@ -1,9 +1,9 @@
 //! `CONFIG`: what clients and their test suites ask for and set, by the names that Redis has for it.
 //!
 //! ```text
-//!   true        maxmemory  maxmemory-policy  databases  maxclients  slowlog-log-slower-than ..    from the node, and set there
+//!   true        maxmemory  maxmemory-policy  databases  appendonly  appendfsync  save ..          from the node, and set there
 //!   remembered  hz  hash-max-listpack-entries ..                                                 what is set is shown, and has no effect
-//!   refused     appendonly yes  save 60 1  maxmemory-policy volatile-lru ..                      OK would promise a safety that is not there
+//!   refused     min-replicas-to-write 1  maxmemory-policy volatile-lru ..                        OK would promise a safety that is not there
 //! ```
 //!
 //! Lives here: parameters and their bounds. Not here: what the node is started with (`options`).
@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use super::persistence::{self, NOT_SAVED};
 use crate::call::query::Config;
 use crate::call::{Answer, parse_integer};
 use crate::node::redis::{Done, RedisState, Refusal, SYNTAX};
@@ -57,8 +58,8 @@ const POLICIES: &[&str] = &[
 const ROWS: &[(&str, Takes, &str)] = &[
     ("activedefrag", Switch, "no"),
     ("activerehashing", Switch, "yes"),
-    ("appendfsync", Words(&["everysec", "always", "no"]), "everysec"),
-    ("appendonly", Switch, "no"),
+    ("appendfsync", Words(&["everysec", "always", "no"]), ""),
+    ("appendonly", Switch, ""),
     ("bind", Nothing, ""),
     ("busy-reply-threshold", Number(0, i64::MAX), "5000"),
     ("client-query-buffer-limit", Memory, "1073741824"),
@@ -140,14 +141,20 @@ fn value(node: &NodeState, redis: &RedisState, place: u8, name: &str, default: &
         return value.clone();
     }
     match name {
+        "appendfsync" => node.persistence.settings().fsync.name().into(),
+        "appendonly" => if node.persistence.settings().has_log { "yes" } else { "no" }.into(),
         "bind" => options.addresses.iter().map(|address| address.ip().to_string()).collect::<Vec<_>>().join(" "),
         "databases" => options.databases.to_string(),
-        "dir" => std::env::current_dir().map_or(String::new(), |folder| folder.display().to_string()),
+        "dir" => {
+            let folder = node.persistence.settings().data_dir.map_or_else(std::env::current_dir, std::path::absolute);
+            folder.map_or(String::new(), |folder| folder.display().to_string())
+        }
         "maxclients" => options.conn_limit.to_string(),
         "maxmemory" => node.memory.limit_bytes().to_string(),
         "maxmemory-policy" => policy(node, place).into(),
         "port" => options.redis_port.unwrap_or(options.port).to_string(),
         "proto-max-bulk-len" => options.item_bytes_max.to_string(),
+        "save" => persistence::save_points_text(&node.persistence.settings()),
         "slowlog-log-slower-than" if options.slow_ms == 0 => "-1".into(),
         "slowlog-log-slower-than" => (u64::from(options.slow_ms) * 1000).to_string(),
         "timeout" => options.idle_timeout_s.to_string(),
@@ -182,13 +189,16 @@ fn set(node: &mut NodeState, redis: &mut RedisState, words: &[&[u8]]) -> Done {
     for (name, value) in &values {
         check(node, name, value).map_err(|why| failed(name, why))?;
     }
-    // Only the limit of memory can still fail, so it goes first.
-    values.sort_by_key(|(name, _)| *name != "maxmemory");
-    for (name, value) in &values {
-        apply(node, name, value).map_err(|why| failed(name, why))?;
+    values.sort_by_key(|(name, _)| FALLIBLE.iter().position(|fallible| fallible == name).unwrap_or(FALLIBLE.len()));
+    let before: Vec<_> = values.iter().map(|(name, _)| (*name, value(node, redis, 0, name, ""))).collect();
+    for (index, (name, value)) in values.iter().enumerate() {
+        if let Err(why) = apply(node, name, value) {
+            before[..index].iter().for_each(|(name, value)| _ = apply(node, name, value));
+            return Err(failed(name, &why));
+        }
     }
     // What the node knows itself is shown as it is there.
-    redis.parameters.set.extend(values.into_iter().filter(|(name, _)| *name != "maxmemory"));
+    redis.parameters.set.extend(values.into_iter().filter(|(name, _)| !FALLIBLE.contains(name)));
     Ok(())
 }
 
@@ -247,13 +257,13 @@ fn events(text: &str) -> Option<String> {
 
 /// Refuses a value that would make a client rely on something that the node does not do.
 fn check(node: &NodeState, name: &str, value: &str) -> Result<(), &'static str> {
-    const NOT_SAVED: &str = "nothing is saved to disk; to outlive a node, keep copies in a ring with --redundancy";
+    let has_folder = node.options.data_dir.is_some();
     match name {
         "maxmemory-policy" if value.starts_with("volatile-") || (value == "noeviction") != node.options.evictions_disabled => {
             Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database")
         }
-        "appendonly" if value == "yes" => Err(NOT_SAVED),
-        "save" if !value.trim().is_empty() => Err(NOT_SAVED),
+        "appendonly" if value == "yes" && !has_folder => Err(NOT_SAVED),
+        "save" if !persistence::save_points(value)?.is_empty() && !has_folder => Err(NOT_SAVED),
         "min-replicas-to-write" if value != "0" => {
             Err("no write is refused for want of copies; choose their number with --redundancy and --ack")
         }
@@ -262,14 +272,17 @@ fn check(node: &NodeState, name: &str, value: &str) -> Result<(), &'static str> 
 }
 
 /// Does what a parameter says, where it says something to this node.
-fn apply(node: &mut NodeState, name: &str, value: &str) -> Result<(), &'static str> {
+fn apply(node: &mut NodeState, name: &str, value: &str) -> Result<(), String> {
     match name {
+        "appendfsync" => node.persistence.set_fsync(persistence::fsync(value)),
+        "appendonly" => node.persistence.set_log(value == "yes"),
+        "save" => node.persistence.set_save(persistence::save_points(value)?),
         "maxmemory" => {
             let bytes = value.parse::<u64>().unwrap_or(0);
             let megabytes = if bytes == 0 { node.options.memory_mb } else { bytes >> 20 };
             match node.set_limit(megabytes) {
                 Ok(()) => Ok(()),
-                _ => Err("argument must be at least 8mb, and not more than the machine has"),
+                _ => Err("argument must be at least 8mb, and not more than the machine has".into()),
             }
         }
         "timeout" => {
@@ -300,6 +313,8 @@ fn apply(node: &mut NodeState, name: &str, value: &str) -> Result<(), &'static s
     }
 }
 
+/// The parameters that can fail after their check, and are therefore applied first. `appendonly` is the hardest to undo.
+const FALLIBLE: [&str; 4] = ["maxmemory", "appendfsync", "save", "appendonly"];
 /// What `A` stands for in `notify-keyspace-events`.
 const CLASSES: &str = "g$lshzxetd";
 

@@ -13,7 +13,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use super::{clients, config, slow};
+use super::{clients, config, persistence, slow};
 use crate::call::Answer;
 use crate::call::query::Memory;
 use crate::command::ChannelKind;
@@ -132,7 +132,7 @@ fn section(figures: &Figures<'_>, name: &str, text: &mut String) {
         "server" => server(figures),
         "clients" => client_lines(figures),
         "memory" => memory_lines(figures),
-        "persistence" => PERSISTENCE.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        "persistence" => persistence::info(&figures.node.persistence.status()),
         "stats" => stats(figures),
         "replication" => replication(figures),
         "cpu" => {
@@ -223,19 +223,6 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("lazyfree_pending_objects", "0".into()),
     ])
 }
-
-/// Nothing is ever loaded, and nothing saved.
-const PERSISTENCE: [(&str, &str); 9] = [
-    ("loading", "0"),
-    ("async_loading", "0"),
-    ("rdb_changes_since_last_save", "0"),
-    ("rdb_bgsave_in_progress", "0"),
-    ("rdb_last_save_time", "0"),
-    ("rdb_last_bgsave_status", "ok"),
-    ("aof_enabled", "0"),
-    ("aof_rewrite_in_progress", "0"),
-    ("aof_last_bgrewrite_status", "ok"),
-];
 
 /// Commands of all doors.
 fn commands(counters: &Counters) -> u64 {

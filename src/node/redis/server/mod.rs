@@ -9,6 +9,7 @@ pub mod clients;
 pub mod commands;
 pub mod config;
 pub mod info;
+pub(super) mod persistence;
 pub(crate) mod slow;
 
 use super::{Done, NO_INTEGER};
