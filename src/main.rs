@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use pbcache::node::options::{Options, Refusal};
-use pbcache::node::start::{log_lines, preflight, process, signals};
-use pbcache::node::tools::{operator, reference, top};
+use pbcache::node::options::{Config, Refusal};
+use pbcache::node::start::{log_lines, preflight, process, signals, supervisor};
+use pbcache::node::tools::{backup, operator, reference, top};
 use pbcache::node::{self, Node, StartError, log_level};
-use sd_notify::NotifyState;
+use pbcache::types;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -22,6 +22,8 @@ fn main() -> ExitCode {
             ExitCode::from(done.code)
         }
         Some("top") => ExitCode::from(top::run(arguments)),
+        Some("backup") => ExitCode::from(backup::run(arguments)),
+        Some("check") => ExitCode::from(backup::check(arguments)),
         Some("man" | "completions") => print_reference(&words[1..]),
         _ => run_node(words),
     }
@@ -44,8 +46,8 @@ fn print_reference(words: &[String]) -> ExitCode {
 }
 
 fn run_node(words: Vec<String>) -> ExitCode {
-    let options = match Options::parse(words, preflight::cpus_count()) {
-        Ok(options) => options,
+    let config = match Config::parse(words, preflight::cpus_count()) {
+        Ok(config) => config,
         Err(Refusal::Print(text)) => {
             say(&text);
             return ExitCode::SUCCESS;
@@ -55,10 +57,10 @@ fn run_node(words: Vec<String>) -> ExitCode {
             return ExitCode::from(node::NOT_STARTED);
         }
     };
-    let served = serve(options);
+    let served = serve(&config);
     log_lines::flush();
     match served {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(StartError(sentence)) => {
             eprintln!("pbcache: {sentence}");
             // A stop that was asked for during the start is no failure.
@@ -67,60 +69,58 @@ fn run_node(words: Vec<String>) -> ExitCode {
     }
 }
 
-fn serve(options: Options) -> Result<(), StartError> {
+fn serve(config: &Config) -> Result<ExitCode, StartError> {
+    let options = &config.options;
     log_lines::install(log_level(options.verbosity.into()));
-    let parent = process::prepare(&options)?;
+    let parent = process::prepare_config(config)?;
     signals::block();
     log_lines::start();
     if !options.notices.is_empty() {
         log::warn!("accepted without effect: {}", options.notices.join(", "));
     }
     options.remarks.iter().for_each(|remark| log::warn!("{remark}"));
-    let kept = options.clone();
-    let node = Node::start(options).inspect_err(|_| process::clean_up_unstarted(&kept))?;
+    let node = Node::start_from(config.clone(), types::built_in()).inspect_err(|_| process::clean_up_unstarted(options))?;
+    process::claim_pidfile(config);
     say(&format!("{}\n", node.listening));
     node.tuning_hint.iter().for_each(|hint| log::warn!("{hint}"));
-    parent.release(&kept);
+    parent.release(options);
     // The nodes of an explicit list do not look for each other unless somebody wants to know.
-    let is_listed = !kept.ringnodes.is_empty() && kept.joins.is_empty();
+    let is_listed = !options.ringnodes.is_empty() && options.joins.is_empty();
     if !is_listed || std::env::var_os("NOTIFY_SOCKET").is_some() {
-        node.when_ready(|| ask_for_time(STILL_S), || tell_supervisor(NotifyState::Ready));
+        node.when_ready(|| supervisor::ask_for_time(STILL_S), supervisor::ready);
     }
     signals::wait();
+    node.leave();
+    if node.is_taken_over() {
+        // Clients wait for the successor, and the unix socket and the file with the process id are now the successor's.
+        return Ok(stop(node));
+    }
     if let Some(seeds) = node.removed_by() {
         node.stop();
-        process::clean_up(&kept);
+        process::clean_up(options);
         log_lines::flush();
         return Err(process::start_again(&seeds));
     }
     log::info!("draining");
-    tell_supervisor(NotifyState::Stopping);
-    ask_for_time(u64::from(kept.drain_delay_s) + STOP_S);
-    if kept.drain_delay_s > 0 {
-        node.leave();
-        signals::wait_at_most(kept.drain_delay_s);
+    supervisor::stopping();
+    supervisor::ask_for_time(u64::from(options.drain_delay_s) + STOP_S);
+    if options.drain_delay_s > 0 {
+        signals::wait_at_most(options.drain_delay_s);
     }
-    node.stop();
-    process::clean_up(&kept);
-    Ok(())
+    let code = stop(node);
+    process::clean_up(options);
+    Ok(code)
+}
+
+/// Fails if the items have not reached the disk.
+fn stop(node: Node) -> ExitCode {
+    node.try_stop().inspect_err(|sentence| log::error!("{sentence}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 /// How much longer than before a supervisor is to wait for a node that gets what it is to own, in seconds: it is told so every 10 s.
 const STILL_S: u64 = 60;
 /// Longest stop behind `--drain_delay`, in seconds: 10 to hand out, 5 for requests of other nodes, 5 for those of clients, and 10 to spare.
 const STOP_S: u64 = 30;
-
-/// Asks systemd to wait so many seconds from now. The library's own state for that ends at 71 minutes.
-fn ask_for_time(seconds: u64) {
-    tell_supervisor(NotifyState::Custom(&format!("EXTEND_TIMEOUT_USEC={}", seconds * 1_000_000)));
-}
-
-/// Tells systemd, where it started this process and waits for it. Where it did not, nothing happens.
-fn tell_supervisor(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
-        log::warn!("cannot notify systemd at NOTIFY_SOCKET: {error}");
-    }
-}
 
 /// Prints to standard output. A reader that has gone is no reason to end.
 fn say(text: &str) {

@@ -3,6 +3,7 @@
 //! Lives here: filters and what becomes of a node. Not here: the rest of a container (`container`), other limits of a machine (`process`).
 
 mod container;
+mod disk;
 mod namespace;
 
 use std::os::unix::process::CommandExt;
@@ -218,6 +219,12 @@ const CALLS: &[(&str, c_long)] = &[
     ("mkdirat", libc::SYS_mkdirat),
     ("fsync", libc::SYS_fsync),
     ("fdatasync", libc::SYS_fdatasync),
+    ("flock", libc::SYS_flock),
+    ("ftruncate", libc::SYS_ftruncate),
+    ("fallocate", libc::SYS_fallocate),
+    ("fadvise64", libc::SYS_fadvise64),
+    ("copy_file_range", libc::SYS_copy_file_range),
+    ("fchownat", libc::SYS_fchownat),
     ("getuid", libc::SYS_getuid),
     ("geteuid", libc::SYS_geteuid),
     ("getgid", libc::SYS_getgid),
@@ -250,6 +257,8 @@ const OLD_CALLS: &[(&str, c_long)] = &[
     ("rename", libc::SYS_rename),
     ("chmod", libc::SYS_chmod),
     ("mkdir", libc::SYS_mkdir),
+    ("rmdir", libc::SYS_rmdir),
+    ("lchown", libc::SYS_lchown),
     ("fork", libc::SYS_fork),
 ];
 

@@ -24,6 +24,8 @@ pub enum Ending {
     Removed,
     /// A client has asked for it, and `--enable_shutdown` allows that.
     Shutdown,
+    /// Another process has its listening sockets (`--takeover`), and waits for the stop.
+    TakenOver,
 }
 
 /// The way from a node to its host.

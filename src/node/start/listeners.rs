@@ -1,62 +1,230 @@
 //! The sockets on which the cores listen.
 //!
+//! The ports are checked first and opened last, when the items are loaded: a client is better refused than left waiting in a queue. Only the
+//! sockets of a predecessor stay open meanwhile.
+//!
 //! Lives here: from options to listeners, and the errors of a port that cannot be used. Not here: accepting (`runtime::listener`), the admin
-//! port (`admin`).
+//! port (`admin`), the conversation with a predecessor (`takeover`).
 
+use std::collections::VecDeque;
+use std::fs::Permissions;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use super::StartError;
+use socket2::{SockAddr, SockRef};
+
+use super::ending::Ending;
+use super::takeover::{self, Offer, Predecessor};
+use super::{StartError, start_thread};
 use crate::node::options::Options;
 use crate::runtime::listener::Listener;
+use crate::runtime::mesh::Shared;
 
-/// The listening sockets of one core: every address, the unix socket on core 0, its shard port.
-pub(in crate::node) fn of_core(options: &Options, index: u16) -> Result<Vec<Listener>, StartError> {
-    let backlog = options.listen_backlog as i32;
-    let tcp = |address: SocketAddr, balanced| {
-        Listener::tcp(address, backlog, balanced).map_err(|error| cannot_listen(address, &error))
-    };
-    let mut listeners = Vec::new();
-    for &address in &options.addresses {
-        listeners.push(tcp(address, true)?);
-    }
-    for address in redis_addresses(options) {
-        listeners.push(Listener { is_redis: true, ..tcp(address, true)? });
-    }
-    if let (0, Some(path)) = (index, &options.unix_socket) {
-        let listener = Listener::unix(path, options.unix_mask, backlog).map_err(|error| {
-            StartError(format!("cannot listen on the unix socket {}: {error}; choose another --unix_socket.", path.display()))
-        })?;
-        listeners.push(listener);
-    }
-    if let Some(base) = options.shard_ports {
-        for address in &options.addresses {
-            listeners.push(tcp(SocketAddr::new(address.ip(), base + index), false)?);
-        }
-    }
-    Ok(listeners)
+/// The listening sockets of a node, from its predecessor to its successor.
+pub(in crate::node) struct Sockets {
+    /// The predecessor's sockets, each with the core that will accept from it.
+    inherited: Mutex<Vec<(u16, OwnedFd)>>,
+    /// With `--takeover`, a second descriptor of each listener.
+    copies: Mutex<Vec<OwnedFd>>,
+    offer: Option<Arc<Offer>>,
 }
 
-/// Checks that nobody else listens, and replaces port 0 by the one that the system gives.
-pub(in crate::node) fn resolve_ports(options: &mut Options) -> Result<(), StartError> {
+impl Sockets {
+    /// Checks that nobody else listens, and replaces port 0 by the one that the system gives. A node that listens on `takeover` is
+    /// told to stop after these checks, and has stopped when this returns.
+    pub fn claim(options: &mut Options, takeover: Option<&Path>) -> Result<Arc<Self>, StartError> {
+        if let Some(path) = &options.unix_socket {
+            check_path(path).map_err(|error| Endpoint::Unix(path).failure(&error))?;
+        }
+        let (inherited, offer) = match takeover {
+            Some(path) => inherit(options, path).map(|(sockets, offer)| (sockets, Some(Arc::new(offer))))?,
+            None => resolve_ports(options, &[]).map(|()| (Vec::new(), None))?,
+        };
+        Ok(Arc::new(Self { inherited: Mutex::new(inherited), copies: Mutex::default(), offer }))
+    }
+
+    /// The listening sockets of one core.
+    pub fn of_core(&self, options: &Options, index: u16) -> Result<Vec<Listener>, StartError> {
+        let mut inherited = self.inherited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listeners = Vec::new();
+        for endpoint in endpoints(options, index) {
+            let count = listeners.len();
+            for (_, socket) in inherited.extract_if(.., |(core, socket)| *core == index && endpoint.is_bound_by(socket)) {
+                listeners.push(endpoint.adopt(socket, options)?);
+            }
+            if listeners.len() == count {
+                listeners.push(endpoint.listen(options)?);
+            }
+        }
+        if self.offer.is_some() {
+            let copies: io::Result<Vec<_>> = listeners.iter().map(|listener| listener.fd.try_clone()).collect();
+            let copies = copies
+                .map_err(|error| StartError(format!("--takeover cannot keep the sockets: {error}; raise `ulimit -n`.")))?;
+            self.copies.lock().unwrap_or_else(PoisonError::into_inner).extend(copies);
+        }
+        Ok(listeners)
+    }
+
+    /// With `--takeover`, waits on a thread for a successor, and calls `end` when one has the sockets.
+    pub fn offer(&self, shared: Arc<Shared>, end: impl FnOnce(Ending) + Send + 'static) -> Result<(), StartError> {
+        let Some(offer) = self.offer.clone() else { return Ok(()) };
+        let copies = std::mem::take(&mut *self.copies.lock().unwrap_or_else(PoisonError::into_inner));
+        start_thread("pbcache-takeover", move || {
+            offer.serve(&copies, || {
+                log::info!("another process takes over");
+                shared.services.pass_listeners_on();
+                end(Ending::TakenOver);
+            });
+        })
+    }
+
+    /// Accepts no successor from now on.
+    pub fn withdraw(&self) {
+        self.offer.iter().for_each(|offer| offer.withdraw());
+    }
+
+    /// Whether a successor has the sockets.
+    pub fn is_taken_over(&self) -> bool {
+        self.offer.as_ref().is_some_and(|offer| offer.is_taken())
+    }
+
+    /// Tells a successor that the node's files and its admin port are free.
+    pub fn release(&self) {
+        self.offer.iter().for_each(|offer| offer.close());
+    }
+}
+
+/// An address and its use.
+#[derive(Clone, Copy)]
+enum Endpoint<'a> {
+    Clients(SocketAddr),
+    Redis(SocketAddr),
+    Shard(SocketAddr),
+    Unix(&'a Path),
+}
+
+impl Endpoint<'_> {
+    fn listen(self, options: &Options) -> Result<Listener, StartError> {
+        let backlog = options.listen_backlog as i32;
+        let listener = match self {
+            Self::Clients(address) | Self::Redis(address) | Self::Shard(address) => Listener::tcp(address, backlog, true),
+            Self::Unix(path) => Listener::unix(path, options.unix_mask, backlog),
+        };
+        Ok(self.listener(listener.map_err(|error| self.failure(&error))?.fd))
+    }
+
+    /// Gives a predecessor's socket the settings of this process.
+    fn adopt(self, socket: OwnedFd, options: &Options) -> Result<Listener, StartError> {
+        SockRef::from(&socket).listen(options.listen_backlog as i32).map_err(|error| self.failure(&error))?;
+        if let Self::Unix(path) = self {
+            std::fs::set_permissions(path, Permissions::from_mode(options.unix_mask)).map_err(|error| self.failure(&error))?;
+        }
+        Ok(self.listener(socket))
+    }
+
+    fn listener(self, fd: OwnedFd) -> Listener {
+        let name = match self {
+            Self::Clients(address) | Self::Redis(address) | Self::Shard(address) => address.to_string(),
+            Self::Unix(path) => path.display().to_string(),
+        };
+        Listener { fd, name, balanced: !matches!(self, Self::Shard(_)), is_redis: matches!(self, Self::Redis(_)) }
+    }
+
+    fn is_bound_by(self, socket: &OwnedFd) -> bool {
+        SockRef::from(socket).local_addr().is_ok_and(|bound| match self {
+            Self::Clients(address) | Self::Redis(address) | Self::Shard(address) => bound.as_socket() == Some(address),
+            // Nobody reaches a socket whose file was deleted.
+            Self::Unix(path) => bound.as_pathname() == Some(path) && path.exists(),
+        })
+    }
+
+    fn failure(self, error: &io::Error) -> StartError {
+        match self {
+            Self::Clients(address) | Self::Redis(address) | Self::Shard(address) => cannot_listen(address, error),
+            Self::Unix(path) => StartError(format!(
+                "cannot listen on the unix socket {}: {error}; choose another --unix_socket.",
+                path.display()
+            )),
+        }
+    }
+}
+
+/// Where one core listens: on every address, on the unix socket if it is core 0, on its shard port.
+fn endpoints(options: &Options, index: u16) -> Vec<Endpoint<'_>> {
+    let mut endpoints: Vec<_> = options.addresses.iter().copied().map(Endpoint::Clients).collect();
+    endpoints.extend(redis_addresses(options).into_iter().map(Endpoint::Redis));
+    endpoints.extend(options.unix_socket.as_deref().filter(|_| index == 0).map(Endpoint::Unix));
+    endpoints.extend(shard_addresses(options, index).map(Endpoint::Shard));
+    endpoints
+}
+
+/// Replaces the node that listens on `path`, if there is one.
+fn inherit(options: &mut Options, path: &Path) -> Result<(Vec<(u16, OwnedFd)>, Offer), StartError> {
+    if options.unix_socket.as_deref() == Some(path) {
+        return Err(takeover::refusal(path, "this is also the --unix_socket; choose another path"));
+    }
+    let Some((predecessor, sockets)) = Predecessor::find(path)? else {
+        resolve_ports(options, &[])?;
+        return Ok((Vec::new(), Offer::listen(path)?));
+    };
+    resolve_ports(options, &sockets)?;
+    let sockets = distribute(options, sockets);
+    if sockets.is_empty() {
+        return Err(takeover::refusal(
+            path,
+            "the node there listens on other addresses; give its --ip and --port, or another path",
+        ));
+    }
+    let offer = predecessor.replace()?;
+    // The predecessor's gossip ends only with its process.
+    options.addresses.iter().take(1).for_each(|address| _ = when_free(EXIT_WAIT, || UdpSocket::bind(address)));
+    Ok((sockets, offer))
+}
+
+/// Gives each socket to one of the cores that listen on its address. With fewer cores than before a core gets several, because closing a
+/// socket would reset the connections in its queue.
+fn distribute(options: &Options, sockets: Vec<OwnedFd>) -> Vec<(u16, OwnedFd)> {
+    let mut places: VecDeque<_> = (0..options.cores)
+        .flat_map(|core| endpoints(options, core).into_iter().map(move |endpoint| (core, endpoint)))
+        .collect();
+    let place = |socket| {
+        let (core, endpoint) = places.remove(places.iter().position(|(_, endpoint)| endpoint.is_bound_by(&socket))?)?;
+        places.push_back((core, endpoint));
+        Some((core, socket))
+    };
+    sockets.into_iter().filter_map(place).collect()
+}
+
+/// Checks every address that is not inherited. A process that was killed a moment ago may hold one still: the kernel ends its rings behind
+/// its back.
+fn resolve_ports(options: &mut Options, inherited: &[OwnedFd]) -> Result<(), StartError> {
+    let probe = |address| match inherited.iter().any(|socket| Endpoint::Clients(address).is_bound_by(socket)) {
+        true => Ok(address),
+        false => when_free(PORT_WAIT, || Listener::probe_tcp(address)).map_err(|error| cannot_listen(address, &error)),
+    };
     for address in &mut options.addresses {
-        *address = probe(*address).map_err(|error| cannot_listen(*address, &error))?;
+        *address = probe(*address)?;
     }
     if options.port == 0 {
         options.port = options.addresses.first().map_or(0, SocketAddr::port);
     }
-    for address in redis_addresses(options) {
-        probe(address).map_err(|error| cannot_listen(address, &error))?;
+    let shards = (0..options.cores).flat_map(|core| shard_addresses(options, core));
+    redis_addresses(options).into_iter().chain(shards).try_for_each(|address| probe(address).map(drop))
+}
+
+/// Finds the usual mistakes in the path of a unix socket, without making the socket.
+fn check_path(path: &Path) -> io::Result<()> {
+    SockAddr::unix(path)?;
+    match path.symlink_metadata() {
+        Ok(file) if file.file_type().is_socket() => Ok(()),
+        Ok(_) => Err(io::Error::from_raw_os_error(libc::EADDRINUSE)),
+        Err(_) => path.with_file_name(".").metadata().map(drop),
     }
-    if let Some(base) = options.shard_ports {
-        for core in 0..options.cores {
-            for address in &options.addresses {
-                let address = SocketAddr::new(address.ip(), base + core);
-                Listener::probe_tcp(address).map_err(|error| cannot_listen(address, &error))?;
-            }
-        }
-    }
-    Ok(())
 }
 
 /// The line that tells where the node listens.
@@ -83,14 +251,16 @@ fn redis_addresses(options: &Options) -> Vec<SocketAddr> {
     addresses
 }
 
-/// Whether an address is free. A process that was killed a moment ago may hold it still: the kernel ends its rings behind its back.
-fn probe(address: SocketAddr) -> io::Result<SocketAddr> {
-    let end = std::time::Instant::now() + PORT_WAIT;
+fn shard_addresses(options: &Options, index: u16) -> impl Iterator<Item = SocketAddr> {
+    options.addresses.iter().filter_map(move |address| Some(SocketAddr::new(address.ip(), options.shard_ports? + index)))
+}
+
+/// Repeats `bind` while its address is in use, for at most `wait`.
+fn when_free<T>(wait: Duration, bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let end = Instant::now() + wait;
     loop {
-        match Listener::probe_tcp(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && std::time::Instant::now() < end => {
-                std::thread::sleep(PORT_WAIT / 20);
-            }
+        match bind() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < end => std::thread::sleep(PORT_LOOK),
             result => return result,
         }
     }
@@ -112,4 +282,8 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> StartError {
 }
 
 /// Longest wait for an address that is in use.
-const PORT_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
+const PORT_WAIT: Duration = Duration::from_secs(1);
+/// Longest wait for the process of a predecessor that has stopped: the kernel frees its memory before it closes its sockets.
+const EXIT_WAIT: Duration = Duration::from_secs(10);
+/// How often an address in use is tried.
+const PORT_LOOK: Duration = Duration::from_millis(5);

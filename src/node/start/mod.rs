@@ -3,6 +3,7 @@
 //! Lives here: the error of a start, and the start of a thread. Not here: the order of the start (`Node::start_with`).
 
 pub mod budget;
+mod descriptors;
 pub(super) mod ending;
 pub mod host;
 pub(super) mod listeners;
@@ -11,6 +12,7 @@ pub mod preflight;
 pub mod process;
 pub mod signals;
 pub mod supervisor;
+mod takeover;
 
 use std::io;
 

@@ -1,7 +1,7 @@
 //! The process itself: background, user, locked memory, core files, process id.
 //!
 //! ```text
-//!   limits -> core files -> background -> user -> locked memory -> process id -> Node::start -> Parent::release
+//!   limits -> core files -> background -> data folder -> user -> locked memory -> process id -> Node::start -> Parent::release
 //! ```
 //!
 //! All before any thread starts. A node that was removed from its ring begins anew in the same process: the program is executed again, so that
@@ -15,14 +15,15 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::preflight;
 use super::{NOT_STARTED, StartError};
 use crate::limits;
-use crate::node::options::Options;
+use crate::node::options::{Config, Options};
 
 /// Blocks from this size on have pages of their own, in bytes.
 const LARGE_BLOCK_BYTES: i32 = limits::HEAP_MAPPED_BYTES as i32;
@@ -42,7 +43,19 @@ pub struct Parent(Option<OwnedFd>);
 /// # Errors
 /// One sentence for the first thing that cannot be done.
 pub fn prepare(options: &Options) -> Result<Parent, StartError> {
+    prepare_config(&options.clone().into())
+}
+
+/// The same for a [`Config`]. With `--takeover`, an existing file with a process id is left to the running node until [`claim_pidfile`].
+///
+/// # Errors
+/// As `prepare`.
+pub fn prepare_config(config: &Config) -> Result<Parent, StartError> {
+    let options = &config.options;
     give_memory_back();
+    // A write beyond `ulimit -f` is then an error of the disk, and does not kill the node.
+    // SAFETY: no handler is installed.
+    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
     preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
     if options.core_dumps {
         raise_core_limit().map_err(|error| {
@@ -55,7 +68,7 @@ pub fn prepare(options: &Options) -> Result<Parent, StartError> {
         false => Parent(None),
     };
     if let Some(user) = &options.user {
-        become_user(user)?;
+        become_user(user, options.data_dir.as_deref())?;
     }
     if options.lock_memory {
         // Only what is touched: the reserved address space is larger than memory.
@@ -63,8 +76,19 @@ pub fn prepare(options: &Options) -> Result<Parent, StartError> {
         check(unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) })
             .map_err(|error| StartError(format!("option --lock_memory: cannot lock memory: {error}; raise `ulimit -l`.")))?;
     }
-    write_pidfile(options)?;
+    if config.takeover().is_none() || !options.pidfile.as_deref().is_some_and(Path::exists) {
+        write_pidfile(options)?;
+    }
     Ok(parent)
+}
+
+/// Writes the process id of a node that has started with `--takeover`.
+pub fn claim_pidfile(config: &Config) {
+    if config.takeover().is_some()
+        && let Err(StartError(sentence)) = write_pidfile(&config.options)
+    {
+        log::warn!("{sentence}");
+    }
 }
 
 /// Only a daemon depends on the file. In the foreground the node goes on without it, as memcached does: Debian's memcached.conf names a
@@ -187,9 +211,14 @@ fn give_memory_back() {
     }
 }
 
-fn become_user(user: &str) -> Result<(), StartError> {
+/// The user whose rights the process has.
+pub(in crate::node) fn user_id() -> u32 {
     // SAFETY: no pointers.
-    if unsafe { libc::geteuid() } != 0 {
+    unsafe { libc::geteuid() }
+}
+
+fn become_user(user: &str, data_dir: Option<&Path>) -> Result<(), StartError> {
+    if user_id() != 0 {
         return Ok(());
     }
     let unknown = || StartError(format!("option --user: there is no user '{user}'; create the user or name another."));
@@ -202,6 +231,12 @@ fn become_user(user: &str) -> Result<(), StartError> {
         }
         ((*entry).pw_uid, (*entry).pw_gid)
     };
+    // A folder that exists keeps its owner. A folder that the user cannot write to is reported when the node opens it.
+    if let Some(folder) = data_dir
+        && std::fs::DirBuilder::new().mode(0o700).create(folder).is_ok()
+    {
+        _ = std::os::unix::fs::lchown(folder, Some(uid), Some(gid));
+    }
     // SAFETY: no pointers kept; groups first, because the user may not change them afterwards.
     let done = unsafe { check(libc::initgroups(name.as_ptr(), gid)).and_then(|()| check(libc::setgid(gid))) };
     // SAFETY: no pointers.

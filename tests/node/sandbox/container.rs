@@ -106,6 +106,7 @@ fn a_node_that_is_joined_has_descriptors_for_its_links() {
 fn the_shipped_files_give_a_folder_secrets_and_time_to_stop() {
     let (unit, image) = (include_str!("../../../tuning/pbcache.service"), include_str!("../../../tuning/Containerfile"));
     assert!(unit.contains("\nStateDirectory=pbcache\n"));
+    assert!(unit.contains("\nRuntimeDirectoryPreserve=restart\n"), "a memory file must outlive a restart");
     for name in ["cluster_secret", "admin_token"] {
         assert!(unit.contains(&format!("\nLoadCredential={name}:")) && unit.contains(&format!("\nSetCredential={name}:")));
     }

@@ -66,6 +66,11 @@ impl Namespace {
         });
     }
 
+    /// Replaces `/dev/shm` by an empty one of this size, as container engines do.
+    pub fn shrink_shared_memory(&self, size: &str) {
+        run("mount", &["--types", "tmpfs", "--options", &format!("size={size}"), "none", "/dev/shm"]);
+    }
+
     /// Replaces the cgroup files, of both versions, by plain ones with these limits at the root.
     pub fn show_limits(&self, cpus: f64, memory_bytes: u64) {
         let root = "/sys/fs/cgroup";
