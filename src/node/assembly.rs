@@ -12,12 +12,11 @@ use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
-use super::Node;
 use super::admin::facts::Facts;
 use super::admin::{self, peer_questions};
 use super::control::{ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
-use super::disk::{Keeper, Stage};
+use super::disk::{Keeper, MemoryFile, Stage};
 use super::options::{Config, Options};
 use super::redis::keyspace::Keyspace;
 use super::redis::{RedisState, channels, transactions};
@@ -26,7 +25,9 @@ use super::ring::members::{self, Members, RingState};
 use super::ring::{self, RingPlan, survey};
 use super::start::budget::Budget;
 use super::start::host::{self, Finding};
+use super::start::listeners::Sockets;
 use super::start::{StartError, listeners, physical_memory_bytes, preflight, process, start_thread};
+use super::{Handover, Node};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
@@ -45,11 +46,10 @@ use crate::shard::Shard;
 use crate::{engine, limits, protocol};
 
 /// Returns when every core listens.
-pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Registry) -> Result<Node, StartError> {
-    preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
-    let io = preflight::choose_io(options.io).map_err(StartError)?;
-    listeners::resolve_ports(&mut options)?;
-    let mut keeper = Keeper::open(Config { options: options.clone(), disk })?;
+pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
+    let io = check(&config)?;
+    let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref())?;
+    let (options, mut keeper) = (config.options.clone(), Keeper::open(config)?);
     let admin = admin::prepare(&options)?;
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
     let arena = map_memory(&options, arena_bytes)?;
@@ -71,9 +71,10 @@ pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Reg
         plan: plan.as_ref(),
         resolver,
     };
-    let (inboxes, threads, drained) = starter.start_cores(&mut keeper)?;
+    let (inboxes, threads, drained) = starter.start_cores(&mut keeper, &sockets)?;
     let cores = Cores { inboxes, shared };
-    let (persistence, keeper) = (keeper.persistence(), keeper.spawn(cores.clone())?);
+    let (persistence, memory_file) = (keeper.persistence(), keeper.memory_file.take());
+    let handover = Handover { keeper: keeper.spawn(cores.clone())?, drained, memory_file, sockets };
     meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
     let listening = listeners::announcement(&options);
     process::write_port_file(&options);
@@ -109,7 +110,22 @@ pub(super) fn start(Config { mut options, disk }: Config, registry: &'static Reg
     let control =
         std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests.control, &actions));
     let control = Some(control.map_err(StartError::no_thread)?);
-    Ok(Node { cores, threads, control, admin, keeper, drained, published, is_front, is_listed, listening, tuning_hint })
+    let endings = published.clone();
+    handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))?;
+    Ok(Node { cores, threads, control, admin, handover, published, is_front, is_listed, listening, tuning_hint })
+}
+
+/// The checks that need neither ports nor the folder's lock. A predecessor still serves if one of them fails.
+fn check(config: &Config) -> Result<IoBackend, StartError> {
+    let options = &config.options;
+    preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
+    let io = preflight::choose_io(options.io).map_err(StartError)?;
+    Budget::new(options, false)?;
+    config.memory_file().map(MemoryFile::check).transpose()?;
+    if config.takeover().is_some() {
+        Keeper::check(config).map_err(StartError)?;
+    }
+    Ok(io)
 }
 
 /// The options as other nodes learn them: without an admin port that another process holds.
@@ -263,7 +279,7 @@ struct Starter<'a> {
 
 impl Starter<'_> {
     /// Starts the threads, has them load their items, and only then lets them listen: clients would hang in the backlog.
-    fn start_cores(self, keeper: &mut Keeper) -> Result<Started, StartError> {
+    fn start_cores(self, keeper: &mut Keeper, sockets: &Sockets) -> Result<Started, StartError> {
         let cpus = preflight::assign_cpus(self.options.cores);
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
@@ -287,7 +303,7 @@ impl Starter<'_> {
         })?;
         drop(loading);
         // No core may serve unless all can: an error unlocks the folder.
-        let sockets: Result<Vec<_>, _> = (0..self.options.cores).map(|index| listeners::of_core(self.options, index)).collect();
+        let sockets: Result<Vec<_>, _> = (0..self.options.cores).map(|index| sockets.of_core(self.options, index)).collect();
         gates.iter().zip(sockets?).for_each(|(gate, listeners)| drop(gate.send(listeners)));
         for _ in &threads {
             match ready.recv() {

@@ -61,9 +61,7 @@ pub struct Node {
     threads: Vec<JoinHandle<Result<(), String>>>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
-    keeper: Option<disk::Running>,
-    /// The cores wait here after their drain.
-    drained: disk::Stage,
+    handover: Handover,
     published: Arc<RingState>,
     is_front: bool,
     /// Its ring is an explicit list.
@@ -72,6 +70,15 @@ pub struct Node {
     pub listening: String,
     /// What is said of the machine, unless it is not to be.
     pub tuning_hint: Option<String>,
+}
+
+/// The parts with which a stopping node leaves its items and its sockets to the next process.
+struct Handover {
+    keeper: Option<disk::Running>,
+    /// The cores wait here after their drain.
+    drained: disk::Stage,
+    memory_file: Option<disk::MemoryFile>,
+    sockets: Arc<start::listeners::Sockets>,
 }
 
 impl Node {
@@ -142,8 +149,14 @@ impl Node {
         self.published.removed_by()
     }
 
-    /// Tells whoever asks that this node is about to end. It serves on.
+    /// Whether a successor has the listening sockets, and with them the unix socket's file. Final after [`Node::leave`].
+    pub fn is_taken_over(&self) -> bool {
+        self.handover.sockets.is_taken_over()
+    }
+
+    /// Tells whoever asks that this node is about to end. It serves on, and no process can take over from now on.
     pub fn leave(&self) {
+        self.handover.sockets.withdraw();
         self.cores.shared.leaving.store(true, Ordering::Release);
     }
 
@@ -184,12 +197,16 @@ impl Node {
     pub fn try_stop(mut self) -> Result<(), String> {
         self.leave();
         self.hand_out();
-        let keeper = self.keeper.and_then(disk::Running::stop);
+        let Handover { keeper, drained, memory_file, sockets } = self.handover;
+        let keeper = keeper.and_then(disk::Running::stop);
         for core in 0..self.threads.len() {
             self.cores.send(core, ToCore::Drain);
         }
-        let mut result = keeper.map_or(Ok(()), |keeper| keeper.close(&self.drained));
-        drop(self.drained);
+        let mut result = keeper.map_or(Ok(()), |keeper| keeper.close(&drained));
+        if let Some(file) = memory_file {
+            result = result.and(file.save(&drained, self.published.view().as_deref()));
+        }
+        drop(drained);
         for thread in self.threads.drain(..) {
             if let Ok(Err(error)) = thread.join() {
                 result = result.and(Err(format!("a core ended with an error: {error}")));
@@ -203,6 +220,7 @@ impl Node {
         if let Some(admin) = self.admin.take() {
             admin.stop();
         }
+        sockets.release();
         result
     }
 }

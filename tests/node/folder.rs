@@ -198,6 +198,19 @@ fn no_refused_start_costs_an_item() {
 }
 
 #[test]
+fn a_successor_that_would_refuse_the_folder_leaves_its_predecessor_running() {
+    let mut site = Site::new();
+    let socket = std::env::temp_dir().join(site.root.file_name().unwrap());
+    let takeover = format!("--takeover {}", socket.display());
+    let mut run = site.start(&format!("{ALWAYS} {takeover}"));
+    site.is_refused(&takeover, "--durability none would ignore");
+    site.node_id = "two";
+    site.is_refused(&format!("{ALWAYS} {takeover}"), "of the node 'one'");
+    run.fill("a");
+    _ = fs::remove_file(socket);
+}
+
+#[test]
 fn a_node_that_joins_a_ring_moves_its_items_aside() {
     let (site, restored, seed) = (Site::new(), Site::new(), Server::start(&["--cores", "1"]));
     site.start(ALWAYS).fill("a");

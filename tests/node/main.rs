@@ -44,4 +44,5 @@ mod steering;
 mod subcommands;
 mod top;
 mod tracking;
+mod warm;
 mod watch;

@@ -54,9 +54,9 @@ impl Folder {
                 State { node: node.clone(), cluster: cluster.clone(), ..State::default() }
             }
         };
-        if state.node != node || state.cluster != cluster {
+        if let Err(sentence) = check_owner(&path, &state, &node, &cluster) {
             if !adopts {
-                return Err(of_another(&path, &state, &node, &cluster));
+                return Err(sentence);
             }
             log::warn!("adopting {place} from the node '{}' of the cluster {}", state.node, state.cluster);
             // With the other node's table, this one would appear in that node's ring.
@@ -198,15 +198,16 @@ fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
     }
 }
 
-fn of_another(path: &Path, state: &State, node: &str, cluster: &str) -> String {
+pub(super) fn check_owner(path: &Path, state: &State, node: &str, cluster: &str) -> Result<(), String> {
     let (kind, option, theirs, own) = match state.cluster == cluster {
+        true if state.node == node => return Ok(()),
         true => ("node", "node_id", &state.node, node),
         false => ("cluster", "cluster_name", &state.cluster, cluster),
     };
-    format!(
+    Err(format!(
         "--data_dir {} is that of the {kind} '{theirs}', and this is '{own}'; give the same --{option}, or --adopt to take over the items.",
         path.display()
-    )
+    ))
 }
 
 fn names(folder: &Path) -> io::Result<Vec<String>> {

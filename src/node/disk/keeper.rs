@@ -16,7 +16,7 @@ use super::logging::Logging;
 use super::snapshots::Saving;
 use super::state::{self, Layout, Membership, State};
 use super::status::{Published, lock};
-use super::{Fsync, Persistence, Refused, STOPPING, Stage, numbers};
+use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, numbers};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
 use crate::node::options::{Config, Durability};
@@ -31,6 +31,8 @@ pub struct Keeper {
     socket: Option<Socket>,
     /// `None` while the folder serves only the member table.
     pub(super) folder: Option<Folder>,
+    /// Set by `recover`. The node takes it, and fills it at its stop.
+    pub memory_file: Option<MemoryFile>,
     pub(super) membership: Option<Membership>,
     pub(super) databases: &'static Databases,
     pub(super) logging: Logging,
@@ -67,6 +69,7 @@ impl Keeper {
             tasks,
             socket: None,
             folder,
+            memory_file: None,
             membership: None,
             databases: Databases::plain(),
             logging: Logging::default(),

@@ -20,6 +20,7 @@ mod snapshots;
 mod stage;
 pub mod state;
 mod status;
+mod warm;
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub use self::logging::sync_cores;
 pub use self::stage::Stage;
 use self::status::Published;
 pub use self::status::{Fsync, Loading, SavePoint, Settings, Status};
+pub use self::warm::MemoryFile;
 use crate::call::databases::Databases;
 
 /// Status of the disk and orders to it. The default is that of a node without a folder.

@@ -10,41 +10,43 @@
 //!
 //! Lives here: this order. Not here: reading (`loading`), folders that are refused unread (`folder`).
 
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::loading::CoreLoad;
-use super::state::{LOG_FOLDER, Membership};
+use super::state::{LOG_FOLDER, Membership, State};
 use super::status::lock;
-use super::{Keeper, Stage};
+use super::{Keeper, MemoryFile, Stage, folder};
 use crate::call::databases::Databases;
 use crate::membership::table;
-use crate::node::options::Durability;
-use crate::node::ring::RingPlan;
+use crate::node::options::{Config, DiskOptions, Durability};
+use crate::node::ring::{self, RingPlan};
 use crate::runtime::core::Core;
 use crate::runtime::disk::files::Files;
 use crate::shard::Disk;
 use crate::storage::{Log, Reader};
 
 impl Keeper {
-    /// Decides whether the node keeps a log. Refuses options with which the folder's items would be ignored.
-    pub(super) fn choose_mode(&mut self) -> Result<(), String> {
-        let disk = &self.config.disk;
-        self.logging.is_on = disk.durability.has_log();
-        let Some(folder) = &self.folder else { return Ok(()) };
-        let (state, place) = (&folder.state, folder.path.display());
-        if disk.memory_file.is_some() && state.has_items() {
-            return Err(format!(
-                "--data_dir {place} holds items, which --memory_file would ignore; give --durability instead, or another folder."
-            ));
+    /// The checks of the folder that can be made while another process holds it.
+    pub fn check(config: &Config) -> Result<(), String> {
+        let Config { options, disk } = config;
+        let Some(path) = &options.data_dir else { return Ok(()) };
+        let Some(state) = State::read(path)? else { return Ok(()) };
+        // The default id holds the port, which may be known only later.
+        if !disk.adopts && options.addresses.iter().all(|address| address.port() != 0) {
+            folder::check_owner(path, &state, &ring::own_id(options).map_err(|error| error.0)?, &options.cluster_name)?;
         }
-        let Some(log) = state.log.as_ref().filter(|_| !self.logging.is_on) else { return Ok(()) };
-        if let Some(fsync) = log.ordered {
+        check_mode(path, &state, disk)
+    }
+
+    /// Decides whether the node keeps a log.
+    pub(super) fn choose_mode(&mut self) -> Result<(), String> {
+        self.logging.is_on = self.config.disk.durability.has_log();
+        let Some(folder) = &self.folder else { return Ok(()) };
+        check_mode(&folder.path, &folder.state, &self.config.disk)?;
+        if let Some(fsync) = folder.state.log.as_ref().and_then(|log| log.ordered).filter(|_| !self.logging.is_on) {
             log::warn!("the log that a client has turned on is continued; `CONFIG SET appendonly no` ends it");
             (self.logging.is_on, self.handle.published.node().settings.fsync) = (true, fsync);
-        } else if disk.durability == Durability::None {
-            return Err(format!(
-                "--data_dir {place} holds a log, which --durability none would ignore; give --durability everysec, always or snapshot, or another folder."
-            ));
         }
         Ok(())
     }
@@ -52,7 +54,9 @@ impl Keeper {
     /// Loads the items and opens the logs.
     pub fn recover(&mut self, stage: &Stage, databases: &'static Databases, plan: Option<&RingPlan>) -> Result<(), String> {
         (self.databases, self.membership) = (databases, Membership::of(plan));
-        if self.folder.is_some() && self.config.disk.memory_file.is_none() {
+        if let Some(path) = self.config.memory_file() {
+            self.memory_file = Some(MemoryFile::load(path, self, stage, plan)?);
+        } else if self.folder.is_some() {
             let own = plan.and_then(|plan| plan.begun.as_ref()).and_then(|begun| begun.table.get(begun.me.as_str()));
             self.claim()?.enter(Membership::of(plan), own.is_some_and(|own| own.state == table::State::Joining))?;
             self.recover_folder(stage)?;
@@ -140,6 +144,22 @@ impl Keeper {
         })?;
         self.name_log(generation)
     }
+}
+
+/// Refuses options with which the folder's items would be ignored.
+fn check_mode(path: &Path, state: &State, disk: &DiskOptions) -> Result<(), String> {
+    let place = path.display();
+    if disk.memory_file.is_some() && state.has_items() {
+        return Err(format!(
+            "--data_dir {place} holds items, which --memory_file would ignore; give --durability instead, or another folder."
+        ));
+    }
+    if disk.durability == Durability::None && state.log.as_ref().is_some_and(|log| log.ordered.is_none()) {
+        return Err(format!(
+            "--data_dir {place} holds a log, which --durability none would ignore; give --durability everysec, always or snapshot, or another folder."
+        ));
+    }
+    Ok(())
 }
 
 /// Drives a core's log until all of it is durable.
