@@ -50,7 +50,8 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let io = check(&config)?;
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref())?;
     let (options, mut keeper) = (config.options.clone(), Keeper::open(config)?);
-    let admin = admin::prepare(&options)?;
+    let mut admin = admin::prepare(&options)?;
+    admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
@@ -106,7 +107,8 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
     let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
     let redis = RedisState::new(registry, keyspace, cross_node);
-    let mut control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting);
+    let mut control =
+        Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
     let control =
         std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests.control, &actions));
     let control = Some(control.map_err(StartError::no_thread)?);

@@ -24,6 +24,7 @@ mod memory;
 mod original;
 mod others;
 mod packages;
+mod persistence;
 #[path = "../ports/mod.rs"]
 mod ports;
 mod process;
