@@ -80,7 +80,7 @@ fn bash_completes_options_values_and_orders() {
     let script = r#"source <("$0" completions bash); COMP_WORDS=(pbcache "$@"); COMP_CWORD=$#
         _pbcache pbcache "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[*]}""#;
     for (typed, offered) in [
-        ("--mem", "--memory_size"),
+        ("--mem", "--memory_size --memory_file"),
         ("--io p", "pump"),
         ("ring re", "remove redundancy"),
         ("ring wait s", "settled"),
