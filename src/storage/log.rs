@@ -275,6 +275,12 @@ impl Log {
         self.sync_soon();
     }
 
+    /// Moves the bound. The size of files stays, and the bound needs room for twelve of them.
+    pub fn set_disk_bytes(&mut self, disk_bytes: u64) {
+        self.options.disk_bytes = disk_bytes;
+        self.note_space();
+    }
+
     /// Tells about how many bytes the records of all that is in memory would take.
     pub fn set_live_bytes(&mut self, live_bytes: u64) {
         let was_short = self.pace.is_short();

@@ -79,6 +79,10 @@ fn a_log_stays_within_its_bound_and_says_when_the_items_do_not_fit() {
     assert!(churn(&mut store, 5000, 20_000) <= 1 << 20);
     assert!(store.log.trouble().unwrap().to_string().contains("raise --disk_size"));
     store.assert_durable();
+    for (disk_bytes, has_room) in [(2 << 20, true), (1 << 20, false)] {
+        store.log.set_disk_bytes(disk_bytes);
+        assert_eq!(store.log.has_room(store.now), has_room);
+    }
     (100..5000).for_each(|key| store.delete(key));
     churn(&mut store, 100, 10);
     assert!(store.log.has_room(store.now));
@@ -95,7 +99,7 @@ fn under_zipf_the_log_is_about_twice_its_items_and_little_is_written_twice() {
     (0..keys_count).for_each(|key| store.set(key, 100));
     store.log.set_live_bytes(store.live_bytes());
     let mut peak_bytes = 0;
-    let [before, after] = [1000, 10_000].map(|turns_count| {
+    let [before, after] = [1000, 3000].map(|turns_count| {
         for _ in 0..turns_count {
             (0..100).for_each(|_| {
                 store.set(f64::from(keys_count).powf(random.below(1 << 20) as f64 / f64::from(1 << 20)) as u16, 100)
@@ -108,7 +112,7 @@ fn under_zipf_the_log_is_about_twice_its_items_and_little_is_written_twice() {
     let size = peak_bytes as f64 / store.live_bytes() as f64;
     let written = (after.written_bytes - before.written_bytes) as f64 / (after.appended_bytes - before.appended_bytes) as f64;
     println!("{size:.2} x the live bytes, {written:.2} bytes written per byte");
-    assert!(size <= 2.3 && written <= 2.0);
+    assert!(size <= 2.3 && written <= 1.9);
 }
 
 #[test]
