@@ -15,9 +15,10 @@
 use std::collections::HashMap;
 
 use super::Engine;
-use crate::call::Fault;
-use crate::command::{Command, Error, Replica, Reply};
+use crate::call::{Fault, batch};
+use crate::command::{Call, Command, Error, Replica, Reply, Value, Verb};
 use crate::key::Key;
+use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -32,7 +33,8 @@ pub(crate) use saving::{Pass, Pour};
 pub(crate) use structures::{Copier, Target};
 
 /// The answer to a write while the disk fails.
-pub const DISK_FAILED: &str = "MISCONF writes are refused because --data_dir cannot be written; see the log of the node";
+pub const DISK_FAILED: &str =
+    "MISCONF writes are refused because --data_dir is full or cannot be written; see the log of the node";
 /// The answer to a write that has waited too long for the disk.
 pub const DISK_SLOW: &str = "MISCONF the disk of --data_dir does not keep up with the writes; try again";
 
@@ -75,6 +77,8 @@ pub(crate) enum Gate {
     Open,
     /// They wait for the disk.
     Behind,
+    /// The log is at its bound. They are refused, but for those that remove something: only that can make room.
+    Full,
     /// They are refused, though this core's log works.
     Closed,
     /// They are refused, and nothing becomes durable.
@@ -206,7 +210,7 @@ impl Engine {
         match self.journal.gate {
             Gate::Open => Ok(()),
             Gate::Behind => Err(Fault::Busy),
-            Gate::Closed | Gate::Failed => Err(Fault::Line(DISK_FAILED)),
+            Gate::Full | Gate::Closed | Gate::Failed => Err(Fault::Line(DISK_FAILED)),
         }
     }
 
@@ -289,7 +293,7 @@ impl Engine {
 impl Engine {
     /// The reply to a write that the disk cannot take. Else notes what the command will show.
     pub(super) fn guard(&mut self, command: &Command<'_>) -> Option<Reply<'static>> {
-        if self.journal.gate != Gate::Open && !command.verb.effect().is_read() {
+        if self.journal.gate != Gate::Open && !command.verb.effect().is_read() && !self.makes_room(command) {
             return Some(if self.pass_gate() == Err(Fault::Busy) {
                 Reply::Busy
             } else {
@@ -304,6 +308,24 @@ impl Engine {
         None
     }
 
+    /// Whether the log is at its bound, and a write can only remove keys or elements.
+    fn makes_room(&self, command: &Command<'_>) -> bool {
+        let removes = |call: Call| {
+            self.registry
+                .spec(call.number)
+                .is_some_and(|spec| REMOVING.iter().any(|word| spec.name.contains(word)) && !spec.name.contains("push"))
+        };
+        self.journal.gate == Gate::Full
+            && match (command.verb, command.value) {
+                (Verb::Delete(delete), _) => !delete.invalidate && !delete.drop_value,
+                (Verb::Call(call), Value::Bytes(words)) if call.number == Call::EXEC => {
+                    batch::calls(words).all(|(call, _)| !call.writes || removes(call))
+                }
+                (Verb::Call(call), _) => removes(call),
+                _ => false,
+            }
+    }
+
     /// As `may_write`, and counts a refusal.
     #[inline]
     pub(super) fn pass_gate(&mut self) -> Result<(), Fault> {
@@ -314,8 +336,7 @@ impl Engine {
     /// clients wait.
     #[inline]
     pub(super) fn takes_copies(&mut self) -> bool {
-        self.pass_gate().is_ok()
-            || (self.waits_for_disk() && self.journal.overrun_bytes < crate::limits::JOURNAL_TURN_BYTES_MAX)
+        self.pass_gate().is_ok() || (self.waits_for_disk() && self.journal.overrun_bytes < limits::JOURNAL_TURN_BYTES_MAX)
     }
 
     /// Runs work that cannot be repeated later, even though the disk is behind.
@@ -368,5 +389,7 @@ impl Journal {
     }
 }
 
+/// Parts of the names of commands that remove. No flag tells them from `EXPIRE`, which could grow the log without end.
+const REMOVING: [&str; 5] = ["del", "unlink", "pop", "rem", "trim"];
 /// Keys for which the table of unsynced changes always keeps its memory.
 const UNSYNCED_KEPT_MIN: usize = 128;

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use super::Shard;
 use crate::engine::{Copier, Entries, Gate, Target, is_planted};
 use crate::limits;
-use crate::storage::{Ask, Fault, Log, Position, Record, Syncing};
+use crate::storage::{Ask, Fault, Log, Position, Record, Syncing, Trouble};
 use crate::time::{Monotonic, Timestamp};
 
 mod duplicates;
@@ -208,10 +208,11 @@ impl Disk {
 
     fn gate(&self) -> Gate {
         match self.log.trouble() {
-            Some(_) => Gate::Failed,
-            None if self.refuses_writes => Gate::Closed,
+            Some(trouble) if !matches!(trouble, Trouble::Bound { .. }) => Gate::Failed,
+            _ if self.refuses_writes => Gate::Closed,
+            Some(_) if self.log.has_buffer() => Gate::Full,
             None if self.log.has_room(self.at) => Gate::Open,
-            None => Gate::Behind,
+            _ => Gate::Behind,
         }
     }
 
@@ -255,7 +256,7 @@ impl Disk {
                 batches -= 1;
                 continue;
             }
-            let Some(bytes) = self.copier.step(&mut shard.engine, &mut |noted| _ = self.log.append(&record(noted))) else {
+            let Some(bytes) = self.copier.step(&mut shard.engine, &mut |noted| self.log.append_again(&record(noted))) else {
                 break;
             };
             batches = batches.saturating_sub(bytes.div_ceil(BATCH_BYTES));

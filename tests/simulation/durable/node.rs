@@ -29,6 +29,7 @@ pub struct Setup {
     pub origin: Origin,
     pub syncing: Syncing,
     pub memory_bytes: usize,
+    pub disk_bytes: u64,
     pub databases: &'static Databases,
     pub eviction_disabled: bool,
     pub has_tombstones: bool,
@@ -41,6 +42,7 @@ impl Default for Setup {
             origin: Origin { generation: 1, core: 0, cores: 1, buckets: BUCKETS },
             syncing: Syncing::Always,
             memory_bytes: 32 << 20,
+            disk_bytes: 64 << 20,
             databases: Databases::plain(),
             eviction_disabled: false,
             has_tombstones: false,
@@ -68,7 +70,7 @@ impl Setup {
 
     pub fn log_options(&self, now: Timestamp) -> LogOptions {
         let mut options = small_options(self.origin, self.syncing, now.unix_ms);
-        options.disk_bytes = 64 << 20;
+        options.disk_bytes = self.disk_bytes;
         options
     }
 

@@ -209,6 +209,34 @@ fn writes_wait_for_a_slow_disk_and_reads_do_not() {
 }
 
 #[test]
+fn a_log_at_its_bound_takes_deletes_and_then_all_writes_again() {
+    let mut node = Node::new(Setup { disk_bytes: 512 << 10, ..Setup::default() });
+    let mut set = |number| (node.ask(&format!("SET k{number} {}", "v".repeat(2000))), node.turn(u64::MAX)).0;
+    let count = (0..1000).position(|number| set(number).contains(DISK_FAILED)).unwrap();
+    assert!(node.ask("PEXPIRE k0 9000").contains(DISK_FAILED) && !node.shard.engine.has_disk_failed());
+    (1..count).for_each(|number| assert_eq!(node.ask(&format!("DEL k{number}")), ":1"));
+    node.sync();
+    assert_eq!(node.ask("SET later v"), "+OK");
+    node.power_cycle(0);
+    assert_eq!(node.state().into_keys().collect::<Vec<_>>(), ["k0", "later"]);
+}
+
+#[test]
+fn cleaning_keeps_up_with_changes_in_long_lists_and_then_rests() {
+    let mut node = Node::new(Setup::default());
+    (0..4).for_each(|number| _ = node.ask(&long_list(&format!("l{number}"))));
+    for number in 0..4000 {
+        node.ask(&format!("LSET l{} 5 {number:x<1000}", number % 4));
+        node.turn(u64::MAX);
+        assert!(node.disk.storage().status().log_bytes < 2 << 20);
+    }
+    node.turn_until(|node| node.disk.is_idle(&node.shard));
+    let before = node.state();
+    node.power_cycle(0);
+    assert_eq!(node.state(), before);
+}
+
+#[test]
 fn after_a_failed_sync_writes_are_refused_until_a_new_log_has_everything() {
     let (mut node, mut random) = (Node::new(Setup::default()), Random(1));
     node.ask(&long_list("l0"));
