@@ -31,7 +31,12 @@ fn every_item_comes_back_with_other_cores_memory_and_io() {
         fill(&server, 12, 700_000);
         fill_types(&server);
         let first = cas(&server, "ms first 1 c\r\nv\r\n");
-        for (signal, options) in [(SIGUSR1, ""), (SIGTERM, "-t 3 -m 128"), (SIGUSR1, "-t 1 --io streams"), (SIGTERM, "-t 4")] {
+        for (signal, options) in [
+            (SIGUSR1, ""),
+            (SIGTERM, "-t 3 -m 128"),
+            (SIGUSR1, "-t 1 --io streams"),
+            (SIGTERM, "-t 4 --database 2=together,keep"),
+        ] {
             stop(server, signal);
             server = site.start(&format!("-e memory {options}"));
             assert_eq!((found(&server, 200, 100).len(), found(&server, 12, 700_000).len()), (200, 12), "{options}");
@@ -41,6 +46,22 @@ fn every_item_comes_back_with_other_cores_memory_and_io() {
             assert!(site.folder.join("memory").metadata().unwrap().len() < 100, "the file keeps its space");
         }
     }
+}
+
+/// Every release must load this file of two cores. Its stripes are stored without their last zeros.
+#[test]
+fn a_file_of_format_1_is_loaded() {
+    let (site, mut bytes) = (Site::new(), Vec::new());
+    for stripe in
+        [&include_bytes!("format-1/stripe-0")[..], include_bytes!("format-1/stripe-1"), include_bytes!("format-1/stripe-2")]
+    {
+        bytes.extend(stripe);
+        bytes.resize(bytes.len().next_multiple_of(1 << 20), 0);
+    }
+    std::fs::write(site.folder.join("memory"), bytes).unwrap();
+    let server = site.start("-e memory");
+    assert_eq!(found(&server, 10, 10).len(), 10);
+    assert_eq!(redis(&server, "SELECT 2, LRANGE list 0 -1"), "a b");
 }
 
 #[test]
@@ -77,10 +98,10 @@ fn a_smaller_node_keeps_what_fits_or_leaves_the_file_whole() {
     site.refuses("-e memory -m 16 --database 0=keep", "--memory_size");
     site.refuses("-e memory -m 16 -M", "--memory_size");
     site.refuses("-e memory --unix_socket no/such", "unix socket");
-    let server = site.start("-e memory --database 0=together");
+    let server = site.start("-e memory");
     assert_eq!(found(&server, 800, 30_000).len(), 800);
     stop(server, SIGUSR1);
-    let kept = found(&site.start("-e memory -m 16 -I 512k --database 0=together"), 800, 30_000);
+    let kept = found(&site.start("-e memory -m 16 -I 512k"), 800, 30_000);
     assert!(kept.len() > 200 && kept.contains(&799), "{kept:?}");
 }
 
@@ -122,26 +143,27 @@ fn a_damaged_file_loses_items_and_gives_no_wrong_one() {
 #[test]
 fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
     let sites = [Site::new(), Site::new()];
-    let options = format!("-e memory --data_dir data --redundancy 2 --join 127.0.0.1:{}", sites[0].port);
-    let [first, second] = sites.each_ref().map(|site| site.start(&options));
+    let start = |site: &Site| {
+        let join = if site.port == sites[0].port { String::new() } else { format!("--join 127.0.0.1:{}", sites[0].port) };
+        site.start(&format!("-e memory --data_dir data --redundancy 2 {join}"))
+    };
+    let [first, second] = sites.each_ref().map(start);
     fill(&first, 50, 100);
     wait_for(|| items_count(&second) == 50);
     stop(second, SIGUSR1);
     redis(&first, "DEL 100:0, SET missed v");
     stop(first, SIGUSR1);
 
-    let nodes = sites.each_ref().map(|site| site.start(&options));
+    let nodes = sites.each_ref().map(start);
     for node in &nodes {
         assert_ne!(node.connect().stat("storage", "recovered_items"), "0");
         wait_for(|| found(node, 50, 100) == Vec::from_iter(1..50) && redis(node, "GET missed") == "v");
     }
-    nodes.into_iter().for_each(|node| stop(node, SIGUSR1));
 
     // The items of a lone node would bring back keys that the ring has deleted.
     let lone = Site::new();
     let server = lone.start("-e memory");
     redis(&server, "SET stranger v");
     stop(server, SIGUSR1);
-    let _nodes = sites.each_ref().map(|site| site.start(&options));
-    assert!(cold_reason(&lone.start(&options)).contains("ring"));
+    assert!(cold_reason(&start(&lone)).contains("ring"));
 }
