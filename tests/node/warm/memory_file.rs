@@ -6,7 +6,7 @@ use std::path::Path;
 
 use libc::{SIGTERM, SIGUSR1};
 
-use super::{Site, check_types, fill, fill_types, found, redis, stop, wait_for};
+use super::{Site, check_types, fill, fill_types, found, redis, settle, stop, wait_for};
 use crate::server::{Server, free_port};
 
 fn cold_reason(server: &Server) -> String {
@@ -148,6 +148,7 @@ fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
         site.start(&format!("-e memory --data_dir data --redundancy 2 {join}"))
     };
     let [first, second] = sites.each_ref().map(start);
+    settle([&first, &second]);
     fill(&first, 50, 100);
     wait_for(|| items_count(&second) == 50);
     stop(second, SIGUSR1);
@@ -155,6 +156,7 @@ fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
     stop(first, SIGUSR1);
 
     let nodes = sites.each_ref().map(start);
+    settle(nodes.each_ref());
     for node in &nodes {
         assert_ne!(node.connect().stat("storage", "recovered_items"), "0");
         wait_for(|| found(node, 50, 100) == Vec::from_iter(1..50) && redis(node, "GET missed") == "v");

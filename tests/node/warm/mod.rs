@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use pbcache::runtime::listener::Listener;
+
 use crate::process::output_of;
 use crate::server::{Client, Server, command, free_port};
 
@@ -39,7 +41,15 @@ impl Site {
     }
 
     pub fn start(&self, options: &str) -> Server {
+        if !options.contains("--takeover") {
+            self.await_port();
+        }
         Server::spawn(self.command(options), self.port)
+    }
+
+    /// The listener of a killed node outlives its process for a moment.
+    fn await_port(&self) {
+        wait_for(|| Listener::probe_tcp(([127, 0, 0, 1], self.port).into()).is_ok());
     }
 
     /// Checks that no node starts with these options, and that the last line tells the reason.
@@ -68,6 +78,15 @@ fn wait_for(mut condition: impl FnMut() -> bool) {
     while !condition() {
         assert!(start.elapsed() < PATIENCE, "the condition never held");
         std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// Waits until no node joins the ring, and each of these has its share.
+fn settle(nodes: [&Server; 2]) {
+    for (node, state) in nodes.into_iter().flat_map(|node| [(node, "ready"), (node, "settled")]) {
+        let words = ["ring", "wait", state, "120", "--node", &node.address().to_string()];
+        let output = Command::new(env!("CARGO_BIN_EXE_pbcache")).args(words).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::{PATIENCE, Site, fill, found, stop, wait_for};
+use super::{PATIENCE, Site, fill, found, settle, stop, wait_for};
 use crate::process::output_of;
 use crate::server::{Client, Server, free_port};
 
@@ -136,6 +136,7 @@ fn a_takeover_in_a_ring_refuses_nobody_and_keeps_the_items() {
     let seed = sites[0].start("--redundancy 2");
     let options = format!("--takeover socket -e memory --redundancy 2 --join {}", seed.address());
     let first = sites[1].start(&options);
+    settle([&seed, &first]);
     fill(&seed, 50, 10);
     wait_for(|| first.connect().stat("", "curr_items") == "50");
     let load = Load::start(first.port);
@@ -143,6 +144,7 @@ fn a_takeover_in_a_ring_refuses_nobody_and_keeps_the_items() {
     let second = sites[1].start(&format!("{options} -t 1"));
     assert_eq!(load.finish().0, 0);
     assert!(second.connect().stat("storage", "recovered_items").parse::<u32>().unwrap() >= 50);
+    settle([&seed, &second]);
     wait_for(|| found(&second, 50, 10).len() == 50);
 }
 
@@ -196,6 +198,7 @@ fn a_successor_that_cannot_start_leaves_the_node_running() {
     assert_eq!(std::fs::read_to_string(site.folder.join("pid")).unwrap().trim(), server.pid().to_string());
     // A killed node leaves its socket's file behind.
     drop(server);
+    site.await_port();
     site.start("--takeover socket");
 }
 
