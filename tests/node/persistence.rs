@@ -3,7 +3,8 @@
 //! Lives here: Redis' commands, `stats storage`, the admin listener. Not here: crashes under load (`durable`), bad folders (`folder`).
 
 use std::fs::File;
-use std::net::TcpStream;
+use std::io;
+use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::process::Command;
@@ -33,6 +34,8 @@ impl Place {
     }
 
     fn command(&self, options: &str) -> Command {
+        // The listeners of a killed node outlive it for a moment.
+        until(|| TcpListener::bind(self.address()).is_ok());
         let mut command = command(self.port, &["--cores", "2", "--admin_port", &self.admin.to_string()]);
         command.arg("--data_dir").arg(&self.folder).args(options.split_whitespace());
         command
@@ -184,8 +187,9 @@ fn a_failed_log_is_told_everywhere_and_nothing_is_flushed() {
     let (server, mut redis) = place.start("--durability everysec");
     assert_eq!(redis.ask("SET kept v; WAITAOF 1 0 0"), "OK; 1 0");
     limit_files(&server, 0);
+    assert_ne!(redis.ask("SET k v; WAITAOF 1 0 0"), "OK; 1 0");
     until(|| redis.ask("SET k v").starts_with("MISCONF "));
-    for (command, code) in [("FLUSHALL", "MISCONF "), ("FLUSHDB", "MISCONF "), ("WAITAOF 1 0 0", "ERR "), ("GET kept", "v")] {
+    for (command, code) in [("FLUSHALL", "MISCONF "), ("FLUSHDB", "MISCONF "), ("GET kept", "v")] {
         assert!(redis.ask(command).starts_with(code), "{command}");
     }
     server.connect().ask("flush_all\r\n", "SERVER_ERROR MISCONF ");
@@ -197,15 +201,19 @@ fn a_failed_log_is_told_everywhere_and_nothing_is_flushed() {
     admin::until(place.admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "ok");
 }
 
-/// Opens a file so that other processes wait in their `open` until it is closed; `None` where the file system has no leases.
+/// Opens a file so that others wait to open it for writing until it is closed; `None` where the file system has no leases.
 fn hold(path: PathBuf) -> Option<File> {
     let file = File::open(path).unwrap();
-    let descriptor = file.as_raw_fd();
-    // SAFETY: the descriptor is open, and both calls take numbers. Without an owner, the lease sends no signal to this process.
-    let is_held = unsafe {
-        libc::fcntl(descriptor, libc::F_SETLEASE, libc::F_WRLCK) == 0 && libc::fcntl(descriptor, libc::F_SETOWN, 0) == 0
-    };
-    is_held.then_some(file)
+    // SAFETY: the descriptor is open, and both commands take a number.
+    let control = |command: i32, number: i32| unsafe { libc::fcntl(file.as_raw_fd(), command, number) == 0 };
+    let mut is_held = false;
+    // The io_uring of a killed node keeps its files open for a moment.
+    until(|| {
+        is_held = control(libc::F_SETLEASE, libc::F_RDLCK);
+        is_held || io::Error::last_os_error().kind() != io::ErrorKind::WouldBlock
+    });
+    // Without an owner, the lease sends no signal to this process.
+    (is_held && control(libc::F_SETOWN, 0)).then_some(file)
 }
 
 #[test]
