@@ -11,7 +11,7 @@
 //! Lives here: the way of keys between their cores and the thread. Not here: how a key is lent (`engine`), keys of a ring (`ring`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::blocking::Blocking;
 use super::{Precedence, Ran, Transactions, by_core, out_of_memory, serving, version_in};
@@ -86,7 +86,7 @@ pub(super) fn borrow(
 ) -> Result<HashMap<u8, Images>, Vec<u8>> {
     let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters.awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
-    let mut tries_left = ROOM_TRIES_MAX;
+    let (mut tries_left, start) = (ROOM_TRIES_MAX, Instant::now());
     loop {
         let (images, room) = lend(transactions, keys, demand, precedence);
         // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
@@ -98,7 +98,8 @@ pub(super) fn borrow(
         serving::serve(transactions, &arrived);
         match room {
             Ok(()) => {}
-            Err(Fault::Busy | Fault::Line(DISK_SLOW)) if tries_left > 0 => {
+            Err(Fault::Line(DISK_SLOW)) if start.elapsed() < DISK_PATIENCE => std::thread::sleep(ROOM_PAUSE),
+            Err(Fault::Busy) if tries_left > 0 => {
                 tries_left -= 1;
                 std::thread::sleep(ROOM_PAUSE);
             }
@@ -216,6 +217,8 @@ fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
 /// The answer where `give_back` has failed.
 pub(super) const IN_PART: &[u8] =
     b"-ERR a key could not be stored, so the command was executed in part; raise --memory_size\r\n";
+/// Longest wait for a slow disk: that of a command on one core.
+const DISK_PATIENCE: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
 /// Pause in which the cores give memory back for a command that found none.
 const ROOM_PAUSE: Duration = Duration::from_millis(1);
 /// Such pauses before the command is refused. All commands on several cores wait meanwhile.
