@@ -1,14 +1,14 @@
 //! A disk that hangs or fails when a test says so. Only in builds with `planted_faults`.
 //!
-//! `PBCACHE_DISK_SWITCHES` names a folder. While it has a file `hang`, no ask reaches the disk, and the file `hanging` appears once a synced
-//! write waits. While it has a file `fail`, every ask ends with an error.
+//! `PBCACHE_DISK_SWITCHES` names a folder. While it has a file `hang`, no ask reaches the disk, and the file `hanging` appears once an ask
+//! waits. While it has a file `fail`, every ask ends with an error.
 //!
 //! Lives here: these switches. Not here: torn writes and power loss, which the simulator's disk has.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 
-use crate::storage::{Action, Ask, Fault};
+use crate::storage::{Ask, Fault};
 
 pub(super) struct Planted {
     switches: Option<PathBuf>,
@@ -29,7 +29,7 @@ impl Planted {
         if !switches.join("hang").exists() {
             return self.asks.pop_front();
         }
-        if self.asks.iter().any(|ask| matches!(ask.action, Action::Write { sync: true, .. })) {
+        if !self.asks.is_empty() {
             _ = std::fs::write(switches.join("hanging"), "");
         }
         None
