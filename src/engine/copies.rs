@@ -540,7 +540,7 @@ pub struct Walk {
 }
 
 impl Walk {
-    fn line(&self) -> usize {
+    pub(super) fn line(&self) -> usize {
         self.cursor.0 as u32 as usize
     }
 

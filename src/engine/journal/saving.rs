@@ -74,13 +74,15 @@ impl Engine {
 /// A walk that writes every item that is there from its beginning to its end.
 pub(crate) struct Pass {
     walk: Walk,
+    /// The records of the index lines below this one were prefetched.
+    prefetched: usize,
     /// Items with a higher version are written by the journal.
     version_max: Version,
 }
 
 impl Pass {
     pub fn new(version_max: Version) -> Self {
-        Self { walk: Walk::default(), version_max }
+        Self { walk: Walk::default(), prefetched: 0, version_max }
     }
 
     /// Writes a few items, and returns about their length. `None` when these were the last ones.
@@ -91,6 +93,10 @@ impl Pass {
         copier: &mut Copier,
         put: &mut dyn FnMut(Noted<'_>),
     ) -> Option<usize> {
+        let end = self.walk.line() + LINES_AHEAD;
+        for line in std::mem::replace(&mut self.prefetched, end)..end {
+            engine.index.visit_line(line, |slot| engine.log.prefetch(slot.location()));
+        }
         let (has_tombstones, mut bytes) = (engine.options.replication.is_some(), STEP_BYTES_MIN);
         let is_over = engine.walk_used(&mut self.walk, now, STEP_ITEMS, &mut |replica, used| {
             if used.was_visited || (replica.tombstone && !has_tombstones) {
@@ -205,6 +211,8 @@ impl Pour {
 
 /// Items of one step.
 const STEP_ITEMS: u32 = 16;
+/// Index lines whose records a pass prefetches: those of about two steps.
+const LINES_AHEAD: usize = 6;
 /// Bytes that a step counts beside keys and values: the heads of its records, or the work of finding none.
 const STEP_BYTES_MIN: usize = 256;
 /// Bytes that are poured before their memory goes back to the operating system.
