@@ -5,13 +5,12 @@
 //!
 //! Lives here: the calls of the write paths, and `drain_journal`. Not here: copies of structures (`structures`).
 
-use super::{Gate, Journal, Noted, Part, is_planted};
+use super::{Noted, Part, is_planted};
 use crate::command::{Replica, Value};
 use crate::engine::Engine;
 use crate::engine::index::Slot;
 use crate::engine::segment::Location;
 use crate::key::{Encoding, Key};
-use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -22,7 +21,7 @@ pub(crate) struct Entries {
     /// The key and the value of each, one behind the other.
     bytes: Vec<u8>,
     /// About the length of their records.
-    record_bytes: usize,
+    pub(super) record_bytes: usize,
     /// A start has evicted more keys than are listed.
     pub is_incomplete: bool,
 }
@@ -67,6 +66,11 @@ impl Entries {
         self.record_bytes += size_of::<Entry>() + key.len() + value.len();
     }
 
+    #[inline]
+    pub(super) fn ends_with(&self, hash: u64) -> bool {
+        self.list.last().is_some_and(|last| last.hash == hash)
+    }
+
     pub(super) fn names(&self, hash: u64) -> bool {
         self.list.iter().any(|entry| entry.hash == hash)
     }
@@ -77,65 +81,6 @@ impl Entries {
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES_MAX);
         self.record_bytes = 0;
-    }
-}
-
-impl Journal {
-    /// A key got a version, and a value of so many bytes.
-    #[inline(always)]
-    pub(in crate::engine) fn note_write(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
-        self.changes_count += 1;
-        if self.is_on {
-            self.enter_key(key, hash, version, value_bytes);
-        }
-    }
-
-    #[inline(never)]
-    pub(super) fn enter_key(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
-        if self.entries.list.last().is_none_or(|last| last.hash != hash) {
-            self.entries.record_bytes += value_bytes;
-        }
-        self.enter(What::Key, (key, hash), version, &[]);
-    }
-
-    /// Enters a change for which the reply of the running command waits.
-    #[inline(always)]
-    pub(super) fn enter(&mut self, what: What, (key, hash): (&[u8], u64), version: Version, value: &[u8]) {
-        self.entries.push(what, (key, hash), version, value);
-        self.position += 1;
-        if self.holds_answers {
-            self.hold(key);
-        }
-        if self.entries.record_bytes > limits::JOURNAL_TURN_BYTES_MAX && self.gate == Gate::Open {
-            (self.gate, self.is_guarding) = (Gate::Behind, true);
-        }
-    }
-
-    #[inline(never)]
-    fn hold(&mut self, key: &[u8]) {
-        self.shown = self.position;
-        if !key.is_empty() {
-            self.unsynced.insert(Key::new(key).whole_hash(), self.position);
-        }
-    }
-
-    fn enter_keyless(&mut self, what: What, version: Version, value: &[u8]) {
-        if self.is_on {
-            self.enter(what, (&[], 0), version, value);
-        }
-    }
-
-    /// A key that the log has is lost to memory. No reply waits for that but those about the key.
-    pub(super) fn enter_loss(&mut self, key: &[u8], hash: u64) {
-        if self.is_on {
-            let shown = self.shown;
-            self.enter_key(key, hash, Version::NONE, 0);
-            self.shown = shown;
-        } else if self.entries.record_bytes < limits::LOAD_EVICTIONS_BYTES_MAX {
-            self.entries.push(What::Key, (key, hash), Version::NONE, &[]);
-        } else {
-            self.entries.is_incomplete = true;
-        }
     }
 }
 

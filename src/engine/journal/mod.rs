@@ -28,6 +28,7 @@ mod saving;
 mod structures;
 
 pub(crate) use entries::Entries;
+use entries::What;
 pub(crate) use restoring::{Overflow, Restored};
 pub(crate) use saving::{Pass, Pour};
 pub(crate) use structures::{Copier, Target};
@@ -372,6 +373,63 @@ impl Engine {
 }
 
 impl Journal {
+    /// A key got a version, and a value of so many bytes.
+    #[inline(always)]
+    pub fn note_write(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
+        self.changes_count += 1;
+        if self.is_on {
+            self.enter_key(key, hash, version, value_bytes);
+        }
+    }
+
+    #[inline(never)]
+    fn enter_key(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
+        if !self.entries.ends_with(hash) {
+            self.entries.record_bytes += value_bytes;
+        }
+        self.enter(What::Key, (key, hash), version, &[]);
+    }
+
+    /// Enters a change for which the reply of the running command waits.
+    #[inline(always)]
+    fn enter(&mut self, what: What, (key, hash): (&[u8], u64), version: Version, value: &[u8]) {
+        self.entries.push(what, (key, hash), version, value);
+        self.position += 1;
+        if self.holds_answers {
+            self.hold(key);
+        }
+        if self.entries.record_bytes > limits::JOURNAL_TURN_BYTES_MAX && self.gate == Gate::Open {
+            (self.gate, self.is_guarding) = (Gate::Behind, true);
+        }
+    }
+
+    #[inline(never)]
+    fn hold(&mut self, key: &[u8]) {
+        self.shown = self.position;
+        if !key.is_empty() {
+            self.unsynced.insert(Key::new(key).whole_hash(), self.position);
+        }
+    }
+
+    fn enter_keyless(&mut self, what: What, version: Version, value: &[u8]) {
+        if self.is_on {
+            self.enter(what, (&[], 0), version, value);
+        }
+    }
+
+    /// A key that the log has is lost to memory. No reply waits for that but those about the key.
+    fn enter_loss(&mut self, key: &[u8], hash: u64) {
+        if self.is_on {
+            let shown = self.shown;
+            self.enter_key(key, hash, Version::NONE, 0);
+            self.shown = shown;
+        } else if self.entries.record_bytes < limits::LOAD_EVICTIONS_BYTES_MAX {
+            self.entries.push(What::Key, (key, hash), Version::NONE, &[]);
+        } else {
+            self.entries.is_incomplete = true;
+        }
+    }
+
     /// Derives the flags that the hot paths test.
     fn review(&mut self) {
         self.is_guarding = self.holds_answers || self.gate != Gate::Open;
