@@ -310,6 +310,47 @@ fn a_failed_log_refuses_writes_until_the_disk_works_again() {
 }
 
 #[test]
+fn a_failed_sync_is_healed_by_a_new_generation() {
+    let site = Site::new();
+    let mut run = site.start("--durability everysec");
+    let first = site.paths("log", "");
+    // A round fails the sync if it comes between the write and that sync, which are a second apart.
+    until(|| {
+        run.fill("a");
+        until(|| run.stat("unsynced_bytes") == "0");
+        site.switch("fail", true);
+        let mut waiter = run.server.connect();
+        waiter.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        waiter.send(array("WAITAOF 1 0 0"));
+        waiter.line();
+        site.switch("fail", false);
+        until(|| run.stat("log_state") == "ok");
+        first.iter().all(|path| !path.exists())
+    });
+    run.ok("CONFIG SET appendfsync always");
+    run.ok("SET last 1");
+    drop(run);
+    let mut run = site.start(ALWAYS);
+    run.has("a");
+    assert_eq!(run.say("GET last"), "1");
+}
+
+/// Symptom: a queue was refused writes with most of `--disk_size` unused. Cause: all cores had equal shares. Cure: shares follow the items.
+#[test]
+fn one_core_may_have_most_of_the_disk() {
+    let (site, options) = (Site::new(), "--durability everysec -m 40 --disk_size 64 --database 1=together,keep");
+    let value = "x".repeat(60_000);
+    for (round, cores) in [8, 7].into_iter().enumerate() {
+        let mut run = site.start(&format!("{options} --cores {cores}"));
+        run.ok("SELECT 1");
+        assert_eq!(run.say("DBSIZE"), format!(":{}", round * 160));
+        // A slow disk may refuse a write for a while.
+        (round * 150..160).for_each(|job| until(|| run.say(&format!("SET job{job} {value}")) == "+OK"));
+        assert_eq!(run.stop(), Some(0));
+    }
+}
+
+#[test]
 fn a_log_that_was_given_up_brings_no_deleted_item_back() {
     let (site, options) = (Site::new(), "--durability everysec --on_disk_error serve");
     let mut run = site.start(options);

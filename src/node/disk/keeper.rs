@@ -1,6 +1,6 @@
 //! The owner of the data folder, and its thread.
 //!
-//! Every change of `state` happens here, one at a time. The thread sleeps until a task comes, a core reports trouble, or a snapshot may be due.
+//! Every change of `state` happens here, one at a time. The thread sleeps until a task comes, a core wakes it, or a snapshot may be due.
 //!
 //! Lives here: the keeper's life and loop. Not here: its subjects (`recovery`, `logging`, `snapshots`, `backup`).
 
@@ -115,6 +115,8 @@ impl Keeper {
             }
             if let Ok(task) = tasks.recv_timeout(pause.unwrap_or(Duration::MAX)) {
                 task(&mut self);
+                // One look serves all cores that have asked for one.
+                tasks.try_iter().take(tasks.len()).for_each(|task| task(&mut self));
             }
         }
     }

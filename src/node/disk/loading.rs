@@ -111,6 +111,7 @@ impl<S: Source, O: Fn(u16) -> Result<(S, Reader), String>> Load<O> {
             parts.push((old_core, recovered));
         }
         let loaded = loader.finish(shard, now()).map_err(|error| error.to_string())?;
+        self.published.update(None, shard);
         Ok(Some(CoreLoad { loaded, parts }))
     }
 }

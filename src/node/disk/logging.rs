@@ -11,12 +11,14 @@
 //! Lives here: these changes. Not here: trouble that passes, such as a full disk, which a log retries by itself (`storage`).
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::bounded;
 
 use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
+use super::shares::Shares;
 use super::state::{Generation, LOG_FOLDER, Layout};
 use super::status::{CoreFigures, LogStatus};
 use super::{Fsync, Persistence, Refused};
@@ -42,6 +44,7 @@ pub(super) struct Logging {
     /// When a broken log was last replaced.
     renewed_at: Option<Instant>,
     rewrite: Option<Done>,
+    shares: Option<Shares>,
 }
 
 /// All that a core needs to open its log.
@@ -51,7 +54,8 @@ pub(super) struct LogPlan {
     generation: u32,
     layout: Layout,
     pub syncing: Syncing,
-    size_bytes: u64,
+    shares: Shares,
+    live_bytes: Arc<[u64]>,
     handle: Persistence,
 }
 
@@ -80,7 +84,9 @@ impl Logging {
 impl LogPlan {
     pub fn options(&self, shard: &Shard) -> LogOptions {
         let (origin, seed) = (self.layout.origin(self.generation, shard.id.0), super::seed());
-        LogOptions::new(self.folder.clone(), origin, self.syncing, self.size_bytes / u64::from(self.layout.cores), seed)
+        let mut options = LogOptions::new(self.folder.clone(), origin, self.syncing, self.shares.even_bytes, seed);
+        options.disk_bytes = self.shares.of(shard.id.0, &self.live_bytes);
+        options
     }
 
     /// A new log, which begins with a pass over memory.
@@ -89,14 +95,16 @@ impl LogPlan {
         Disk::new(shard, log, self.syncing)
     }
 
-    /// Gives a core its log. The core publishes the figures, and wakes the keeper when trouble begins.
+    /// Gives a core its log. The core publishes the figures, and wakes the keeper when trouble begins or its share is outdated.
     pub fn attach(self, core: &mut Core, disk: Disk) {
-        let mut had_trouble = false;
+        let (mut had_trouble, mut told_bytes) = (false, core.context.shard.engine.live_bytes());
         core.attach_disk(Box::new(disk));
         core.watch_disk(Box::new(move |disk, shard| {
             self.handle.published.update(Some(disk), shard);
             let has_trouble = disk.storage().trouble().is_some();
-            if has_trouble && !had_trouble {
+            let live_bytes = shard.engine.live_bytes();
+            if (has_trouble && !had_trouble) || self.shares.is_outdated(told_bytes, live_bytes) {
+                told_bytes = live_bytes;
                 self.handle.send(|_| ());
             }
             had_trouble = has_trouble;
@@ -108,8 +116,13 @@ impl Keeper {
     pub(super) fn plan_log(&mut self, generation: u32) -> Result<LogPlan, String> {
         let folder = self.claim()?.path.join(LOG_FOLDER);
         folder::make(&folder).map_err(|error| unwritable(&folder, &error))?;
-        let (syncing, size_bytes) = (self.handle.settings().fsync.syncing(), self.config.disk.size_bytes);
-        Ok(LogPlan { folder, generation, layout: self.layout(), syncing, size_bytes, handle: self.persistence() })
+        let (syncing, layout) = (self.handle.settings().fsync.syncing(), self.layout());
+        let even_bytes = self.config.disk.size_bytes / u64::from(layout.cores);
+        let file_bytes = LogOptions::new(folder.clone(), layout.origin(generation, 0), syncing, even_bytes, 0).file_bytes;
+        let shares = *self.logging.shares.insert(Shares { even_bytes, file_bytes });
+        self.handle.published.refresh();
+        let live_bytes = self.handle.published.live_bytes();
+        Ok(LogPlan { folder, generation, layout, syncing, shares, live_bytes, handle: self.persistence() })
     }
 
     /// Makes a generation the one that the next start loads.
@@ -191,9 +204,8 @@ impl Keeper {
 
     /// Looks at the logs and takes the next step. Returns the time until the next look.
     pub(super) fn tend_log(&mut self) -> Option<Duration> {
-        if !self.logging.is_on {
-            return None;
-        }
+        let (shares, live_bytes) = (self.logging.shares.filter(|_| self.logging.is_on)?, self.handle.published.live_bytes());
+        self.on_disks(move |disk, shard| disk.storage_mut().set_disk_bytes(shares.of(shard.id.0, &live_bytes)));
         // Older figures may be those of an earlier generation.
         if !self.handle.published.refresh() {
             return Some(TROUBLE_LOOK);

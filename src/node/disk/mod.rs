@@ -16,6 +16,7 @@ mod loading;
 mod logging;
 mod numbers;
 mod recovery;
+mod shares;
 mod snapshots;
 mod stage;
 pub mod state;

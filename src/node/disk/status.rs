@@ -141,6 +141,7 @@ pub(super) struct CoreFigures {
     pub trouble: Option<Trouble>,
     /// The pass over memory is not durable yet.
     pub is_rewriting: bool,
+    live_bytes: u64,
     changes_count: u64,
     refused_writes_count: u64,
 }
@@ -182,6 +183,7 @@ impl Published {
         let mut figures = self.core(shard);
         figures.trouble = disk.and_then(|disk| disk.storage().trouble()).cloned();
         figures.log = disk.map(|disk| disk.storage().status()).unwrap_or_default();
+        figures.live_bytes = shard.engine.live_bytes();
         figures.is_rewriting = disk.is_some_and(Disk::is_rewriting);
         (figures.changes_count, figures.refused_writes_count) =
             (shard.engine.changes_count(), shard.engine.refused_writes_count());
@@ -201,6 +203,11 @@ impl Published {
         let update = move |core: &mut Core| published.update_from(core);
         let answers: Vec<_> = (0..cores.inboxes.len()).map(|core| cores.start(core, update.clone())).collect();
         answers.iter().all(|answer| answer.recv_deadline(deadline).is_ok())
+    }
+
+    /// Of each core.
+    pub fn live_bytes(&self) -> Arc<[u64]> {
+        self.figures.iter().map(|core| lock(core).live_bytes).collect()
     }
 
     pub fn changes_count(&self) -> u64 {
