@@ -6,6 +6,7 @@
 //!
 //! Lives here: the order, and the channels between the threads. Not here: the checks themselves (`start`), the stop (`Node::stop`).
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
@@ -125,6 +126,12 @@ fn check(config: &Config) -> Result<IoBackend, StartError> {
     Budget::new(options, false)?;
     config.memory_file().map(MemoryFile::check).transpose()?;
     if config.takeover().is_some() {
+        // A pipe can be read only once.
+        let is_plain = |path: &&Path| path.is_file() || !path.exists();
+        ring::secret::read_file(options.cluster_secret_file.as_deref().filter(is_plain))?;
+        if options.admin.address.port() != 0 && options.admin.token_file.as_deref().is_some_and(|path| is_plain(&path)) {
+            admin::guard::Guard::new(options)?;
+        }
         Keeper::check(config).map_err(StartError)?;
     }
     Ok(io)

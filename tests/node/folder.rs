@@ -204,8 +204,14 @@ fn a_successor_that_would_refuse_the_folder_leaves_its_predecessor_running() {
     let takeover = format!("--takeover {}", socket.display());
     let mut run = site.start(&format!("{ALWAYS} {takeover}"));
     site.is_refused(&takeover, "--durability none would ignore");
+    site.is_refused(
+        &format!("{ALWAYS} {takeover} --cluster_secret_file {}", site.root.join("none").display()),
+        "cannot be read",
+    );
     site.node_id = "two";
     site.is_refused(&format!("{ALWAYS} {takeover}"), "of the node 'one'");
+    site.data = site.root.clone();
+    site.is_refused(&format!("{ALWAYS} {takeover}"), "not a file of pbcache");
     run.fill("a");
     _ = fs::remove_file(socket);
 }
@@ -284,6 +290,9 @@ fn a_log_that_a_client_turned_on_outlives_restarts_until_it_is_turned_off() {
     assert_eq!(run.stop(), Some(0));
     let mut run = site.start("");
     run.has("a");
+    // The outdated snapshot must not take the log's place.
+    run.ok("SAVE");
+    run.ok("SET last 2");
     run.ok("CONFIG SET appendonly no");
     drop(run);
     assert_eq!(site.start("").say("DBSIZE"), ":0");

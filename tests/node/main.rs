@@ -14,6 +14,7 @@ mod databases;
 mod descriptors;
 mod exporter;
 mod folder;
+mod formats;
 mod http;
 mod items;
 mod large;

@@ -31,6 +31,59 @@ fn the_schedule_saves_changes_and_keeps_one_snapshot() {
 }
 
 #[test]
+fn a_snapshot_that_is_loaded_without_durability_is_renewed_at_the_stop() {
+    let site = Site::new();
+    let mut run = site.start("");
+    run.fill("a");
+    run.ok("SAVE");
+    drop(run);
+    let mut run = site.start("");
+    run.has("a");
+    run.fill("b");
+    assert_eq!(run.stop(), Some(0));
+    site.start("").has("b");
+}
+
+#[test]
+fn a_flush_begins_a_snapshot() {
+    let site = Site::new();
+    let mut run = site.start(SNAPSHOT);
+    run.fill("a");
+    run.ok("SAVE");
+    run.ok("FLUSHALL");
+    until(|| run.stat("snapshots") == "2");
+    drop(run);
+    assert_eq!(site.start(SNAPSHOT).say("DBSIZE"), ":0");
+}
+
+/// Symptom: a ring that was started on its backups had only the founder's items. Cause: without their tables the others counted as new.
+/// Cure: a backup has the table.
+#[test]
+fn a_ring_is_restored_from_its_backups() {
+    let (mut sites, copies) = ([Site::new(), Site::new()], [Site::new(), Site::new()]);
+    sites[1].node_id = "two";
+    let start = |sites: &[Site; 2]| {
+        let founder = sites[0].start(ALWAYS);
+        let seed = founder.server.address().to_string();
+        let joiner = sites[1].start(&format!("{ALWAYS} --join {seed}"));
+        let mut wait = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        wait.args(["ring", "wait", "settled", "--node", &joiner.server.address().to_string()]);
+        until(|| wait.output().unwrap().status.success());
+        [founder, joiner]
+    };
+    let mut runs = start(&sites);
+    (0..50).for_each(|key| until(|| runs[0].say(&format!("SET key{key} a")) == "+OK"));
+    for (site, copy) in sites.iter_mut().zip(&copies) {
+        tool("backup", copy, Some(site)).unwrap();
+        site.data = copy.data.clone();
+    }
+    drop(runs);
+    let mut runs = start(&sites);
+    assert_eq!(runs[1].stat("cold_start"), "none");
+    (0..50).for_each(|key| until(|| runs[0].say(&format!("GET key{key}")) == "a"));
+}
+
+#[test]
 fn a_snapshot_that_is_cut_or_fails_leaves_the_one_before() {
     let site = Site::new();
     let mut run = site.start(SNAPSHOT);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use pbcache::node::options::{Options, Refusal, table};
+use pbcache::node::options::{Config, Options, Refusal, table};
 
 use super::{CPUS, parse, refused};
 
@@ -11,9 +11,9 @@ fn read(content: impl AsRef<[u8]>, more: &str) -> Result<Options, String> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let path = format!("{}/{}-{}.conf", env!("CARGO_TARGET_TMPDIR"), std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
     std::fs::write(&path, content).unwrap();
-    let parsed = Options::parse(more.split_whitespace().chain(["--config", &path]).map(String::from), CPUS);
+    let parsed = Config::parse(more.split_whitespace().chain(["--config", &path]).map(String::from), CPUS);
     std::fs::remove_file(&path).unwrap();
-    let mut options = parsed.map_err(|(Refusal::Wrong(text) | Refusal::Print(text))| text.replace(&path, "FILE"))?;
+    let mut options = parsed.map_err(|(Refusal::Wrong(text) | Refusal::Print(text))| text.replace(&path, "FILE"))?.options;
     options.notices.iter_mut().for_each(|notice| *notice = notice.replace(&path, "FILE"));
     Ok(options)
 }
@@ -41,7 +41,7 @@ fn a_value_may_be_written_in_any_usual_way() {
 
 #[test]
 fn switches_take_yes_and_no() {
-    for row in table::ROWS.iter().filter(|row| row.value().is_empty() && row.name != "license") {
+    for row in table::ROWS.iter().filter(|row| row.value().is_empty() && !["license", "adopt"].contains(&row.name)) {
         for yes in ["", " yes", " = True", "=on", " 1"] {
             same(format!("{}{yes}", row.name), &format!("--{}", row.name));
         }
@@ -132,7 +132,10 @@ fn other_kinds_of_files_get_a_sentence() {
 fn the_shipped_file_and_the_manuals_example_are_valid() {
     let shipped = include_str!("../../packaging/pbcache.conf");
     same(shipped, "-l 127.0.0.1");
-    assert_eq!(read(shipped.replace("\n# ", "\n; ").replace("\n#", "\n"), "").unwrap().redundancy, 2);
+    let all = shipped.replace("\n# ", "\n; ").replace("\n#", "\n");
+    for alternative in ["\nmemory_file", "\ndurability"] {
+        assert_eq!(read(all.replace(alternative, "\n;"), "").unwrap().redundancy, 2);
+    }
     let manual = include_str!("../../docs/options.md");
     read(manual.split("```").find_map(|block| block.strip_prefix("ini")).unwrap(), "").unwrap();
 }

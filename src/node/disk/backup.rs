@@ -31,6 +31,7 @@ use super::keeper::{Done, Keeper};
 use super::logging::CHANGING;
 use super::state::State;
 use super::{Persistence, STOPPING};
+use crate::node::ring::members;
 use crate::node::start::start_thread;
 use crate::storage::FORMAT;
 
@@ -91,7 +92,7 @@ impl Keeper {
         let folder = self.claim()?;
         let (path, whole) = (folder.path.clone(), folder.state.clone());
         let mut state = whole.emptied();
-        let files = match (whole.log, whole.snapshot) {
+        let mut files = match (whole.log, whole.snapshot) {
             (Some(log), _) => {
                 state.log = Some(log);
                 self.hold_log()?
@@ -102,6 +103,8 @@ impl Keeper {
             }
             _ => return Err(CHANGING.into()),
         };
+        // Without its table a restored member would count as new, and begin empty.
+        files.extend(Some((path.join(members::FILE_NAME), u64::MAX)).filter(|(table, _)| table.exists()));
         self.is_copied = true;
         let relative = |(file, bytes): (PathBuf, u64)| (file.strip_prefix(&path).unwrap_or(&file).into(), bytes);
         Ok(Manifest { format: FORMAT, state, files: files.into_iter().map(relative).collect() })

@@ -11,13 +11,16 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 
 use super::state::{self, ITEMS_PREFIX, LOG_FOLDER, Membership, SNAPSHOT_PREFIX, Snapshot, State};
+use crate::membership;
 use crate::node::options::Options;
 use crate::node::ring::{self, members};
+use crate::runtime::clock::unix_ms;
 use crate::storage::FileName;
 
 /// A locked folder.
@@ -55,7 +58,7 @@ impl Folder {
             }
         };
         if let Err(sentence) = check_owner(&path, &state, &node, &cluster) {
-            if !adopts {
+            if !adopts && !has_moved(&path, &state, &node, options) {
                 return Err(sentence);
             }
             log::warn!("adopting {place} from the node '{}' of the cluster {}", state.node, state.cluster);
@@ -77,28 +80,24 @@ impl Folder {
             self.state.membership = membership;
             return Ok(());
         }
-        let aside = self.path.join(format!("{ASIDE_PREFIX}{}", old.map_or(0, |old| old.epoch)));
+        let aside = self.free_aside(old.map_or(0, |old| old.epoch));
         self.move_items(&aside).map_err(|error| unwritable(&self.path, &error))?;
         let reason =
             format!("this node is new in its ring, or had left it or was removed; its old items are in {}", aside.display());
         self.commit(State { membership, cold_reason: Some(reason), ..self.state.emptied() })
     }
 
-    /// May be cut and done again. Only the newest such folder is kept.
+    /// Earlier such folders may hold the only copy of their items, so the operator removes them.
+    fn free_aside(&self, epoch: u32) -> PathBuf {
+        let mut folders = (u64::from(epoch)..).map(|number| self.path.join(format!("{ASIDE_PREFIX}{number}")));
+        folders.find(|folder| !folder.join(state::FILE_NAME).exists()).unwrap_or_default()
+    }
+
+    /// May be cut and done again.
     fn move_items(&self, aside: &Path) -> io::Result<()> {
-        let names = names(&self.path)?;
-        // An earlier move is complete, and had the same epoch in another ring.
-        if aside.join(state::FILE_NAME).exists() && names.iter().any(|name| holds_items(name)) {
-            fs::remove_dir_all(aside)?;
-        }
         make(aside)?;
-        for name in names {
-            let path = self.path.join(&name);
-            if holds_items(&name) {
-                fs::rename(path, aside.join(name))?;
-            } else if is_numbered(&name, ASIDE_PREFIX) && path != aside {
-                fs::remove_dir_all(path)?;
-            }
+        for name in names(&self.path)?.iter().filter(|name| holds_items(name)) {
+            fs::rename(self.path.join(name), aside.join(name))?;
         }
         self.state.write(aside)
     }
@@ -174,6 +173,29 @@ fn lock(path: &Path) -> io::Result<File> {
     if result == 0 { Ok(folder) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Checks, without the lock, that a folder without `state` can become a data folder.
+pub(super) fn check_new(path: &Path, options: &Options) -> Result<(), String> {
+    std::path::absolute(path).and_then(|path| make(&path)).map_err(|error| unwritable(path, &error))?;
+    check_unused(path, options)?;
+    let probe = path.join(".probe");
+    fs::write(&probe, "").and_then(|()| fs::remove_file(&probe)).map_err(|error| unwritable(path, &error))
+}
+
+/// Whether the folder is that of a lone node which is named after its machine's address, and only this address has changed: containers get
+/// a new one at each start.
+pub(super) fn has_moved(path: &Path, state: &State, node: &str, options: &Options) -> bool {
+    let is_derived = options.node_id.is_none()
+        && options.advertise.is_none()
+        && options.addresses.first().is_some_and(|address| address.ip().is_unspecified());
+    let port = |id: &str| id.parse::<SocketAddr>().ok().map(|address| address.port());
+    let saved = || membership::file::decode(&fs::read(path.join(members::FILE_NAME)).ok()?, unix_ms()).ok();
+    let is_alone = options.joins.is_empty() && options.ringnodes.is_empty();
+    is_derived
+        && is_alone
+        && (&state.cluster, port(&state.node)) == (&options.cluster_name, port(node))
+        && saved().is_some_and(|saved| saved.table.records().all(|record| record.id == saved.id))
+}
+
 /// Refuses a folder without `state` that holds items, or the files of another program.
 fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
     let place = path.display();
@@ -227,3 +249,23 @@ fn unless_absent(result: io::Result<()>) -> io::Result<()> {
 }
 
 const ASIDE_PREFIX: &str = "aside-";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lone_node_without_a_name_follows_the_address_of_its_machine() {
+        let path = std::env::temp_dir().join(format!("pbcache-moved-{}", std::process::id()));
+        let options = |line: &str| Options::parse(line.split(' ').map(String::from), 1).unwrap();
+        let state = State { node: "127.0.0.2:7".into(), cluster: "pbcache".into(), ..State::default() };
+        let moved = |node, line| has_moved(&path, &state, node, &options(line));
+        assert!(!moved("127.0.0.3:7", "-p 7"), "a node of a fixed ring has no table");
+        ring::plan(&Options { data_dir: Some(path.clone()), ..options("-l 127.0.0.2:7") }).unwrap();
+        assert!(moved("127.0.0.3:7", "-p 7") && !moved("127.0.0.3:8", "-p 8"));
+        for line in ["-l 127.0.0.3:7", "--node_id 127.0.0.3:7", "--advertise 127.0.0.3:7", "--join a", "--cluster_name b"] {
+            assert!(!moved("127.0.0.3:7", line), "{line}");
+        }
+        fs::remove_dir_all(path).unwrap();
+    }
+}

@@ -142,7 +142,8 @@ fn report(loads: &[CoreLoad], started: Instant) -> Recovered {
     let (items, elapsed) = (loads.iter().map(|load| load.loaded.items).sum(), started.elapsed());
     let (damaged_bytes, torn_bytes) = (sum(|part| part.damaged_bytes), sum(|part| part.torn_bytes));
     let skipped: u64 = loads.iter().map(|load| load.loaded.skipped).sum();
-    log::warn!("loaded {} items in {}", units::grouped(items), units::short_time(elapsed.as_secs_f64()));
+    let noun = if items == 1 { "item" } else { "items" };
+    log::warn!("loaded {} {noun} in {}", units::grouped(items), units::short_time(elapsed.as_secs_f64()));
     if torn_bytes > 0 {
         log::warn!("the last {torn_bytes} bytes of the log were not written completely, and are ignored");
     }

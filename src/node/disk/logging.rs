@@ -142,7 +142,10 @@ impl Keeper {
 
     pub(super) fn turn_log_off(&mut self) -> Result<(), String> {
         if self.logging.is_on {
-            self.commit(|state| state.log = None)?;
+            // Without a schedule, a snapshot may be any age, and no newer one follows.
+            let snapshots = self.handle.status().snapshots;
+            let is_outdated = !self.saving.is_on && (snapshots.count == 0 || snapshots.changes_since > 0);
+            self.drop_log(is_outdated.then(|| "a client had turned the log off".into()))?;
             self.close_logs();
         }
         (self.logging.is_abandoned, self.logging.error) = (false, None);
@@ -229,7 +232,9 @@ impl Keeper {
 
     /// The error says why writes stay refused.
     fn handle_trouble(&mut self, trouble: &Trouble) -> Result<(), String> {
-        if self.config.disk.serves_on_error && self.abandon(&trouble.to_string()).is_ok() {
+        // A backup keeps files from being reused, so a lack of space may end with it.
+        let may_pass = self.is_copied && matches!(trouble, Trouble::Bound { .. } | Trouble::Full { .. });
+        if self.config.disk.serves_on_error && !may_pass && self.abandon(&trouble.to_string()).is_ok() {
             return Ok(());
         }
         if trouble.is_final() && self.logging.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_PAUSE) {
@@ -241,15 +246,20 @@ impl Keeper {
 
     fn abandon(&mut self, trouble: &str) -> Result<(), String> {
         let reason = format!("the log was given up after an error: {trouble}");
-        self.commit(|state| {
-            if state.log.take().is_some() {
-                state.cold_reason = Some(reason.clone());
-            }
-        })?;
+        self.drop_log(Some(reason.clone()))?;
         self.close_logs();
         log::error!("items are in memory only, until `CONFIG SET appendonly yes`: {reason}");
         (self.logging.is_abandoned, self.logging.error) = (true, Some(reason));
         Ok(())
+    }
+
+    /// Takes the log out of `state`. With a reason, the next start does not fall back to the snapshot.
+    fn drop_log(&mut self, cold_reason: Option<String>) -> Result<(), String> {
+        self.commit(|state| {
+            if state.log.take().is_some() {
+                state.cold_reason = cold_reason;
+            }
+        })
     }
 
     /// The next step while no core has trouble.

@@ -125,6 +125,11 @@ impl Persistence {
         self.call(move |keeper| keeper.set_schedule(points))
     }
 
+    /// All items were flushed. A node that relies on snapshots begins one, so that a crash does not bring them back.
+    pub fn handle_flush(&self) {
+        self.send(Keeper::handle_flush);
+    }
+
     /// SWAPDB, while no request is under way. After an error the numbers are as before.
     pub fn swap_numbers(&self, databases: &Databases, one: u8, other: u8) -> Result<(), String> {
         if self.tasks.is_none() {

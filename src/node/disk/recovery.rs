@@ -31,10 +31,15 @@ impl Keeper {
     pub fn check(config: &Config) -> Result<(), String> {
         let Config { options, disk } = config;
         let Some(path) = &options.data_dir else { return Ok(()) };
-        let Some(state) = State::read(path)? else { return Ok(()) };
+        let Some(state) = State::read(path)? else {
+            return if disk.durability == Durability::None { Ok(()) } else { folder::check_new(path, options) };
+        };
         // The default id holds the port, which may be known only later.
         if !disk.adopts && options.addresses.iter().all(|address| address.port() != 0) {
-            folder::check_owner(path, &state, &ring::own_id(options).map_err(|error| error.0)?, &options.cluster_name)?;
+            let node = ring::own_id(options).map_err(|error| error.0)?;
+            if !folder::has_moved(path, &state, &node, options) {
+                folder::check_owner(path, &state, &node, &options.cluster_name)?;
+            }
         }
         check_mode(path, &state, disk)
     }
@@ -47,6 +52,13 @@ impl Keeper {
         if let Some(fsync) = folder.state.log.as_ref().and_then(|log| log.ordered).filter(|_| !self.logging.is_on) {
             log::warn!("the log that a client has turned on is continued; `CONFIG SET appendonly no` ends it");
             (self.logging.is_on, self.handle.published.node().settings.fsync) = (true, fsync);
+        }
+        // Otherwise every later start would go back to this one snapshot.
+        if !self.logging.is_on && !self.saving.is_on && folder.state.snapshot.is_some() && folder.state.cold_reason.is_none() {
+            log::warn!(
+                "--data_dir holds a snapshot: it is loaded, and renewed at the stop; `--durability snapshot` adds a schedule"
+            );
+            self.saving.is_on = true;
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
 use super::state::{Snapshot, State};
 use super::{Refused, STOPPING, SavePoint, Stage};
+use crate::node::ring::members;
 use crate::runtime::clock::unix_ms;
 use crate::runtime::core::Core;
 use crate::storage::SnapshotWriter;
@@ -80,9 +81,15 @@ impl Keeper {
         Ok(())
     }
 
-    /// Orders a snapshot of all writes so far, behind a running one. There is one such caller at a time.
+    /// Orders a snapshot of all writes so far, behind a running one. It takes the place of one that nobody waits for.
     pub(super) fn queue_snapshot(&mut self, done: Done) {
         self.saving.queued = Some(done);
+    }
+
+    pub(super) fn handle_flush(&mut self) {
+        if self.saving.is_on && !self.logging.is_on {
+            self.saving.queued.get_or_insert_with(|| Box::new(drop));
+        }
     }
 
     pub(super) fn set_schedule(&mut self, points: Vec<SavePoint>) -> Result<(), String> {
@@ -189,7 +196,10 @@ impl Keeper {
         // The numbers stay those of the beginning: the files may lack writes that came before a later SWAPDB.
         let snapshot = Snapshot { unix_s, ..plan.snapshot };
         let inner = State { snapshot: Some(Snapshot { number: None, ..snapshot.clone() }), ..self.claim()?.state.emptied() };
-        inner.write(&snapshot.folder(&plan.data_dir)).map_err(|error| unwritable(&plan.data_dir, &error))?;
+        let folder = snapshot.folder(&plan.data_dir);
+        // A restored member needs its table, which is replaced but never changed. A fixed ring has none.
+        _ = std::fs::hard_link(plan.data_dir.join(members::FILE_NAME), folder.join(members::FILE_NAME));
+        inner.write(&folder).map_err(|error| unwritable(&plan.data_dir, &error))?;
         self.commit(|state| (state.snapshot, state.cold_reason) = (Some(snapshot), None))?;
         self.saving.saved_at = Instant::now();
         let snapshots = &mut self.handle.published.node().snapshots;

@@ -325,7 +325,7 @@ pub const ROWS: &[Row] = &[
     row(DISK, "disk_size", One("MB"), "2.25 times --memory_size")
         .bounds(Megabytes(1 << 26))
         .note(", at least 1.5 times --memory_size and 8m per core")
-        .doc("Maximum size of the log. Snapshots need additional space."),
+        .doc("Maximum size of the log; it does not grow with `cache_memlimit` or `maxmemory`. Snapshots need additional space."),
     row(DISK, "snapshot_every", One("SECONDS"), "3600 with --durability snapshot, else 0")
         .bounds(Number(0, 365 * 24 * 3600))
         .note(", 0 for no schedule")
