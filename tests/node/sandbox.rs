@@ -224,6 +224,7 @@ const CALLS: &[(&str, c_long)] = &[
     ("fallocate", libc::SYS_fallocate),
     ("fadvise64", libc::SYS_fadvise64),
     ("copy_file_range", libc::SYS_copy_file_range),
+    ("linkat", libc::SYS_linkat),
     ("fchownat", libc::SYS_fchownat),
     ("getuid", libc::SYS_getuid),
     ("geteuid", libc::SYS_geteuid),
