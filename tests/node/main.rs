@@ -12,6 +12,7 @@ mod api;
 mod asking;
 mod databases;
 mod descriptors;
+mod durable;
 mod exporter;
 mod folder;
 mod formats;
