@@ -432,6 +432,8 @@ impl Engine {
     pub(super) fn bump_version(&mut self, location: Location, now: Timestamp) {
         if self.options.replication.is_some() || self.journal.is_on {
             self.renew(location, now);
+        } else {
+            self.journal.changes_count += 1;
         }
     }
 

@@ -65,7 +65,7 @@ pub(super) struct Journal {
     wants_sync: bool,
     /// The structures that are being copied, by `Target`.
     copies: [Option<Box<structures::Progress>>; 2],
-    changes_count: u64,
+    pub changes_count: u64,
     pub refused_count: u64,
     #[cfg(feature = "planted_faults")]
     mistake: Option<JournalMistake>,
@@ -213,6 +213,14 @@ impl Engine {
             Gate::Behind => Err(Fault::Busy),
             Gate::Full | Gate::Closed | Gate::Failed => Err(Fault::Line(DISK_FAILED)),
         }
+    }
+
+    /// As `may_write`, for a flush or a delete: those go on while the log is at its bound.
+    ///
+    /// # Errors
+    /// As `may_write`.
+    pub fn may_remove(&self) -> Result<(), Fault> {
+        if self.journal.gate == Gate::Full { Ok(()) } else { self.may_write() }
     }
 
     /// Whether writes are `Busy` because of the disk.

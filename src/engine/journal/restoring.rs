@@ -6,7 +6,7 @@
 //! Lives here: the engine's part of a start, and what fits. Not here: files, other core counts, moved databases (`shard::Loader`).
 
 use super::Entries;
-use crate::call::Large;
+use crate::call::{Kind, Large};
 use crate::command::Replica;
 use crate::engine::copies::VERSION_END;
 use crate::engine::execute::{Found, Refusal, TRIES_MAX};
@@ -79,8 +79,9 @@ impl Engine {
             return Restored::Taken;
         }
         let bytes = limits::item_total_bytes(replica.key.bytes.len(), replica.value.len());
-        let is_too_long = bytes > self.options.item_bytes_max as usize && replica.typing.kind == crate::call::Kind::STRING;
-        if is_too_long && !self.is_precious(&replica.key) {
+        let is_too_long = bytes > self.options.item_bytes_max as usize && replica.typing.kind == Kind::STRING;
+        // Other nodes could not receive it. A lone node keeps it: one start with a forgotten option must not delete it.
+        if is_too_long && !is_alone && !self.is_precious(&replica.key) {
             return self.skip(&replica.key);
         }
         self.put_restored(replica).unwrap_or_else(|| self.overdraw_restored(replica, bytes))

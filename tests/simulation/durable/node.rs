@@ -30,6 +30,7 @@ pub struct Setup {
     pub syncing: Syncing,
     pub memory_bytes: usize,
     pub disk_bytes: u64,
+    pub item_bytes_max: u32,
     pub databases: &'static Databases,
     pub eviction_disabled: bool,
     pub has_tombstones: bool,
@@ -43,6 +44,7 @@ impl Default for Setup {
             syncing: Syncing::Always,
             memory_bytes: 32 << 20,
             disk_bytes: 64 << 20,
+            item_bytes_max: 1 << 20,
             databases: Databases::plain(),
             eviction_disabled: false,
             has_tombstones: false,
@@ -58,8 +60,13 @@ impl Setup {
 
     pub fn shard(&self) -> Shard {
         let replication = self.has_tombstones.then_some(Replication { buckets: BUCKETS, tombstone_s: 600, node: 0 });
-        let options =
-            Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: self.eviction_disabled, replication };
+        let options = Options {
+            item_bytes_max: self.item_bytes_max,
+            core: 0,
+            cores: 1,
+            eviction_disabled: self.eviction_disabled,
+            replication,
+        };
         let mut engine =
             Engine::with_secret(options, Arena::new(self.memory_bytes, 64 << 20, 1).unwrap(), [7, 0x9e37_79b9_7f4a_7c15]);
         engine.serve(types::built_in());

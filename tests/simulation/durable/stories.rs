@@ -5,11 +5,13 @@
 use std::path::Path;
 
 use pbcache::call::databases::{Databases, Properties};
+use pbcache::command::{Command, Value, Verb};
 use pbcache::engine::{DISK_FAILED, Merge};
 use pbcache::key::Key;
 use pbcache::routing::Place;
 use pbcache::shard::{LoadError, Saver, Shard};
 use pbcache::storage::{Log, Reader, Record, SnapshotWriter};
+use pbcache::time::Exptime;
 use pbcache::version::Version;
 
 use super::commands;
@@ -145,6 +147,23 @@ fn items_that_a_smaller_memory_has_left_out_do_not_return_to_a_larger_one() {
 }
 
 #[test]
+fn a_lone_node_keeps_strings_above_a_smaller_item_size() {
+    let mut node = Node::new(Setup::default());
+    fill(&mut node, 0, 1, 200_000);
+    node.setup.item_bytes_max = 1024;
+    node.power_cycle(0);
+    assert_eq!(node.ask("STRLEN k0"), ":200000");
+}
+
+#[test]
+fn a_touch_counts_as_a_change_without_a_log() {
+    let mut shard = Setup::default().shard();
+    ask(&mut shard, 0, "SET k v", START);
+    shard.engine.execute(&Command { key: Key::new(b"k"), verb: Verb::Touch(Exptime::of_line(9)), value: Value::EMPTY }, START);
+    assert_eq!(shard.engine.changes_count(), 2);
+}
+
+#[test]
 fn a_full_node_that_may_not_evict_starts_with_all_items_or_not_at_all() {
     for (setup, database) in [(with_queue(), QUEUE), (Setup { eviction_disabled: true, ..Setup::default() }, 0)] {
         let mut node = Node::new(Setup { memory_bytes: 2 << 20, ..setup });
@@ -214,6 +233,7 @@ fn a_log_at_its_bound_takes_deletes_and_then_all_writes_again() {
     let mut set = |number| (node.ask(&format!("SET k{number} {}", "v".repeat(2000))), node.turn(u64::MAX)).0;
     let count = (0..1000).position(|number| set(number).contains(DISK_FAILED)).unwrap();
     assert!(node.ask("PEXPIRE k0 9000").contains(DISK_FAILED) && !node.shard.engine.has_disk_failed());
+    assert!(node.shard.engine.may_remove().is_ok() && node.shard.engine.may_write().is_err());
     (1..count).for_each(|number| assert_eq!(node.ask(&format!("DEL k{number}")), ":1"));
     node.sync();
     assert_eq!(node.ask("SET later v"), "+OK");
