@@ -126,16 +126,17 @@ impl NodeState {
         };
         if at <= now {
             self.cores.tell_channels(ChannelRequest::Flushed);
+            self.persistence.handle_flush();
         }
         // Behind the notice in that core's inbox: a client that begins to track after the reply must not get it.
         let _ = self.cores.ask_one(0, |core| core.context.shard.counters.cmd_flush += 1);
         if flushed { Ok(()) } else { Err(Refused::FlushIncomplete) }
     }
 
-    /// Whether a core refuses writes because its log has failed.
+    /// Whether a core refuses even deletes. A log that is only at its bound takes a flush, which makes room.
     pub fn has_disk_failed(&self) -> bool {
         self.persistence.settings().has_log
-            && self.cores.ask(|core| matches!(core.context.shard.engine.may_write(), Err(Fault::Line(_)))).contains(&true)
+            && self.cores.ask(|core| matches!(core.context.shard.engine.may_remove(), Err(Fault::Line(_)))).contains(&true)
     }
 
     /// Carries out the delayed flush if its time has come. While it waits, returns when to look again.
@@ -150,6 +151,7 @@ impl NodeState {
             log::warn!("a delayed flush_all did not reach every core of this node; flush again");
         }
         self.cores.tell_channels(ChannelRequest::Flushed);
+        self.persistence.handle_flush();
         None
     }
 

@@ -182,8 +182,6 @@ fn limit_files(server: &Server, bytes: u64) {
 #[test]
 fn a_failed_log_is_told_everywhere_and_nothing_is_flushed() {
     let place = Place::new();
-    // SAFETY: no handler is installed. The node inherits this, and gets an error instead of the signal.
-    unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
     let (server, mut redis) = place.start("--durability everysec");
     assert_eq!(redis.ask("SET kept v; WAITAOF 1 0 0"), "OK; 1 0");
     limit_files(&server, 0);
