@@ -218,9 +218,9 @@ fn reach(record: &Record, members: &Members, reports: Option<&Reports>, survey: 
     }
     let of = |reports: &Reports| reports.others.iter().find(|(id, _)| *id == record.id).map(|(_, report)| report.is_there);
     match (reports.and_then(of), members.heard(&record.id)) {
-        (Some(false), _) => "away",
         // Gossip hears of a return later than the links do.
-        (Some(true), _) if survey.is_settled && !record.is_front => "up",
+        (Some(_), _) if survey.is_settled && !record.is_front => "up",
+        (Some(false), _) => "away",
         (_, Reach::Down) => "down",
         (_, Reach::Suspect) => "suspect",
         (Some(true), _) | (None, Reach::Up) => "up",
