@@ -346,11 +346,11 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
     }
 }
 
-/// Whether an item stays though it may be stale: it is of a kept database on disk, and no node that asks for the purge has a copy.
+/// Whether an item stays though it may be stale: it is on disk and may not be evicted, and no node that asks for the purge has a copy.
 fn is_spared(turn: &Turn<'_>, key: &Key<'_>) -> bool {
     let Cluster { handoffs, view, .. } = &*turn.cluster;
     let mut senders = handoffs.purges.current.waiting.iter().filter_map(|from| from.node);
     (handoffs.is_restored || turn.engine.has_journal())
-        && turn.engine.is_kept(key.bytes)
+        && turn.engine.is_precious(key)
         && !senders.any(|node| view.owns(node, turn.bucket_of(key.hash)))
 }
