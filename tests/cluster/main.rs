@@ -10,6 +10,7 @@ mod changing;
 mod channels;
 mod collections;
 mod databases;
+mod durable;
 mod http;
 mod long_answers;
 mod long_keys;

@@ -17,7 +17,7 @@ const TWO_COPIES: [&str; 4] = ["--cores", "1", "--redundancy", "2"];
 const WAIT: Duration = Duration::from_secs(60);
 
 #[track_caller]
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
         assert!(begun.elapsed() < WAIT, "it takes too long: {what}");
@@ -83,6 +83,26 @@ fn a_ring_is_not_settled_while_a_member_is_down() {
         ring.restart(2);
         expect_ready(&ring, 2);
     }
+}
+
+/// Symptoms: `same_view no` in a healthy ring, and a returned node shown as down in a settled one. Causes: the view was that of the handshake,
+/// and gossip is slower than links. Cures: every report tells the view, and the answers of a settled ring count before gossip.
+#[test]
+fn a_settled_ring_shows_its_members_as_up_and_of_one_view() {
+    let mut ring = joined(3);
+    until("both peers have this view", || {
+        let stats = ring.connect(0).stats("peers");
+        stats.iter().filter(|(name, value)| name.ends_with(":same_view") && value == "yes").count() == 2
+    });
+    ring.kill(2);
+    expect_waiting(&ring, 0, 2);
+    ring.restart(2);
+    until("the ring is settled", || {
+        let status = ring.json(0, &["status"]);
+        let is_up = |node: &serde_json::Value| node["reach"] == "up" || node["reach"] == "here";
+        assert!(status["settled"] != true || status["nodes"].as_array().unwrap().iter().all(is_up), "{status}");
+        status["settled"] == true
+    });
 }
 
 /// Symptom: a node said "settled" while a second one refilled a third. Cause: it knew only its own debts. Cure: all members are asked.

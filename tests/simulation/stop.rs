@@ -5,6 +5,8 @@
 //!
 //! Lives here: how a node ends, as `node` and the runtime do it, and these runs. Not here: machinery (`world`), what is judged (`laws`).
 
+mod power;
+
 use std::collections::BTreeSet;
 
 use pbcache::buffer::Buffer;

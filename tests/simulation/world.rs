@@ -11,6 +11,8 @@
 //!
 //! Lives here: the machinery. Not here: what clients do (`clients`), what must hold (`laws`), which faults come (`main`).
 
+pub mod disks;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::{Arc, Once};
@@ -106,6 +108,7 @@ pub struct Node {
     pub(super) view: Arc<View>,
     pub arena: Arc<Arena>,
     pub build: Build,
+    pub disks: Option<disks::Disks>,
 }
 
 /// One direction of one link, as TCP keeps it.
@@ -291,7 +294,7 @@ impl World {
         let shards = (0..cores).map(core).collect();
         let incarnation = self.random.draw() | 1;
         let ticked = vec![(0, 0); usize::from(cores)];
-        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms, view, arena, build }
+        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms, view, arena, build, disks: None }
     }
 
     fn at(&mut self, time: u64, event: Event) {
@@ -357,6 +360,7 @@ impl World {
             return self.evil_acts();
         }
         for core in 0..self.nodes[node].cores.len() {
+            self.write_log(node, core, true);
             let (ticked_at, ticks) = self.nodes[node].ticked[core];
             let is_busy = self.nodes[node].cores[core].cluster.as_ref().unwrap().is_busy(self.moment());
             if !is_busy && ticks >= TICKS_BEFORE_SLEEP && self.now < ticked_at + IDLE_TICK_MS {
@@ -397,6 +401,7 @@ impl World {
         let (now, at) = (self.clock(node), self.moment());
         self.nodes[node].ticked[core].1 = 0;
         let result = run(&mut self.nodes[node].cores[core].turn(now, at).unwrap());
+        self.write_log(node, core, false);
         self.drain(node, core);
         result
     }
@@ -505,6 +510,7 @@ impl World {
                 let reply = self.nodes[node].cores[core].engine.execute(command, now);
                 let reply = if let Reply::Busy = reply { Reply::Error(pbcache::command::Error::OutOfMemory) } else { reply };
                 protocol::encode(framing, command.key.bytes, &reply, &mut output);
+                self.write_log(node, core, false);
                 match origin {
                     Origin::Connection(ticket) => self.answer(ticket, output.flatten()),
                     Origin::Core(core, ticket) => self.answer_core(node, core, ticket, output.flatten()),
@@ -553,6 +559,7 @@ impl World {
     /// The second half of a flush: all cores of the node hear of the fence.
     pub fn raise_fences(&mut self, node: usize, fence: u64) {
         self.nodes[node].cores.iter_mut().for_each(|core| core.engine.raise_fence(Version::from_bits(fence)));
+        (0..self.nodes[node].cores.len()).for_each(|core| self.write_log(node, core, false));
     }
 
     fn delay(&mut self) -> u64 {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use pbcache::call::{Registry, Spec};
 use pbcache::membership::file;
-use pbcache::peer::agreement::{Feature, Offer, PROTOCOL, PROTOCOL_MIN, protocol_6};
+use pbcache::peer::agreement::{Feature, Kept, Offer, PROTOCOL, PROTOCOL_MIN, protocol_6};
 use pbcache::peer::frame::{self, HEAD_BYTES, Head, Horizon, Kind, PutDone};
 use pbcache::peer::stream::Stream;
 use pbcache::types;
@@ -33,9 +33,14 @@ fn samples_of(protocol: u16) -> Samples {
     (offer.release, offer.protocols) = ("0.2.0", 6..=7);
     let (offer, mut caller, mut samples) = (Arc::new(offer), Stream::silent(0), Samples::default());
     caller.call_with(local("caller"), offer.clone());
-    samples.handshake([caller, Stream::called_with(local("called"), offer)]);
+    samples.handshake([caller, Stream::called_with(local("called"), offer.clone())]);
     samples.add("features", vec![Feature::PulledReplies as u8, Feature::HeldKeys as u8]);
     samples.frame("full", (Kind::PutDone, frame::PutDoneFlags::FULL.bits()), b"", |meta| PutDone::Busy.write(meta));
+    let with_disk = Offer::clone(&offer).with_disk(Some(Kept::default()), true);
+    let mut called = Stream::called_with(local("called"), Arc::new(with_disk));
+    called.handshake(&recorded("handshake hello")[1]).unwrap();
+    samples.add("answer with a disk", std::mem::take(&mut called.output.bytes));
+    samples.add("begin flags", vec![frame::BeginFlags::SHARED.bits()]);
     samples
 }
 

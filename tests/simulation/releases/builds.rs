@@ -114,17 +114,23 @@ impl World {
         Local { identity, key: None, nonce, is_known: true }
     }
 
+    fn offer(&self, node: usize) -> Option<Arc<Offer>> {
+        let (offer, shard) = (Offer::clone(self.build(node).offer.as_ref()?), &self.nodes[node].cores[0]);
+        Some(Arc::new(offer.with_disk(shard.cluster.as_ref()?.kept(), shard.engine.has_journal())))
+    }
+
     /// Both sides of a new connection; the first has said hello.
     pub fn streams(&mut self, source: usize, (target, core): (usize, u16)) -> [Stream; 2] {
         let (caller, called) = (self.local(source, core), self.local(target, core));
+        let offers = (self.offer(source), self.offer(target));
         let (source, target) = (self.build(source), self.build(target));
         let mut calling = Stream::silent(frame::value_bytes_max(source.item_bytes_max));
-        match &source.offer {
-            Some(offer) => calling.call_with(caller, offer.clone()),
+        match offers.0 {
+            Some(offer) => calling.call_with(caller, offer),
             None => calling.call(caller),
         }
-        match &target.offer {
-            Some(offer) => [calling, Stream::called_with(called, offer.clone())],
+        match offers.1 {
+            Some(offer) => [calling, Stream::called_with(called, offer)],
             None => [calling, Stream::called(called, frame::value_bytes_max(target.item_bytes_max))],
         }
     }
@@ -189,7 +195,7 @@ pub fn link_up(turn: &mut Turn<'_>, link: LinkId, identity: &Identity, agreement
 
 /// The same for a link of another node.
 pub fn admit(turn: &mut Turn<'_>, identity: &Identity, agreement: Option<&Arc<Agreement>>) -> Option<PeerId> {
-    let node = turn.handle_inbound(identity)?;
+    let node = turn.handle_inbound_agreed(identity, agreement)?;
     if let Some(agreement) = agreement {
         turn.cluster.links.handle_agreement(node, identity, agreement);
     }

@@ -1,0 +1,147 @@
+//! Rings of real nodes with logs: they are killed, one or all, and start again from their folders.
+//!
+//! Lives here: these stories. Not here: lost blocks and planted mistakes (`simulation`).
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::changing::settled;
+use super::ring::Ring;
+
+/// Three joined nodes with two copies, and a folder each.
+struct DurableRing {
+    ring: Ring,
+    folders: Folders,
+}
+
+struct Folders {
+    root: PathBuf,
+    durability: &'static str,
+}
+
+impl Folders {
+    fn with_options<T>(&self, node: usize, cores: &str, run: impl FnOnce(&[&str]) -> T) -> T {
+        let folder = self.root.join(node.to_string()).display().to_string();
+        run(&["--redundancy", "2", "--cores", cores, "--durability", self.durability, "--data_dir", &folder])
+    }
+}
+
+impl Drop for Folders {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.root);
+    }
+}
+
+impl DurableRing {
+    fn start(name: &str, durability: &'static str) -> Self {
+        let folders =
+            Folders { root: std::env::temp_dir().join(format!("pbcache-ring-{name}-{}", std::process::id())), durability };
+        let mut ring = folders.with_options(0, "2", Ring::found);
+        ring.options_of_all(&[]);
+        (1..3).for_each(|node| _ = folders.with_options(node, "1", |options| ring.join(0, options)));
+        settled(&ring, &[1, 2]);
+        Self { ring, folders }
+    }
+
+    fn restart(&mut self, node: usize, cores: &str) {
+        self.folders.with_options(node, cores, |options| self.ring.options_of_all(options));
+        self.ring.restart(node);
+    }
+
+    /// The keys whose writes were answered. A node that has just died may fail some.
+    fn fill(&self, prefix: &str, count: usize) -> Vec<String> {
+        let mut client = self.ring.connect(0);
+        let stored: Vec<_> =
+            (0..count).map(|number| format!("{prefix}{number}")).filter(|key| client.set(key) == "STORED").collect();
+        assert!(stored.len() > count / 2, "{} writes only", stored.len());
+        stored
+    }
+
+    /// The same for deletes.
+    fn delete(&self, mut keys: Vec<String>) -> Vec<String> {
+        let mut client = self.ring.connect(0);
+        keys.retain(|key| client.line(&format!("delete {key}\r\n")) == "DELETED");
+        keys
+    }
+
+    fn streamed(&self, node: usize) -> usize {
+        self.ring.connect(node).stat("handoff", "items_streamed").parse().unwrap()
+    }
+}
+
+#[test]
+fn all_nodes_are_killed_and_lose_neither_an_answered_write_nor_a_hint() {
+    let mut nodes = DurableRing::start("all", "always");
+    let mut keys = nodes.fill("early", 120);
+    nodes.ring.kill(2);
+    let deleted = nodes.delete(keys.split_off(60));
+    keys.extend(nodes.fill("late", 60));
+    (0..2).for_each(|node| nodes.ring.kill(node));
+    nodes.restart(0, "1");
+    let stats = nodes.ring.connect(0).stats("handoff");
+    assert!(stats.iter().any(|(name, value)| name.ends_with(":pending") && value != "0"), "{stats:?}");
+    nodes.restart(2, "2");
+    nodes.restart(1, "1");
+    settled(&nodes.ring, &[0]);
+    nodes.ring.kill(0);
+    nodes.ring.expect_all(&[2], &keys);
+    assert_eq!(nodes.ring.connect(2).get_many(&deleted), []);
+}
+
+#[test]
+fn a_node_that_returns_with_its_log_is_not_refilled() {
+    let mut nodes = DurableRing::start("one", "everysec");
+    let mut keys = nodes.fill("early", 600);
+    // Items count as kept a moment after the ring has settled, and no client can see when: each round gives them longer.
+    let is_spared = |round: usize| {
+        std::thread::sleep(Duration::from_secs(round as u64));
+        nodes.ring.kill(2);
+        keys.extend(nodes.fill(&format!("missed{round}:"), 10));
+        let before = nodes.streamed(0) + nodes.streamed(1);
+        nodes.restart(2, "1");
+        settled(&nodes.ring, &[0]);
+        (0..3).map(|node| nodes.streamed(node)).sum::<usize>() - before < 200
+    };
+    assert!((1..10).any(is_spared), "the node is sent its whole share at every start");
+    nodes.ring.kill(0);
+    nodes.ring.expect_all(&[2], &keys);
+}
+
+#[test]
+fn a_removed_node_brings_back_none_of_its_items() {
+    let mut nodes = DurableRing::start("removed", "always");
+    let mut keys = nodes.fill("key", 100);
+    nodes.ring.kill(2);
+    let (text, code) = nodes.ring.operate(0, &["remove", &nodes.ring.id(2), "--force"]);
+    assert_eq!(code, 0, "{text}");
+    settled(&nodes.ring, &[0, 1]);
+    let deleted = nodes.delete(keys.split_off(50));
+    // Its own table still calls it a member, so it loads its log.
+    nodes.restart(2, "1");
+    super::settling::until("the node is a member again", || {
+        if nodes.ring.has_ended(2, Duration::ZERO) {
+            nodes.restart(2, "1");
+        }
+        nodes.ring.member(0, 2)["state"] == "normal"
+    });
+    settled(&nodes.ring, &[0]);
+    nodes.ring.expect_all(&[2], &keys);
+    assert_eq!(nodes.ring.connect(2).get_many(&deleted), []);
+}
+
+#[test]
+fn a_join_goes_on_after_all_nodes_were_killed() {
+    let mut nodes = DurableRing::start("join", "always");
+    let mut keys = nodes.fill("early", 600);
+    assert_eq!(nodes.ring.operate(0, &["pace", "1"]).1, 0);
+    nodes.folders.with_options(3, "1", |options| nodes.ring.join(0, options));
+    super::settling::until("items move", || nodes.ring.member(0, 3)["items"].as_u64() > Some(0));
+    keys.extend(nodes.fill("late", 20));
+    (0..4).for_each(|node| nodes.ring.kill(node));
+    (0..4).for_each(|node| nodes.restart(node, "1"));
+    assert_eq!(nodes.ring.operate(0, &["pace", "0"]).1, 0);
+    settled(&nodes.ring, &[3, 0]);
+    assert_eq!(nodes.ring.member(0, 3)["state"], "normal");
+    nodes.ring.kill(0);
+    nodes.ring.expect_all(&[3], &keys);
+}

@@ -1,0 +1,118 @@
+//! A simulated disk for each node, with the real log on it.
+//!
+//! With `always` the disk answers before anything leaves a core, which stands for the runtime's holding of answers. With `everysec` it
+//! answers at the node's tick, so a crash loses the last writes.
+//!
+//! Lives here: writing, and the start from a disk. Not here: the disk's faults (`disk`), the stories (`stop::power`).
+
+use std::path::Path;
+
+use pbcache::cluster::Restored;
+use pbcache::shard::{Disk, Loader};
+use pbcache::storage::{Log, LogOptions, Origin, Reader, Syncing};
+
+use super::World;
+use crate::disk::{SimulatedDisk, small_options};
+
+/// The data folder of a node.
+#[derive(Clone)]
+pub struct Folder {
+    pub device: SimulatedDisk,
+    syncing: Syncing,
+    generation: u32,
+    /// Of that generation; 0 while the folder is empty.
+    cores: u16,
+}
+
+impl Folder {
+    pub fn new(syncing: Syncing, seed: u64) -> Self {
+        Self { device: SimulatedDisk::new(seed), syncing, generation: 0, cores: 0 }
+    }
+
+    fn options(&self, core: u16, buckets: u32, seed: u64) -> LogOptions {
+        let mut options =
+            small_options(Origin { generation: self.generation, core, cores: self.cores, buckets }, self.syncing, seed);
+        options.disk_bytes = 256 << 20;
+        options
+    }
+}
+
+/// The folder of a node, and the logs of its cores.
+pub struct Disks {
+    pub folder: Folder,
+    pub logs: Vec<Disk>,
+}
+
+impl World {
+    /// Ends a core's turn of its log, if it has one.
+    pub(super) fn write_log(&mut self, node: usize, core: usize, is_tick: bool) {
+        let (now, at) = (self.clock(node), self.moment());
+        let node = &mut self.nodes[node];
+        let Some(Disks { folder, logs }) = node.disks.as_mut().filter(|_| node.alive) else { return };
+        let (log, shard) = (&mut logs[core], &mut node.cores[core]);
+        let mut has_more = log.end_turn(shard, now, at);
+        if !is_tick && folder.syncing != Syncing::Always {
+            return;
+        }
+        for _ in 0..STEPS_MAX {
+            match log.poll(at) {
+                Some(mut ask) => {
+                    let result = folder.device.obey(&mut ask);
+                    log.told(shard, ask, result, at);
+                }
+                None if has_more => {}
+                None => return,
+            }
+            has_more = log.end_turn(shard, now, at);
+        }
+        panic!("a log does not come to rest");
+    }
+
+    /// A node dies, and its disk loses some of the blocks that were not synced.
+    pub fn cut_power(&mut self, node: usize) -> Folder {
+        self.crash(node);
+        let mut folder = self.nodes[node].disks.take().expect("the node has a disk").folder;
+        folder.device.lose_power();
+        folder
+    }
+
+    /// Starts a node from a folder, as `node::disk` does.
+    pub fn start_from(&mut self, node: usize, mut folder: Folder) {
+        self.restart(node);
+        let (now, restored, mut logs) = (self.clock(node), Restored::default(), Vec::new());
+        let (generation, former_cores, cores) = (folder.generation, folder.cores, self.plan.cores[node]);
+        let resumes = former_cores == cores;
+        (folder.generation, folder.cores) = (generation + u32::from(!resumes), cores);
+        for (core, shard) in (0..).zip(&mut self.nodes[node].cores) {
+            shard.cluster = shard.cluster.take().map(|cluster| Box::new(cluster.with_restored(restored.clone())));
+            let (mut loader, mut recovered) = (Loader::new(&[]), None);
+            for former in (0..former_cores).filter(|&former| !resumes || former == core) {
+                let mut reader = Reader::log(&mut folder.device, Path::new("log"), generation, former).unwrap();
+                loader.begin(shard, reader.origin(), now);
+                while let Some(records) = reader.next(&mut folder.device).unwrap() {
+                    loader.load(shard, records, now).unwrap();
+                }
+                loader.end(shard, recovered.insert(reader.finish()), now);
+            }
+            let (loaded, options) =
+                (loader.finish(shard, now).unwrap(), folder.options(core, self.plan.buckets, self.random.draw()));
+            logs.push(match recovered.filter(|_| resumes) {
+                Some(recovered) => Disk::resume(shard, Log::resume(options, &recovered), folder.syncing, loaded),
+                None => Disk::new(shard, Log::create(options), folder.syncing),
+            });
+        }
+        self.nodes[node].disks = Some(Disks { folder, logs });
+        self.sync_logs(node);
+    }
+
+    /// Everything that a node has is on its disk.
+    pub fn sync_logs(&mut self, node: usize) {
+        for core in 0..self.nodes[node].cores.len() {
+            self.nodes[node].cores[core].engine.want_sync();
+            self.write_log(node, core, true);
+        }
+    }
+}
+
+/// Steps of a log at one moment, beyond which it is taken to loop.
+const STEPS_MAX: usize = 1_000_000;
