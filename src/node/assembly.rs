@@ -17,7 +17,7 @@ use super::admin::facts::Facts;
 use super::admin::{self, peer_questions};
 use super::control::{ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
-use super::disk::{Keeper, MemoryFile, Stage};
+use super::disk::{self, Keeper, MemoryFile, Stage};
 use super::options::{Config, Options};
 use super::redis::keyspace::Keyspace;
 use super::redis::{RedisState, channels, transactions};
@@ -132,7 +132,7 @@ fn check(config: &Config) -> Result<IoBackend, StartError> {
         if options.admin.address.port() != 0 && options.admin.token_file.as_deref().is_some_and(|path| is_plain(&path)) {
             admin::guard::Guard::new(options)?;
         }
-        Keeper::check(config).map_err(StartError)?;
+        disk::check(config).map_err(StartError)?;
     }
     Ok(io)
 }
@@ -306,7 +306,7 @@ impl Starter<'_> {
             threads.push(started.map_err(StartError::no_thread)?);
         }
         drop(ready_sender);
-        keeper.recover(&loading, self.shared.databases, self.plan).map_err(|sentence| match ready.try_recv() {
+        disk::recover(keeper, &loading, self.shared.databases, self.plan).map_err(|sentence| match ready.try_recv() {
             Ok(Err(error)) => StartError(preflight::start_failure(&error)),
             _ => StartError(sentence),
         })?;

@@ -30,7 +30,7 @@ use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
 use super::logging::CHANGING;
 use super::state::State;
-use super::{Persistence, STOPPING};
+use super::{Persistence, STOPPING, logging, snapshots};
 use crate::node::ring::members;
 use crate::node::start::start_thread;
 use crate::storage::FORMAT;
@@ -82,52 +82,50 @@ impl Drop for Socket {
     }
 }
 
-impl Keeper {
-    /// Calls `done` when the folder has, or its log will have after a sync, all writes so far.
-    fn prepare_backup(&mut self, done: Done) {
-        if self.logging.is_on { done(Ok(())) } else { self.queue_snapshot(done) }
-    }
+/// Calls `done` when the folder has, or its log will have after a sync, all writes so far.
+fn prepare_backup(keeper: &mut Keeper, done: Done) {
+    if keeper.logging.is_on { done(Ok(())) } else { snapshots::queue_snapshot(keeper, done) }
+}
 
-    fn begin_backup(&mut self) -> Result<Manifest, String> {
-        let folder = self.claim()?;
-        let (path, whole) = (folder.path.clone(), folder.state.clone());
-        let mut state = whole.emptied();
-        let mut files = match (whole.log, whole.snapshot) {
-            (Some(log), _) => {
-                state.log = Some(log);
-                self.hold_log()?
-            }
-            (None, Some(snapshot)) if !self.logging.is_on && whole.cold_reason.is_none() => {
-                let snapshot = state.snapshot.insert(snapshot);
-                (0..snapshot.layout.cores).map(|core| (snapshot.path(&path, core), u64::MAX)).collect()
-            }
-            _ => return Err(CHANGING.into()),
-        };
-        // Without its table a restored member would count as new, and begin empty.
-        files.extend(Some((path.join(members::FILE_NAME), u64::MAX)).filter(|(table, _)| table.exists()));
-        self.is_copied = true;
-        let relative = |(file, bytes): (PathBuf, u64)| (file.strip_prefix(&path).unwrap_or(&file).into(), bytes);
-        Ok(Manifest { format: FORMAT, state, files: files.into_iter().map(relative).collect() })
-    }
+fn begin_backup(keeper: &mut Keeper) -> Result<Manifest, String> {
+    let folder = keeper.claim()?;
+    let (path, whole) = (folder.path.clone(), folder.state.clone());
+    let mut state = whole.emptied();
+    let mut files = match (whole.log, whole.snapshot) {
+        (Some(log), _) => {
+            state.log = Some(log);
+            logging::hold_log(keeper)?
+        }
+        (None, Some(snapshot)) if !keeper.logging.is_on && whole.cold_reason.is_none() => {
+            let snapshot = state.snapshot.insert(snapshot);
+            (0..snapshot.layout.cores).map(|core| (snapshot.path(&path, core), u64::MAX)).collect()
+        }
+        _ => return Err(CHANGING.into()),
+    };
+    // Without its table a restored member would count as new, and begin empty.
+    files.extend(Some((path.join(members::FILE_NAME), u64::MAX)).filter(|(table, _)| table.exists()));
+    keeper.is_copied = true;
+    let relative = |(file, bytes): (PathBuf, u64)| (file.strip_prefix(&path).unwrap_or(&file).into(), bytes);
+    Ok(Manifest { format: FORMAT, state, files: files.into_iter().map(relative).collect() })
+}
 
-    /// An answer proves that this process has held the files until now.
-    fn end_backup(&mut self) -> Result<(), String> {
-        self.is_copied = false;
-        self.on_disks(|disk, _| disk.storage_mut().unpin_files());
-        self.wants_sweep = true;
-        Ok(())
-    }
+/// An answer proves that this process has held the files until now.
+fn end_backup(keeper: &mut Keeper) -> Result<(), String> {
+    keeper.is_copied = false;
+    logging::on_disks(keeper, |disk, _| disk.storage_mut().unpin_files());
+    keeper.wants_sweep = true;
+    Ok(())
 }
 
 fn serve(mut stream: &UnixStream, persistence: &Persistence) -> io::Result<()> {
     stream.set_read_timeout(Some(SILENCE_MAX))?;
     stream.set_write_timeout(Some(SILENCE_MAX))?;
     let (sender, prepared) = bounded(1);
-    persistence.send(|keeper| keeper.prepare_backup(Box::new(move |result| drop(sender.send(result)))));
+    persistence.send(|keeper| prepare_backup(keeper, Box::new(move |result| drop(sender.send(result)))));
     let prepared = prepared.recv().unwrap_or_else(|_| Err(STOPPING.into()));
-    let manifest = prepared.and_then(|()| persistence.call(Keeper::begin_backup));
+    let manifest = prepared.and_then(|()| persistence.call(begin_backup));
     let copied = send(stream, &manifest).and_then(|()| io::copy(&mut stream, &mut io::sink()));
-    let held = persistence.call(Keeper::end_backup);
+    let held = persistence.call(end_backup);
     copied.and_then(|_| if manifest.is_ok() { send(stream, &held) } else { Ok(()) })
 }
 

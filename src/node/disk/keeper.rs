@@ -16,7 +16,7 @@ use super::logging::Logging;
 use super::snapshots::Saving;
 use super::state::{self, Layout, Membership, State};
 use super::status::{Published, lock};
-use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, numbers};
+use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, logging, numbers, recovery, snapshots};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
 use crate::node::options::{Config, Durability};
@@ -79,7 +79,7 @@ impl Keeper {
             is_stopping: false,
             config,
         };
-        keeper.choose_mode().map_err(StartError)?;
+        recovery::choose_mode(&mut keeper).map_err(StartError)?;
         keeper.publish();
         Ok(keeper)
     }
@@ -104,7 +104,7 @@ impl Keeper {
         // Dropped at the end, so that later callers do not wait.
         let tasks = std::mem::replace(&mut self.tasks, never());
         loop {
-            let pause = [self.tend_log(), self.tend_snapshots()].into_iter().flatten().min();
+            let pause = [logging::tend_log(&mut self), snapshots::tend_snapshots(&mut self)].into_iter().flatten().min();
             self.publish();
             self.sweep().unwrap_or_else(|sentence| log::warn!("old files are not removed: {sentence}"));
             if self.is_stopping {
@@ -124,7 +124,7 @@ impl Keeper {
     /// Writes the last snapshot of a node without a log, and unlocks the folder. The cores have drained.
     pub fn close(mut self, stage: &Stage) -> Result<(), String> {
         let has_log = self.folder.as_ref().is_some_and(|folder| folder.state.log.is_some());
-        let saved = if self.saving.is_on && !has_log { self.save_now(stage) } else { Ok(()) };
+        let saved = if self.saving.is_on && !has_log { snapshots::save_now(&mut self, stage) } else { Ok(()) };
         // The cores must have ended their writes before another process gets the folder.
         _ = stage.run(|_| Ok(()));
         (self.wants_sweep, self.is_copied) = (true, false);

@@ -40,44 +40,45 @@ struct Load<O> {
     is_cancelled: AtomicBool,
 }
 
-impl Keeper {
-    /// Restores the numbers of the databases and loads the items. `open` gives the reader of one old core.
-    pub(super) fn load<S: Source>(
-        &self,
-        stage: &Stage,
-        old: &Layout,
-        open: impl Fn(u16) -> Result<(S, Reader), String> + Send + Sync + 'static,
-    ) -> Result<Vec<CoreLoad>, String> {
-        let (published, started) = (&self.handle.published, Instant::now());
-        published.node().loading_since = Some(started);
-        let moves = numbers::restore(self.databases, &old.places);
-        let (old, new) = (old.clone(), self.layout());
-        let load = Arc::new(Load { open, old, new, moves, published: published.clone(), is_cancelled: false.into() });
-        let (of_cores, mut looks_count) = (load.clone(), 0u64);
-        let mut watch = || {
-            load.is_cancelled.fetch_or(signals::is_pending(), Relaxed);
-            let text = progress(&published.loading().unwrap_or_default());
-            supervisor::status(&text);
-            if looks_count.is_multiple_of(LOOKS_PER_LINE) {
-                log::warn!("{text}");
-            }
-            looks_count += 1;
-        };
-        let loads = stage.run_watched(
-            move |core| of_cores.fill(&mut core.context.shard).inspect_err(|_| of_cores.is_cancelled.store(true, Relaxed)),
-            &mut watch,
-        )?;
-        let loads: Vec<_> =
-            loads.into_iter().collect::<Option<_>>().ok_or("a signal has ended this node while it loaded its items.")?;
-        if looks_count > 0 {
-            supervisor::status("");
+/// Restores the numbers of the databases and loads the items. `open` gives the reader of one old core.
+pub(super) fn load<S: Source>(
+    keeper: &Keeper,
+    stage: &Stage,
+    old: &Layout,
+    open: impl Fn(u16) -> Result<(S, Reader), String> + Send + Sync + 'static,
+) -> Result<Vec<CoreLoad>, String> {
+    let (published, started) = (&keeper.handle.published, Instant::now());
+    published.node().loading_since = Some(started);
+    let moves = numbers::restore(keeper.databases, &old.places);
+    let (old, new) = (old.clone(), keeper.layout());
+    let load = Arc::new(Load { open, old, new, moves, published: published.clone(), is_cancelled: false.into() });
+    let (of_cores, mut looks_count) = (load.clone(), 0u64);
+    let mut watch = || {
+        load.is_cancelled.fetch_or(signals::is_pending(), Relaxed);
+        let text = progress(&published.loading().unwrap_or_default());
+        supervisor::status(&text);
+        if looks_count.is_multiple_of(LOOKS_PER_LINE) {
+            log::warn!("{text}");
         }
-        published.node().recovery = report(&loads, started);
-        Ok(loads)
+        looks_count += 1;
+    };
+    let loads = stage.run_watched(
+        move |core| of_cores.fill(&mut core.context.shard).inspect_err(|_| of_cores.is_cancelled.store(true, Relaxed)),
+        &mut watch,
+    )?;
+    let loads: Vec<_> =
+        loads.into_iter().collect::<Option<_>>().ok_or("a signal has ended this node while it loaded its items.")?;
+    if looks_count > 0 {
+        supervisor::status("");
     }
+    published.node().recovery = report(&loads, started);
+    Ok(loads)
 }
 
-impl<S: Source, O: Fn(u16) -> Result<(S, Reader), String>> Load<O> {
+impl<S: Source, O> Load<O>
+where
+    O: Fn(u16) -> Result<(S, Reader), String>,
+{
     /// `None` if the load is cancelled.
     fn fill(&self, shard: &mut Shard) -> Result<Option<CoreLoad>, String> {
         let now = || Timestamp { unix_ms: unix_ms() };

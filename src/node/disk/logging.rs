@@ -112,224 +112,222 @@ impl LogPlan {
     }
 }
 
-impl Keeper {
-    pub(super) fn plan_log(&mut self, generation: u32) -> Result<LogPlan, String> {
-        let folder = self.claim()?.path.join(LOG_FOLDER);
-        folder::make(&folder).map_err(|error| unwritable(&folder, &error))?;
-        let (syncing, layout) = (self.handle.settings().fsync.syncing(), self.layout());
-        let even_bytes = self.config.disk.size_bytes / u64::from(layout.cores);
-        let file_bytes = LogOptions::new(folder.clone(), layout.origin(generation, 0), syncing, even_bytes, 0).file_bytes;
-        let shares = *self.logging.shares.insert(Shares { even_bytes, file_bytes });
-        self.handle.published.refresh();
-        let live_bytes = self.handle.published.live_bytes();
-        Ok(LogPlan { folder, generation, layout, syncing, shares, live_bytes, handle: self.persistence() })
-    }
+pub(super) fn plan_log(keeper: &mut Keeper, generation: u32) -> Result<LogPlan, String> {
+    let folder = keeper.claim()?.path.join(LOG_FOLDER);
+    folder::make(&folder).map_err(|error| unwritable(&folder, &error))?;
+    let (syncing, layout) = (keeper.handle.settings().fsync.syncing(), keeper.layout());
+    let even_bytes = keeper.config.disk.size_bytes / u64::from(layout.cores);
+    let file_bytes = LogOptions::new(folder.clone(), layout.origin(generation, 0), syncing, even_bytes, 0).file_bytes;
+    let shares = *keeper.logging.shares.insert(Shares { even_bytes, file_bytes });
+    keeper.handle.published.refresh();
+    let live_bytes = keeper.handle.published.live_bytes();
+    Ok(LogPlan { folder, generation, layout, syncing, shares, live_bytes, handle: keeper.persistence() })
+}
 
-    /// Makes a generation the one that the next start loads.
-    pub(super) fn name_log(&mut self, number: u32) -> Result<(), String> {
-        let ordered = (!self.config.disk.durability.has_log()).then(|| self.handle.settings().fsync);
-        let log = Generation { number, layout: self.layout(), ordered };
-        self.commit(|state| (state.log, state.cold_reason) = (Some(log), None))
-    }
+/// Makes a generation the one that the next start loads.
+pub(super) fn name_log(keeper: &mut Keeper, number: u32) -> Result<(), String> {
+    let ordered = (!keeper.config.disk.durability.has_log()).then(|| keeper.handle.settings().fsync);
+    let log = Generation { number, layout: keeper.layout(), ordered };
+    keeper.commit(|state| (state.log, state.cold_reason) = (Some(log), None))
+}
 
-    pub(super) fn turn_log_on(&mut self) -> Result<(), String> {
-        if !self.logging.is_on {
-            self.begin_generation()?;
-            (self.logging.is_on, self.logging.is_abandoned, self.logging.error) = (true, false, None);
+pub(super) fn turn_log_on(keeper: &mut Keeper) -> Result<(), String> {
+    if !keeper.logging.is_on {
+        begin_generation(keeper)?;
+        (keeper.logging.is_on, keeper.logging.is_abandoned, keeper.logging.error) = (true, false, None);
+    }
+    Ok(())
+}
+
+pub(super) fn turn_log_off(keeper: &mut Keeper) -> Result<(), String> {
+    if keeper.logging.is_on {
+        // Without a schedule, a snapshot may be any age, and no newer one follows.
+        let snapshots = keeper.handle.status().snapshots;
+        let is_outdated = !keeper.saving.is_on && (snapshots.count == 0 || snapshots.changes_since > 0);
+        drop_log(keeper, is_outdated.then(|| "a client had turned the log off".into()))?;
+        close_logs(keeper);
+    }
+    (keeper.logging.is_abandoned, keeper.logging.error) = (false, None);
+    Ok(())
+}
+
+pub(super) fn set_fsync(keeper: &mut Keeper, fsync: Fsync) -> Result<(), String> {
+    if keeper.logging.is_on && !keeper.config.disk.durability.has_log() {
+        keeper.commit(|state| state.log.iter_mut().for_each(|log| log.ordered = Some(fsync)))?;
+    }
+    keeper.handle.published.node().settings.fsync = fsync;
+    on_disks(keeper, move |disk, shard| disk.set_mode(shard, fsync.syncing()));
+    Ok(())
+}
+
+pub(super) fn order_rewrite(keeper: &mut Keeper, done: Done) -> Result<(), Refused> {
+    if !keeper.logging.is_on {
+        return Err(Refused::NoLog);
+    }
+    if keeper.logging.is_rewriting() {
+        return Err(Refused::Rewriting);
+    }
+    on_disks(keeper, |disk, _| disk.storage_mut().clean_all());
+    keeper.logging.rewrite = Some(done);
+    Ok(())
+}
+
+pub(super) fn swap_numbers(keeper: &mut Keeper, one: u8, other: u8) -> Result<(), String> {
+    // A first generation takes the numbers when it is named. In `always` the answer cannot wait for that.
+    let is_first = keeper.logging.growing.is_some() && keeper.logging.error.is_none();
+    if keeper.logging.is_on && (!is_first || keeper.handle.settings().fsync == Fsync::Always) {
+        // The exchange must not outlive the writes before it.
+        sync_log(keeper)?;
+        let mut layout = keeper.layout();
+        layout.places.swap(one.into(), other.into());
+        keeper.commit(|state| state.log.iter_mut().for_each(|log| log.layout = layout.clone()))?;
+    }
+    keeper.databases.swap(one, other);
+    keeper.handle.published.node().swaps_count += 1;
+    Ok(())
+}
+
+/// Keeps the logs from giving up files. Returns the files, each with its durable bytes.
+pub(super) fn hold_log(keeper: &Keeper) -> Result<Vec<(PathBuf, u64)>, String> {
+    sync_log(keeper)?;
+    let cores = keeper.cores()?;
+    let files = cores.ask(|core| core.disk().map(|(disk, _)| disk.storage_mut().pin_files()));
+    let files: Vec<_> = files.into_iter().flatten().collect();
+    if files.len() == cores.inboxes.len() { Ok(files.concat()) } else { Err("a core does not answer; try again.".into()) }
+}
+
+fn sync_log(keeper: &Keeper) -> Result<(), String> {
+    match (&keeper.logging.error, keeper.logging.growing) {
+        (Some(error), _) => Err(error.clone()),
+        (None, Some(_)) => Err(CHANGING.into()),
+        (None, None) => sync_cores(keeper.cores()?, SYNC_WAIT),
+    }
+}
+
+/// Looks at the logs and takes the next step. Returns the time until the next look.
+pub(super) fn tend_log(keeper: &mut Keeper) -> Option<Duration> {
+    let (shares, live_bytes) = (keeper.logging.shares.filter(|_| keeper.logging.is_on)?, keeper.handle.published.live_bytes());
+    on_disks(keeper, move |disk, shard| disk.storage_mut().set_disk_bytes(shares.of(shard.id.0, &live_bytes)));
+    // Older figures may be those of an earlier generation.
+    if !keeper.handle.published.refresh() {
+        return Some(TROUBLE_LOOK);
+    }
+    let figures = keeper.handle.published.all_cores();
+    let worst = figures.iter().filter_map(|core| core.trouble.as_ref()).max_by_key(|trouble| trouble.is_final());
+    let step = match worst {
+        Some(trouble) => handle_trouble(keeper, trouble),
+        None => advance(keeper, &figures),
+    };
+    keeper.logging.is_stuck = step.is_err();
+    if let Err(sentence) = step {
+        if keeper.logging.error.is_none() {
+            log::error!("writes are refused: {sentence}");
         }
-        Ok(())
+        keeper.logging.error = Some(sentence);
+        return Some(TROUBLE_LOOK);
     }
+    keeper.logging.is_rewriting().then_some(PASS_LOOK)
+}
 
-    pub(super) fn turn_log_off(&mut self) -> Result<(), String> {
-        if self.logging.is_on {
-            // Without a schedule, a snapshot may be any age, and no newer one follows.
-            let snapshots = self.handle.status().snapshots;
-            let is_outdated = !self.saving.is_on && (snapshots.count == 0 || snapshots.changes_since > 0);
-            self.drop_log(is_outdated.then(|| "a client had turned the log off".into()))?;
-            self.close_logs();
-        }
-        (self.logging.is_abandoned, self.logging.error) = (false, None);
-        Ok(())
+/// The error says why writes stay refused.
+fn handle_trouble(keeper: &mut Keeper, trouble: &Trouble) -> Result<(), String> {
+    // A backup keeps files from being reused, so a lack of space may end with it.
+    let may_pass = keeper.is_copied && matches!(trouble, Trouble::Bound { .. } | Trouble::Full { .. });
+    if keeper.config.disk.serves_on_error && !may_pass && abandon(keeper, &trouble.to_string()).is_ok() {
+        return Ok(());
     }
-
-    pub(super) fn set_fsync(&mut self, fsync: Fsync) -> Result<(), String> {
-        if self.logging.is_on && !self.config.disk.durability.has_log() {
-            self.commit(|state| state.log.iter_mut().for_each(|log| log.ordered = Some(fsync)))?;
-        }
-        self.handle.published.node().settings.fsync = fsync;
-        self.on_disks(move |disk, shard| disk.set_mode(shard, fsync.syncing()));
-        Ok(())
+    if trouble.is_final() && keeper.logging.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_PAUSE) {
+        keeper.logging.renewed_at = Some(Instant::now());
+        begin_generation(keeper)?;
     }
+    Err(trouble.to_string())
+}
 
-    pub(super) fn order_rewrite(&mut self, done: Done) -> Result<(), Refused> {
-        if !self.logging.is_on {
-            return Err(Refused::NoLog);
-        }
-        if self.logging.is_rewriting() {
-            return Err(Refused::Rewriting);
-        }
-        self.on_disks(|disk, _| disk.storage_mut().clean_all());
-        self.logging.rewrite = Some(done);
-        Ok(())
-    }
+fn abandon(keeper: &mut Keeper, trouble: &str) -> Result<(), String> {
+    let reason = format!("the log was given up after an error: {trouble}");
+    drop_log(keeper, Some(reason.clone()))?;
+    close_logs(keeper);
+    log::error!("items are in memory only, until `CONFIG SET appendonly yes`: {reason}");
+    (keeper.logging.is_abandoned, keeper.logging.error) = (true, Some(reason));
+    Ok(())
+}
 
-    pub(super) fn swap_numbers(&mut self, one: u8, other: u8) -> Result<(), String> {
-        // A first generation takes the numbers when it is named. In `always` the answer cannot wait for that.
-        let is_first = self.logging.growing.is_some() && self.logging.error.is_none();
-        if self.logging.is_on && (!is_first || self.handle.settings().fsync == Fsync::Always) {
-            // The exchange must not outlive the writes before it.
-            self.sync_log()?;
-            let mut layout = self.layout();
-            layout.places.swap(one.into(), other.into());
-            self.commit(|state| state.log.iter_mut().for_each(|log| log.layout = layout.clone()))?;
+/// Takes the log out of `state`. With a reason, the next start does not fall back to the snapshot.
+fn drop_log(keeper: &mut Keeper, cold_reason: Option<String>) -> Result<(), String> {
+    keeper.commit(|state| {
+        if state.log.take().is_some() {
+            state.cold_reason = cold_reason;
         }
-        self.databases.swap(one, other);
-        self.handle.published.node().swaps_count += 1;
-        Ok(())
-    }
+    })
+}
 
-    /// Keeps the logs from giving up files. Returns the files, each with its durable bytes.
-    pub(super) fn hold_log(&self) -> Result<Vec<(PathBuf, u64)>, String> {
-        self.sync_log()?;
-        let cores = self.cores()?;
-        let files = cores.ask(|core| core.disk().map(|(disk, _)| disk.storage_mut().pin_files()));
-        let files: Vec<_> = files.into_iter().flatten().collect();
-        if files.len() == cores.inboxes.len() { Ok(files.concat()) } else { Err("a core does not answer; try again.".into()) }
-    }
-
-    fn sync_log(&self) -> Result<(), String> {
-        match (&self.logging.error, self.logging.growing) {
-            (Some(error), _) => Err(error.clone()),
-            (None, Some(_)) => Err(CHANGING.into()),
-            (None, None) => sync_cores(self.cores()?, SYNC_WAIT),
-        }
-    }
-
-    /// Looks at the logs and takes the next step. Returns the time until the next look.
-    pub(super) fn tend_log(&mut self) -> Option<Duration> {
-        let (shares, live_bytes) = (self.logging.shares.filter(|_| self.logging.is_on)?, self.handle.published.live_bytes());
-        self.on_disks(move |disk, shard| disk.storage_mut().set_disk_bytes(shares.of(shard.id.0, &live_bytes)));
-        // Older figures may be those of an earlier generation.
-        if !self.handle.published.refresh() {
-            return Some(TROUBLE_LOOK);
-        }
-        let figures = self.handle.published.all_cores();
-        let worst = figures.iter().filter_map(|core| core.trouble.as_ref()).max_by_key(|trouble| trouble.is_final());
-        let step = match worst {
-            Some(trouble) => self.handle_trouble(trouble),
-            None => self.advance(&figures),
-        };
-        self.logging.is_stuck = step.is_err();
-        if let Err(sentence) = step {
-            if self.logging.error.is_none() {
-                log::error!("writes are refused: {sentence}");
-            }
-            self.logging.error = Some(sentence);
-            return Some(TROUBLE_LOOK);
-        }
-        self.logging.is_rewriting().then_some(PASS_LOOK)
-    }
-
-    /// The error says why writes stay refused.
-    fn handle_trouble(&mut self, trouble: &Trouble) -> Result<(), String> {
-        // A backup keeps files from being reused, so a lack of space may end with it.
-        let may_pass = self.is_copied && matches!(trouble, Trouble::Bound { .. } | Trouble::Full { .. });
-        if self.config.disk.serves_on_error && !may_pass && self.abandon(&trouble.to_string()).is_ok() {
+/// The next step while no core has trouble.
+fn advance(keeper: &mut Keeper, figures: &[CoreFigures]) -> Result<(), String> {
+    if let Some(generation) = keeper.logging.growing {
+        if figures.iter().any(|core| core.is_rewriting) {
             return Ok(());
         }
-        if trouble.is_final() && self.logging.renewed_at.is_none_or(|at| at.elapsed() >= RENEWAL_PAUSE) {
-            self.logging.renewed_at = Some(Instant::now());
-            self.begin_generation()?;
-        }
-        Err(trouble.to_string())
-    }
-
-    fn abandon(&mut self, trouble: &str) -> Result<(), String> {
-        let reason = format!("the log was given up after an error: {trouble}");
-        self.drop_log(Some(reason.clone()))?;
-        self.close_logs();
-        log::error!("items are in memory only, until `CONFIG SET appendonly yes`: {reason}");
-        (self.logging.is_abandoned, self.logging.error) = (true, Some(reason));
-        Ok(())
-    }
-
-    /// Takes the log out of `state`. With a reason, the next start does not fall back to the snapshot.
-    fn drop_log(&mut self, cold_reason: Option<String>) -> Result<(), String> {
-        self.commit(|state| {
-            if state.log.take().is_some() {
-                state.cold_reason = cold_reason;
-            }
-        })
-    }
-
-    /// The next step while no core has trouble.
-    fn advance(&mut self, figures: &[CoreFigures]) -> Result<(), String> {
-        if let Some(generation) = self.logging.growing {
-            if figures.iter().any(|core| core.is_rewriting) {
-                return Ok(());
-            }
-            let named = self.name_log(generation);
-            let is_named = named.is_ok();
-            self.on_disks(move |disk, shard| {
-                disk.set_named(shard, is_named);
-                disk.refuse_writes(shard, !is_named);
-            });
-            named?;
-            self.logging.growing = None;
-        }
-        if self.logging.error.take().is_some() {
-            log::warn!("the log works again");
-        }
-        if let Some(done) = self.logging.rewrite.take_if(|_| figures.iter().all(|core| !core.log.is_cleaning_all)) {
-            done(Ok(()));
-        }
-        Ok(())
-    }
-
-    fn begin_generation(&mut self) -> Result<(), String> {
-        let generation = self.claim()?.next_number();
-        let plan = self.plan_log(generation)?;
-        self.logging.faults_count += self.handle.published.sum(|core| core.log.faults_count);
-        self.on_cores(move |core| {
-            if let Some((disk, shard)) = core.disk() {
-                let log = Log::create(plan.options(shard));
-                // A crash would load the old generation, which takes no more writes.
-                disk.refuse_writes(shard, true);
-                disk.replace_log(shard, log);
-                disk.set_named(shard, false);
-                core.close_disk_files();
-            } else {
-                let mut disk = plan.create(&mut core.context.shard);
-                disk.set_named(&mut core.context.shard, false);
-                plan.attach(core, disk);
-            }
+        let named = name_log(keeper, generation);
+        let is_named = named.is_ok();
+        on_disks(keeper, move |disk, shard| {
+            disk.set_named(shard, is_named);
+            disk.refuse_writes(shard, !is_named);
         });
-        (self.logging.growing, self.wants_sweep) = (Some(generation), true);
-        Ok(())
+        named?;
+        keeper.logging.growing = None;
     }
+    if keeper.logging.error.take().is_some() {
+        log::warn!("the log works again");
+    }
+    if let Some(done) = keeper.logging.rewrite.take_if(|_| figures.iter().all(|core| !core.log.is_cleaning_all)) {
+        done(Ok(()));
+    }
+    Ok(())
+}
 
-    fn close_logs(&mut self) {
-        self.logging.faults_count += self.handle.published.sum(|core| core.log.faults_count);
-        let published = self.handle.published.clone();
-        self.on_cores(move |core| {
-            if let Some(disk) = core.detach_disk() {
-                disk.close(&mut core.context.shard);
-            }
-            published.update_from(core);
-        });
-        (self.logging.is_on, self.logging.growing) = (false, None);
-        if let Some(done) = self.logging.rewrite.take() {
-            done(Err(Refused::NoLog.to_string()));
+fn begin_generation(keeper: &mut Keeper) -> Result<(), String> {
+    let generation = keeper.claim()?.next_number();
+    let plan = plan_log(keeper, generation)?;
+    keeper.logging.faults_count += keeper.handle.published.sum(|core| core.log.faults_count);
+    keeper.on_cores(move |core| {
+        if let Some((disk, shard)) = core.disk() {
+            let log = Log::create(plan.options(shard));
+            // A crash would load the old generation, which takes no more writes.
+            disk.refuse_writes(shard, true);
+            disk.replace_log(shard, log);
+            disk.set_named(shard, false);
+            core.close_disk_files();
+        } else {
+            let mut disk = plan.create(&mut core.context.shard);
+            disk.set_named(&mut core.context.shard, false);
+            plan.attach(core, disk);
         }
-    }
+    });
+    (keeper.logging.growing, keeper.wants_sweep) = (Some(generation), true);
+    Ok(())
+}
 
-    pub(super) fn on_disks(&self, task: impl FnOnce(&mut Disk, &mut Shard) + Clone + Send + 'static) {
-        self.on_cores(move |core| {
-            if let Some((disk, shard)) = core.disk() {
-                task(disk, shard);
-            }
-        });
+fn close_logs(keeper: &mut Keeper) {
+    keeper.logging.faults_count += keeper.handle.published.sum(|core| core.log.faults_count);
+    let published = keeper.handle.published.clone();
+    keeper.on_cores(move |core| {
+        if let Some(disk) = core.detach_disk() {
+            disk.close(&mut core.context.shard);
+        }
+        published.update_from(core);
+    });
+    (keeper.logging.is_on, keeper.logging.growing) = (false, None);
+    if let Some(done) = keeper.logging.rewrite.take() {
+        done(Err(Refused::NoLog.to_string()));
     }
+}
+
+pub(super) fn on_disks(keeper: &Keeper, task: impl FnOnce(&mut Disk, &mut Shard) + Clone + Send + 'static) {
+    keeper.on_cores(move |core| {
+        if let Some((disk, shard)) = core.disk() {
+            task(disk, shard);
+        }
+    });
 }
 
 /// Returns when every core has synced all writes that it took before the call.

@@ -1,7 +1,7 @@
 //! The node's items on disk: the data folder, recovery, snapshots, and changes of the mode.
 //!
 //! ```text
-//!   start    Keeper::open -> Keeper::recover, on a `Stage` -> the sockets listen -> Keeper::spawn
+//!   start    Keeper::open -> recovery::recover, on a `Stage` -> the sockets listen -> Keeper::spawn
 //!   serving  Persistence --tasks--> the keeper's thread --closures--> cores --figures--> `Published` --> Persistence
 //!   stop     Running::stop -> the cores drain -> Keeper::close, on a `Stage`
 //! ```
@@ -31,6 +31,7 @@ use crossbeam_channel::{Sender, bounded};
 use self::keeper::Task;
 pub use self::keeper::{Keeper, Running};
 pub use self::logging::sync_cores;
+pub use self::recovery::{check, recover};
 pub use self::stage::Stage;
 use self::status::Published;
 pub use self::status::{Fsync, Loading, SavePoint, Settings, Status};
@@ -93,8 +94,8 @@ impl Persistence {
         }
         let begun = self.call(move |keeper| {
             Ok(match order {
-                Order::Save => keeper.order_snapshot(Box::new(done)),
-                Order::Rewrite => keeper.order_rewrite(Box::new(done)),
+                Order::Save => snapshots::order_snapshot(keeper, Box::new(done)),
+                Order::Rewrite => logging::order_rewrite(keeper, Box::new(done)),
             })
         });
         begun.map_err(Refused::Unable)?
@@ -105,7 +106,7 @@ impl Persistence {
         if self.tasks.is_none() && !on {
             return Ok(());
         }
-        self.call(if on { Keeper::turn_log_on } else { Keeper::turn_log_off })
+        self.call(if on { logging::turn_log_on } else { logging::turn_log_off })
     }
 
     /// Sets the mode of the log, or of one that is turned on later.
@@ -114,7 +115,7 @@ impl Persistence {
             self.published.node().settings.fsync = fsync;
             return Ok(());
         }
-        self.call(move |keeper| keeper.set_fsync(fsync))
+        self.call(move |keeper| logging::set_fsync(keeper, fsync))
     }
 
     /// Replaces the schedule of snapshots. Without any point, none is written at a stop either.
@@ -122,12 +123,12 @@ impl Persistence {
         if self.tasks.is_none() && points.is_empty() {
             return Ok(());
         }
-        self.call(move |keeper| keeper.set_schedule(points))
+        self.call(move |keeper| snapshots::set_schedule(keeper, points))
     }
 
     /// All items were flushed. A node that relies on snapshots begins one, so that a crash does not bring them back.
     pub fn handle_flush(&self) {
-        self.send(Keeper::handle_flush);
+        self.send(snapshots::handle_flush);
     }
 
     /// SWAPDB, while no request is under way. After an error the numbers are as before.
@@ -136,7 +137,7 @@ impl Persistence {
             databases.swap(one, other);
             return Ok(());
         }
-        self.call(move |keeper| keeper.swap_numbers(one, other))
+        self.call(move |keeper| logging::swap_numbers(keeper, one, other))
     }
 
     /// Runs a task on the keeper's thread, and waits for it.

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use super::loading::CoreLoad;
 use super::state::{LOG_FOLDER, Membership, State};
 use super::status::lock;
-use super::{Keeper, MemoryFile, Stage, folder};
+use super::{Keeper, MemoryFile, Stage, folder, loading, logging, snapshots};
 use crate::call::databases::Databases;
 use crate::membership::table;
 use crate::node::options::{Config, DiskOptions, Durability};
@@ -26,136 +26,139 @@ use crate::runtime::disk::files::Files;
 use crate::shard::Disk;
 use crate::storage::{Log, Reader};
 
-impl Keeper {
-    /// The checks of the folder that can be made while another process holds it.
-    pub fn check(config: &Config) -> Result<(), String> {
-        let Config { options, disk } = config;
-        let Some(path) = &options.data_dir else { return Ok(()) };
-        let Some(state) = State::read(path)? else {
-            return if disk.durability == Durability::None { Ok(()) } else { folder::check_new(path, options) };
-        };
-        // The default id holds the port, which may be known only later.
-        if !disk.adopts && options.addresses.iter().all(|address| address.port() != 0) {
-            let node = ring::own_id(options).map_err(|error| error.0)?;
-            if !folder::has_moved(path, &state, &node, options) {
-                folder::check_owner(path, &state, &node, &options.cluster_name)?;
-            }
+/// The checks of the folder that can be made while another process holds it.
+pub fn check(config: &Config) -> Result<(), String> {
+    let Config { options, disk } = config;
+    let Some(path) = &options.data_dir else { return Ok(()) };
+    let Some(state) = State::read(path)? else {
+        return if disk.durability == Durability::None { Ok(()) } else { folder::check_new(path, options) };
+    };
+    // The default id holds the port, which may be known only later.
+    if !disk.adopts && options.addresses.iter().all(|address| address.port() != 0) {
+        let node = ring::own_id(options).map_err(|error| error.0)?;
+        if !folder::has_moved(path, &state, &node, options) {
+            folder::check_owner(path, &state, &node, &options.cluster_name)?;
         }
-        check_mode(path, &state, disk)
     }
+    check_mode(path, &state, disk)
+}
 
-    /// Decides whether the node keeps a log.
-    pub(super) fn choose_mode(&mut self) -> Result<(), String> {
-        self.logging.is_on = self.config.disk.durability.has_log();
-        let Some(folder) = &self.folder else { return Ok(()) };
-        check_mode(&folder.path, &folder.state, &self.config.disk)?;
-        if let Some(fsync) = folder.state.log.as_ref().and_then(|log| log.ordered).filter(|_| !self.logging.is_on) {
-            log::warn!("the log that a client has turned on is continued; `CONFIG SET appendonly no` ends it");
-            (self.logging.is_on, self.handle.published.node().settings.fsync) = (true, fsync);
-        }
-        // Otherwise every later start would go back to this one snapshot.
-        if !self.logging.is_on && !self.saving.is_on && folder.state.snapshot.is_some() && folder.state.cold_reason.is_none() {
-            log::warn!(
-                "--data_dir holds a snapshot: it is loaded, and renewed at the stop; `--durability snapshot` adds a schedule"
-            );
-            self.saving.is_on = true;
-        }
+/// Decides whether the node keeps a log.
+pub(super) fn choose_mode(keeper: &mut Keeper) -> Result<(), String> {
+    keeper.logging.is_on = keeper.config.disk.durability.has_log();
+    let Some(folder) = &keeper.folder else { return Ok(()) };
+    check_mode(&folder.path, &folder.state, &keeper.config.disk)?;
+    if let Some(fsync) = folder.state.log.as_ref().and_then(|log| log.ordered).filter(|_| !keeper.logging.is_on) {
+        log::warn!("the log that a client has turned on is continued; `CONFIG SET appendonly no` ends it");
+        (keeper.logging.is_on, keeper.handle.published.node().settings.fsync) = (true, fsync);
+    }
+    // Otherwise every later start would go back to this one snapshot.
+    if !keeper.logging.is_on && !keeper.saving.is_on && folder.state.snapshot.is_some() && folder.state.cold_reason.is_none() {
+        log::warn!(
+            "--data_dir holds a snapshot: it is loaded, and renewed at the stop; `--durability snapshot` adds a schedule"
+        );
+        keeper.saving.is_on = true;
+    }
+    Ok(())
+}
+
+/// Loads the items and opens the logs.
+pub fn recover(
+    keeper: &mut Keeper,
+    stage: &Stage,
+    databases: &'static Databases,
+    plan: Option<&RingPlan>,
+) -> Result<(), String> {
+    (keeper.databases, keeper.membership) = (databases, Membership::of(plan));
+    if let Some(path) = keeper.config.memory_file() {
+        keeper.memory_file = Some(MemoryFile::load(path, keeper, stage, plan)?);
+    } else if keeper.folder.is_some() {
+        let own = plan.and_then(|plan| plan.begun.as_ref()).and_then(|begun| begun.table.get(begun.me.as_str()));
+        keeper.claim()?.enter(Membership::of(plan), own.is_some_and(|own| own.state == table::State::Joining))?;
+        recover_folder(keeper, stage)?;
+    }
+    let published = keeper.handle.published.clone();
+    stage.run(move |core| {
+        published.update_from(core);
         Ok(())
-    }
+    })?;
+    let changes_count = keeper.handle.published.changes_count();
+    let mut node = keeper.handle.published.node();
+    (node.loading_since, node.saved_changes_count) = (None, changes_count);
+    Ok(())
+}
 
-    /// Loads the items and opens the logs.
-    pub fn recover(&mut self, stage: &Stage, databases: &'static Databases, plan: Option<&RingPlan>) -> Result<(), String> {
-        (self.databases, self.membership) = (databases, Membership::of(plan));
-        if let Some(path) = self.config.memory_file() {
-            self.memory_file = Some(MemoryFile::load(path, self, stage, plan)?);
-        } else if self.folder.is_some() {
-            let own = plan.and_then(|plan| plan.begun.as_ref()).and_then(|begun| begun.table.get(begun.me.as_str()));
-            self.claim()?.enter(Membership::of(plan), own.is_some_and(|own| own.state == table::State::Joining))?;
-            self.recover_folder(stage)?;
+fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
+    let loads = load_folder(keeper, stage)?;
+    // Writes the owner. Files that a crash has left must go before their numbers are used again.
+    keeper.commit(|_| ())?;
+    keeper.sweep()?;
+    match (keeper.claim()?.state.log.clone(), keeper.logging.is_on) {
+        (Some(log), true) if log.layout == keeper.layout() => resume_log(keeper, stage, log.number, loads)?,
+        (_, true) => create_log(keeper, stage).inspect_err(|_| sweep_failure(keeper))?,
+        (Some(_), false) => {
+            snapshots::save_now(keeper, stage).inspect_err(|_| sweep_failure(keeper))?;
+            keeper.commit(|state| state.log = None)?;
         }
-        let published = self.handle.published.clone();
-        stage.run(move |core| {
-            published.update_from(core);
-            Ok(())
-        })?;
-        let changes_count = self.handle.published.changes_count();
-        let mut node = self.handle.published.node();
-        (node.loading_since, node.saved_changes_count) = (None, changes_count);
-        Ok(())
+        (None, false) => {}
     }
+    keeper.sweep()
+}
 
-    fn recover_folder(&mut self, stage: &Stage) -> Result<(), String> {
-        let loads = self.load_folder(stage)?;
-        // Writes the owner. Files that a crash has left must go before their numbers are used again.
-        self.commit(|_| ())?;
-        self.sweep()?;
-        match (self.claim()?.state.log.clone(), self.logging.is_on) {
-            (Some(log), true) if log.layout == self.layout() => self.resume_log(stage, log.number, loads)?,
-            (_, true) => self.create_log(stage).inspect_err(|_| self.sweep_failure())?,
-            (Some(_), false) => {
-                self.save_now(stage).inspect_err(|_| self.sweep_failure())?;
-                self.commit(|state| state.log = None)?;
-            }
-            (None, false) => {}
-        }
-        self.sweep()
+/// Gives back the space of an attempt that has filled the disk.
+fn sweep_failure(keeper: &mut Keeper) {
+    keeper.wants_sweep = true;
+    _ = keeper.sweep();
+}
+
+fn load_folder(keeper: &mut Keeper, stage: &Stage) -> Result<Vec<CoreLoad>, String> {
+    let folder = keeper.claim()?;
+    let (path, state) = (folder.path.clone(), folder.state.clone());
+    if let Some(snapshot) = &state.snapshot {
+        keeper.handle.published.node().snapshots.last_unix_s = snapshot.unix_s;
     }
-
-    /// Gives back the space of an attempt that has filled the disk.
-    fn sweep_failure(&mut self) {
-        self.wants_sweep = true;
-        _ = self.sweep();
-    }
-
-    fn load_folder(&mut self, stage: &Stage) -> Result<Vec<CoreLoad>, String> {
-        let folder = self.claim()?;
-        let (path, state) = (folder.path.clone(), folder.state.clone());
-        if let Some(snapshot) = &state.snapshot {
-            self.handle.published.node().snapshots.last_unix_s = snapshot.unix_s;
-        }
-        match (state.log, state.snapshot, state.cold_reason) {
-            (Some(log), ..) => self.load(stage, &log.layout, move |core| {
-                let mut files = Files::default();
-                let reader = Reader::log(&mut files, &path.join(LOG_FOLDER), log.number, core);
-                Ok((files, reader.map_err(|error| error.to_string())?))
-            }),
-            (None, Some(snapshot), None) => self.load(stage, &snapshot.layout.clone(), move |core| {
-                let mut files = Files::default();
-                let reader = Reader::snapshot(&mut files, &snapshot.path(&path, core));
-                Ok((files, reader.map_err(|error| error.to_string())?))
-            }),
-            (None, _, reason) => {
-                reason.iter().for_each(|reason| log::warn!("the cache starts empty: {reason}"));
-                self.handle.published.node().recovery.cold_reason = reason.or_else(|| Some("the folder held no items".into()));
-                Ok(Vec::new())
-            }
+    match (state.log, state.snapshot, state.cold_reason) {
+        (Some(log), ..) => loading::load(keeper, stage, &log.layout, move |core| {
+            let mut files = Files::default();
+            let reader = Reader::log(&mut files, &path.join(LOG_FOLDER), log.number, core);
+            Ok((files, reader.map_err(|error| error.to_string())?))
+        }),
+        (None, Some(snapshot), None) => loading::load(keeper, stage, &snapshot.layout.clone(), move |core| {
+            let mut files = Files::default();
+            let reader = Reader::snapshot(&mut files, &snapshot.path(&path, core));
+            Ok((files, reader.map_err(|error| error.to_string())?))
+        }),
+        (None, _, reason) => {
+            reason.iter().for_each(|reason| log::warn!("the cache starts empty: {reason}"));
+            keeper.handle.published.node().recovery.cold_reason = reason.or_else(|| Some("the folder held no items".into()));
+            Ok(Vec::new())
         }
     }
+}
 
-    fn resume_log(&mut self, stage: &Stage, generation: u32, loads: Vec<CoreLoad>) -> Result<(), String> {
-        let plan = self.plan_log(generation)?;
-        let loads: Arc<[_]> = loads.into_iter().map(|load| Mutex::new(Some(load))).collect();
-        stage.run(move |core| {
-            let shard = &mut core.context.shard;
-            let CoreLoad { loaded, parts } = lock(&loads[usize::from(shard.id.0)]).take().expect("a core runs a step once");
-            let log = Log::resume(plan.options(shard), &parts[0].1);
-            let disk = Disk::resume(shard, log, plan.syncing, loaded);
-            plan.attach(core, disk);
-            settle(core)
-        })?;
-        self.name_log(generation)
-    }
+fn resume_log(keeper: &mut Keeper, stage: &Stage, generation: u32, loads: Vec<CoreLoad>) -> Result<(), String> {
+    let plan = logging::plan_log(keeper, generation)?;
+    let loads: Arc<[_]> = loads.into_iter().map(|load| Mutex::new(Some(load))).collect();
+    stage.run(move |core| {
+        let shard = &mut core.context.shard;
+        let CoreLoad { loaded, parts } = lock(&loads[usize::from(shard.id.0)]).take().expect("a core runs a step once");
+        let log = Log::resume(plan.options(shard), &parts[0].1);
+        let disk = Disk::resume(shard, log, plan.syncing, loaded);
+        plan.attach(core, disk);
+        settle(core)
+    })?;
+    logging::name_log(keeper, generation)
+}
 
-    fn create_log(&mut self, stage: &Stage) -> Result<(), String> {
-        let generation = self.claim()?.next_number();
-        let plan = self.plan_log(generation)?;
-        stage.run(move |core| {
-            let disk = plan.create(&mut core.context.shard);
-            plan.attach(core, disk);
-            settle(core)
-        })?;
-        self.name_log(generation)
-    }
+fn create_log(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
+    let generation = keeper.claim()?.next_number();
+    let plan = logging::plan_log(keeper, generation)?;
+    stage.run(move |core| {
+        let disk = plan.create(&mut core.context.shard);
+        plan.attach(core, disk);
+        settle(core)
+    })?;
+    logging::name_log(keeper, generation)
 }
 
 /// Refuses options with which the folder's items would be ignored.

@@ -71,141 +71,139 @@ impl SnapshotPlan {
     }
 }
 
-impl Keeper {
-    pub(super) fn order_snapshot(&mut self, done: Done) -> Result<(), Refused> {
-        if self.saving.running.is_some() {
-            return Err(Refused::Saving);
-        }
-        self.claim().map_err(Refused::Unable)?;
-        self.begin_snapshot(done);
-        Ok(())
+pub(super) fn order_snapshot(keeper: &mut Keeper, done: Done) -> Result<(), Refused> {
+    if keeper.saving.running.is_some() {
+        return Err(Refused::Saving);
     }
+    keeper.claim().map_err(Refused::Unable)?;
+    begin_snapshot(keeper, done);
+    Ok(())
+}
 
-    /// Orders a snapshot of all writes so far, behind a running one. It takes the place of one that nobody waits for.
-    pub(super) fn queue_snapshot(&mut self, done: Done) {
-        self.saving.queued = Some(done);
-    }
+/// Orders a snapshot of all writes so far, behind a running one. It takes the place of one that nobody waits for.
+pub(super) fn queue_snapshot(keeper: &mut Keeper, done: Done) {
+    keeper.saving.queued = Some(done);
+}
 
-    pub(super) fn handle_flush(&mut self) {
-        if self.saving.is_on && !self.logging.is_on {
-            self.saving.queued.get_or_insert_with(|| Box::new(drop));
-        }
+pub(super) fn handle_flush(keeper: &mut Keeper) {
+    if keeper.saving.is_on && !keeper.logging.is_on {
+        keeper.saving.queued.get_or_insert_with(|| Box::new(drop));
     }
+}
 
-    pub(super) fn set_schedule(&mut self, points: Vec<SavePoint>) -> Result<(), String> {
-        if !points.is_empty() {
-            self.claim()?;
-        }
-        self.saving.is_on = !points.is_empty();
-        self.handle.published.node().settings.save = points;
-        Ok(())
+pub(super) fn set_schedule(keeper: &mut Keeper, points: Vec<SavePoint>) -> Result<(), String> {
+    if !points.is_empty() {
+        keeper.claim()?;
     }
+    keeper.saving.is_on = !points.is_empty();
+    keeper.handle.published.node().settings.save = points;
+    Ok(())
+}
 
-    /// Begins a snapshot if one is due. Returns the time until the next look.
-    pub(super) fn tend_snapshots(&mut self) -> Option<Duration> {
-        if self.saving.running.is_some() {
-            return None;
-        }
-        let done = match self.saving.queued.take() {
-            Some(done) => done,
-            None => match self.time_until_due() {
-                Some(Duration::ZERO) => Box::new(drop),
-                pause => return pause,
-            },
-        };
-        self.begin_snapshot(done);
-        self.saving.running.is_none().then_some(RETRY_PAUSE)
+/// Begins a snapshot if one is due. Returns the time until the next look.
+pub(super) fn tend_snapshots(keeper: &mut Keeper) -> Option<Duration> {
+    if keeper.saving.running.is_some() {
+        return None;
     }
+    let done = match keeper.saving.queued.take() {
+        Some(done) => done,
+        None => match time_until_due(keeper) {
+            Some(Duration::ZERO) => Box::new(drop),
+            pause => return pause,
+        },
+    };
+    begin_snapshot(keeper, done);
+    keeper.saving.running.is_none().then_some(RETRY_PAUSE)
+}
 
-    fn time_until_due(&self) -> Option<Duration> {
-        let (points, age) = (self.handle.settings().save, self.saving.saved_at.elapsed());
-        let left = |point: &SavePoint| Duration::from_secs(point.seconds.max(1)).saturating_sub(age);
-        let is_old = points.iter().any(|point| left(point).is_zero());
-        let changes = if is_old { self.handle.status().snapshots.changes_since } else { 0 };
-        let pause = |point: &SavePoint| match left(point) {
-            // Counting changes wakes the cores, so an idle node does it seldom.
-            Duration::ZERO if changes < point.changes => Duration::from_secs((point.seconds / 10).max(1)),
-            left => left,
-        };
-        let retry = self.saving.failed_at.map_or(Duration::ZERO, |at| RETRY_PAUSE.saturating_sub(at.elapsed()));
-        points.iter().map(pause).min().map(|pause| pause.max(retry))
-    }
+fn time_until_due(keeper: &Keeper) -> Option<Duration> {
+    let (points, age) = (keeper.handle.settings().save, keeper.saving.saved_at.elapsed());
+    let left = |point: &SavePoint| Duration::from_secs(point.seconds.max(1)).saturating_sub(age);
+    let is_old = points.iter().any(|point| left(point).is_zero());
+    let changes = if is_old { keeper.handle.status().snapshots.changes_since } else { 0 };
+    let pause = |point: &SavePoint| match left(point) {
+        // Counting changes wakes the cores, so an idle node does it seldom.
+        Duration::ZERO if changes < point.changes => Duration::from_secs((point.seconds / 10).max(1)),
+        left => left,
+    };
+    let retry = keeper.saving.failed_at.map_or(Duration::ZERO, |at| RETRY_PAUSE.saturating_sub(at.elapsed()));
+    points.iter().map(pause).min().map(|pause| pause.max(retry))
+}
 
-    fn begin_snapshot(&mut self, done: Done) {
-        self.handle.published.node().saving_since = Some(Instant::now());
-        let plan = match self.plan_snapshot() {
-            Ok(plan) => plan,
-            Err(sentence) => return self.end_snapshot(Err(sentence), done),
-        };
-        self.handle.published.refresh();
-        let (handle, changes_count) = (self.persistence(), self.handle.published.changes_count());
-        self.saving.running = Some(Attempt { plan: plan.clone(), results: Vec::new(), changes_count, done });
-        self.on_cores(move |core| plan.start(core, move |result| handle.send(|keeper| keeper.handle_saved(result))));
-    }
+fn begin_snapshot(keeper: &mut Keeper, done: Done) {
+    keeper.handle.published.node().saving_since = Some(Instant::now());
+    let plan = match plan_snapshot(keeper) {
+        Ok(plan) => plan,
+        Err(sentence) => return end_snapshot(keeper, Err(sentence), done),
+    };
+    keeper.handle.published.refresh();
+    let (handle, changes_count) = (keeper.persistence(), keeper.handle.published.changes_count());
+    keeper.saving.running = Some(Attempt { plan: plan.clone(), results: Vec::new(), changes_count, done });
+    keeper.on_cores(move |core| plan.start(core, move |result| handle.send(|keeper| handle_saved(keeper, result))));
+}
 
-    fn handle_saved(&mut self, result: Result<(), String>) {
-        let Some(mut attempt) = self.saving.running.take() else { return };
-        attempt.results.push(result);
-        if attempt.results.len() < usize::from(self.config.options.cores) {
-            self.saving.running = Some(attempt);
-            return;
-        }
-        let written: Result<(), String> = attempt.results.into_iter().collect();
-        let named = written.and_then(|()| self.name_snapshot(attempt.plan));
-        if named.is_ok() {
-            self.handle.published.node().saved_changes_count = attempt.changes_count;
-        }
-        self.end_snapshot(named, attempt.done);
+fn handle_saved(keeper: &mut Keeper, result: Result<(), String>) {
+    let Some(mut attempt) = keeper.saving.running.take() else { return };
+    attempt.results.push(result);
+    if attempt.results.len() < usize::from(keeper.config.options.cores) {
+        keeper.saving.running = Some(attempt);
+        return;
     }
+    let written: Result<(), String> = attempt.results.into_iter().collect();
+    let named = written.and_then(|()| name_snapshot(keeper, attempt.plan));
+    if named.is_ok() {
+        keeper.handle.published.node().saved_changes_count = attempt.changes_count;
+    }
+    end_snapshot(keeper, named, attempt.done);
+}
 
-    fn end_snapshot(&mut self, result: Result<(), String>, done: Done) {
-        {
-            let mut node = self.handle.published.node();
-            node.snapshots.last_duration_ms = node.saving_since.take().map(|since| since.elapsed().as_millis() as u64);
-            node.snapshots.last_error = result.clone().err();
-        }
-        result.iter().for_each(|()| log::info!("a snapshot is written"));
-        self.saving.failed_at = result.is_err().then(Instant::now);
-        self.wants_sweep = true;
-        self.publish();
-        done(result.inspect_err(|sentence| log::error!("a snapshot has failed: {sentence}")));
+fn end_snapshot(keeper: &mut Keeper, result: Result<(), String>, done: Done) {
+    {
+        let mut node = keeper.handle.published.node();
+        node.snapshots.last_duration_ms = node.saving_since.take().map(|since| since.elapsed().as_millis() as u64);
+        node.snapshots.last_error = result.clone().err();
     }
+    result.iter().for_each(|()| log::info!("a snapshot is written"));
+    keeper.saving.failed_at = result.is_err().then(Instant::now);
+    keeper.wants_sweep = true;
+    keeper.publish();
+    done(result.inspect_err(|sentence| log::error!("a snapshot has failed: {sentence}")));
+}
 
-    /// Writes a snapshot while the cores do not serve.
-    pub(super) fn save_now(&mut self, stage: &Stage) -> Result<(), String> {
-        let plan = self.plan_snapshot()?;
-        let of_cores = plan.clone();
-        stage.run(move |core| {
-            let (sender, result) = bounded(1);
-            of_cores.start(core, move |result| drop(sender.send(result)));
-            core.finish_snapshot();
-            result.try_recv().unwrap_or_else(|_| Err(STOPPING.into()))
-        })?;
-        self.name_snapshot(plan)
-    }
+/// Writes a snapshot while the cores do not serve.
+pub(super) fn save_now(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
+    let plan = plan_snapshot(keeper)?;
+    let of_cores = plan.clone();
+    stage.run(move |core| {
+        let (sender, result) = bounded(1);
+        of_cores.start(core, move |result| drop(sender.send(result)));
+        core.finish_snapshot();
+        result.try_recv().unwrap_or_else(|_| Err(STOPPING.into()))
+    })?;
+    name_snapshot(keeper, plan)
+}
 
-    fn plan_snapshot(&mut self) -> Result<SnapshotPlan, String> {
-        let (layout, folder) = (self.layout(), self.claim()?);
-        let snapshot = Snapshot { number: Some(folder.next_number()), unix_s: 0, layout };
-        folder::make(&snapshot.folder(&folder.path)).map_err(|error| unwritable(&folder.path, &error))?;
-        Ok(SnapshotPlan { data_dir: folder.path.clone(), snapshot })
-    }
+fn plan_snapshot(keeper: &mut Keeper) -> Result<SnapshotPlan, String> {
+    let (layout, folder) = (keeper.layout(), keeper.claim()?);
+    let snapshot = Snapshot { number: Some(folder.next_number()), unix_s: 0, layout };
+    folder::make(&snapshot.folder(&folder.path)).map_err(|error| unwritable(&folder.path, &error))?;
+    Ok(SnapshotPlan { data_dir: folder.path.clone(), snapshot })
+}
 
-    fn name_snapshot(&mut self, plan: SnapshotPlan) -> Result<(), String> {
-        let unix_s = unix_ms() / 1000;
-        // The numbers stay those of the beginning: the files may lack writes that came before a later SWAPDB.
-        let snapshot = Snapshot { unix_s, ..plan.snapshot };
-        let inner = State { snapshot: Some(Snapshot { number: None, ..snapshot.clone() }), ..self.claim()?.state.emptied() };
-        let folder = snapshot.folder(&plan.data_dir);
-        // A restored member needs its table, which is replaced but never changed. A fixed ring has none.
-        _ = std::fs::hard_link(plan.data_dir.join(members::FILE_NAME), folder.join(members::FILE_NAME));
-        inner.write(&folder).map_err(|error| unwritable(&plan.data_dir, &error))?;
-        self.commit(|state| (state.snapshot, state.cold_reason) = (Some(snapshot), None))?;
-        self.saving.saved_at = Instant::now();
-        let snapshots = &mut self.handle.published.node().snapshots;
-        (snapshots.last_unix_s, snapshots.count) = (unix_s, snapshots.count + 1);
-        Ok(())
-    }
+fn name_snapshot(keeper: &mut Keeper, plan: SnapshotPlan) -> Result<(), String> {
+    let unix_s = unix_ms() / 1000;
+    // The numbers stay those of the beginning: the files may lack writes that came before a later SWAPDB.
+    let snapshot = Snapshot { unix_s, ..plan.snapshot };
+    let inner = State { snapshot: Some(Snapshot { number: None, ..snapshot.clone() }), ..keeper.claim()?.state.emptied() };
+    let folder = snapshot.folder(&plan.data_dir);
+    // A restored member needs its table, which is replaced but never changed. A fixed ring has none.
+    _ = std::fs::hard_link(plan.data_dir.join(members::FILE_NAME), folder.join(members::FILE_NAME));
+    inner.write(&folder).map_err(|error| unwritable(&plan.data_dir, &error))?;
+    keeper.commit(|state| (state.snapshot, state.cold_reason) = (Some(snapshot), None))?;
+    keeper.saving.saved_at = Instant::now();
+    let snapshots = &mut keeper.handle.published.node().snapshots;
+    (snapshots.last_unix_s, snapshots.count) = (unix_s, snapshots.count + 1);
+    Ok(())
 }
 
 /// Between a failed snapshot and the next one of the schedule, as in Redis.

@@ -76,7 +76,9 @@ impl MemoryFile {
                     this.file.unseal().map_err(unwritable)?;
                     this.free_while_reading(&old, &mut sources);
                 }
-                keeper.load(stage, &old, move |core| sources[usize::from(core)].open().map_err(|error| error.to_string()))?;
+                loading::load(keeper, stage, &old, move |core| {
+                    sources[usize::from(core)].open().map_err(|error| error.to_string())
+                })?;
             }
             Err(reason) => {
                 log::warn!("the cache starts empty: {reason}");
