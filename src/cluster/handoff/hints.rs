@@ -27,6 +27,9 @@ old_paths!(cluster::handoff::hints);
 /// Bytes that a hint takes beside its key: entry, queue, allocation.
 pub const HINT_BYTES: usize = 112;
 
+/// Restored hints may take twice their share and so many bytes more: other cores divide them unevenly, and many end later in the log.
+const RESTORED_SLACK_BYTES: usize = 16 << 20;
+
 /// Marks of partitions that stand for no write, the weaker ones first. A change of the ring gives the node something there.
 pub const GAINED: Version = Version::NONE;
 /// The node has purged what was old there.
@@ -244,7 +247,7 @@ impl Hints {
             self.bytes -= bytes_of(key);
         }
         let Some(version) = version else { return };
-        if self.bytes + bytes_of(key) > self.bytes_max {
+        if self.bytes + bytes_of(key) > 2 * self.bytes_max + RESTORED_SLACK_BYTES {
             target.mark(partition, version);
             return self.note_lost(node);
         }

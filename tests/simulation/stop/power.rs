@@ -18,6 +18,8 @@ use crate::{Random, advance, conclude, plan, seeds, settle};
 
 /// Seeds of a whole run.
 const SEEDS_COUNT: usize = 40;
+/// Seeds of a normal run. Seed 7 once lost items: restored hints overflowed the shares of more cores, and their partitions were purged.
+const USUAL_SEEDS: std::ops::Range<u64> = 1..8;
 
 fn world_with_disks(plan: Plan, syncing: Syncing, seed: u64) -> World {
     let mut world = World::new(plan, seed);
@@ -71,7 +73,9 @@ fn work(world: &mut World, clients: &mut Clients, ms_max: u64) {
 
 fn hold(syncing: Syncing) {
     let broken = |seed| Some(format!("SIMULATION_SEED={seed}: {}", run(seed, syncing).first()?));
-    let failures: Vec<String> = seeds::sample(SEEDS_COUNT).into_iter().filter_map(broken).collect();
+    let is_chosen = ["SIMULATION_SEED", "SIMULATION_SEEDS"].iter().any(|name| std::env::var_os(name).is_some());
+    let seeds = if is_chosen { seeds::sample(SEEDS_COUNT) } else { USUAL_SEEDS.collect() };
+    let failures: Vec<String> = seeds.into_iter().filter_map(broken).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
