@@ -86,7 +86,7 @@ impl MemoryFile {
             }
         }
         this.file.clear().map_err(unwritable)?;
-        if let Some(free_bytes) = this.file.free_bytes().filter(|bytes| bytes >> 20 < this.options.memory_mb as u64) {
+        if let Some(free_bytes) = this.file.free_bytes().filter(|bytes| bytes >> 20 < this.options.memory_mb) {
             let (place, free) = (path.display(), units::bytes(free_bytes as f64));
             log::warn!(
                 "--memory_file {place} has room for {free}, less than --memory_size; if the items do not fit at a stop, all are lost"
