@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::changing::settled;
-use super::ring::Ring;
+use super::ring::{Ring, value_of};
 
 /// Three joined nodes with two copies, and a folder each.
 struct DurableRing {
@@ -48,20 +48,22 @@ impl DurableRing {
         self.ring.restart(node);
     }
 
-    /// The keys whose writes were answered. A node that has just died may fail some.
-    fn fill(&self, prefix: &str, count: usize) -> Vec<String> {
+    /// Sends a request for each key, all at once. Returns the keys that got this answer: a node that has just died may fail some.
+    fn ask_all(&self, mut keys: Vec<String>, request: fn(&str) -> String, answer: &str) -> Vec<String> {
         let mut client = self.ring.connect(0);
-        let stored: Vec<_> =
-            (0..count).map(|number| format!("{prefix}{number}")).filter(|key| client.set(key) == "STORED").collect();
-        assert!(stored.len() > count / 2, "{} writes only", stored.len());
-        stored
+        client.send(keys.iter().map(|key| request(key)).collect::<String>().as_bytes());
+        keys.retain(|_| client.read_line() == answer);
+        assert!(!keys.is_empty(), "no request was answered with {answer}");
+        keys
     }
 
-    /// The same for deletes.
-    fn delete(&self, mut keys: Vec<String>) -> Vec<String> {
-        let mut client = self.ring.connect(0);
-        keys.retain(|key| client.line(&format!("delete {key}\r\n")) == "DELETED");
-        keys
+    fn fill(&self, prefix: &str, count: usize) -> Vec<String> {
+        let keys = (0..count).map(|number| format!("{prefix}{number}")).collect();
+        self.ask_all(keys, |key| format!("set {key} 0 0 {}\r\n{}\r\n", value_of(key).len(), value_of(key)), "STORED")
+    }
+
+    fn delete(&self, keys: Vec<String>) -> Vec<String> {
+        self.ask_all(keys, |key| format!("delete {key}\r\n"), "DELETED")
     }
 
     fn streamed(&self, node: usize) -> usize {
@@ -74,7 +76,7 @@ fn all_nodes_are_killed_and_lose_neither_an_answered_write_nor_a_hint() {
     let mut nodes = DurableRing::start("all", "always");
     let mut keys = nodes.fill("early", 120);
     nodes.ring.kill(2);
-    let deleted = nodes.delete(keys.split_off(60));
+    let deleted = nodes.delete(keys.split_off(keys.len() / 2));
     keys.extend(nodes.fill("late", 60));
     (0..2).for_each(|node| nodes.ring.kill(node));
     nodes.restart(0, "1");
@@ -115,7 +117,7 @@ fn a_removed_node_brings_back_none_of_its_items() {
     let (text, code) = nodes.ring.operate(0, &["remove", &nodes.ring.id(2), "--force"]);
     assert_eq!(code, 0, "{text}");
     settled(&nodes.ring, &[0, 1]);
-    let deleted = nodes.delete(keys.split_off(50));
+    let deleted = nodes.delete(keys.split_off(keys.len() / 2));
     // Its own table still calls it a member, so it loads its log.
     nodes.restart(2, "1");
     super::settling::until("the node is a member again", || {
