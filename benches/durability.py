@@ -74,7 +74,9 @@ class Server:
         with tempfile.NamedTemporaryFile() as report:
             fixed = f"run --target 127.0.0.1:{self.port} --protocol resp --shared --client_cpus {CPUS[-1]} --warm_up 0.001 --timeout 30"
             words = [self.bench.options.loadgen, *fixed.split(), *options.split(), f"--duration={seconds}", "--json", report.name]
-            subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
+            ran = subprocess.run(words, check=False, capture_output=True, text=True)
+            if ran.returncode:
+                raise SystemExit(ran.stdout + ran.stderr)
             return json.loads(Path(report.name).read_text())
 
     def fill(self, keys: int) -> None:
@@ -137,10 +139,24 @@ def cpu(bench: Bench) -> None:
         print(f"3 s idle, {name}: {servers[name].written_bytes() - written} bytes written, {servers[name].wake_ups() - wake_ups} wake-ups")
 
 
+def sync_seconds(folder: Path) -> float:
+    """Mean time of a synced direct write over blocks that were written before: the cheapest that a log can be."""
+    block, count = mmap.mmap(-1, 8192), 300
+    with open(os.open(folder / "probe", os.O_CREAT | os.O_WRONLY | os.O_DIRECT | os.O_DSYNC), "wb", buffering=0) as file:
+        file.write(mmap.mmap(-1, count * len(block)))
+        file.seek(0)
+        begun = time.monotonic()
+        for _ in range(count):
+            file.write(block)
+        return (time.monotonic() - begun) / count
+
+
 def always(bench: Bench) -> None:
     servers, seconds = {"always": bench.durable("always", bench.folder()), "redis": bench.redis("always")}, bench.options.seconds
     rounds = [{name: server.sets("", seconds)["rate"] for name, server in servers.items()} for _ in range(bench.options.rounds)]
     compare("SETs per second", rounds, "always", "redis", "at least 2")
+    sync = sync_seconds(bench.folder())
+    print(f"one synced write: {sync * 1e6:,.0f} us, which allows 50 clients at most {50 / sync:,.0f} SETs per second")
     # Writers have keys of their own. A node without a disk shows what sharing the CPUs with them costs.
     gets, sets = "--no_load --keys 10000 --ratio get:1 --connections 8 --rate 10000", "--key_size 20 --connections 8 --rate 2000"
     for name, server in {**servers, "none": bench.node()}.items():
