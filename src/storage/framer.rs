@@ -139,9 +139,9 @@ impl Framer {
         Some(Frame { blocks, mark: None })
     }
 
-    /// Takes back the buffer of a frame that is written.
+    /// Takes back the buffer of a frame that is written. Enough are kept for a full queue and one write.
     pub fn recycle(&mut self, blocks: Blocks) {
-        if self.free.len() < DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.frame_bytes {
+        if self.free.len() <= DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.frame_bytes {
             self.free.push(blocks);
         }
     }

@@ -308,7 +308,7 @@ impl Log {
                 self.swept = sequence;
             }
             let Some(records) = sweep.take(count) else { break };
-            count = count.saturating_sub(records.bound().max(1));
+            count = count.saturating_sub(records.stored_count.max(1));
             keep(records, self);
         }
         self.sweep = sweep;

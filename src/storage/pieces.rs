@@ -59,18 +59,19 @@ impl Joiner {
         }
         if matches!(kind, LONG | PIECE) {
             self.unread.start = self.unread.end - rest.0.len();
-            return Records { joined: self.join(kind, fields), rest: Fields::default() };
+            return Records { joined: self.join(kind, fields), rest: Fields::default(), stored_count: 1 };
         }
-        for _ in 1..count {
+        let mut stored_count = 1;
+        while stored_count < count {
             let mut ahead = rest;
             match ahead.record() {
                 None | Some((LONG, _)) => break,
-                Some(_) => rest = ahead,
+                Some(_) => (rest, stored_count) = (ahead, stored_count + 1),
             }
         }
         let length = bytes.len() - rest.0.len();
         self.unread.start += length;
-        Records { joined: None, rest: Fields(&bytes[..length]) }
+        Records { joined: None, rest: Fields(&bytes[..length]), stored_count }
     }
 
     /// Takes a `LONG` or a `PIECE`, and gives the record that it completes.
