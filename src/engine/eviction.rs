@@ -398,7 +398,7 @@ impl Engine {
 }
 
 /// Records of a segment with their hashes.
-type Batch = arrayvec::ArrayVec<(Location, u64), { BATCH as usize }>;
+pub(super) type Batch = arrayvec::ArrayVec<(Location, u64), { BATCH as usize }>;
 
 /// An item counts as large, or huge, from this many times the mean size on. Misses with Meta's sizes, without / so: kvcache .2741 /
 /// .2713, graph objects .4560 / .4508, associations .3689 / .3640; 2 and 8 times instead: .2681, .4481, .3635, but then a shift to

@@ -61,7 +61,7 @@ impl Engine {
         extent.version_max = extent.version_max.max(version);
         self.index.update(place, Slot::live(location, (slot.frequency() + 1).min(3), false));
         self.statistics.items_total += 1;
-        self.journal.note_write(key.bytes, hash, version, set.value.len());
+        self.journal.note_set((key.bytes, hash), version, set, expiry);
         Ok(version)
     }
 

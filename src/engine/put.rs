@@ -289,7 +289,7 @@ impl Engine {
         let frequency = (self.index.slot(found.place).frequency() + 1).min(3);
         self.index.update(found.place, Slot::live(found.location, frequency, write.fetched));
         self.statistics.items_total += 1;
-        self.journal.note_write(write.key, write.hash, version, shape.value_bytes);
+        self.note_record(found.location, write.hash);
         version
     }
 

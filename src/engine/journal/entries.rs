@@ -2,16 +2,17 @@
 //!
 //! An entry names a key and the version that it got; the value is read from memory at the end of the turn. An entry whose version is no
 //! longer the key's is passed over, because a later one follows. So a value is copied once a turn, however often it is written.
+//! A short plain string is copied into its entry instead: by the end of a long turn, its index line and its record have left the cache.
 //!
 //! Lives here: the calls of the write paths, and `drain_journal`. Not here: copies of structures (`structures`).
 
 use super::{Noted, Part, is_planted};
-use crate::command::{Replica, Value};
+use crate::command::{Replica, Typing, Value};
 use crate::engine::Engine;
 use crate::engine::index::Slot;
 use crate::engine::segment::Location;
 use crate::key::{Encoding, Key};
-use crate::time::Timestamp;
+use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
 
 /// Changes that are not in the log yet.
@@ -39,6 +40,11 @@ struct Entry {
 pub(super) enum What {
     /// The key got the version; with none, it was removed.
     Key,
+    /// The key got a string without marks, whose bytes are in the entry.
+    Plain {
+        client_flags: u32,
+        expiry: Expiry,
+    },
     /// Counts only while the key has the structure of this copy.
     Structure(Version, Step),
     Fence,
@@ -95,8 +101,23 @@ impl Engine {
     pub(in crate::engine) fn note_record(&mut self, location: Location, hash: u64) {
         self.journal.changes_count += 1;
         if self.journal.is_on {
-            let record = self.log.record(location);
+            self.enter_record(location, hash);
+        }
+    }
+
+    #[inline(never)]
+    fn enter_record(&mut self, location: Location, hash: u64) {
+        let record = self.log.record(location);
+        let has_marks = record.is_tombstone() || record.stale() || record.token_sent() || record.cas_override().is_some();
+        if has_marks || record.is_extended() || record.typing() != Typing::default() {
             self.journal.enter_key(record.key(), hash, record.version(), self.log.value(record).len());
+        } else {
+            self.journal.enter_plain(
+                (record.key(), hash),
+                record.version(),
+                record.value(),
+                (record.client_flags(), record.expiry()),
+            );
         }
     }
 
@@ -161,6 +182,21 @@ impl Engine {
             (key, rest) = rest.split_at(entry.key_bytes);
             (value, rest) = rest.split_at(entry.value_bytes);
             match entry.what {
+                What::Plain { client_flags, expiry } => {
+                    let replica = Replica {
+                        key: unhashed(key),
+                        value: Value::Bytes(value),
+                        client_flags,
+                        version: entry.version,
+                        cas_override: None,
+                        expiry,
+                        stale: false,
+                        token_sent: false,
+                        tombstone: false,
+                        typing: Typing::default(),
+                    };
+                    put(Noted::Item(replica, 0));
+                }
                 What::Key => self.drain_key(entry, key, &mut put),
                 What::Structure(copy, step) => self.step_of(entry, (copy, step), key, value).into_iter().for_each(&mut put),
                 What::Fence => put(Noted::Fence(entry.version)),
@@ -226,4 +262,4 @@ fn unhashed(bytes: &[u8]) -> Key<'_> {
 }
 
 /// Memory of each of the two lists that is kept for the next turn, in bytes.
-const KEPT_BYTES_MAX: usize = 512 << 10;
+const KEPT_BYTES_MAX: usize = 1 << 20;

@@ -16,10 +16,10 @@ use std::collections::HashMap;
 
 use super::Engine;
 use crate::call::{Fault, batch};
-use crate::command::{Call, Command, Error, Replica, Reply, Value, Verb};
+use crate::command::{Call, Command, Error, Replica, Reply, Set, Value, Verb};
 use crate::key::Key;
 use crate::limits;
-use crate::time::Timestamp;
+use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
 
 mod entries;
@@ -381,13 +381,27 @@ impl Engine {
 }
 
 impl Journal {
-    /// A key got a version, and a value of so many bytes.
+    /// A plain string was written over an old one.
     #[inline(always)]
-    pub fn note_write(&mut self, key: &[u8], hash: u64, version: Version, value_bytes: usize) {
+    pub fn note_set(&mut self, key: (&[u8], u64), version: Version, set: &Set<'_>, expiry: Expiry) {
         self.changes_count += 1;
         if self.is_on {
-            self.enter_key(key, hash, version, value_bytes);
+            self.enter_plain(key, version, set.value, (set.client_flags, expiry));
         }
+    }
+
+    #[inline(never)]
+    fn enter_plain(
+        &mut self,
+        (key, hash): (&[u8], u64),
+        version: Version,
+        value: &[u8],
+        (client_flags, expiry): (u32, Expiry),
+    ) {
+        if value.len() > COPIED_BYTES_MAX {
+            return self.enter_key(key, hash, version, value.len());
+        }
+        self.enter(What::Plain { client_flags, expiry }, (key, hash), version, value);
     }
 
     #[inline(never)]
@@ -457,5 +471,7 @@ impl Journal {
 
 /// Parts of the names of commands that remove. No flag tells them from `EXPIRE`, which could grow the log without end.
 const REMOVING: [&str; 5] = ["del", "unlink", "pop", "rem", "trim"];
+/// Longest string that is copied into its entry, in bytes.
+const COPIED_BYTES_MAX: usize = 256;
 /// Keys for which the table of unsynced changes always keeps its memory.
 const UNSYNCED_KEPT_MIN: usize = 128;

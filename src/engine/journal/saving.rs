@@ -11,6 +11,7 @@
 use super::{Copier, Noted, is_planted};
 use crate::call::Kind;
 use crate::command::Value;
+use crate::engine::eviction::Batch;
 use crate::engine::execute::Found;
 use crate::engine::item::Record;
 use crate::engine::segment::{Location, Queue};
@@ -117,8 +118,10 @@ impl Pass {
 /// A walk that writes every item and removes it. Nothing else may use the engine meanwhile.
 #[derive(Default)]
 pub(crate) struct Pour {
-    /// The segment that is being emptied, and the offset of its next record.
+    /// The segment that is being emptied, and the offset behind the batch.
     segment: Option<(u32, u32)>,
+    /// Its next records, whose index lines were prefetched.
+    batch: Batch,
     /// The structure that the copier was given last.
     copied: Option<Location>,
     unreleased_bytes: usize,
@@ -144,7 +147,7 @@ impl Pour {
                     Some(location) => self.pour_record(engine, (location, engine.hash_at(location)), copier, put),
                     None => {
                         engine.log.start_draining(id);
-                        self.segment = Some((id, 0));
+                        (self.segment, self.batch) = (Some((id, 0)), Batch::new());
                         0
                     }
                 }
@@ -166,16 +169,18 @@ impl Pour {
         copier: &mut Copier,
         put: &mut dyn FnMut(Noted<'_>),
     ) -> usize {
+        engine.index.prefetch_behind(self.batch.iter().map(|&(_, hash)| hash));
         let (batch, next) = engine.look_ahead(id, offset, STEP_ITEMS);
         let mut bytes = 0;
-        for record in batch {
+        for record @ (Location(units), _) in self.batch.clone() {
+            engine.log.prefetch(Location(units + UNITS_AHEAD));
             bytes += self.pour_record(engine, record, copier, put);
             if !copier.is_empty() {
                 // The same records come again, and those that were poured are dead.
                 return bytes;
             }
         }
-        self.segment = Some((id, next));
+        (self.segment, self.batch) = (Some((id, next)), batch);
         if engine.log.extent(id).live_items == 0 {
             engine.log.finish_draining(id);
             self.segment = None;
@@ -213,6 +218,8 @@ impl Pour {
 const STEP_ITEMS: u32 = 16;
 /// Index lines whose records a pass prefetches: those of about two steps.
 const LINES_AHEAD: usize = 6;
+/// How far ahead a pour prefetches its segment, in units of a location: three batches of small items.
+const UNITS_AHEAD: u64 = 3 << 10;
 /// Bytes that a step counts beside keys and values: the heads of its records, or the work of finding none.
 const STEP_BYTES_MIN: usize = 256;
 /// Bytes that are poured before their memory goes back to the operating system.

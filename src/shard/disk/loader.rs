@@ -185,6 +185,9 @@ impl Loader {
         let Some(key) = self.own_key(shard, *key, &mut buffer) else { return Ok(()) };
         let engine = &mut shard.engine;
         match *record {
+            Record::Item { ref replica, uses } if is_sound(replica) && self.moves.is_empty() => {
+                self.take_item(engine, replica, uses, now)?
+            }
             Record::Item { replica, uses } if is_sound(&replica) => {
                 self.take_item(engine, &Replica { key, ..replica }, uses, now)?
             }

@@ -23,7 +23,7 @@ pub struct Saver {
 
 enum Way {
     Pass(Pass),
-    Pour(Pour),
+    Pour(Box<Pour>),
 }
 
 impl Saver {
@@ -34,7 +34,7 @@ impl Saver {
 
     /// A walk that empties a shard which serves no more, and frees its memory as it goes.
     pub fn pouring(shard: &mut Shard) -> Self {
-        Self::new(shard, Way::Pour(Pour::default()), Target::Snapshot)
+        Self::new(shard, Way::Pour(Box::default()), Target::Snapshot)
     }
 
     /// A walk over the items that the journal will not write from now on.
