@@ -83,7 +83,7 @@ pub fn each_key(registry: &Registry, call: Call, words: &[u8], mut found: impl F
     let Some(spec) = registry.spec(call.number) else { return Ok(()) };
     with_words(words, call.is_line, |words| {
         let word = |at: usize| words.get(at).copied().unwrap_or(b"");
-        spec.keys.each(words.len(), word, |at| found(call.database, word(at)))
+        spec.each_key(words.len(), word, |at| found(call.database, word(at)))
     })
 }
 

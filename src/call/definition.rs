@@ -12,6 +12,7 @@
 //! Lives here: how a row is written. Not here: the rows (`types`, `server`, `basic`, `protocol::resp::table`).
 //! Flags, uses of keys, tips and categories are those of Redis 7.0 (`src/commands/*.json`).
 
+use super::movable::Movable;
 use super::query::Query;
 use super::{Handler, KeyWords, Spec, flag, server};
 
@@ -24,6 +25,8 @@ pub(crate) struct Definition {
     pub query: Option<Query>,
     /// The keys of `spec` by their use, which is written as Redis's flags: `RW access delete`.
     pub key_uses: [Option<(KeyWords, &'static str)>; 2],
+    /// The use of the keys that [`Movable`] finds.
+    pub movable_use: &'static str,
     /// The arguments: a value in lower case, a `TOKEN` in capitals, `[optional]`, `(grouped)`, `one|other`, `repeated...`.
     pub syntax: &'static str,
     /// Tips for clients of a cluster, separated by spaces.
@@ -42,9 +45,12 @@ pub(crate) enum Group {
     List,
     Set,
     SortedSet,
+    Geo,
+    Stream,
     Generic,
     Pubsub,
     Transactions,
+    Scripting,
     Cluster,
     Connection,
     Server,
@@ -71,7 +77,7 @@ impl Group {
     pub const fn define(self, name: &'static str, arity: i8, flags: u32) -> Definition {
         let spec =
             Spec { name, arity, flags, keys: KeyWords::None, run: server::refuse, group: self.name(), since: "", summary: "" };
-        Definition { spec, query: None, key_uses: [None; 2], syntax: "", tips: "", categories: None }
+        Definition { spec, query: None, key_uses: [None; 2], movable_use: "", syntax: "", tips: "", categories: None }
     }
 
     const fn name(self) -> &'static str {
@@ -83,9 +89,12 @@ impl Group {
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
+            Self::Geo => "geo",
+            Self::Stream => "stream",
             Self::Generic => "generic",
             Self::Pubsub => "pubsub",
             Self::Transactions => "transactions",
+            Self::Scripting => "scripting",
             Self::Cluster => "cluster",
             Self::Connection => "connection",
             Self::Server => "server",
@@ -122,6 +131,12 @@ impl Definition {
     /// The word `at` is the number of keys that follow it.
     pub const fn counted_keys(self, at: u8, uses: &'static str) -> Self {
         self.add_keys(KeyWords::Counted { at, target: 0 }, uses)
+    }
+
+    /// Further keys, which only the command's syntax can find.
+    pub const fn movable_keys(self, keys: Movable, movable_use: &'static str) -> Self {
+        let flags = self.spec.flags | flag::MOVABLEKEYS | keys.flags();
+        Self { spec: Spec { flags, ..self.spec }, movable_use, ..self }
     }
 
     /// These words are channels. Clients of a cluster route by them; the node does not.

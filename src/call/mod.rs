@@ -24,6 +24,7 @@ pub mod databases;
 pub(crate) mod definition;
 pub mod images;
 mod long_double;
+pub(crate) mod movable;
 pub(crate) mod query;
 mod registry;
 pub mod server;
@@ -52,6 +53,8 @@ impl Kind {
     pub const SET: Self = Self(3);
     /// Members with scores.
     pub const ZSET: Self = Self(4);
+    /// Entries by rising id, and the groups that read them.
+    pub const STREAM: Self = Self(5);
     /// From here on types are those of programs that embed this library.
     pub const FOREIGN: Self = Self(128);
 }

@@ -13,6 +13,7 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use super::movable::Movable;
 use super::{Content, Done, Fault, Kind, Large, New, Work};
 
 /// Runs a command on its keys: with its words, the name first.
@@ -37,6 +38,28 @@ pub struct Spec {
     pub since: &'static str,
     /// What it does, in a sentence.
     pub summary: &'static str,
+}
+
+impl Spec {
+    /// Whether the word after the name is the only key.
+    #[inline]
+    pub(crate) fn has_first_key_only(&self) -> bool {
+        self.keys == Keys::FIRST && Movable::of(self.flags).is_none()
+    }
+
+    /// As [`Keys::each`], with the keys that only the command's syntax can find.
+    pub(crate) fn each_key<'a>(
+        &self,
+        count: usize,
+        mut word: impl FnMut(usize) -> &'a [u8],
+        mut found: impl FnMut(usize),
+    ) -> Result<(), Fault> {
+        self.keys.each(count, &mut word, &mut found)?;
+        if let Some(movable) = Movable::of(self.flags) {
+            movable.places(count, &mut word)?.for_each(found);
+        }
+        Ok(())
+    }
 }
 
 /// What clients are told of a command, and what routing asks.
@@ -236,7 +259,7 @@ impl Registry {
         const UNUSUAL: u32 = flag::SERVER | flag::SAMPLES | flag::INTERNAL | flag::PUBSUB | flag::BLOCKING;
         self.quick = vec![(0, 0); (4 * self.specs.len()).next_power_of_two()];
         for (number, spec) in self.specs.iter().enumerate() {
-            let is_plain = spec.keys == Keys::FIRST && spec.flags & UNUSUAL == 0 && !self.containers[number];
+            let is_plain = spec.has_first_key_only() && spec.flags & UNUSUAL == 0 && !self.containers[number];
             if let Some(code) = code_of(spec.name.as_bytes())
                 .filter(|_| is_plain && spec.name.bytes().all(|letter| letter.is_ascii_lowercase()))
             {

@@ -2,8 +2,10 @@
 //!
 //! ```text
 //!   strings  bits  counts (HyperLogLog)       bytes as memcached's doors have them
-//!   hash     list  set    zset                one folder each, over `collection`
+//!   hash     list  set    zset  stream        one folder each, over `collection`
 //!   keys                                      what works on a key of any type
+//!   geo      sort                             commands on the types above
+//!   script                                    Lua, which calls the other commands
 //! ```
 //!
 //! Lives here: which types and commands a node has. Not here: where values lie (`engine`), how commands travel.
@@ -17,14 +19,18 @@ pub mod bits;
 pub mod channel;
 pub mod collection;
 pub mod counts;
+mod geo;
 pub mod glob;
 pub mod hash;
 pub mod holding;
 pub mod keys;
 pub mod list;
 mod popping;
+pub(crate) mod script;
 pub mod set;
 pub mod several;
+mod sort;
+pub(crate) mod stream;
 pub mod string;
 pub mod transfer;
 pub mod type_laws;
@@ -65,4 +71,8 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (Some(list::TYPE), list::COMMANDS),
     (Some(set::TYPE), set::COMMANDS),
     (Some(zset::TYPE), zset::COMMANDS),
+    (None, geo::COMMANDS),
+    (None, sort::COMMANDS),
+    (None, stream::COMMANDS),
+    (None, script::COMMANDS),
 ];

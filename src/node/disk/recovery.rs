@@ -28,7 +28,7 @@ use crate::storage::{Log, Reader};
 
 /// The checks of the folder that can be made while another process holds it.
 pub fn check(config: &Config) -> Result<(), String> {
-    let Config { options, disk } = config;
+    let Config { options, disk, .. } = config;
     let Some(path) = &options.data_dir else { return Ok(()) };
     let Some(state) = State::read(path)? else {
         return if disk.durability == Durability::None { Ok(()) } else { folder::check_new(path, options) };

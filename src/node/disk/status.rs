@@ -147,7 +147,7 @@ pub(super) struct CoreFigures {
 }
 
 impl Published {
-    pub fn new(Config { options, disk }: &Config) -> Self {
+    pub fn new(Config { options, disk, .. }: &Config) -> Self {
         let every = SavePoint { seconds: disk.snapshot_every_s.into(), changes: 1 };
         let settings = Settings {
             durability: disk.durability,

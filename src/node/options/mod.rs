@@ -13,8 +13,12 @@ mod disk;
 mod file;
 pub(super) mod help;
 mod mistakes;
+pub(crate) mod redis;
+pub(crate) mod scripts;
 mod settings;
 pub mod table;
+pub(crate) mod tls;
+pub(crate) mod users;
 mod values;
 
 use std::net::SocketAddr;
@@ -26,6 +30,10 @@ pub use self::addresses::with_port;
 pub(crate) use self::disk::{DiskOptions, Durability};
 use self::file::ConfigFile;
 use self::mistakes::{Mistake, conflict};
+use self::redis::RedisOptions;
+use self::scripts::ScriptOptions;
+use self::tls::TlsOptions;
+use self::users::UserOptions;
 use self::values::Values;
 use crate::arena::SEGMENTS_BYTES_MAX;
 use crate::call::databases::Properties;
@@ -42,6 +50,10 @@ pub struct Config {
     /// The options that a program may also set by hand.
     pub options: Options,
     pub(crate) disk: DiskOptions,
+    pub(crate) redis: RedisOptions,
+    pub(crate) scripts: ScriptOptions,
+    pub(crate) tls: TlsOptions,
+    pub(crate) users: UserOptions,
 }
 
 /// The options of a node that keeps its items in memory only.
@@ -262,23 +274,38 @@ impl Config {
         if disk.durability == Durability::None {
             options.check_ring()?;
         }
-        Ok(Self { options, disk })
+        Ok(Self {
+            disk,
+            redis: RedisOptions::checked(values, &mut options)?,
+            scripts: ScriptOptions::checked(values, &mut options)?,
+            tls: TlsOptions::checked(values, &mut options)?,
+            users: UserOptions::checked(values, &mut options)?,
+            options,
+        })
     }
 }
 
 impl From<Options> for Config {
     fn from(options: Options) -> Self {
-        Self { disk: DiskOptions::none(&options), options }
+        Self {
+            disk: DiskOptions::none(&options),
+            redis: RedisOptions::default(),
+            scripts: ScriptOptions::default(),
+            tls: TlsOptions::default(),
+            users: UserOptions::default(),
+            options,
+        }
     }
 }
 
 impl Options {
-    /// As [`Config::parse`], for a node that keeps no items on disk.
+    /// As [`Config::parse`], for a node without disk, users and TLS.
     ///
     /// # Errors
     /// [`Refusal`]: the first thing that is wrong, an option that only a [`Config`] holds, or text that was asked for.
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
-        Config::parse_without(&disk::NAMES, words.into_iter().collect(), cpus).map(|config| config.options)
+        let refused = [&disk::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, users::NAMES].concat();
+        Config::parse_without(&refused, words.into_iter().collect(), cpus).map(|config| config.options)
     }
 
     /// What HTTP is told: the names of the ring's nodes are names of this one, too.

@@ -17,7 +17,7 @@ use super::wire::{self, Bulk, Fault};
 use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
 use crate::call::server::{NOT_AMONG_OTHERS, may_be_queued};
 use crate::call::words::{split_first, with_words};
-use crate::call::{KeyWords, Spec, flag, parse_integer};
+use crate::call::{Spec, flag, parse_integer};
 use crate::command::{Call, Command, Control, Error, Question, Reply, Value, Verb};
 use crate::key::{Key, NAME_REFUSED};
 use crate::limits::{RESP_CALL_BYTES_MAX, RESP_KEY_BYTES_MAX, SAMPLE_COUNT_MAX, item_total_bytes};
@@ -169,14 +169,14 @@ fn question<'a>(
 /// The first key of a request, or one that is longer than any, and whether there are more. Where the keys cannot be told, the command says so
 /// itself.
 fn keys<'a>(spec: &Spec, value: &'a [u8], is_line: bool, count: usize) -> (&'a [u8], bool) {
-    if spec.keys == KeyWords::FIRST {
+    if spec.has_first_key_only() {
         let behind_name = split_first(value, is_line).map_or(&b""[..], |(_, rest)| rest);
         return (split_first(behind_name, is_line).map_or(b"", |(key, _)| key), false);
     }
     with_words(value, is_line, |words| {
         let (mut first, mut found, mut too_long) = (None, 0, None);
         let word = |at: usize| words.get(at).copied().unwrap_or(b"");
-        let told = spec.keys.each(count, word, |at| {
+        let told = spec.each_key(count, word, |at| {
             first = first.or(Some(at));
             too_long = too_long.or(Some(at).filter(|&at| word(at).len() > RESP_KEY_BYTES_MAX));
             found += 1;

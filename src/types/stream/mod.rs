@@ -1,0 +1,7 @@
+//! Streams.
+//!
+//! Lives here: the rows. Not here: where values lie (`engine`).
+
+use crate::call::definition::Definition;
+
+pub(crate) const COMMANDS: &[Definition] = &[];
