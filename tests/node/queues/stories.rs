@@ -34,12 +34,19 @@ impl Redis {
 
     /// Sends commands, separated by `; `, in one piece.
     pub fn send(&mut self, commands: &str) {
-        let mut bytes = String::new();
-        for command in commands.split("; ") {
-            bytes += &format!("*{}\r\n", command.split(' ').count());
-            command.split(' ').for_each(|word| bytes += &format!("${}\r\n{word}\r\n", word.len()));
-        }
+        let bytes: String = commands.split("; ").map(|command| array(&command.split(' ').collect::<Vec<_>>())).collect();
         self.0.get_mut().write_all(bytes.as_bytes()).unwrap();
+    }
+
+    /// Sends one command, whose words may contain spaces.
+    pub fn send_words(&mut self, words: &[&str]) {
+        self.0.get_mut().write_all(array(words).as_bytes()).unwrap();
+    }
+
+    /// The answer to such a command.
+    pub fn call(&mut self, words: &[&str]) -> String {
+        self.send_words(words);
+        self.answer()
     }
 
     /// The answers to commands, separated as these are.
@@ -73,6 +80,10 @@ impl Redis {
         self.0.get_ref().shutdown(Shutdown::Write).unwrap();
         self.answer()
     }
+}
+
+fn array(words: &[&str]) -> String {
+    words.iter().fold(format!("*{}\r\n", words.len()), |bytes, word| bytes + &format!("${}\r\n{word}\r\n", word.len()))
 }
 
 #[track_caller]
