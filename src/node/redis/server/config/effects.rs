@@ -1,0 +1,88 @@
+//! What settings show and do, where that takes more than a line.
+//!
+//! Values come here as `Takes::read` has written them, so numbers parse.
+//!
+//! Lives here: getters, checks and setters. Not here: which setting has them (`table`).
+
+use super::values::CLASSES;
+use crate::node::options::Options;
+use crate::node::redis::server::persistence::NOT_SAVED;
+use crate::node::state::NodeState;
+use crate::runtime::context::ChannelRequest;
+
+pub(super) fn switch(is_on: bool) -> String {
+    if is_on { "yes" } else { "no" }.into()
+}
+
+/// Refuses every value but the one that promises nothing.
+pub(super) fn only(harmless: &str, value: &str, why: &'static str) -> Result<(), &'static str> {
+    if value == harmless { Ok(()) } else { Err(why) }
+}
+
+pub(super) fn needs_folder(options: &Options, writes: bool) -> Result<(), &'static str> {
+    if writes && options.data_dir.is_none() { Err(NOT_SAVED) } else { Ok(()) }
+}
+
+pub(super) fn addresses(node: &NodeState, _: u8) -> String {
+    node.options.addresses.iter().map(|address| address.ip().to_string()).collect::<Vec<_>>().join(" ")
+}
+
+pub(super) fn folder(node: &NodeState, _: u8) -> String {
+    let folder = node.persistence.settings().data_dir.map_or_else(std::env::current_dir, std::path::absolute);
+    folder.map_or(String::new(), |folder| folder.display().to_string())
+}
+
+/// `maxmemory` in megabytes. A node always has a limit, so 0 stands for `--memory_size`.
+fn megabytes(options: &Options, value: &str) -> u64 {
+    value.parse::<u64>().ok().filter(|bytes| *bytes > 0).map_or(options.memory_mb, |bytes| bytes >> 20)
+}
+
+pub(super) fn check_memory(options: &Options, value: &str) -> Result<(), &'static str> {
+    let machine_mb = (crate::node::start::physical_memory_bytes() >> 20) as u64;
+    let is_possible = value == "0" || (8..=machine_mb.max(options.memory_mb)).contains(&megabytes(options, value));
+    if is_possible { Ok(()) } else { Err(MEMORY_BOUNDS) }
+}
+
+pub(super) fn set_memory(node: &mut NodeState, value: &str) -> Result<(), String> {
+    node.set_limit(megabytes(&node.options, value)).map_err(|_| MEMORY_BOUNDS.into())
+}
+
+pub(super) fn start_with_memory(options: &mut Options, value: &str) {
+    options.memory_mb = megabytes(options, value);
+}
+
+pub(super) fn check_policy(options: &Options, value: &str) -> Result<(), &'static str> {
+    if value.starts_with("volatile-") || (value == "noeviction") != options.evictions_disabled {
+        return Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database");
+    }
+    Ok(())
+}
+
+pub(super) fn notify(node: &mut NodeState, value: &str) {
+    let classes = value.replace('A', CLASSES).into_bytes();
+    let listens = classes.contains(&b'K') || classes.contains(&b'E');
+    let reaps = listens && classes.contains(&b'x');
+    node.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
+    node.cores.tell_channels(ChannelRequest::Notify { classes });
+}
+
+pub(super) fn slow_threshold(node: &NodeState, _: u8) -> String {
+    let least_ns = node.cores.ask_one(0, |core| core.context.slow.least_ns).filter(|least_ns| *least_ns != u64::MAX);
+    least_ns.map_or("-1".into(), |least_ns| (least_ns / 1000).to_string())
+}
+
+pub(super) fn set_slow_threshold(node: &mut NodeState, value: &str) {
+    let least_ns = value.parse::<u64>().map_or(u64::MAX, |us| us.saturating_mul(1000));
+    node.cores.tell_all(move |core| core.context.slow.least_ns = least_ns);
+}
+
+pub(super) fn set_timeout(node: &mut NodeState, value: &str) {
+    node.options.idle_timeout_s = value.parse().unwrap_or(0);
+    node.cores.shared.services.set_idle_timeout_s(node.options.idle_timeout_s);
+}
+
+pub(super) fn track_at_most(node: &mut NodeState, value: &str) {
+    node.cores.tell_channels(ChannelRequest::TrackAtMost { keys_max: value.parse().unwrap_or(usize::MAX) });
+}
+
+const MEMORY_BOUNDS: &str = "argument must be at least 8mb, and not more than the machine has";

@@ -1,0 +1,119 @@
+//! Every setting of `CONFIG`, by the name that Redis has for it.
+//!
+//! A setting either has its effect, or tunes something that the node lacks and is only remembered. A value is refused where OK would
+//! promise a safety that is not there.
+//!
+//! Lives here: the rows. Not here: how a row is written (`setting`), longer effects (`effects`).
+//! Names and defaults are those of Redis 7.2, `config.c`.
+
+use super::effects;
+use super::setting::{Setting, live, remembered};
+use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
+use crate::node::redis::server::persistence;
+
+const I32_MAX: i64 = i32::MAX as i64;
+const COUNT: Takes = Number(0, i64::MAX);
+const SMALL_COUNT: Takes = Number(0, I32_MAX);
+const POLICIES: &[&str] = &[
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-random",
+    "volatile-ttl",
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-random",
+    "noeviction",
+];
+
+/// In the order of the names.
+#[rustfmt::skip]
+pub(super) const SETTINGS: &[Setting] = &[
+    remembered("active-expire-effort", Number(1, 10), "1"),
+    remembered("activedefrag", Switch, "no"),
+    remembered("activerehashing", Switch, "yes"),
+    remembered("aof-use-rdb-preamble", Switch, "yes"),
+    live("appendfsync", Words(&["everysec", "always", "no"]), |node, _| node.persistence.settings().fsync.name().into())
+        .try_set(|node, value| node.persistence.set_fsync(persistence::fsync(value)))
+        .instead("--durability"),
+    live("appendonly", Switch, |node, _| effects::switch(node.persistence.settings().has_log))
+        .check(|options, value| effects::needs_folder(options, value == "yes"))
+        .try_set(|node, value| node.persistence.set_log(value == "yes"))
+        .instead("--durability"),
+    remembered("auto-aof-rewrite-min-size", Memory, "67108864"),
+    remembered("auto-aof-rewrite-percentage", SMALL_COUNT, "100"),
+    live("bind", Nothing, effects::addresses).instead("--ip"),
+    remembered("busy-reply-threshold", COUNT, "5000").also("lua-time-limit"),
+    remembered("client-query-buffer-limit", Memory, "1073741824"),
+    live("databases", Nothing, |node, _| node.options.databases.to_string()).instead("--databases"),
+    live("dir", Nothing, effects::folder).instead("--data_dir"),
+    remembered("dynamic-hz", Switch, "yes"),
+    remembered("hash-max-listpack-entries", COUNT, "512").also("hash-max-ziplist-entries"),
+    remembered("hash-max-listpack-value", COUNT, "64").also("hash-max-ziplist-value"),
+    remembered("hll-sparse-max-bytes", Memory, "3000"),
+    remembered("hz", SMALL_COUNT, "10"),
+    remembered("latency-monitor-threshold", COUNT, "0"),
+    remembered("latency-tracking", Switch, "yes"),
+    remembered("lazyfree-lazy-eviction", Switch, "no"),
+    remembered("lazyfree-lazy-expire", Switch, "no"),
+    remembered("lazyfree-lazy-server-del", Switch, "no"),
+    remembered("lazyfree-lazy-user-del", Switch, "no"),
+    remembered("lazyfree-lazy-user-flush", Switch, "no"),
+    remembered("lfu-decay-time", SMALL_COUNT, "1"),
+    remembered("lfu-log-factor", SMALL_COUNT, "10"),
+    remembered("list-compress-depth", SMALL_COUNT, "0"),
+    remembered("list-max-listpack-size", Number(-5, I32_MAX), "-2").also("list-max-ziplist-size"),
+    remembered("loglevel", Words(&["debug", "verbose", "notice", "warning", "nothing"]), "notice"),
+    live("maxclients", Nothing, |node, _| node.options.conn_limit.to_string()),
+    live("maxmemory", Memory, |node, _| node.memory.limit_bytes().to_string())
+        .check(effects::check_memory).try_set(effects::set_memory).at_start(effects::start_with_memory),
+    remembered("maxmemory-clients", Text, "0")
+        .check(|_, value| effects::only("0", value, "clients have no common limit; use client-output-buffer-limit")),
+    remembered("maxmemory-eviction-tenacity", Number(0, 100), "10"),
+    live("maxmemory-policy", Words(POLICIES), |node, place| super::policy(node, place).into())
+        .check(effects::check_policy),
+    remembered("maxmemory-samples", Number(1, I32_MAX), "5"),
+    remembered("min-replicas-max-lag", SMALL_COUNT, "10").also("min-slaves-max-lag"),
+    remembered("min-replicas-to-write", SMALL_COUNT, "0").also("min-slaves-to-write")
+        .check(|_, value| effects::only("0", value, "no write is refused for want of copies; choose their number with --redundancy and --ack")),
+    remembered("no-appendfsync-on-rewrite", Switch, "no"),
+    remembered("notify-keyspace-events", Events, "").set(effects::notify),
+    live("port", Nothing, |node, _| node.options.redis_port.unwrap_or(node.options.port).to_string()).instead("--port or --redis_port"),
+    remembered("protected-mode", Switch, "no")
+        .check(|_, value| effects::only("no", value, "other hosts would still be served; choose them with --ip and --incoming_ip")),
+    live("proto-max-bulk-len", Memory, |node, _| node.options.item_bytes_max.to_string()).instead("--max_item_size"),
+    remembered("rdbcompression", Switch, "no"),
+    remembered("replica-read-only", Switch, "yes").also("slave-read-only"),
+    remembered("requirepass", Nothing, "").instead("--requirepass_file"),
+    live("save", Text, |node, _| persistence::save_points_text(&node.persistence.settings()))
+        .check(|options, value| effects::needs_folder(options, !persistence::save_points(value)?.is_empty()))
+        .try_set(|node, value| node.persistence.set_save(persistence::save_points(value)?))
+        .instead("--durability and --snapshot_every"),
+    remembered("set-max-intset-entries", COUNT, "512"),
+    remembered("set-max-listpack-entries", COUNT, "128"),
+    remembered("set-max-listpack-value", COUNT, "64"),
+    live("slowlog-log-slower-than", Number(-1, i64::MAX), effects::slow_threshold).set(effects::set_slow_threshold),
+    remembered("slowlog-max-len", COUNT, "128"),
+    remembered("stop-writes-on-bgsave-error", Switch, "no")
+        .check(|_, value| effects::only("no", value, "a failed snapshot stops no write; a failed log does, with --durability everysec or always")),
+    remembered("stream-node-max-bytes", Memory, "4096"),
+    remembered("stream-node-max-entries", COUNT, "100"),
+    live("timeout", SMALL_COUNT, |node, _| node.options.idle_timeout_s.to_string()).set(effects::set_timeout),
+    remembered("tracking-table-max-keys", COUNT, "1000000").set(effects::track_at_most),
+    remembered("zset-max-listpack-entries", COUNT, "128").also("zset-max-ziplist-entries"),
+    remembered("zset-max-listpack-value", COUNT, "64").also("zset-max-ziplist-value"),
+];
+
+/// The setting of this name, in any case.
+pub(super) fn find(name: &[u8]) -> Option<&'static Setting> {
+    SETTINGS.iter().find(|setting| setting.names().any(|own| name.eq_ignore_ascii_case(own.as_bytes())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stand_in_order() {
+        assert!(SETTINGS.is_sorted_by(|a, b| a.name < b.name));
+    }
+}
