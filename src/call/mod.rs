@@ -27,6 +27,7 @@ mod long_double;
 pub(crate) mod movable;
 pub(crate) mod query;
 mod registry;
+pub(crate) mod scripts;
 pub mod server;
 pub mod words;
 
@@ -323,6 +324,12 @@ pub trait Keys {
     /// The number by which clients know the database in which the keys lie.
     fn database(&self) -> u8 {
         0
+    }
+
+    /// What a script needs beside keys; `None` where no script can run.
+    #[doc(hidden)]
+    fn host(&mut self) -> Option<&mut dyn scripts::Host> {
+        None
     }
 }
 

@@ -26,6 +26,7 @@ pub(crate) enum Query {
     Memory(Memory),
     Keyspace(Keyspace),
     Order(Order),
+    Script(Script),
     BgRewriteAof,
     BgSave,
     Debug,
@@ -51,6 +52,15 @@ pub(crate) enum Command {
     GetKeysAndFlags,
     Info,
     List,
+}
+
+/// A subcommand of `SCRIPT`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Script {
+    Exists,
+    Flush,
+    Kill,
+    Load,
 }
 
 /// A subcommand of `CONFIG`.

@@ -17,6 +17,7 @@ use super::write::{Source, Write};
 use crate::arena::deferred;
 use crate::call::batch::Runner;
 use crate::call::flag;
+use crate::call::scripts::{Host, is_script};
 use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::key::{Key, KeyBuffer, NAME_REFUSED};
@@ -27,6 +28,7 @@ mod admission;
 mod arrivals;
 mod lending;
 mod located;
+mod scripts;
 
 pub(super) use lending::Lent;
 pub(super) use located::Located;
@@ -137,10 +139,10 @@ impl Engine {
         }
     }
 
-    /// Whether somebody listens to events, or the command is a transaction, whose messages are events.
+    /// Whether somebody listens to events, or the command is a transaction or a script, whose messages are events.
     #[inline]
     fn needs_events(&self, call: Call) -> bool {
-        self.listeners.wants_events() || call.number == Call::EXEC
+        self.listeners.wants_events() || call.number == Call::EXEC || self.registry.spec(call.number).is_some_and(is_script)
     }
 
     #[inline(never)]
@@ -667,6 +669,10 @@ impl Keys for Here<'_> {
 
     fn database(&self) -> u8 {
         self.engine.numbers.number_of(self.database)
+    }
+
+    fn host(&mut self) -> Option<&mut dyn Host> {
+        Some(self)
     }
 }
 

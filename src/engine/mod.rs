@@ -171,6 +171,7 @@ pub struct Engine {
     /// The commands of Redis clients, and what they call their databases.
     registry: &'static Registry,
     numbers: &'static Databases,
+    scripts: Arc<crate::call::scripts::Scripts>,
     /// Some databases are never evicted; what the other cores know of the bytes that they take here.
     keeps: bool,
     kept_bytes_noted: usize,
@@ -324,6 +325,7 @@ impl Engine {
             evictions: None,
             registry: Registry::none(),
             numbers: Databases::plain(),
+            scripts: Arc::default(),
             keeps: false,
             kept_bytes_noted: 0,
             answer: Vec::new(),

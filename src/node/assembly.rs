@@ -358,10 +358,12 @@ impl Starter<'_> {
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
         let (registry, numbers) = (self.registry, self.shared.databases);
+        let scripts = self.shared.services.scripts.clone();
         let engine = move || {
             let mut engine = engine::Engine::new(engine_options, arena.clone());
             engine.serve(registry);
             engine.number(numbers);
+            engine.share_scripts(scripts);
             (engine, arena)
         };
         move || {

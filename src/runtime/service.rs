@@ -91,6 +91,8 @@ pub struct Services {
     pub nodes: Service,
     /// Of publishers and subscribers.
     pub(crate) channels: ChannelQueue,
+    /// The Lua scripts that clients have brought.
+    pub(crate) scripts: Arc<crate::call::scripts::Scripts>,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
     idle_timeout_s: AtomicU32,
     /// Another process has the listening sockets too, and goes on with them.
@@ -108,6 +110,7 @@ impl Services {
         Self {
             unproven: Service::new(admitted.clone(), limits::PEER_UNPROVEN_MAX),
             has_nodes: AtomicBool::new(is_ring),
+            scripts: Arc::default(),
             nodes: Service::new(admitted.clone(), u32::MAX),
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),

@@ -91,6 +91,9 @@ fn execute(
             node.flush(Exptime::NEVER).map_err(|refused| format!("ERR {}", refused.line()))?;
             answer.ok();
         }
+        Query::Script(query) => {
+            server::scripts::answer(&node.cores.shared.services.scripts, redis.registry, query, &words[2..], answer)?;
+        }
         Query::Time => server::time(answer),
         Query::Role => server::role(answer),
         Query::Wait => server::wait(node, &words[1..], answer)?,

@@ -1,0 +1,71 @@
+//! What a script needs of the place where it runs.
+//!
+//! ```text
+//!   redis.call --+-- a command on keys     --> Host::forward, else Host::execute --> Keys
+//!                +-- a command of the node --> Host::ask
+//! ```
+//!
+//! Lives here: the contract. Not here: the hosts (`engine::calls`, `node::redis::transactions`).
+
+use std::sync::Arc;
+
+use super::Scripts;
+use crate::call::{Answer, Done, Fault, Keys, Spec};
+
+/// The surroundings of a script: see [`Keys::host`].
+///
+/// A method that fails with [`Fault::Busy`] ends the script at once, whatever `pcall` says, and the script's command fails with that fault
+/// too. Every other fault is an error of one command within the script.
+pub trait Host {
+    /// The scripts of the node.
+    fn scripts(&self) -> &Arc<Scripts>;
+
+    /// The core that the script holds up; `None` on other threads.
+    fn core(&self) -> Option<u16> {
+        None
+    }
+
+    /// Has a command on keys executed elsewhere, and writes its answer, which may be an error. False leaves it to `execute`.
+    ///
+    /// # Errors
+    /// Why the command may not run.
+    fn forward(&mut self, _step: &Step<'_>, _answer: &mut Answer<'_>) -> Result<bool, Fault> {
+        Ok(false)
+    }
+
+    /// Calls `run` with the keys of one command. `run` takes its answer back when it fails, so it may be called again.
+    ///
+    /// # Errors
+    /// Those of `run`, or why the command may not run.
+    fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault>;
+
+    /// Writes what the node answers to a command that is about no key, such as `SCAN`.
+    ///
+    /// # Errors
+    /// The command cannot be asked from here.
+    fn ask(&mut self, step: &Step<'_>, _answer: &mut Answer<'_>) -> Result<(), Fault> {
+        Err(Fault::Text(format!("ERR a script can call '{}' only by its literal name", step.spec.name)))
+    }
+
+    /// Refuses a script that declares that it may add data, where memory is full.
+    ///
+    /// # Errors
+    /// [`Fault::Full`].
+    fn admit(&mut self) -> Result<(), Fault> {
+        Ok(())
+    }
+}
+
+/// One command of a script. Its arity is checked.
+pub struct Step<'a> {
+    /// Its number in the registry.
+    pub number: u16,
+    /// Its row.
+    pub spec: &'a Spec,
+    /// Its words, the name first.
+    pub words: &'a [&'a [u8]],
+    /// The number of the database, if the script has called `SELECT`.
+    pub selected: Option<u8>,
+    /// The script has written already or has the flag `allow-oom`, so a full memory should not stop it halfway.
+    pub must_go_on: bool,
+}

@@ -1,0 +1,170 @@
+//! Scripts that take long, and their end.
+//!
+//! ```text
+//!   0 ....... 10 ms ............ busy-reply-threshold ............ --script_seconds
+//!             listed: can be killed    its core is busy: others answer BUSY     it ends
+//! ```
+//!
+//! A quick script touches nothing of this, and while no core is busy `is_busy` is one load.
+//!
+//! Lives here: the limits, the list, the counts. Not here: how a script is interrupted (`types::script`).
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use super::Sha;
+use crate::call::Fault;
+
+/// The long scripts of a node.
+pub(crate) struct Runs {
+    /// Milliseconds that never go back. Without a clock no script is ever late.
+    pub clock: OnceLock<fn() -> u64>,
+    /// `--script_seconds`, in milliseconds; 0 for no limit.
+    pub limit_ms: AtomicU64,
+    /// `busy-reply-threshold`; 0 for never.
+    pub busy_ms: AtomicU64,
+    /// `--script_memory`: for the interpreter of each thread.
+    pub memory_bytes: AtomicUsize,
+    /// Scripts that have ended by each [`Ending`].
+    ended: [AtomicU64; Ending::ALL.len()],
+    listed: Mutex<Vec<Arc<Run>>>,
+    busy_count: AtomicU32,
+}
+
+/// One script that takes long.
+#[derive(Default)]
+pub(crate) struct Run {
+    core: Option<u16>,
+    is_busy: AtomicBool,
+    pub has_written: AtomicBool,
+    /// By `SCRIPT KILL`, which holds only while the script has not written.
+    is_killed: AtomicBool,
+    /// By an operator.
+    is_stopped: AtomicBool,
+}
+
+/// Why a script is ended from outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Killed,
+    OutOfTime,
+    OutOfMemory,
+}
+
+impl Ending {
+    pub const ALL: [Self; 3] = [Self::Killed, Self::OutOfTime, Self::OutOfMemory];
+
+    pub fn name(self) -> &'static str {
+        ["killed", "out_of_time", "out_of_memory"][self as usize]
+    }
+}
+
+impl Default for Runs {
+    fn default() -> Self {
+        let (clock, ended, listed, busy_count) = Default::default();
+        Self {
+            clock,
+            limit_ms: 60_000.into(),
+            busy_ms: 5000.into(),
+            memory_bytes: (64 << 20).into(),
+            ended,
+            listed,
+            busy_count,
+        }
+    }
+}
+
+impl Runs {
+    /// Whether a script has held this core beyond `busy-reply-threshold`.
+    #[inline]
+    pub fn is_busy(&self, core: u16) -> bool {
+        self.has_busy() && self.listed().iter().any(|run| run.core == Some(core) && run.is_busy.load(Relaxed))
+    }
+
+    #[inline]
+    pub fn has_busy(&self) -> bool {
+        self.busy_count.load(Relaxed) > 0
+    }
+
+    /// `SCRIPT KILL`: ends the scripts that have not written.
+    ///
+    /// # Errors
+    /// There are none.
+    pub fn kill(&self) -> Result<(), Fault> {
+        let listed = self.listed();
+        let killable = listed.iter().filter(|run| !run.has_written.load(Relaxed));
+        match killable.inspect(|run| run.is_killed.store(true, Relaxed)).count() {
+            0 if listed.is_empty() => Err(Fault::Line("NOTBUSY No scripts in execution right now.")),
+            0 => Err(Fault::Line(UNKILLABLE)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends all long scripts, whatever they have written. Returns how many.
+    pub fn stop_all(&self) -> usize {
+        self.listed().iter().inspect(|run| run.is_stopped.store(true, Relaxed)).count()
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.clock.get().map_or(0, |clock| clock())
+    }
+
+    /// Looks at a script that has run for so long. It is listed in `run` until `leave`.
+    pub fn look(&self, run: &mut Option<Arc<Run>>, core: Option<u16>, has_written: bool, elapsed_ms: u64) -> Option<Ending> {
+        if elapsed_ms < LISTED_FROM_MS {
+            return None;
+        }
+        let run = run.get_or_insert_with(|| {
+            let run = Arc::new(Run { core, has_written: has_written.into(), ..Run::default() });
+            self.listed().push(run.clone());
+            run
+        });
+        let is_past = |limit_ms: &AtomicU64| (1..=elapsed_ms).contains(&limit_ms.load(Relaxed));
+        if is_past(&self.busy_ms) && !run.is_busy.swap(true, Relaxed) {
+            self.busy_count.fetch_add(1, Relaxed);
+        }
+        if run.is_stopped.load(Relaxed) || run.is_killed.load(Relaxed) {
+            return Some(Ending::Killed);
+        }
+        is_past(&self.limit_ms).then_some(Ending::OutOfTime)
+    }
+
+    /// A listed script is about to write for the first time. False if `SCRIPT KILL` came first.
+    pub fn begin_writing(&self, run: &Run) -> bool {
+        let _listed = self.listed();
+        let may_write = !run.is_killed.load(Relaxed);
+        run.has_written.store(may_write, Relaxed);
+        may_write
+    }
+
+    /// A listed script is over.
+    pub fn leave(&self, run: &Arc<Run>) {
+        self.listed().retain(|other| !Arc::ptr_eq(other, run));
+        self.busy_count.fetch_sub(run.is_busy.load(Relaxed).into(), Relaxed);
+    }
+
+    /// Counts and logs a script that was ended. A client can repeat that at will, so only every power of two is a warning.
+    pub fn note_ended(&self, ending: Ending, sha: &Sha, has_written: bool) {
+        let count = self.ended[ending as usize].fetch_add(1, Relaxed) + 1;
+        let level = if count <= 16 || count.is_power_of_two() { log::Level::Warn } else { log::Level::Debug };
+        let writes = if has_written { "its writes so far stay" } else { "it has written nothing" };
+        log::log!(level, "the script {} was ended ({}); {writes}", sha.escape_ascii(), ending.name());
+    }
+
+    pub fn ended_count(&self, ending: Ending) -> u64 {
+        self.ended[ending as usize].load(Relaxed)
+    }
+
+    fn listed(&self) -> MutexGuard<'_, Vec<Arc<Run>>> {
+        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A script that is quicker is not worth a lock, in milliseconds.
+const LISTED_FROM_MS: u64 = 10;
+
+/// The answer to a request for a busy core. Clients match these words of Redis.
+pub(crate) const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+const UNKILLABLE: &str =
+    "UNKILLABLE The script has written already; it ends after --script_seconds, or by the admin action kill_scripts.";

@@ -1,0 +1,73 @@
+//! The engine as the host of a script that runs in place.
+//!
+//! Nothing else runs on the core meanwhile, so the script is atomic without locks. Its writes cannot be taken back: once it has written, it
+//! may overdraw the memory as a transaction does.
+//!
+//! Lives here: memory and tracking for each command of a script. Not here: the interpreter (`types::script`), which scripts run in place
+//! (`runtime`).
+
+use std::sync::Arc;
+
+use super::Here;
+use crate::call::scripts::{Host, Scripts, Step};
+use crate::call::{Done, Fault, Keys, flag};
+use crate::command::Call;
+use crate::engine::Engine;
+use crate::key::KeyBuffer;
+
+impl Engine {
+    /// Shares the scripts of its node from now on.
+    pub(crate) fn share_scripts(&mut self, scripts: Arc<Scripts>) {
+        self.scripts = scripts;
+    }
+}
+
+impl Host for Here<'_> {
+    fn scripts(&self) -> &Arc<Scripts> {
+        &self.engine.scripts
+    }
+
+    fn core(&self) -> Option<u16> {
+        Some(self.engine.options.core)
+    }
+
+    fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
+        let database = step.selected.map_or(self.database, |number| self.engine.numbers.place_of(number));
+        let (now, named) = (self.now, self.named.filter(|_| database == self.database));
+        self.shown = None;
+        let mut run = |engine: &mut Engine| run(&mut Here { named, ..Here::new(engine, database, now) });
+        if step.spec.flags & flag::WRITE == 0 {
+            return run(self.engine);
+        }
+        let grows = step.spec.flags & flag::DENYOOM != 0;
+        if self.engine.has_long && self.would_be_too_long(step, database) {
+            return Err(Fault::TooLarge);
+        }
+        let call = Call { number: step.number, database, ..Call::default() };
+        let is_refused = self.engine.may_refuse && self.engine.keeps_no_more(call, now);
+        let mut done = if is_refused { Err(Fault::Full) } else { run(self.engine) };
+        // A script cannot come again after a tick.
+        let may_exceed = done == Err(Fault::Busy) || (done == Err(Fault::Full) && (step.must_go_on || !grows));
+        if may_exceed && self.engine.may_overdraw(database) {
+            done = self.engine.overdraw(run);
+        }
+        done.map_err(|fault| if fault == Fault::Busy { Fault::Full } else { fault })
+    }
+
+    fn admit(&mut self) -> Result<(), Fault> {
+        match self.engine.may_refuse && self.engine.ensure_room(0, self.database, self.now) == Err(Fault::Full) {
+            true => Err(Fault::Full),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Here<'_> {
+    #[cold]
+    fn would_be_too_long(&mut self, step: &Step<'_>, database: u8) -> bool {
+        let mut buffer = KeyBuffer::new();
+        let key = step.words.get(1).and_then(|name| crate::key::Key::in_database(name, database, &mut buffer));
+        let more = step.words.iter().map(|word| word.len()).sum();
+        key.is_some_and(|key| self.engine.is_too_long(&key, Call { number: step.number, ..Call::default() }, more, self.now))
+    }
+}
