@@ -22,11 +22,11 @@ use crate::report::{self, Context};
 use crate::run::UNJUDGED;
 use crate::server::{Server, quoted};
 use crate::session::{Client, Pace, Session};
-use crate::stats;
 use crate::tally::{INVALID_SHARE, Tally};
 use crate::target::Target;
 use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
+use crate::work::keys::Distribution;
 use crate::work::mix::{Kind, Mix};
 
 /// One load of the table.
@@ -44,6 +44,7 @@ struct Contestant {
     command: String,
     echo: bool,
     protocol: Protocol,
+    tls: bool,
     server: Option<Server>,
     ledger: Arc<Ledger>,
     resident_empty: u64,
@@ -70,7 +71,7 @@ pub fn compare(options: &Compare) -> Result<u8, String> {
     };
     print!("{}", report::text::compare_head(&options.commands));
     let work = &options.work;
-    let ratio = if options.table == Some(Table::Redis) { "each command alone".into() } else { work.ratio.to_string() };
+    let ratio = if is_of_resp(options) { "each command alone".into() } else { work.ratio.to_string() };
     println!(
         "{} keys, {} bytes per value, {}, {} keys; {} rounds of {} s; servers on CPU {server_cpus:?}, client on {client_cpus:?}",
         work.keys, work.value_size, ratio, work.distribution, options.rounds, options.load.duration
@@ -121,12 +122,12 @@ fn measure_row(
         .map(|contestant| Column { name: contestant.name.clone(), samples: Vec::new(), invalid: contestant.unloaded.clone() })
         .collect();
     for _ in 0..rounds {
-        for ((contestant, session), column) in contestants.iter_mut().zip(&sessions).zip(&mut columns) {
+        for ((contestant, (client, session)), column) in contestants.iter_mut().zip(&sessions).zip(&mut columns) {
             let Some(server) = &mut contestant.server else { continue };
             let (mut sample, tally) = round(session, row.load.pace(), std::slice::from_mut(server))
                 .map_err(|words| format!("{}: {words}", contestant.name))?;
             let grown = sample.resident_bytes.saturating_sub(contestant.resident_empty) as f64;
-            let stats = if contestant.echo { None } else { stats::read(&Target::Tcp(server.address), "") };
+            let stats = if contestant.echo { None } else { client.stats(&Target::Tcp(server.address), "") };
             let items = stats.and_then(|stats| stats.get("curr_items")?.parse::<f64>().ok());
             sample.bytes_per_item = items.filter(|items| *items > 0.0).map(|items| grown / items);
             column.samples.push(sample);
@@ -138,7 +139,7 @@ fn measure_row(
 }
 
 /// Connects to a contestant for one row, and stores the keys where they are not stored yet.
-fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'_>) -> Result<Session, String> {
+fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'_>) -> Result<(Client, Session), String> {
     row.work.check(contestant.protocol)?;
     if contestant.echo && row.work.ratio.kinds().any(Kind::wants_resp) {
         return Err("echo does not know the length of such answers: leave it out".into());
@@ -149,7 +150,9 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
         contestant.server = Some(Server::start(&echo_command(raw), place.server_cpus)?);
     }
     let Some(server) = &contestant.server else { return Err("the server is not running".into()) };
-    let base = row.load.client(vec![Target::Tcp(server.address)]);
+    let password_file = row.load.password_file.clone().filter(|_| !contestant.echo);
+    let base =
+        LoadOptions { tls: contestant.tls, password_file, ..row.load.clone() }.client(vec![Target::Tcp(server.address)])?;
     let mut client = Client {
         protocol: if contestant.echo { Protocol::Raw } else { contestant.protocol },
         raw: contestant.echo.then_some(raw),
@@ -168,7 +171,7 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
         let tally = store(&client, work, &contestant.ledger).map_err(|words| format!("{}: {words}", contestant.name))?;
         contestant.unloaded = tally.unserved("load", INVALID_SHARE);
     }
-    Session::open(&client, work, &contestant.ledger)
+    Session::open(&client, work, &contestant.ledger).map(|session| (client, session))
 }
 
 /// Stores every key of the work once.
@@ -181,10 +184,15 @@ pub fn store(client: &Client, work: Work, ledger: &Arc<Ledger>) -> Result<Tally,
 ///
 /// CPU time is read while no request is in flight, so it belongs to exactly the requests that were answered. Under load, the kernel's
 /// figure lags by up to a tick, and the server is ahead of the client by the contents of the sockets.
+/// Locks that are freed in turn are taken before that, so the figure is the script's alone.
 pub fn round(session: &Session, pace: Pace, servers: &mut [Server]) -> Result<(Sample, Tally), String> {
+    let mut stocking = Tally::default();
     let mut work_for = |duration| {
+        if session.stock.is_some() {
+            stocking.merge(session.load(|_| {})?);
+        }
         let before: u64 = servers.iter().map(Server::cpu_ns).sum();
-        let outcome = session.measure(Pace { warm_up: Duration::ZERO, duration, ..pace }, |_| {});
+        let outcome = session.measure(Pace { warm_up: Duration::ZERO, duration, requests_max: session.stock, ..pace }, |_| {});
         let after: u64 = servers.iter().map(Server::cpu_ns).sum();
         if interrupt::CAUGHT.load(Ordering::Relaxed) {
             return Err("interrupted".to_owned());
@@ -197,6 +205,7 @@ pub fn round(session: &Session, pace: Pace, servers: &mut [Server]) -> Result<(S
     let (mut tally, cpu_ns) = work_for(pace.duration)?;
     let sample = sample(&tally, cpu_ns, servers.iter().map(Server::resident_bytes).sum());
     tally.merge(warm_up.into_counts());
+    tally.merge(stocking.into_counts());
     Ok((sample, tally))
 }
 
@@ -224,7 +233,8 @@ fn sample(tally: &Tally, cpu_ns: f64, resident_bytes: u64) -> Sample {
 
 fn contestant(command: &str, options: &Compare) -> Contestant {
     let echo = command == "echo";
-    let protocol = if options.table == Some(Table::Redis) { Protocol::Resp } else { options.load.protocol };
+    let protocol = if is_of_resp(options) { Protocol::Resp } else { options.load.protocol };
+    let (tls, command) = command.strip_prefix("tls:").map_or((options.load.tls && !echo, command), |rest| (true, rest));
     let (protocol, command) = match command.split_once(':') {
         Some((name, rest)) => match Protocol::from_str(name, true) {
             Ok(protocol) => (protocol, rest),
@@ -236,7 +246,11 @@ fn contestant(command: &str, options: &Compare) -> Contestant {
     let name = program.rsplit('/').next().unwrap_or(program).to_owned();
     let command = command.to_owned();
     let ledger = Arc::new(Ledger::new(options.work.keys, writer_name(), options.load.shared));
-    Contestant { name, command, echo, protocol, server: None, ledger, resident_empty: 0, unloaded: None }
+    Contestant { name, command, echo, protocol, tls, server: None, ledger, resident_empty: 0, unloaded: None }
+}
+
+fn is_of_resp(options: &Compare) -> bool {
+    matches!(options.table, Some(Table::Redis | Table::Scripts))
 }
 
 /// The CPUs of servers and client: as asked for, or the first CPU and the second one.
@@ -272,7 +286,8 @@ fn rows(options: &Compare) -> Vec<Row> {
     match (&options.over, options.table) {
         (Some(over), _) => over_rows(over, options),
         (None, Some(Table::Node)) => node_rows(options),
-        (None, Some(Table::Redis)) => redis_rows(options),
+        (None, Some(Table::Redis)) => redis_rows(options, &REDIS),
+        (None, Some(Table::Scripts)) => redis_rows(options, &SCRIPTS),
         (None, None) => {
             let name = format!("{} connections, {} in flight each", load.connections, load.depth);
             vec![Row { name, x: 0.0, work: work.clone(), load: load.clone(), stored: Some(work.ratio.clone()) }]
@@ -306,19 +321,30 @@ fn node_rows(options: &Compare) -> Vec<Row> {
 }
 
 /// Each command alone. All of them are stored for before the first: what `lpush` leaves, `lpop` takes.
-fn redis_rows(options: &Compare) -> Vec<Row> {
+fn redis_rows(options: &Compare, kinds: &[Kind]) -> Vec<Row> {
     let depths = [1, 16, 100];
-    let commands = REDIS.iter().flat_map(|kind| depths.map(|depth| (*kind, depth)));
+    let commands = kinds.iter().flat_map(|kind| depths.map(|depth| (*kind, depth)));
     let row = |(number, (kind, depth)): (usize, (Kind, u32))| Row {
         name: format!("{}, {depth} in flight each", kind.name()),
         x: number as f64,
-        work: WorkOptions { ratio: Mix::new(&[(kind, 1.0)]), ..options.work.clone() },
+        work: WorkOptions {
+            ratio: Mix::new(&[(kind, 1.0)]),
+            distribution: distribution(kind, options.work.distribution),
+            ..options.work.clone()
+        },
         load: LoadOptions { depth, ..options.load.clone() },
-        stored: (number == 0).then(|| Mix::new(&REDIS.map(|kind| (kind, 1.0)))),
+        stored: (number == 0).then(|| Mix::new(&kinds.iter().map(|kind| (*kind, 1.0)).collect::<Vec<_>>())),
     };
     commands.enumerate().map(row).collect()
 }
 
+/// How a row of this command alone chooses keys. Locks are freed in turn, so that none must be taken during a measurement.
+pub fn distribution(kind: Kind, usual: Distribution) -> Distribution {
+    if kind == Kind::Unlock { Distribution::Sequential } else { usual }
+}
+
+/// The commands of `--table scripts`, in its order.
+const SCRIPTS: [Kind; 4] = [Kind::Unlock, Kind::Xadd, Kind::Xrange, Kind::Xreadgroup];
 /// The commands of `--table redis`, in its order.
 const REDIS: [Kind; 12] = [
     Kind::Get,

@@ -13,6 +13,7 @@
 //!
 //! It shares no code with the server that lives beside it: an opponent must not inherit the mistakes that it looks for.
 
+mod access;
 mod arrivals;
 mod compare;
 mod doors;

@@ -1,6 +1,6 @@
 //! What can be asked for on the command line. Underscore names are the main ones; dashes are accepted everywhere.
 //!
-//! A help text is one line per option, in groups, with examples first: two screens of 24 lines. What a line has no room for is told
+//! A help text is one line per option, in groups, with examples first: two screens of 25 lines. What a line has no room for is told
 //! by `loadgen explain` (`topics`).
 
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use serde::Serialize;
 
+use crate::access::Access;
 use crate::arrivals::Arrival;
 use crate::doors::Protocol;
 use crate::session::{Client, Pace};
@@ -145,6 +146,12 @@ pub struct LoadOptions {
     /// text, meta, binary, resp or http
     #[arg(long = "protocol", value_name = "NAME", value_enum, default_value_t = Protocol::Text, hide_possible_values = true)]
     pub protocol: Protocol,
+    /// Speak TLS; any certificate is accepted
+    #[arg(long = "tls")]
+    pub tls: bool,
+    /// Log in with the USER:PASSWORD in this file
+    #[arg(long = "password_file", value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
     /// Do not look at returned values
     #[arg(long = "no_verify", help_heading = "Checks")]
     pub no_verify: bool,
@@ -342,6 +349,8 @@ pub enum Table {
     Node,
     /// Redis' commands one by one, with 1, 16 and 100 requests in flight
     Redis,
+    /// A script that frees a lock, and commands on streams, with 1, 16 and 100 requests in flight
+    Scripts,
 }
 
 #[derive(Args, Clone, Debug, Serialize)]
@@ -352,7 +361,7 @@ pub struct Compare {
     /// Rounds: each server measures once per round
     #[arg(long = "rounds", value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Rounds")]
     pub rounds: u32,
-    /// Rows: node (depths, long gets) or redis (its commands)
+    /// Rows: node (depths, long gets), redis or scripts (and streams)
     #[arg(long = "table", value_name = "NAME", value_enum, hide_possible_values = true, help_heading = "Rounds")]
     pub table: Option<Table>,
     /// Rows instead, such as value_size=32,1k,32k (not rate)
@@ -393,7 +402,7 @@ pub struct TableOptions {
     #[arg(long = "earlier_name", value_name = "NAME", default_value = "earlier", help_heading = "Servers")]
     pub earlier_name: String,
     /// Only these: small, protocols, commands, large, keys, connections,
-    /// cores, ring, memory
+    /// cores, ring, memory, scripts, tls, rights
     #[arg(
         long = "sections",
         value_name = "LIST",
@@ -437,6 +446,9 @@ pub enum SectionName {
     Cores,
     Ring,
     Memory,
+    Scripts,
+    Tls,
+    Rights,
 }
 
 #[derive(Args, Clone, Debug, Serialize)]
@@ -548,8 +560,9 @@ impl WorkOptions {
 
 impl LoadOptions {
     /// The client that these options describe.
-    pub fn client(&self, targets: Vec<Target>) -> Client {
-        Client {
+    pub fn client(&self, targets: Vec<Target>) -> Result<Client, String> {
+        Ok(Client {
+            access: Access::new(self.tls, self.password_file.as_deref())?,
             targets,
             protocol: self.protocol,
             raw: None,
@@ -561,7 +574,7 @@ impl LoadOptions {
             churn: self.churn,
             spin: self.spin,
             shards: None,
-        }
+        })
     }
 
     /// The pace that these options describe.
@@ -571,6 +584,7 @@ impl LoadOptions {
             duration: Duration::from_secs_f64(self.duration),
             depth: self.depth as usize,
             rate: None,
+            requests_max: None,
         }
     }
 }
@@ -606,8 +620,8 @@ fn as_text<T: ToString, S: serde::Serializer>(value: &T, serializer: S) -> Resul
 mod tests {
     use super::*;
 
-    /// Two screens of a terminal with 24 lines.
-    const LINES_MAX: usize = 48;
+    /// Two screens of a terminal with 25 lines.
+    const LINES_MAX: usize = 50;
     const COLUMNS_MAX: usize = 100;
 
     fn help(action: &str) -> String {

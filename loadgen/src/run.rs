@@ -6,10 +6,9 @@ use std::sync::atomic::Ordering;
 use crate::interrupt;
 use crate::options::{Misses, OutputOptions, Replay, Run};
 use crate::report::{self, Context, Report};
-use crate::session::{Outcome, Pace, Session};
+use crate::session::{Client, Outcome, Pace, Session};
 use crate::stats::{self, Stats};
 use crate::tally::{INVALID_SHARE, Tally, UNJUDGED_SHARE};
-use crate::target::Target;
 use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
 use crate::work::trace::Trace;
@@ -60,8 +59,9 @@ fn measure_work(
 ) -> Result<(Report, Tally), String> {
     options.work.check(options.load.protocol)?;
     let work = Arc::new(work);
-    let mut client = options.load.client(options.target.clone());
-    let before = server_stats(&options.target);
+    let mut client = options.load.client(options.target.clone())?;
+    let asker = client.clone();
+    let before = server_stats(&asker);
     if options.load.shard_aware {
         client.use_shard_ports()?;
     }
@@ -91,7 +91,7 @@ fn measure_work(
         tally.merge(audit.into_counts());
         (tally.hits, tally.misses) = (hits, misses);
     }
-    let after = server_stats(&options.target);
+    let after = server_stats(&asker);
     judge_misses(&mut tally, options.misses, &before, &after);
     let growth = before.iter().zip(&after).map(|(before, after)| both(before, after, stats::growth)).collect();
     let mut report = Report::new(context, &tally, failure);
@@ -144,8 +144,8 @@ fn judge_misses(tally: &mut Tally, misses: Misses, before: &[Option<Stats>], aft
 }
 
 /// Every server's stats, in the order of the targets.
-fn server_stats(targets: &[Target]) -> Vec<Option<Stats>> {
-    targets.iter().map(|target| stats::read(target, "")).collect()
+fn server_stats(client: &Client) -> Vec<Option<Stats>> {
+    client.targets.iter().map(|target| client.stats(target, "")).collect()
 }
 
 fn both<T: Default>(before: &Option<Stats>, after: &Option<Stats>, function: fn(&Stats, &Stats) -> T) -> T {

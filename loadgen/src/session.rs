@@ -5,16 +5,17 @@
 //!           <-Message-                   Progress, Loaded, Second, Finished | Failed
 //! ```
 
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::access::{Access, Link};
 use crate::arrivals::Arrival;
 use crate::doors::{Door, Protocol, raw::Raw};
 use crate::lane::Setup;
 use crate::shards::{self, ShardMap};
+use crate::stats::{self, Stats};
 use crate::tally::{Interval, Tally, merge_interval};
 use crate::target::Target;
 use crate::verify::Ledger;
@@ -22,12 +23,14 @@ use crate::work::Work;
 use crate::worker::{self, Line, Message, Order, Plan};
 
 /// How the client reaches the server, apart from what it asks.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Client {
     /// The servers; connections are dealt out in turn.
     pub targets: Vec<Target>,
     /// The protocol.
     pub protocol: Protocol,
+    /// TLS and password.
+    pub access: Access,
     /// Sizes of an exchange, for `Protocol::Raw`.
     pub raw: Option<Raw>,
     /// Connections of all threads.
@@ -59,6 +62,8 @@ pub struct Pace {
     pub depth: usize,
     /// Open loop: requests per second of all threads.
     pub rate: Option<(f64, Arrival)>,
+    /// Closed loop: the measurement ends early after so many requests of all threads.
+    pub requests_max: Option<u64>,
 }
 
 /// Running threads.
@@ -67,6 +72,8 @@ pub struct Session {
     messages: Receiver<(u32, Message)>,
     /// Longest that a thread may stay silent.
     patience: Duration,
+    /// `Work::stock` of its work.
+    pub stock: Option<u64>,
 }
 
 /// What was counted, and what ended it early, if anything did.
@@ -78,9 +85,14 @@ pub struct Outcome {
 }
 
 impl Client {
+    /// What a server says of itself; see `stats::read`.
+    pub fn stats(&self, target: &Target, sub_command: &str) -> Option<Stats> {
+        stats::read(target, &self.access, self.protocol, sub_command)
+    }
+
     /// Replaces the one target by the ports of the server's cores. An error changes nothing.
     pub fn use_shard_ports(&mut self) -> Result<(), String> {
-        let (map, targets) = shards::discover(&self.targets)?;
+        let (map, targets) = shards::discover(&self.targets, |target| self.stats(target, "shards"))?;
         (self.shards, self.targets) = (Some(map), targets);
         Ok(())
     }
@@ -96,7 +108,7 @@ impl Session {
             let share = client.connections / threads_count + usize::from(thread < client.connections % threads_count);
             let first = threads.len();
             let targets = client.targets.clone();
-            let sockets = connect(&targets, first, share)?;
+            let sockets = connect(client, first, share)?;
             let door = Door::new(client.protocol, client.raw);
             let setup = Setup {
                 thread: thread as u32,
@@ -104,6 +116,8 @@ impl Session {
                 work: work.clone(),
                 ledger: ledger.clone(),
                 door,
+                protocol: client.protocol,
+                access: client.access.clone(),
                 targets,
                 timeout: client.timeout,
                 verify: client.verify,
@@ -126,7 +140,7 @@ impl Session {
                 .map_err(|error| format!("cannot start a thread: {error}"))?;
             threads.push((order, handle));
         }
-        Ok(Self { threads, messages, patience: client.timeout + Duration::from_secs(5) })
+        Ok(Self { threads, messages, patience: client.timeout + Duration::from_secs(5), stock: work.stock() })
     }
 
     /// Stores every key once; `progress` is told how many keys more are stored.
@@ -163,8 +177,9 @@ impl Session {
         let begin = Instant::now() + pace.warm_up;
         let end = begin + pace.duration;
         let rate = pace.rate.map(|(rate, arrival)| (rate / self.threads.len() as f64, arrival));
+        let requests_max = pace.requests_max.map_or(u64::MAX, |count| count / self.threads.len() as u64);
         let mut outcome = Outcome { tally: Tally::default(), failure: None };
-        if let Err(words) = self.order(|| Order::Measure(Plan { begin, end, depth: pace.depth, rate })) {
+        if let Err(words) = self.order(|| Order::Measure(Plan { begin, end, depth: pace.depth, rate, requests_max })) {
             outcome.failure = Some(words);
             return outcome;
         }
@@ -225,11 +240,12 @@ impl Drop for Session {
     }
 }
 
-fn connect(targets: &[Target], first: usize, count: usize) -> Result<Vec<OwnedFd>, String> {
+fn connect(client: &Client, first: usize, count: usize) -> Result<Vec<Link>, String> {
+    let Client { targets, access, protocol, .. } = client;
     let mut sockets = Vec::with_capacity(count);
     for number in 0..count {
         let target = &targets[(first + number) % targets.len()];
-        let socket = target.connect(CONNECT_TIMEOUT).map_err(|error| match error.raw_os_error() {
+        let socket = access.connect(target, *protocol, CONNECT_TIMEOUT).map_err(|error| match error.raw_os_error() {
             Some(libc::EMFILE) => format!("too many open files for {count} connections: raise ulimit -n"),
             _ => format!("cannot connect to {target}: {error}"),
         })?;

@@ -10,7 +10,7 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::stats;
+use crate::stats::Stats;
 use crate::target::Target;
 
 /// The map of one server.
@@ -33,9 +33,9 @@ impl ShardMap {
 }
 
 /// Asks the one server for its map, and for the ports of its cores in their order.
-pub fn discover(servers: &[Target]) -> Result<(ShardMap, Vec<Target>), String> {
+pub fn discover(servers: &[Target], ask: impl Fn(&Target) -> Option<Stats>) -> Result<(ShardMap, Vec<Target>), String> {
     let [Target::Tcp(address)] = servers[..] else { return Err("--shard_aware wants one TCP target".into()) };
-    let stats = stats::read(&servers[0], "shards").ok_or(format!("{address} does not answer `stats shards`"))?;
+    let stats = ask(&servers[0]).ok_or(format!("{address} does not answer `stats shards`"))?;
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u32>().ok()).filter(|number| *number > 0);
     let missing = || format!("`stats shards` of {address} lacks cores, buckets or ports");
     let map = ShardMap { cores: number("cores").ok_or_else(missing)?, buckets: number("buckets").ok_or_else(missing)? };

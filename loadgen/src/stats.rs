@@ -2,20 +2,22 @@
 //! A Redis server is asked for INFO instead, whose figures get memcached's names.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::os::fd::OwnedFd;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use crate::access::{Access, Link};
+use crate::doors::Protocol;
 use crate::target::Target;
 
 /// Names and values of a `stats` answer.
 pub type Stats = BTreeMap<String, String>;
 
 /// Asks for `stats` or one of its sub-commands; `None` if the server does not answer so in a second.
-pub fn read(target: &Target, sub_command: &str) -> Option<Stats> {
-    let socket = target.connect(PATIENCE).ok()?;
+/// A client of RESP logs in by RESP, all others by the text protocol.
+pub fn read(target: &Target, access: &Access, protocol: Protocol, sub_command: &str) -> Option<Stats> {
+    let login = if protocol == Protocol::Resp { protocol } else { Protocol::Text };
+    let socket = access.connect(target, login, PATIENCE).ok()?;
     let command = if sub_command.is_empty() { "stats\r\n".to_owned() } else { format!("stats {sub_command}\r\n") };
     let (done, answer) = channel();
     // A thread of its own, because the socket is in blocking mode and the server may never answer.
@@ -23,17 +25,16 @@ pub fn read(target: &Target, sub_command: &str) -> Option<Stats> {
     answer.recv_timeout(PATIENCE).ok().flatten()
 }
 
-fn exchange(socket: OwnedFd, command: &str) -> Option<Stats> {
-    let mut socket = File::from(socket);
+fn exchange(mut socket: Link, command: &str) -> Option<Stats> {
     socket.write_all(command.as_bytes()).ok()?;
     let mut stats = Stats::new();
-    for line in BufReader::new(&socket).lines().take(LINES_MAX) {
+    for line in BufReader::new(&mut socket).lines().take(LINES_MAX) {
         let line = line.ok()?;
         if line.trim_end() == "END" {
             return Some(stats);
         }
         if line.starts_with("-ERR") && command == "stats\r\n" {
-            return info(&socket);
+            return info(socket);
         }
         let (name, value) = line.strip_prefix("STAT ")?.trim_end().split_once(' ')?;
         stats.insert(name.to_owned(), value.to_owned());
@@ -41,7 +42,7 @@ fn exchange(socket: OwnedFd, command: &str) -> Option<Stats> {
     None
 }
 
-fn info(mut socket: &File) -> Option<Stats> {
+fn info(mut socket: Link) -> Option<Stats> {
     socket.write_all(b"*2\r\n$4\r\nINFO\r\n$3\r\nall\r\n").ok()?;
     let (mut input, mut head, mut text) = (BufReader::new(socket.take(INFO_BYTES_MAX)), String::new(), String::new());
     input.read_line(&mut head).ok()?;

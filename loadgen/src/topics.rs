@@ -27,6 +27,8 @@ const TOPICS: [(&str, &[Line]); 9] = [
             ("--ratio hget:50,hset:50", "RESP also has mset (10 keys), sadd, lpush, lpop, lrange (of 100), zadd and"),
             ("", "zrangebyscore (of 100, in one ranking of all keys). Each has keys of its own, 100,000 at most, and"),
             ("", "elements of 24 bytes. Where lpop would find an empty list, lpush comes in its place."),
+            ("--ratio unlock:1,xadd:1", "unlock frees a lock by EVALSHA; where it is free, SET NX takes it. xadd appends"),
+            ("", "three fields with MAXLEN ~ 1000. xrange reads 100 entries. xreadgroup reads ten, and XACK follows."),
         ],
     ),
     (
@@ -68,7 +70,7 @@ const TOPICS: [(&str, &[Line]); 9] = [
         "checks",
         &[
             ("", "Every answer is judged against a ledger of acknowledged writes: wrong key, torn, stale, lost, expired,"),
-            ("", "miscounted, unexpected (not what follows from the commands on a list, a set or a ranking before), garbled."),
+            ("", "miscounted, unexpected (not what follows from the commands on a collection or a lock before), garbled."),
             ("--misses auto", "a miss of a stored key is a fault if the server's stats count no eviction"),
             ("--misses fault", "it is a fault"),
             ("--misses allowed", "it is an eviction"),
@@ -99,6 +101,7 @@ const TOPICS: [(&str, &[Line]); 9] = [
                 "where its memory belongs. echo is a bare io_uring server that answers the same bytes and understands nothing. A",
             ),
             ("", "protocol and a colon in front, as in 'resp:valkey-server --port {port}', let compare speak that one to it."),
+            ("", "tls: in front of both lets it speak TLS to this server alone."),
         ],
     ),
 ];

@@ -13,7 +13,7 @@
 //! - stale: older than a write that was acknowledged before the read was sent; a deleted item that comes back
 //! - lost: a miss although a write was acknowledged, nothing took it away, and the server says that it evicted nothing
 //! - miscounted: a counter whose next value is not one more than the last
-//! - unexpected: an answer of a list, a set or the ranking that the commands before it do not allow
+//! - unexpected: an answer of a list, a set, the ranking, a lock or a stream that the commands before it do not allow
 //! - expired: an item served more than `EXPIRY_SLACK_SECONDS` after its time
 //!
 //! A write without an answer leaves its key uncertain: it may take effect at any time, so age is no longer judged there.
@@ -23,7 +23,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::Serialize;
 
-use crate::doors::collections::STANDING;
+use crate::doors::elements::STANDING;
+use crate::doors::queues::{BATCH, CAP};
 use crate::work::keys::COLLECTIONS_MAX;
 use crate::work::mix::Kind;
 use crate::work::values::{Damage, Label};
@@ -180,16 +181,16 @@ impl Ledger {
 }
 
 impl Expectation {
-    /// Of a collection: how many elements it held, and whether no other request may change that.
+    /// Of a collection: how many elements it held, or the newest id of a capped stream; and whether no other request may change that.
     #[inline]
-    pub fn collection(held: u32, alone: bool) -> Self {
-        Self(held as u64 | (alone as u64) << 32)
+    pub fn collection(held: u64, alone: bool) -> Self {
+        Self(held << 1 | alone as u64)
     }
 
     /// What `collection` was told.
     #[inline]
-    pub fn of_collection(self) -> (u32, bool) {
-        (self.0 as u32, self.0 >> 32 != 0)
+    pub fn of_collection(self) -> (u64, bool) {
+        (self.0 >> 1, self.0 & 1 != 0)
     }
 
     /// What was known of the key when the read was sent.
@@ -220,18 +221,29 @@ pub struct Collections {
     lists: Counters,
     sets: Counters,
     moving: Counters,
-    standing: [Counters; 2],
+    standing: [Counters; 3],
+    locks: Counters,
+    groups: Counters,
+    capped: Counters,
+    /// The greatest id that each capped stream has acknowledged.
+    pub newest_ids: Vec<AtomicU64>,
 }
 
 impl Collections {
     /// So many of each sort, none known; of those that stand still, as many as have so many elements together.
     pub fn new(count: u32) -> Self {
         let standing = || Counters::new((count / STANDING).max(1));
+        let capped_count = (count / CAP).max(1);
         Self {
             lists: Counters::new(count),
             sets: Counters::new(count),
             moving: Counters::new(count),
-            standing: [standing(), standing()],
+            standing: [standing(), standing(), standing()],
+            locks: Counters::new(count),
+            // One request is in flight per group, so a deep pipeline needs many.
+            groups: Counters::new((count / BATCH).max(1)),
+            capped: Counters::new(capped_count),
+            newest_ids: (0..capped_count).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 
@@ -243,6 +255,10 @@ impl Collections {
             Kind::Zadd => &self.moving,
             Kind::Zrangebyscore => &self.standing[0],
             Kind::Lrange => &self.standing[1],
+            Kind::Xrange => &self.standing[2],
+            Kind::Lock | Kind::Unlock => &self.locks,
+            Kind::Xreadgroup | Kind::Xack => &self.groups,
+            Kind::Xadd | Kind::Xlen => &self.capped,
             _ => &self.lists,
         }
     }

@@ -10,11 +10,11 @@
 //! Lives here: places in flight, intended times, the phases of one thread. Not here: bytes (`doors`), what is true
 //! (`verify`), threads and phases of all (`session`).
 
-use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
+use crate::access::Link;
 use crate::arrivals::{Arrival, Arrivals};
 use crate::interrupt;
 use crate::lane::{Connection, Lane, Setup, Times};
@@ -42,6 +42,8 @@ pub struct Plan {
     pub depth: usize,
     /// Open loop: requests per second of this thread, and whether they arrive at random.
     pub rate: Option<(f64, Arrival)>,
+    /// Closed loop: the measurement ends early after so many requests of this thread.
+    pub requests_max: u64,
 }
 
 /// What a thread tells.
@@ -70,11 +72,13 @@ struct Worker {
     pump: Pump,
     lane: Lane,
     events: Vec<Event>,
+    /// Scratch for the contents of TLS records.
+    plain: Vec<u8>,
     line: Line,
 }
 
 /// Runs a thread until its channel of orders is closed.
-pub fn run(setup: Setup, sockets: Vec<OwnedFd>, line: Line) {
+pub fn run(setup: Setup, sockets: Vec<Link>, line: Line) {
     let (thread, messages) = (setup.thread, line.messages.clone());
     interrupt::wake_on_time();
     let result = Worker::new(setup, sockets, line).and_then(Worker::obey);
@@ -86,17 +90,17 @@ pub fn run(setup: Setup, sockets: Vec<OwnedFd>, line: Line) {
 type Failure = (String, Box<Tally>);
 
 impl Worker {
-    fn new(setup: Setup, sockets: Vec<OwnedFd>, line: Line) -> Result<Self, Failure> {
+    fn new(setup: Setup, sockets: Vec<Link>, line: Line) -> Result<Self, Failure> {
         let fail = |error: std::io::Error| (ring_words(&error), Box::default());
         let mut pump = Pump::new(sockets.len() + SPARE_SOCKETS).map_err(fail)?;
         let mut lane = Lane::new(setup, sockets.len() + SPARE_SOCKETS);
-        for (number, socket) in sockets.into_iter().enumerate() {
+        for (number, (socket, tls)) in sockets.into_iter().map(Link::into_parts).enumerate() {
             let token = pump.add(socket).map_err(fail)?;
             let target = (lane.setup.first_target + number) % lane.setup.targets.len();
-            lane.connections.push(Connection::new(target, token));
+            lane.connections.push(Connection::new(target, token, tls));
             lane.by_token[token as usize] = number;
         }
-        Ok(Self { pump, lane, events: Vec::new(), line })
+        Ok(Self { pump, lane, events: Vec::new(), plain: Vec::new(), line })
     }
 
     fn obey(mut self) -> Result<(), Failure> {
@@ -159,6 +163,7 @@ impl Worker {
         let mut arrivals = plan.rate.map(|(rate, arrival)| Arrivals::new(rate, arrival, self.lane.read_clock()));
         self.lane.begin(arrivals.is_some().then_some((begin, end)));
         self.lane.counted_from = begin;
+        self.lane.requests_left = plan.requests_max;
         let mut cpu_before = 0;
         loop {
             if !self.lane.counting && self.lane.now >= begin {
@@ -260,8 +265,12 @@ impl Worker {
                 && !connection.sending
                 && !connection.outbox.is_empty()
             {
-                connection.sending = true;
                 self.lane.tally.sent_bytes += connection.outbox.len() as u64;
+                if connection.tls.as_mut().is_some_and(|tls| tls.seal(&mut connection.outbox).is_err()) {
+                    self.pump.close(token);
+                    continue;
+                }
+                connection.sending = true;
                 self.pump.send(token, std::mem::take(&mut connection.outbox));
             }
         }
@@ -277,7 +286,7 @@ impl Worker {
             match event {
                 Event::Received { token, buffer, length } => {
                     let number = self.lane.by_token[token as usize];
-                    if !self.lane.handle_input(number, self.pump.bytes(buffer, length), now) {
+                    if !self.receive(number, buffer, length, now) {
                         self.pump.close(token);
                     }
                     self.pump.release(buffer);
@@ -296,6 +305,19 @@ impl Worker {
             self.upkeep(now)?;
         }
         Ok(now)
+    }
+
+    /// Gives the bytes of a provided buffer to the lane; false if the connection must end.
+    #[inline]
+    fn receive(&mut self, number: usize, buffer: u16, length: u32, now: u64) -> bool {
+        let bytes = self.pump.bytes(buffer, length);
+        let Some(tls) = &mut self.lane.connections[number].tls else { return self.lane.handle_input(number, bytes, now) };
+        self.plain.clear();
+        if let Err(error) = tls.open(bytes, &mut self.plain) {
+            self.lane.garbled(number, error.to_string().as_bytes(), "not a record of TLS");
+            return false;
+        }
+        self.lane.handle_input(number, &self.plain, now)
     }
 
     /// Ends what has waited too long, and connects again what was lost.
@@ -327,15 +349,16 @@ impl Worker {
     fn reconnect(&mut self, number: usize, now: u64) -> bool {
         let connection = &mut self.lane.connections[number];
         connection.retry_at = now + RETRY_NS;
-        let target = &self.lane.setup.targets[connection.target];
-        let token = match target.connect(RECONNECT_TIMEOUT).and_then(|socket| self.pump.add(socket)) {
-            Ok(token) => token,
+        let Setup { targets, access, protocol, .. } = &self.lane.setup;
+        let parts = access.connect(&targets[connection.target], *protocol, RECONNECT_TIMEOUT).map(Link::into_parts);
+        let (token, tls) = match parts.and_then(|(socket, tls)| Ok((self.pump.add(socket)?, tls))) {
+            Ok(added) => added,
             Err(error) => {
                 self.lane.last_error = Some(error.to_string());
                 return false;
             }
         };
-        connection.token = Some(token);
+        (connection.token, connection.tls) = (Some(token), tls);
         self.lane.by_token[token as usize] = number;
         self.lane.touch(number);
         true

@@ -10,11 +10,11 @@
 //!   lrange         a list that stands still                  all 100, in their order           100
 //! ```
 //!
-//! Whoever knows n knows the answer to the byte: that is compared, and nothing is parsed. An element says which collection it belongs to
-//! and at which place, so that an element of another one shows.
+//! Whoever knows n knows the answer to the byte: that is compared, and nothing is parsed. Locks and streams are in `queues`.
 
+use super::elements::{STANDING, element};
+use super::queues;
 use super::resp::{head, number_word};
-use crate::work::ELEMENT_BYTES;
 use crate::work::keys::KeySpace;
 use crate::work::mix::Kind;
 
@@ -25,7 +25,7 @@ pub struct Call {
     pub kind: Kind,
     /// Which of the collections that this command has.
     pub index: u32,
-    /// How many elements are there, of those that the command is about.
+    /// How many elements are there, of those that the command is about. Of a lock or a group: its state.
     pub held: u32,
     /// Of `sadd`: which member. Of `zadd`: the score.
     pub choice: u32,
@@ -39,6 +39,10 @@ impl Call {
             Kind::Sadd => keys.write_with(b"set:", self.index, output),
             Kind::Lrange => keys.write_with(b"row:", self.index, output),
             Kind::Zadd | Kind::Zrangebyscore => keys.write_with(b"zst:", 0, output),
+            Kind::Lock | Kind::Unlock => keys.write_with(b"lck:", self.index, output),
+            Kind::Xadd | Kind::Xlen => keys.write_with(b"cap:", self.index, output),
+            Kind::Xrange => keys.write_with(b"log:", self.index, output),
+            Kind::Xreadgroup | Kind::Xack => keys.write_with(b"grp:", self.index, output),
             _ => keys.write_with(b"lst:", self.index, output),
         }
     }
@@ -46,6 +50,7 @@ impl Call {
     /// Appends the command on this key.
     pub fn write(&self, key: &[u8], output: &mut Vec<u8>) {
         match self.kind {
+            kind if kind.is_of_queues() => queues::write(kind, key, self.index, self.held, output),
             Kind::Lpop => head(&[b"LPOP", key], 0, output),
             Kind::Lrange => head(&[b"LRANGE", key, b"0", b"99"], 0, output),
             Kind::Zrangebyscore => {
@@ -69,10 +74,11 @@ impl Call {
         }
     }
 
-    /// Appends what brings the collection into a known state, and says how many commands that takes, each answered by a number.
+    /// Appends what brings the collection into a known state, and says how many commands that takes.
     /// What is there may come from an earlier run.
     pub fn prepare(&self, key: &[u8], output: &mut Vec<u8>) -> usize {
         match self.kind {
+            kind if kind.is_of_queues() => queues::prepare(kind, key, self.index, output),
             Kind::Zadd => {
                 head(&[b"ZREM", key], 1, output);
                 element(b'm', self.index, 0, output);
@@ -105,8 +111,9 @@ impl Call {
     }
 
     /// Appends the one right answer.
-    pub fn answer(&self, output: &mut Vec<u8>) {
+    pub fn answer(&self, key: &[u8], output: &mut Vec<u8>) {
         let number = match self.kind {
+            kind if kind.is_of_queues() => return queues::answer(kind, key, self.index, self.held, output),
             Kind::Lpop if self.held == 0 => return output.extend_from_slice(b"$-1\r\n"),
             Kind::Lpop => return element(b'e', self.index, self.held, output),
             Kind::Lrange | Kind::Zrangebyscore => {
@@ -129,46 +136,21 @@ impl Call {
             Kind::Lpop => self.held.saturating_sub(1),
             Kind::Sadd => self.held.max(self.choice + 1),
             Kind::Zadd => 1,
-            _ => self.held,
+            kind => queues::state_after(kind, self.held),
         }
     }
 }
 
-/// Whether a command reads a collection that no other one changes.
+/// Whether a command may be in flight beside others on its collection: none of them changes what the ledger knows.
 #[inline]
 pub fn stands(kind: Kind) -> bool {
-    matches!(kind, Kind::Lrange | Kind::Zrangebyscore)
+    matches!(kind, Kind::Lrange | Kind::Zrangebyscore | Kind::Xrange | Kind::Xadd)
 }
 
-/// Appends an element as a word: a letter, ten digits for the collection, twelve for the place.
-#[inline]
-fn element(letter: u8, index: u32, place: u32, output: &mut Vec<u8>) {
-    let mut word = *b"$24\r\n.0000000000:000000000000\r\n";
-    word[5] = letter;
-    digits(index, &mut word[6..16]);
-    digits(place, &mut word[17..29]);
-    output.extend_from_slice(&word);
-}
-
-/// Overwrites the last zeros by a number.
-#[inline]
-fn digits(mut number: u32, zeros: &mut [u8]) {
-    for digit in zeros.iter_mut().rev() {
-        if number == 0 {
-            break;
-        }
-        *digit = b'0' + (number % 10) as u8;
-        number /= 10;
-    }
-}
-
-/// Elements of a list that stands still, and of the ranking's parts.
-pub const STANDING: u32 = 100;
 /// Members of a set at most.
 pub const SET_MEMBERS_MAX: u32 = 32;
 /// Scores of members that move lie above this one, and are as many; those of the others lie below.
 const SCORE_MOVING_MIN: u32 = 1_000_000_000;
-const _: () = assert!(ELEMENT_BYTES == 24, "an element tells its length");
 
 #[cfg(test)]
 mod tests {
@@ -188,7 +170,7 @@ mod tests {
             let mut key = Vec::new();
             call.write_key(&keys, &mut key);
             assert_eq!(bytes(|output| call.write(&key, output)), command);
-            assert_eq!((bytes(|output| call.answer(output)).as_str(), call.held_after()), (answer, after), "{call:?}");
+            assert_eq!((bytes(|output| call.answer(&key, output)).as_str(), call.held_after()), (answer, after), "{call:?}");
         };
         let (first, second) = ("$24 e0000000007:000000000001 ", "$24 e0000000007:000000000002 ");
         check(Kind::Lpush, 1, 0, &format!("*3 $5 LPUSH $14 lst:0000000007 {second}"), ":2 ", 2);
@@ -201,7 +183,7 @@ mod tests {
         check(Kind::Zadd, 1, 5, moving, ":0 ", 1);
         check(Kind::Zrangebyscore, 0, 0, "*4 $13 ZRANGEBYSCORE $14 zst:0000000000 $3 700 $3 799 ", "*0 ", 0);
         let whole = Call { kind: Kind::Lrange, index: 7, held: STANDING, choice: 0 };
-        let elements = bytes(|output| whole.answer(output));
+        let elements = bytes(|output| whole.answer(b"", output));
         assert!(elements.starts_with("*100 $24 e0000000007:000000000000 $24 ") && elements.ends_with(":000000000099 "));
     }
 }

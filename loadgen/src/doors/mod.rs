@@ -11,9 +11,11 @@
 
 pub mod binary;
 pub mod collections;
+pub mod elements;
 mod frame;
 pub mod http;
 pub mod meta;
+pub mod queues;
 pub mod raw;
 pub mod resp;
 pub mod text;

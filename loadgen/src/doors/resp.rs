@@ -47,6 +47,11 @@ pub fn incr(key: &[u8], output: &mut Vec<u8>) {
     word(key, output);
 }
 
+/// Logs in.
+pub fn auth(user: &[u8], password: &[u8], output: &mut Vec<u8>) {
+    head(&[b"AUTH", user, password], 0, output);
+}
+
 /// Reads the field of a hash.
 pub fn hget(key: &[u8], output: &mut Vec<u8>) {
     head(&[b"HGET", key, FIELD], 0, output);
@@ -115,24 +120,23 @@ pub fn step(kind: Kind, input: &[u8]) -> Step<'_> {
         (b'+', Kind::Set | Kind::CounterSet | Kind::Mset) => Answer::Ok,
         (b':', Kind::Incr) => number(rest).map_or(Answer::Garbage(first), Answer::Number),
         (b':', Kind::Delete) if rest == b"0" => Answer::NotFound,
-        (b':', Kind::Delete | Kind::Touch | Kind::Hset | Kind::Prepare) => Answer::Ok,
-        _ if kind.subject() == Subject::Collection && kind != Kind::Prepare => return whole(first, input),
+        (b':', Kind::Delete | Kind::Touch | Kind::Hset) => Answer::Ok,
+        _ if kind.subject() == Subject::Collection => return whole(first, input),
         _ => Answer::Garbage(first),
     };
     Step::Done { consumed, answer }
 }
 
-/// The whole answer to a command on a collection: a number, a value, or an array of values.
+/// The whole answer to a command on a collection: a number, a status, a value, or arrays of values.
 fn whole<'a>(first: &'a [u8], input: &'a [u8]) -> Step<'a> {
-    let (mut end, values) = match first.split_first() {
-        Some((b'$', _)) => (0, 1),
-        Some((b'*', count)) => (first.len() + 2, number(count).unwrap_or(0)),
-        Some((b':', _)) => (first.len() + 2, 0),
+    let (mut end, mut values_left) = match first.first() {
+        Some(b'$' | b'*') => (0, 1u64),
+        Some(b':' | b'+') => (first.len() + 2, 0),
         _ => return garbage(first),
     };
-    for _ in 0..values {
+    while values_left > 0 {
         match value_end(&input[end..]) {
-            Ok(Some(bytes)) => end += bytes,
+            Ok(Some((bytes, inner))) => (end, values_left) = (end + bytes, (values_left - 1).saturating_add(inner)),
             Ok(None) => return Step::Incomplete,
             Err(()) => return garbage(first),
         }
@@ -140,18 +144,19 @@ fn whole<'a>(first: &'a [u8], input: &'a [u8]) -> Step<'a> {
     Step::Done { consumed: end, answer: Answer::Whole(&input[..end]) }
 }
 
-/// Bytes of the value in front; `None` while it is not whole.
+/// Bytes of the value in front, or of the head of an array with the count of its values; `None` while it is not whole.
 #[inline]
-fn value_end(input: &[u8]) -> Result<Option<usize>, ()> {
+fn value_end(input: &[u8]) -> Result<Option<(usize, u64)>, ()> {
     let Some(first) = line(input)? else { return Ok(None) };
     let start = first.len() + 2;
-    match first.strip_prefix(b"$") {
-        Some(b"-1") => Ok(Some(start)),
-        Some(digits) => {
+    match first.split_first() {
+        Some((b'$' | b'*', b"-1")) => Ok(Some((start, 0))),
+        Some((b'*', digits)) => Ok(Some((start, number(digits).ok_or(())?))),
+        Some((b'$', digits)) => {
             let length = number(digits).filter(|length| *length < u32::MAX as u64).ok_or(())?;
-            Ok(Some(start + length as usize + 2).filter(|end| *end <= input.len()))
+            Ok(Some((start + length as usize + 2, 0)).filter(|(end, _)| *end <= input.len()))
         }
-        None => Err(()),
+        _ => Err(()),
     }
 }
 
@@ -194,6 +199,9 @@ mod tests {
             (Kind::Lpop, b"$-1\r\n"),
             (Kind::Lrange, b"*3\r\n$3\r\nabc\r\n$-1\r\n$0\r\n\r\n"),
             (Kind::Lrange, b"*0\r\n"),
+            (Kind::Xrange, b"*2\r\n*2\r\n$1\r\na\r\n*0\r\n*1\r\n$1\r\nb\r\n"),
+            (Kind::Xreadgroup, b"*-1\r\n"),
+            (Kind::Lock, b"+OK\r\n"),
         ] {
             let more = [answer, b":1\r\n"].concat();
             assert_eq!(step(kind, &more), Step::Done { consumed: answer.len(), answer: Answer::Whole(answer) });

@@ -1,10 +1,11 @@
 //! The receiving half of a lane: answers are matched with the requests in flight, judged by the ledger, and counted.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use super::{Flight, FollowUp, Lane, Wanted};
 use crate::doors::collections::Call;
-use crate::doors::{Answer, Step};
+use crate::doors::{Answer, Step, queues};
 use crate::pump::Token;
 use crate::tally::Tally;
 use crate::verify::{Ending, Fault, Ledger};
@@ -245,6 +246,7 @@ impl Lane {
         let ending = match (kind, answer) {
             (Kind::Touch, _) => return,
             (Kind::Incr | Kind::CounterSet, _) => return self.finish_count(kind, wanted.index, answer),
+            (Kind::Xadd | Kind::Xlen, Answer::Whole(found)) => return self.judge_capped(kind, wanted, found),
             (kind, _) if kind.subject() == Subject::Collection => return self.judge_call(kind, wanted, answer),
             (Kind::Delete, Answer::Ok | Answer::NotFound) => Ending::Deleted,
             (_, Answer::Ok) => Ending::Stored { temporary },
@@ -277,12 +279,14 @@ impl Lane {
     /// Compares what a collection answered with the one right answer.
     fn judge_call(&mut self, kind: Kind, wanted: Wanted, answer: Answer<'_>) {
         let (held, _) = wanted.expected.of_collection();
-        let call = Call { kind, index: wanted.index, held, choice: wanted.serial };
+        let call = Call { kind, index: wanted.index, held: held as u32, choice: wanted.serial };
         let Answer::Whole(found) = answer else { return finish_call(&self.setup.ledger, kind, wanted, None) };
         let mut right = !self.setup.verify || self.setup.ledger.shared;
         if !right {
+            self.key.clear();
+            call.write_key(&self.setup.work.keys, &mut self.key);
             self.right.clear();
-            call.answer(&mut self.right);
+            call.answer(&self.key, &mut self.right);
             right = self.right == found;
         }
         finish_call(&self.setup.ledger, kind, wanted, right.then(|| call.held_after()));
@@ -291,7 +295,7 @@ impl Lane {
         }
         let expected = text(&self.right[..self.right.len().min(48)]);
         self.right.clear();
-        Call { held: 0, ..call }.answer(&mut self.right);
+        Call { held: 0, ..call }.answer(&self.key, &mut self.right);
         let (name, index) = (kind.name(), wanted.index);
         if self.right == found {
             // As after an eviction.
@@ -301,6 +305,31 @@ impl Lane {
             self.interval.errors += 1;
             self.tally.fault(Fault::Unexpected, || format!("unexpected: {name} {index} had {found}, not {expected}"));
         }
+    }
+
+    /// Judges the id of a new entry, or the length of its stream.
+    fn judge_capped(&mut self, kind: Kind, wanted: Wanted, found: &[u8]) {
+        let (ledger, index, cap) = (&self.setup.ledger, wanted.index, u64::from(queues::CAP));
+        let (id, length) = (queues::id_of(found), queues::length_of(found));
+        let is_right = if kind == Kind::Xadd {
+            ledger.collections.newest_ids[index as usize].fetch_max(id.unwrap_or(0), Ordering::AcqRel);
+            id.is_some_and(|id| id > wanted.expected.of_collection().0)
+        } else {
+            length.is_some_and(|length| (cap..2 * cap).contains(&length))
+        };
+        let is_accepted = is_right || !self.setup.verify || ledger.shared;
+        finish_call(ledger, kind, wanted, is_accepted.then_some(queues::CAP));
+        if is_accepted {
+            return;
+        }
+        let (name, found) = (kind.name(), text(&found[..found.len().min(48)]));
+        if kind == Kind::Xlen && length.is_some_and(|length| length < cap) {
+            // As after an eviction.
+            return self.tally.unexplained_miss(|| format!("{name} {index} had {found}, where {cap} entries were"));
+        }
+        let right = if kind == Kind::Xadd { "an id above those before" } else { "a length near the cap" };
+        self.interval.errors += 1;
+        self.tally.fault(Fault::Unexpected, || format!("unexpected: {name} {index} had {found}, not {right}"));
     }
 
     #[inline]
@@ -318,7 +347,8 @@ impl Lane {
         self.interval.latency.saturating_record(now - flight.times.intended);
     }
 
-    fn garbled(&mut self, number: usize, bytes: &[u8], what: &str) {
+    /// These bytes end a connection.
+    pub fn garbled(&mut self, number: usize, bytes: &[u8], what: &str) {
         self.connections[number].broken = true;
         let target = &self.setup.targets[self.connections[number].target];
         self.last_error = Some(format!("{what}: {}", text(&bytes[..bytes.len().min(80)])));

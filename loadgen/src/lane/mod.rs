@@ -17,7 +17,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use fastrand::Rng;
 
-use crate::doors::Door;
+use crate::access::{Access, Tls};
+use crate::doors::{Door, Protocol};
 use crate::pump::Token;
 use crate::shards::ShardMap;
 use crate::tally::{Interval, Tally};
@@ -40,6 +41,10 @@ pub struct Setup {
     pub ledger: Arc<Ledger>,
     /// The protocol.
     pub door: Door,
+    /// Its name, for a login.
+    pub protocol: Protocol,
+    /// How to get in.
+    pub access: Access,
     /// Where each connection leads.
     pub targets: Vec<Target>,
     /// A request without an answer for so long ends its connection.
@@ -62,6 +67,8 @@ pub struct Connection {
     pub target: usize,
     /// The pump's name for it; `None` while it is lost.
     pub token: Option<Token>,
+    /// With TLS: what its bytes pass through.
+    pub tls: Option<Tls>,
     /// Requests not yet handed to the pump.
     pub outbox: Vec<u8>,
     /// The pump is sending.
@@ -174,6 +181,8 @@ pub struct Lane {
     pub touches: bool,
     /// The next request of the trace.
     pub trace_next: usize,
+    /// Requests that the measurement may still send.
+    pub requests_left: u64,
     /// Open loop: the intended times that count.
     window: Option<(u64, u64)>,
     next_connection: usize,
@@ -182,10 +191,11 @@ pub struct Lane {
 
 impl Connection {
     /// A fresh connection.
-    pub fn new(target: usize, token: Token) -> Self {
+    pub fn new(target: usize, token: Token, tls: Option<Tls>) -> Self {
         Self {
             target,
             token: Some(token),
+            tls,
             outbox: Vec::new(),
             sending: false,
             retry_at: 0,
@@ -245,6 +255,7 @@ impl Lane {
             unix_ns: unix,
             touches: work.mix.share(Kind::Touch) > 0.0,
             trace_next: setup.thread as usize,
+            requests_left: u64::MAX,
             window: None,
             next_connection: 0,
             follow_ups: Vec::new(),
@@ -288,10 +299,10 @@ impl Lane {
         Some(number)
     }
 
-    /// Whether the trace has come to its end, and all its answers are there.
+    /// Whether the trace or the allowed requests have come to their end, and all answers are there.
     pub fn exhausted(&self) -> bool {
         let over = self.setup.work.trace.as_ref().is_some_and(|trace| self.trace_next >= trace.operations.len());
-        over && !self.in_flight()
+        (over || self.requests_left == 0) && !self.in_flight()
     }
 
     /// Whether any request is in flight.

@@ -3,12 +3,13 @@
 //! A write is begun in the ledger before its bytes are made; where another write of the key is in flight, another key is
 //! written or a get is sent in its place, so that the order of writes stays certain.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Flight, FollowUp, Lane, Times, Wanted};
 use crate::arrivals::Arrivals;
 use crate::doors::collections::{self, Call};
-use crate::doors::{Get, Store, resp};
+use crate::doors::{Get, Store, queues, resp};
 use crate::verify::Expectation;
 use crate::work::keys::{COLLECTIONS_MAX, Distribution};
 use crate::work::mix::{Kind, Subject};
@@ -65,6 +66,10 @@ impl Lane {
         if self.setup.work.trace.is_some() {
             return self.next_of_trace(number, times);
         }
+        if self.requests_left == 0 {
+            return false;
+        }
+        self.requests_left -= 1;
         let kind = self.setup.work.mix.pick(&mut self.rng);
         let index = self.pick(number);
         let sent = match kind {
@@ -104,7 +109,9 @@ impl Lane {
             self.store(number, work.keys.count + index, times);
         }
         for kind in work.mix.kinds().filter(|kind| kind.subject() == Subject::Collection) {
-            if index < self.setup.ledger.collections.of(kind).count() {
+            let collections = self.setup.ledger.collections.of(kind);
+            // A load leaves every lock taken.
+            if index < collections.count() && (kind != Kind::Unlock || collections.known(index) != Some(1)) {
                 self.call(number, kind, index, times);
             }
         }
@@ -346,6 +353,8 @@ impl Lane {
         let ready = held.unwrap_or(Call::prepared(kind) as u64) as u32;
         if kind == Kind::Lpop && ready == 0 {
             kind = Kind::Lpush;
+        } else if kind.is_of_queues() {
+            kind = queues::due(kind, ready, self.rng.u32(..));
         }
         let choice = match kind {
             Kind::Sadd => self.rng.u32(0..(ready + 1).min(collections::SET_MEMBERS_MAX)),
@@ -356,15 +365,20 @@ impl Lane {
         self.key.clear();
         call.write_key(&self.setup.work.keys, &mut self.key);
         let connection = &mut self.connections[number];
-        if held.is_none() {
-            let parts = call.prepare(&self.key, &mut connection.outbox);
-            let part = Flight { kind: Kind::Prepare, times, keys: 0, single: true };
-            connection.flights.extend(std::iter::repeat_n(part, parts));
-        }
+        let parts = match held {
+            None => call.prepare(&self.key, &mut connection.outbox),
+            Some(_) => queues::rewind(kind, &self.key, ready, &mut connection.outbox),
+        };
+        let part = Flight { kind: Kind::Prepare, times, keys: 0, single: true };
+        connection.flights.extend(std::iter::repeat_n(part, parts));
+        let noted = match kind {
+            Kind::Xadd => self.setup.ledger.collections.newest_ids[index as usize].load(Ordering::Acquire),
+            _ => ready.into(),
+        };
         call.write(&self.key, &mut connection.outbox);
         connection.requests += 1;
         connection.flights.push_back(Flight { kind, times, keys: 1, single: true });
-        connection.wanted.push_back(Wanted { index, serial: choice, expected: Expectation::collection(ready, alone) });
+        connection.wanted.push_back(Wanted { index, serial: choice, expected: Expectation::collection(noted, alone) });
         true
     }
 
@@ -401,7 +415,7 @@ impl Lane {
 /// Keys of an `mset`.
 const MSET_KEYS: usize = 10;
 /// Counters or collections that are tried, until an item is read instead.
-const TRIES_MAX: usize = 8;
+const TRIES_MAX: usize = 32;
 /// Keys that a store tries: with four of five being written, fewer than 0.1 % of the stores become reads.
 const STORE_TRIES_MAX: usize = 32;
 /// Draws of a key until one of the right core must come, or one that is not being written.

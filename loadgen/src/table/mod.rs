@@ -11,6 +11,7 @@ mod plan;
 mod plots;
 mod programs;
 mod rows;
+mod secrets;
 mod stage;
 
 use std::sync::atomic::Ordering;
@@ -22,6 +23,7 @@ use crate::report::{Context, files};
 use crate::run::UNJUDGED;
 use programs::Programs;
 use rows::{Row, Section};
+use secrets::Secrets;
 use stage::Stage;
 
 /// Measures, and writes the files anew after each section; gives the exit code.
@@ -34,9 +36,10 @@ pub fn table(options: &TableOptions) -> Result<u8, String> {
     files::check(&[("--out", &path)])?;
     interrupt::catch();
     let is_interrupted = || interrupt::CAUGHT.load(Ordering::Relaxed);
-    let planned = plan::sections(options, &programs);
+    let secrets = Secrets::make()?;
+    let planned = plan::sections(options, &programs, &secrets);
     let mut progress = Progress::new(&planned, options);
-    let mut stage = Stage::new(options);
+    let mut stage = Stage::new(options, &secrets);
     let mut sections = Vec::new();
     for mut section in planned {
         for mut row in std::mem::take(&mut section.rows) {

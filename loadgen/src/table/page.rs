@@ -103,7 +103,7 @@ pub fn summary(row: &Row) -> String {
     row.cells.iter().enumerate().map(part).collect::<Vec<_>>().join(", ")
 }
 
-/// The echo is the floor, so its column alone is turned over: it tells how far pbcache is above.
+/// The echo is the floor, so its column is turned over: it tells how far pbcache is above.
 fn heading(cell: &Cell) -> &str {
     if cell.role == Role::Echo { "pbcache ÷ echo" } else { &cell.name }
 }
@@ -111,7 +111,7 @@ fn heading(cell: &Cell) -> &str {
 fn ratio(row: &Row, cell: &Cell) -> String {
     match row.ratios(cell).1 {
         median if !median.is_finite() => INVALID.into(),
-        median if cell.role == Role::Echo => format!("{:.2}", median.recip()),
+        median if cell.is_floor => format!("{:.2}", median.recip()),
         median => format!("{median:.2}"),
     }
 }

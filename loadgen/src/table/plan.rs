@@ -3,16 +3,17 @@
 use clap::ValueEnum;
 
 use super::programs::Role::{self, Earlier, Echo, Memcached, Pbcache, Redis, Valkey};
-use super::programs::{Program, Programs};
+use super::programs::{Guard, Program, Programs};
 use super::rows::{Cell, Cost, Row, Section, Setup};
+use super::secrets::Secrets;
 use crate::doors::Protocol;
 use crate::options::{SectionName, TableOptions};
 use crate::report::plot::{grouped, size};
 use crate::work::mix::{Kind, Mix};
 
 /// The chosen sections, not yet measured.
-pub fn sections(options: &TableOptions, programs: &Programs) -> Vec<Section> {
-    let plan = Plan { programs, shrink: options.shrink };
+pub fn sections(options: &TableOptions, programs: &Programs, secrets: &Secrets) -> Vec<Section> {
+    let plan = Plan { programs, secrets, shrink: options.shrink };
     let section = |&name| {
         let (title, (text, rows)) = match name {
             SectionName::Small => ("Small values", plan.small()),
@@ -24,6 +25,9 @@ pub fn sections(options: &TableOptions, programs: &Programs) -> Vec<Section> {
             SectionName::Cores => ("Two cores", plan.cores()),
             SectionName::Ring => ("The ring", plan.ring()),
             SectionName::Memory => ("Memory", plan.memory()),
+            SectionName::Scripts => ("Scripts and streams", plan.scripts()),
+            SectionName::Tls => ("TLS", plan.tls()),
+            SectionName::Rights => ("Rights", plan.rights()),
         };
         Section { name, title, text, rows }
     };
@@ -33,6 +37,7 @@ pub fn sections(options: &TableOptions, programs: &Programs) -> Vec<Section> {
 
 struct Plan<'a> {
     programs: &'a Programs,
+    secrets: &'a Secrets,
     shrink: u32,
 }
 
@@ -43,6 +48,7 @@ type Contents = (String, Vec<Row>);
 #[derive(Clone, Copy)]
 struct Shape {
     protocol: Protocol,
+    guard: Guard,
     cores: usize,
     nodes: usize,
     memory_mib: u32,
@@ -155,6 +161,65 @@ impl Plan<'_> {
         (text.into(), full.into_iter().chain(nearly_empty).collect())
     }
 
+    fn scripts(&self) -> Contents {
+        let mut rows = Vec::new();
+        for (name, kind) in [
+            ("EVALSHA that frees a lock", Kind::Unlock),
+            ("XADD with a cap", Kind::Xadd),
+            ("XRANGE of 100", Kind::Xrange),
+            ("XREADGROUP and XACK of 10", Kind::Xreadgroup),
+        ] {
+            let cells = self.cells(&[Pbcache, Valkey, Redis], Shape { protocol: Protocol::Resp, stored: kind, ..USUAL });
+            let row = Row { mix: only(kind), ..self.row(name, cells) };
+            // An answer has 10 KB, and a round must outlast those in flight.
+            let connections = if kind == Kind::Xrange { row.connections.min(10) } else { row.connections };
+            rows.extend(at_depths(&Row { connections, ..row }, &DEPTHS));
+        }
+        let text = "The script reads, compares and deletes a lock that was taken before the round. An entry has three fields.\n\
+                    XADD has `MAXLEN ~ 1000`, on 100 full streams. XRANGE has 10 connections. XREADGROUP and XACK count as a request each,\n\
+                    on 10,000 streams of 100 entries; XGROUP SETID, one request in 21, sets a group back.";
+        (text.into(), rows)
+    }
+
+    fn tls(&self) -> Contents {
+        let lines = |name: &str, peer: Option<&Program>, shape: Shape| {
+            let (Some(pbcache), guarded) = (self.programs.get(Pbcache), Shape { guard: Guard::Tls, ..shape }) else {
+                return Vec::new();
+            };
+            let mut cells = vec![
+                Cell { name: "pbcache with TLS".into(), ..self.cell(pbcache, guarded) },
+                Cell { name: "TLS ÷ plain".into(), is_floor: true, ..self.cell(pbcache, shape) },
+            ];
+            cells.extend(peer.map(|peer| Cell { name: "peer with TLS".into(), ..self.cell(peer, guarded) }));
+            let name = peer.map_or(name.into(), |peer| format!("{name}, beside {}", peer.name));
+            let depths: &[u32] = if shape.value_bytes == USUAL.value_bytes { &DEPTHS } else { &[1, 16] };
+            at_depths(&self.row(&name, cells), depths)
+        };
+        let usual = |peer: Option<&Program>| match peer.map(|peer| peer.role) {
+            Some(Valkey | Redis) => ("GET and SET", Shape { protocol: Protocol::Resp, ..USUAL }),
+            _ => ("get and set", USUAL),
+        };
+        let mut peers: Vec<_> =
+            [Memcached, Valkey, Redis].map(|role| self.programs.get(role)).into_iter().filter(Option::is_some).collect();
+        peers.resize(peers.len().max(1), None);
+        let mut rows: Vec<Row> = peers.iter().flat_map(|&peer| lines(usual(peer).0, peer, usual(peer).1)).collect();
+        rows.extend(lines("values of 16 KiB", peers[0], Shape { keys: 1000, value_bytes: 16 << 10, ..usual(peers[0]).1 }));
+        let text = "The default load over TLS, in the peer's protocol: `memcached -Z`, or `--tls-port`. Handshakes are not counted.\n\
+                    The client asks for TLS 1.3 with AES-128-GCM first. Values of 16 KiB have 1,000 keys.";
+        (text.into(), rows)
+    }
+
+    fn rights(&self) -> Contents {
+        let lines = |(name, protocol)| {
+            let mut cells = self.cells(&[Pbcache, Earlier], Shape { protocol, ..USUAL });
+            let guarded = self.cells(&[Pbcache], Shape { protocol, guard: Guard::Rights, ..USUAL });
+            cells.extend(guarded.into_iter().map(|cell| Cell { name: "with rights on one prefix".into(), ..cell }));
+            at_depths(&self.row(name, cells), &DEPTHS)
+        };
+        let text = "An open node, and one whose clients have logged in as a user with `~key:* +@read +@write`.";
+        (text.into(), [("get and set", Protocol::Text), ("GET and SET", Protocol::Resp)].into_iter().flat_map(lines).collect())
+    }
+
     /// Rows in which each program is compared with itself in other shapes.
     fn against_itself(&self, roles: &[Role], shapes: &[(&str, Shape)], depths: &[u32]) -> Vec<Row> {
         let rows = |program: &Program| {
@@ -176,15 +241,23 @@ impl Plan<'_> {
     }
 
     fn cell(&self, program: &Program, shape: Shape) -> Cell {
-        let Shape { protocol, cores, nodes, memory_mib, options, keys, value_bytes, stored } = shape;
+        let Shape { protocol, guard, cores, nodes, memory_mib, options, keys, value_bytes, stored } = shape;
         let protocol = match program.role {
             Valkey | Redis => Protocol::Resp,
             Echo => Protocol::Raw,
             _ => protocol,
         };
-        let command = program.command(format!("-t {cores} -m {memory_mib} {options}").trim_end());
-        let setup = Setup { command, cores, nodes, keys: keys / self.shrink, value_bytes, stored };
-        Cell { name: program.name.clone(), role: program.role, setup, protocol, samples: Vec::new(), invalid: None }
+        let command = program.command(format!("-t {cores} -m {memory_mib} {options}").trim_end(), guard, self.secrets);
+        let setup = Setup { command, guard, cores, nodes, keys: keys / self.shrink, value_bytes, stored };
+        Cell {
+            name: program.name.clone(),
+            role: program.role,
+            is_floor: program.role == Echo,
+            setup,
+            protocol,
+            samples: Vec::new(),
+            invalid: None,
+        }
     }
 }
 
@@ -201,6 +274,7 @@ pub const DEFAULT_LOAD: &str = "The default load is 50 connections on loopback, 
                                 and 90 % gets, with `-m 1024`.";
 const USUAL: Shape = Shape {
     protocol: Protocol::Text,
+    guard: Guard::None,
     cores: 1,
     nodes: 1,
     memory_mib: 1024,

@@ -2,6 +2,9 @@
 
 use std::process::Command;
 
+use serde::Serialize;
+
+use super::secrets::Secrets;
 use crate::options::TableOptions;
 use crate::server::quoted;
 
@@ -14,6 +17,16 @@ pub enum Role {
     Redis,
     Earlier,
     Echo,
+}
+
+/// What a server asks of its clients.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Guard {
+    None,
+    Tls,
+    /// The password of a user with rights on one prefix. For pbcache alone.
+    Rights,
 }
 
 /// A program that runs.
@@ -74,7 +87,21 @@ impl Programs {
 
 impl Program {
     /// Its command line, on loopback. `options` are memcached's, which pbcache understands too; Valkey and Redis need none.
-    pub fn command(&self, options: &str) -> String {
+    pub fn command(&self, options: &str, guard: Guard, secrets: &Secrets) -> String {
+        let (certificate, key) = (secrets.word("certificate"), secrets.word("key"));
+        let plain = self.plain_command(options);
+        match (guard, self.role) {
+            (Guard::None, _) => plain,
+            (Guard::Rights, _) => format!("{plain} --users_file {}", secrets.word("users")),
+            (Guard::Tls, Role::Valkey | Role::Redis) => format!(
+                "{plain} --port 0 --tls-port {{port}} --tls-cert-file {certificate} --tls-key-file {key} --tls-auth-clients no"
+            ),
+            (Guard::Tls, Role::Memcached) => format!("{plain} -Z -o ssl_chain_cert={certificate},ssl_key={key}"),
+            (Guard::Tls, _) => format!("{plain} --tls only --tls_cert {certificate} --tls_key {key}"),
+        }
+    }
+
+    fn plain_command(&self, options: &str) -> String {
         let path = quoted(&self.path);
         match self.role {
             Role::Valkey | Role::Redis => format!("{path} --bind 127.0.0.1 --port {{port}} --save ''"),

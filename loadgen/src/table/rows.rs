@@ -4,7 +4,7 @@
 
 use serde::Serialize;
 
-use super::programs::Role;
+use super::programs::{Guard, Role};
 use crate::doors::Protocol;
 use crate::options::SectionName;
 use crate::report::comparison::{Sample, spread};
@@ -53,6 +53,9 @@ pub struct Cell {
     pub name: String,
     #[serde(skip)]
     pub role: Role,
+    /// Its column is turned over: it tells how far the first cell is above this one.
+    #[serde(skip)]
+    pub is_floor: bool,
     pub setup: Setup,
     pub protocol: Protocol,
     /// One per round.
@@ -65,6 +68,7 @@ pub struct Cell {
 #[derive(Clone, PartialEq, Serialize)]
 pub struct Setup {
     pub command: String,
+    pub guard: Guard,
     pub cores: usize,
     /// More than one form a ring.
     pub nodes: usize,

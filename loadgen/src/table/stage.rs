@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::programs::Role;
+use super::programs::{Guard, Role};
 use super::rows::{Cell, Cost, Row, Setup};
+use super::secrets::Secrets;
+use crate::access::Access;
+use crate::doors::Protocol;
 use crate::options::TableOptions;
 use crate::report::comparison::Sample;
 use crate::server::{Server, free_ports};
@@ -26,6 +29,7 @@ use crate::{compare, interrupt, stats};
 /// Ends its servers when dropped.
 pub struct Stage<'a> {
     options: &'a TableOptions,
+    secrets: &'a Secrets,
     /// The second CPU, if there is one.
     client_cpus: Vec<usize>,
     /// All others.
@@ -43,11 +47,11 @@ struct Running {
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(options: &'a TableOptions) -> Self {
+    pub fn new(options: &'a TableOptions, secrets: &'a Secrets) -> Self {
         let mut server_cpus: Vec<usize> =
             core_affinity::get_core_ids().unwrap_or_default().iter().map(|core| core.id).collect();
         let client_cpus = if server_cpus.len() > 1 { vec![server_cpus.remove(1)] } else { Vec::new() };
-        Self { options, client_cpus, server_cpus, running: Vec::new(), faults_count: 0 }
+        Self { options, secrets, client_cpus, server_cpus, running: Vec::new(), faults_count: 0 }
     }
 
     /// Gives each cell of the row its samples, or the reason why it is invalid.
@@ -58,7 +62,7 @@ impl<'a> Stage<'a> {
         for round in 0..self.options.rounds {
             // The buffers of new connections have yet to grow.
             let warm_up = if round == 0 { warm_up + duration } else { warm_up };
-            let pace = Pace { warm_up, duration, depth: row.depth as usize, rate: None };
+            let pace = Pace { warm_up, duration, depth: row.depth as usize, rate: None, requests_max: None };
             for (cell, opened) in row.cells.iter_mut().zip(&mut sessions) {
                 let Ok((index, session)) = opened else { continue };
                 match self.round(*index, session, pace, row.cost) {
@@ -89,9 +93,12 @@ impl<'a> Stage<'a> {
         }
         let (setup, work) = (&cell.setup, work(row, &cell.setup)?);
         let raw = (cell.role == Role::Echo).then(|| compare::exchange(&work));
+        let password_file = (setup.guard == Guard::Rights).then(|| self.secrets.password_file());
+        let access = Access::new(setup.guard == Guard::Tls, password_file.as_deref())?;
         let client = |server: &Server| Client {
             targets: vec![Target::Tcp(server.address)],
             protocol: cell.protocol,
+            access: access.clone(),
             raw,
             connections: row.connections as usize,
             threads: 1,
@@ -148,7 +155,7 @@ fn objection(tally: &Tally, cost: Cost) -> Option<String> {
 fn work(row: &Row, setup: &Setup) -> Result<Work, String> {
     Ok(Work {
         keys: KeySpace { count: setup.keys, size: 16 },
-        distribution: Distribution::Uniform,
+        distribution: compare::distribution(setup.stored, Distribution::Uniform),
         sizes: Sizes::Fixed(setup.value_bytes),
         mix: row.mix.clone(),
         multi_get: row.multi_get,
@@ -162,7 +169,7 @@ fn work(row: &Row, setup: &Setup) -> Result<Work, String> {
 /// Until a ring is settled, a node may serve keys of the others itself.
 fn await_settled(nodes: &[Server]) -> Result<(), String> {
     let is_settled = |node: &Server| {
-        stats::read(&Target::Tcp(node.address), "handoff wait 1")
+        stats::read(&Target::Tcp(node.address), &Access::default(), Protocol::Text, "handoff wait 1")
             .is_some_and(|stats| stats.get("settled").is_some_and(|word| word == "yes"))
     };
     let deadline = Instant::now() + SETTLE_TIMEOUT;

@@ -44,6 +44,20 @@ pub enum Kind {
     Zrangebyscore,
     /// Read a list of a hundred elements.
     Lrange,
+    /// Free a lock by a script, which reads, compares and deletes.
+    Unlock,
+    /// Takes the lock that `Unlock` has found free.
+    Lock,
+    /// Append an entry to a stream that is capped.
+    Xadd,
+    /// Checks that `Xadd` keeps to the cap.
+    Xlen,
+    /// Read a stream of a hundred entries.
+    Xrange,
+    /// Read ten entries as the consumer of a group.
+    Xreadgroup,
+    /// Acknowledges what `Xreadgroup` has read.
+    Xack,
     /// Brings a collection into a known state, before it is asked for the first time.
     Prepare,
 }
@@ -57,7 +71,7 @@ pub enum Subject {
     Counter,
     /// Fields of hashes, one in each.
     Field,
-    /// Lists, sets and the ranking.
+    /// Lists, sets, the ranking, locks and streams.
     Collection,
 }
 
@@ -220,10 +234,14 @@ impl Kind {
             Kind::Get | Kind::Set | Kind::Delete | Kind::Touch | Kind::Cas | Kind::Gets | Kind::Mset => Subject::Item,
             Kind::Incr | Kind::CounterSet => Subject::Counter,
             Kind::Hget | Kind::Hset => Subject::Field,
-            Kind::Lpush | Kind::Lpop | Kind::Sadd | Kind::Zadd | Kind::Zrangebyscore | Kind::Lrange | Kind::Prepare => {
-                Subject::Collection
-            }
+            _ => Subject::Collection,
         }
+    }
+
+    /// Whether it is about a lock or a stream.
+    #[inline]
+    pub fn is_of_queues(self) -> bool {
+        matches!(self, Kind::Unlock | Kind::Lock | Kind::Xadd | Kind::Xlen | Kind::Xrange | Kind::Xreadgroup | Kind::Xack)
     }
 
     /// Whether its answer holds values, or says that they are not there.
@@ -244,7 +262,7 @@ fn names() -> String {
 }
 
 /// The commands that a mix can name.
-const KINDS: [(&str, Kind); 15] = [
+const KINDS: [(&str, Kind); 19] = [
     ("get", Kind::Get),
     ("set", Kind::Set),
     ("delete", Kind::Delete),
@@ -260,9 +278,20 @@ const KINDS: [(&str, Kind); 15] = [
     ("lrange", Kind::Lrange),
     ("zadd", Kind::Zadd),
     ("zrangebyscore", Kind::Zrangebyscore),
+    ("unlock", Kind::Unlock),
+    ("xadd", Kind::Xadd),
+    ("xrange", Kind::Xrange),
+    ("xreadgroup", Kind::Xreadgroup),
 ];
 /// What those need beside themselves.
-const PARTS: [(&str, Kind); 3] = [("gets", Kind::Gets), ("counter_set", Kind::CounterSet), ("prepare", Kind::Prepare)];
+const PARTS: [(&str, Kind); 6] = [
+    ("gets", Kind::Gets),
+    ("counter_set", Kind::CounterSet),
+    ("lock", Kind::Lock),
+    ("xlen", Kind::Xlen),
+    ("xack", Kind::Xack),
+    ("prepare", Kind::Prepare),
+];
 
 #[cfg(test)]
 mod tests {

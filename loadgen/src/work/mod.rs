@@ -70,6 +70,12 @@ impl Work {
         self.trace.as_ref().map_or(self.sizes.bytes_max().max(ELEMENT_BYTES as u32), |trace| trace.value_bytes_max())
     }
 
+    /// How many requests can follow a load before a lock must be taken again, if the work does nothing but free locks in turn.
+    pub fn stock(&self) -> Option<u64> {
+        let frees_in_turn = self.mix.kinds().eq([mix::Kind::Unlock]) && self.distribution == Distribution::Sequential;
+        frees_in_turn.then(|| self.keys.count.min(keys::COLLECTIONS_MAX).into())
+    }
+
     /// Whether any item may have a time to live: then a miss proves nothing.
     pub fn temporary(&self) -> bool {
         self.ttls.any() || self.trace.is_some()
