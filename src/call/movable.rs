@@ -60,10 +60,16 @@ impl Movable {
                 let first = found.find(|(name, _)| *name == "streams").map_or(count, |(_, first)| first);
                 Ok(first..first + (count - first) / 2)
             }
-            Self::SortStore => Ok(target(options(2..count, &[("store", 1), ("by", 1), ("get", 1), ("limit", 2)], word))),
+            Self::SortStore => Ok(target(options(2..count, SORT_OPTIONS, word))),
             Self::GeoStore => Ok(target(options(5..count, &[("store", 1), ("storedist", 1), ("count", 1)], word))),
         }
     }
+}
+
+/// Whether these words of `SORT` have a `BY` or `GET` pattern, by which it reads keys that it has not named.
+pub(crate) fn reads_patterns(words: &[&[u8]]) -> bool {
+    options(2..words.len(), SORT_OPTIONS, &mut |at| words[at])
+        .any(|(name, at)| matches!(name, "by" | "get") && words[at].contains(&b'*'))
 }
 
 /// Each complete option with the place of its first argument. `known` counts the arguments, which may look like options themselves.
@@ -87,6 +93,8 @@ fn options<'a>(
 fn target(options: impl Iterator<Item = (&'static str, usize)>) -> Range<usize> {
     options.filter(|(name, _)| name.starts_with("store")).last().map_or(0..0, |(_, at)| at..at + 1)
 }
+
+const SORT_OPTIONS: &[(&str, usize)] = &[("store", 1), ("by", 1), ("get", 1), ("limit", 2)];
 
 #[cfg(test)]
 mod tests {

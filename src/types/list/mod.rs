@@ -16,7 +16,7 @@ use super::collection::{self, Edit, Entry, Packed, View, entry, one};
 use super::popping::{self, End};
 use elements::{Elements, List as _, ListEdit as _};
 
-mod elements;
+pub(super) mod elements;
 
 /// The type.
 pub const TYPE: Type = Type {

@@ -19,8 +19,8 @@ use ranking::{Bound, Edge, Ranked as _, RankedEdit as _, Ranking};
 
 mod algebra;
 mod pop;
-mod range;
-mod ranking;
+pub(super) mod range;
+pub(super) mod ranking;
 mod scores;
 
 /// The type.
@@ -148,7 +148,7 @@ fn encoding(content: &Content<'_>) -> &'static str {
 }
 
 /// Reads a sorted set, with the answer at hand.
-fn see<R>(
+pub(super) fn see<R>(
     work: &mut Work<'_>,
     key: &[u8],
     see: impl FnOnce(Option<View<'_, Ranking>>, &mut Answer<'_>) -> R,
@@ -249,7 +249,7 @@ impl Adding {
     }
 }
 
-fn zadd(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+pub(super) fn zadd(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     add(work, words, Adding::default())
 }
 

@@ -36,7 +36,7 @@ enum Span<'a> {
 }
 
 /// Reads a score as `strtod` does, for which nothing is 0.
-fn parse_score(word: &[u8]) -> Option<f64> {
+pub(in crate::types) fn parse_score(word: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(word.trim_ascii_start()).ok()?;
     if word.is_empty() { Some(0.0) } else { text.parse().ok().filter(|score: &f64| !score.is_nan()) }
 }
@@ -215,7 +215,13 @@ pub(super) fn zrangestore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, 
 }
 
 /// Keeps elements, which are in order, as all that a key has, and answers with their count.
-pub(super) fn keep(work: &mut Work<'_>, key: &[u8], elements: &[u8], count: usize, event: &'static str) -> Result<Done, Fault> {
+pub(in crate::types) fn keep(
+    work: &mut Work<'_>,
+    key: &[u8],
+    elements: &[u8],
+    count: usize,
+    event: &'static str,
+) -> Result<Done, Fault> {
     let is_removed = Edit::<Ranking>::with(Run::new(elements), count).save(work.keys, key)?;
     if count > 0 {
         work.event(b'z', event, key);
