@@ -58,6 +58,14 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
+    /// The same where one word more may stand among the options, such as `NOVALUES`; says whether it does.
+    pub(crate) fn parse_with(switch: &[u8], options: &[&'a [u8]]) -> Result<(Self, bool), Fault> {
+        let Some(pair) = options.iter().step_by(2).position(|name| name.eq_ignore_ascii_case(switch)) else {
+            return Ok((Self::parse(options)?, false));
+        };
+        Ok((Self::parse(&[&options[..2 * pair], &options[2 * pair + 1..]].concat())?, true))
+    }
+
     /// Whether an element is to be shown: by its first entry, or its member.
     pub fn wants(&self, entry: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, Entry::read(entry).text(&mut Digits::default())))

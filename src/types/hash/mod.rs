@@ -64,7 +64,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .asks(Query::Sample).tips("nondeterministic_output")
         .syntax("key [count [WITHVALUES]]").doc("6.2.0", "Shows random fields."),
     Group::Hash.command("hscan", -3, flag::READONLY, hscan).key(1, "RO access").tips("nondeterministic_output")
-        .syntax("key cursor [MATCH pattern] [COUNT count]").doc("2.8.0", "Shows some fields from a cursor on."),
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOVALUES]").doc("2.8.0", "Shows some fields from a cursor on."),
 ];
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM | flag::FAST;
@@ -335,17 +335,19 @@ fn hscan(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
                 Ok(())
             };
         };
-        let scan = Scan::parse(&words[3..])?;
+        let (scan, is_bare) = Scan::parse_with(b"novalues", &words[3..])?;
         let mut found = Vec::new();
         let next = hash.scan(cursor, scan.count, &mut |element| {
             if scan.wants(element) {
                 found.push(element);
             }
         });
-        scan::answer_head(answer, next, 2 * found.len());
+        scan::answer_head(answer, next, if is_bare { found.len() } else { 2 * found.len() });
         for element in found {
             Entry::read(element).answer(answer);
-            Entry::read(second(element)).answer(answer);
+            if !is_bare {
+                Entry::read(second(element)).answer(answer);
+            }
         }
         Ok(())
     })??;

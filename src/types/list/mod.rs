@@ -306,6 +306,8 @@ impl Search {
         const ZERO: Fault = Fault::Line(
             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
         );
+        const LEAST: Fault =
+            Fault::Line("ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807");
         let natural = |word, fault| parse_integer(word).and_then(|number| usize::try_from(number).ok()).ok_or(fault);
         let mut search = Self { rank: 1, count: None, length_max: 0 };
         for option in options.chunks(2) {
@@ -314,6 +316,9 @@ impl Search {
                     search.rank = parse_integer(rank).ok_or(Fault::NO_INTEGER)?;
                     if search.rank == 0 {
                         return Err(ZERO);
+                    }
+                    if search.rank == i64::MIN {
+                        return Err(LEAST);
                     }
                 }
                 [name, count] if name.eq_ignore_ascii_case(b"count") => {

@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .asks(Query::Sample).tips("nondeterministic_output")
         .syntax("key [count [WITHSCORES]]").doc("6.2.0", "Shows random members."),
     Group::SortedSet.command("zscan", -3, flag::READONLY, zscan).key(1, "RO access").tips("nondeterministic_output")
-        .syntax("key cursor [MATCH pattern] [COUNT count]")
+        .syntax("key cursor [MATCH pattern] [COUNT count] [NOSCORES]")
         .doc("2.8.0", "Shows some members with their scores from a cursor on."),
     Group::SortedSet.command("zcount", 4, READS, range::zcount).key(1, "RO access")
         .syntax("key min max").doc("2.0.0", "Counts the members with scores in a range."),
@@ -410,16 +410,19 @@ fn zscan(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
                 Ok(())
             };
         };
-        let scan = Scan::parse(&words[3..])?;
+        let (scan, is_bare) = Scan::parse_with(b"noscores", &words[3..])?;
         let mut found = Vec::new();
         let next = zset.scan(cursor, scan.count, &mut |element| {
             if scan.wants(second(element)) {
                 found.push(element);
             }
         });
-        scan::answer_head(answer, next, 2 * found.len());
+        scan::answer_head(answer, next, if is_bare { found.len() } else { 2 * found.len() });
         for element in found {
             Entry::read(second(element)).answer(answer);
+            if is_bare {
+                continue;
+            }
             // A text in RESP3, too.
             let mut text = String::new();
             print_double(Entry::read(element).score(), &mut text);

@@ -19,7 +19,8 @@ def lpos(draw, key):
     options = []
     for name, low, high in ((b"RANK", -3, 4), (b"COUNT", 0, 4), (b"MAXLEN", 0, 20)):
         if draw.often(0.35):
-            options += [draw.cased(name), draw.integer(low, high)]
+            # redis-server 7.0 takes -2**63 as a rank; 7.2 refuses it.
+            options += [draw.cased(name), draw.integer(low, high).replace(b"-%d" % 2**63, b"-%d" % (2**63 - 1))]
     return Command("LPOS", key, draw.text(), *options, *([draw.text()] if draw.often(0.03) else []))
 
 
