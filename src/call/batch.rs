@@ -14,6 +14,8 @@ use super::{Answer, Done, Event, Fault, Keys, Protocol, Random, Registry, Spec, 
 use crate::command::Call;
 use crate::time::Timestamp;
 
+pub(crate) mod reach;
+
 /// What commands are run with.
 pub struct Runner<'r> {
     /// The commands that there are.

@@ -41,6 +41,16 @@ pub struct Image {
     pub is_changed: bool,
 }
 
+impl Image {
+    /// Bytes of its value, unless that is a structure, which is lent and not copied.
+    pub(crate) fn copied_bytes(&self) -> usize {
+        match &self.value {
+            Some(Value { form: Form::Packed(bytes), .. }) => bytes.len(),
+            _ => 0,
+        }
+    }
+}
+
 /// What a key has.
 pub struct Value {
     /// Its type.

@@ -409,12 +409,20 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
     let execute = |turn: &mut Turn<'_>| with_command(turn, id, |turn, execute| execute_command(turn, id, execute));
     match holds::claim_of(turn, id) {
         None => holds::answer_lost(turn, id),
-        Some(claim @ (token, Claim::Group | Claim::HeldGroup)) => {
-            let Some(members) = groups::admit(turn, id, claim, reads::is_known) else { return holds::answer_lost(turn, id) };
+        Some((token, claim @ (Claim::Group | Claim::HeldGroup | Claim::OpenGroup))) => {
+            let members = match claim {
+                Claim::OpenGroup => groups::admit_open(turn, id, token, reads::are_all_known),
+                _ => groups::admit(turn, id, (token, claim), reads::is_known),
+            };
+            let Some(members) = members else { return holds::answer_lost(turn, id) };
             turn.engine.note_changes_of_all_keys();
-            match execute(turn) {
-                Some(Outcome::Busy) => try_at_next_tick(turn, id),
-                _ => groups::copy(turn, id, token, &members),
+            turn.engine.begin_touches();
+            match (execute(turn), turn.engine.take_touches()) {
+                (Some(Outcome::Busy), _) => try_at_next_tick(turn, id),
+                (_, touches) => {
+                    let members = groups::with_touched(turn, members, touches);
+                    groups::copy(turn, id, token, &members);
+                }
             }
             turn.engine.note_changes_of_last_key();
         }

@@ -9,6 +9,8 @@
 //! again: where it meets something newer, the group ends with "may have been executed". Keys that gain go first, so a link that breaks between two
 //! frames leaves an element twice. A copy that goes in parts would be overtaken; then the keys that lose stay held until it has arrived.
 //!
+//! The keys of a script are known only after it has run. Whether one gains or loses is told by its length.
+//!
 //! Lives here: whether a group may run, and its copies as a whole. Not here: one copy (`replicate`), the sender's side (`types::holding`).
 
 use super::conclude::{self, with_command};
@@ -18,6 +20,7 @@ use super::operations::{NewOperation, OpState, OperationId, Passage};
 use super::{Origin, Turn, replicate, send_copy};
 use crate::buffer::Buffer;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
+use crate::engine::Touches;
 use crate::key::{Key, KeyBuffer, KeyName};
 use crate::limits;
 use crate::protocol::{self, Framing, Head, resp};
@@ -50,8 +53,8 @@ impl Groups {
 
     /// A request has failed. If it is a copy, its error becomes the answer of its group.
     pub(super) fn note_failure(&mut self, id: OperationId, error: Error) {
-        let Some(group) = self.0.iter_mut().find(|group| group.sent.contains(&id)) else { return };
-        if !(group.takes_away && error == Error::Line(NOT_COPIED)) {
+        let hears = |group: &&mut Group| group.sent.contains(&id) && !(group.takes_away && error == Error::Line(NOT_COPIED));
+        for group in self.0.iter_mut().filter(hears) {
             group.reply.clear();
             let framing = Framing { head: Head::Resp(resp::Head::raw()), words: b"" };
             protocol::encode(&framing, b"", &Reply::Error(error), &mut group.reply);
@@ -99,6 +102,37 @@ pub(super) fn admit(
     (members.len() <= KEYS_MAX).then_some(members)
 }
 
+/// As `admit`, for commands that may reach any key with the routing hash of their request: the keys that they name.
+pub(super) fn admit_open(
+    turn: &mut Turn<'_>,
+    id: OperationId,
+    token: u64,
+    are_all_known: fn(&mut Turn<'_>, u64, u8) -> bool,
+) -> Option<Vec<Member>> {
+    let hash = turn.op(id)?.hash;
+    let Verb::Call(call) = with_command(turn, id, |_, execute| execute.command.verb)? else { return None };
+    let is_free = !turn.cluster.holds.has_other(hash, token, turn.at) && !turn.cluster.operations.is_refetching_any(hash);
+    (is_free && are_all_known(turn, hash, call.database)).then(|| admit(turn, id, (token, Claim::Group), |_, _| true))?
+}
+
+/// The members of a group that was executed, with the keys that its scripts have touched.
+pub(super) fn with_touched(turn: &mut Turn<'_>, mut members: Vec<Member>, mut touches: Touches) -> Vec<Member> {
+    if touches.is_empty() {
+        return members;
+    }
+    // A command of the same transaction may have written the key before the script came to it.
+    for member in members.extract_if(.., |member| touches.contains_key(&member.name)).collect::<Vec<_>>() {
+        touches.entry(member.name).and_modify(|before| before.version = member.version);
+    }
+    for (name, before) in touches {
+        let after = turn.engine.touch_of(&name, turn.now);
+        let flow = if after.value_bytes < before.value_bytes { Flow::Loses } else { Flow::Gains };
+        members.push(Member { name, flow, version: before.version });
+    }
+    members.sort_by_key(|member| member.flow);
+    members
+}
+
 /// A group was executed. Its request ends here; the reply waits for the copies.
 pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[Member]) {
     let takes_away = replicate::takes_away(turn, id);
@@ -113,11 +147,16 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[
         if planted!(turn.cluster.options, SecondKeyForgotten) && !group.sent.is_empty() {
             continue;
         }
-        let Some((version, goes_in_parts)) = written(turn, member) else { continue };
+        let Some((version, goes_in_parts)) = written(turn, member) else {
+            // The answer may tell of an earlier write, which may still be lost.
+            group.sent.extend(turn.cluster.operations.written(key_hash));
+            continue;
+        };
         let Some(copy) = begin_copy(turn, &member.name, version) else { continue };
         if slow_flow.is_some_and(|flow| flow < member.flow) {
             let until = turn.at + limits::PEER_OPERATION_MS_MAX;
-            turn.cluster.holds.insert(key_hash, Hold { token, until, version: 0, known_until: Monotonic::LONG_AGO });
+            let (known_until, hash) = (Monotonic::LONG_AGO, member.name.routing_hash());
+            turn.cluster.holds.insert(key_hash, Hold { token, until, version: 0, known_until, hash, is_kept: false });
             group.postponed.push((copy, key_hash));
         } else {
             slow_flow = slow_flow.or(goes_in_parts.then_some(member.flow));

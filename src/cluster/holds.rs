@@ -8,6 +8,9 @@
 //! A hold is granted like a read: after the writes before it have reached their copies. It lives only here. It ends with its holder's write or
 //! release, when its time is over, and when another node takes the key over; the holder finds that out by the key's version.
 //!
+//! A script keeps its keys across its commands, and cannot let go. A holder that has waited long for such a key is refused, because the script
+//! may be waiting for one of that holder's keys.
+//!
 //! Lives here: the table, and what a claim comes to. Not here: the holder's side (`types::holding`), several keys in one request (`groups`).
 
 use std::collections::HashMap;
@@ -23,7 +26,7 @@ use crate::key::Key;
 use crate::limits;
 use crate::peer::agreement::Feature;
 use crate::time::Monotonic;
-use crate::types::holding::claim::{Claim, LOST};
+use crate::types::holding::claim::{ANY_VERSION, Claim, KEPT_MS, LOST};
 
 /// The holds of one core, by the hash of the whole key.
 #[derive(Default)]
@@ -38,6 +41,10 @@ pub(super) struct Hold {
     pub version: u64,
     /// See `Operation::known_until`.
     pub known_until: Monotonic,
+    /// The routing hash of the key.
+    pub hash: u64,
+    /// Its holder is a script.
+    pub is_kept: bool,
 }
 
 impl Holds {
@@ -54,6 +61,11 @@ impl Holds {
 
     pub(super) fn get(&self, key_hash: u64, at: Monotonic) -> Option<Hold> {
         self.0.get(&key_hash).copied().filter(|hold| at < hold.until)
+    }
+
+    /// Whether another holder has a key with this routing hash. O(holds).
+    pub(super) fn has_other(&self, hash: u64, token: u64, at: Monotonic) -> bool {
+        self.0.values().any(|hold| hold.hash == hash && hold.token != token && at < hold.until)
     }
 
     pub(super) fn insert(&mut self, key_hash: u64, hold: Hold) {
@@ -120,8 +132,11 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, 
         return None;
     }
     let is_lost = match (claim, holder) {
-        (Claim::FinishIf { version }, Some(holder)) => holder != token || (version != found && !has_lapsed(turn, id, version)),
-        (Claim::FinishIf { version }, None) => version != found,
+        (Claim::Keep { version: ANY_VERSION }, _) => false,
+        (Claim::FinishIf { version } | Claim::Keep { version }, Some(holder)) => {
+            holder != token || (version != found && !has_lapsed(turn, id, version))
+        }
+        (Claim::FinishIf { version } | Claim::Keep { version }, None) => version != found,
         _ => false,
     };
     if is_lost {
@@ -133,7 +148,11 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, 
 
 /// Whether a hold is refused for want of memory: better now than after the holder has written other keys.
 fn is_full(turn: &mut Turn<'_>, command: &Command<'_>, claim: Claim) -> bool {
-    let (Claim::Hold { room_bytes, .. }, Verb::Call(call)) = (claim, command.verb) else { return false };
+    let (room_bytes, call) = match (claim, command.verb) {
+        (Claim::Hold { room_bytes, .. }, Verb::Call(call)) => (room_bytes, call),
+        (Claim::Keep { version: ANY_VERSION }, Verb::Call(call)) => (0, call),
+        _ => return false,
+    };
     let room_bytes = room_bytes.min(turn.engine.item_bytes_max()) as usize;
     turn.cluster.holds.0.len() >= COUNT_MAX
         || (room_bytes > 0 && turn.engine.ensure_room(room_bytes, call.database, turn.now) == Err(Fault::Full))
@@ -160,22 +179,27 @@ pub(super) fn version_of(turn: &mut Turn<'_>, key: &Key<'_>) -> u64 {
 pub(super) fn on_executed(turn: &mut Turn<'_>, id: OperationId, (token, claim): (u64, Claim), version: u64) {
     let (at, is_forgotten) = (turn.at, planted!(turn.cluster.options, HoldsForgotten));
     let is_endless = planted!(turn.cluster.options, HoldsEndless);
+    let is_kept = matches!(claim, Claim::Keep { .. });
+    let version_after = |turn: &mut Turn<'_>| {
+        with_command(turn, id, |turn, execute| with_plain_key(&execute.command, |key| version_of(turn, key)))
+    };
+    let version = if is_kept { version_after(turn).unwrap_or(version) } else { version };
     let Some(op) = turn.op(id) else { return };
-    let (key_hash, known_until) = (op.key_hash, op.known_until);
+    let (hash, key_hash, known_until) = (op.hash, op.key_hash, op.known_until);
     let reply = &mut op.write_state().reply;
     // A deferred answer travels only by itself, and a holder can do without the version unless it holds the key.
-    if matches!(claim, Claim::Hold { .. }) || reply.deferred().is_none() {
+    if matches!(claim, Claim::Hold { .. }) || is_kept || reply.deferred().is_none() {
         let answers = std::mem::take(reply).flatten();
         reply.put(format!(":{version}\r\n").as_bytes());
         reply.put(&answers);
     }
-    match claim {
-        Claim::Hold { life_ms, .. } if !is_forgotten => {
-            let until = if is_endless { Monotonic::NEVER } else { at + u64::from(life_ms).min(LIFE_MS_MAX) };
-            turn.cluster.holds.insert(key_hash, Hold { token, until, version, known_until });
-        }
-        _ => release(turn, key_hash, token),
-    }
+    let life_ms = match claim {
+        Claim::Hold { life_ms, .. } if !is_forgotten => u64::from(life_ms).min(LIFE_MS_MAX),
+        Claim::Keep { .. } if !is_forgotten => KEPT_MS,
+        _ => return release(turn, key_hash, token),
+    };
+    let until = if is_endless { Monotonic::NEVER } else { at + life_ms };
+    turn.cluster.holds.insert(key_hash, Hold { token, until, version, known_until, hash, is_kept });
 }
 
 /// Ends the hold of a key, if it has this token.
@@ -191,12 +215,21 @@ pub(super) fn release(turn: &mut Turn<'_>, key_hash: u64, token: u64) {
 pub(super) fn sweep(turn: &mut Turn<'_>) {
     let began = turn.at.minus_ms(limits::PEER_LEASE_MS);
     for key_hash in turn.cluster.holds.sweep(turn.at) {
+        let is_kept = turn.cluster.holds.get(key_hash, turn.at).is_some_and(|hold| hold.is_kept);
         for id in turn.cluster.operations.idle(key_hash) {
-            if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
+            if is_kept && must_yield(turn, id) {
+                answer_lost(turn, id);
+            } else if turn.op(id).is_some_and(|op| matches!(op.origin, Origin::Peer(_)) && op.started_at <= began) {
                 refuse::give_back(turn, id);
             }
         }
     }
+}
+
+/// Whether a request is that of an ordinary holder which has waited long enough for a script.
+fn must_yield(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let began = turn.at.minus_ms(YIELD_MS);
+    turn.op(id).is_some_and(|op| op.started_at <= began) && matches!(claim_of(turn, id), Some((_, Claim::Hold { .. })))
 }
 
 /// Ends a holder's request whose commands are not executed.
@@ -208,8 +241,10 @@ pub(super) fn answer_lost(turn: &mut Turn<'_>, id: OperationId) {
     conclude::finish(turn, id);
 }
 
-/// Holds of one core, at 40 bytes each: about as many keys as the longest transaction can name.
+/// Holds of one core, at 56 bytes each: about as many keys as the longest transaction can name.
 const COUNT_MAX: usize = 1 << 18;
+/// Time for which a holder waits for a script's key, in milliseconds; the next sweep refuses it.
+const YIELD_MS: u64 = 30;
 /// Room for so many holds stays allocated.
 const KEPT_COUNT: usize = 64;
 /// Longest life of a hold, whatever its holder asks for, in milliseconds.

@@ -277,6 +277,12 @@ impl Cluster {
         }
     }
 
+    /// Whether a node that owns keys, and that this core has met, lacks a command.
+    pub(crate) fn has_owner_without(&self, command: &str) -> bool {
+        let others = self.view.nodes.iter().filter(|node| node.peer != self.view.me && node.entry.weight > 0);
+        others.filter_map(|node| self.links.agreement(node.peer)).any(|agreement| !agreement.has_command(command))
+    }
+
     /// For a node that may load items from disk: all its cores get clones of one value.
     #[must_use]
     pub fn with_restored(self, restored: Restored) -> Self {

@@ -416,6 +416,11 @@ impl Operations {
         !self.of_chain(hash, |chain| chain.pending, |op| matches!(op.state, OpState::Refetching { .. })).is_empty()
     }
 
+    /// The same for any key with a routing hash. O(requests).
+    pub fn is_refetching_any(&self, hash: u64) -> bool {
+        self.ops.iter().any(|(_, op)| op.hash == hash && matches!(op.state, OpState::Refetching { .. }))
+    }
+
     /// The requests of a chain that have been executed here and whose copies are under way, in order.
     pub fn written(&self, hash: u64) -> Vec<OperationId> {
         self.of_chain(hash, |chain| chain.writing, |op| op.state.class() == Class::Writing)

@@ -34,12 +34,22 @@ fn has_lost_nothing(turn: &Turn<'_>) -> bool {
 
 /// Whether this core is the first owner of a key, and no other node can have anything newer of it.
 pub(super) fn is_known(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
-    let bucket = turn.bucket_of(key.hash);
+    is_current(turn, key.hash) && (has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
+}
+
+/// The same for all keys with a routing hash in the database at this place, the absent ones included.
+pub(super) fn are_all_known(turn: &mut Turn<'_>, hash: u64, database: u8) -> bool {
+    let may_be_elsewhere = turn.engine.may_have_evicted(database) && turn.cluster.view.ring.redundancy() > 1;
+    is_current(turn, hash) && !may_be_elsewhere && !turn.cluster.handoffs.has_purged()
+}
+
+/// Whether this core is the first owner of a routing hash, and the items that it has are the newest.
+fn is_current(turn: &mut Turn<'_>, hash: u64) -> bool {
+    let bucket = turn.bucket_of(hash);
     turn.owners(bucket).first() == Some(&turn.me())
         && turn.cluster.leases.has_all(turn.at)
-        && !turn.is_missing(key.hash)
-        && !may_be_coordinated_elsewhere(turn, key.hash)
-        && (has_lost_nothing(turn) || turn.engine.contains(key, turn.now))
+        && !turn.is_missing(hash)
+        && !may_be_coordinated_elsewhere(turn, hash)
 }
 
 /// Whether another node has coordinated this hash under the view before, and may still do so: it has not said that it does not.

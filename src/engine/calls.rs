@@ -29,6 +29,7 @@ mod arrivals;
 mod lending;
 mod located;
 mod scripts;
+pub(super) mod touches;
 
 pub(super) use lending::Lent;
 pub(super) use located::Located;

@@ -30,6 +30,8 @@ pub(super) struct Deltas {
     last: Delta,
     /// In the others, while those are asked for.
     others: Option<Vec<Delta>>,
+    /// The keys of its scripts, while those are asked for.
+    pub touches: Option<super::Touches>,
 }
 
 impl Deltas {

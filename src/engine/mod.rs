@@ -71,6 +71,7 @@ mod versions;
 mod watch;
 mod write;
 
+pub(crate) use self::calls::touches::Touches;
 pub use self::deltas::{Added, Arrival};
 #[cfg(feature = "planted_faults")]
 pub use self::journal::JournalMistake;

@@ -530,6 +530,10 @@ impl Context {
     /// The error of a command that has been `Busy` for as long as it may.
     #[cold]
     pub(super) fn starvation(&self) -> Error {
+        // A long script on the thread of transactions has the command's key.
+        if self.mesh.shared.services.scripts.runs.has_busy() {
+            return Error::Line(crate::call::scripts::BUSY);
+        }
         if self.shard.engine.waits_for_disk() { Error::Line(DISK_SLOW) } else { Error::OutOfMemory }
     }
 

@@ -10,8 +10,9 @@
 
 use super::context::Context;
 use crate::call::batch::{self, Batch};
+use crate::call::scripts::Reach;
 use crate::command::{Call, Command, Value, Verb};
-use crate::key::{Key, KeyName};
+use crate::key::{Key, KeyName, TOGETHER};
 use crate::limits;
 use crate::routing::Place;
 
@@ -57,11 +58,18 @@ impl Transaction {
 pub fn key_of<'a>(context: &Context, calls: impl Iterator<Item = (Call, &'a [u8])>) -> Option<KeyName> {
     let (mut first, mut is_one) = (None, true);
     for (call, words) in calls {
-        let found = batch::each_key(context.protocol.registry, call, words, |database, name| {
+        let reach = reach_of(context, call, words);
+        is_one &= reach == Reach::Closed || has_one_core(context, call, reach);
+        let mut note_key = |database, name: &[u8]| {
             let hash = Key::named(name, database).map_or(0, |key| key.hash);
             let core = context.shard.routes.core_of(hash);
             is_one &= first.get_or_insert_with(|| (core, KeyName { database, name: name.into() })).0 == core;
-        });
+        };
+        let found = batch::each_key(context.protocol.registry, call, words, &mut note_key);
+        if reach != Reach::Closed {
+            // Any name stands for the core of the database.
+            note_key(call.database, b"-");
+        }
         is_one &= found.is_ok() && !context.protocol.registry.is_question(call.number);
     }
     first.filter(|_| is_one).map(|(_, name)| name)
@@ -77,7 +85,7 @@ pub fn key_here<'a>(context: &mut Context, calls: impl Iterator<Item = (Call, &'
             are_here &= place == Some(Place::Here);
             first.get_or_insert_with(|| KeyName { database, name: name.into() });
         });
-        are_here &= found.is_ok() && !registry.is_question(call.number);
+        are_here &= found.is_ok() && !registry.is_question(call.number) && reach_of(context, call, words) == Reach::Closed;
     }
     first.filter(|_| are_here)
 }
@@ -85,6 +93,17 @@ pub fn key_here<'a>(context: &mut Context, calls: impl Iterator<Item = (Call, &'
 /// Whether all keys of a command lie on one core.
 pub fn are_on_one_core(context: &Context, call: Call, words: &[u8]) -> bool {
     key_of(context, std::iter::once((call, words))).is_some()
+}
+
+/// Whether one core of a lone node has all that a command of this reach needs. Only the thread tracks keys that were not named.
+#[inline]
+pub(super) fn has_one_core(context: &Context, call: Call, reach: Reach) -> bool {
+    reach != Reach::Node && !call.is_tracked && (context.shard.routes.cores_count() == 1 || call.database >= TOGETHER)
+}
+
+fn reach_of(context: &Context, call: Call, words: &[u8]) -> Reach {
+    batch::reach::of_call(context.protocol.registry, &context.mesh.shared.services.scripts, call, words)
+        .unwrap_or(Reach::Closed)
 }
 
 /// What is said of a transaction that is longer than a connection may queue.

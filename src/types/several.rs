@@ -52,6 +52,18 @@ impl Question {
         Self { key: key.clone(), command: TAKE, more: Vec::new() }
     }
 
+    /// Writes a copy back if its key still has this version.
+    pub(super) fn write(key: KeyName, version: u64, image: Image) -> Self {
+        let before = version.to_le_bytes().to_vec();
+        match image.value {
+            Some(value) => {
+                let (head, packed) = transfer::write(&value);
+                Self { key, command: "pass|keep", more: vec![before, head, packed] }
+            }
+            None => Self { key, command: "pass|drop", more: vec![before] },
+        }
+    }
+
     /// As it travels: the command, and its words.
     pub fn call(&self, registry: &Registry) -> (Call, Vec<u8>) {
         let mut words = Vec::new();
@@ -157,14 +169,8 @@ impl Several {
     /// The next write. `None` when all is written.
     pub fn next_write(&mut self) -> Option<Question> {
         let (key, image) = self.changes.pop_front()?;
-        let before = self.keys.get(&key).copied().unwrap_or(0).to_le_bytes().to_vec();
-        Some(match image.value {
-            Some(value) => {
-                let (head, packed) = transfer::write(&value);
-                Question { key, command: "pass|keep", more: vec![before, head, packed] }
-            }
-            None => Question { key, command: "pass|drop", more: vec![before] },
-        })
+        let version = self.keys.get(&key).copied().unwrap_or(0);
+        Some(Question::write(key, version, image))
     }
 
     /// What became of a write. After an error nothing more is to be written.

@@ -69,3 +69,21 @@ pub struct Step<'a> {
     /// The script has written already or has the flag `allow-oom`, so a full memory should not stop it halfway.
     pub must_go_on: bool,
 }
+
+impl<'a> Step<'a> {
+    /// Visits the keys that it names. Where those cannot be told, the command says so when it runs.
+    pub(crate) fn each_key(&self, mut visit: impl FnMut(&'a [u8])) {
+        _ = self.spec.each_key(self.words.len(), |at| self.words[at], |at| visit(self.words[at]));
+    }
+
+    pub(crate) fn first_key(&self) -> Option<&'a [u8]> {
+        let mut first = None;
+        self.each_key(|name| first = first.or(Some(name)));
+        first
+    }
+
+    /// Whether it reads keys that it does not name.
+    pub(crate) fn reads_patterns(&self) -> bool {
+        crate::call::batch::reach::reads_patterns(self.spec, self.words)
+    }
+}

@@ -22,12 +22,17 @@ use crate::time::Timestamp;
 impl Engine {
     /// The bounds for copies of keys in the database at this place, within which `take_back` cannot fail.
     pub(crate) fn bounds(&self, database: u8) -> Bounds {
+        let spare_bytes = self.spare_bytes(database);
         Bounds {
             databases_count: self.numbers.count,
             database,
             item_bytes_max: self.options.item_bytes_max as usize,
             collection_bytes_max: self.collection_bytes_max(Kind::LIST),
-            spare_bytes: self.spare_bytes(database),
+            spare_bytes,
+            // The spare bytes include one overdraft.
+            is_tight: spare_bytes < 2 * self.overdraft_bytes_max()
+                || self.arena.excess_bytes() > 0
+                || self.may_write().is_err(),
         }
     }
 

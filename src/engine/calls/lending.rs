@@ -6,10 +6,12 @@
 //!
 //! Lives here: these claims, and a value's way out and back. Not here: when a key is held (`arrivals`), the borrower (`node::redis::transactions`).
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
 use super::Here;
+use crate::call::batch::reach;
+use crate::call::scripts::Reach;
 use crate::call::{Content, Fault, Keys as _, New, Put, Stored, batch, images};
 use crate::command::{Call, Command, Value, Verb};
 use crate::engine::Engine;
@@ -20,6 +22,8 @@ use crate::time::Timestamp;
 #[derive(Default)]
 pub(in crate::engine) struct Lent {
     claims: HashMap<u64, Claim, ahash::RandomState>,
+    /// Lent keys by the place of their database.
+    loans_counts: BTreeMap<u8, u32>,
 }
 
 #[derive(Default, PartialEq)]
@@ -77,6 +81,7 @@ impl Engine {
         let key = Key::in_database(name, database, &mut buffer)?;
         self.advance(now);
         self.lent.claims.entry(key.whole_hash()).or_default().loans += 1;
+        *self.lent.loans_counts.entry(database).or_default() += 1;
         self.note_loan(&key);
         let mut here = Here::new(self, database, now);
         let Stored { kind, value, deadline, client_flags, version } = here.get(name)?;
@@ -113,6 +118,7 @@ impl Engine {
         let mut buffer = KeyBuffer::new();
         let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
         self.lent.reduce(key.whole_hash(), |claim| claim.loans = claim.loans.saturating_sub(1));
+        self.lent.loans_counts.entry(database).and_modify(|count| *count = count.saturating_sub(1));
         let mut here = Here::new(self, database, now);
         match image {
             images::Image { is_changed: false, value: Some(images::Value { form: images::Form::Large(large), .. }) } => {
@@ -147,7 +153,24 @@ impl Engine {
         let is_binding = |claim: &Claim| claim.loans > 0 || (self.options.replication.is_none() && claim.is_held(self.now));
         let mut is_lent = false;
         self.each_hash(command, |hash| is_lent |= self.lent.claims.get(&hash).is_some_and(is_binding));
-        is_lent
+        is_lent || self.may_reach_loan(command)
+    }
+
+    /// Whether a command or a transaction may reach any key of a database of which some are lent.
+    fn may_reach_loan(&self, command: &Command<'_>) -> bool {
+        let call = match command.verb {
+            Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
+            _ => return false,
+        };
+        let words = match command.value {
+            Value::Bytes(bytes) => bytes,
+            value => &value.to_vec(),
+        };
+        let may_reach = |(call, words): (Call, &[u8])| {
+            self.lent.loans_counts.get(&call.database).is_some_and(|count| *count > 0)
+                && reach::of_call(self.registry, &self.scripts, call, words) > Some(Reach::Closed)
+        };
+        if call.number == Call::EXEC { batch::calls(words).any(may_reach) } else { may_reach((call, words)) }
     }
 
     /// Ends the holds on a command's keys that began well after the command, which has been `Busy` for `waited_ms`: a stream of pushes would

@@ -35,6 +35,7 @@ impl Host for Here<'_> {
         let database = step.selected.map_or(self.database, |number| self.engine.numbers.place_of(number));
         let (now, named) = (self.now, self.named.filter(|_| database == self.database));
         self.shown = None;
+        self.engine.note_step(step, database, now)?;
         let mut run = |engine: &mut Engine| run(&mut Here { named, ..Here::new(engine, database, now) });
         if step.spec.flags & flag::WRITE == 0 {
             return run(self.engine);

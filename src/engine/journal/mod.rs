@@ -375,7 +375,7 @@ impl Engine {
     }
 
     #[inline]
-    fn may_show_unsynced(&self) -> bool {
+    pub(super) fn may_show_unsynced(&self) -> bool {
         self.journal.holds_answers && self.journal.position > self.journal.durable && !is_planted!(self, ReadNotHeld)
     }
 }

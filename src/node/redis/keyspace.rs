@@ -23,11 +23,10 @@ use super::census::Census;
 use super::definitions::query_of;
 use super::{Done, NO_INTEGER, Refusal, SYNTAX, unknown, written};
 use crate::call::query::{self, Query};
-use crate::call::words::split_first;
 use crate::call::{Answer, Random, Registry, parse_integer};
 use crate::cluster::Cluster;
 use crate::cluster::view::View;
-use crate::command::{Call, Command, Delete, Reply, Value, Verb};
+use crate::command::{Command, Delete, Value, Verb};
 use crate::engine::Cursor;
 use crate::key::{Key, bucket_of, database_of};
 use crate::limits;
@@ -444,19 +443,10 @@ fn tells_of(cluster: &Cluster, key: &[u8]) -> bool {
     first == Some(view.me)
 }
 
-/// Asks a core for the type of one of its keys, as a client would.
+/// Whether a key of a core has a type. One that is lent keeps its type until it is back.
 fn is_of_kind(core: &mut Core, (name, database): (&[u8], u8), kind: &str, registry: &Registry, now: Timestamp) -> bool {
-    let (Some(number), Some(key)) = (registry.find("type"), Key::named(name, database)) else { return false };
-    let mut words = format!("$4\r\ntype\r\n${}\r\n", name.len()).into_bytes();
-    words.extend_from_slice(name);
-    words.extend_from_slice(b"\r\n");
-    debug_assert!(split_first(&words, false).is_some());
-    let call = Call { number, database, ..Call::default() };
-    let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&words) };
-    match core.context.shard.engine.execute(&command, now) {
-        Reply::Encoded(bytes) => bytes.strip_prefix(b"+").and_then(|text| text.strip_suffix(b"\r\n")) == Some(kind.as_bytes()),
-        _ => false,
-    }
+    let own = core.context.shard.engine.kind_of_name(name, database, now);
+    own.and_then(|own| registry.type_of(own)).is_some_and(|row| row.name == kind)
 }
 
 fn add(all: &mut BTreeMap<u8, Tally>, more: &BTreeMap<u8, Tally>) {

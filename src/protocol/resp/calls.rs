@@ -15,6 +15,8 @@ use super::answer::Form;
 use super::table::Row;
 use super::wire::{self, Bulk, Fault};
 use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
+use crate::call::batch::reach::may_reach;
+use crate::call::scripts::is_script;
 use crate::call::server::{NOT_AMONG_OTHERS, may_be_queued};
 use crate::call::words::{split_first, with_words};
 use crate::call::{Spec, flag, parse_integer};
@@ -98,7 +100,7 @@ fn call<'a>(
     let consumed = if is_line { front.line_end } else { end };
     let quiet = conversation.take_quiet();
     let queue = if let Queue::Open(count) = conversation.queue { Queue::Open(count + 1) } else { conversation.queue };
-    let is_tracked = spec.flags & flag::READONLY != 0 && conversation.tracks.is_next();
+    let is_tracked = (spec.flags & flag::READONLY != 0 || is_script(spec)) && conversation.tracks.is_next();
     if conversation.queue == Queue::No && !spec.name.starts_with("client|") {
         conversation.tracks = conversation.tracks.behind();
     }
@@ -117,9 +119,9 @@ fn call<'a>(
     session.state = State::Resp(Conversation { stage: Stage::Start, queue, ..conversation });
     let call = Call {
         number,
-        writes: spec.flags & flag::WRITE != 0,
+        writes: spec.flags & flag::WRITE != 0 || (is_script(spec) && spec.flags & flag::READONLY == 0),
         is_resp3: conversation.resp3,
-        has_more_keys,
+        has_more_keys: has_more_keys || may_reach(spec),
         may_wait: spec.flags & flag::BLOCKING != 0,
         is_message: spec.flags & flag::PUBSUB != 0,
         is_queued,

@@ -22,6 +22,7 @@ mod node;
 mod parse;
 mod plain;
 pub mod redis;
+mod scripts;
 pub(crate) mod waiting;
 
 use self::client::{ClientState, Requester};

@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation};
+use super::{Connection, Conversation, scripts};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, batch};
@@ -58,6 +58,9 @@ pub(super) fn execute(
         context.tell_channels(ticket, listening::said(call, words));
         client.replies.push_waiting(None, None);
         return Some(Outcome::Done);
+    }
+    if call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach) {
+        return scripts::execute(client, requester, (call, words), command, framing, context, output);
     }
     if call.is_long || (call.has_more_keys && names_database(call, words, context)) {
         let name = context.protocol.registry.spec(call.number).map_or("", |spec| spec.name);

@@ -41,7 +41,7 @@ impl<'a, N: Nodes> Attempt<'a, N> {
 
     /// Holds keys, as far as their coordinators can, and gives what the looks have shown.
     pub(super) async fn hold(&mut self, looks: BTreeMap<&KeyName, Look>) -> Result<BTreeMap<KeyName, Reply>, Failure> {
-        let life_ms = LIFE_MS + LIFE_MS_PER_KEY * looks.len() as u32;
+        let life_ms = life_ms(looks.len());
         let (mut replies, mut since_ms) = (BTreeMap::new(), None);
         for (key, Look { commands, room_bytes }) in looks {
             let claim = Claim::Hold { life_ms, room_bytes: room_bytes as u32 };
@@ -125,6 +125,11 @@ impl<'a, N: Nodes> Attempt<'a, N> {
         let reply = Reply::read(replies.first().map_or(b"", Vec::as_slice))?;
         if reply.answers.len() == count { Ok(reply) } else { Err(Trouble::Unknown.into()) }
     }
+}
+
+/// The life of each hold of a job with so many keys.
+pub(super) fn life_ms(keys_count: usize) -> u32 {
+    LIFE_MS + LIFE_MS_PER_KEY * keys_count as u32
 }
 
 /// How long a hold lasts unless its holder ends it, in milliseconds. Half of it outlasts the 0.6 s in which a silent node is given up; all of it

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   request   Call::EXEC with `may_wait` | value: the commands | words: | kind 1 B | token 8 B | number 8 B |
-//!   reply     :VERSION  *N answers          the version that the key had before the commands
+//!   reply     :VERSION  *N answers          the version that the key had before the commands; for `Keep`, after them
 //!             *N answers                    from a node of peer protocol 6, which ignores the words and holds nothing
 //!             -LOST                         the condition of the claim does not hold; nothing was executed
 //! ```
@@ -55,6 +55,10 @@ pub(crate) enum Claim {
     Group,
     /// The same if the sender holds all of them; ends these holds.
     HeldGroup,
+    /// Execute commands that may reach any key of one routing hash, if all such keys are free and up to date.
+    OpenGroup,
+    /// Wait for other holders, execute if the key has this version or that is [`ANY_VERSION`], and hold the key for [`KEPT_MS`].
+    Keep { version: u64 },
 }
 
 impl Claim {
@@ -75,6 +79,8 @@ impl Claim {
             b'f' => Self::Finish,
             b'g' => Self::Group,
             b'G' => Self::HeldGroup,
+            b'o' => Self::OpenGroup,
+            b'k' => Self::Keep { version: number },
             _ => return None,
         };
         Some((u64::from_le_bytes(*token), claim))
@@ -87,13 +93,15 @@ impl Claim {
             Self::Finish => (b'f', 0),
             Self::Group => (b'g', 0),
             Self::HeldGroup => (b'G', 0),
+            Self::OpenGroup => (b'o', 0),
+            Self::Keep { version } => (b'k', version),
         };
         [&[kind][..], &token.to_le_bytes(), &number.to_le_bytes()].concat()
     }
 
     /// Whether the request waits while another holder has its key. The others are refused: their senders hold greater keys.
     pub(crate) fn waits(self) -> bool {
-        matches!(self, Self::Hold { .. } | Self::Finish | Self::Group)
+        matches!(self, Self::Hold { .. } | Self::Finish | Self::Group | Self::OpenGroup | Self::Keep { .. })
     }
 
     /// Whether a node that ignores claims may execute the commands.
@@ -102,6 +110,11 @@ impl Claim {
     }
 }
 
+/// In a claim: whatever the key has.
+pub(crate) const ANY_VERSION: u64 = u64::MAX;
+/// Life of a script's hold, in milliseconds. It outlasts an ordinary hold of a dead node, which the script may have to wait for, and is below
+/// `limits::PEER_OPERATION_MS_MAX`.
+pub(crate) const KEPT_MS: u64 = 3600;
 /// The reply to a claim whose condition does not hold.
 pub(crate) const LOST: &[u8] = b"-LOST\r\n";
 /// The error of a Redis command that its coordinator has executed, and another owner has no memory for.
@@ -114,12 +127,14 @@ mod tests {
 
     #[test]
     fn the_bytes_of_claims_stay_as_released() {
-        let released: [(Claim, &[u8]); 5] = [
+        let released: [(Claim, &[u8]); 7] = [
             (Claim::Hold { life_ms: 1, room_bytes: 2 }, b"h\x07\0\0\0\0\0\0\0\x01\0\0\0\x02\0\0\0"),
             (Claim::FinishIf { version: 3 }, b"i\x07\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0"),
             (Claim::Finish, b"f\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
             (Claim::Group, b"g\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
             (Claim::HeldGroup, b"G\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+            (Claim::OpenGroup, b"o\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
+            (Claim::Keep { version: 4 }, b"k\x07\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0"),
         ];
         for (claim, words) in released {
             assert_eq!(claim.to_words(7), words);

@@ -12,7 +12,7 @@
 //!
 //! The steps are `async` only so that the simulator can interleave holders; a node's thread blocks in [`Nodes::ask`].
 //!
-//! Lives here: the choice of a way, and new attempts. Not here: the steps (`transaction`, `queues`, `attempt`), requests and replies (`claim`,
+//! Lives here: the choice of a way, and new attempts. Not here: the steps (`transaction`, `queues`, `attempt`, `script`), requests and replies (`claim`,
 //! `replies`), the coordinator's side (`cluster::holds`), how a request travels (`node::redis::transactions`).
 //! Two-phase locking (Eswaran et al., CACM 1976) with locks that expire.
 
@@ -32,9 +32,11 @@ pub(crate) mod claim;
 pub(crate) mod plan;
 mod queues;
 mod replies;
+mod script;
 mod transaction;
 
 pub use self::claim::Request;
+pub use self::script::Session;
 pub use self::transaction::without_holds;
 
 /// The ring as a holder sees it.
@@ -143,6 +145,24 @@ pub async fn execute(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Outcome, Fa
     Err(AGAIN)
 }
 
+/// Executes a job at the coordinator of all its keys, so that no value is copied. `None` if it has none, or that node cannot do it now.
+///
+/// # Errors
+/// As [`execute`].
+pub(crate) async fn as_group(nodes: &mut impl Nodes, job: Job<'_>) -> Result<Option<Outcome>, Failure> {
+    let plan = Plan::of(&job);
+    if !plan.has_one_routing_hash() {
+        return Ok(None);
+    }
+    let mut attempt = Attempt::new(nodes, job);
+    let mut result = if job.watched.is_empty() { transaction::at_once(&mut attempt, &plan).await } else { Err(AGAIN) };
+    if result == Err(AGAIN) {
+        result = transaction::as_held_group(&mut attempt, &plan).await;
+        attempt.release(|_| true).await;
+    }
+    if result == Err(AGAIN) { Ok(None) } else { result.map(Some) }
+}
+
 /// The versions of keys, for `WATCH`: 0 where a key has nothing, and one that no key has where its node does not answer.
 pub(crate) async fn versions_of(nodes: &mut impl Nodes, registry: &Registry, keys: &[KeyName]) -> Vec<u64> {
     let look = |key: &KeyName| Request::claiming(key, 0, claim::Claim::Finish, Batch::default());
@@ -159,6 +179,6 @@ pub(crate) async fn versions_of(nodes: &mut impl Nodes, registry: &Registry, key
 }
 
 /// How often a job begins anew because a hold was lost or could not be had.
-const ATTEMPTS_MAX: usize = 64;
+pub(crate) const ATTEMPTS_MAX: usize = 64;
 /// Time after which a job does not begin anew, in milliseconds: the node's other jobs wait behind it.
-const PATIENCE_MS: u64 = 5000;
+pub(crate) const PATIENCE_MS: u64 = 5000;

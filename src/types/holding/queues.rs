@@ -190,7 +190,7 @@ fn narrowed(job: &Job<'_>, key: &KeyName) -> Batch {
     })
 }
 
-fn framed(call: Call, words: &[&[u8]]) -> Batch {
+pub(super) fn framed(call: Call, words: &[&[u8]]) -> Batch {
     let (mut bytes, mut batch) = (Vec::new(), Batch::default());
     words.iter().for_each(|word| Answer::new(&mut bytes, Protocol::Resp2).bulk(word));
     batch.push(call, &bytes);

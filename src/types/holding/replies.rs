@@ -22,10 +22,7 @@ pub(super) struct Reply {
 impl Reply {
     /// Reads any bytes. Those that are no reply leave it unknown whether the commands were executed.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, Failure> {
-        let (version, bytes) = match split_line(bytes) {
-            Some((b':', digits, rest)) => (number(digits), rest),
-            _ => (None, bytes),
-        };
+        let (version, bytes) = split_version(bytes);
         if is_error(bytes) {
             return Err(failure_of(bytes));
         }
@@ -36,6 +33,14 @@ impl Reply {
     pub(super) fn first(self) -> Result<Vec<u8>, Failure> {
         let answer = self.answers.into_iter().next().ok_or(Trouble::Unknown)?;
         if is_error(&answer) { Err(failure_of(&answer)) } else { Ok(answer) }
+    }
+}
+
+/// The version in front of a reply, and the rest.
+pub(super) fn split_version(bytes: &[u8]) -> (Option<u64>, &[u8]) {
+    match split_line(bytes) {
+        Some((b':', digits, rest)) => (number(digits), rest),
+        _ => (None, bytes),
     }
 }
 

@@ -173,7 +173,7 @@ pub(super) async fn version_of_copy(nodes: &mut impl Nodes, registry: &Registry,
     several.version_of(key)
 }
 
-fn take(several: &mut Several, registry: &Registry, values: &[Vec<u8>]) -> Result<HashMap<u8, Images>, Failure> {
+pub(super) fn take(several: &mut Several, registry: &Registry, values: &[Vec<u8>]) -> Result<HashMap<u8, Images>, Failure> {
     if values.iter().any(|value| replies::is_too_long(value)) {
         return Err(Failure::Refused(TOO_LONG.to_vec()));
     }
@@ -182,7 +182,7 @@ fn take(several: &mut Several, registry: &Registry, values: &[Vec<u8>]) -> Resul
     if images.values().flat_map(Images::iter).all(is_sound) { Ok(images) } else { Err(Trouble::Away.into()) }
 }
 
-fn batch_of(question: &Question, registry: &Registry) -> Batch {
+pub(super) fn batch_of(question: &Question, registry: &Registry) -> Batch {
     let ((call, words), mut batch) = (question.call(registry), Batch::default());
     batch.push(call, &words);
     batch

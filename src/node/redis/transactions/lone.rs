@@ -17,6 +17,7 @@ use super::blocking::Blocking;
 use super::{Precedence, Ran, Transactions, by_core, out_of_memory, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
+use crate::call::scripts::BUSY;
 use crate::call::{Fault, Protocol, Registry, flag};
 use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
@@ -29,19 +30,48 @@ pub(super) struct Notes {
     /// The client waits for these keys.
     awaited: HashSet<KeyName>,
     /// The client is to be told when these keys change.
-    tracked: HashSet<KeyName>,
+    pub tracked: HashSet<KeyName>,
 }
 
 /// What commands ask of memory and of the disk.
 pub(super) struct Demand {
     pub growth: Growth,
     pub writes: bool,
+    /// One of them may write without saying so beforehand: the copies need their bounds in any case.
+    pub has_script: bool,
 }
 
 impl Demand {
-    fn of(registry: &'static Registry, batch: &Batch) -> Self {
+    pub fn of(registry: &'static Registry, batch: &Batch) -> Self {
         let mut specs = batch::calls(&batch.bytes).filter_map(|(call, _)| registry.spec(call.number));
-        Self { growth: Growth::of(registry, &batch.bytes), writes: specs.any(|spec| spec.flags & flag::WRITE != 0) }
+        Self {
+            growth: Growth::of(registry, &batch.bytes),
+            writes: specs.any(|spec| spec.flags & flag::WRITE != 0),
+            has_script: false,
+        }
+    }
+}
+
+/// The wait of one command for memory and for the disk.
+pub(super) struct Patience {
+    start: Instant,
+    tries_left: u32,
+}
+
+impl Patience {
+    pub fn new() -> Self {
+        Self { start: Instant::now(), tries_left: ROOM_TRIES_MAX }
+    }
+
+    /// Pauses, if the cause of a refusal may pass and there is time left. Whether to ask again.
+    pub fn waits_out(&mut self, fault: &Fault) -> bool {
+        match fault {
+            Fault::Line(DISK_SLOW) if self.start.elapsed() < DISK_PATIENCE => {}
+            Fault::Busy if self.tries_left > 0 => self.tries_left -= 1,
+            _ => return false,
+        }
+        std::thread::sleep(ROOM_PAUSE);
+        true
     }
 }
 
@@ -86,8 +116,11 @@ pub(super) fn borrow(
 ) -> Result<HashMap<u8, Images>, Vec<u8>> {
     let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters.awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
-    let (mut tries_left, start) = (ROOM_TRIES_MAX, Instant::now());
+    let mut patience = Patience::new();
     loop {
+        if precedence == Precedence::Newcomer && needs_busy_core(transactions, keys) {
+            return Err(format!("-{BUSY}\r\n").into_bytes());
+        }
         let (images, room) = lend(transactions, keys, demand, precedence);
         // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
         let arrived: Vec<KeyName> = awaited.extract_if(.., |key| version_in(&images, key) != 0).collect();
@@ -98,25 +131,26 @@ pub(super) fn borrow(
         serving::serve(transactions, &arrived);
         match room {
             Ok(()) => {}
-            Err(Fault::Line(DISK_SLOW)) if start.elapsed() < DISK_PATIENCE => std::thread::sleep(ROOM_PAUSE),
-            Err(Fault::Busy) if tries_left > 0 => {
-                tries_left -= 1;
-                std::thread::sleep(ROOM_PAUSE);
-            }
+            Err(fault) if patience.waits_out(&fault) => {}
             Err(Fault::Line(line)) => return Err(format!("-{line}\r\n").into_bytes()),
             Err(_) => return Err(out_of_memory()),
         }
     }
 }
 
+/// Whether one of these keys lies on a core that a long script holds up.
+pub(super) fn needs_busy_core(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>) -> bool {
+    keys.values().any(|&core| transactions.cores.shared.services.scripts.runs.is_busy(core as u16))
+}
+
 /// Has the cores lend the keys, and make room with the same message: each core once for each database that grows.
-fn lend(
+pub(super) fn lend(
     transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
     demand: &Demand,
     precedence: Precedence,
 ) -> (HashMap<u8, Images>, Result<(), Fault>) {
-    let (growth, writes) = (&demand.growth, demand.writes);
+    let Demand { ref growth, writes, has_script } = *demand;
     let (bytes, mut asked) = (growth.bytes, BTreeSet::new());
     let subjects = keys.iter().map(|(key, core)| {
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
@@ -127,7 +161,7 @@ fn lend(
             Precedence::Newcomer | Precedence::Waiter if writes && engine.may_write().is_err() => {
                 engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
             }
-            _ if !grows => None,
+            _ if !grows => has_script.then(|| Ok(engine.bounds(key.database))),
             Precedence::Undo => None,
             Precedence::Admitted => Some(Ok(engine.bounds(key.database))),
             Precedence::Newcomer | Precedence::Waiter => {
@@ -144,8 +178,9 @@ fn lend(
         match bounds {
             Some(Ok(bounds)) => {
                 // The databases share the spare memory, and any of them may get all that was admitted.
-                let spare_bytes = (bounds.spare_bytes / growth.databases.len()).max(bytes);
-                images.bounds = Some(Bounds { spare_bytes, ..bounds });
+                let spare_bytes = (bounds.spare_bytes / growth.databases.len().max(1)).max(bytes);
+                let is_tight = bounds.is_tight || images.bounds.is_some_and(|other| other.is_tight);
+                images.bounds = Some(Bounds { spare_bytes, is_tight, ..bounds });
             }
             Some(Err(fault)) => room = Err(fault),
             None => {}

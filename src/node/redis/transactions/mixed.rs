@@ -76,7 +76,7 @@ fn run(
 }
 
 /// What the control plane answers.
-fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<u8> {
+pub(super) fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<u8> {
     let name = transactions.registry.spec(call.number).map_or("", |spec| spec.name);
     let question = Question { name, words, is_line: call.is_line, is_resp3: call.is_resp3, database: call.database };
     let (done, told) = bounded(1);

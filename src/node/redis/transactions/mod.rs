@@ -12,7 +12,7 @@
 //! such, never comes here: its core executes it. Cores never wait for this thread; only commands on keys that are lent do.
 //!
 //! Lives here: the order of requests. Not here: keys of a lone node (`lone`) and of a ring (`ring`), waiting clients (`serving`), watched keys
-//! (`watches`), what the commands do (`types`).
+//! (`watches`), scripts (`scripts`), what the commands do (`types`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use self::ring::CrossNode;
 use self::waiters::{Client, Waiters};
 use self::watches::Watches;
-use crate::call::batch::{self, Batch, Runner};
+use crate::call::batch::{self, Batch, Runner, reach};
 use crate::call::images::Images;
 use crate::call::{Answer, Done, Event, OUT_OF_MEMORY, Protocol, Random, Registry};
 use crate::engine::Engine;
@@ -44,6 +44,7 @@ mod others;
 mod pause;
 mod put_back;
 pub mod ring;
+mod scripts;
 mod serving;
 mod waiters;
 mod watches;
@@ -268,14 +269,21 @@ impl Transactions {
     ) -> Ran {
         let mut keys = self.keys_of(batch);
         watched.iter().for_each(|(name, _)| _ = keys.insert(name.clone(), self.core_of(name)));
+        let reach = reach::of_batch(self.registry, &self.cores.shared.services.scripts, batch);
         if !self.is_ring() {
-            return lone::execute(self, &keys, batch, watched, transaction, precedence);
+            return match reach {
+                Some(_) => Ran::Answered(scripts::lent::execute(self, keys, batch, watched, transaction, precedence)),
+                None => lone::execute(self, &keys, batch, watched, transaction, precedence),
+            };
         }
         if precedence == Precedence::Newcomer {
             let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters.awaits(key)).cloned().collect();
             serving::serve(self, &awaited);
         }
-        ring::execute(self, &keys, batch, watched, transaction)
+        match reach {
+            Some(reach) => Ran::Answered(scripts::held::execute(self, &keys, batch, watched, transaction, reach)),
+            None => ring::execute(self, &keys, batch, watched, transaction),
+        }
     }
 
     /// Runs commands on copies of their keys.

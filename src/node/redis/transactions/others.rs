@@ -23,7 +23,12 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
     if !transactions.is_ring() {
         let mut growth = Growth::default();
         growth.add(carry.to.database, carry.to.name.len());
-        let mut images = match lone::borrow(transactions, &keys, &lone::Demand { growth, writes: true }, Precedence::Newcomer) {
+        let mut images = match lone::borrow(
+            transactions,
+            &keys,
+            &lone::Demand { growth, writes: true, has_script: false },
+            Precedence::Newcomer,
+        ) {
             Ok(images) => images,
             Err(answer) => return answer,
         };

@@ -18,7 +18,7 @@ use crossbeam_channel::{Receiver, bounded};
 use super::{Ran, Transactions, out_of_memory};
 use crate::call::batch::Batch;
 use crate::call::images::Images;
-use crate::call::{Protocol, Registry};
+use crate::call::{Event, Protocol, Registry};
 use crate::cluster::view::View;
 use crate::command::{Call, Command, Value, Verb};
 use crate::key::{Key, KeyName};
@@ -47,6 +47,11 @@ pub fn have_one_owner<'a>(view: &View, keys: impl IntoIterator<Item = &'a KeyNam
     owners.all(|owner| Some(owner) == first)
 }
 
+/// Whether these keys have several first owners.
+pub(super) fn is_cross_node<'a>(transactions: &Transactions, keys: impl IntoIterator<Item = &'a KeyName>) -> bool {
+    transactions.published.view().is_some_and(|view| !have_one_owner(&view, keys))
+}
+
 /// What is said where that is asked for, and refused.
 pub const REFUSED: &[u8] =
     b"-CROSSSLOT Keys in request don't hash to the same slot; give them a common {tag}, or start the nodes without --disable_cross_node\r\n";
@@ -59,7 +64,7 @@ pub(super) fn execute(
     watched: &[(KeyName, u64)],
     transaction: Option<Protocol>,
 ) -> Ran {
-    let is_cross_node = transactions.published.view().is_some_and(|view| !have_one_owner(&view, keys.keys()));
+    let is_cross_node = is_cross_node(transactions, keys.keys());
     if is_cross_node && transactions.cross_node.is_disabled {
         return Ran::Answered(REFUSED.to_vec());
     }
@@ -94,8 +99,8 @@ pub(super) fn versions_of(transactions: &mut Transactions, keys: &[KeyName]) -> 
 type Edit<'a> = &'a mut dyn FnMut(&mut HashMap<u8, Images>);
 
 /// The thread while it executes one job.
-struct Holder<'t, 'e> {
-    transactions: &'t mut Transactions,
+pub(super) struct Holder<'t, 'e> {
+    pub transactions: &'t mut Transactions,
     edit: Option<Edit<'e>>,
     began: Instant,
     /// Events from before the job.
@@ -103,19 +108,27 @@ struct Holder<'t, 'e> {
 }
 
 impl<'t, 'e> Holder<'t, 'e> {
-    fn new(transactions: &'t mut Transactions, edit: Option<Edit<'e>>) -> Self {
+    pub fn new(transactions: &'t mut Transactions, edit: Option<Edit<'e>>) -> Self {
         Self { events_count: transactions.events.len(), transactions, edit, began: Instant::now() }
     }
 
     fn execute(mut self, job: Job<'_>) -> Result<Outcome, Vec<u8>> {
-        complete(holding::execute(&mut self, job)).map_err(|failure| {
-            self.transactions.events.truncate(self.events_count);
-            self.transactions.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
-            match failure {
-                Failure::Trouble(trouble) => line_of(trouble),
-                Failure::Refused(line) => line,
-            }
-        })
+        complete(holding::execute(&mut self, job)).map_err(|failure| self.fail(failure))
+    }
+
+    /// The client's answer to a job that has failed.
+    pub fn fail(&mut self, failure: Failure) -> Vec<u8> {
+        self.transactions.events.truncate(self.events_count);
+        self.transactions.cross_node.in_part.fetch_add((failure == Trouble::Half.into()).into(), Ordering::Relaxed);
+        match failure {
+            Failure::Trouble(trouble) => line_of(trouble),
+            Failure::Refused(line) => line,
+        }
+    }
+
+    /// Takes the events of the job so far, so that no further attempt forgets them.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        self.transactions.events.split_off(self.events_count)
     }
 }
 
@@ -149,7 +162,7 @@ impl Nodes for Holder<'_, '_> {
 }
 
 /// The result of steps that wait only in [`Holder::ask`], which blocks.
-fn complete<T>(steps: impl Future<Output = T>) -> T {
+pub(super) fn complete<T>(steps: impl Future<Output = T>) -> T {
     match pin!(steps).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => unreachable!("a holder's requests block its thread"),

@@ -1,0 +1,71 @@
+//! `KEYS`, `SCAN` and `DBSIZE` within a script whose writes have not reached their cores yet.
+//!
+//! ```text
+//!   the cores tell: a b c      the script has removed b and made d      it sees: a c d
+//! ```
+//!
+//! Lives here: this correction. Not here: the walk (`keyspace`).
+
+use std::collections::BTreeSet;
+
+use super::Copies;
+use crate::call::scripts::Step;
+use crate::call::words::split_first;
+use crate::call::{Answer, Keys as _, Kind, Registry, parse_integer};
+use crate::types::glob;
+
+/// Writes what the node has told, with the script's own changes in a database. `None` if there is nothing to correct; nothing is written then.
+pub(super) fn amend(
+    step: &Step<'_>,
+    told: &[u8],
+    (database, copies): (u8, &mut Copies),
+    registry: &Registry,
+    answer: &mut Answer<'_>,
+) -> Option<()> {
+    let images = copies.images.get_mut(&database)?;
+    let (mut made, mut removed): (Vec<(&[u8], Kind)>, BTreeSet<&[u8]>) = Default::default();
+    for (key, was_there) in copies.found.iter().filter(|(key, _)| key.database == database) {
+        match (was_there, images.peek(&key.name)) {
+            (false, Some(stored)) => made.push((&key.name, stored.kind)),
+            (true, None) => _ = removed.insert(&key.name),
+            _ => {}
+        }
+    }
+    let (pattern, kind, names) = match step.spec.name {
+        "dbsize" => {
+            let count = parse_integer(told.strip_prefix(b":")?.trim_ascii_end())?;
+            answer.integer((count + made.len() as i64 - removed.len() as i64).max(0));
+            return Some(());
+        }
+        "keys" => (Some(step.words[1]), None, behind_array_head(told)?),
+        "scan" => {
+            let (cursor, names) = split_first(behind_array_head(told)?, false)?;
+            let names = behind_array_head(names)?;
+            answer.array(2);
+            answer.bulk(cursor);
+            // A walk shows the new keys in its first step.
+            made.retain(|_| step.words[1] == b"0");
+            (option(&step.words[2..], b"match"), option(&step.words[2..], b"type"), names)
+        }
+        _ => return None,
+    };
+    let is_of_kind =
+        |own| kind.is_none_or(|kind| registry.type_of(own).is_some_and(|row| kind.eq_ignore_ascii_case(row.name.as_bytes())));
+    made.retain(|(name, own)| pattern.is_none_or(|pattern| glob::matches(pattern, name)) && is_of_kind(*own));
+    let names = std::iter::successors(split_first(names, false), |(_, rest)| split_first(rest, false)).map(|(name, _)| name);
+    let names: BTreeSet<&[u8]> =
+        names.filter(|name| !removed.contains(name)).chain(made.iter().map(|(name, _)| *name)).collect();
+    answer.array(names.len());
+    names.iter().for_each(|name| answer.bulk(name));
+    Some(())
+}
+
+fn behind_array_head(bytes: &[u8]) -> Option<&[u8]> {
+    let rest = bytes.strip_prefix(b"*")?;
+    rest.get(memchr::memchr(b'\n', rest)? + 1..)
+}
+
+/// The value of an option; of several the last one.
+fn option<'a>(options: &[&'a [u8]], name: &[u8]) -> Option<&'a [u8]> {
+    options.chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(name)).map(|option| option[1])
+}
