@@ -112,12 +112,12 @@ impl Listeners {
 
 /// Invalidations.
 impl Listeners {
-    pub fn track(&mut self, wanted: &Wanted, arena: &Arena) {
+    pub fn track(&mut self, wanted: &Wanted, arena: &Arena, random: &mut Random) {
         if !wanted.reads && wanted.prefixes.is_empty() {
             self.forget_readers(arena);
             self.readers = None;
         } else {
-            self.readers.get_or_insert_default().wanted = wanted.clone();
+            self.readers.get_or_insert_default().want(wanted, arena, random);
         }
         self.unmute();
     }

@@ -33,7 +33,7 @@ impl Engine {
 
     /// Sets the keys for which clients want invalidations.
     pub fn track(&mut self, wanted: &Wanted) {
-        self.listeners.track(wanted, &self.arena);
+        self.listeners.track(wanted, &self.arena, &mut self.random);
     }
 
     /// Forgets all reads, after a flush.

@@ -61,6 +61,13 @@ struct TrackedKey {
 }
 
 impl Readers {
+    /// Takes new wishes; a lower limit holds at once.
+    pub fn want(&mut self, wanted: &Wanted, arena: &Arena, random: &mut Random) {
+        self.wanted = wanted.clone();
+        self.trim(usize::MAX, random);
+        self.charge(arena);
+    }
+
     /// Remembers that a client has read a key. The table stays within `bytes_max`, and is charged to the arena.
     pub fn note_read(&mut self, key: &Key<'_>, reader: Reader, bytes_max: usize, arena: &Arena, random: &mut Random) {
         if !self.wanted.reads {
@@ -68,6 +75,10 @@ impl Readers {
         }
         self.add(key, reader);
         self.trim(bytes_max, random);
+        self.charge(arena);
+    }
+
+    fn charge(&mut self, arena: &Arena) {
         let bytes = self.bytes.next_multiple_of(limits::HELD_BYTES_STEP);
         if bytes > self.charged_bytes {
             arena.charge_used(bytes - self.charged_bytes);
