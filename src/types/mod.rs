@@ -73,6 +73,6 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (Some(zset::TYPE), zset::COMMANDS),
     (None, geo::COMMANDS),
     (None, sort::COMMANDS),
-    (None, stream::COMMANDS),
+    (Some(stream::TYPE), stream::COMMANDS),
     (None, script::COMMANDS),
 ];

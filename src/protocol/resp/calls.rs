@@ -16,6 +16,7 @@ use super::table::Row;
 use super::wire::{self, Bulk, Fault};
 use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
 use crate::call::batch::reach::may_reach;
+use crate::call::movable::Movable;
 use crate::call::scripts::is_script;
 use crate::call::server::{NOT_AMONG_OTHERS, may_be_queued};
 use crate::call::words::{split_first, with_words};
@@ -122,7 +123,7 @@ fn call<'a>(
         writes: spec.flags & flag::WRITE != 0 || (is_script(spec) && spec.flags & flag::READONLY == 0),
         is_resp3: conversation.resp3,
         has_more_keys: has_more_keys || may_reach(spec),
-        may_wait: spec.flags & flag::BLOCKING != 0,
+        may_wait: spec.flags & flag::BLOCKING != 0 && (has_more_keys || asks_to_wait(spec, value, is_line)),
         is_message: spec.flags & flag::PUBSUB != 0,
         is_queued,
         is_first: conversation.queue == Queue::Open(0),
@@ -190,6 +191,12 @@ fn keys<'a>(spec: &Spec, value: &'a [u8], is_line: bool, count: usize) -> (&'a [
         let place = key.as_ptr() as usize - value.as_ptr() as usize;
         (&value[place..place + key.len()], found > 1)
     })
+}
+
+/// False for a read of a stream without `BLOCK`: it takes the way of any other command to its key.
+fn asks_to_wait(spec: &Spec, value: &[u8], is_line: bool) -> bool {
+    Movable::of(spec.flags) != Some(Movable::Streams)
+        || with_words(value, is_line, |words| words.iter().any(|word| word.eq_ignore_ascii_case(b"block")))
 }
 
 /// Whether so many random elements are asked for, with repetition, that their answer is made in slices.

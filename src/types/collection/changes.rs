@@ -49,6 +49,8 @@ impl Action {
 
 /// Most entries of a change.
 const ENTRIES_MAX: usize = 4;
+/// Bytes of changes that may follow a long first one: the trimming behind a long entry of a stream.
+const SHORT_BYTES_MAX: usize = 32;
 /// Longest memory for changes that is kept for the next command, in bytes.
 const SPACE_KEPT_BYTES_MAX: usize = 64 << 10;
 
@@ -61,17 +63,18 @@ thread_local! {
 pub struct Changes {
     bytes: Vec<u8>,
     is_told: bool,
+    first_bytes: usize,
 }
 
 impl Changes {
     /// Those of a collection of which nobody else has the like.
     pub fn untold() -> Self {
-        Self { bytes: Vec::new(), is_told: false }
+        Self { bytes: Vec::new(), is_told: false, first_bytes: 0 }
     }
 
     /// Those of one that others have as it is now, if there are others.
     pub fn begin(is_told: bool) -> Self {
-        let mut changes = Self { bytes: if is_told { SPACE.take() } else { Vec::new() }, is_told };
+        let mut changes = Self { bytes: if is_told { SPACE.take() } else { Vec::new() }, is_told, first_bytes: 0 };
         changes.bytes.clear();
         changes
     }
@@ -85,9 +88,19 @@ impl Changes {
     }
 
     fn note(&mut self, deed: Action, entries: u8, pieces: &[&[u8]]) {
-        let is_first = self.bytes.is_empty();
-        write(&mut self.bytes, deed, entries, pieces);
-        self.is_told = is_first || self.bytes.len() <= CHANGES_BYTES_MAX;
+        self.add_with(|bytes| write(bytes, deed, entries, pieces));
+    }
+
+    /// Notes a change of a type that has bytes of its own for them.
+    #[inline]
+    pub(crate) fn add_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.is_told {
+            let before = self.bytes.len();
+            write(&mut self.bytes);
+            // The first change may have any length, and must not cost a short one behind it a whole copy.
+            self.first_bytes = if before == 0 { self.bytes.len() } else { self.first_bytes };
+            self.is_told = self.bytes.len() <= CHANGES_BYTES_MAX.max(self.first_bytes + SHORT_BYTES_MAX);
+        }
     }
 
     /// What others are to be told; `None` if all of the collection is to go.

@@ -356,6 +356,17 @@ impl<L: Layout> Sequence<L> {
         self.groups[place.group].slots[place.slot].page
     }
 
+    /// Adds an element behind all others. Where a page is full, the next one gets all its room at once.
+    pub(crate) fn push(&mut self, element: &[u8]) {
+        let mut place = self.end();
+        if self.count > 0 && place.at + element.len() > L::SEQUENCE_PAGE_BYTES_MAX {
+            let is_short = element.len() <= L::SEQUENCE_PAGE_BYTES_MAX / 8;
+            let page = if is_short { Page::with_room(L::SEQUENCE_PAGE_BYTES_MAX) } else { Page::default() };
+            place = self.add_slot(Position { slot: place.slot + 1, ..place }, page);
+        }
+        self.insert(place, &[element], &mut |_, _, _| {});
+    }
+
     /// Finds or makes a page for an element that its own has no room for.
     fn make_room(&mut self, place: Position, length: usize, moved: Moved<'_>) -> Position {
         let bytes = self.run(place).bytes.len();
@@ -426,7 +437,9 @@ impl<L: Layout> Sequence<L> {
             }
             page.splice(at, end - at, &[]);
             page.count -= removed as u32;
-            page.fit();
+            if page.count > 0 {
+                page.fit();
+            }
         });
         self.close_gap(place, moved);
         removed

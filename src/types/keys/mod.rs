@@ -14,6 +14,7 @@ mod dump;
 mod expiry;
 mod object;
 
+pub(super) use self::object::container;
 use super::string::is;
 use crate::call::definition::{Definition, Group, specs};
 use crate::call::query::{Order, Query};
@@ -88,7 +89,7 @@ const WRITE: u32 = flag::WRITE | flag::FAST;
 const READ: u32 = flag::READONLY | flag::FAST;
 
 /// A word of a client as an error shows it: without line ends.
-fn shown(word: &[u8]) -> String {
+pub(super) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(word).replace(['\r', '\n'], " ")
 }
 

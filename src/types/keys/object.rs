@@ -8,7 +8,7 @@ use super::{is, shown};
 use crate::call::{Done, Facts, Fault, Work, parse_integer};
 
 /// A name that has subcommands, with one that is none of them.
-pub(super) fn container(_: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+pub(in crate::types) fn container(_: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let name = shown(words[0]).to_ascii_uppercase();
     Err(Fault::Text(format!("ERR unknown subcommand '{}'. Try {name} HELP.", shown(words[1]))))
 }

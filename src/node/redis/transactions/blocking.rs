@@ -13,6 +13,7 @@ use crate::call::words::{split_first, with_words};
 use crate::call::{Answer, Kind, Protocol, Registry};
 use crate::command::Call;
 use crate::key::KeyName;
+use crate::types::stream::{Id, Request, Start};
 
 /// One command that may wait.
 #[derive(Clone)]
@@ -20,6 +21,14 @@ pub(super) struct Blocking {
     pub batch: Batch,
     registry: &'static Registry,
     shape: Shape,
+}
+
+/// The entries of a stream that a client waits for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Want {
+    Behind(Id),
+    /// Those that this group has not read.
+    Group(Box<[u8]>),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -30,6 +39,8 @@ enum Shape {
     PopMany(Kind),
     /// `NAME source target .. timeout`
     Move,
+    /// `NAME .. STREAMS key.. id..`
+    Read,
     /// A command of an embedding program: any of its keys wakes it, and it runs as it came.
     Foreign,
 }
@@ -44,6 +55,7 @@ impl Blocking {
             "blmpop" => Shape::PopMany(Kind::LIST),
             "bzmpop" => Shape::PopMany(Kind::ZSET),
             "blmove" | "brpoplpush" => Shape::Move,
+            "xread" | "xreadgroup" => Shape::Read,
             _ => Shape::Foreign,
         };
         Self { batch, registry, shape }
@@ -59,13 +71,48 @@ impl Blocking {
         keys
     }
 
-    /// Whether a value of this type may end the wait.
+    /// Shows the command if it reads streams, and its syntax is right at this moment.
+    pub fn with_request<T>(&self, now_ms: u64, with: impl FnOnce(Call, Request<'_>) -> T) -> Option<T> {
+        let (call, words) = Some(self.call()).filter(|_| self.shape == Shape::Read)?;
+        with_words(words, call.is_line, |words| Request::parse(words, now_ms).ok().map(|request| with(call, request)))
+    }
+
+    /// The streams that it reads, each with the entries that end the wait.
+    pub fn wants(&self) -> Vec<(KeyName, Want)> {
+        let wants = self.with_request(0, |call, request| {
+            let want = |index| match (request.group, request.start(index)) {
+                (Some((group, _)), _) => Want::Group(group.into()),
+                (None, Ok(Start::Behind(id))) => Want::Behind(id),
+                (None, _) => Want::Behind(Id::MAX),
+            };
+            let key = |name: &[u8]| KeyName { database: call.database, name: name.into() };
+            request.keys.iter().enumerate().map(|(index, name)| (key(name), want(index))).collect()
+        });
+        let mut wants: Vec<(KeyName, Want)> = wants.unwrap_or_default();
+        // Of a key that is named twice, the lesser id counts.
+        wants.sort();
+        wants.dedup_by(|later, earlier| later.0 == earlier.0);
+        wants
+    }
+
+    /// Whether its client is told of later changes of the keys.
+    pub fn is_tracked(&self) -> bool {
+        self.call().0.is_tracked
+    }
+
+    /// Whether a value of this type may end the wait. Streams have their own order of waiters: see `readers`.
     pub fn takes(&self, kind: Kind) -> bool {
         match self.shape {
             Shape::Pop(wanted) | Shape::PopMany(wanted) => kind == wanted,
             Shape::Move => kind == Kind::LIST,
+            Shape::Read => false,
             Shape::Foreign => true,
         }
+    }
+
+    /// Whether it takes something that cannot be put back.
+    pub fn is_final(&self) -> bool {
+        self.shape == Shape::Move || (self.shape == Shape::Read && self.call().0.writes)
     }
 
     /// Whether the element goes to another list.
@@ -132,7 +179,7 @@ pub(super) fn framed(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-fn batch_of(call: Call, words: &[&[u8]]) -> Batch {
+pub(super) fn batch_of(call: Call, words: &[&[u8]]) -> Batch {
     let mut batch = Batch::default();
     batch.push(Call { is_line: false, ..call }, &framed(words));
     batch

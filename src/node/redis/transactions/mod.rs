@@ -43,6 +43,7 @@ mod mixed;
 mod others;
 mod pause;
 mod put_back;
+mod readers;
 pub mod ring;
 mod scripts;
 mod serving;
@@ -156,16 +157,16 @@ impl Transactions {
             }
             let start = Instant::now();
             if self.next_look().is_some_and(|at| at <= start) {
-                serving::serve_all(self);
+                serving::look(self);
                 // However many keys there are, requests get half of the time.
                 self.look_at = Instant::now() + RING_LOOK.max(start.elapsed().min(RING_LOOK_MAX));
             }
         }
     }
 
-    /// When to look for awaited keys that another node may have written.
+    /// When to look for awaited keys that may have changed without a word.
     fn next_look(&self) -> Option<Instant> {
-        (!self.waiters.is_empty() && self.is_ring()).then_some(self.look_at)
+        serving::needs_looks(self).then_some(self.look_at)
     }
 
     fn is_ring(&self) -> bool {

@@ -9,15 +9,15 @@
 //! On a lone node the key's core tells of the arrival and holds the key meanwhile, so no client sees a step between. In a ring another node
 //! may have written the key: each awaited key is looked at once a round, and before any command of this node's clients on it.
 //!
-//! Lives here: beginning and end of a wait. Not here: the table (`waiters`), the commands' words (`blocking`), the socket
-//! (`runtime::connection`).
+//! Lives here: beginning and end of a wait. Not here: the table (`waiters`), the commands' words (`blocking`), the order among
+//! readers of streams (`readers`), the socket (`runtime::connection`).
 
 use std::time::{Duration, Instant};
 
 use super::blocking::{Blocking, framed};
 use super::put_back::put_back;
 use super::waiters::{Client, Turn, Waiter};
-use super::{Precedence, Ran, Transactions, by_core, lone, ring};
+use super::{Precedence, Ran, Transactions, by_core, lone, readers, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
 use crate::command::Call;
@@ -39,12 +39,13 @@ pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batc
     }
 }
 
-fn try_first(transactions: &mut Transactions, client: Client, command: Blocking) {
-    // A move is not undone, and in a ring other nodes see a pop before it is undone: so the client is looked for first.
-    if (command.is_move() || transactions.is_ring()) && !is_there(transactions, client) {
+fn try_first(transactions: &mut Transactions, client: Client, mut command: Blocking) {
+    // Moves and a group's reads are not undone, and in a ring other nodes see a pop before it is undone: so the client is looked for first.
+    if (command.is_final() || transactions.is_ring()) && !is_there(transactions, client) {
         return;
     }
-    match transactions.execute(&command.batch, &[], None, Precedence::Newcomer) {
+    let read = readers::try_first(transactions, &mut command);
+    match read.unwrap_or_else(|| transactions.execute(&command.batch, &[], None, Precedence::Newcomer)) {
         Ran::Answered(answer) => deliver(transactions, client, &command, answer),
         Ran::Waits(patience_ms, nothing) => {
             let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
@@ -78,6 +79,23 @@ pub(super) fn serve_all(transactions: &mut Transactions) {
     serve(transactions, &transactions.waiters.keys());
 }
 
+/// Whether keys may change without a word: in a ring all, and on a lone node the stream of a group, which may be deleted or expire.
+pub(super) fn needs_looks(transactions: &Transactions) -> bool {
+    transactions.waiters.has_consumers() || (!transactions.waiters.is_empty() && transactions.is_ring())
+}
+
+/// Serves the waiters of such keys.
+pub(super) fn look(transactions: &mut Transactions) {
+    if transactions.is_ring() {
+        return serve_all(transactions);
+    }
+    let keys = transactions.waiters.keys_of_consumers();
+    let kinds = kinds_of(transactions, &keys);
+    let gone: Vec<KeyName> =
+        keys.into_iter().zip(kinds).filter(|(_, kind)| *kind != Some(Kind::STREAM)).map(|(key, _)| key).collect();
+    serve(transactions, &gone);
+}
+
 /// Serves the waiters of these keys, unless clients are paused.
 pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
     if transactions.paused.is_some() {
@@ -86,7 +104,10 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
     let asking = transactions.asking;
     for keys in keys.chunks(LOOKS_MAX) {
         for (key, kind) in keys.iter().zip(kinds_of(transactions, keys)) {
-            serve_key(transactions, key, kind);
+            readers::serve(transactions, key, kind);
+            if !transactions.waiters.has_only_readers(key) {
+                serve_key(transactions, key, kind);
+            }
         }
     }
     transactions.asking = asking;
@@ -129,12 +150,12 @@ fn ends_wait(transactions: &Transactions, command: &Blocking, key: &KeyName, ans
     !answer.starts_with(b"-TRYAGAIN")
 }
 
-fn is_there(transactions: &Transactions, client: Client) -> bool {
+pub(super) fn is_there(transactions: &Transactions, client: Client) -> bool {
     transactions.cores.start(client.core.0.into(), move |core| waiting::is_there(core, client.ticket)).recv() == Ok(true)
 }
 
 /// Sends an answer, or puts its elements back if the client has gone.
-fn deliver(transactions: &mut Transactions, client: Client, command: &Blocking, answer: Vec<u8>) {
+pub(super) fn deliver(transactions: &mut Transactions, client: Client, command: &Blocking, answer: Vec<u8>) {
     transactions.tell_events(client.core);
     // Without a timeout: only the core knows whether the elements were sent.
     let delivered = transactions.cores.start(client.core.0.into(), move |core| waiting::deliver(core, client.ticket, answer));
@@ -175,7 +196,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
     }
 }
 
-fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
+pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
     let (waiter, keys) = transactions.waiters.remove(turn)?;
     tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)
@@ -215,4 +236,4 @@ fn kinds_of(transactions: &Transactions, keys: &[KeyName]) -> Vec<Option<Kind>> 
 }
 
 /// Keys that are looked at together: few beside the requests that a link between nodes carries at once.
-const LOOKS_MAX: usize = 256;
+pub(super) const LOOKS_MAX: usize = 256;

@@ -4,6 +4,7 @@
 //!   key --> turns, oldest first --+
 //!   earliest deadline ------------+--> turn --> waiter          every step is O(log waiters)
 //!   connection -------------------+
+//!   stream, wanted entries -------+
 //! ```
 //!
 //! A connection waits with one command at most, so `--conn_limit` bounds the table.
@@ -11,9 +12,10 @@
 //! Lives here: the indexes. Not here: how a waiter is served (`serving`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
 use std::time::Instant;
 
-use super::blocking::Blocking;
+use super::blocking::{Blocking, Want};
 use crate::key::KeyName;
 use crate::routing::{Reader, ShardId, Ticket};
 
@@ -23,6 +25,10 @@ pub(super) struct Waiters {
     by_turn: BTreeMap<Turn, Waiter>,
     /// By the hash of the whole key first, which is all that a core tells of an arrival.
     by_key: HashMap<u64, HashMap<KeyName, BTreeSet<Turn>>>,
+    /// Those of `by_key` that read streams.
+    readers: HashMap<KeyName, BTreeSet<(Want, Turn)>>,
+    /// How many waiters read for a group.
+    consumers_count: usize,
     by_client: HashMap<Reader, Turn>,
     deadlines: BTreeSet<(Instant, Turn)>,
     last: Turn,
@@ -31,6 +37,11 @@ pub(super) struct Waiters {
 /// A waiter's place in the order of arrival. The default lies before all waiters.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Turn(u64);
+
+impl Turn {
+    /// Behind all waiters.
+    pub const LAST: Self = Self(u64::MAX);
+}
 
 /// The sender of a request.
 #[derive(Clone, Copy)]
@@ -64,6 +75,9 @@ impl Waiters {
             let turns = self.by_key.entry(key.hash()).or_default().entry(key.clone()).or_default();
             turns.insert(self.last) && turns.len() == 1
         });
+        let wants = waiter.command.wants();
+        self.consumers_count += usize::from(matches!(wants.first(), Some((_, Want::Group(_)))));
+        wants.into_iter().for_each(|(key, want)| _ = self.readers.entry(key).or_default().insert((want, self.last)));
         self.by_client.insert(waiter.client.reader(), self.last);
         self.deadlines.extend(waiter.deadline.map(|deadline| (deadline, self.last)));
         self.by_turn.insert(self.last, waiter);
@@ -76,6 +90,13 @@ impl Waiters {
         self.by_client.remove(&waiter.client.reader());
         if let Some(deadline) = waiter.deadline {
             self.deadlines.remove(&(deadline, turn));
+        }
+        let wants = waiter.command.wants();
+        self.consumers_count -= usize::from(matches!(wants.first(), Some((_, Want::Group(_)))));
+        for (key, want) in wants {
+            if self.readers.get_mut(&key).is_some_and(|readers| readers.remove(&(want, turn)) && readers.is_empty()) {
+                self.readers.remove(&key);
+            }
         }
         let mut keys = waiter.command.awaited_keys();
         keys.retain(|key| {
@@ -107,6 +128,29 @@ impl Waiters {
     pub fn behind(&self, key: &KeyName, turn: Turn) -> Option<(Turn, &Waiter)> {
         let next = self.by_key.get(&key.hash())?.get(key)?.range(Turn(turn.0 + 1)..).next()?;
         Some((*next, self.by_turn.get(next)?))
+    }
+
+    /// The next waiter that reads a stream: by the entries that it wants, then by turn.
+    pub fn next_reader(&self, key: &KeyName, last: &(Want, Turn)) -> Option<(Want, Turn, &Waiter)> {
+        let (want, turn) = self.readers.get(key)?.range((Bound::Excluded(last), Bound::Unbounded)).next()?;
+        Some((want.clone(), *turn, self.by_turn.get(turn)?))
+    }
+
+    /// Whether all waiters of a key read streams.
+    pub fn has_only_readers(&self, key: &KeyName) -> bool {
+        let turns = self.by_key.get(&key.hash()).and_then(|named| named.get(key));
+        self.readers.get(key).zip(turns).is_some_and(|(readers, turns)| readers.len() == turns.len())
+    }
+
+    /// Whether a client waits as the consumer of a group.
+    pub fn has_consumers(&self) -> bool {
+        self.consumers_count > 0
+    }
+
+    /// The streams that such clients wait for.
+    pub fn keys_of_consumers(&self) -> Vec<KeyName> {
+        let consumed = self.readers.iter().filter(|(_, readers)| matches!(readers.last(), Some((Want::Group(_), _))));
+        consumed.map(|(key, _)| key.clone()).collect()
     }
 
     /// Whether a client waits for this key.

@@ -30,6 +30,9 @@ pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
         work.answer.null();
         return Ok(Done::Answered);
     };
+    if stored.kind == Kind::STREAM {
+        return Err(Fault::Line("ERR DUMP does not take streams; read the entries with XRANGE"));
+    }
     let mut dump = body::write(stored.kind, &stored.value.packed());
     dump.extend(VERSION_WRITTEN.to_le_bytes());
     dump.extend(crc64(&dump).to_le_bytes());
