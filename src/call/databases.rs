@@ -24,6 +24,8 @@ pub struct Databases {
     kept: [bool; COUNT_MAX],
     /// `--databases`.
     pub(crate) count: u8,
+    /// `--redis_cluster`.
+    is_cluster: bool,
 }
 
 /// What a database is for, beside caching: `--database`.
@@ -56,7 +58,7 @@ impl Databases {
             places[number] = AtomicU8::new(number as u8);
             number += 1;
         }
-        Self { places, kept: [false; COUNT_MAX], count: super::DATABASES_USUAL }
+        Self { places, kept: [false; COUNT_MAX], count: super::DATABASES_USUAL, is_cluster: false }
     }
 
     /// The same, but these numbers stand for databases with properties. They are below `limits::DATABASES_MAX`, and 0 is not together.
@@ -69,6 +71,20 @@ impl Databases {
             databases.kept[usize::from(place)] = is_kept;
         }
         databases
+    }
+
+    /// The same, with database 0 shown as the slots of a cluster or not.
+    pub(crate) fn in_cluster(self, is_cluster: bool) -> Self {
+        Self { is_cluster, ..self }
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.is_cluster
+    }
+
+    /// As `HELLO` and `INFO` say it.
+    pub(crate) fn mode(&self) -> &'static str {
+        if self.is_cluster { "cluster" } else { "standalone" }
     }
 
     /// The same, of which clients may choose so many.

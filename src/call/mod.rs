@@ -17,6 +17,7 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::ops::Range;
 
+pub(crate) mod absent;
 mod answer;
 pub(crate) mod basic;
 pub mod batch;
@@ -29,6 +30,7 @@ pub(crate) mod query;
 mod registry;
 pub(crate) mod scripts;
 pub mod server;
+pub(crate) mod slots;
 pub mod words;
 
 pub use answer::{Answer, Protocol, parse_double, parse_integer, print_double, print_long_double};

@@ -17,8 +17,10 @@ pub(crate) enum Query {
     Commands,
     /// More random elements than one answer holds.
     Sample,
-    /// `READONLY` and `READWRITE`.
+    /// `READONLY`, `READWRITE` and `ASKING`.
     ReadMode,
+    Absent(Absent),
+    Cluster(Cluster),
     Command(Command),
     Config(Config),
     Client(Client),
@@ -38,9 +40,40 @@ pub(crate) enum Query {
     Lolwut,
     Role,
     Save,
+    Shutdown,
     Time,
     Wait,
     WaitAof,
+}
+
+/// A command about a feature that a node lacks.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Absent {
+    FunctionDump,
+    FunctionStats,
+    ModuleList,
+    ReplicaOf,
+    /// With this error.
+    Refused(&'static str),
+}
+
+/// A subcommand of `CLUSTER`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Cluster {
+    /// Any of those that change a cluster.
+    Change,
+    CountKeys,
+    FailureReports,
+    GetKeys,
+    Info,
+    KeySlot,
+    Links,
+    MyId,
+    MyShardId,
+    Nodes,
+    Replicas,
+    Shards,
+    Slots,
 }
 
 /// A subcommand of `COMMAND`.

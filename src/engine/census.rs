@@ -111,6 +111,11 @@ impl Counts {
         self.move_expiry(record.key(), record.expiry(), expiry);
     }
 
+    /// The places of the databases that have keys with an expiry.
+    pub fn expiring_places(&self) -> impl Iterator<Item = u8> {
+        (0..=u8::MAX).zip(self.places.iter()).filter(|(_, count)| count.expires > 0).map(|(place, _)| place)
+    }
+
     /// A record leaves the index.
     #[inline]
     pub fn remove(&mut self, record: Record<'_>) {

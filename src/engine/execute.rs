@@ -279,8 +279,7 @@ impl Engine {
         if latest_s > extent.expiry_max_s && group != extent.group && self.relocate(found, queue, group, self.spare()) {
             return self.index.slot(found.place).location();
         }
-        let extent = self.log.extent_mut(id);
-        extent.expiry_max_s = extent.expiry_max_s.max(latest_s);
+        self.log.extent_mut(id).note_expiry(latest_s);
         found.location
     }
 

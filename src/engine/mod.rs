@@ -68,6 +68,7 @@ mod splice;
 mod terms;
 mod upkeep;
 mod versions;
+mod volatile;
 mod watch;
 mod write;
 
@@ -79,6 +80,7 @@ pub(crate) use self::journal::{Copier, Entries, Gate, Noted, Overflow, Part, Pas
 pub use self::journal::{DISK_FAILED, DISK_SLOW};
 pub use self::listeners::{Invalidated, Wanted};
 pub(crate) use self::plain::NotPlain;
+pub(crate) use self::volatile::Victims;
 use census::Counts;
 pub use census::{Census, KeyCount};
 pub use copies::Walk;
@@ -150,7 +152,9 @@ pub struct Engine {
     counts: Counts,
     /// Some items may not be evicted, so a write may be refused.
     may_refuse: bool,
-    /// Since when such writes wait for dead memory of other cores.
+    /// While only items with an expiry are evicted: the extent that is looked at next.
+    hand: Option<usize>,
+    /// Since when refusable writes wait for dead memory of other cores.
     waiting_since: Timestamp,
     /// Within `Engine::overdraw`: by how many bytes the limit may be exceeded so far.
     credit_bytes: Option<usize>,
@@ -314,6 +318,7 @@ impl Engine {
             crawl: Crawl::default(),
             counts: Counts::default(),
             may_refuse: options.eviction_disabled,
+            hand: None,
             waiting_since: Timestamp::default(),
             credit_bytes: None,
             claimed_bytes: 0,

@@ -54,6 +54,7 @@ impl Engine {
         }
         if expiry != old_expiry {
             self.counts.set_expiry(self.log.record(location), expiry);
+            self.log.extent_mut(id).note_expiry(segment::expiry_max_of(expiry));
         }
         let version = self.next_version(now);
         item::overwrite(self.log.rest_mut(location), key.bytes.len(), set, version, expiry);

@@ -284,7 +284,7 @@ impl Engine {
             Source::Prepend(_) | Source::Large(_) => unreachable!("never written over: see fits_over"),
         }
         let extent = self.log.extent_mut(self.log.extent_of(found.location));
-        extent.expiry_max_s = extent.expiry_max_s.max(segment::expiry_max_of(write.expiry));
+        extent.note_expiry(segment::expiry_max_of(write.expiry));
         extent.version_max = extent.version_max.max(version);
         let frequency = (self.index.slot(found.place).frequency() + 1).min(3);
         self.index.update(found.place, Slot::live(found.location, frequency, write.fetched));

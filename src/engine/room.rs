@@ -5,7 +5,8 @@
 //!
 //!   a write lacks room:  1. free memory of this shard, exchanged for the kind that is needed (segment, pages, bytes of the arena)
 //!                        2. removed structures that are still leaving
-//!                        3. one victim, and again from 1.       where eviction is forbidden or would not help: dead memory only
+//!                        3. one victim, and again from 1.       where eviction is forbidden or would not help: dead memory only,
+//!                                                               and under a volatile policy the items with an expiry
 //!                        4. Busy: other cores are asked          .. refused, unless another core may have dead memory
 //! ```
 //!
@@ -30,7 +31,7 @@ use crate::arena::PAGE_BYTES;
 use crate::call::{Fault, flag};
 use crate::command::{Call, Error};
 use crate::limits;
-use crate::time::{Seconds, Timestamp};
+use crate::time::{Expiry, Seconds, Timestamp};
 
 /// What a store needs.
 #[derive(Clone, Copy, Debug)]
@@ -148,7 +149,8 @@ impl Engine {
     /// Whether an item may go for the sake of another one.
     pub(super) fn may_evict(&self, location: Location) -> bool {
         let record = self.log.record(location);
-        record.unreadable(self.now.seconds(), self.fence) || !(self.options.eviction_disabled || self.is_kept(record.key()))
+        let is_spared = self.options.eviction_disabled && (self.hand.is_none() || record.expiry() == Expiry::NEVER);
+        record.unreadable(self.now.seconds(), self.fence) || !(is_spared || self.is_kept(record.key()))
     }
 
     /// Makes room, or else borrows it, asks the other cores, or counts a refusal.
@@ -164,6 +166,8 @@ impl Engine {
         }
         self.be_patient();
         match gathered {
+            // Other cores evict for this one as long as they can, so each write has the whole patience.
+            Ok(()) if self.hand.is_some() => self.waiting_since = Timestamp::default(),
             Ok(()) => {}
             Err(Refusal::Final(_)) => self.statistics.out_of_memory += 1,
             Err(_) => self.arena.want(self.bytes_of(demand)),
@@ -192,7 +196,7 @@ impl Engine {
                 }
             } else if victims >= DEAD_SEGMENTS_MAX {
                 break;
-            } else if !self.free_dead(now) {
+            } else if !(self.free_dead(now) || (may_keep && self.evict_expiring_for(demand, victims, now))) {
                 return Err(if self.waits_for_others(now) { Refusal::Busy } else { FULL });
             }
             victims += 1;
@@ -250,8 +254,16 @@ impl Engine {
 
     /// Whether eviction is allowed, and could bring enough.
     fn may_evict_for(&self, demand: Demand<'_>) -> bool {
-        let is_too_long = matches!(demand, Demand::Bytes { bytes, .. } if bytes > self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()));
-        !self.options.eviction_disabled && !is_too_long
+        !self.options.eviction_disabled && !self.exceeds_node(demand)
+    }
+
+    fn exceeds_node(&self, demand: Demand<'_>) -> bool {
+        matches!(demand, Demand::Bytes { bytes, .. } if bytes > self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()))
+    }
+
+    /// Under a volatile policy: the longer a write waits, the more uses an item needs to stay.
+    fn evict_expiring_for(&mut self, demand: Demand<'_>, round: usize, now: Timestamp) -> bool {
+        !self.exceeds_node(demand) && self.evict_expiring((round / ROUNDS_PER_EXPIRING_USE) as u32, now.seconds())
     }
 
     /// Whether a write that would be refused waits for dead memory of other cores, which sleep while they are idle.
@@ -423,10 +435,16 @@ impl Engine {
             self.compact_ahead(now);
         }
         if self.drain.is_none() && !(self.is_near_refusal() && self.compact()) {
-            return !self.log.leaving.is_empty();
+            return (self.owes_expiring() && self.evict_expiring(0, now.seconds())) || !self.log.leaving.is_empty();
         }
         self.drain_slice(budget, now.seconds());
         true
+    }
+
+    /// Under a volatile policy: whether this shard is to evict before a write has to wait for it, or while one of another core does.
+    fn owes_expiring(&self) -> bool {
+        let wanted = || self.arena.wanted_bytes().min(self.overdraft_bytes_max());
+        self.hand.is_some() && self.missing_bytes(wanted() + self.log.segment_bytes()) > 0
     }
 
     /// Begins to empty a segment that is hardly worth its memory, though there is more. What was written a moment ago changes again, and
@@ -457,7 +475,8 @@ impl Engine {
         let has_free = self.log.free_count() > self.spare() || self.log.free_pages_count() > 0 || !self.log.leaving.is_empty();
         let is_draining = self.drain.is_some_and(|drain| matches!(drain.reason, Reason::Expired | Reason::Compaction));
         let is_sparse = self.is_near_refusal() && self.log.sparsest(self.log.free_count() == 0).is_some();
-        let second = if self.is_sweeping() || is_draining || is_sparse || (has_free && self.options.eviction_disabled) {
+        let can_give = is_draining || is_sparse || self.has_expiring();
+        let second = if self.is_sweeping() || can_give || (has_free && self.options.eviction_disabled) {
             0
         } else {
             let flush_s = self.planned.map_or(u32::MAX, |at| at.seconds().0);
@@ -578,6 +597,7 @@ impl Engine {
     pub(super) fn is_near_refusal(&self) -> bool {
         let margin = self.options.item_bytes_max as usize + self.log.segment_bytes();
         (self.options.eviction_disabled && self.missing_bytes(margin) > 0)
+            || self.owes_expiring()
             || (self.keeps && self.arena.kept_bytes() + margin > self.arena.kept_bytes_max())
     }
 
@@ -612,6 +632,8 @@ const FULL: Refusal = Refusal::Final(Error::OutOfMemory);
 const ROUNDS_MAX: usize = 64;
 /// Segments that one write empties of dead records before it lets other requests have a turn.
 const DEAD_SEGMENTS_MAX: usize = 16;
+/// Rounds after which an item with an expiry needs one more use to stay: in the last of `DEAD_SEGMENTS_MAX` none stays.
+const ROUNDS_PER_EXPIRING_USE: usize = 4;
 /// Segments of credit beyond a demand: the spare one, and a step of each table of the index.
 const CREDIT_SEGMENTS: usize = 3;
 /// Writes wait for dead memory of other cores for at most so many milliseconds in each period: long enough to wake a core, and cores

@@ -433,6 +433,7 @@ impl Log {
             live_items: 0,
             heads_bytes: 0,
             expiry_max_s: 0,
+            may_expire: false,
             version_max: Version::NONE,
             previous: NONE,
             next: NONE,
@@ -776,6 +777,8 @@ impl Log {
                 if live(location) {
                     let record = self.record(location);
                     assert!(expiry_max_of(record.expiry()) <= extent.expiry_max_s && record.version() <= extent.version_max);
+                    let lasts = expiry_max_of(record.expiry()) == NEVER_S;
+                    assert!(extent.may_expire || lasts || record.is_extended() || record.is_tombstone());
                     (items, bytes) = (items + 1, bytes + record.record_bytes() as u32);
                     heads_bytes += if record.is_extended() { record.record_bytes() as u32 } else { 0 };
                 }

@@ -15,11 +15,13 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::admin::facts::Facts;
 use super::admin::{self, peer_questions};
-use super::control::{ControlHandle, Cores, Memory, resolver};
+use super::control::{Action, ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
 use super::disk::{self, Keeper, MemoryFile, Stage};
+use super::options::redis::RedisOptions;
 use super::options::{Config, Options};
 use super::redis::keyspace::Keyspace;
+use super::redis::server::config;
 use super::redis::{RedisState, channels, transactions};
 use super::ring::listed::Listed;
 use super::ring::members::{self, Members, RingState};
@@ -50,13 +52,14 @@ use crate::{engine, limits, protocol};
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
     let io = check(&config)?;
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref())?;
+    let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, mut keeper) = (config.options.clone(), Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?;
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
-    let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some());
+    let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some(), is_cluster);
     let (queues, requests) = queues();
     let (resolver, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
     // Sessions hold it as long as they live, which nobody knows; there is one in a process.
@@ -108,19 +111,29 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
     let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
     let redis = RedisState::new(registry, keyspace, cross_node);
-    let mut control =
-        Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
-    let control =
-        std::thread::Builder::new().name("pbcache-control".into()).spawn(move || control.run(&requests.control, &actions));
-    let control = Some(control.map_err(StartError::no_thread)?);
+    let control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
+    let control = Some(start_control(control, &settings, requests.control, actions)?);
     let endings = published.clone();
     handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))?;
     Ok(Node { cores, threads, control, admin, handover, published, is_front, is_listed, listening, tuning_hint })
 }
 
+/// Starts the control thread, with `--redis_config` in effect before its first request.
+fn start_control(
+    mut control: Control,
+    settings: &[(String, String)],
+    requests: Receiver<ControlRequest>,
+    actions: Receiver<Action>,
+) -> Result<JoinHandle<()>, StartError> {
+    config::start(&mut control.node, &mut control.redis, settings)?;
+    let thread = std::thread::Builder::new().name("pbcache-control".into());
+    thread.spawn(move || control.run(&requests, &actions)).map_err(StartError::no_thread)
+}
+
 /// The checks that need neither ports nor the folder's lock. A predecessor still serves if one of them fails.
 fn check(config: &Config) -> Result<IoBackend, StartError> {
     let options = &config.options;
+    config::check(config)?;
     preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
     let io = preflight::choose_io(options.io).map_err(StartError)?;
     Budget::new(options, false)?;
@@ -192,13 +205,15 @@ fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, Start
 }
 
 /// What the cores share, with room for what is known of so many other nodes.
-fn shared(options: &Options, peers: usize, is_ring: bool) -> Arc<Shared> {
+fn shared(options: &Options, peers: usize, is_ring: bool, is_cluster: bool) -> Arc<Shared> {
     Arc::new(Shared {
         clock: Clock::default(),
         cores: (0..options.cores).map(|_| CoreState::new(peers)).collect(),
         services: Services::new(options.incoming.clone().into(), options.conn_limit, is_ring),
         numbered: AtomicU64::new(0),
-        databases: Box::leak(Box::new(Databases::with(options.properties.iter().copied()).limited_to(options.databases))),
+        databases: Box::leak(Box::new(
+            Databases::with(options.properties.iter().copied()).limited_to(options.databases).in_cluster(is_cluster),
+        )),
         listening: AtomicU32::new(options.cores.into()),
         leaving: AtomicBool::new(false),
     })

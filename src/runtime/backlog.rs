@@ -30,6 +30,8 @@ pub struct Backlog {
     held: Rc<Cell<usize>>,
     /// Whether a send is under way; `pieces` only grows at its end meanwhile.
     pub sending: bool,
+    /// See `OutputLimit::is_exceeded`.
+    pub(super) soft_count: u32,
     header: libc::msghdr,
     parts: Vec<libc::iovec>,
 }
@@ -61,6 +63,7 @@ impl Backlog {
             sent: 0,
             held: held.clone(),
             sending: false,
+            soft_count: 0,
             header,
             parts: Vec::with_capacity(32),
         })
@@ -94,6 +97,12 @@ impl Backlog {
         }
         self.put(&output.bytes[from..]);
         output.bytes.truncate(start);
+    }
+
+    /// Bytes that wait for the reader. Of a deferred answer, only what is written so far.
+    pub(super) fn unsent_bytes(&self) -> usize {
+        let written = self.pieces.iter().filter(|piece| !matches!(piece, Piece::Deferred(_)));
+        written.map(Piece::len).sum::<usize>().saturating_sub(self.sent)
     }
 
     /// Whether everything was sent.

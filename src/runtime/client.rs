@@ -84,7 +84,7 @@ pub fn answer(identity: &mut Identity, session: &mut Session, question: &Questio
             "hello" => match greet(identity, words, question.is_resp3) {
                 Ok(resp3) => {
                     session.speak(resp3);
-                    put_greeting(identity.id, resp3, output);
+                    put_greeting(identity.id, resp3, session.options().numbers.mode(), output);
                     return true;
                 }
                 Err(refusal) => Err(refusal),
@@ -166,7 +166,7 @@ fn greet(identity: &mut Identity, words: &[&[u8]], is_resp3: bool) -> Result<boo
     Ok(resp3)
 }
 
-fn put_greeting(id: u64, resp3: bool, output: &mut Vec<u8>) {
+fn put_greeting(id: u64, resp3: bool, mode: &str, output: &mut Vec<u8>) {
     let mut answer = Answer::new(output, if resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
     answer.map(7);
     for (name, text) in [("server", "redis"), ("version", REDIS_VERSION)] {
@@ -177,7 +177,7 @@ fn put_greeting(id: u64, resp3: bool, output: &mut Vec<u8>) {
         answer.bulk(name.as_bytes());
         answer.integer(number);
     }
-    for (name, text) in [("mode", "standalone"), ("role", "master")] {
+    for (name, text) in [("mode", mode), ("role", "master")] {
         answer.bulk(name.as_bytes());
         answer.bulk(text.as_bytes());
     }

@@ -19,12 +19,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
-use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockAddr, SockFilter, SockRef, Socket, TcpKeepalive, Type};
 
 use super::service::{ServiceId, Services};
-use super::sys;
+use super::{settings, sys};
 use crate::protocol::{self, Protocols, Session};
 
 /// A listening socket of one core.
@@ -56,8 +55,7 @@ pub const FULL: &[u8] = b"ERROR Too many open connections\r\n";
 const FULL_OF_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// A client whose network has vanished is probed after 5 minutes and closed after 10, as by Redis' `tcp-keepalive 300`.
-const KEEPALIVE: TcpKeepalive =
-    TcpKeepalive::new().with_time(Duration::from_secs(300)).with_interval(Duration::from_secs(100)).with_retries(3);
+const KEEPALIVE: TcpKeepalive = settings::keepalive(settings::KEEPALIVE_S);
 
 impl Listener {
     /// The session of a connection that has come here.
@@ -154,6 +152,7 @@ pub fn check(fd: &OwnedFd, services: &Services, is_redis: bool) -> Admission {
         return Admission::Denied;
     }
     if let Some(service) = services.enter() {
+        peer.inspect(|_| services.settings.keep_alive(&socket));
         return Admission::Admitted(peer, service);
     }
     let _ = socket.send_with_flags(if is_redis { FULL_OF_REDIS } else { FULL }, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
@@ -173,7 +172,7 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap().as_socket().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
         assert!(accepted.keepalive().unwrap());
-        assert_eq!(accepted.tcp_keepalive_time().unwrap(), Duration::from_secs(300));
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), std::time::Duration::from_secs(300));
     }
 
     #[test]

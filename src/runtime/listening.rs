@@ -16,7 +16,8 @@ use crate::call::words::with_words;
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, ChannelKind, Channels};
 use crate::limits;
-use crate::runtime::context::ChannelRequest;
+use crate::runtime::context::{ChannelRequest, Context};
+use crate::runtime::settings::{BY_MEMORY, OutputLimit};
 
 /// The channels of one connection.
 #[derive(Debug, Default)]
@@ -26,6 +27,7 @@ pub struct Listening {
     names_bytes: usize,
     /// Memory for items of the node when the client first subscribed.
     memory_bytes: usize,
+    output: Arc<OutputLimit>,
 }
 
 /// Something that was said.
@@ -53,14 +55,18 @@ impl Message {
 }
 
 impl Listening {
-    /// No channels yet, on a node with so much memory for items.
-    pub(crate) fn new(memory_bytes: usize) -> Self {
-        Self { memory_bytes, ..Self::default() }
+    /// No channels yet.
+    pub(crate) fn new(context: &Context) -> Self {
+        let output = context.mesh.shared.services.settings.listener_output.clone();
+        Self { memory_bytes: context.arena.limit_bytes(), output, ..Self::default() }
     }
 
-    /// Unread messages above which the client is closed, in bytes. They displace items, so a small node allows less than Redis does.
+    /// Unread messages above which the client is closed, in bytes.
     pub(crate) fn unread_bytes_max(&self) -> usize {
-        (self.memory_bytes / 4).clamp(limits::LISTENER_BYTES_MAX, UNREAD_BYTES_MAX)
+        match hard_limit_bytes(&self.output, self.memory_bytes) {
+            0 => self.memory_bytes,
+            bytes => bytes as usize,
+        }
     }
 
     /// Whether the client may subscribe to all of these.
@@ -147,6 +153,15 @@ impl Listening {
             let names = std::mem::take(&mut self.channels[kind as usize]);
             names.into_iter().for_each(|name| tell(ChannelRequest::Ignore { kind, name }));
         }
+    }
+}
+
+/// The hard limit of subscribers on a node with so much memory for items. Messages displace items, so by default a small node allows less
+/// than Redis does.
+pub(crate) fn hard_limit_bytes(output: &OutputLimit, memory_bytes: usize) -> u64 {
+    match output.get() {
+        [BY_MEMORY, ..] => (memory_bytes / 4).clamp(limits::LISTENER_BYTES_MAX, UNREAD_BYTES_MAX) as u64,
+        [bytes, ..] => bytes,
     }
 }
 

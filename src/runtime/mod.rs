@@ -30,6 +30,7 @@ pub mod pump;
 pub mod receiving;
 pub mod replies;
 pub mod service;
+pub(crate) mod settings;
 pub mod streams;
 pub mod sys;
 pub mod tracking;

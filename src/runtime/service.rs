@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use ipnet::IpNet;
 
 use super::listening::queue::ChannelQueue;
+use super::settings::Settings;
 use crate::limits;
 
 /// As what a connection is served.
@@ -38,14 +39,14 @@ pub enum ServiceId {
 #[derive(Debug)]
 pub struct Service {
     admitted: Arc<[IpNet]>,
-    most: u32,
+    most: AtomicU32,
     open: AtomicU32,
 }
 
 impl Service {
     /// A service for at most so many connections from these networks; none listed admits all.
     pub fn new(admitted: Arc<[IpNet]>, most: u32) -> Self {
-        Self { admitted, most, open: AtomicU32::new(0) }
+        Self { admitted, most: AtomicU32::new(most), open: AtomicU32::new(0) }
     }
 
     /// Whether an address may come in.
@@ -61,12 +62,17 @@ impl Service {
 
     /// Most connections at once.
     pub fn most(&self) -> u32 {
-        self.most
+        self.most.load(Acquire)
+    }
+
+    /// Replaces that limit. Connections beyond it stay.
+    pub(crate) fn set_most(&self, most: u32) {
+        self.most.store(most, Release);
     }
 
     /// Counts one more, if there is room.
     fn enter(&self) -> bool {
-        let has_room = self.open.fetch_add(1, AcqRel) < self.most;
+        let has_room = self.open.fetch_add(1, AcqRel) < self.most();
         if !has_room {
             self.leave();
         }
@@ -93,6 +99,7 @@ pub struct Services {
     pub(crate) channels: ChannelQueue,
     /// The Lua scripts that clients have brought.
     pub(crate) scripts: Arc<crate::call::scripts::Scripts>,
+    pub(crate) settings: Settings,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
     idle_timeout_s: AtomicU32,
     /// Another process has the listening sockets too, and goes on with them.
@@ -114,6 +121,7 @@ impl Services {
             nodes: Service::new(admitted.clone(), u32::MAX),
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),
+            settings: Settings::default(),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),

@@ -75,4 +75,6 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, sort::COMMANDS),
     (Some(stream::TYPE), stream::COMMANDS),
     (None, script::COMMANDS),
+    (None, crate::call::slots::COMMANDS),
+    (None, crate::call::absent::COMMANDS),
 ];

@@ -52,6 +52,8 @@ pub(in crate::engine) struct Extent {
     pub(super) heads_bytes: u32,
     /// No record expires later; `NEVER_S` if one never does.
     pub expiry_max_s: u32,
+    /// False if no short item in it has an expiry.
+    pub may_expire: bool,
     /// No record has a higher version. A structure has no records, and keeps `Log::copy_name` here.
     pub version_max: Version,
     pub(super) previous: u32,
@@ -85,8 +87,15 @@ impl Extent {
     pub(super) fn add_record(&mut self, bytes: usize, expiry_max_s: u32, version: Version) {
         self.live_bytes += bytes as u32;
         self.live_items += 1;
-        self.expiry_max_s = self.expiry_max_s.max(expiry_max_s);
+        self.note_expiry(expiry_max_s);
         self.version_max = self.version_max.max(version);
+    }
+
+    /// One of its records gets this expiry, as `expiry_max_s` counts it.
+    #[inline]
+    pub fn note_expiry(&mut self, expiry_s: u32) {
+        self.expiry_max_s = self.expiry_max_s.max(expiry_s);
+        self.may_expire |= expiry_s != super::NEVER_S;
     }
 
     /// Whether this is a segment with hardly anything but heads of long values: they are evicted with these.

@@ -107,7 +107,7 @@ pub fn collect(facts: &Facts, snapshots: &[Snapshot], families: &mut Families) {
     // The exporter's client takes `total_malloced` from `stats slabs`.
     let mut general = stats::general(&cores, &facts.process_figures(), &facts.options);
     general.extend(slabs.iter().filter(|(name, _)| name == "total_malloced").cloned());
-    put_general(families, &general, facts.options.conn_limit);
+    put_general(families, &general, facts.shared.services.clients.most());
     put_settings(families, &stats::settings(&facts.options, facts.memory.limit_bytes() as u64, 0, 0));
     put_items(families, &stats::items(&cores));
     put_slabs(families, &slabs);

@@ -211,7 +211,7 @@ fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[S
 fn put_node(families: &mut Families, facts: &Facts) {
     let mut gauge = |name: &str, help: &str, labels: Labels, value: u64| families.put(name, Gauge, help, labels, value);
     gauge("pbcache_memory_limit_bytes", "Memory for items, indexes and buffers", vec![], facts.memory.limit_bytes() as u64);
-    gauge("pbcache_connections_limit", "Most connections of clients", vec![], facts.options.conn_limit.into());
+    gauge("pbcache_connections_limit", "Most connections of clients", vec![], facts.shared.services.clients.most().into());
     gauge("pbcache_ready", "1 while the node is ready", vec![], u64::from(facts.hindrances().is_empty()));
     for finding in facts.findings.iter().filter(|finding| finding.state != host::State::NotApplicable) {
         let labels = vec![("check", finding.name.to_string())];

@@ -505,7 +505,7 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
         }
     }
     facts.passing_hindrances().into_iter().for_each(|text| say(Level::Warn, text));
-    let (connections, most) = (facts.clients_count(), facts.options.conn_limit);
+    let (connections, most) = (facts.clients_count(), facts.shared.services.clients.most());
     if u64::from(connections) * 5 > u64::from(most) * 4 {
         say(Level::Warn, format!("{connections} of {most} connections are in use"));
     }

@@ -21,6 +21,7 @@ use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, PATIENCE};
 use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
+use crate::node::redis::server::cluster::topology::{self, Card};
 use crate::node::redis::{channels, syncs};
 use crate::node::start::{StartError, start_thread};
 use crate::peer::frame::{MemberVerb, ToldCode};
@@ -74,6 +75,9 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
             copy.map(|copy| copy.to_string().into_bytes()).ok_or_else(|| "a core does not answer".into())
         }
         Some(MemberVerb::Keys) if *request.value == *syncs::QUESTION => sync_cores(cores, PATIENCE).map(|()| Vec::new()),
+        Some(MemberVerb::Keys) if *request.value == *topology::QUESTION => {
+            serde_json::to_vec(&Card::of(&facts.options, &facts.shared)).map_err(|error| error.to_string())
+        }
         Some(MemberVerb::Keys) => {
             let found = serde_json::from_slice(&request.value).map(|look| keyspace.look_here(&look));
             found.and_then(|found| serde_json::to_vec(&found)).map_err(|error| error.to_string())

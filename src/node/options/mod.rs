@@ -266,6 +266,7 @@ impl Config {
         values.check()?;
         let mut options = values.options(cpus)?;
         values.check_udp(&mut options)?;
+        let redis = RedisOptions::checked(values, &mut options)?;
         options.raise_memory();
         options.check_memory()?;
         options.check_shard_ports()?;
@@ -276,7 +277,7 @@ impl Config {
         }
         Ok(Self {
             disk,
-            redis: RedisOptions::checked(values, &mut options)?,
+            redis,
             scripts: ScriptOptions::checked(values, &mut options)?,
             tls: TlsOptions::checked(values, &mut options)?,
             users: UserOptions::checked(values, &mut options)?,

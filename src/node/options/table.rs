@@ -380,6 +380,12 @@ pub const ROWS: &[Row] = &[
     row(PROTOCOL, "database", Many("N=FLAGS"), "")
         .bounds(Form("a number below --databases with together, keep or both: 1=together,keep"))
         .doc("Set up Redis database N for queues. `together` puts all its keys on one core; `keep` turns eviction off. Database 0 allows only `keep`."),
+    row(PROTOCOL, "redis_cluster", One("MODE"), "off")
+        .bounds(Words(&["off", "even"]))
+        .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots. Any node still answers for every key."),
+    row(PROTOCOL, "redis_config", Many("NAME=VALUE"), "")
+        .bounds(Form("a setting of CONFIG SET: notify-keyspace-events=KEA"))
+        .doc("Start with this Redis setting. Passwords are refused."),
     row(PROTOCOL, "disable_cross_node", Nothing, "")
         .doc("Refuse Redis commands whose keys are on different nodes. A node failure can leave such a command half done."),
     row(PROTOCOL, "disable_cas", Nothing, "").short('C').doc("Show every CAS value as 0."),

@@ -8,6 +8,7 @@
 //! Lives here: the choice. Not here: the rows (`call::server`), the answers (`server`, `keyspace`, `sample`, `orders`).
 
 use super::definitions::query_of;
+use super::server::cluster::{self, Sight};
 use super::server::{self, absent, clients, commands, config, info, persistence, slow};
 use super::{Done, RedisState, orders, refused, sample, syncs, unknown, written};
 use crate::call::Answer;
@@ -46,20 +47,46 @@ pub(in crate::node) fn answer(
             reply_to(&node.cores, core, ticket, framing, &Reply::Text(&bytes), close);
             Response::Later
         }
+        Some(Query::Shutdown) => {
+            let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
+            server::shutdown(node, &words[1..]).map_or_else(|refusal| refused(&refusal), |()| Response::Close)
+        }
+        Some(Query::Cluster(query)) => match Sight::of(node, redis, Some(ticket.descriptor)) {
+            Ok(sight) => {
+                on_worker(redis, question, request, move |place, words, answer| sight.answer(query, place, &words[2..], answer))
+            }
+            Err(refusal) => refused(&refusal),
+        },
         // One step of SCAN on a lone node is short.
         Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
             if let Err(refusal) = allow(node, query) {
                 return refused(&refusal);
             }
-            let (keyspace, question) = (redis.keyspace.clone(), question.clone());
-            redis.workers.run(move || {
-                let bytes = written(&question, |words, answer| keyspace.execute(query, question.database, &words[1..], answer));
-                reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
-            });
-            Response::Later
+            let has_slots = query != Keyspace::FlushDb && node.cores.shared.databases.number_of(question.database) == 0;
+            let sight = Sight::of(node, redis, Some(ticket.descriptor)).ok().filter(|_| has_slots);
+            let keyspace = redis.keyspace.clone();
+            on_worker(redis, question, request, move |place, words, answer| {
+                keyspace.execute(query, place, sight.map(|sight| sight.own_slots()), &words[1..], answer)
+            })
         }
         _ => Response::Text(answer_now(node, redis, question)),
     }
+}
+
+/// Lets a worker answer from the place of the client's database and all words.
+fn on_worker(
+    redis: &mut RedisState,
+    question: &OwnedQuestion,
+    request: &ControlRequest,
+    write: impl FnOnce(u8, &[&[u8]], &mut Answer<'_>) -> Done + Send + 'static,
+) -> Response {
+    let (cores, question) = (redis.keyspace.cores.clone(), question.clone());
+    let ControlRequest { core, ticket, framing, .. } = *request;
+    redis.workers.run(move || {
+        let bytes = written(&question, |words, answer| write(question.database, words, answer));
+        reply_to(&cores, core, ticket, framing, &Reply::Text(&bytes), false);
+    });
+    Response::Later
 }
 
 /// Answers on this thread, and without a client.
@@ -84,7 +111,7 @@ fn execute(
         Query::Slow(query) => slow::answer(node, redis, query, &words[2..], answer)?,
         Query::Keyspace(query) => {
             allow(node, query)?;
-            redis.keyspace.execute(query, question.database, &words[1..], answer)?;
+            redis.keyspace.execute(query, question.database, None, &words[1..], answer)?;
         }
         Query::FlushAll => {
             allow(node, Keyspace::FlushDb)?;
@@ -105,7 +132,10 @@ fn execute(
         Query::LastSave => answer.integer(node.persistence.status().snapshots.last_unix_s as i64),
         Query::FunctionFlush => absent::flush_functions(&words[2..], answer)?,
         Query::FunctionList => absent::list_functions(&words[2..], answer)?,
-        Query::ReadMode => return Err("ERR This instance has cluster support disabled".into()),
+        Query::Absent(query) => absent::answer(query, words, answer)?,
+        Query::Cluster(query) => Sight::of(node, redis, None)?.answer(query, question.database, &words[2..], answer)?,
+        Query::ReadMode => cluster::check_enabled(node).map(|()| answer.ok())?,
+        Query::Shutdown => return Err(NOT_AMONG_OTHERS.into()),
         Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample | Query::Save => {
             return Err(NOT_AMONG_OTHERS.into());
         }

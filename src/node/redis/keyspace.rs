@@ -12,6 +12,7 @@
 //! Lives here: walks over the keys of a node and of its ring. Not here: the walk over one core's (`engine`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use super::census::Census;
 use super::definitions::query_of;
 use super::{Done, NO_INTEGER, Refusal, SYNTAX, unknown, written};
 use crate::call::query::{self, Query};
+use crate::call::slots::{SLOTS_COUNT, slot_of};
 use crate::call::{Answer, Random, Registry, parse_integer};
 use crate::cluster::Cluster;
 use crate::cluster::view::View;
@@ -64,6 +66,9 @@ pub struct Look {
     pattern: Option<Vec<u8>>,
     /// Only those of this type.
     kind: Option<String>,
+    /// Only keys of these slots are named and counted. A node of an older release does not know this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    slots: Option<Range<u16>>,
     /// Where the walk goes on.
     core: usize,
     spot: u64,
@@ -92,6 +97,12 @@ pub struct Tally {
     pub ttl_s: u64,
 }
 
+impl Look {
+    fn is_in_slots(&self, name: &[u8]) -> bool {
+        self.slots.as_ref().is_none_or(|slots| slots.contains(&slot_of(name)))
+    }
+}
+
 impl Keyspace {
     /// Whether there are no other nodes.
     pub fn is_alone(&self) -> bool {
@@ -101,16 +112,26 @@ impl Keyspace {
     /// The answer to a command.
     pub fn answer(&self, question: &OwnedQuestion) -> Vec<u8> {
         written(question, |words, answer| match query_of(question.name) {
-            Some(Query::Keyspace(query)) => self.execute(query, question.database, &words[1..], answer),
+            Some(Query::Keyspace(query)) => self.execute(query, question.database, None, &words[1..], answer),
             _ => Err(unknown(question)),
         })
     }
 
-    pub(super) fn execute(&self, query: query::Keyspace, database: u8, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    /// With `slots`, SCAN, KEYS and DBSIZE see only the keys of these.
+    pub(super) fn execute(
+        &self,
+        query: query::Keyspace,
+        database: u8,
+        slots: Option<Range<u16>>,
+        words: &[&[u8]],
+        answer: &mut Answer<'_>,
+    ) -> Done {
+        let slots = slots.unwrap_or(0..SLOTS_COUNT);
+        let look = Look { names_of: Some(database), slots: some_of(slots.clone()), ..Look::default() };
         match query {
-            query::Keyspace::Scan => self.scan(database, words, answer)?,
-            query::Keyspace::Keys => self.keys(database, words[0], answer)?,
-            query::Keyspace::DbSize => answer.integer(self.tallies()?.get(&database).map_or(0, |tally| tally.keys) as i64),
+            query::Keyspace::Scan => self.scan(look, words, answer)?,
+            query::Keyspace::Keys => self.keys(&Look { pattern: Some(words[0].to_vec()), ..look }, usize::MAX, answer)?,
+            query::Keyspace::DbSize => answer.integer(self.count_in(database, slots)? as i64),
             query::Keyspace::RandomKey => match self.random(database)? {
                 Some(name) => answer.bulk(&name),
                 None => answer.null(),
@@ -121,10 +142,10 @@ impl Keyspace {
     }
 
     /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
-    fn scan(&self, database: u8, words: &[&[u8]], answer: &mut Answer<'_>) -> Result<(), Refusal> {
+    fn scan(&self, look: Look, words: &[&[u8]], answer: &mut Answer<'_>) -> Result<(), Refusal> {
         let cursor =
             std::str::from_utf8(words[0]).ok().and_then(|text| text.parse::<u64>().ok()).ok_or("ERR invalid cursor")?;
-        let mut look = Look { names_of: Some(database), budget: 10, ..Look::default() };
+        let mut look = Look { budget: 10, ..look };
         for option in words[1..].chunks(2) {
             let &[option, value] = option else { return Err(SYNTAX.into()) };
             if option.eq_ignore_ascii_case(b"match") {
@@ -156,20 +177,33 @@ impl Keyspace {
         Ok(())
     }
 
-    fn keys(&self, database: u8, pattern: &[u8], answer: &mut Answer<'_>) -> Result<(), Refusal> {
-        let look = Look { names_of: Some(database), pattern: Some(pattern.to_vec()), ..Look::default() };
+    /// `CLUSTER GETKEYSINSLOT`.
+    pub(super) fn keys_in(&self, database: u8, slot: u16, count_max: usize, answer: &mut Answer<'_>) -> Done {
+        self.keys(&Look { names_of: Some(database), slots: Some(slot..slot + 1), ..Look::default() }, count_max, answer)
+    }
+
+    /// How many keys of a database these slots have.
+    pub(super) fn count_in(&self, database: u8, slots: Range<u16>) -> Result<u64, Refusal> {
+        let tallies = match some_of(slots) {
+            None => self.tallies()?,
+            slots => self.count(&Look { slots, ..Look::default() })?,
+        };
+        Ok(tallies.get(&database).map_or(0, |tally| tally.keys))
+    }
+
+    fn keys(&self, look: &Look, count_max: usize, answer: &mut Answer<'_>) -> Result<(), Refusal> {
         // What moves while it is looked for may come twice.
         let (mut names, mut bytes) = (BTreeSet::new(), 0);
-        self.look_at_all(&look, |found| {
+        self.look_at_all(look, |found| {
             bytes += found.names.iter().map(Vec::len).sum::<usize>();
             names.extend(found.names);
-            bytes <= KEYS_BYTES_MAX
+            bytes <= KEYS_BYTES_MAX && names.len() < count_max
         })?;
         if bytes > KEYS_BYTES_MAX {
             return Err("ERR the keys that match are longer than 64 MB together; use SCAN".into());
         }
-        answer.array(names.len());
-        names.iter().for_each(|name| answer.bulk(name));
+        answer.array(names.len().min(count_max));
+        names.iter().take(count_max).for_each(|name| answer.bulk(name));
         Ok(())
     }
 
@@ -178,8 +212,12 @@ impl Keyspace {
         if let Some(census) = self.census_if_alone().filter(|census| census.is_exact) {
             return Ok(census.tallies);
         }
+        self.count(&Look::default())
+    }
+
+    fn count(&self, look: &Look) -> Result<BTreeMap<u8, Tally>, Refusal> {
         let mut tallies = BTreeMap::new();
-        self.look_at_all(&Look::default(), |found| {
+        self.look_at_all(look, |found| {
             add(&mut tallies, &found.tallies);
             true
         })?;
@@ -358,7 +396,11 @@ impl Keyspace {
         let asked = serde_json::to_vec(look).map_err(|error| format!("ERR {error}"))?;
         let unclear = |why: String| format!("ERR the node {} does not tell of its keys: {why}", node.entry.id.as_str());
         match caller.ask(&node.entry.address, MemberVerb::Keys, &asked) {
-            Ok(exchange::PeerReply::Text(text)) => serde_json::from_str(&text).map_err(|error| unclear(error.to_string())),
+            Ok(exchange::PeerReply::Text(text)) => {
+                let mut found: Matches = serde_json::from_str(&text).map_err(|error| unclear(error.to_string()))?;
+                found.names.retain(|name| look.is_in_slots(name));
+                Ok(found)
+            }
             Ok(exchange::PeerReply::Refused(why)) | Err(why) => Err(unclear(why)),
             Ok(exchange::PeerReply::Table(_)) => Err(unclear("it answers something else".into())),
         }
@@ -409,10 +451,10 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
         let budget = (wanted - piece.looked_at + 4).min(LOOKS_AT_ONCE - steps).min(LOOKS_BETWEEN_BYTES);
         steps += budget;
         next = engine.walk(from, now, budget, &mut |entry| {
-            if cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, entry.key)) {
+            let (database, name) = database_of(entry.key);
+            if !look.is_in_slots(name) || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, entry.key)) {
                 return;
             }
-            let (database, name) = database_of(entry.key);
             // Keys of other databases are passed by, like lines without any.
             piece.looked_at += u32::from(look.names_of.is_none_or(|own| own == database));
             let tally = piece.tallies.entry(database).or_default();
@@ -447,6 +489,11 @@ fn tells_of(cluster: &Cluster, key: &[u8]) -> bool {
 fn is_of_kind(core: &mut Core, (name, database): (&[u8], u8), kind: &str, registry: &Registry, now: Timestamp) -> bool {
     let own = core.context.shard.engine.kind_of_name(name, database, now);
     own.and_then(|own| registry.type_of(own)).is_some_and(|row| row.name == kind)
+}
+
+/// `None` for all slots: no key needs to be hashed then.
+fn some_of(slots: Range<u16>) -> Option<Range<u16>> {
+    (slots != (0..SLOTS_COUNT)).then_some(slots)
 }
 
 fn add(all: &mut BTreeMap<u8, Tally>, more: &BTreeMap<u8, Tally>) {

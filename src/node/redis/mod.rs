@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use self::keyspace::Keyspace;
+use self::server::cluster::topology::Cards;
 use self::server::config::Parameters;
 use self::server::info::{History, Pace};
 use self::syncs::Syncs;
@@ -68,6 +69,7 @@ pub struct RedisState {
     /// Threads that draw long samples.
     busy: Arc<AtomicUsize>,
     syncs: Syncs,
+    cards: Arc<Cards>,
 }
 
 impl RedisState {
@@ -77,8 +79,21 @@ impl RedisState {
         // Without random numbers two runs have one name, which is no harm.
         _ = getrandom::fill(&mut bytes);
         let run_id = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (parameters, pace, history, workers, busy, syncs) = Default::default();
-        Self { registry, keyspace, cross_node, parameters, run_id, pace, slow_since_ms: 0, history, workers, busy, syncs }
+        let (parameters, pace, history, workers, busy, syncs, cards) = Default::default();
+        Self {
+            registry,
+            keyspace,
+            cross_node,
+            parameters,
+            run_id,
+            pace,
+            slow_since_ms: 0,
+            history,
+            workers,
+            busy,
+            syncs,
+            cards,
+        }
     }
 }
 

@@ -25,6 +25,7 @@ use crate::routing::Place;
 use crate::runtime::client;
 use crate::runtime::context::{ChannelRequest, Context, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::listening::{self, Listening, Message};
+use crate::runtime::settings::{OutputLimit, Settings};
 use crate::runtime::sys;
 use crate::runtime::tracking::{self, Tracking};
 use crate::runtime::transaction;
@@ -204,7 +205,7 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
 /// `SUBSCRIBE` and its relatives.
 pub(super) fn change_listening(client: &mut ClientState, requester: &Requester<'_>, channels: Channels<'_>, context: &Context) {
     let (ticket, protocol) = (client.next_ticket(requester), client.session.resp_protocol());
-    let listening = client.listening.get_or_insert_with(|| Box::new(Listening::new(context.arena.limit_bytes())));
+    let listening = client.listening.get_or_insert_with(|| Box::new(Listening::new(context)));
     client.replies.push_bytes(|output| {
         listening.change(channels, protocol, output, |request| context.tell_channels(ticket, request));
     });
@@ -263,6 +264,12 @@ pub(super) fn execute_transaction(
 pub fn listens(connection: &Connection) -> [usize; ChannelKind::COUNT] {
     let Some(client) = connection.client() else { return Default::default() };
     client.listening.as_ref().map_or_else(Default::default, |listening| listening.counts())
+}
+
+/// How much output a connection may leave unread; `None` for one of another protocol.
+pub(crate) fn output_limit<'a>(connection: &Connection, settings: &'a Settings) -> Option<&'a OutputLimit> {
+    let client = connection.client().filter(|client| client.session.is_resp())?;
+    Some(if client.listening.is_some() { &settings.listener_output } else { &settings.normal_output })
 }
 
 /// Whether a request is on its way to a key.

@@ -19,6 +19,7 @@ use super::drain::Drain;
 use super::{Pump, Socket};
 use crate::limits;
 use crate::observe::events::{CloseReason, What};
+use crate::runtime::connection::redis;
 use crate::runtime::sys;
 use crate::runtime::uring::{Completion, Kind, Mark};
 
@@ -88,6 +89,9 @@ impl Pump {
         self.swept_s = second;
         self.idle_timeout_s = self.core.shared().services.idle_timeout_s(self.idle_timeout_s);
         self.review_long_answers();
+        if self.core.shared().services.settings.limits_output() {
+            self.enforce_output_limits();
+        }
         if self.drain.as_ref().is_none_or(Drain::accepts) {
             std::mem::take(&mut self.resting).into_iter().for_each(|index| self.arm_accept(index));
         }
@@ -105,6 +109,18 @@ impl Pump {
             } else if connection.is_some_and(|connection| connection.is_http()) {
                 self.core.context.serves_http = true;
                 self.enforce_deadlines(id);
+            }
+        }
+    }
+
+    /// Closes the Redis clients that leave more unread than `client-output-buffer-limit` allows.
+    fn enforce_output_limits(&mut self) {
+        for id in 0..self.sockets.len() {
+            let Some(backlog) = self.sockets[id].as_mut().and_then(|socket| socket.backlog.as_mut()) else { continue };
+            let (settings, connection) = (&self.core.shared().services.settings, self.core.connections.get(id));
+            let Some(limit) = connection.and_then(|connection| redis::output_limit(connection, settings)) else { continue };
+            if limit.is_exceeded(backlog.unsent_bytes(), &mut backlog.soft_count) {
+                self.close_now(id as u32, CloseReason::Error);
             }
         }
     }

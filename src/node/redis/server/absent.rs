@@ -1,10 +1,40 @@
 //! Commands about features that a node lacks, answered as by a Redis that does not use them: tools ask before they begin.
 //!
-//! Lives here: `FUNCTION FLUSH` and `FUNCTION LIST`. Not here: their rows (`call::server`).
+//! Lives here: the answers about functions, modules and replicas. Not here: their rows (`call::absent`, `call::server`).
 
 use crate::call::Answer;
+use crate::call::absent::NO_REPLICATION;
+use crate::call::query::Absent;
 use crate::node::redis::Done;
 use crate::runtime::client::shown;
+
+/// Answers a command from all its words.
+pub(crate) fn answer(query: Absent, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    match query {
+        Absent::Refused(line) => return Err(line.into()),
+        Absent::ReplicaOf if words[1].eq_ignore_ascii_case(b"no") && words[2].eq_ignore_ascii_case(b"one") => answer.ok(),
+        Absent::ReplicaOf => return Err(NO_REPLICATION.into()),
+        Absent::ModuleList => answer.array(0),
+        Absent::FunctionDump => answer.bulk(NO_LIBRARIES),
+        Absent::FunctionStats => {
+            answer.map(2);
+            answer.bulk(b"running_script");
+            answer.null();
+            for (name, pairs) in [("engines", 1), ("LUA", 2)] {
+                answer.bulk(name.as_bytes());
+                answer.map(pairs);
+            }
+            for name in ["libraries_count", "functions_count"] {
+                answer.bulk(name.as_bytes());
+                answer.integer(0);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A payload of `DUMP` without a body: version 11, and the CRC-64 of that.
+const NO_LIBRARIES: &[u8] = b"\x0b\x00\x34\x44\xe1\x33\xf2\xe0\x4b\x53";
 
 /// `FUNCTION FLUSH [ASYNC|SYNC]`.
 pub(crate) fn flush_functions(words: &[&[u8]], answer: &mut Answer<'_>) -> Done {

@@ -2,7 +2,8 @@
 //!
 //! Lives here: their form, made from a command's definition. Not here: the definitions (`call::definition`), the rest of the answer.
 
-use crate::call::{KeyWords, parse_integer};
+use crate::call::movable::Movable;
+use crate::call::{KeyWords, Spec, parse_integer};
 use crate::node::redis::definitions;
 
 /// Some keys of a command.
@@ -14,6 +15,52 @@ pub struct Access {
     pub range: Option<(i64, i64)>,
     /// What becomes of them.
     pub flags: Vec<&'static str>,
+}
+
+/// One key specification, as clients are told it.
+pub(super) struct Search {
+    pub begins: Begins,
+    /// The kind of `find_keys`, and its numbers.
+    pub finds: (&'static str, Vec<(&'static str, i64)>),
+    pub flags: Vec<&'static str>,
+}
+
+/// Where the search for keys begins.
+pub(super) enum Begins {
+    Index(i64),
+    /// Behind a word, which is looked for from this index on.
+    Keyword(&'static str, i64),
+    /// The client must ask `COMMAND GETKEYS`.
+    Unknown,
+}
+
+/// All key specifications of a command: of the keys at fixed places, then of the movable ones.
+pub(super) fn searches(row: &Spec) -> Vec<Search> {
+    let range = |last, step, limit| ("range", vec![("lastkey", last), ("keystep", step), ("limit", limit)]);
+    let counted = || ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]);
+    let fixed = |Access { at, range: keys, flags }| Search {
+        begins: Begins::Index(at),
+        finds: keys.map_or_else(counted, |(last, step)| range(last, step, 0)),
+        flags,
+    };
+    // Options begin behind the words that the arity demands, of which a read of streams has three at its end.
+    let options_at = i64::from(row.arity.unsigned_abs());
+    let movable = match Movable::of(row.flags) {
+        None => Vec::new(),
+        Some(Movable::Script) => vec![(Begins::Index(2), counted())],
+        Some(Movable::Streams) => vec![(Begins::Keyword("STREAMS", options_at - 3), range(-1, 1, 2))],
+        Some(Movable::SortStore) => vec![(Begins::Unknown, ("unknown", Vec::new()))],
+        Some(Movable::GeoStore) => {
+            ["STORE", "STOREDIST"].map(|word| (Begins::Keyword(word, options_at), range(0, 1, 0))).into()
+        }
+    };
+    let movable = movable.into_iter().map(|(begins, finds)| Search { begins, finds, flags: movable_flags(row) });
+    of(row.name, row.keys).into_iter().map(fixed).chain(movable).collect()
+}
+
+/// What becomes of the keys that [`Movable`] finds.
+pub(super) fn movable_flags(row: &Spec) -> Vec<&'static str> {
+    definitions::find(row.name).map_or("RW update", |definition| definition.movable_use).split_whitespace().collect()
 }
 
 /// Where the keys of a command stand.

@@ -65,7 +65,7 @@ impl Argument {
 
 /// The arguments of a command; none of one that a program has added.
 pub(super) fn of(row: &Spec) -> Vec<Argument> {
-    let key_index_max = access::of(row.name, row.keys).len().saturating_sub(1);
+    let key_index_max = access::searches(row).len().saturating_sub(1);
     let rest = definitions::find(row.name).map_or("", |definition| definition.syntax);
     Parser { rest, keys_count: 0, key_index_max }.sequence()
 }

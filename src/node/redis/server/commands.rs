@@ -8,8 +8,9 @@
 //!
 //! Lives here: the answers. Not here: the rows (`call::Registry`, `protocol::resp::table`).
 
-use super::access::{self, Access};
+use super::access::{self, Access, Begins, Search};
 use super::arguments;
+use crate::call::movable::Movable;
 use crate::call::query::Command;
 use crate::call::{Answer, KeyWords, Registry, Spec, flag};
 use crate::node::redis::{Done, SYNTAX, definitions};
@@ -110,8 +111,9 @@ fn put(rows: &[Spec], row: &Spec, answer: &mut Answer<'_>) {
     let tips = access::tips(row.name);
     answer.set(tips.clone().count());
     tips.for_each(|tip| answer.bulk(tip.as_bytes()));
-    answer.set(accesses.len());
-    accesses.iter().for_each(|access| put_access(access, answer));
+    let searches = access::searches(row);
+    answer.set(searches.len());
+    searches.iter().for_each(|search| put_search(search, answer));
     let subcommands = subcommands(rows, row);
     // As Redis has it.
     if subcommands.is_empty() {
@@ -173,18 +175,25 @@ const CATEGORIES: [&str; 18] = [
     "transaction",
 ];
 
-fn put_access(access: &Access, answer: &mut Answer<'_>) {
+fn put_search(search: &Search, answer: &mut Answer<'_>) {
     answer.map(3);
     answer.bulk(b"flags");
-    answer.set(access.flags.len());
-    access.flags.iter().for_each(|name| answer.simple(name));
+    answer.set(search.flags.len());
+    search.flags.iter().for_each(|name| answer.simple(name));
     answer.bulk(b"begin_search");
-    put_part("index", &[("index", access.at)], answer);
-    answer.bulk(b"find_keys");
-    match access.range {
-        Some((last, step)) => put_part("range", &[("lastkey", last), ("keystep", step), ("limit", 0)], answer),
-        None => put_part("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)], answer),
+    match search.begins {
+        Begins::Index(at) => put_part("index", &[("index", at)], answer),
+        Begins::Unknown => put_part("unknown", &[], answer),
+        Begins::Keyword(keyword, from) => {
+            answer.map(2);
+            ["type", "keyword", "spec"].iter().for_each(|text| answer.bulk(text.as_bytes()));
+            answer.map(2);
+            ["keyword", keyword, "startfrom"].iter().for_each(|text| answer.bulk(text.as_bytes()));
+            answer.integer(from);
+        }
     }
+    answer.bulk(b"find_keys");
+    put_part(search.finds.0, &search.finds.1, answer);
 }
 
 fn put_part(kind: &str, numbers: &[(&str, i64)], answer: &mut Answer<'_>) {
@@ -261,7 +270,8 @@ fn keys(registry: &Registry, words: &[&[u8]], with_flags: bool, answer: &mut Ans
     let row =
         if subcommands(&rows, &found).is_empty() { found } else { subcommand().ok_or("ERR Invalid command specified")? };
     let accesses: Vec<Access> = access::of(row.name, row.keys).into_iter().filter(Access::is_of_keys).collect();
-    if accesses.is_empty() {
+    let movable = Movable::of(row.flags);
+    if accesses.is_empty() && movable.is_none() {
         return Err("ERR The command has no key arguments".into());
     }
     let (count, arity) = (words.len() as i64, i64::from(row.arity));
@@ -270,8 +280,15 @@ fn keys(registry: &Registry, words: &[&[u8]], with_flags: bool, answer: &mut Ans
     }
     let mut found = Vec::new();
     for access in &accesses {
-        let places = access.places(words).ok_or("ERR Invalid arguments specified for command")?;
+        let places = access.places(words).ok_or(INVALID)?;
         found.extend(places.into_iter().map(|place| (place, flags_of(row.name, access, words))));
+    }
+    if let Some(movable) = movable {
+        let places = movable.places(words.len(), &mut |at| words[at]).map_err(|_| INVALID)?;
+        found.extend(places.map(|place| (place, access::movable_flags(&row))));
+        if found.is_empty() && movable != Movable::Script {
+            return Err(INVALID.into());
+        }
     }
     answer.array(found.len());
     for (place, flags) in found {
@@ -286,6 +303,8 @@ fn keys(registry: &Registry, words: &[&[u8]], with_flags: bool, answer: &mut Ans
     }
     Ok(())
 }
+
+const INVALID: &str = "ERR Invalid arguments specified for command";
 
 /// What becomes of the keys of this very request.
 fn flags_of(name: &str, access: &Access, words: &[&[u8]]) -> Vec<&'static str> {
@@ -319,7 +338,7 @@ mod tests {
         lines
     }
 
-    const GROUPS: [(&str, &str); 13] = [
+    const GROUPS: [(&str, &str); 16] = [
         ("string", "strings"),
         ("bitmap", "bits"),
         ("hyperloglog", "HyperLogLog"),
@@ -327,9 +346,12 @@ mod tests {
         ("list", "lists"),
         ("set", "sets"),
         ("sorted-set", "sorted sets"),
+        ("geo", "geo"),
+        ("stream", "streams"),
         ("generic", "keys"),
         ("pubsub", "channels"),
         ("transactions", "transactions"),
+        ("scripting", "scripts"),
         ("cluster", "cluster"),
         ("connection", "connection"),
         ("server", "server"),

@@ -10,18 +10,21 @@
 //! The words of errors are those of Redis 7.0, `config.c`.
 
 mod effects;
+mod output;
 mod setting;
 mod table;
 mod values;
 
 use std::collections::BTreeMap;
 
-use self::setting::{Effect, Setting, Shows, Start};
+pub(crate) use self::effects::policy;
+use self::setting::{Effect, Setting, Shows};
 use self::table::SETTINGS;
 use crate::call::Answer;
 use crate::call::query::Config;
-use crate::node::options::Options;
+use crate::node::options;
 use crate::node::redis::{Done, RedisState, Refusal, SYNTAX};
+use crate::node::start::StartError;
 use crate::node::state::NodeState;
 use crate::runtime::client::shown;
 use crate::types::glob;
@@ -74,11 +77,6 @@ fn value(node: &NodeState, redis: &RedisState, place: u8, setting: &Setting) -> 
     }
 }
 
-/// What Redis would call it, in the database at this place.
-pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
-    if node.options.evictions_disabled || node.cores.shared.databases.is_kept(place) { "noeviction" } else { "allkeys-lfu" }
-}
-
 /// `CONFIG SET name value [name value ..]`: all of them or none.
 fn set(node: &mut NodeState, redis: &mut RedisState, words: &[&[u8]]) -> Done {
     if !words.len().is_multiple_of(2) {
@@ -117,23 +115,34 @@ fn failed(setting: &Setting, why: &str) -> Refusal {
     format!("ERR CONFIG SET failed (possibly related to argument '{}') - {why}", setting.name)
 }
 
-/// Checks one `--redis_config NAME=VALUE`, and puts it into the options if the start depends on it. Returns the setting's own name.
+/// Holds `--redis_config` against the checks of `CONFIG SET`, before the node opens anything.
 ///
 /// # Errors
-/// The end of a sentence about the setting, which never repeats the value.
-pub(in crate::node) fn accept_at_start(options: &mut Options, name: &str, text: &str) -> Result<&'static str, String> {
-    let setting = table::find(name.replace('_', "-").as_bytes()).ok_or("is unknown; `CONFIG GET *` lists the settings")?;
-    if let Start::Instead(others) = setting.start {
-        return Err(format!("cannot be given here; use {others}"));
+/// A sentence that never repeats a value: that may be a password.
+pub(in crate::node) fn check(config: &options::Config) -> Result<(), StartError> {
+    for (name, text) in &config.redis.settings {
+        let refused = |why: &str| Err(refused_at_start(name, why));
+        let Some(setting) = table::find(name.as_bytes()) else { return refused("no such setting; `CONFIG GET *` lists them") };
+        if !setting.options.is_empty() {
+            return refused(&format!("use {} instead", setting.options));
+        }
+        setting.accept(&config.options, text.as_bytes()).map(drop).or_else(|why| refused(&why))?;
     }
-    let value = setting.accept(options, text.as_bytes()).map_err(|why| format!("is refused: {why}"))?;
-    if let Start::Options(set) = setting.start {
-        set(options, &value);
-    }
-    Ok(setting.name)
+    Ok(())
 }
 
-/// Gives a node that was just started the settings that [`accept_at_start`] has accepted.
-pub(in crate::node) fn start(node: &mut NodeState, redis: &mut RedisState, settings: &[(&'static str, String)]) -> Done {
-    settings.iter().try_for_each(|(name, text)| set(node, redis, &[name.as_bytes(), text.as_bytes()]))
+/// Gives a node that was just started the settings that have passed [`check`].
+pub(in crate::node) fn start(
+    node: &mut NodeState,
+    redis: &mut RedisState,
+    settings: &[(String, String)],
+) -> Result<(), StartError> {
+    settings.iter().try_for_each(|(name, text)| {
+        let refused = |line: Refusal| refused_at_start(name, line.split_once(" - ").unwrap_or_default().1);
+        set(node, redis, &[name.as_bytes(), text.as_bytes()]).map_err(refused)
+    })
+}
+
+fn refused_at_start(name: &str, why: &str) -> StartError {
+    StartError(format!("option --redis_config {name} is refused: {}.", why.trim_end_matches('.')))
 }

@@ -149,7 +149,7 @@ fn section(figures: &Figures<'_>, name: &str, text: &mut String) {
         "errorstats" => {
             errors(figures).iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}"))).collect()
         }
-        "cluster" => lines([("cluster_enabled", "0".into())]),
+        "cluster" => lines([("cluster_enabled", u8::from(figures.node.cores.shared.databases.is_cluster()).to_string())]),
         "keyspace" => keyspace(figures),
         _ => Vec::new(),
     };
@@ -166,7 +166,7 @@ fn server(figures: &Figures<'_>) -> Lines {
     let (process, options) = (&figures.process, &figures.node.options);
     lines([
         ("redis_version", REDIS_VERSION.into()),
-        ("redis_mode", "standalone".into()),
+        ("redis_mode", figures.node.cores.shared.databases.mode().into()),
         ("server_name", "pbcache".into()),
         ("pbcache_version", env!("CARGO_PKG_VERSION").into()),
         ("os", format!("Linux {}", std::env::consts::ARCH)),
@@ -218,6 +218,7 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("maxmemory_policy", config::policy(figures.node, figures.place).into()),
         ("mem_fragmentation_ratio", format!("{:.2}", resident as f64 / used.max(1) as f64)),
         ("mem_fragmentation_bytes", resident.saturating_sub(used).to_string()),
+        ("mem_not_counted_for_evict", "0".into()),
         ("mem_clients_normal", held.to_string()),
         ("mem_allocator", "pbcache".into()),
         ("lazyfree_pending_objects", "0".into()),

@@ -6,6 +6,7 @@ pub(super) mod absent;
 pub mod access;
 mod arguments;
 pub mod clients;
+pub(in crate::node) mod cluster;
 pub mod commands;
 pub mod config;
 pub mod info;
@@ -13,8 +14,10 @@ pub(super) mod persistence;
 pub(super) mod scripts;
 pub(crate) mod slow;
 
-use super::{Done, NO_INTEGER};
+use super::{Done, NO_INTEGER, SYNTAX};
 use crate::call::{Answer, parse_integer};
+use crate::node::options::Durability;
+use crate::node::start::ending::Ending;
 use crate::node::state::NodeState;
 
 /// `TIME`.
@@ -41,6 +44,27 @@ pub(super) fn wait(node: &NodeState, words: &[&[u8]], answer: &mut Answer<'_>) -
         return Err("ERR timeout is negative".into());
     }
     answer.integer(info::copies_elsewhere(node) as i64);
+    Ok(())
+}
+
+/// `SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]`: the stop that SIGTERM begins, without its delay. The client gets no answer.
+pub(super) fn shutdown(node: &NodeState, words: &[&[u8]]) -> Done {
+    let has = |option: &str| words.iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()));
+    let known = ["nosave", "save", "now", "force", "abort"].into_iter().filter(|option| has(option));
+    if known.count() != words.len() || (has("save") && has("nosave")) || (has("abort") && words.len() > 1) {
+        return Err(SYNTAX.into());
+    }
+    let settings = node.persistence.settings();
+    match () {
+        () if has("abort") => return Err("ERR No shutdown in progress.".into()),
+        () if !node.options.shutdown_enabled => {
+            return Err("ERR SHUTDOWN is disabled on this node; start it with --enable_shutdown, or send it SIGTERM".into());
+        }
+        () if has("save") && settings.durability == Durability::None && !settings.has_log => {
+            return Err("ERR a node without --durability saves nothing when it stops; send SAVE, then SHUTDOWN".into());
+        }
+        () => node.ring.end(Ending::Shutdown),
+    }
     Ok(())
 }
 

@@ -4,11 +4,16 @@
 //!
 //! Lives here: getters, checks and setters. Not here: which setting has them (`table`).
 
+use super::table::POLICIES;
 use super::values::CLASSES;
+use crate::engine::Victims;
 use crate::node::options::Options;
+use crate::node::redis::server::cluster::topology;
 use crate::node::redis::server::persistence::NOT_SAVED;
+use crate::node::start::preflight;
 use crate::node::state::NodeState;
 use crate::runtime::context::ChannelRequest;
+use crate::runtime::settings::Settings;
 
 pub(super) fn switch(is_on: bool) -> String {
     if is_on { "yes" } else { "no" }.into()
@@ -47,15 +52,49 @@ pub(super) fn set_memory(node: &mut NodeState, value: &str) -> Result<(), String
     node.set_limit(megabytes(&node.options, value)).map_err(|_| MEMORY_BOUNDS.into())
 }
 
-pub(super) fn start_with_memory(options: &mut Options, value: &str) {
-    options.memory_mb = megabytes(options, value);
+/// `maxmemory-policy` in the database at this place. Until one is set, the name that is nearest to the node's own rule.
+pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
+    let shared = &node.cores.shared;
+    match shared.services.settings.texts().policy {
+        _ if node.options.evictions_disabled || shared.databases.is_kept(place) => "noeviction",
+        "" => "allkeys-lfu",
+        policy => policy,
+    }
 }
 
-pub(super) fn check_policy(options: &Options, value: &str) -> Result<(), &'static str> {
-    if value.starts_with("volatile-") || (value == "noeviction") != options.evictions_disabled {
-        return Err("whether keys are evicted is chosen when the node is started, by --disable_evictions and --database");
+/// The name says which keys may go. Their order is the engine's own under all names.
+fn victims(policy: &str) -> Victims {
+    match policy.split('-').next() {
+        Some("allkeys") => Victims::All,
+        Some("volatile") => Victims::Expiring,
+        _ => Victims::None,
     }
+}
+
+pub(super) fn set_policy(node: &mut NodeState, value: &str) {
+    let victims = victims(value);
+    node.cores.tell_all(move |core| core.context.shard.engine.choose_victims(victims));
+    node.options.evictions_disabled = victims == Victims::None;
+    node.cores.shared.services.settings.texts().policy = POLICIES.iter().find(|policy| **policy == value).unwrap_or(&"");
+}
+
+pub(super) fn set_clients_max(node: &mut NodeState, value: &str) -> Result<(), String> {
+    let (cores, most) = (node.options.cores, value.parse().unwrap_or(1));
+    preflight::raise_limits(cores, most)?;
+    if let Some(view) = node.ring.view() {
+        preflight::allow_links(cores, most, view.others().count());
+    }
+    node.options.conn_limit = most;
+    node.cores.shared.services.clients.set_most(most);
     Ok(())
+}
+
+pub(super) fn check_host(_: &Options, value: &str) -> Result<(), &'static str> {
+    if value.is_empty() || topology::is_host(value) { Ok(()) } else { Err("argument must be an IP address or a host name") }
+}
+
+pub(super) fn settings(node: &NodeState) -> &Settings {
+    &node.cores.shared.services.settings
 }
 
 pub(super) fn notify(node: &mut NodeState, value: &str) {

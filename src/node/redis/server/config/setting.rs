@@ -27,7 +27,8 @@ pub(super) struct Setting {
     pub shows: Shows,
     pub check: Check,
     pub effect: Effect,
-    pub start: Start,
+    /// The options that say it at the start, in place of `--redis_config`; empty for none.
+    pub options: &'static str,
 }
 
 /// Where `CONFIG GET` finds a value.
@@ -48,20 +49,9 @@ pub(super) enum Effect {
     Fallible(fn(&mut NodeState, &str) -> Result<(), String>),
 }
 
-/// What `--redis_config` does with such a value.
-#[derive(Clone, Copy)]
-pub(super) enum Start {
-    /// The same as `CONFIG SET`.
-    Set,
-    /// It changes the options, because the start itself depends on it.
-    Options(fn(&mut Options, &str)),
-    /// It is refused: these options say it.
-    Instead(&'static str),
-}
-
 pub(super) const fn remembered(name: &'static str, takes: Takes, default: &'static str) -> Setting {
     let shows = Shows::Remembered(default);
-    Setting { name, alias: "", takes, shows, check: |_, _| Ok(()), effect: Effect::None, start: Start::Set }
+    Setting { name, alias: "", takes, shows, check: |_, _| Ok(()), effect: Effect::None, options: "" }
 }
 
 pub(super) const fn live(name: &'static str, takes: Takes, get: Get) -> Setting {
@@ -85,13 +75,9 @@ impl Setting {
         Self { effect: Effect::Fallible(set), ..self }
     }
 
-    pub const fn at_start(self, set: fn(&mut Options, &str)) -> Self {
-        Self { start: Start::Options(set), ..self }
-    }
-
     /// For secrets too: none may stand on a command line.
     pub const fn instead(self, options: &'static str) -> Self {
-        Self { start: Start::Instead(options), ..self }
+        Self { options, ..self }
     }
 
     pub fn names(&self) -> impl Iterator<Item = &'static str> {

@@ -6,7 +6,10 @@
 //! Lives here: the rows. Not here: how a row is written (`setting`), longer effects (`effects`).
 //! Names and defaults are those of Redis 7.2, `config.c`.
 
-use super::effects;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::effects::{self, settings};
+use super::output;
 use super::setting::{Setting, live, remembered};
 use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
 use crate::node::redis::server::persistence;
@@ -14,7 +17,8 @@ use crate::node::redis::server::persistence;
 const I32_MAX: i64 = i32::MAX as i64;
 const COUNT: Takes = Number(0, i64::MAX);
 const SMALL_COUNT: Takes = Number(0, I32_MAX);
-const POLICIES: &[&str] = &[
+const PORT: Takes = Number(0, 65_535);
+pub(super) const POLICIES: &[&str] = &[
     "volatile-lru",
     "volatile-lfu",
     "volatile-random",
@@ -43,7 +47,18 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("auto-aof-rewrite-percentage", SMALL_COUNT, "100"),
     live("bind", Nothing, effects::addresses).instead("--ip"),
     remembered("busy-reply-threshold", COUNT, "5000").also("lua-time-limit"),
+    live("client-output-buffer-limit", Text, output::get).check(|_, value| output::parse(value).map(drop)).try_set(output::set),
     remembered("client-query-buffer-limit", Memory, "1073741824"),
+    remembered("cluster-announce-ip", Text, "")
+        .check(effects::check_host).set(|node, value| settings(node).texts().announced_host = value.into()),
+    remembered("cluster-announce-port", PORT, "0")
+        .set(|node, value| settings(node).texts().announced_port = value.parse().unwrap_or(0)),
+    remembered("cluster-announce-tls-port", PORT, "0")
+        .set(|node, value| settings(node).texts().announced_tls_port = value.parse().unwrap_or(0)),
+    live("cluster-enabled", Nothing, |node, _| effects::switch(node.cores.shared.databases.is_cluster())).instead("--redis_cluster"),
+    remembered("cluster-node-timeout", COUNT, "15000"),
+    remembered("cluster-require-full-coverage", Switch, "yes"),
+    live("daemonize", Nothing, |node, _| effects::switch(node.options.daemon)).instead("--daemon"),
     live("databases", Nothing, |node, _| node.options.databases.to_string()).instead("--databases"),
     live("dir", Nothing, effects::folder).instead("--data_dir"),
     remembered("dynamic-hz", Switch, "yes"),
@@ -61,16 +76,17 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("lfu-decay-time", SMALL_COUNT, "1"),
     remembered("lfu-log-factor", SMALL_COUNT, "10"),
     remembered("list-compress-depth", SMALL_COUNT, "0"),
-    remembered("list-max-listpack-size", Number(-5, I32_MAX), "-2").also("list-max-ziplist-size"),
+    remembered("list-max-listpack-size", Number(-I32_MAX - 1, I32_MAX), "-2").also("list-max-ziplist-size"),
     remembered("loglevel", Words(&["debug", "verbose", "notice", "warning", "nothing"]), "notice"),
-    live("maxclients", Nothing, |node, _| node.options.conn_limit.to_string()),
+    live("maxclients", Number(1, 1_000_000), |node, _| node.options.conn_limit.to_string())
+        .try_set(effects::set_clients_max),
     live("maxmemory", Memory, |node, _| node.memory.limit_bytes().to_string())
-        .check(effects::check_memory).try_set(effects::set_memory).at_start(effects::start_with_memory),
+        .check(effects::check_memory).try_set(effects::set_memory),
     remembered("maxmemory-clients", Text, "0")
         .check(|_, value| effects::only("0", value, "clients have no common limit; use client-output-buffer-limit")),
     remembered("maxmemory-eviction-tenacity", Number(0, 100), "10"),
-    live("maxmemory-policy", Words(POLICIES), |node, place| super::policy(node, place).into())
-        .check(effects::check_policy),
+    live("maxmemory-policy", Words(POLICIES), |node, place| effects::policy(node, place).into())
+        .set(effects::set_policy),
     remembered("maxmemory-samples", Number(1, I32_MAX), "5"),
     remembered("min-replicas-max-lag", SMALL_COUNT, "10").also("min-slaves-max-lag"),
     remembered("min-replicas-to-write", SMALL_COUNT, "0").also("min-slaves-to-write")
@@ -82,7 +98,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         .check(|_, value| effects::only("no", value, "other hosts would still be served; choose them with --ip and --incoming_ip")),
     live("proto-max-bulk-len", Memory, |node, _| node.options.item_bytes_max.to_string()).instead("--max_item_size"),
     remembered("rdbcompression", Switch, "no"),
+    remembered("repl-backlog-size", Memory, "1048576"),
     remembered("replica-read-only", Switch, "yes").also("slave-read-only"),
+    remembered("replicaof", Nothing, "").also("slaveof").instead("--join and --redundancy"),
     remembered("requirepass", Nothing, "").instead("--requirepass_file"),
     live("save", Text, |node, _| persistence::save_points_text(&node.persistence.settings()))
         .check(|options, value| effects::needs_folder(options, !persistence::save_points(value)?.is_empty()))
@@ -97,6 +115,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         .check(|_, value| effects::only("no", value, "a failed snapshot stops no write; a failed log does, with --durability everysec or always")),
     remembered("stream-node-max-bytes", Memory, "4096"),
     remembered("stream-node-max-entries", COUNT, "100"),
+    // Linux takes no longer time.
+    live("tcp-keepalive", Number(0, 32_767), |node, _| settings(node).keepalive_s.load(Relaxed).to_string())
+        .set(|node, value| settings(node).keepalive_s.store(value.parse().unwrap_or(0), Relaxed)),
     live("timeout", SMALL_COUNT, |node, _| node.options.idle_timeout_s.to_string()).set(effects::set_timeout),
     remembered("tracking-table-max-keys", COUNT, "1000000").set(effects::track_at_most),
     remembered("zset-max-listpack-entries", COUNT, "128").also("zset-max-ziplist-entries"),

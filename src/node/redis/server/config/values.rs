@@ -4,6 +4,7 @@
 //! The words of errors are those of Redis 7.0, `config.c`.
 
 use crate::call::parse_integer;
+use crate::node::options::redis::memory;
 
 /// Which values a setting may have.
 #[derive(Clone, Copy, Debug)]
@@ -41,22 +42,6 @@ impl Takes {
             Events => events(text).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
         })
     }
-}
-
-/// `100mb`: with a `b` units are of 1,024, without it of 1,000.
-pub(super) fn memory(text: &str) -> Option<u64> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let unit: u64 = match text[digits..].to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    text[..digits].parse::<u64>().ok()?.checked_mul(unit)
 }
 
 /// The letters of `notify-keyspace-events` in the order in which Redis shows them.

@@ -1,0 +1,96 @@
+//! Eviction that spares the items without an expiry: Redis' `maxmemory-policy volatile-*`.
+//!
+//! ```text
+//!   extents by number:  | none expires | mixed | all expire | long value | open |
+//!                                        ^ hand: unused items with an expiry die where they lie, used ones lose one use
+//! ```
+//!
+//! Such an engine is one that may not evict (`room`), with one more source of dead memory. Compaction then frees the segments, so no
+//! item without an expiry ever depends on finding room. A segment in which nothing expires is passed in O(1).
+//!
+//! Lives here: the policy, and the choice of victims under it. Not here: the usual eviction (`eviction`), compaction (`compaction`).
+//! The rule is CLOCK, with the counters of the index.
+
+use super::Engine;
+use super::execute::Found;
+use super::index::Slot;
+use super::segment::{Location, Queue, State};
+use crate::time::{Expiry, Seconds};
+
+/// Which items may be evicted, outside the databases that are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Victims {
+    All,
+    Expiring,
+    None,
+}
+
+impl Engine {
+    /// Replaces `Options::eviction_disabled`. All engines of a node must be told the same.
+    pub(crate) fn choose_victims(&mut self, victims: Victims) {
+        self.options.eviction_disabled = victims != Victims::All;
+        self.may_refuse = self.keeps || self.options.eviction_disabled;
+        self.hand = (victims == Victims::Expiring).then_some(0);
+        // A claim would stay for ever: nobody evicts for it any more.
+        self.arena.note_claim(std::mem::take(&mut self.claimed_bytes), 0);
+    }
+
+    /// Whether `evict_expiring` has anything to evict.
+    pub(super) fn has_expiring(&self) -> bool {
+        self.hand.is_some() && self.counts.expiring_places().any(|place| !self.numbers.is_kept(place))
+    }
+
+    /// Evicts from the next extent that has items with an expiry: those with at most `uses_max` uses. False if there is none.
+    pub(super) fn evict_expiring(&mut self, uses_max: u32, now: Seconds) -> bool {
+        let Some(hand) = self.hand.filter(|_| self.has_expiring()) else { return false };
+        let end = self.log.extents_end();
+        let lap = || (hand..end).chain(0..hand.min(end));
+        // Open segments hold the newest items, and free nothing before they are full.
+        let next =
+            [State::Sealed, State::Open].into_iter().find_map(|state| lap().find(|&id| self.may_hold_victims(id, state)));
+        let Some(id) = next else { return false };
+        self.hand = Some(id + 1);
+        match self.log.extent(id as u32).value_record() {
+            Some(location) => _ = self.judge_expiring(location, uses_max, now),
+            None => self.judge_segment(id as u32, uses_max, now),
+        }
+        true
+    }
+
+    fn may_hold_victims(&self, id: usize, state: State) -> bool {
+        self.log.extent_if(id).is_some_and(|extent| {
+            let expires = |location| self.log.record(location).expiry() != Expiry::NEVER;
+            extent.state == state && extent.queue != Queue::Kept && extent.value_record().map_or(extent.may_expire, expires)
+        })
+    }
+
+    fn judge_segment(&mut self, id: u32, uses_max: u32, now: Seconds) {
+        let (mut offset, mut any_stays) = (0, false);
+        while let Some((location, next)) = self.log.next_record(id, offset) {
+            let record = self.log.record(location);
+            // A long value has a turn of its own, and a tombstone is needed for its whole time.
+            if record.expiry() != Expiry::NEVER && !record.is_extended() && !record.is_tombstone() {
+                any_stays |= self.judge_expiring(location, uses_max, now);
+            }
+            offset = next;
+        }
+        self.log.extent_mut(id).may_expire = any_stays;
+    }
+
+    /// Decides about a record with an expiry. Returns whether it lives on.
+    fn judge_expiring(&mut self, location: Location, uses_max: u32, now: Seconds) -> bool {
+        self.statistics.judged += 1;
+        let hash = self.hash_at(location);
+        let Some(place) = self.place_of(location, hash) else { return false };
+        let slot = self.index.slot(place);
+        if self.log.record(location).unreadable(now, self.fence) {
+            self.remove_unreadable(Found { place, location }, hash, now);
+        } else if slot.frequency() <= uses_max {
+            self.evict(place, hash, true);
+        } else {
+            self.index.update(place, Slot::live(location, slot.frequency() - 1, slot.fetched()));
+            return true;
+        }
+        false
+    }
+}

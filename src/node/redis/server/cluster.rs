@@ -1,0 +1,174 @@
+//! `CLUSTER`: a ring as the clients of a Redis cluster expect it (`--redis_cluster even`).
+//!
+//! ```text
+//!   client --slot of the key--> a node --the key's own hash--> its owner        never MOVED or ASK
+//! ```
+//!
+//! Such clients add up what all nodes say to DBSIZE, KEYS and SCAN, so in database 0 each node answers these for its own slots.
+//!
+//! Lives here: the answers. Not here: the rows and the slot of a key (`call::slots`), who has which slots (`topology`).
+//! Forms and the words of errors are those of Redis 7.2, `cluster.c`.
+
+pub(in crate::node) mod topology;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use self::topology::{Cards, Door, Master, Survey};
+use crate::call::query::Cluster;
+use crate::call::slots::{SLOTS_COUNT, slot_of};
+use crate::call::{Answer, parse_integer};
+use crate::node::control::sockets;
+use crate::node::redis::keyspace::Keyspace;
+use crate::node::redis::{Done, NO_INTEGER, RedisState, Refusal};
+use crate::node::state::NodeState;
+use crate::runtime::client::shown;
+
+/// The cluster as one client sees it. Its methods may wait for other nodes, so they belong on a worker.
+pub(in crate::node::redis) struct Sight {
+    survey: Survey,
+    keyspace: Keyspace,
+    cards: Arc<Cards>,
+    /// `--disable_dumping`.
+    hides_keys: bool,
+}
+
+impl Sight {
+    /// For the client with this socket, if there is one.
+    ///
+    /// # Errors
+    /// The node has no `--redis_cluster`.
+    pub fn of(node: &NodeState, redis: &RedisState, descriptor: Option<i32>) -> Result<Self, Refusal> {
+        check_enabled(node)?;
+        let called = descriptor.and_then(sockets::figures).and_then(|socket| socket.listener.split_once(':')?.1.parse().ok());
+        let survey = Survey::new(&node.options, &node.cores.shared, called, &redis.run_id).ok_or(DISABLED)?;
+        Ok(Self {
+            survey,
+            keyspace: redis.keyspace.clone(),
+            cards: redis.cards.clone(),
+            hides_keys: node.options.dump_disabled,
+        })
+    }
+
+    /// The slots of this node.
+    pub fn own_slots(&self) -> Range<u16> {
+        self.masters().into_iter().find(|master| master.is_me).map_or(0..0, |master| master.slots)
+    }
+
+    /// Answers a subcommand of `CLUSTER` for a client whose database is at this place.
+    pub fn answer(&self, query: Cluster, place: u8, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+        let own_id = || self.masters().into_iter().find(|master| master.is_me).map(|master| master.id).unwrap_or_default();
+        match query {
+            Cluster::KeySlot => answer.integer(slot_of(words[0]).into()),
+            Cluster::CountKeys => {
+                let slot = slot(words[0])?.ok_or("ERR Invalid slot")?;
+                answer.integer(self.keyspace.count_in(place, slot..slot + 1)? as i64);
+            }
+            Cluster::GetKeys if self.hides_keys => return Err("ERR telling names of keys is disabled on this node".into()),
+            Cluster::GetKeys => {
+                let count = usize::try_from(parse_integer(words[1]).ok_or(NO_INTEGER)?).ok();
+                let (slot, count) = slot(words[0])?.zip(count).ok_or("ERR Invalid slot or number of keys")?;
+                self.keyspace.keys_in(place, slot, count, answer)?;
+            }
+            Cluster::MyId => answer.bulk(own_id().as_bytes()),
+            Cluster::MyShardId => answer.bulk(topology::id_of(&own_id()).as_bytes()),
+            Cluster::Info => answer.verbatim(&info(&self.masters())),
+            Cluster::Nodes => answer.verbatim(&self.masters().iter().zip(1..).map(line).collect::<String>()),
+            Cluster::Slots => put_slots(&self.masters(), answer),
+            Cluster::Shards => put_shards(&self.masters(), self.survey.door, answer),
+            Cluster::Links => answer.array(0),
+            Cluster::Replicas => self.find(words[0]).map(|()| answer.array(0))?,
+            Cluster::FailureReports => self.find(words[0]).map(|()| answer.integer(0))?,
+            Cluster::Change => return Err(UNCHANGEABLE.into()),
+        }
+        Ok(())
+    }
+
+    fn masters(&self) -> Vec<Master> {
+        self.survey.masters(&self.keyspace, &self.cards)
+    }
+
+    fn find(&self, id: &[u8]) -> Done {
+        let is_known = self.masters().iter().any(|master| master.id.as_bytes() == id);
+        if is_known { Ok(()) } else { Err(format!("ERR Unknown node {}", shown(id))) }
+    }
+}
+
+/// All that `READONLY`, `READWRITE` and `ASKING` have to do: every node answers for every key.
+pub(in crate::node::redis) fn check_enabled(node: &NodeState) -> Done {
+    if node.cores.shared.databases.is_cluster() { Ok(()) } else { Err(DISABLED.into()) }
+}
+
+/// `None` for a number that is no slot.
+fn slot(word: &[u8]) -> Result<Option<u16>, Refusal> {
+    Ok(u16::try_from(parse_integer(word).ok_or(NO_INTEGER)?).ok().filter(|slot| *slot < SLOTS_COUNT))
+}
+
+fn with_slots(masters: &[Master]) -> impl Iterator<Item = &Master> {
+    masters.iter().filter(|master| !master.slots.is_empty())
+}
+
+fn info(masters: &[Master]) -> String {
+    let (known, size) = (masters.len(), with_slots(masters).count());
+    let epoch = masters.iter().position(|master| master.is_me).map_or(0, |index| index + 1);
+    format!(
+        "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS_COUNT}\r\ncluster_slots_ok:{SLOTS_COUNT}\r\ncluster_slots_pfail:0\r\n\
+         cluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\ncluster_current_epoch:{known}\r\n\
+         cluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n\
+         total_cluster_links_buffer_limit_exceeded:0\r\n"
+    )
+}
+
+/// A line of `CLUSTER NODES`. Masters have different epochs in Redis; the bus is the client port here.
+fn line((master, epoch): (&Master, u32)) -> String {
+    let Master { id, host, port, slots, is_me } = master;
+    let flags = if *is_me { "myself,master" } else { "master" };
+    let slots = if slots.is_empty() { String::new() } else { format!(" {}-{}", slots.start, slots.end - 1) };
+    format!("{id} {host}:{port}@{port} {flags} - 0 0 {epoch} connected{slots}\n")
+}
+
+fn put_borders(slots: &Range<u16>, answer: &mut Answer<'_>) {
+    answer.integer(slots.start.into());
+    answer.integer(i64::from(slots.end) - 1);
+}
+
+fn put_slots(masters: &[Master], answer: &mut Answer<'_>) {
+    answer.array(with_slots(masters).count());
+    for master in with_slots(masters) {
+        answer.array(3);
+        put_borders(&master.slots, answer);
+        answer.array(4);
+        answer.bulk(master.host.as_bytes());
+        answer.integer(master.port.into());
+        answer.bulk(master.id.as_bytes());
+        answer.map(0);
+    }
+}
+
+fn put_shards(masters: &[Master], door: Door, answer: &mut Answer<'_>) {
+    answer.array(masters.len());
+    for master in masters {
+        answer.map(2);
+        answer.bulk(b"slots");
+        if master.slots.is_empty() {
+            answer.array(0);
+        } else {
+            answer.array(2);
+            put_borders(&master.slots, answer);
+        }
+        answer.bulk(b"nodes");
+        answer.array(1);
+        answer.map(7);
+        let port = if door == Door::Tls { "tls-port" } else { "port" };
+        ["id", &master.id, port].iter().for_each(|text| answer.bulk(text.as_bytes()));
+        answer.integer(master.port.into());
+        let texts = ["ip", &master.host, "endpoint", &master.host, "role", "master", "replication-offset"];
+        texts.iter().for_each(|text| answer.bulk(text.as_bytes()));
+        answer.integer(0);
+        ["health", "online"].iter().for_each(|text| answer.bulk(text.as_bytes()));
+    }
+}
+
+/// Clients compare these words, so the remedy (`--redis_cluster even`) cannot be among them.
+const DISABLED: &str = "ERR This instance has cluster support disabled";
+const UNCHANGEABLE: &str = "ERR the nodes of a ring share the slots evenly; change the ring with `pbcache ring`";

@@ -1,0 +1,239 @@
+//! Which node has which slots, and where clients reach it.
+//!
+//! ```text
+//!   owners by id:   a        b (down)    c         d (leaving)      each node that is up tells its card: its host and ports
+//!   slots:          0-8191               8192-16383
+//! ```
+//!
+//! Nothing is agreed on: a node that divides the slots differently for a moment sends a client to another node, which answers as well.
+//! A node without `--redis_cluster`, or of an older release, has no card and gets no slots.
+//!
+//! Lives here: cards, their cache, the division. Not here: the answers (`cluster`), who is in the ring (`membership`).
+
+use std::collections::HashMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::call::slots::SLOTS_COUNT;
+use crate::cluster::view::{Node, View};
+use crate::membership::gossip::Reach;
+use crate::node::control::exchange::{Caller, PeerReply, at_once};
+use crate::node::options::Options;
+use crate::node::redis::keyspace::Keyspace;
+use crate::peer::frame::MemberVerb;
+use crate::protocol::Protocols;
+use crate::runtime::mesh::Shared;
+
+/// The question for a node's card, sent as `MemberVerb::Keys`. An older release refuses it.
+pub(in crate::node) const QUESTION: &[u8] = b"redis cluster card";
+
+/// What a node tells of its ports for Redis clients, as JSON. Its address in the ring says the rest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::node) struct Card {
+    /// `cluster-announce-ip`.
+    host: Option<String>,
+    /// `cluster-announce-port`: it stands for both of the following.
+    announced_port: Option<u16>,
+    /// The port of its address serves Redis clients.
+    has_main_port: bool,
+    redis_port: Option<u16>,
+    /// A port for TLS beside plain ones.
+    tls_port: Option<u16>,
+}
+
+/// The kind of port that a client has connected to. It is sent to the same kind on other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Door {
+    Main,
+    Redis,
+    Tls,
+}
+
+/// A node as a client sees it.
+pub(super) struct Master {
+    /// Forty hexadecimal digits.
+    pub id: String,
+    pub host: String,
+    pub port: u16,
+    /// Empty for the asked node if it owns no keys.
+    pub slots: Range<u16>,
+    pub is_me: bool,
+}
+
+/// The cards of other nodes, by address.
+#[derive(Default)]
+pub(in crate::node) struct Cards {
+    known: Mutex<HashMap<String, (Option<Card>, Instant)>>,
+}
+
+/// A client's question about the topology, with all that another thread needs to answer it.
+pub(super) struct Survey {
+    card: Card,
+    pub door: Door,
+    /// Name and address of this node for as long as it is alone.
+    lone: (String, String),
+}
+
+impl Card {
+    /// `None` without `--redis_cluster`.
+    pub fn of(options: &Options, shared: &Shared) -> Option<Self> {
+        let texts = shared.services.settings.texts().clone();
+        let given = |port: u16| (port != 0).then_some(port);
+        shared.databases.is_cluster().then(|| Self {
+            host: Some(texts.announced_host).filter(|host| !host.is_empty()),
+            announced_port: given(texts.announced_port),
+            has_main_port: options.protocols == Protocols::Any && !options.addresses.is_empty(),
+            redis_port: options.redis_port,
+            tls_port: tls_port(shared).map(|port| given(texts.announced_tls_port).unwrap_or(port)),
+        })
+    }
+
+    /// Where the clients of a door find the node that has this card and this address; `None` if they cannot.
+    fn endpoint(&self, address: &str, door: Door) -> Option<(String, u16)> {
+        let (host, port) = address.rsplit_once(':')?;
+        let main_port = port.parse().ok().filter(|_| self.has_main_port);
+        let port = match door {
+            Door::Main => self.announced_port.or(main_port).or(self.redis_port),
+            Door::Redis => self.announced_port.or(self.redis_port).or(main_port),
+            Door::Tls => self.tls_port,
+        };
+        let host = self.host.as_deref().unwrap_or_else(|| host.trim_matches(['[', ']']));
+        is_host(host).then_some((host.into(), port?))
+    }
+}
+
+/// Whether a text can stand for a host in a line of `CLUSTER NODES`.
+pub(in crate::node::redis) fn is_host(text: &str) -> bool {
+    (1..=255).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte))
+}
+
+fn tls_port(_: &Shared) -> Option<u16> {
+    None
+}
+
+impl Survey {
+    /// For a client that has connected to `called`, or to a unix socket. `None` without `--redis_cluster`.
+    pub fn new(options: &Options, shared: &Shared, called: Option<SocketAddr>, run_id: &str) -> Option<Self> {
+        let door = match called.map(|called| called.port()) {
+            port @ Some(_) if port == tls_port(shared) => Door::Tls,
+            port @ Some(_) if port == options.redis_port => Door::Redis,
+            _ => Door::Main,
+        };
+        let listening = options.addresses.first().copied().unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
+        let mut own = match called {
+            Some(called) if door == Door::Main => called,
+            Some(called) => SocketAddr::new(called.ip(), listening.port()),
+            None => listening,
+        };
+        own.set_ip(if own.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { own.ip().to_canonical() });
+        let advertised = options.advertise.as_deref().map(|host| crate::node::options::with_port(host, listening.port()));
+        let name = options.node_id.as_deref().or(advertised.as_deref()).unwrap_or(run_id).into();
+        Some(Self { card: Card::of(options, shared)?, door, lone: (name, advertised.unwrap_or_else(|| own.to_string())) })
+    }
+
+    /// The nodes with slots in the order of these, and this node in any case. May wait for other nodes.
+    pub fn masters(&self, keyspace: &Keyspace, cards: &Cards) -> Vec<Master> {
+        let master = |name: &str, (host, port), is_me| Master { id: id_of(name), host, port, slots: 0..0, is_me };
+        let own = |name: &str, address: &str| master(name, self.card.endpoint(address, self.door).unwrap_or_default(), true);
+        let (mut masters, mut guest) = (Vec::new(), None);
+        match keyspace.published.view().zip(keyspace.caller.as_ref()) {
+            None => masters.push(own(&self.lone.0, &self.lone.1)),
+            Some((view, caller)) => {
+                let found = cards.of(&live_owners(keyspace, &view), caller);
+                for Node { entry, peer, .. } in &view.nodes {
+                    if *peer == view.me {
+                        let me = own(entry.id.as_str(), &entry.address);
+                        if stays_owner(&view, view.me) { masters.push(me) } else { guest = Some(me) }
+                    } else if let Some(endpoint) =
+                        found.get(&entry.address).and_then(|card| card.endpoint(&entry.address, self.door))
+                    {
+                        masters.push(master(entry.id.as_str(), endpoint, false));
+                    }
+                }
+            }
+        }
+        // Clients give up on a cluster with a gap in its slots.
+        if masters.is_empty() {
+            masters.extend(guest.take());
+        }
+        let count = masters.len();
+        let border = |index: usize| (index * usize::from(SLOTS_COUNT) / count) as u16;
+        masters.iter_mut().enumerate().for_each(|(index, master)| master.slots = border(index)..border(index + 1));
+        masters.extend(guest);
+        masters
+    }
+}
+
+/// The same name gives the same id on every node.
+pub(super) fn id_of(name: &str) -> String {
+    blake3::hash(name.as_bytes()).to_hex()[..40].into()
+}
+
+/// A leaving node loses its slots at once, so that clients have moved on when it ends.
+fn stays_owner(view: &View, peer: crate::cluster::view::PeerId) -> bool {
+    view.index_of(peer).is_some() && view.target.as_ref().is_none_or(|target| target.has(peer))
+}
+
+/// The addresses of the other owners that neither gossip nor a link has lost.
+fn live_owners<'v>(keyspace: &Keyspace, view: &'v View) -> Vec<&'v str> {
+    let away = keyspace.cores.ask_one(0, |core| {
+        let Some(cluster) = &core.context.shard.cluster else { return Vec::new() };
+        let links = cluster.links.ids().map(|id| cluster.links.link(id));
+        links.filter(|link| link.state.is_away()).map(|link| link.node).collect()
+    });
+    let (away, gossip) = (away.unwrap_or_default(), keyspace.published.gossip());
+    let is_live = |node: &&Node| {
+        !away.contains(&node.peer) && gossip.as_ref().is_none_or(|gossip| gossip.reach(&node.entry.id) != Reach::Down)
+    };
+    let owners = view.nodes.iter().filter(|node| node.peer != view.me && stays_owner(view, node.peer));
+    owners.filter(is_live).map(|node| node.entry.address.as_str()).collect()
+}
+
+impl Cards {
+    /// The cards of those nodes that have one. Clients that ask at the same time share one round of questions.
+    fn of(&self, addresses: &[&str], caller: &Caller) -> HashMap<String, Card> {
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.retain(|address, _| addresses.contains(&address.as_str()));
+        let is_stale = |address: &&str| known.get(*address).is_none_or(|(_, asked)| asked.elapsed() >= CARD_AGE_MAX);
+        let stale: Vec<&str> = addresses.iter().copied().filter(is_stale).collect();
+        let caller = Caller { patience: PATIENCE, ..caller.clone() };
+        for (address, reply) in
+            stale.iter().zip(at_once(&stale, |address| caller.ask(address, MemberVerb::Keys, QUESTION).ok()))
+        {
+            let card = match reply {
+                Some(PeerReply::Text(text)) => serde_json::from_str(&text).unwrap_or(None),
+                Some(refusal) if !refusal.is_busy() => None,
+                // Slow is not down: slots that came and went with the load would upset a client's SCAN.
+                _ => known.remove(*address).and_then(|(card, _)| card),
+            };
+            known.insert((*address).into(), (card, Instant::now()));
+        }
+        known.iter().filter_map(|(address, (card, _))| Some((address.clone(), card.clone()?))).collect()
+    }
+}
+
+/// How long a card is trusted. A node that restarts with other ports is away in between, which drops its card sooner.
+const CARD_AGE_MAX: Duration = Duration::from_secs(2);
+/// Longest wait for another node: ioredis gives `CLUSTER SLOTS` one second.
+const PATIENCE: Duration = Duration::from_millis(400);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes of later releases must read these bytes.
+    #[test]
+    fn a_card_keeps_its_bytes_and_tells_each_door_its_port() {
+        let text = r#"{"host":null,"announced_port":null,"has_main_port":true,"redis_port":6379,"tls_port":null}"#;
+        let card: Card = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&card).unwrap(), text);
+        let ports = [Door::Main, Door::Redis, Door::Tls].map(|door| card.endpoint("[fd00::1]:11211", door));
+        assert_eq!(ports, [Some(("fd00::1".into(), 11211)), Some(("fd00::1".into(), 6379)), None]);
+        assert_eq!(Card { host: Some("a b\n".into()), ..card }.endpoint("h:1", Door::Main), None);
+    }
+}

@@ -1,0 +1,66 @@
+//! `client-output-buffer-limit`: for each class of clients a hard limit, a soft limit, and the seconds that the soft one may be exceeded.
+//!
+//! Lives here: its syntax and its value. Not here: the rule (`runtime::settings`), the closing (`runtime::pump`, `runtime::connection`).
+//! The words of errors are those of Redis 7.2, `config.c`.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::node::options::redis::memory;
+use crate::node::state::NodeState;
+use crate::runtime::listening;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Class {
+    Normal,
+    /// No client is one, so its limits hold without effort.
+    Replica,
+    Pubsub,
+}
+
+/// `class hard soft seconds`, any number of times.
+pub(super) fn parse(text: &str) -> Result<Vec<(Class, [u64; 3])>, &'static str> {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let (groups, []) = words.as_chunks::<4>() else { return Err("Wrong number of arguments in buffer limit configuration.") };
+    let read = |&[class, hard, soft, seconds]: &[&str; 4]| {
+        let class = match class.to_ascii_lowercase().as_str() {
+            "normal" => Class::Normal,
+            "replica" | "slave" => Class::Replica,
+            "pubsub" => Class::Pubsub,
+            _ => return Err("Invalid client class specified in buffer limit configuration."),
+        };
+        match (memory(hard), memory(soft), seconds.parse::<u32>()) {
+            (Some(hard), Some(soft), Ok(seconds)) => Ok((class, [hard, soft, seconds.into()])),
+            _ => Err("Error in hard, soft or soft_seconds setting in buffer limit configuration."),
+        }
+    };
+    groups.iter().map(read).collect()
+}
+
+pub(super) fn get(node: &NodeState, _: u8) -> String {
+    let settings = &node.cores.shared.services.settings;
+    let mut pubsub = settings.listener_output.get();
+    pubsub[0] = listening::hard_limit_bytes(&settings.listener_output, node.memory.arena.limit_bytes());
+    let text = |[hard, soft, seconds]: [u64; 3]| format!("{hard} {soft} {seconds}");
+    format!("normal {} slave 0 0 0 pubsub {}", text(settings.normal_output.get()), text(pubsub))
+}
+
+pub(super) fn set(node: &mut NodeState, value: &str) -> Result<(), String> {
+    let (limits, shared) = (parse(value)?, &node.cores.shared);
+    // Only the pump, which has an io_uring of its own, knows how much of a reply is unread.
+    let needs_pump = |&(class, [hard, soft, _]): &(Class, [u64; 3])| {
+        (class == Class::Normal && hard > 0) || (class != Class::Replica && soft > 0)
+    };
+    if limits.iter().any(needs_pump)
+        && node.cores.ask_one(0, |core| core.context.mesh.own_state().uring_fd.load(Relaxed)) == Some(0)
+    {
+        return Err("with --io streams only the hard limit of pubsub is enforced; give 0 for the others".into());
+    }
+    for (class, numbers) in limits {
+        match class {
+            Class::Normal => shared.services.settings.normal_output.set(numbers),
+            Class::Replica => {}
+            Class::Pubsub => shared.services.settings.listener_output.set(numbers),
+        }
+    }
+    Ok(())
+}
