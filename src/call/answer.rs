@@ -43,7 +43,7 @@ impl<'w> Answer<'w> {
         self.protocol
     }
 
-    pub(super) fn output(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn output(&mut self) -> &mut Vec<u8> {
         self.output
     }
 

@@ -49,12 +49,15 @@ pub(super) struct Here<'e> {
     is_prepared: bool,
     /// The value comes back from a loan, where its length was checked.
     is_returned: bool,
+    /// A script reads the answer, so no part of it can be written later.
+    is_scripted: bool,
 }
 
 impl<'e> Here<'e> {
     #[inline]
     pub(super) fn new(engine: &'e mut Engine, database: u8, now: Timestamp) -> Self {
-        Self { engine, database, now, named: None, shown: None, refused: None, is_prepared: false, is_returned: false }
+        let (is_prepared, is_returned, is_scripted) = (false, false, false);
+        Self { engine, database, now, named: None, shown: None, refused: None, is_prepared, is_returned, is_scripted }
     }
 
     /// The key of a name.
@@ -483,7 +486,7 @@ impl Keys for Here<'_> {
     }
 
     fn defer(&mut self, offset: usize, source: Box<dyn deferred::Source>) -> Option<Box<dyn deferred::Source>> {
-        self.engine.long_answer.add(offset, source)
+        if self.is_scripted { Some(source) } else { self.engine.long_answer.add(offset, source) }
     }
 
     fn peek(&mut self, key: &[u8]) -> Option<Stored<'_>> {

@@ -34,7 +34,7 @@ pub(crate) enum Reach {
 impl Reach {
     /// O(length of the text).
     pub(super) fn of(registry: &Registry, text: &[u8]) -> Self {
-        let look = Look::new(registry, text);
+        let Some(look) = Look::new(registry, text) else { return Self::Open };
         (0..look.tokens.len()).map(|at| look.reach_at(at)).max().unwrap_or(Self::Closed)
     }
 }
@@ -51,7 +51,8 @@ struct Look<'a> {
 }
 
 impl<'a> Look<'a> {
-    fn new(registry: &'a Registry, text: &'a [u8]) -> Self {
+    /// `None` where a bracket stays open.
+    fn new(registry: &'a Registry, text: &'a [u8]) -> Option<Self> {
         let tokens = tokens(text);
         let (mut behind, mut open): (Vec<_>, Vec<_>) = ((1..=tokens.len()).collect(), Vec::new());
         for (at, token) in tokens.iter().enumerate() {
@@ -61,13 +62,16 @@ impl<'a> Look<'a> {
                 _ => {}
             }
         }
+        if !open.is_empty() {
+            return None;
+        }
         let mut look = Self { registry, tokens, behind, key_names: HashSet::new(), other_names: HashSet::new() };
         let mut at = 0;
         while at < look.tokens.len() {
             at = look.note_names(at);
         }
         look.key_names.retain(|name| !look.other_names.contains(name));
-        look
+        Some(look)
     }
 
     fn from(&self, at: usize) -> &[Token<'a>] {
@@ -301,7 +305,7 @@ mod tests {
             assert_eq!(Reach::of(crate::types::built_in(), text.as_bytes()), expected, "{text}");
             // No piece of a script is too odd to be looked at.
             for end in 0..text.len() {
-                [&text[..end], &text[end..]].map(|piece| Reach::of(crate::types::built_in(), piece.as_bytes()));
+                _ = [&text[..end], &text[end..]].map(|piece| Reach::of(crate::types::built_in(), piece.as_bytes()));
             }
         }
     }

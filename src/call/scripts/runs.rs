@@ -26,6 +26,8 @@ pub(crate) struct Runs {
     pub busy_ms: AtomicU64,
     /// `--script_memory`: for the interpreter of each thread.
     pub memory_bytes: AtomicUsize,
+    /// Bytes that all interpreters hold between scripts, about.
+    pub held_bytes: AtomicUsize,
     /// Scripts that have ended by each [`Ending`].
     ended: [AtomicU64; Ending::ALL.len()],
     listed: Mutex<Vec<Arc<Run>>>,
@@ -62,12 +64,13 @@ impl Ending {
 
 impl Default for Runs {
     fn default() -> Self {
-        let (clock, ended, listed, busy_count) = Default::default();
+        let (clock, held_bytes, ended, listed, busy_count) = Default::default();
         Self {
             clock,
             limit_ms: 60_000.into(),
             busy_ms: 5000.into(),
             memory_bytes: (64 << 20).into(),
+            held_bytes,
             ended,
             listed,
             busy_count,

@@ -3,7 +3,7 @@
 //! Nothing else runs on the core meanwhile, so the script is atomic without locks. Its writes cannot be taken back: once it has written, it
 //! may overdraw the memory as a transaction does.
 //!
-//! Lives here: memory and tracking for each command of a script. Not here: the interpreter (`types::script`), which scripts run in place
+//! Lives here: memory for each command of a script. Not here: the interpreter (`types::script`), which scripts run in place
 //! (`runtime`).
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::call::scripts::{Host, Scripts, Step};
 use crate::call::{Done, Fault, Keys, flag};
 use crate::command::Call;
 use crate::engine::Engine;
-use crate::key::KeyBuffer;
+use crate::key::{Key, KeyBuffer};
 
 impl Engine {
     /// Shares the scripts of its node from now on.
@@ -36,7 +36,7 @@ impl Host for Here<'_> {
         let (now, named) = (self.now, self.named.filter(|_| database == self.database));
         self.shown = None;
         self.engine.note_step(step, database, now)?;
-        let mut run = |engine: &mut Engine| run(&mut Here { named, ..Here::new(engine, database, now) });
+        let mut run = |engine: &mut Engine| run(&mut Here { named, is_scripted: true, ..Here::new(engine, database, now) });
         if step.spec.flags & flag::WRITE == 0 {
             return run(self.engine);
         }
@@ -67,7 +67,7 @@ impl Here<'_> {
     #[cold]
     fn would_be_too_long(&mut self, step: &Step<'_>, database: u8) -> bool {
         let mut buffer = KeyBuffer::new();
-        let key = step.words.get(1).and_then(|name| crate::key::Key::in_database(name, database, &mut buffer));
+        let key = step.words.get(1).and_then(|name| Key::in_database(name, database, &mut buffer));
         let more = step.words.iter().map(|word| word.len()).sum();
         key.is_some_and(|key| self.engine.is_too_long(&key, Call { number: step.number, ..Call::default() }, more, self.now))
     }

@@ -1,14 +1,39 @@
-//! Lua scripts.
+//! Lua scripts: `EVAL` and its relatives.
 //!
-//! Lives here: the rows. Not here: where values lie (`engine`).
+//! ```text
+//!   EVALSHA --> call::scripts: the text --> interpreter: one for each thread, with the compiled function
+//!                                              |  redis.call --> commands --> Host --> handler --> RESP --> values: to Lua
+//!                                              |  every 1,000 instructions: watch
+//!                                              +--> result --> values: to RESP
+//! ```
+//!
+//! A script that has begun always answers, be it with an error: its writes stay, and so do their events.
+//!
+//! Lives here: the rows, and the course of one script. Not here: where it runs (`runtime`, `node::redis::transactions`), what it may use
+//! (`globals`). Results and the words of errors are those of Redis 7.2, which scripts and clients rely on.
 
-use mlua::{Lua, Value, Variadic};
+mod commands;
+mod globals;
+mod interpreter;
+mod libraries;
+mod memory;
+mod redis;
+mod shebang;
+mod stack;
+mod standard;
+mod values;
+mod watch;
 
+use std::sync::Arc;
+
+use self::commands::Caller;
+use self::interpreter::{Failure, Interpreter};
+use self::watch::{Stop, Watch};
 use crate::call::definition::{Definition, Group};
 use crate::call::movable::Movable;
 use crate::call::query::{Query, Script};
-use crate::call::scripts::{Request, Step};
-use crate::call::{Answer, Done, Fault, Protocol, Work, flag};
+use crate::call::scripts::{Ending, Reach, Request, Scripts, Sha};
+use crate::call::{Answer, Done, Fault, Work, flag};
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[Definition] = &[
@@ -42,78 +67,87 @@ const fn runs(name: &'static str, flags: u32) -> Definition {
     Group::Scripting.command(name, -3, flags, eval).movable_keys(Movable::Script, uses)
 }
 
-/// Whether a text is a script.
-pub(crate) fn check(_: &[u8]) -> Result<(), String> {
-    Ok(())
+/// Compiles a text, and keeps nothing of it.
+///
+/// # Errors
+/// Why it is no script.
+pub(crate) fn check(scripts: &Arc<Scripts>, text: &[u8]) -> Result<(), Fault> {
+    let interpreter = Interpreter::new(scripts)?;
+    Watch::new(&scripts.runs, None).during(|| interpreter.compile(text)).map(drop)
 }
 
 fn eval(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let request = Request::of(words)?;
+    let interpreter = Interpreter::take(work.keys.host().ok_or(NO_HOST)?.scripts())?;
+    let done = run(work, &request, &interpreter);
+    interpreter.put_back();
+    done
+}
+
+fn run(work: &mut Work<'_>, request: &Request<'_, '_>, interpreter: &Interpreter) -> Result<Done, Fault> {
     let Work { keys, answer, now, random, events, registry } = work;
-    let host = keys.host().ok_or(Fault::Line("ERR scripts cannot run here"))?;
-    let script = host.scripts().with(registry, request.source, Clone::clone)?;
-    let lua = Lua::new();
-    let result = lua.scope(|scope| {
-        let call = scope.create_function_mut(|lua, words: Variadic<mlua::LuaString>| {
-            let words: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-            let number = words.first().and_then(|name| registry.find(&String::from_utf8_lossy(name).to_lowercase()));
-            let number = number.ok_or(mlua::Error::runtime("Unknown Redis command called from script"))?;
-            let step =
-                Step { number, spec: &registry.specs()[usize::from(number)], words: &words, selected: None, must_go_on: true };
-            let mut bytes = Vec::new();
-            let done = match step.spec.flags & flag::SERVER {
-                0 if host.forward(&step, &mut Answer::new(&mut bytes, Protocol::Resp2)) == Ok(true) => Ok(Done::Answered),
-                0 => host.execute(&step, &mut |keys| {
-                    let (answer, events) = (Answer::new(&mut bytes, Protocol::Resp2), events.as_deref_mut());
-                    (step.spec.run)(&mut Work { keys, answer, now: *now, random, events, registry }, &words)
-                }),
-                _ => host.ask(&step, &mut Answer::new(&mut bytes, Protocol::Resp2)).map(|()| Done::Answered),
-            };
-            done.map_err(|fault| mlua::Error::runtime(format!("{fault:?}")))?;
-            read(lua, &mut &bytes[..])
-        })?;
-        lua.globals().set("redis", lua.create_table_from([("call", call)])?)?;
-        for (name, words) in [("KEYS", request.keys), ("ARGV", request.arguments)] {
-            lua.globals().set(name, words.iter().map(|word| lua.create_string(word)).collect::<Result<Vec<_>, _>>()?)?;
+    let (databases_count, word_bytes_max) = (keys.databases_count(), keys.value_bytes_max());
+    let host = keys.host().ok_or(NO_HOST)?;
+    let watch = Watch::new(&interpreter.scripts.runs, host.core());
+    let function = watch.during(|| interpreter.function(registry, request.source))?;
+    let flags = function.flags;
+    if flags.is_declared && !flags.is_read_only {
+        if request.is_read_only {
+            return Err(Fault::Line("ERR Can not execute a script with write flag using *_ro command."));
         }
-        lua.load(&*script.text).call::<Value>(())
-    });
-    write(&result.map_err(|error| Fault::Text(format!("ERR {error}").replace('\n', " ")))?, answer);
+        if !flags.allows_oom {
+            host.admit().map_err(|fault| if fault == Fault::Full { FULL } else { fault })?;
+        }
+    }
+    let mut caller = Caller {
+        host,
+        watch: &watch,
+        registry,
+        now: *now,
+        random,
+        events: events.as_deref_mut(),
+        only_keys: (function.reach == Reach::Closed).then_some(request.keys),
+        is_read_only: request.is_read_only || flags.is_read_only,
+        is_admitted: flags.is_declared,
+        databases_count,
+        word_bytes_max,
+        reply: interpreter.reply.take(),
+        so_far: Default::default(),
+    };
+    let start = answer.output().len();
+    let result = watch.during(|| caller.during(|| interpreter.run(&function, request, answer)));
+    interpreter.reply.set(caller.reply);
+    if result.is_err() || watch.stop().is_some() {
+        answer.output().truncate(start);
+        fail(&watch, &function.sha, result.err().unwrap_or_default(), answer)?;
+    }
     Ok(Done::Answered)
 }
 
-fn read(lua: &Lua, bytes: &mut &[u8]) -> mlua::Result<Value> {
-    let Some(end) = memchr::memchr(b'\r', bytes) else { return Ok(Value::Boolean(false)) };
-    let (line, rest) = (&bytes[..end], &bytes[end + 2..]);
-    *bytes = rest;
-    Ok(match (line[0], crate::call::parse_integer(&line[1..]).unwrap_or(0)) {
-        (b':', number) => Value::Number(number as f64),
-        (_, -1) => Value::Boolean(false),
-        (b'$', length) => {
-            *bytes = &rest[length as usize + 2..];
-            Value::String(lua.create_string(&rest[..length as usize])?)
-        }
-        (b'*', count) => {
-            Value::Table(lua.create_sequence_from((0..count).map(|_| read(lua, bytes)).collect::<Result<Vec<_>, _>>()?)?)
-        }
-        _ => Value::Table(lua.create_table_from([("ok", lua.create_string(&line[1..])?)])?),
-    })
+/// Answers for a script that has not come to its end.
+#[cold]
+fn fail(watch: &Watch<'_>, sha: &Sha, failure: Failure, answer: &mut Answer<'_>) -> Result<(), Fault> {
+    let ending = match watch.stop() {
+        Some(Stop::ByHost) => return Err(Fault::Busy),
+        Some(Stop::Ended(ending)) => Some(ending),
+        None => failure.is_out_of_memory.then_some(Ending::OutOfMemory),
+    };
+    let mut message = failure.message;
+    if let Some(ending) = ending {
+        watch.runs.note_ended(ending, sha, watch.has_written());
+        let why = match ending {
+            Ending::Killed => "Script killed by user with SCRIPT KILL...",
+            Ending::OutOfTime => "Script ran longer than --script_seconds allows.",
+            Ending::OutOfMemory => "Script needs more memory than --script_memory allows.",
+        };
+        let part = if watch.has_written() { " It was executed in part: its writes so far stay." } else { "" };
+        message = format!("ERR {why}{part}").into_bytes();
+    }
+    let place = failure.line.map_or_else(String::new, |line| format!(", on @user_script:{line}"));
+    message.extend_from_slice(format!(" script: {}{place}.", sha.escape_ascii()).as_bytes());
+    values::write_line(b'-', &message, answer);
+    Ok(())
 }
 
-fn write(value: &Value, answer: &mut Answer<'_>) {
-    match value {
-        Value::Integer(number) => answer.integer(*number),
-        Value::Number(number) => answer.integer(*number as i64),
-        Value::Boolean(true) => answer.integer(1),
-        Value::String(text) => answer.bulk(&text.as_bytes()),
-        Value::Table(table) => match table.get::<String>("ok") {
-            Ok(status) => answer.simple(&status),
-            Err(_) => {
-                answer.array(table.sequence_values::<Value>().count());
-                table.sequence_values().flatten().for_each(|value| write(&value, answer));
-            }
-        },
-        _ => answer.null(),
-    }
-}
+const NO_HOST: Fault = Fault::Line("ERR scripts cannot run here");
+const FULL: Fault = Fault::Line("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'.");

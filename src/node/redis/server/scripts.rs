@@ -2,16 +2,24 @@
 //!
 //! Lives here: their answers. Not here: the table of scripts (`call::scripts`), the interpreter (`types::script`).
 
+use std::sync::Arc;
+
 use crate::call::query::Script;
 use crate::call::scripts::Scripts;
 use crate::call::{Answer, Fault, Registry};
 use crate::node::redis::{Done, Refusal};
 use crate::types::script;
 
-pub(crate) fn answer(scripts: &Scripts, registry: &Registry, query: Script, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+pub(crate) fn answer(
+    scripts: &Arc<Scripts>,
+    registry: &Registry,
+    query: Script,
+    words: &[&[u8]],
+    answer: &mut Answer<'_>,
+) -> Done {
     match query {
         Script::Load => {
-            script::check(words[0])?;
+            script::check(scripts, words[0]).map_err(refusal)?;
             answer.bulk(&scripts.add(registry, words[0], true).map_err(refusal)?.sha);
         }
         Script::Exists => {
@@ -37,6 +45,7 @@ pub(crate) fn answer(scripts: &Scripts, registry: &Registry, query: Script, word
 fn refusal(fault: Fault) -> Refusal {
     match fault {
         Fault::Line(line) => line.into(),
-        other => format!("ERR {other:?}"),
+        Fault::Text(text) => text,
+        _ => crate::call::OUT_OF_MEMORY.into(),
     }
 }

@@ -8,27 +8,20 @@
 mod bits;
 mod json;
 mod msgpack;
-mod stack;
 mod structs;
 
-use mlua::{Lua, Table, Value};
-
-use self::stack::{Library, library};
+use super::stack::{self, Contents, Item, Library};
 
 /// The libraries with their global names.
-pub(super) fn tables(lua: &Lua) -> mlua::Result<[(&'static str, Table); 4]> {
-    let json = library(lua, json::FUNCTIONS)?;
-    json.raw_set("null", Value::NULL)?;
-    Ok([
-        ("cjson", json),
-        ("cmsgpack", library(lua, msgpack::FUNCTIONS)?),
-        ("struct", library(lua, structs::FUNCTIONS)?),
-        ("bit", library(lua, bits::FUNCTIONS)?),
-    ])
-}
+pub(super) const TABLES: [Contents; 4] = [
+    ("cjson", json::FUNCTIONS, &[("null", Item::Null)]),
+    ("cmsgpack", msgpack::FUNCTIONS, &[]),
+    ("struct", structs::FUNCTIONS, &[]),
+    ("bit", bits::FUNCTIONS, &[]),
+];
 
 /// Undoes the settings of the script that has ended, so that the next one does not meet them.
-pub(super) fn reset(_: &Lua) {
+pub(super) fn reset() {
     json::reset();
     stack::trim_buffer();
 }

@@ -1,0 +1,145 @@
+//! The watch over the running script, which ends it when its time is over or somebody kills it.
+//!
+//! ```text
+//!   Lua's hook, every 1,000 instructions -----------+
+//!   commands, patterns, sorting: `spend` ----------+--> look at the clock and at `Runs` --> an error that `pcall` passes on
+//! ```
+//!
+//! A script that ends before the first look reads no clock.
+//!
+//! Lives here: when to look, and the unsafe pointer by which functions that Lua calls find the watch. Not here: the limits (`call::scripts`).
+
+use std::cell::{Cell, RefCell};
+use std::ffi::c_int;
+use std::sync::Arc;
+
+use mlua::ffi;
+
+use super::stack::Stack;
+use crate::call::scripts::{Ending, Run, Runs};
+
+pub(super) struct Watch<'r> {
+    pub runs: &'r Runs,
+    core: Option<u16>,
+    /// The time of the first look.
+    started_ms: Cell<Option<u64>>,
+    /// Work until the next look.
+    credit: Cell<usize>,
+    has_written: Cell<bool>,
+    stop: Cell<Option<Stop>>,
+    run: RefCell<Option<Arc<Run>>>,
+}
+
+/// Why a script may not go on.
+#[derive(Clone, Copy)]
+pub(super) enum Stop {
+    Ended(Ending),
+    /// See [`crate::call::scripts::Host`].
+    ByHost,
+}
+
+impl<'r> Watch<'r> {
+    pub fn new(runs: &'r Runs, core: Option<u16>) -> Self {
+        let (started_ms, has_written, stop, run) = Default::default();
+        Self { runs, core, started_ms, credit: Cell::new(CREDIT), has_written, stop, run }
+    }
+
+    /// Watches the Lua code that `work` runs. `work` must catch Lua's errors.
+    #[inline]
+    pub fn during<T>(&self, work: impl FnOnce() -> T) -> T {
+        CURRENT.set(std::ptr::from_ref(self).cast());
+        let result = work();
+        CURRENT.set(std::ptr::null());
+        result
+    }
+
+    pub fn stop(&self) -> Option<Stop> {
+        self.stop.get()
+    }
+
+    /// The first reason stays.
+    pub fn end(&self, stop: Stop) {
+        self.stop.set(self.stop().or(Some(stop)));
+    }
+
+    pub fn has_written(&self) -> bool {
+        self.has_written.get()
+    }
+
+    /// Notes that the script writes. False if it was killed first.
+    #[inline]
+    pub fn begin_writing(&self) -> bool {
+        if !self.has_written() && self.run.borrow().as_ref().is_some_and(|run| !self.runs.begin_writing(run)) {
+            self.end(Stop::Ended(Ending::Killed));
+            return false;
+        }
+        self.has_written.set(true);
+        true
+    }
+
+    fn look(&self) {
+        self.credit.set(CREDIT);
+        let now_ms = self.runs.now_ms();
+        let started_ms = self.started_ms.get().unwrap_or(now_ms);
+        self.started_ms.set(Some(started_ms));
+        if let Some(ending) = self.runs.look(&mut self.run.borrow_mut(), self.core, self.has_written(), now_ms - started_ms) {
+            self.end(Stop::Ended(ending));
+        }
+    }
+}
+
+impl Drop for Watch<'_> {
+    fn drop(&mut self) {
+        if let Some(run) = self.run.get_mut() {
+            self.runs.leave(run);
+        }
+    }
+}
+
+/// Counts work that no instruction shows, in steps of some nanoseconds. Raises an error if the script may not go on.
+#[inline]
+pub(super) fn spend(stack: &Stack, steps: usize) {
+    // SAFETY: the pointer is set only while `during` borrows the watch.
+    let Some(watch) = (unsafe { CURRENT.get().as_ref() }) else { return };
+    match watch.credit.get().checked_sub(steps) {
+        Some(credit) => watch.credit.set(credit),
+        None => watch.look(),
+    }
+    if watch.stop().is_some() {
+        stack.push_nil();
+        stack.raise();
+    }
+}
+
+/// Looks at once.
+pub(super) fn look(stack: &Stack) {
+    spend(stack, usize::MAX);
+}
+
+/// Has Lua call the watch every so many instructions of this state or coroutine.
+///
+/// # Safety
+/// - The state is alive.
+pub(super) unsafe fn set_hook(state: *mut ffi::lua_State, instructions: c_int) {
+    extern "C-unwind" fn hook(state: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
+        // SAFETY: Lua calls a hook with the running state, and lets it raise errors.
+        look(&unsafe { Stack::new(state) });
+    }
+    // SAFETY: by the caller. Setting the same again would start the count anew.
+    unsafe {
+        if ffi::lua_gethookcount(state) != instructions {
+            ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, instructions);
+        }
+    }
+}
+
+thread_local!(static CURRENT: Cell<*const Watch<'static>> = const { Cell::new(std::ptr::null()) });
+
+/// Steps between two looks.
+const CREDIT: usize = 4096;
+/// What a command counts: it may take a millisecond.
+pub(super) const COMMAND_STEPS: usize = CREDIT / 4;
+/// Instructions between two looks: about 5 us, of which the look takes 1 %.
+pub(super) const INSTRUCTIONS: c_int = 1000;
+/// The same where a single instruction may take milliseconds, because the script has long texts or tables.
+pub(super) const INSTRUCTIONS_FEW: c_int = 50;
