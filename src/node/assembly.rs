@@ -53,13 +53,14 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let io = check(&config)?;
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref())?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
-    let (options, mut keeper) = (config.options.clone(), Keeper::open(config)?);
+    let (options, scripts, mut keeper) = (config.options.clone(), config.scripts, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?;
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some(), is_cluster);
+    scripts.apply(&shared.services.scripts.runs);
     let (queues, requests) = queues();
     let (resolver, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
     // Sessions hold it as long as they live, which nobody knows; there is one in a process.

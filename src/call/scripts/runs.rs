@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::Sha;
-use crate::call::Fault;
 
 /// The long scripts of a node.
 pub(crate) struct Runs {
@@ -23,11 +22,11 @@ pub(crate) struct Runs {
     /// `--script_seconds`, in milliseconds; 0 for no limit.
     pub limit_ms: AtomicU64,
     /// `busy-reply-threshold`; 0 for never.
-    pub busy_ms: AtomicU64,
+    busy_ms: AtomicU64,
     /// `--script_memory`: for the interpreter of each thread.
     pub memory_bytes: AtomicUsize,
     /// Bytes that all interpreters hold between scripts, about.
-    pub held_bytes: AtomicUsize,
+    held_bytes: AtomicUsize,
     /// Scripts that have ended by each [`Ending`].
     ended: [AtomicU64; Ending::ALL.len()],
     listed: Mutex<Vec<Arc<Run>>>,
@@ -39,7 +38,7 @@ pub(crate) struct Runs {
 pub(crate) struct Run {
     core: Option<u16>,
     is_busy: AtomicBool,
-    pub has_written: AtomicBool,
+    has_written: AtomicBool,
     /// By `SCRIPT KILL`, which holds only while the script has not written.
     is_killed: AtomicBool,
     /// By an operator.
@@ -82,7 +81,12 @@ impl Runs {
     /// Whether a script has held this core beyond `busy-reply-threshold`.
     #[inline]
     pub fn is_busy(&self, core: u16) -> bool {
-        self.has_busy() && self.listed().iter().any(|run| run.core == Some(core) && run.is_busy.load(Relaxed))
+        self.has_busy() && self.is_among_busy(core)
+    }
+
+    #[cold]
+    fn is_among_busy(&self, core: u16) -> bool {
+        self.listed().iter().any(|run| run.core == Some(core) && run.is_busy.load(Relaxed))
     }
 
     #[inline]
@@ -94,12 +98,12 @@ impl Runs {
     ///
     /// # Errors
     /// There are none.
-    pub fn kill(&self) -> Result<(), Fault> {
+    pub fn kill(&self) -> Result<(), &'static str> {
         let listed = self.listed();
         let killable = listed.iter().filter(|run| !run.has_written.load(Relaxed));
         match killable.inspect(|run| run.is_killed.store(true, Relaxed)).count() {
-            0 if listed.is_empty() => Err(Fault::Line("NOTBUSY No scripts in execution right now.")),
-            0 => Err(Fault::Line(UNKILLABLE)),
+            0 if listed.is_empty() => Err("NOTBUSY No scripts in execution right now."),
+            0 => Err(UNKILLABLE),
             _ => Ok(()),
         }
     }
@@ -107,6 +111,19 @@ impl Runs {
     /// Ends all long scripts, whatever they have written. Returns how many.
     pub fn stop_all(&self) -> usize {
         self.listed().iter().inspect(|run| run.is_stopped.store(true, Relaxed)).count()
+    }
+
+    pub fn set_busy_ms(&self, busy_ms: u64) {
+        self.busy_ms.store(busy_ms, Relaxed);
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes.load(Relaxed)
+    }
+
+    /// An interpreter has held so many bytes, and holds so many now.
+    pub fn note_held(&self, before_bytes: usize, bytes: usize) {
+        self.held_bytes.fetch_add(bytes.wrapping_sub(before_bytes), Relaxed);
     }
 
     pub fn now_ms(&self) -> u64 {

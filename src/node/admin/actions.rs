@@ -62,7 +62,7 @@ async fn act(
     Path(name): Path<String>,
     request: Request,
 ) -> Response {
-    let known = ["flush", "memlimit", "verbosity", "reset", "refresh_certs", "drain", "shutdown", "set"];
+    let known = ["flush", "memlimit", "verbosity", "reset", "refresh_certs", "drain", "shutdown", "set", "kill_scripts"];
     let Some(name) = known.into_iter().find(|known| *known == name) else {
         return problem(StatusCode::NOT_FOUND, "there is no such action");
     };
@@ -94,6 +94,10 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
         "memlimit" => OwnedControl::CacheMemlimit { megabytes: words.megabytes.ok_or_else(|| missing("megabytes"))? },
         "verbosity" => OwnedControl::Verbosity { level: words.level.ok_or_else(|| missing("level"))? },
         "reset" => OwnedControl::Stats { group: b"reset".to_vec() },
+        "kill_scripts" => {
+            let is_any = app.facts.shared.services.scripts.runs.stop_all() > 0;
+            return is_any.then_some(()).ok_or((StatusCode::CONFLICT, "no script is running".into()));
+        }
         "set" => {
             let (Some(key), Some(value)) = (words.key, words.value) else { return Err(missing("key and value")) };
             return set(app, key, value, words.ttl_s.unwrap_or(0)).await;

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use super::facts::{Facts, peer_total};
 use super::families::{Families, Kind, Labels, Value};
+use crate::call::scripts::{Ending, Scripts};
 use crate::cluster::view::View;
 use crate::latency;
 use crate::metrics::ROWS;
@@ -81,6 +82,7 @@ pub fn collect(facts: &Facts, snapshots: &[Snapshot], families: &mut Families) {
         put_peers(families, facts, view, snapshots);
     }
     put_node(families, facts);
+    put_scripts(families, &facts.shared.services.scripts);
     put_process(families, facts);
 }
 
@@ -229,6 +231,14 @@ fn put_node(families: &mut Families, facts: &Facts) {
     gauge("pbcache_sockets", "Connections of all kinds, those of other nodes included", vec![], watching.into());
     let listening = facts.shared.listening.load(Ordering::Relaxed);
     gauge("pbcache_cores_listening", "Cores that accept connections", vec![], listening.into());
+}
+
+fn put_scripts(families: &mut Families, scripts: &Scripts) {
+    for ending in Ending::ALL {
+        let (labels, count) = (vec![("reason", ending.name().to_string())], scripts.runs.ended_count(ending));
+        families.put("pbcache_scripts_ended", Counter, "Lua scripts that were killed or ran into a limit", labels, count);
+    }
+    families.put("pbcache_scripts", Gauge, "Lua scripts that are known", vec![], scripts.size().0 as u64);
 }
 
 /// Prometheus' own names for what it wants to know of any process.

@@ -355,6 +355,13 @@ pub const ROWS: &[Row] = &[
         .bounds(Number(0, i32::MAX as u64))
         .note(", 0 for never")
         .doc("Close connections that have been idle this long. Blocked, subscribed and watching clients stay connected."),
+    row(LIMITS, "script_seconds", One("SECONDS"), "60")
+        .bounds(Number(0, 86_400))
+        .note(", 0 for never")
+        .doc("End a Lua script that has run this long. Its writes so far stay."),
+    row(LIMITS, "script_memory", One("MB"), "64")
+        .bounds(Megabytes(4096))
+        .doc("Memory that Lua may take on each core, beside --memory_size. A script that needs more is ended."),
     row(LIMITS, "disable_evictions", Nothing, "")
         .short('M')
         .doc("Refuse writes when memory is full, instead of evicting items."),

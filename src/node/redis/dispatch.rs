@@ -12,7 +12,7 @@ use super::server::cluster::{self, Sight};
 use super::server::{self, absent, clients, commands, config, info, persistence, slow};
 use super::{Done, RedisState, orders, refused, sample, syncs, unknown, written};
 use crate::call::Answer;
-use crate::call::query::{Keyspace, Query};
+use crate::call::query::{Keyspace, Query, Script};
 use crate::call::server::NOT_AMONG_OTHERS;
 use crate::command::Reply;
 use crate::engine::DISK_FAILED;
@@ -57,6 +57,15 @@ pub(in crate::node) fn answer(
             }
             Err(refusal) => refused(&refusal),
         },
+        // Compiling may take long, and so may other nodes.
+        Some(Query::Script(query @ (Script::Load | Script::Flush))) => {
+            let (keyspace, question) = (redis.keyspace.clone(), question.clone());
+            redis.workers.run(move || {
+                let bytes = written(&question, |words, answer| server::scripts::answer(&keyspace, query, &words[2..], answer));
+                reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
+            });
+            Response::Later
+        }
         // One step of SCAN on a lone node is short.
         Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
             if let Err(refusal) = allow(node, query) {
@@ -118,9 +127,7 @@ fn execute(
             node.flush(Exptime::NEVER).map_err(|refused| format!("ERR {}", refused.line()))?;
             answer.ok();
         }
-        Query::Script(query) => {
-            server::scripts::answer(&node.cores.shared.services.scripts, redis.registry, query, &words[2..], answer)?;
-        }
+        Query::Script(query) => server::scripts::answer(&redis.keyspace, query, &words[2..], answer)?,
         Query::Time => server::time(answer),
         Query::Role => server::role(answer),
         Query::Wait => server::wait(node, &words[1..], answer)?,

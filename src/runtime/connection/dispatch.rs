@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{redis, waiting};
+use super::{redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Reply, Together, Value, Verb};
@@ -135,6 +135,9 @@ pub(super) fn execute_at(
             }
             context.latency.count(Kind::of(framing.head.door(), &command.verb));
             Outcome::Done
+        }
+        Place::Core(core) if context.mesh.shared.services.scripts.runs.is_busy(core.0) => {
+            scripts::refuse_as_busy(client, command, framing, context, output)
         }
         Place::Core(core) => {
             let ticket = client.next_ticket(requester);

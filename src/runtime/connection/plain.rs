@@ -125,6 +125,7 @@ fn take(
                 return Outcome::Done;
             }
         }
+        Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
         Place::Core(core) => {
             if context.mesh.request_plain(core, client.next_ticket(requester), request, key) {
                 context.shard.counters.requests_crossed += 1;

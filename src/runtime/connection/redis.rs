@@ -126,6 +126,12 @@ pub(super) fn ask_server(
     if let Some(number) = context.protocol.registry.find(question.name).filter(|_| client.replies.is_empty()) {
         context.commands.count(number.into(), false);
     }
+    // The control thread may be waiting for the very core that the script holds.
+    if question.name == "script|kill" {
+        let line = context.mesh.shared.services.scripts.runs.kill().err();
+        client.answer(framing, b"", &line.map_or(Reply::Text(b"+OK\r\n"), |line| Reply::Error(Error::Line(line))), output);
+        return Outcome::Done;
+    }
     let mut bytes = Vec::new();
     if !client::answer(requester.identity, &mut client.session, question, &mut bytes) {
         return dispatch::ask_control(client, requester, &Control::Server(*question), framing, context);

@@ -62,14 +62,27 @@ pub(super) fn execute(
     }
     // The thread runs the long script, or may need its core.
     if context.mesh.shared.services.scripts.runs.has_busy() {
-        context.commands.count_error(BUSY.as_bytes());
-        client.answer(framing, b"", &Reply::Error(Error::Line(BUSY)), output);
-        return Some(Outcome::Done);
+        return Some(refuse_as_busy(client, command, framing, context, output));
     }
     if client.replies.is_empty() {
         context.commands.count(call.number.into(), false);
     }
     Some(dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context))
+}
+
+/// Answers a request that would have to wait for a long script.
+#[cold]
+pub(super) fn refuse_as_busy(
+    client: &mut ClientState,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    let reply = Reply::Error(Error::Line(BUSY));
+    super::redis::count_error(&reply, framing, &mut context.commands);
+    client.answer(framing, command.key.bytes, &reply, output);
+    Outcome::Done
 }
 
 #[inline]

@@ -127,7 +127,8 @@ impl Caller<'_> {
         if !fits_arity(spec.arity, words.len()) {
             return Err(WRONG_ARITY);
         }
-        if spec.flags & flag::NOSCRIPT != 0 {
+        // Redis 7.0 refuses the commands that may wait, and its flags say so; 7.2 runs them.
+        if spec.flags & (flag::NOSCRIPT | flag::BLOCKING) == flag::NOSCRIPT {
             return Err(NOT_ALLOWED);
         }
         if self.is_read_only && (spec.flags & flag::WRITE != 0 || spec.name.ends_with("publish")) {

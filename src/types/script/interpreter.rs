@@ -80,7 +80,7 @@ impl Interpreter {
 
     #[cold]
     pub fn new(scripts: &Arc<Scripts>) -> Result<Box<Self>, Fault> {
-        let memory = Rc::new(Memory::new(scripts.runs.memory_bytes.load(Relaxed)));
+        let memory = Rc::new(Memory::new(scripts.runs.memory_bytes.load(Relaxed).max(MEMORY_BYTES_MIN)));
         // SAFETY: the memory outlives the state, which `drop` closes.
         let state = unsafe { ffi::lua_newstate(allocate, Rc::as_ptr(&memory).cast_mut().cast()) };
         if state.is_null() {
@@ -174,7 +174,7 @@ impl Interpreter {
     }
 
     fn note(&mut self, bytes: usize) {
-        self.scripts.runs.held_bytes.fetch_add(bytes.wrapping_sub(self.noted_bytes), Relaxed);
+        self.scripts.runs.note_held(self.noted_bytes, bytes);
         self.noted_bytes = bytes;
     }
 
@@ -246,6 +246,8 @@ thread_local! {
     static LOCATED: Cell<(Option<c_int>, bool)> = const { Cell::new((None, false)) };
 }
 
+/// Room for the libraries, whatever `--script_memory` says.
+const MEMORY_BYTES_MIN: usize = 1 << 20;
 /// Frames above an error in which the script's own is looked for.
 const FRAMES_MAX: c_int = 8;
 /// Garbage that may stay between two scripts, beyond the collector's own doubling.

@@ -199,6 +199,7 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
     let (limit, resident) = (figures.process.limit_bytes, figures.resident_bytes);
     let peak = figures.redis.history.peak_bytes;
     let held: usize = figures.node.cores.ask(|core| core.context.held_bytes.get()).iter().sum();
+    let scripts = &figures.node.cores.shared.services.scripts;
     let machine = physical_memory_bytes() as u64;
     lines([
         ("used_memory", used.to_string()),
@@ -212,7 +213,9 @@ fn memory_lines(figures: &Figures<'_>) -> Lines {
         ("used_memory_kept", figures.engine.kept_bytes.to_string()),
         ("total_system_memory", machine.to_string()),
         ("total_system_memory_human", human(machine)),
-        ("used_memory_lua", "0".into()),
+        ("used_memory_lua", scripts.runs.held_bytes().to_string()),
+        ("used_memory_scripts", scripts.size().1.to_string()),
+        ("number_of_cached_scripts", scripts.size().0.to_string()),
         ("maxmemory", limit.to_string()),
         ("maxmemory_human", human(limit)),
         ("maxmemory_policy", config::policy(figures.node, figures.place).into()),

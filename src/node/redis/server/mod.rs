@@ -11,7 +11,7 @@ pub mod commands;
 pub mod config;
 pub mod info;
 pub(super) mod persistence;
-pub(super) mod scripts;
+pub(in crate::node) mod scripts;
 pub(crate) mod slow;
 
 use super::{Done, NO_INTEGER, SYNTAX};

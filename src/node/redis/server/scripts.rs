@@ -1,26 +1,31 @@
 //! `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`.
 //!
-//! Lives here: their answers. Not here: the table of scripts (`call::scripts`), the interpreter (`types::script`).
-
-use std::sync::Arc;
+//! In a ring, `LOAD` of a new script and `FLUSH` are told to the other nodes before the client hears the answer. A node that misses a script
+//! answers `NOSCRIPT`, which clients mend by sending the text.
+//!
+//! Lives here: these answers, and what nodes tell each other. Not here: the table (`call::scripts`), the interpreter (`types::script`).
 
 use crate::call::query::Script;
-use crate::call::scripts::Scripts;
-use crate::call::{Answer, Fault, Registry};
+use crate::call::scripts::sha_of;
+use crate::call::{Answer, Fault, OUT_OF_MEMORY};
+use crate::node::control::exchange::at_once;
+use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::{Done, Refusal};
+use crate::peer::frame::MemberVerb;
 use crate::types::script;
 
-pub(crate) fn answer(
-    scripts: &Arc<Scripts>,
-    registry: &Registry,
-    query: Script,
-    words: &[&[u8]],
-    answer: &mut Answer<'_>,
-) -> Done {
+pub(crate) fn answer(keyspace: &Keyspace, query: Script, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
+    let scripts = &keyspace.cores.shared.services.scripts;
     match query {
         Script::Load => {
-            script::check(scripts, words[0]).map_err(refusal)?;
-            answer.bulk(&scripts.add(registry, words[0], true).map_err(refusal)?.sha);
+            let (text, sha) = (words[0], sha_of(words[0]));
+            script::check(scripts, text).map_err(refusal)?;
+            let is_new = scripts.find(&sha).is_none();
+            scripts.add(keyspace.registry, text, true).map_err(refusal)?;
+            if is_new {
+                tell_others(keyspace, &[LOAD, text].concat());
+            }
+            answer.bulk(&sha);
         }
         Script::Exists => {
             answer.array(words.len());
@@ -32,20 +37,42 @@ pub(crate) fn answer(
                 return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
             }
             scripts.flush();
+            tell_others(keyspace, FLUSH);
             answer.ok();
         }
         Script::Kill => {
-            scripts.runs.kill().map_err(refusal)?;
+            scripts.runs.kill()?;
             answer.ok();
         }
     }
     Ok(())
 }
 
+/// Does what another node has told. False if its question is not about scripts.
+pub(in crate::node) fn hear(keyspace: &Keyspace, question: &[u8]) -> bool {
+    let scripts = &keyspace.cores.shared.services.scripts;
+    match question.strip_prefix(LOAD) {
+        Some(text) => _ = scripts.add(keyspace.registry, text, true),
+        None if question == FLUSH => scripts.flush(),
+        None => return false,
+    }
+    true
+}
+
+fn tell_others(keyspace: &Keyspace, question: &[u8]) {
+    let Some((view, caller)) = keyspace.published.view().zip(keyspace.caller.as_ref()) else { return };
+    let others: Vec<_> = view.nodes.iter().filter(|node| node.peer != view.me).map(|node| &node.entry.address).collect();
+    at_once(&others, |address| drop(caller.ask(address, MemberVerb::Keys, question)));
+}
+
 fn refusal(fault: Fault) -> Refusal {
     match fault {
         Fault::Line(line) => line.into(),
         Fault::Text(text) => text,
-        _ => crate::call::OUT_OF_MEMORY.into(),
+        _ => OUT_OF_MEMORY.into(),
     }
 }
+
+/// Questions about keys that are not JSON as the others are, so a release without scripts refuses them.
+const LOAD: &[u8] = b"script load ";
+const FLUSH: &[u8] = b"script flush";

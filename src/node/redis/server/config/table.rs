@@ -46,7 +46,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("auto-aof-rewrite-min-size", Memory, "67108864"),
     remembered("auto-aof-rewrite-percentage", SMALL_COUNT, "100"),
     live("bind", Nothing, effects::addresses).instead("--ip"),
-    remembered("busy-reply-threshold", COUNT, "5000").also("lua-time-limit"),
+    remembered("busy-reply-threshold", COUNT, "5000").also("lua-time-limit")
+        .set(|node, value| node.cores.shared.services.scripts.runs.set_busy_ms(value.parse().unwrap_or(0))),
     live("client-output-buffer-limit", Text, output::get).check(|_, value| output::parse(value).map(drop)).try_set(output::set),
     remembered("client-query-buffer-limit", Memory, "1073741824"),
     remembered("cluster-announce-ip", Text, "")
