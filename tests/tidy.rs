@@ -37,6 +37,7 @@ const FLOORS: &[&[&str]] = &[
         "routing",
         "placement",
         "sync",
+        "users",
     ],
     &["protocol", "engine", "types", "peer", "membership", "storage"],
     &["cluster"],

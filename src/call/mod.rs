@@ -18,11 +18,13 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 pub(crate) mod absent;
+pub(crate) mod acl;
 mod answer;
 pub(crate) mod basic;
 pub mod batch;
 pub mod databases;
 pub(crate) mod definition;
+pub(crate) mod glob;
 pub mod images;
 mod long_double;
 pub(crate) mod movable;

@@ -17,9 +17,12 @@ pub(crate) enum Query {
     Commands,
     /// More random elements than one answer holds.
     Sample,
+    /// A login from a suspect address, of any protocol: it is woken later.
+    LoginDelay,
     /// `READONLY`, `READWRITE` and `ASKING`.
     ReadMode,
     Absent(Absent),
+    Acl(super::acl::Acl),
     Cluster(Cluster),
     Command(Command),
     Config(Config),

@@ -30,7 +30,7 @@ use super::start::budget::Budget;
 use super::start::host::{self, Finding};
 use super::start::listeners::Sockets;
 use super::start::{StartError, listeners, physical_memory_bytes, preflight, process, start_thread};
-use super::{Handover, Node};
+use super::{Handover, Node, users};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
@@ -50,7 +50,7 @@ use crate::{engine, limits, protocol};
 
 /// Returns when every core listens.
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
-    let io = check(&config)?;
+    let (io, users) = (check(&config)?, users::Loaded::read(&config, registry)?);
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref())?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, mut keeper) = (config.options.clone(), config.scripts, Keeper::open(config)?);
@@ -61,11 +61,11 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some(), is_cluster);
     scripts.apply(&shared.services.scripts.runs);
+    users.install(&shared.services.users, view.is_some())?;
     let (queues, requests) = queues();
     let (resolver, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
     // Sessions hold it as long as they live, which nobody knows; there is one in a process.
-    let http = Box::leak(Box::new(options.http_rules()));
-    let channels_sender = queues.channels.clone();
+    let (http, channels_sender) = (Box::leak(Box::new(options.http_rules())), queues.channels.clone());
     let starter = Starter {
         options: &options,
         http,
@@ -113,8 +113,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
     let redis = RedisState::new(registry, keyspace, cross_node);
     let control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
-    let control = Some(start_control(control, &settings, requests.control, actions)?);
-    let endings = published.clone();
+    let (control, endings) = (Some(start_control(control, &settings, requests.control, actions)?), published.clone());
     handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))?;
     Ok(Node { cores, threads, control, admin, handover, published, is_front, is_listed, listening, tuning_hint })
 }

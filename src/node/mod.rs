@@ -8,6 +8,7 @@
 //! | [`start`] | the process: checks of the machine, memory budget, ports, log, signals | a reason not to start |
 //! | [`control`] | tools of all rooms: questions to the cores and to other nodes, figures | |
 //! | [`ring`] | joining, the member table, gossip, an operator's orders | an order of `pbcache ring` |
+//! | `users` | the table of users: its files, `ACL`, other nodes | a subcommand of `ACL` |
 //! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | an order about the disk |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
 //! | [`memcached`] | `stats`, `watch`, `lru_crawler` and their relatives | a group of `stats` |
@@ -32,6 +33,7 @@ pub mod ring;
 pub mod start;
 mod state;
 pub mod tools;
+mod users;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

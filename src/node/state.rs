@@ -15,6 +15,7 @@ use super::options::Options;
 use super::ring;
 use super::ring::members::RingState;
 use super::start::log_level;
+use super::users::Editor;
 use crate::call::Fault;
 use crate::command::Reply;
 use crate::engine::{DISK_FAILED, Statistics};
@@ -105,6 +106,11 @@ impl NodeState {
             totals_at_reset: Vec::new(),
             watch_totals,
         }
+    }
+
+    /// The way to change the users.
+    pub(super) fn users(&self) -> Editor<'_> {
+        Editor { cores: &self.cores, ring: &self.ring, author: None }
     }
 
     /// Flushes the node and its ring, now or after a delay.

@@ -55,6 +55,7 @@ pub struct SlowCall {
 impl SlowCall {
     /// The words of a command as Redis keeps them: 32 at most, of 128 bytes each, and how much there is beyond.
     pub fn kept(words: &[&[u8]]) -> Vec<Box<[u8]>> {
+        let words = crate::users::redact(words);
         let shown = if words.len() > WORDS_MAX { WORDS_MAX - 1 } else { words.len() };
         let cut = |word: &&[u8]| match word.split_at_checked(WORD_BYTES_MAX) {
             Some((start, rest)) if !rest.is_empty() => {

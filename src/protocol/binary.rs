@@ -18,6 +18,7 @@
 //! Layout, statuses and texts follow memcached's doc/protocol-binary.xml and the behaviour of its release 1.6.18.
 
 pub(super) mod plain;
+pub(crate) mod sasl;
 
 use super::{Framing, Resume, Session, Step, VERSION};
 use crate::buffer::Buffer;

@@ -33,6 +33,7 @@ use crate::call::{Protocol, Registry};
 use crate::command::{Command, Control, Reply, Value};
 use crate::key::Key;
 use crate::latency;
+use crate::users::Login;
 
 pub mod binary;
 pub mod http;
@@ -111,6 +112,26 @@ pub struct Session {
     leaving: bool,
     /// The last command of a Redis client.
     last: resp::LastCommand,
+    /// As whom the client is served. No step changes it, so it never runs ahead of execution.
+    pub(crate) login: Login,
+}
+
+/// Who a client says that it is.
+#[derive(Clone, Copy)]
+pub(crate) struct Credentials<'a> {
+    /// `None` for whoever has the password.
+    pub name: Option<&'a [u8]>,
+    pub password: &'a [u8],
+}
+
+impl<'a> Credentials<'a> {
+    /// In place of credentials that cannot be read: no user has an empty name.
+    const WRONG: Self = Self { name: Some(b""), password: b"" };
+
+    /// A name and a password, with the first `separator` between them.
+    pub fn split(text: &'a [u8], separator: u8) -> Option<Self> {
+        memchr::memchr(separator, text).map(|at| Self { name: Some(&text[..at]), password: &text[at + 1..] })
+    }
 }
 
 /// Where in the stream the session stands.
@@ -318,7 +339,7 @@ impl Session {
             Protocols::BinaryOnly => State::Binary,
             Protocols::RespOnly => State::Resp(resp::Conversation::new(options.numbers)),
         };
-        Self { options, state, second: 0, leaving: false, last: resp::LastCommand::NONE }
+        Self { options, state, second: 0, leaving: false, last: resp::LastCommand::NONE, login: Login::default() }
     }
 
     /// Takes at most one step from the front of `input`, which must continue where the last step's `consumed` ended.
@@ -352,6 +373,12 @@ impl Session {
                 Step::Skip { consumed }
             }
         }
+    }
+
+    /// Chooses the protocol without taking a step, if that is still to do. False if the input does not tell.
+    #[inline]
+    pub(crate) fn settle(&mut self, input: &[u8]) -> bool {
+        !self.is_fresh() || (!input.is_empty() && self.choose(input))
     }
 
     /// Chooses the protocol of a conversation by its first bytes. False if they do not tell.
@@ -472,6 +499,13 @@ impl Session {
     pub fn track(&mut self, tracks: resp::Tracks) {
         if let State::Resp(conversation) = &mut self.state {
             conversation.track(tracks);
+        }
+    }
+
+    /// No command that a Redis client has queued will be executed.
+    pub(crate) fn lose_transaction(&mut self) {
+        if let State::Resp(conversation) | State::Swallow { resume: Resume::Resp(conversation), .. } = &mut self.state {
+            conversation.lose_transaction();
         }
     }
 

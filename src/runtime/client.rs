@@ -13,8 +13,9 @@ use super::tracking::{self, Tracking};
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, parse_integer};
 use crate::command::Question;
-use crate::protocol::Session;
+use crate::protocol::{Credentials, Session};
 use crate::time::Timestamp;
+use crate::users::DEFAULT;
 
 /// The version of Redis that clients are told: some of them look for a command by it.
 pub const REDIS_VERSION: &str = "7.2.4";
@@ -75,8 +76,49 @@ impl From<&'static str> for Refusal {
     }
 }
 
-/// Writes the answer to a command that needs nothing but the connection. False for any other, and then nothing was done.
+/// Who a client claims to be by `AUTH` or `HELLO`.
+pub(crate) enum Claim<'a> {
+    /// `AUTH password`: the user `default`.
+    Password(Credentials<'a>),
+    User(Credentials<'a>),
+    /// `HELLO` without `AUTH`.
+    Nobody,
+    /// Another command, or one that will be refused for its words.
+    Other,
+}
+
+impl<'a> Claim<'a> {
+    pub fn of(command: &str, words: &[&'a [u8]]) -> Self {
+        match (command, words) {
+            ("auth", [_, password]) => Self::Password(Credentials { name: Some(DEFAULT.as_bytes()), password }),
+            ("auth", [_, name, password]) => Self::User(Credentials { name: Some(name), password }),
+            ("hello", _) => {
+                Greeting::read(words).map_or(Self::Other, |hello| hello.credentials.map_or(Self::Nobody, Self::User))
+            }
+            _ => Self::Other,
+        }
+    }
+}
+
+/// Writes the answer to a command that needs nothing but the connection, as a node without passwords does. False for any other, and then
+/// nothing was done.
 pub fn answer(identity: &mut Identity, session: &mut Session, question: &Question<'_>, output: &mut Vec<u8>) -> bool {
+    let refusal = with_words(question.words, question.is_line, |words| match Claim::of(question.name, words) {
+        Claim::Password(_) => Some(NO_PASSWORD),
+        Claim::User(credentials) if credentials.name != Some(DEFAULT.as_bytes()) => Some(WRONG_PASSWORD),
+        _ => None,
+    });
+    refusal.inspect(|line| Answer::new(output, Protocol::Resp2).error(line)).is_some()
+        || answer_admitted(identity, session, question, output)
+}
+
+/// As `answer`, for a client whose claim has been accepted.
+pub(crate) fn answer_admitted(
+    identity: &mut Identity,
+    session: &mut Session,
+    question: &Question<'_>,
+    output: &mut Vec<u8>,
+) -> bool {
     let protocol = if question.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
     with_words(question.words, question.is_line, |words| {
         let mut answer = Answer::new(output, protocol);
@@ -89,6 +131,10 @@ pub fn answer(identity: &mut Identity, session: &mut Session, question: &Questio
                 }
                 Err(refusal) => Err(refusal),
             },
+            "auth" => {
+                answer.ok();
+                Ok(())
+            }
             RESET => {
                 let said = identity.said();
                 (said.name, said.no_evict, said.no_touch) = (String::new(), false, false);
@@ -135,35 +181,48 @@ pub fn answer(identity: &mut Identity, session: &mut Session, question: &Questio
     })
 }
 
-/// `HELLO [version [AUTH user password] [SETNAME name]]`: whether it is RESP3 from now on. Nothing is kept where something is wrong.
-fn greet(identity: &mut Identity, words: &[&[u8]], is_resp3: bool) -> Result<bool, Refusal> {
-    let Some(version) = words.get(1) else { return Ok(is_resp3) };
-    let resp3 = match parse_integer(version) {
-        Some(2) => false,
-        Some(3) => true,
-        Some(_) => return Err("NOPROTO unsupported protocol version".into()),
-        None => return Err("ERR Protocol version is not an integer or out of range".into()),
-    };
-    let (mut rest, mut name) = (&words[2..], None);
-    while let [option, behind @ ..] = rest {
-        rest = match behind {
-            [user, _, behind @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                if *user != b"default" {
-                    return Err("WRONGPASS invalid username-password pair or user is disabled.".into());
-                }
-                behind
-            }
-            [text, behind @ ..] if option.eq_ignore_ascii_case(b"setname") => {
-                name = Some(plain(text).ok_or(NAME_REFUSED)?);
-                behind
-            }
-            _ => return Err(Refusal::Text(format!("ERR Syntax error in HELLO option '{}'", shown(option)))),
+/// `HELLO [version [AUTH user password] [SETNAME name]]`.
+#[derive(Default)]
+struct Greeting<'a> {
+    is_resp3: Option<bool>,
+    credentials: Option<Credentials<'a>>,
+    name: Option<String>,
+}
+
+impl<'a> Greeting<'a> {
+    fn read(words: &[&'a [u8]]) -> Result<Self, Refusal> {
+        let Some(version) = words.get(1) else { return Ok(Self::default()) };
+        let is_resp3 = match parse_integer(version) {
+            Some(2) => false,
+            Some(3) => true,
+            Some(_) => return Err("NOPROTO unsupported protocol version".into()),
+            None => return Err("ERR Protocol version is not an integer or out of range".into()),
         };
+        let (mut rest, mut greeting) = (&words[2..], Self { is_resp3: Some(is_resp3), ..Self::default() });
+        while let [option, behind @ ..] = rest {
+            rest = match behind {
+                [user, password, behind @ ..] if option.eq_ignore_ascii_case(b"auth") => {
+                    greeting.credentials = Some(Credentials { name: Some(user), password });
+                    behind
+                }
+                [text, behind @ ..] if option.eq_ignore_ascii_case(b"setname") => {
+                    greeting.name = Some(plain(text).ok_or(NAME_REFUSED)?);
+                    behind
+                }
+                _ => return Err(Refusal::Text(format!("ERR Syntax error in HELLO option '{}'", shown(option)))),
+            };
+        }
+        Ok(greeting)
     }
-    if let Some(name) = name {
+}
+
+/// Whether it is RESP3 from now on. Nothing is kept where something is wrong.
+fn greet(identity: &mut Identity, words: &[&[u8]], is_resp3: bool) -> Result<bool, Refusal> {
+    let greeting = Greeting::read(words)?;
+    if let Some(name) = greeting.name {
         identity.said().name = name;
     }
-    Ok(resp3)
+    Ok(greeting.is_resp3.unwrap_or(is_resp3))
 }
 
 fn put_greeting(id: u64, resp3: bool, mode: &str, output: &mut Vec<u8>) {
@@ -227,6 +286,8 @@ pub fn shown(word: &[u8]) -> String {
     text.chars().map(|letter| if letter == '\r' || letter == '\n' { ' ' } else { letter }).collect()
 }
 
+pub(crate) const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?";
+pub(crate) const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NAME_REFUSED: &str = "ERR Client names cannot contain spaces, newlines or special characters.";
 /// Longest name that a connection may have: Redis has no bound.
 const NAME_BYTES_MAX: usize = 1 << 10;

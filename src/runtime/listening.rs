@@ -89,6 +89,11 @@ impl Listening {
         self.channels.each_ref().map(BTreeSet::len)
     }
 
+    /// All channels and patterns.
+    pub(crate) fn names(&self) -> impl Iterator<Item = (ChannelKind, &[u8])> {
+        ChannelKind::ALL.into_iter().flat_map(|kind| self.channels[kind as usize].iter().map(move |name| (kind, &**name)))
+    }
+
     /// Whether it listens to nothing.
     pub fn is_empty(&self) -> bool {
         self.channels.iter().all(BTreeSet::is_empty)

@@ -36,6 +36,7 @@ pub mod sys;
 pub mod tracking;
 pub mod transaction;
 pub mod uring;
+pub(crate) mod users;
 
 use std::io;
 use std::time::Duration;

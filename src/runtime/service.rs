@@ -21,6 +21,7 @@ use ipnet::IpNet;
 
 use super::listening::queue::ChannelQueue;
 use super::settings::Settings;
+use super::users::Users;
 use crate::limits;
 
 /// As what a connection is served.
@@ -100,6 +101,8 @@ pub struct Services {
     /// The Lua scripts that clients have brought.
     pub(crate) scripts: Arc<crate::call::scripts::Scripts>,
     pub(crate) settings: Settings,
+    /// Who may log in, and do what.
+    pub(crate) users: Users,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
     idle_timeout_s: AtomicU32,
     /// Another process has the listening sockets too, and goes on with them.
@@ -122,6 +125,7 @@ impl Services {
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),
             settings: Settings::default(),
+            users: Users::default(),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),

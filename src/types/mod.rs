@@ -13,7 +13,7 @@
 use std::sync::OnceLock;
 
 use crate::call::definition::Definition;
-use crate::call::{Registry, Type, server};
+use crate::call::{Registry, Type, acl, server};
 
 pub mod bits;
 pub mod channel;
@@ -77,4 +77,5 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, script::COMMANDS),
     (None, crate::call::slots::COMMANDS),
     (None, crate::call::absent::COMMANDS),
+    (None, acl::COMMANDS),
 ];

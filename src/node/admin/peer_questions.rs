@@ -24,6 +24,7 @@ use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::server::cluster::topology::{self, Card};
 use crate::node::redis::{channels, server, syncs};
 use crate::node::start::{StartError, start_thread};
+use crate::node::users::{Editor, spread};
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::protocol::Head;
 use crate::routing::Ticket;
@@ -79,6 +80,9 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
             serde_json::to_vec(&Card::of(&facts.options, &facts.shared)).map_err(|error| error.to_string())
         }
         Some(MemberVerb::Keys) if server::scripts::hear(keyspace, &request.value) => Ok(Vec::new()),
+        Some(MemberVerb::Keys) if request.value.starts_with(spread::QUESTION) => {
+            spread::hear(&Editor { cores, ring: &facts.published, author: None }, &request.value).map(|()| Vec::new())
+        }
         Some(MemberVerb::Keys) => {
             let found = serde_json::from_slice(&request.value).map(|look| keyspace.look_here(&look));
             found.and_then(|found| serde_json::to_vec(&found)).map_err(|error| error.to_string())

@@ -76,6 +76,7 @@ const RING: &str = "Ring";
 const DISK: &str = "Disk";
 const LIMITS: &str = "Limits";
 const PROTOCOL: &str = "Protocol";
+const USERS: &str = "Users";
 const ADMIN: &str = "Administration";
 const PROCESS: &str = "Process";
 const MEMCACHED: &str = "For compatibility with memcached";
@@ -400,6 +401,12 @@ pub const ROWS: &[Row] = &[
     row(PROTOCOL, "disable_dumping", Nothing, "").short('X').doc("Refuse commands that list keys, such as `stats cachedump`, `lru_crawler metadump`, KEYS and SCAN."),
     row(PROTOCOL, "disable_watch", Nothing, "").short('W').doc("Refuse memcached's `watch` command."),
     row(PROTOCOL, "enable_shutdown", Nothing, "").short('A').doc("Let clients stop the node with the `shutdown` command."),
+    row(USERS, "users_file", One("FILE"), "").short('Y').also(&["auth_file", "aclfile"])
+        .doc("File of users for all protocols: lines of NAME:PASSWORD, or of `user NAME RULE...` as in an ACL file of Redis. SIGHUP reads it again."),
+    row(USERS, "requirepass_file", One("FILE"), "")
+        .doc("File with the password of the user `default`, which clients of all protocols then need. SIGHUP reads it again."),
+    row(USERS, "enable_sasl", Nothing, "").short('S')
+        .doc("Refuse to start without --users_file or --requirepass_file. With either, binary memcached clients log in by SASL PLAIN."),
     row(ADMIN, "admin_ip", One("ADDRESS"), "127.0.0.1")
         .bounds(Form("an IPv4 or IPv6 address"))
         .doc("Address of the admin listener: page, JSON API, metrics and health checks. Any address but loopback needs --admin_token_file."),
@@ -539,11 +546,7 @@ const EXTENDED_REFUSED: &[(&str, &str)] = &[
 ];
 
 /// memcached options that mean something that pbcache does not do yet: refused, so that nobody relies on them.
-pub const REFUSED: &[(char, &str, &str)] = &[
-    ('S', "enable_sasl", "SASL authentication is not supported; bind to a private address or use --incoming_ip"),
-    ('Y', "auth_file", "text authentication is not supported; bind to a private address or use --incoming_ip"),
-    ('Z', "enable_ssl", "TLS is not supported; put a TLS proxy in front"),
-];
+pub const REFUSED: &[(char, &str, &str)] = &[('Z', "enable_ssl", "TLS is not supported; put a TLS proxy in front")];
 
 /// The parser that the rows describe.
 pub fn parser() -> Command {

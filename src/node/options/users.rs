@@ -1,19 +1,35 @@
 //! The options of users.
 //!
-//! Lives here: their values and relations. Not here: names and bounds (`table`).
+//! Lives here: their values and relations. Not here: names and bounds (`table`), reading the files (`node::users`).
+
+use std::path::PathBuf;
 
 use super::Options;
-use super::mistakes::Mistake;
+use super::mistakes::{Mistake, conflict, wrong};
 use super::values::Values;
+use crate::runtime::users::Files;
 
 /// The options that only a [`Config`](super::Config) holds.
-pub(super) const NAMES: &[&str] = &[];
+pub(super) const NAMES: &[&str] = &["users_file", "requirepass_file", "enable_sasl"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct UserOptions {}
+pub(crate) struct UserOptions {
+    pub files: Files,
+}
 
 impl UserOptions {
-    pub(super) fn checked(_values: &Values<'_>, _options: &mut Options) -> Result<Self, Mistake> {
-        Ok(Self {})
+    pub(super) fn checked(values: &Values<'_>, _options: &mut Options) -> Result<Self, Mistake> {
+        let path = |name| match values.text(name) {
+            Some("") => Err(wrong(name, "")),
+            text => Ok(text.map(PathBuf::from)),
+        };
+        let files = Files { users: path("users_file")?, requirepass: path("requirepass_file")? };
+        if values.is_set("enable_sasl") && files == Files::default() {
+            return conflict(
+                &["enable_sasl"],
+                "option -S (--enable_sasl) needs passwords; give --users_file with lines of NAME:PASSWORD.".into(),
+            );
+        }
+        Ok(Self { files })
     }
 }

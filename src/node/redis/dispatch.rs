@@ -18,6 +18,7 @@ use crate::command::Reply;
 use crate::engine::DISK_FAILED;
 use crate::node::control::{Response, reply_to};
 use crate::node::state::NodeState;
+use crate::node::users::{Editor, acl};
 use crate::runtime::client::REDIS_VERSION;
 use crate::runtime::context::{ControlRequest, OwnedQuestion};
 use crate::time::Exptime;
@@ -31,6 +32,12 @@ pub(in crate::node) fn answer(
 ) -> Response {
     let ControlRequest { core, ticket, framing, .. } = *request;
     match query_of(question.name) {
+        Some(Query::Acl(query)) => {
+            let editor = Editor { author: Some((core, ticket)), ..node.users() };
+            Response::Text(written(question, |words, answer| acl::answer(&editor, query, &words[2..], answer)))
+        }
+        Some(Query::LoginDelay) if redis.delays.add(&node.cores, core, ticket) => Response::Later,
+        Some(Query::LoginDelay) => Response::Close,
         Some(Query::Sample) => sample::start(node, redis, question, request),
         Some(Query::Order(order)) => orders::hand_over(node, redis, order, question, request),
         Some(Query::Save) => persistence::save(node, request),
@@ -112,6 +119,7 @@ fn execute(
 ) -> Done {
     match query_of(question.name).ok_or_else(|| unknown(question))? {
         Query::Help => commands::help(redis.registry, question.name.trim_end_matches("|help"), answer),
+        Query::Acl(query) => acl::answer(&node.users(), query, &words[2..], answer)?,
         Query::Commands => commands::info(redis.registry, &[], answer)?,
         Query::Command(query) => commands::answer(redis.registry, query, &words[2..], answer)?,
         Query::Config(query) => config::answer(node, redis, query, question.database, &words[2..], answer)?,
@@ -142,7 +150,7 @@ fn execute(
         Query::Absent(query) => absent::answer(query, words, answer)?,
         Query::Cluster(query) => Sight::of(node, redis, None)?.answer(query, question.database, &words[2..], answer)?,
         Query::ReadMode => cluster::check_enabled(node).map(|()| answer.ok())?,
-        Query::Shutdown => return Err(NOT_AMONG_OTHERS.into()),
+        Query::Shutdown | Query::LoginDelay => return Err(NOT_AMONG_OTHERS.into()),
         Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample | Query::Save => {
             return Err(NOT_AMONG_OTHERS.into());
         }

@@ -25,6 +25,7 @@ use self::transactions::ring::CrossNode;
 use self::workers::Workers;
 use crate::call::{Answer, Protocol, Registry};
 use crate::node::control::Response;
+use crate::node::users::Delays;
 use crate::runtime::context::OwnedQuestion;
 
 mod census;
@@ -70,6 +71,7 @@ pub struct RedisState {
     busy: Arc<AtomicUsize>,
     syncs: Syncs,
     cards: Arc<Cards>,
+    delays: Delays,
 }
 
 impl RedisState {
@@ -79,7 +81,7 @@ impl RedisState {
         // Without random numbers two runs have one name, which is no harm.
         _ = getrandom::fill(&mut bytes);
         let run_id = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (parameters, pace, history, workers, busy, syncs, cards) = Default::default();
+        let (parameters, pace, history, workers, busy, syncs, cards, delays) = Default::default();
         Self {
             registry,
             keyspace,
@@ -93,6 +95,7 @@ impl RedisState {
             busy,
             syncs,
             cards,
+            delays,
         }
     }
 }

@@ -281,6 +281,7 @@ fn words_of(head: Head, status: Status, text: &[u8], output: &mut Buffer) {
     start(head, status, output);
     output.put(b"Content-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n");
     match status {
+        Status::Unauthorized => output.put(b"WWW-Authenticate: Basic realm=\"pbcache\"\r\n"),
         Status::MethodNotAllowed => put_allow(head, output),
         Status::Unavailable => output.put(b"Retry-After: 1\r\n"),
         _ => {}
@@ -501,6 +502,7 @@ statuses! {
     PartialContent "206 Partial Content",
     NotModified "304 Not Modified",
     BadRequest "400 Bad Request",
+    Unauthorized "401 Unauthorized",
     Forbidden "403 Forbidden",
     NotFound "404 Not Found",
     MethodNotAllowed "405 Method Not Allowed",

@@ -23,6 +23,7 @@
 
 mod answer;
 mod chunks;
+pub(crate) mod credentials;
 mod head;
 mod host;
 mod plain;

@@ -160,6 +160,18 @@ impl Head {
         if self.bits & BEGINS != 0 { MGET } else { self.number as usize }
     }
 
+    /// Whether it is of one key of `MGET`.
+    #[inline]
+    pub(crate) fn is_of_array(self) -> bool {
+        self.form == Form::ValueOrNull
+    }
+
+    /// Whether it is of the first such key.
+    #[inline]
+    pub(crate) fn begins_array(self) -> bool {
+        self.bits & BEGINS != 0
+    }
+
     /// Whether the command is refused for its arguments.
     pub fn is_refusal(self) -> bool {
         self.form == Form::Arity

@@ -30,9 +30,9 @@ use crate::protocol::{Session, State, Step};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Scanned {
     /// Where the next one starts.
-    at: u32,
+    pub at: u32,
     /// How many are left.
-    left: u32,
+    pub left: u32,
 }
 
 /// The step of a command that is in the registry, or in no table at all.

@@ -163,14 +163,11 @@ pub(super) fn echo<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
     Ok(Action::Answer(Reply::Text(call.word(0)), Form::Bulk))
 }
 
-/// `AUTH [username] password`: nobody has a password, and there is one user.
+/// `AUTH [username] password`.
 pub(super) fn auth<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
-    match call.count {
-        1 => Err(NO_PASSWORD),
-        2 if call.word(0) == DEFAULT_USER => Ok(Action::Answer(Reply::Ok, Form::Set)),
-        2 => Err(WRONG_PASSWORD),
-        _ => Err(SYNTAX),
-    }
+    let (words, is_line, is_resp3) = (call.request, call.is_line, call.conversation.resp3);
+    let question = Question { name: "auth", words, is_line, is_resp3, database: 0 };
+    if call.count > 2 { Err(SYNTAX) } else { Ok(Action::Control(Control::Server(question), Form::Raw)) }
 }
 
 /// `SELECT index`.
@@ -312,8 +309,3 @@ pub(crate) const ABORTED: &str = "EXECABORT Transaction discarded because of pre
 pub(crate) const ABORTED_COUNT: u32 = u32::MAX;
 const NO_INTEGER: Refusal = Refusal::Line("ERR value is not an integer or out of range");
 const SYNTAX: Refusal = Refusal::Line("ERR syntax error");
-const NO_PASSWORD: Refusal = Refusal::Line(
-    "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
-);
-const WRONG_PASSWORD: Refusal = Refusal::Line("WRONGPASS invalid username-password pair or user is disabled.");
-const DEFAULT_USER: &[u8] = b"default";

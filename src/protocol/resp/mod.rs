@@ -22,6 +22,7 @@ mod commands;
 mod gather;
 mod last;
 pub(super) mod plain;
+pub(crate) mod preview;
 pub(crate) mod quick;
 pub mod table;
 mod tracks;
@@ -195,7 +196,7 @@ impl Conversation {
     }
 
     /// A command is refused before it is queued: of a transaction, none will be executed.
-    fn lose_transaction(&mut self) {
+    pub(super) fn lose_transaction(&mut self) {
         if self.queue != Queue::No {
             self.queue = Queue::Broken;
         }

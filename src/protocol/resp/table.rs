@@ -14,6 +14,7 @@
 
 use super::commands::{self as plans, Action, Call, Refusal};
 use crate::call::definition::{Definition, Group};
+use crate::call::query::Query;
 use crate::call::server::{PLAIN, QUIET};
 use crate::call::{KeyWords, Spec, basic, flag};
 
@@ -249,7 +250,7 @@ const fn row(plan: Plan, definition: &'static Definition) -> Row {
 #[rustfmt::skip]
 pub static ROWS: &[Row] = &[
     row(plans::append, &basic::APPEND).value(2),
-    row(plans::auth, &Group::Connection.define("auth", -2, ANYTIME | flag::NO_AUTH)
+    row(plans::auth, &Group::Connection.define("auth", -2, ANYTIME | flag::NO_AUTH).asks(Query::LoginDelay)
         .syntax("[username] password").doc("1.0.0", "Says who the client is.")),
     row(plans::container, &basic::CLIENT),
     row(plans::client_reply, &Group::Connection.define("client|reply", 3, QUIET)

@@ -6,6 +6,7 @@
 //!
 //! Lives here: the state, and the questions about it. Not here: the way of a request (`parse`, `dispatch`).
 
+use super::gate::Gate;
 use super::http::Deadlines;
 use super::input::Input;
 use super::{State, waiting};
@@ -39,6 +40,7 @@ pub(super) struct ClientState {
     /// The core that the last commands went to, if it is not this one, and how many in a row.
     pub steering: (ShardId, u32),
     pub http: Deadlines,
+    pub gate: Gate,
     /// Nothing is parsed until the control plane has answered.
     pub control_pending: bool,
     /// After memcached's `watch`: the client gets log lines, and its input is ignored.
@@ -81,6 +83,7 @@ impl ClientState {
             last_command: now,
             steering: (ShardId(0), 0),
             http: Deadlines::new(&session, second),
+            gate: Gate::default(),
             control_pending: false,
             watching: false,
             dumping: false,

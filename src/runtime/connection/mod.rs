@@ -1,7 +1,7 @@
 //! One connection without its socket: a conversation with a client, or with another node.
 //!
 //! ```text
-//!   bytes --> Connection --+-- client --> parse --> dispatch --> shard, mesh, cluster or control plane --> replies, in order
+//!   bytes --> Connection --+-- client --> parse, gate --> dispatch --> shard, mesh, cluster or control plane --> replies, in order
 //!      the first byte      |              bodies: large values    http: deadlines    redis: MULTI, channels    waiting: BLPOP
 //!      decides             +-- node   --> Peer: handshake, frames
 //! ```
@@ -15,6 +15,7 @@ mod bodies;
 mod calls;
 mod client;
 mod dispatch;
+pub(crate) mod gate;
 pub(super) mod held;
 mod http;
 mod input;
@@ -47,6 +48,7 @@ use crate::runtime::receiving::Receiving;
 use crate::runtime::replies::Sent;
 use crate::runtime::sys;
 use crate::time::Timestamp;
+use crate::users::UserId;
 
 /// One connection of a core, without its socket.
 pub struct Connection {
@@ -158,6 +160,11 @@ impl Connection {
         if self.is_undecided && fresh.first() == Some(&MAGIC[0]) && (context.peer_setup.is_some() || fresh.starts_with(&MAGIC))
         {
             let Some(setup) = &context.peer_setup else { return false };
+            if gate::refuses_nodes(context) {
+                output.put(gate::NO_SECRET);
+                client.input.closing = true;
+                return false;
+            }
             let caller = sys::peer_ip(self.descriptor);
             let is_stranger = caller.is_none_or(|caller| !setup.known.has(caller));
             let Ok(peer) = Peer::accepted(setup, context, caller).map(Box::new) else {
@@ -444,6 +451,17 @@ impl Connection {
     /// The name of a Redis client's last command.
     pub(crate) fn command_name(&self) -> Option<&'static str> {
         self.client()?.session.command_name()
+    }
+
+    /// The user that it is served as, once it has sent a request.
+    pub(crate) fn user(&self) -> UserId {
+        self.client().map_or(UserId::NOBODY, |client| client.session.login.user)
+    }
+
+    /// Serves a new connection as the user that its certificate names. False if there is no such user, or it is off.
+    #[allow(dead_code)] // until TLS calls it
+    pub(crate) fn log_in_by_name(&mut self, name: &str, context: &Context) -> bool {
+        self.client_mut().is_some_and(|client| context.mesh.shared.services.users.certify(&mut client.session, name))
     }
 
     /// What others are told of it, if it speaks RESP.

@@ -8,6 +8,7 @@
 //! kept: the session returns to the mark in front of it, and parses it again in a later turn.
 //!
 //! Plain gets and sets (`plain`) and short Redis commands (`calls`) have loops of their own, which are tried before each batch.
+//! So has a client whose requests need a verdict (`gate`).
 //!
 //! Lives here: this loop and its bounds. Not here: the protocols (`protocol`), execution (`dispatch`), large values (`bodies`).
 
@@ -18,7 +19,7 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
-use super::{Flow, bodies, calls, http, plain, redis, waiting};
+use super::{Flow, bodies, calls, gate, http, plain, redis, waiting};
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::protocol::http::GivenUp;
@@ -165,9 +166,14 @@ fn run_batches(
     output_start: usize,
 ) -> Stop {
     loop {
-        let is_paused_or_timed = context.pause != Pause::No || context.slow.is_exact();
+        if !client.gate.is_open(context) {
+            match gate::run(client, requester, input, at, context, output, output_start) {
+                Some(stop) => return stop,
+                None => continue,
+            }
+        }
         let output_end = output_start + context.output_bytes_max();
-        if !(context.shard.observer.is_on() || client.control_pending || (is_paused_or_timed && client.session.is_resp())) {
+        if takes_shortcuts(client, context) {
             let start = *at;
             let mut outcome = plain::run(client, requester, input, at, context, output, output_end);
             if matches!(outcome, Outcome::Done) && input.get(*at) == Some(&b'*') {
@@ -186,20 +192,16 @@ fn run_batches(
         if batch.len() > 1 {
             context.shard.prepare(batch.iter().filter_map(|planned| planned.step.key()));
         }
-        let is_unusual = is_paused_or_timed && client.session.is_resp();
+        let is_unusual = is_unusual(client, context);
         for planned in &batch {
             if output.total_bytes() >= output_end
                 || client.control_pending
                 || client.replies.are_enough()
-                || (is_unusual && redis::pause(client, &planned.step, context))
-                || matches!(dispatch::take_step(client, requester, &planned.step, context, output), Outcome::Blocked)
+                || matches!(take_planned(client, requester, (planned, input), is_unusual, context, output), Outcome::Blocked)
             {
                 client.session.return_to(planned.before);
                 *at = planned.offset_before;
                 return Stop::Blocked;
-            }
-            if is_unusual && !client.control_pending {
-                context.note_exactly(&input[planned.offset_before..], requester.descriptor);
             }
         }
         *at = end;
@@ -211,6 +213,39 @@ fn run_batches(
             return stop;
         }
     }
+}
+
+/// Whether each command of this client may have to wait for the end of a pause, or is measured.
+#[inline(always)]
+pub(super) fn is_unusual(client: &ClientState, context: &Context) -> bool {
+    (context.pause != Pause::No || context.slow.is_exact()) && client.session.is_resp()
+}
+
+/// Whether plain requests and short commands may take their own loops, which nobody observes.
+#[inline(always)]
+pub(super) fn takes_shortcuts(client: &ClientState, context: &Context) -> bool {
+    !(context.shard.observer.is_on() || client.control_pending || is_unusual(client, context))
+}
+
+/// Executes one step that was planned in `input`, or sends it on its way.
+#[inline(always)]
+pub(super) fn take_planned(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    (planned, input): (&Planned<'_>, &[u8]),
+    is_unusual: bool,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    if (is_unusual && redis::pause(client, &planned.step, context))
+        || matches!(dispatch::take_step(client, requester, &planned.step, context, output), Outcome::Blocked)
+    {
+        return Outcome::Blocked;
+    }
+    if is_unusual && !client.control_pending {
+        context.note_exactly(&input[planned.offset_before..], requester.descriptor);
+    }
+    Outcome::Done
 }
 
 /// Fills a batch with the requests from `at` on. Returns where they end, and why if the batch is the last one.
@@ -276,14 +311,14 @@ fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut
 type Batch<'a> = ArrayVec<Planned<'a>, { limits::BATCH_COMMANDS_MAX }>;
 
 /// One step made ahead of execution.
-struct Planned<'a> {
-    before: protocol::Mark,
-    offset_before: usize,
-    step: Step<'a>,
+pub(super) struct Planned<'a> {
+    pub before: protocol::Mark,
+    pub offset_before: usize,
+    pub step: Step<'a>,
 }
 
 /// Why parsing stopped.
-enum Stop {
+pub(super) enum Stop {
     Incomplete(usize),
     Blocked,
     Body { head: usize, body: usize, tail: usize },
@@ -293,7 +328,7 @@ enum Stop {
 
 impl Stop {
     /// Why parsing stops in front of what such a step tells; `None` for a step that is a request.
-    fn before(step: &Step<'_>) -> Option<Self> {
+    pub fn before(step: &Step<'_>) -> Option<Self> {
         Some(match *step {
             Step::Incomplete { needed } => Self::Incomplete(needed),
             Step::Body { head, body, tail } => Self::Body { head, body, tail },

@@ -39,6 +39,19 @@ pub(super) fn run(
     output: &mut Buffer,
     output_end: usize,
 ) -> Outcome {
+    run_allowed(client, requester, (input, at), context, (output, output_end), |_| true)
+}
+
+/// The same up to the first request that is not allowed.
+#[inline(always)]
+pub(super) fn run_allowed(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    (input, at): (&[u8], &mut usize),
+    context: &mut Context,
+    (output, output_end): (&mut Buffer, usize),
+    is_allowed: impl Fn(&Request<'_>) -> bool,
+) -> Outcome {
     loop {
         let (before, rest, mut batch) = (client.session.mark(), &input[*at..], Batch::new());
         let consumed = plain::parse(&mut client.session, rest, BATCH_COMMANDS_MAX, &mut batch);
@@ -46,12 +59,16 @@ pub(super) fn run(
             return Outcome::Done;
         }
         (client.last_command, client.http.midway) = (context.now, false);
+        let count = batch.len();
+        if let Some(forbidden) = batch.iter().position(|request| !is_allowed(request)) {
+            batch.truncate(forbidden);
+        }
         let taken = take_batch(client, requester, &batch, context, output, output_end);
-        if taken < batch.len() {
+        if taken < count {
             // Parsed again up to the request that must wait, so that no request needs a mark of its own.
             client.session.return_to(before);
             *at += plain::parse(&mut client.session, rest, taken, &mut Batch::new());
-            return Outcome::Blocked;
+            return if taken < batch.len() { Outcome::Blocked } else { Outcome::Done };
         }
         *at += consumed;
         if !batch.is_full() || *at == input.len() {

@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation, scripts};
+use super::{Connection, Conversation, gate, scripts};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, batch};
@@ -123,6 +123,9 @@ pub(super) fn ask_server(
     if question.name == "client|tracking" {
         return track(client, requester, question, framing, context, output);
     }
+    if let Some(outcome) = gate::answer(client, requester, question, framing, context, output) {
+        return outcome;
+    }
     if let Some(number) = context.protocol.registry.find(question.name).filter(|_| client.replies.is_empty()) {
         context.commands.count(number.into(), false);
     }
@@ -133,7 +136,7 @@ pub(super) fn ask_server(
         return Outcome::Done;
     }
     let mut bytes = Vec::new();
-    if !client::answer(requester.identity, &mut client.session, question, &mut bytes) {
+    if !client::answer_admitted(requester.identity, &mut client.session, question, &mut bytes) {
         return dispatch::ask_control(client, requester, &Control::Server(*question), framing, context);
     }
     if question.name == client::RESET {

@@ -13,6 +13,7 @@ use super::output;
 use super::setting::{Setting, live, remembered};
 use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
 use crate::node::redis::server::persistence;
+use crate::node::users;
 
 const I32_MAX: i64 = i32::MAX as i64;
 const COUNT: Takes = Number(0, i64::MAX);
@@ -102,7 +103,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("repl-backlog-size", Memory, "1048576"),
     remembered("replica-read-only", Switch, "yes").also("slave-read-only"),
     remembered("replicaof", Nothing, "").also("slaveof").instead("--join and --redundancy"),
-    remembered("requirepass", Nothing, "").instead("--requirepass_file"),
+    live("requirepass", Text, |node, _| users::requirepass(node.users().users()))
+        .try_set(|node, password| node.users().set_requirepass(password))
+        .instead("--requirepass_file"),
     live("save", Text, |node, _| persistence::save_points_text(&node.persistence.settings()))
         .check(|options, value| effects::needs_folder(options, !persistence::save_points(value)?.is_empty()))
         .try_set(|node, value| node.persistence.set_save(persistence::save_points(value)?))

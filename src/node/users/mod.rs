@@ -1,0 +1,152 @@
+//! The node's table of users: where it comes from, and how it changes.
+//!
+//! ```text
+//!   files --start, SIGHUP, ACL LOAD, admin action--+
+//!   ACL SETUSER, DELUSER, requirepass -------------+--> change --> runtime::users --> every core reviews its connections
+//!   the same at another node (spread) -------------+
+//! ```
+//!
+//! Lives here: the start, and that one way of a change. Not here: the files (`files`), `ACL` (`acl`), other nodes (`spread`), the rules
+//! (`crate::users`).
+
+pub(super) mod acl;
+mod delays;
+mod files;
+pub(super) mod spread;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+pub(super) use self::delays::Delays;
+use super::control::Cores;
+use super::options::Config;
+use super::ring::members::RingState;
+use super::start::StartError;
+use crate::call::Registry;
+use crate::protocol::resp::table::ROWS;
+use crate::routing::{ShardId, Ticket};
+use crate::runtime::connection::gate;
+use crate::runtime::users::{Files, Users};
+use crate::types;
+use crate::users::journal::Reason;
+use crate::users::{Catalog, DEFAULT, Draft, TABLE_BYTES_MAX, Table};
+
+/// The users of a node that is about to start.
+pub(super) struct Loaded {
+    table: Table,
+    files: Files,
+    has_secret: bool,
+}
+
+/// What a change of the users works with.
+#[derive(Clone, Copy)]
+pub(super) struct Editor<'a> {
+    pub cores: &'a Cores,
+    pub ring: &'a RingState,
+    /// The client that has asked for it.
+    pub author: Option<(ShardId, Ticket)>,
+}
+
+impl Loaded {
+    /// Reads the files that the options name.
+    pub fn read(config: &Config, registry: &Registry) -> Result<Self, StartError> {
+        let specs = registry.specs().iter().copied().chain(ROWS.iter().map(|row| row.definition.spec));
+        let catalog = Arc::new(Catalog::new(specs, ROWS.iter().map(|row| row.definition).chain(types::definitions())));
+        let (files, options) = (config.users.files.clone(), &config.options);
+        let draft = files::read(&files, &catalog, Draft::open()).map_err(|why| StartError(format!("{why}.")))?;
+        let loaded =
+            Self { table: Table::default().next(draft, catalog), files, has_secret: options.cluster_secret_file.is_some() };
+        loaded.check(options.ringnodes.len() > 1 || !options.joins.is_empty())?;
+        Ok(loaded)
+    }
+
+    /// Gives the table to the node, before any core listens.
+    pub fn install(self, users: &Users, is_in_ring: bool) -> Result<(), StartError> {
+        self.check(is_in_ring)?;
+        _ = users.files.set(self.files);
+        users.change(|_| Ok(self.table))
+    }
+
+    fn check(&self, is_in_ring: bool) -> Result<(), StartError> {
+        if is_in_ring && !self.has_secret && !self.table.is_open() { Err(StartError(format!("{NO_SECRET}."))) } else { Ok(()) }
+    }
+}
+
+impl Editor<'_> {
+    pub fn users(&self) -> &Users {
+        &self.cores.shared.services.users
+    }
+
+    /// Changes the users of this node, and returns when every core has closed the connections that must end.
+    ///
+    /// # Errors
+    /// That of `edit`, or why the result cannot be used. Nothing has changed.
+    fn change(&self, edit: impl FnOnce(&mut Draft, &Catalog) -> Result<(), String>) -> Result<(), String> {
+        let lacks_secret = self.ring.view().is_some() && self.ring.caller().is_some_and(|caller| caller.key.is_none());
+        self.users().change(|table| {
+            let mut draft = table.draft();
+            edit(&mut draft, &table.catalog)?;
+            if draft.text().len() > TABLE_BYTES_MAX {
+                return Err("ERR the rules of all users would be longer than 1 MiB; remove some".into());
+            }
+            let next = table.next(draft, table.catalog.clone());
+            if lacks_secret && !next.is_open() { Err(format!("ERR {NO_SECRET}")) } else { Ok(next) }
+        })?;
+        let author = self.author;
+        self.cores.tell_all(move |core| {
+            let own = author.filter(|(id, _)| *id == core.id());
+            gate::review_all(core, own.map(|(_, ticket)| ticket));
+        });
+        Ok(())
+    }
+
+    /// Reads the files again. With a fault in one of them, the users stay as they are.
+    ///
+    /// # Errors
+    /// The faults, or that there is no file.
+    pub fn reload(&self) -> Result<(), String> {
+        let files = self.users().files.get().filter(|files| **files != Files::default()).ok_or(NO_FILE)?;
+        self.change(|draft, catalog| {
+            *draft = files::read(files, catalog, draft.clone()).map_err(|why| format!("ERR {why}"))?;
+            Ok(())
+        })
+    }
+
+    /// As `reload`, for a signal: a node without files does nothing, and the outcome is logged.
+    pub fn reload_and_log(&self) {
+        match self.reload() {
+            Ok(()) => log::info!("the users were read again"),
+            Err(why) if why == NO_FILE => {}
+            Err(why) => log::error!("the users stay as they were: {}", why.trim_start_matches("ERR ")),
+        }
+    }
+
+    /// `CONFIG SET requirepass`.
+    pub fn set_requirepass(&self, password: &str) -> Result<(), String> {
+        if password == HIDDEN {
+            return Err("that is what CONFIG GET shows in place of a password; give the password itself".into());
+        }
+        let edit = |draft: &mut Draft, _: &Catalog| {
+            draft.default_user(true).set_password(password.as_bytes());
+            Ok(())
+        };
+        let changed = self.change(edit).and_then(|()| spread::tell(self, &[DEFAULT]));
+        changed.map_err(|why| why.trim_start_matches("ERR ").into())
+    }
+}
+
+/// `CONFIG GET requirepass`: only whether there is one.
+pub(super) fn requirepass(users: &Users) -> String {
+    let has_password = users.table().named(DEFAULT.as_bytes()).is_some_and(|account| !account.user.passwords.is_empty());
+    if has_password { HIDDEN.into() } else { String::new() }
+}
+
+/// The passwords that were checked, and the refusals in the order of [`Reason::ALL`], since the start.
+pub(super) fn counts(users: &Users) -> (u64, [u64; Reason::ALL.len()]) {
+    (users.logins.load(Relaxed), Reason::ALL.map(|reason| users.refusals(reason).load(Relaxed)))
+}
+
+const HIDDEN: &str = "(redacted)";
+const NO_FILE: &str = "ERR this node has no file of users; start it with --users_file";
+const NO_SECRET: &str = "passwords would not protect a ring without a secret, for whoever passes for a node may read and write every item; \
+    give all nodes --cluster_secret_file";

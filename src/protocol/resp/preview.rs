@@ -1,0 +1,124 @@
+//! A look at a whole request before the parser takes its first step, for a client whose rights are limited.
+//!
+//! ```text
+//!   *4\r\n $3\r\nDEL\r\n $1\r\na\r\n $1\r\nb\r\n $1\r\nc\r\n      the parser would delete `a` before `c` has come
+//! ```
+//!
+//! Lives here: finding the words, and dropping a request that is refused. Not here: the verdict (`users`), the steps (`mod`).
+
+use super::answer::Form;
+use super::calls::Scanned;
+use super::wire::{self, Bulk, Fault};
+use super::{Conversation, Front, Head, Stage, Stop, broken, framed, inline, refuse, table};
+use crate::command::Reply;
+use crate::limits::{INLINE_VALUE_BYTES_MAX, INPUT_SHORT_BYTES, RESP_ARGUMENT_BYTES_MAX, RESP_CALL_BYTES_MAX};
+use crate::protocol::{Session, State, Step};
+
+/// What the front of the input is.
+pub(crate) enum Preview<'a> {
+    /// A request of `count` words. `words` lacks the last one if that is a long value, which is received elsewhere.
+    Request { words: &'a [u8], is_line: bool, count: usize },
+    /// An empty request, or the rest of one that was looked at before.
+    Nothing,
+    /// The request is not whole, or its frame is wrong: this step says so.
+    Step(Step<'a>),
+}
+
+/// Looks at the front of the input, which is not empty. A client that has not logged in may send only short requests.
+pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: bool) -> Preview<'a> {
+    let State::Resp(conversation @ Conversation { stage: Stage::Start | Stage::Call(_), .. }) = session.state else {
+        return Preview::Nothing;
+    };
+    forget(session);
+    let found = read(input).and_then(|named| {
+        let Some((name, front)) = named else { return Ok(Preview::Nothing) };
+        let end = if front.line_end > 0 { front.line_end } else { scan(session, conversation, name, &front, is_stranger)? };
+        let (words, count) = (&input[front.name_at..end], front.count as usize + 1);
+        Ok(Preview::Request { words, is_line: front.line_end > 0, count })
+    });
+    found.unwrap_or_else(|stop| {
+        Preview::Step(match stop {
+            Stop::Incomplete(needed) if needed > if is_stranger { INPUT_SHORT_BYTES } else { RESP_CALL_BYTES_MAX } => {
+                broken(conversation, Stop::Broken(Fault::Long, input.len()))
+            }
+            stop @ Stop::Line(STRANGER_WORDS | STRANGER_BYTES, _) => {
+                let mut step = broken(conversation, stop);
+                if let Step::Reply { close, .. } = &mut step {
+                    *close = true;
+                }
+                step
+            }
+            stop => broken(conversation, stop),
+        })
+    })
+}
+
+fn read(input: &[u8]) -> super::Named<'_> {
+    if input[0] == b'*' { framed(input) } else { inline(input) }
+}
+
+/// Where the words of a framed request end. The session remembers how far they have come, so that each is looked at once.
+fn scan(
+    session: &mut Session,
+    conversation: Conversation,
+    name: &[u8],
+    front: &Front<'_>,
+    is_stranger: bool,
+) -> Result<usize, Stop> {
+    let too_much = |line| Stop::Line(line, front.input.len());
+    if is_stranger && front.count >= STRANGER_WORDS_MAX {
+        return Err(too_much(STRANGER_WORDS));
+    }
+    let mut scanned = match conversation.stage {
+        Stage::Call(scanned) => scanned,
+        _ => Scanned { at: front.at as u32, left: front.count },
+    };
+    let ends_with_value = || front.count == 2 && table::find(name).is_some_and(|row| row.value == 2);
+    while scanned.left > 0 {
+        let needed = match wire::bulk(front.input, scanned.at as usize) {
+            Bulk::Wrong(fault, behind) => return Err(Stop::Broken(fault, behind)),
+            Bulk::Known(_, length) if is_stranger && length > RESP_ARGUMENT_BYTES_MAX => {
+                return Err(too_much(STRANGER_BYTES));
+            }
+            Bulk::Known(_, length) if length > INLINE_VALUE_BYTES_MAX && scanned.left == 1 && ends_with_value() => break,
+            Bulk::Known(start, length) if start + length + 2 <= front.input.len() => {
+                scanned = Scanned { at: (start + length + 2) as u32, left: scanned.left - 1 };
+                continue;
+            }
+            Bulk::Known(start, length) => start + length + 2,
+            Bulk::Part(needed) => needed,
+        };
+        session.state = State::Resp(Conversation { stage: Stage::Call(scanned), ..conversation });
+        return Err(Stop::Incomplete(needed));
+    }
+    Ok(scanned.at as usize)
+}
+
+/// The step that answers a previewed request with an error and drops it. A transaction is lost with it.
+pub(crate) fn deny<'a>(session: &mut Session, input: &'a [u8], line: &'a str) -> Step<'a> {
+    let mut conversation = session.conversation();
+    let Ok(Some((_, front))) = read(input) else { return broken(conversation, Stop::Broken(Fault::Count, input.len())) };
+    let head = Head::new(Form::Error, conversation.resp3, conversation.take_quiet());
+    let mut step = refuse(session, conversation, head, b"", front);
+    if let Step::Reply { reply, .. } = &mut step {
+        *reply = Reply::Text(line.as_bytes());
+    }
+    step
+}
+
+/// Whether further keys of a command are to come.
+pub(crate) fn is_between_keys(session: &Session) -> bool {
+    matches!(session.conversation().stage, Stage::Keys(_))
+}
+
+/// The next look at an unfinished request starts at its beginning.
+pub(crate) fn forget(session: &mut Session) {
+    if let State::Resp(Conversation { stage: stage @ Stage::Call(_), .. }) = &mut session.state {
+        *stage = Stage::Start;
+    }
+}
+
+/// Words of a request of a client that has not logged in, as in Redis.
+const STRANGER_WORDS_MAX: u32 = 10;
+const STRANGER_WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
+const STRANGER_BYTES: &str = "ERR Protocol error: unauthenticated bulk length";

@@ -1,0 +1,87 @@
+//! The last refusals, for `ACL LOG`.
+//!
+//! Lives here: the entries, and which refusals share one. Not here: their form in RESP (`node::users`).
+
+use std::collections::VecDeque;
+
+use super::selector::Denial;
+
+/// The refusals, the latest first.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    pub entries: VecDeque<Entry>,
+    entries_count: u64,
+}
+
+/// Refusals that are alike.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub refusal: Refusal,
+    pub id: u64,
+    pub count: u64,
+    /// Of the first and the last one, in Unix milliseconds.
+    pub created_ms: u64,
+    pub updated_ms: u64,
+    /// The last client, in the form of `CLIENT LIST`.
+    pub client: String,
+}
+
+/// What was refused to whom.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Refusal {
+    pub reason: Reason,
+    /// The command was to be queued behind `MULTI`.
+    pub is_queued: bool,
+    /// The command, key or channel.
+    pub object: Vec<u8>,
+    pub user: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    Auth,
+    Command,
+    Key,
+    Channel,
+}
+
+impl Reason {
+    pub const ALL: [Self; 4] = [Self::Auth, Self::Command, Self::Key, Self::Channel];
+
+    pub fn name(self) -> &'static str {
+        ["auth", "command", "key", "channel"][self as usize]
+    }
+}
+
+impl From<Denial> for Reason {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::Command => Self::Command,
+            Denial::Key(_) => Self::Key,
+            Denial::Channel(_) => Self::Channel,
+        }
+    }
+}
+
+impl Journal {
+    pub fn add(&mut self, mut refusal: Refusal, client: String, unix_ms: u64) {
+        refusal.object = refusal.object[..refusal.object.len().min(OBJECT_BYTES_MAX)].into();
+        let is_alike = |entry: &Entry| entry.refusal == refusal && unix_ms.abs_diff(entry.updated_ms) <= ALIKE_MS;
+        let alike = self.entries.iter().take(ALIKE_ENTRIES_MAX).position(is_alike);
+        let entry = match alike.and_then(|index| self.entries.remove(index)) {
+            Some(entry) => Entry { count: entry.count + 1, updated_ms: unix_ms, client, ..entry },
+            None => {
+                self.entries_count += 1;
+                Entry { refusal, id: self.entries_count - 1, count: 1, created_ms: unix_ms, updated_ms: unix_ms, client }
+            }
+        };
+        self.entries.push_front(entry);
+        self.entries.truncate(ENTRIES_MAX);
+    }
+}
+
+const ENTRIES_MAX: usize = 128;
+/// A refusal joins an entry among so many, if that is not older than so many milliseconds.
+const ALIKE_ENTRIES_MAX: usize = 10;
+const ALIKE_MS: u64 = 60_000;
+const OBJECT_BYTES_MAX: usize = crate::limits::RESP_KEY_BYTES_MAX;
