@@ -230,7 +230,7 @@ fn addresses_come_alone_in_lists_and_with_ports() {
     listens("-l localhost:9,*", &["127.0.0.1:9", "0.0.0.0:11211"]);
     listens("-l 127.0.0.1,127.0.0.1", &["127.0.0.1:11211"]);
     let allowed = "expected an IPv4 or IPv6 address, with an optional port: 10.0.0.1, 10.0.0.1:11212, [::1]:11212.";
-    for wrong in ["300.0.0.1", "example.org", "127.0.0.1:70000", "proto[ascii]:127.0.0.1", "notls:127.0.0.1:1", "[::1", ","] {
+    for wrong in ["300.0.0.1", "example.org", "127.0.0.1:70000", "proto[ascii]:127.0.0.1", "[::1", ","] {
         refused(&format!("-l {wrong}"), &format!("option --ip has the value '{wrong}'; {allowed}"));
     }
 }
@@ -392,7 +392,6 @@ fn extended_settings_are_held_against_bounds_or_refused() {
     refused("-o hash_algorithm=md5", "option -o hash_algorithm has the value 'md5'; expected jenkins, murmur3 or xxh3.");
     refused("-o slab_automove_ratio=0", "option -o slab_automove_ratio has the value '0'; expected a number above 0.");
     refused("-o ext_path=/x:1G", "option -o ext_path is refused: storage on flash is not supported.");
-    refused("-o modern,ssl_key=/x", "option -o ssl_key is refused: TLS is not supported.");
     refused(
         "-o proxy_config=/x",
         "option -o proxy_config is refused: there is no proxy; any node of a ring answers for every key.",
@@ -410,7 +409,6 @@ fn what_is_not_there_yet_is_refused() {
         "--auth-file=/x",
         "option -Y (--auth_file) is refused: text authentication is not supported; bind to a private address or use --incoming_ip.",
     );
-    refused("-Z", "option -Z (--enable_ssl) is refused: TLS is not supported; put a TLS proxy in front.");
 }
 
 #[test]

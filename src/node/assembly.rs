@@ -29,7 +29,7 @@ use super::ring::{self, RingPlan, survey};
 use super::start::budget::Budget;
 use super::start::host::{self, Finding};
 use super::start::listeners::Sockets;
-use super::start::{StartError, listeners, physical_memory_bytes, preflight, process, start_thread};
+use super::start::{StartError, physical_memory_bytes, preflight, process, start_thread, tls};
 use super::{Handover, Node, users};
 use crate::arena::Arena;
 use crate::call::Registry;
@@ -50,11 +50,11 @@ use crate::{engine, limits, protocol};
 
 /// Returns when every core listens.
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
-    let (io, users) = (check(&config)?, users::Loaded::read(&config, registry)?);
-    let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref())?;
+    let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
+    let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, mut keeper) = (config.options.clone(), config.scripts, Keeper::open(config)?);
-    let mut admin = admin::prepare(&options)?;
+    let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
     let arena = map_memory(&options, arena_bytes)?;
@@ -62,6 +62,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some(), is_cluster);
     scripts.apply(&shared.services.scripts.runs);
     users.install(&shared.services.users, view.is_some())?;
+    let listening = tls.configure(&shared, &options);
     let (queues, requests) = queues();
     let (resolver, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();
     // Sessions hold it as long as they live, which nobody knows; there is one in a process.
@@ -82,7 +83,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let (persistence, memory_file) = (keeper.persistence(), keeper.memory_file.take());
     let handover = Handover { keeper: keeper.spawn(cores.clone())?, drained, memory_file, sockets };
     meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
-    let listening = listeners::announcement(&options);
+    tls::start(&cores.shared, &cores.inboxes)?;
     process::write_port_file(&options);
     let (tuning_hint, findings) = look_at_machine(&options);
     let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting).count();

@@ -510,7 +510,9 @@ fn administer<'a>(session: &Session, line: &'a [u8], words: &Words<'a>, consumed
             }
         }
         (b"lru_crawler", 2..) => lru_crawler(session, line, words, consumed),
-        (b"slabs" | b"lru" | b"extstore", 2..) => control(Control::Tune { line: words_behind(line, 0) }, false, consumed),
+        (b"slabs" | b"lru" | b"extstore", 2..) | (b"refresh_certs", _) => {
+            control(Control::Tune { line: words_behind(line, 0) }, false, consumed)
+        }
         (b"watch", _) => control(Control::Watch { words: words_behind(line, 1) }, false, consumed),
         (b"shutdown", _) => control(Control::Shutdown { mode: words_behind(line, 1) }, false, consumed),
         #[cfg(feature = "debugtime")]

@@ -4,6 +4,8 @@
 //!   pieces:  | bytes | body (pinned, from `offset` on) | bytes | ...      -> one sendmsg of up to 256 parts at a time
 //! ```
 //!
+//! Under TLS the pieces in front become records when the last records are sent, so a large value is never copied whole.
+//!
 //! Lives here: the pieces and the message header that points into them. Not here: when it is sent (`pump`).
 //! Unsafe lives here: the header holds raw pointers into the pieces; the box keeps them in place while a send is under way.
 
@@ -13,6 +15,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::tls::records::{CONTENT_BYTES_MAX, OVERHEAD_BYTES_MAX, Records};
 use crate::arena::Body;
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
@@ -26,6 +29,10 @@ pub struct Backlog {
     pieces: VecDeque<Piece>,
     /// Bytes of the front piece that were sent.
     sent: usize,
+    /// Records that go out ahead of the pieces. Its capacity counts in `held`.
+    sealed: Vec<u8>,
+    /// Bytes of them that were sent.
+    sealed_sent: usize,
     /// Bytes that this core holds for its connections; the bytes of the pieces count, bodies do not (they are the engine's).
     held: Rc<Cell<usize>>,
     /// Whether a send is under way; `pieces` only grows at its end meanwhile.
@@ -61,6 +68,8 @@ impl Backlog {
         Box::new(Self {
             pieces: VecDeque::new(),
             sent: 0,
+            sealed: Vec::new(),
+            sealed_sent: 0,
             held: held.clone(),
             sending: false,
             soft_count: 0,
@@ -74,6 +83,64 @@ impl Backlog {
         if !bytes.is_empty() {
             self.held.update(|held| held + bytes.len());
             self.pieces.push_back(Piece::Bytes(bytes.to_vec()));
+        }
+    }
+
+    /// Begins an empty backlog with the rest of some records.
+    pub(super) fn put_sealed(&mut self, records: &[u8]) {
+        debug_assert!(self.is_empty());
+        self.with_sealed(|_, sealed| sealed.extend_from_slice(records));
+    }
+
+    /// Turns the pieces in front into at most so many records, unless earlier records are still to be sent.
+    pub(super) fn seal(&mut self, records: &mut Records, count: usize) {
+        if !self.sealed.is_empty() {
+            return;
+        }
+        self.with_sealed(|backlog, sealed| {
+            let room_bytes = count * (CONTENT_BYTES_MAX + OVERHEAD_BYTES_MAX);
+            sealed.shrink_to(room_bytes);
+            sealed.reserve_exact(room_bytes);
+            for _ in 0..count {
+                if !backlog.has_bytes_in_front() {
+                    break;
+                }
+                records.seal_with(sealed, |sealed| backlog.take_front(CONTENT_BYTES_MAX, sealed));
+            }
+        });
+    }
+
+    /// The unsent records, if bytes for more of them lie ready.
+    pub(super) fn sealed_ahead_of_more(&self) -> Option<&[u8]> {
+        self.has_bytes_in_front().then(|| &self.sealed[self.sealed_sent..])
+    }
+
+    fn has_bytes_in_front(&self) -> bool {
+        matches!(self.pieces.front(), Some(Piece::Bytes(_) | Piece::Body(..)))
+    }
+
+    fn with_sealed(&mut self, change: impl FnOnce(&mut Self, &mut Vec<u8>)) {
+        let mut sealed = std::mem::take(&mut self.sealed);
+        let before_bytes = sealed.capacity();
+        change(self, &mut sealed);
+        self.held.update(|held| held + sealed.capacity() - before_bytes);
+        self.sealed = sealed;
+    }
+
+    /// Moves at most `left` bytes from the pieces in front to `target`.
+    fn take_front(&mut self, mut left: usize, target: &mut Vec<u8>) {
+        while let Some(piece) = self.pieces.front().filter(|_| left > 0) {
+            let (start, count) = (self.sent, left.min(piece.len() - self.sent));
+            match piece {
+                Piece::Bytes(bytes) => target.extend_from_slice(&bytes[start..][..count]),
+                Piece::Body(body, range) => {
+                    let slices = body.slices_of(range.start + start..range.start + start + count);
+                    slices.for_each(|slice| target.extend_from_slice(slice));
+                }
+                Piece::Deferred(_) => return,
+            }
+            self.advance(count);
+            left -= count;
         }
     }
 
@@ -107,12 +174,12 @@ impl Backlog {
 
     /// Whether everything was sent.
     pub fn is_empty(&self) -> bool {
-        self.pieces.is_empty()
+        self.pieces.is_empty() && self.sealed.is_empty()
     }
 
     /// Writes the next piece of a deferred answer, if one is in front: how far that has come, and by how many bytes.
     pub(super) fn write_piece(&mut self) -> Option<(Progress, usize)> {
-        let Piece::Deferred(deferred) = self.pieces.front_mut()? else { return None };
+        let Piece::Deferred(deferred) = self.pieces.front_mut().filter(|_| self.sealed.is_empty())? else { return None };
         let mut bytes = Vec::with_capacity(limits::OUTPUT_TURN_BYTES_MAX);
         let (progress, length) = (deferred.write(&mut bytes), bytes.len());
         if progress == Progress::Done {
@@ -138,7 +205,11 @@ impl Backlog {
     pub fn message(&mut self) -> *const libc::msghdr {
         self.parts.clear();
         let mut skip = self.sent;
-        'pieces: for piece in &self.pieces {
+        let sealed = &self.sealed[self.sealed_sent..];
+        if !sealed.is_empty() {
+            self.parts.push(libc::iovec { iov_base: sealed.as_ptr().cast_mut().cast(), iov_len: sealed.len() });
+        }
+        'pieces: for piece in self.pieces.iter().take_while(|_| sealed.is_empty()) {
             let slices: &mut dyn Iterator<Item = &[u8]> = match piece {
                 Piece::Bytes(bytes) => &mut std::iter::once(&bytes[skip..]),
                 Piece::Body(body, range) => &mut body.slices_of(range.start + skip..range.end),
@@ -159,6 +230,14 @@ impl Backlog {
 
     /// Drops `count` bytes that were sent from the front.
     pub fn advance(&mut self, mut count: usize) {
+        if !self.sealed.is_empty() {
+            self.sealed_sent += count;
+            if self.sealed_sent == self.sealed.len() {
+                self.sealed.clear();
+                self.sealed_sent = 0;
+            }
+            return;
+        }
         while let Some(piece) = self.pieces.front() {
             let left = piece.len() - self.sent;
             if count < left {
@@ -174,6 +253,7 @@ impl Backlog {
 
 impl Drop for Backlog {
     fn drop(&mut self) {
+        self.held.update(|held| held - self.sealed.capacity());
         while !self.pieces.is_empty() {
             self.drop_front();
         }

@@ -6,7 +6,7 @@
 //!
 //! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`] (between the
 //! cores), [`peer_socket`] and [`bridge`] (other nodes), [`service`] and [`listener`] (who may come), [`board`] (what is shown of a core), [`uring`],
-//! [`park`], `disk` (its files).
+//! [`park`], `disk` (its files), `tls`.
 //!
 //! Lives here: I/O, clocks, threads of the data plane. Not here: what a command does, options, the control plane (`node`).
 #![allow(clippy::disallowed_methods)]
@@ -33,6 +33,7 @@ pub mod service;
 pub(crate) mod settings;
 pub mod streams;
 pub mod sys;
+pub(crate) mod tls;
 pub mod tracking;
 pub mod transaction;
 pub mod uring;

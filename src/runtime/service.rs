@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Each service has its own limit and its own list of addresses, so that clients cannot take the places of nodes, nor nodes those of
-//! clients. A door with another way in (TLS, its own port) is one more service.
+//! clients.
 //!
 //! Lives here: the services of a node and their counts. Not here: sockets (`listener`), what is spoken (`connection`).
 
@@ -21,6 +21,7 @@ use ipnet::IpNet;
 
 use super::listening::queue::ChannelQueue;
 use super::settings::Settings;
+use super::tls::Tls;
 use super::users::Users;
 use crate::limits;
 
@@ -109,6 +110,8 @@ pub struct Services {
     are_listeners_passed_on: AtomicBool,
     /// Why the disk does not work now, as a sentence for the admin page.
     pub(crate) disk_trouble: Mutex<Option<String>>,
+    /// The certificate, and which listeners speak TLS.
+    pub(crate) tls: Tls,
 }
 
 /// In place of an idle timeout: `--idle_timeout` holds.
@@ -129,6 +132,7 @@ impl Services {
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),
+            tls: Tls::default(),
         }
     }
 

@@ -17,17 +17,17 @@ use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd};
+use std::ops::ControlFlow;
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::{TcpListener, TcpStream};
 use glommio::timer::sleep;
 
-use super::connection::Flow;
+use super::connection::{Connection, Flow};
 use super::core::Core;
 use super::disk;
 use super::listener::{self, Admission, Listener};
@@ -36,6 +36,8 @@ use super::mesh::record::Handover;
 use super::park::Doorbell;
 use super::service::ServiceId;
 use super::sys;
+use super::tls::channel::Channel;
+use super::tls::{self, HANDSHAKE_S_MAX, Layer, Mode, Opening, Rule};
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::limits;
@@ -239,9 +241,7 @@ impl Streams {
             };
             let stream = accepted.bind_to_executor();
             // A second descriptor, because glommio's stream gives its own away only by closing it.
-            // SAFETY: the stream owns the descriptor and lives across the borrow.
-            let borrowed = unsafe { std::os::fd::BorrowedFd::borrow_raw(stream.as_raw_fd()) };
-            let Ok(fd) = borrowed.try_clone_to_owned() else { continue };
+            let Ok(fd) = descriptor_of(&stream).try_clone_to_owned() else { continue };
             drop(stream);
             let (home, address) = {
                 let core = &mut *self.core.borrow_mut();
@@ -261,6 +261,7 @@ impl Streams {
                 (if listener.balanced && !core.draining { core.better_home() } else { None }, address)
             };
             let session = listener.session(self.core.borrow().context.protocol);
+            self.core.borrow().shared().services.tls.accepted(fd.as_raw_fd(), &listener);
             let (input, service) = (Vec::new(), ServiceId::Clients);
             self.place_connection(Handover { fd, session, input, peer: None, identity: None, address, service }, home);
         }
@@ -294,17 +295,73 @@ impl Streams {
         if draining {
             self.requests_end.set(at + limits::DRAIN_LISTEN_MS);
         }
+        let layer = self.core.borrow().shared().services.tls.check_out(handover.fd.as_raw_fd());
+        let (rule, records) = match layer {
+            None => (None, None),
+            Some(Layer::Undecided(rule)) => (Some(rule), None),
+            Some(Layer::Sealed { records, user }) => {
+                user.iter().for_each(|name| tls::log_in(&mut self.core.borrow_mut(), id, name));
+                (None, Some(records))
+            }
+        };
         // SAFETY: a descriptor of our own, given to the stream for good.
-        let mut stream = unsafe { TcpStream::from_raw_fd(handover.fd.into_raw_fd()) };
+        let mut stream = Channel::new(unsafe { TcpStream::from_raw_fd(handover.fd.into_raw_fd()) }, records);
         self.open.set(self.open.get() + 1);
         let streams = self.clone();
         let task = glommio::spawn_local(async move {
-            let reason = streams.converse(id, &mut stream).await;
+            let reason = match streams.decide((id, handover.address), rule, &mut stream).await {
+                ControlFlow::Continue(()) => streams.converse(id, &mut stream).await,
+                ControlFlow::Break(Some(reason)) => reason,
+                ControlFlow::Break(None) => return,
+            };
+            if reason != CloseReason::Error {
+                end_records(&mut stream);
+            }
             sys::hang_up(stream.as_raw_fd());
             drop(stream);
             streams.close(id, handover.address, reason);
         });
         self.tasks.borrow_mut().insert(id, task.detach());
+    }
+
+    /// Waits for the first bytes where they decide about TLS. Breaks with the reason to close, or with none if the connection has left for its
+    /// handshake.
+    async fn decide(
+        &self,
+        (id, address): (u32, Option<SocketAddr>),
+        rule: Option<Rule>,
+        stream: &mut Channel,
+    ) -> ControlFlow<Option<CloseReason>> {
+        let Some(rule) = rule else { return ControlFlow::Continue(()) };
+        let idle_timeout_s = self.core.borrow().shared().services.idle_timeout_s(self.idle_timeout_s);
+        let patience_s = if rule.mode == Mode::Only { HANDSHAKE_S_MAX } else { idle_timeout_s };
+        let _ = stream.set_read_timeout((patience_s > 0).then(|| Duration::from_secs(patience_s.into())));
+        let mut first = vec![0; READ_BYTES];
+        match stream.read(&mut first).await {
+            Ok(count @ 1..) => first.truncate(count),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return ControlFlow::Break(Some(CloseReason::IdleTimeout)),
+            _ => return ControlFlow::Break(Some(CloseReason::Normal)),
+        }
+        let core = &mut *self.core.borrow_mut();
+        match rule.opening(&first, core) {
+            Opening::Plain => {
+                stream.put_back(&first);
+                return ControlFlow::Continue(());
+            }
+            Opening::Refused(answer) => _ = tls::send_now(descriptor_of(stream), answer),
+            Opening::Hello => {
+                if let Ok(fd) = descriptor_of(stream).try_clone_to_owned()
+                    && let Some((session, ..)) = core.close(id).map(Connection::into_parts)
+                {
+                    let (input, service) = (first.to_vec(), ServiceId::Clients);
+                    let handover = Handover { fd, session, input, peer: None, identity: None, address, service };
+                    core.shared().services.tls.shake_hands(handover, rule, core.id());
+                    self.forget_task(id);
+                    return ControlFlow::Break(None);
+                }
+            }
+        }
+        ControlFlow::Break(Some(CloseReason::Error))
     }
 
     fn close(&self, id: u32, address: Option<SocketAddr>, reason: CloseReason) {
@@ -315,11 +372,15 @@ impl Streams {
         let shared = core.shared();
         shared.cores[core.id().0 as usize].connections.fetch_sub(1, Relaxed);
         shared.services.leave(ServiceId::Clients);
+        self.forget_task(id);
+    }
+
+    fn forget_task(&self, id: u32) {
         self.open.set(self.open.get() - 1);
         self.tasks.borrow_mut().remove(&id);
     }
 
-    async fn converse(self: &Rc<Self>, id: u32, stream: &mut TcpStream) -> CloseReason {
+    async fn converse(self: &Rc<Self>, id: u32, stream: &mut Channel) -> CloseReason {
         let mut input = vec![0; READ_BYTES];
         let mut output = Buffer::default();
         let (mut length, mut reason) = (0, CloseReason::Normal);
@@ -389,7 +450,7 @@ impl Streams {
     }
 
     /// Reads from a client that waits for a key, without the idle timeout. Returns 0 when the core has news for it, or the client has gone.
-    async fn read_while_waiting(&self, id: u32, stream: &mut TcpStream, input: &mut [u8]) -> usize {
+    async fn read_while_waiting(&self, id: u32, stream: &mut Channel, input: &mut [u8]) -> usize {
         let mut is_registered = false;
         let news = poll_fn(|task| {
             if std::mem::replace(&mut is_registered, true) {
@@ -410,7 +471,7 @@ impl Streams {
     }
 
     /// Reads. An HTTP client is looked at once a second, and answered where it is overdue.
-    async fn read(&self, id: u32, stream: &mut TcpStream, input: &mut [u8]) -> io::Result<usize> {
+    async fn read(&self, id: u32, stream: &mut Channel, input: &mut [u8]) -> io::Result<usize> {
         let idle_timeout_s = self.core.borrow().shared().services.idle_timeout_s(self.idle_timeout_s);
         if !self.core.borrow().draining {
             let _ = stream.set_read_timeout((idle_timeout_s > 0).then(|| Duration::from_secs(idle_timeout_s.into())));
@@ -442,11 +503,12 @@ impl Streams {
     }
 
     /// Ends the output of an HTTP client that was refused, and drops what it still sends (`pump::close`).
-    async fn linger(&self, id: u32, stream: &mut TcpStream, input: &mut [u8]) {
+    async fn linger(&self, id: u32, stream: &mut Channel, input: &mut [u8]) {
         let lingers = self.core.borrow().connections[id as usize].lingers() && !self.core.borrow().draining;
         if !lingers {
             return;
         }
+        end_records(stream);
         sys::end_output(stream.as_raw_fd());
         let _ = stream.set_read_timeout(Some(Duration::from_secs(limits::HTTP_LINGER_S_MAX.into())));
         let at = || self.core.borrow().shared().clock.at();
@@ -499,7 +561,19 @@ fn publish(core: &mut Core) {
     }
 }
 
-async fn write_deferred(stream: &mut TcpStream, mut deferred: Deferred) -> io::Result<()> {
+fn descriptor_of(stream: &TcpStream) -> BorrowedFd<'_> {
+    // SAFETY: the stream owns the descriptor and lives across the borrow.
+    unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }
+}
+
+/// Tells a client with TLS that it has all answers.
+fn end_records(stream: &mut Channel) {
+    if let Some(alert) = stream.end() {
+        tls::send_now(descriptor_of(stream), &alert);
+    }
+}
+
+async fn write_deferred(stream: &mut Channel, mut deferred: Deferred) -> io::Result<()> {
     let (mut piece, mut progress) = (Vec::new(), Progress::More);
     while progress == Progress::More {
         piece.clear();
@@ -516,7 +590,7 @@ async fn write_deferred(stream: &mut TcpStream, mut deferred: Deferred) -> io::R
     if progress == Progress::Done { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
 }
 
-async fn write(stream: &mut TcpStream, output: &mut Buffer) -> io::Result<()> {
+async fn write(stream: &mut Channel, output: &mut Buffer) -> io::Result<()> {
     let mut from = 0;
     for inset in &output.bodies {
         stream.write_all(&output.bytes[from..inset.offset]).await?;

@@ -102,8 +102,11 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
             let (Some(key), Some(value)) = (words.key, words.value) else { return Err(missing("key and value")) };
             return set(app, key, value, words.ttl_s.unwrap_or(0)).await;
         }
-        // The seam for TLS: who renews certificates asks for this already.
-        "refresh_certs" => return Err((StatusCode::CONFLICT, "this node has no certificates: it does not speak TLS".into())),
+        "refresh_certs" => {
+            let shared = app.facts.shared.clone();
+            let refreshed = asked(move || shared.services.tls.refresh()).await.ok_or_else(audit::unanswered)?;
+            return refreshed.map_err(|sentence| (StatusCode::CONFLICT, sentence));
+        }
         _ if !app.facts.options.shutdown_enabled => {
             return Err((StatusCode::FORBIDDEN, format!("{name} needs --enable_shutdown")));
         }

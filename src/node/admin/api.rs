@@ -77,6 +77,7 @@ async fn settings(State(app): State<Arc<App>>, persistence: Option<Extension<Per
     let wanting = facts.findings.iter().filter(|finding| finding.state == crate::node::start::host::State::Wanting).count();
     let verbosity = log::max_level() as u32;
     let lines = stats::settings(&facts.options, facts.memory.limit_bytes() as u64, verbosity.saturating_sub(2), wanting);
+    let lines = crate::node::memcached::tls::with_settings(lines, facts.shared.services.tls.settings());
     json_of(&overview::object(with_settings(lines, &persistence.unwrap_or_default().settings())))
 }
 

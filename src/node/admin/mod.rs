@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`facts`] (what is known), [`permits`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
 //! [`overview`] and [`api`] (JSON), [`items`], [`clients`], [`others`] (what the boards do not tell), [`events`] (once a second), [`actions`]
-//! and `orders` (changes, each through `audit`), `page` (the files for browsers), `storage` and `loading` (the disk).
+//! and `orders` (changes, each through `audit`), `page` (the files for browsers), `storage` and `loading` (the disk), `tls`.
 //!
 //! Lives here: the socket, limits on connections, bodies and time, the routes. Not here: the protocol on the data port (`protocol`).
 
@@ -35,6 +35,7 @@ mod page;
 pub mod peer_questions;
 pub mod permits;
 mod storage;
+mod tls;
 
 use std::future::poll_fn;
 use std::io;
@@ -66,6 +67,7 @@ use self::guard::Guard;
 use self::history::History;
 use self::others::Others;
 use self::permits::{Permit, Permits};
+use self::tls::Transport;
 use crate::limits;
 use crate::node::control::ControlHandle;
 use crate::node::control::exchange::Caller;
@@ -73,6 +75,7 @@ use crate::node::disk::Persistence;
 use crate::node::options::Options;
 use crate::node::start::StartError;
 use crate::runtime::service::Service;
+use crate::runtime::tls::certificates::Certificates;
 
 old_paths!(node::admin);
 
@@ -90,6 +93,8 @@ pub struct Prepared {
     persistence: Persistence,
     /// The thread that answers until `start`.
     loading: Option<Admin>,
+    /// With `--admin_tls`.
+    certificates: Option<Arc<Certificates>>,
 }
 
 /// The running thread.
@@ -132,7 +137,9 @@ pub fn prepare(options: &Options) -> Result<Option<Prepared>, StartError> {
         false => TcpListener::bind(admin.address),
     };
     match bound {
-        Ok(listener) => Ok(Some(Prepared { listener, guard, persistence: Persistence::default(), loading: None })),
+        Ok(listener) => {
+            Ok(Some(Prepared { listener, guard, persistence: Persistence::default(), loading: None, certificates: None }))
+        }
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && !admin.port_given => {
             log::warn!(
                 "{} is taken: this node has no admin page and no metrics; --admin_port gives it another port",
@@ -173,6 +180,11 @@ fn cannot_listen(address: SocketAddr, error: &io::Error) -> StartError {
 }
 
 impl Prepared {
+    /// The same with HTTPS, if there is a certificate for it.
+    pub(super) fn with_tls(self, certificates: Option<Arc<Certificates>>) -> Self {
+        Self { certificates, ..self }
+    }
+
     /// Tells of the disk from now on. If the node may have items to load, a thread shows the progress until `start`.
     pub(super) fn show_loading(&mut self, options: &Options, persistence: Persistence) -> Result<(), StartError> {
         let settings = persistence.settings();
@@ -180,7 +192,9 @@ impl Prepared {
             let listener = self.listener.try_clone().map_err(|error| cannot_listen(options.admin.address, &error))?;
             let router = loading::router(self.guard.clone(), persistence.clone());
             let clients = Service::new(options.incoming.clone().into(), options.conn_limit);
-            self.loading = Some(Admin::start(listener, |listener| accept(listener, router, move |ip| clients.admits(ip)))?);
+            let certificates = self.certificates.clone();
+            let work = |listener| accept(listener, router, certificates, move |ip| clients.admits(ip));
+            self.loading = Some(Admin::start(listener, work)?);
         }
         self.persistence = persistence;
         Ok(())
@@ -195,14 +209,14 @@ impl Prepared {
         let address = facts.options.admin.address;
         let app = Arc::new(App { facts, guard: self.guard, ways, others: Others::new(caller), watchers });
         self.loading.into_iter().for_each(Admin::stop);
-        log::info!("admin page at http://{address}/");
+        log::info!("admin page at {}://{address}/", if self.certificates.is_some() { "https" } else { "http" });
         Admin::start(self.listener, async move |listener| {
             let history = Arc::new(History::default());
             let router = router(app.clone()).route_layer(Extension(history.clone())).route_layer(Extension(self.persistence));
             tokio::select! {
                 biased;
                 () = history.record(&app.facts) => {}
-                () = accept(listener, router, |ip| app.facts.shared.services.clients.admits(ip)) => {}
+                () = accept(listener, router, self.certificates, |ip| app.facts.shared.services.clients.admits(ip)) => {}
             }
         })
     }
@@ -252,7 +266,12 @@ fn run(
     served
 }
 
-async fn accept(listener: tokio::net::TcpListener, router: Router, admits: impl Fn(IpAddr) -> bool) {
+async fn accept(
+    listener: tokio::net::TcpListener,
+    router: Router,
+    certificates: Option<Arc<Certificates>>,
+    admits: impl Fn(IpAddr) -> bool,
+) {
     let places = Permits::new(limits::ADMIN_CONNECTIONS_MAX);
     let leaving = Arc::new(Semaphore::new(limits::ADMIN_LEAVING_MAX));
     loop {
@@ -264,8 +283,11 @@ async fn accept(listener: tokio::net::TcpListener, router: Router, admits: impl 
             continue;
         }
         match places.take(Instant::now()) {
-            Some(place) => drop(tokio::spawn(serve(stream, address, router.clone(), Arc::new(place), leaving.clone()))),
-            None => drop(tokio::spawn(part(stream, Some("503 Service Unavailable"), leaving.clone()))),
+            Some(place) => {
+                let connection = (stream, address, certificates.clone());
+                tokio::spawn(serve(connection, router.clone(), Arc::new(place), leaving.clone()));
+            }
+            None => drop(tokio::spawn(part(Box::new(stream), Some("503 Service Unavailable"), leaving.clone()))),
         }
         // Who came is heard before somebody else can take its place.
         tokio::task::yield_now().await;
@@ -273,8 +295,22 @@ async fn accept(listener: tokio::net::TcpListener, router: Router, admits: impl 
 }
 
 /// One connection, for as long as its client asks in time, and nobody else needs its place more.
-async fn serve(stream: TcpStream, address: SocketAddr, router: Router, place: Arc<Permit>, leaving: Arc<Semaphore>) {
+async fn serve(
+    (stream, address, certificates): (TcpStream, SocketAddr, Option<Arc<Certificates>>),
+    router: Router,
+    place: Arc<Permit>,
+    leaving: Arc<Semaphore>,
+) {
     let _ = stream.set_nodelay(true);
+    let stream: Option<Box<dyn Transport>> = match certificates {
+        None => Some(Box::new(stream)),
+        Some(certificates) => tokio::select! {
+            secured = tls::secure(stream, &certificates, is_own(address.ip())) => secured,
+            () = tokio::time::sleep(Duration::from_secs(limits::ADMIN_REQUEST_S_MAX)) => None,
+            () = place.given_up() => None,
+        },
+    };
+    let Some(stream) = stream else { return };
     let service = TowerToHyperService::new(router.layer(Extension(Visitor(address))).layer(Extension(place.clone())));
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -300,7 +336,7 @@ fn is_own(address: IpAddr) -> bool {
 
 /// Ends a connection, with a last word for who was not served, and reads what its client still sends for a moment: what is not read when a
 /// socket is closed destroys the answer.
-async fn part(mut stream: TcpStream, status: Option<&'static str>, leaving: Arc<Semaphore>) {
+async fn part(mut stream: Box<dyn Transport>, status: Option<&'static str>, leaving: Arc<Semaphore>) {
     let Ok(_place) = leaving.try_acquire() else { return };
     let parted = async {
         if let Some(status) = status {
@@ -422,6 +458,7 @@ pub fn collect(facts: &Facts) -> Families {
     let snapshots = facts.snapshots();
     let mut families = Families::default();
     metrics::collect(facts, &snapshots, &mut families);
+    tls::collect(&facts.shared.services.tls, &mut families);
     if facts.options.admin.metrics_compat {
         exporter::collect(facts, &snapshots, &mut families);
     }

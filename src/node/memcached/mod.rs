@@ -5,6 +5,7 @@
 mod dumps;
 pub mod stats;
 pub(super) mod storage;
+pub(super) mod tls;
 pub mod tuning;
 pub mod watch;
 
@@ -68,6 +69,7 @@ impl MemcachedState {
                 Crawl::Dump { short } => dumps::start(node, &self.dumping, short, request),
             },
             OwnedControl::Watch { words } => self.watch(node, words, request),
+            OwnedControl::Tune { line } if line.starts_with(b"refresh_certs") => tls::refresh(&node.cores.shared.services.tls),
             OwnedControl::Tune { line } => Response::line(tuning::tune(line)),
             OwnedControl::Shutdown { mode } => shutdown(node, mode),
             OwnedControl::DebugTime { words } => debug_time(node, words),
@@ -93,11 +95,13 @@ impl MemcachedState {
         match words.next().unwrap_or("") {
             "" => {
                 let process = ProcessFigures { watch: self.watching.figures(), ..node.process() };
-                Response::Stats(stats::general(&node.figures(), &process, &node.options))
+                let lines = stats::general(&node.figures(), &process, &node.options);
+                Response::Stats(tls::with_stats(lines, &node.cores.shared.services.tls))
             }
             "settings" => {
                 let limit_bytes = node.memory.limit_bytes() as u64;
                 let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
+                let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
             "storage" => Response::Stats(storage::stats(&node.persistence.status())),

@@ -635,6 +635,7 @@ mod tests {
     #[test]
     fn every_option_is_shown_in_settings_or_by_memcacheds_name() {
         let lines = super::super::storage::with_settings(settings(&options(), 0, 0, 0), &Default::default());
+        let lines = super::super::tls::with_settings(lines, &Default::default());
         let hidden = table::ROWS
             .iter()
             .map(|row| row.name)

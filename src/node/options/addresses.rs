@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// One word of `--ip`. memcached's marks in front of an address (`proto[..]:`, `notls:`, ..) are refused: a listener that does
+/// One word of `--ip`. memcached's marks in front of an address (`proto[..]:`, `tag[..]:`) are refused: a listener that does
 /// not keep what they promise is worse than none.
 pub(super) fn address(word: &str, port: u16) -> Option<SocketAddr> {
     if let Ok(address) = word.parse::<SocketAddr>() {

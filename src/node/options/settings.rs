@@ -54,6 +54,7 @@ pub(super) fn parse(parser: &mut Command, words: &[String]) -> Result<Vec<Settin
 /// One `NAME[=VALUE]` of `-o`: the option that it stands for, or only its name if it has no effect.
 fn extended(word: &str) -> Result<Setting, String> {
     let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
+    let value = value.map(|value| super::tls::from_memcached(name, value));
     let within = |bounds: table::Bounds| match value {
         Some(text) if bounds.read(text).is_some() => Ok(text),
         Some(text) => Err(format!("option -o {name} has the value '{text}'; expected {bounds}.")),

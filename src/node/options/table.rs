@@ -72,6 +72,7 @@ pub struct Row {
 
 const NODE: &str = "Node";
 const NETWORK: &str = "Network";
+const TLS: &str = "TLS";
 const RING: &str = "Ring";
 const DISK: &str = "Disk";
 const LIMITS: &str = "Limits";
@@ -269,6 +270,37 @@ pub const ROWS: &[Row] = &[
         .short('b')
         .bounds(Number(1, i32::MAX as u64))
         .doc("Connections that may wait to be accepted, per core."),
+    row(TLS, "tls", One("MODE"), "off")
+        .bounds(Words(&["off", "auto", "only"]))
+        .doc("TLS on the TCP ports of clients. `auto` serves clients with and without TLS on the same port. Needs --tls_cert."),
+    row(TLS, "tls_port", One("PORT"), "0")
+        .bounds(Number(0, 65535))
+        .note(", 0 for none")
+        .doc("Additional TCP port for all protocols that requires TLS."),
+    row(TLS, "tls_cert", One("FILE"), "")
+        .also(&["tls_cert_file"])
+        .bounds(Form("the path of a PEM file"))
+        .doc("The node's certificate, followed by its chain. Read again every minute and at SIGHUP, like the key and the authorities."),
+    row(TLS, "tls_key", One("FILE"), "the file of --tls_cert")
+        .also(&["tls_key_file"])
+        .bounds(Form("the path of a PEM file"))
+        .doc("The certificate's private key, without a passphrase."),
+    row(TLS, "tls_ca", One("FILE"), "")
+        .also(&["tls_ca_cert_file"])
+        .bounds(Form("the path of a PEM file"))
+        .doc("Authorities whose certificates clients may show."),
+    row(TLS, "tls_clients", One("RULE"), "must with --tls_ca and without -Z, else no")
+        .also(&["tls_auth_clients"])
+        .bounds(Words(&["no", "ask", "must", "optional", "yes"]))
+        .doc("Whether clients show a certificate. `ask` also admits clients without one. `optional` and `yes` are Redis's words for `ask` and `must`."),
+    row(TLS, "tls_min", One("VERSION"), "1.2")
+        .also(&["tls_protocols"])
+        .bounds(Form("1.2, 1.3, or a list such as 'TLSv1.2 TLSv1.3'"))
+        .doc("Oldest version of TLS that clients may use."),
+    row(TLS, "tls_users", Nothing, "").doc("Log a client in as the user that the common name of its certificate names."),
+    row(TLS, "admin_tls", Nothing, "").doc("Serve the admin listener over HTTPS. Callers on loopback may still use plain HTTP."),
+    row(TLS, "cluster_tls", Nothing, "")
+        .doc("Encrypt all TCP connections between this node and others. Needs --cluster_secret_file, and no certificate."),
     row(RING, "buckets", One("COUNT"), "10000000")
         .bounds(Number(1, u32::MAX as u64))
         .doc("Number of hash buckets that the ring divides among its nodes. Must be the same on all nodes."),
@@ -437,6 +469,7 @@ pub const ROWS: &[Row] = &[
         .short('v')
         .doc("Log the node's events. Give it two or three times for debugging."),
     row(PROCESS, "license", Nothing, "").short('i').doc("Print the licence and exit."),
+    row(MEMCACHED, "enable_ssl", Nothing, "").short('Z').doc("The same as --tls only. `notls:`, `btls:` or `mtls:` before an --ip makes an exception."),
     row(MEMCACHED, "udp_port", One("PORT"), "0")
         .short('U')
         .bounds(Number(0, 65535))
@@ -462,7 +495,7 @@ pub const ROWS: &[Row] = &[
     row(MEMCACHED, "extended", Many("NAME[=VALUE],..."), "")
         .short('o')
         .bounds(Form("the settings of memcached's -o"))
-        .doc("memcached's -o settings. `idle_timeout` works, tuning settings have no effect, and `ext_*`, `proxy_*` and `ssl_*` are refused."),
+        .doc("memcached's -o settings. `idle_timeout` and `ssl_*` work, tuning settings have no effect, and `ext_*` and `proxy_*` are refused."),
 ];
 
 /// What one of memcached's `-o` settings means here.
@@ -496,6 +529,16 @@ const POSITIVE: Bounds = Above(0);
 /// start line outlives a release.
 const EXTENDED: &[(&str, Extended)] = &[
     ("idle_timeout", Extended::Option("idle_timeout")),
+    ("ssl_chain_cert", Extended::Option("tls_cert")),
+    ("ssl_key", Extended::Option("tls_key")),
+    ("ssl_ca_cert", Extended::Option("tls_ca")),
+    ("ssl_verify_mode", Extended::Option("tls_clients")),
+    ("ssl_min_version", Extended::Option("tls_min")),
+    ("ssl_keyformat", Inert),
+    ("ssl_ciphers", Inert),
+    ("ssl_wbuf_size", InertValue(U32)),
+    ("ssl_session_cache", Inert),
+    ("ssl_kernel_tls", Inert),
     ("maxconns_fast", Inert),
     ("no_maxconns_fast", Inert),
     ("hashpower", InertValue(Number(12, 32))),
@@ -539,14 +582,11 @@ const EXTENDED: &[(&str, Extended)] = &[
 ];
 
 /// Families of settings that mean something that pbcache does not do yet.
-const EXTENDED_REFUSED: &[(&str, &str)] = &[
-    ("ext_", "storage on flash is not supported"),
-    ("proxy_", "there is no proxy; any node of a ring answers for every key"),
-    ("ssl_", "TLS is not supported"),
-];
+const EXTENDED_REFUSED: &[(&str, &str)] =
+    &[("ext_", "storage on flash is not supported"), ("proxy_", "there is no proxy; any node of a ring answers for every key")];
 
 /// memcached options that mean something that pbcache does not do yet: refused, so that nobody relies on them.
-pub const REFUSED: &[(char, &str, &str)] = &[('Z', "enable_ssl", "TLS is not supported; put a TLS proxy in front")];
+pub const REFUSED: &[(char, &str, &str)] = &[];
 
 /// The parser that the rows describe.
 pub fn parser() -> Command {

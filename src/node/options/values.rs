@@ -131,7 +131,7 @@ impl<'a> Values<'a> {
         self.all(name).next_back()
     }
 
-    fn list(&self, name: &str) -> Vec<&str> {
+    pub(super) fn list(&self, name: &str) -> Vec<&str> {
         self.all(name).flat_map(|value| value.split(',')).map(str::trim).filter(|value| !value.is_empty()).collect()
     }
 
@@ -225,7 +225,7 @@ impl<'a> Values<'a> {
         }
         let mut addresses = Vec::new();
         for word in words {
-            let address = address(word, port).ok_or_else(|| wrong("ip", word))?;
+            let address = address(super::tls::split_mark(word).1, port).ok_or_else(|| wrong("ip", word))?;
             if !addresses.contains(&address) {
                 addresses.push(address);
             }

@@ -22,8 +22,10 @@ use super::ending::Ending;
 use super::takeover::{self, Offer, Predecessor};
 use super::{StartError, start_thread};
 use crate::node::options::Options;
+use crate::node::options::tls::TlsOptions;
 use crate::runtime::listener::Listener;
 use crate::runtime::mesh::Shared;
+use crate::runtime::tls::{Mode, Rule};
 
 /// The listening sockets of a node, from its predecessor to its successor.
 pub(in crate::node) struct Sockets {
@@ -32,27 +34,28 @@ pub(in crate::node) struct Sockets {
     /// With `--takeover`, a second descriptor of each listener.
     copies: Mutex<Vec<OwnedFd>>,
     offer: Option<Arc<Offer>>,
+    tls_port: Option<u16>,
 }
 
 impl Sockets {
     /// Checks that nobody else listens, and replaces port 0 by the one that the system gives. A node that listens on `takeover` is
     /// told to stop after these checks, and has stopped when this returns.
-    pub fn claim(options: &mut Options, takeover: Option<&Path>) -> Result<Arc<Self>, StartError> {
+    pub fn claim(options: &mut Options, takeover: Option<&Path>, tls_port: Option<u16>) -> Result<Arc<Self>, StartError> {
         if let Some(path) = &options.unix_socket {
             check_path(path).map_err(|error| Endpoint::Unix(path).failure(&error))?;
         }
         let (inherited, offer) = match takeover {
-            Some(path) => inherit(options, path).map(|(sockets, offer)| (sockets, Some(Arc::new(offer))))?,
-            None => resolve_ports(options, &[]).map(|()| (Vec::new(), None))?,
+            Some(path) => inherit(options, tls_port, path).map(|(sockets, offer)| (sockets, Some(Arc::new(offer))))?,
+            None => resolve_ports(options, tls_port, &[]).map(|()| (Vec::new(), None))?,
         };
-        Ok(Arc::new(Self { inherited: Mutex::new(inherited), copies: Mutex::default(), offer }))
+        Ok(Arc::new(Self { inherited: Mutex::new(inherited), copies: Mutex::default(), offer, tls_port }))
     }
 
     /// The listening sockets of one core.
     pub fn of_core(&self, options: &Options, index: u16) -> Result<Vec<Listener>, StartError> {
         let mut inherited = self.inherited.lock().unwrap_or_else(PoisonError::into_inner);
         let mut listeners = Vec::new();
-        for endpoint in endpoints(options, index) {
+        for endpoint in endpoints(options, self.tls_port, index) {
             let count = listeners.len();
             for (_, socket) in inherited.extract_if(.., |(core, socket)| *core == index && endpoint.is_bound_by(socket)) {
                 listeners.push(endpoint.adopt(socket, options)?);
@@ -155,25 +158,26 @@ impl Endpoint<'_> {
 }
 
 /// Where one core listens: on every address, on the unix socket if it is core 0, on its shard port.
-fn endpoints(options: &Options, index: u16) -> Vec<Endpoint<'_>> {
+fn endpoints(options: &Options, tls_port: Option<u16>, index: u16) -> Vec<Endpoint<'_>> {
     let mut endpoints: Vec<_> = options.addresses.iter().copied().map(Endpoint::Clients).collect();
-    endpoints.extend(redis_addresses(options).into_iter().map(Endpoint::Redis));
+    endpoints.extend(addresses_with(options, options.redis_port).into_iter().map(Endpoint::Redis));
+    endpoints.extend(addresses_with(options, tls_port).into_iter().map(Endpoint::Clients));
     endpoints.extend(options.unix_socket.as_deref().filter(|_| index == 0).map(Endpoint::Unix));
     endpoints.extend(shard_addresses(options, index).map(Endpoint::Shard));
     endpoints
 }
 
 /// Replaces the node that listens on `path`, if there is one.
-fn inherit(options: &mut Options, path: &Path) -> Result<(Vec<(u16, OwnedFd)>, Offer), StartError> {
+fn inherit(options: &mut Options, tls_port: Option<u16>, path: &Path) -> Result<(Vec<(u16, OwnedFd)>, Offer), StartError> {
     if options.unix_socket.as_deref() == Some(path) {
         return Err(takeover::refusal(path, "this is also the --unix_socket; choose another path"));
     }
     let Some((predecessor, sockets)) = Predecessor::find(path)? else {
-        resolve_ports(options, &[])?;
+        resolve_ports(options, tls_port, &[])?;
         return Ok((Vec::new(), Offer::listen(path)?));
     };
-    resolve_ports(options, &sockets)?;
-    let sockets = distribute(options, sockets);
+    resolve_ports(options, tls_port, &sockets)?;
+    let sockets = distribute(options, tls_port, sockets);
     if sockets.is_empty() {
         return Err(takeover::refusal(
             path,
@@ -188,9 +192,9 @@ fn inherit(options: &mut Options, path: &Path) -> Result<(Vec<(u16, OwnedFd)>, O
 
 /// Gives each socket to one of the cores that listen on its address. With fewer cores than before a core gets several, because closing a
 /// socket would reset the connections in its queue.
-fn distribute(options: &Options, sockets: Vec<OwnedFd>) -> Vec<(u16, OwnedFd)> {
+fn distribute(options: &Options, tls_port: Option<u16>, sockets: Vec<OwnedFd>) -> Vec<(u16, OwnedFd)> {
     let mut places: VecDeque<_> = (0..options.cores)
-        .flat_map(|core| endpoints(options, core).into_iter().map(move |endpoint| (core, endpoint)))
+        .flat_map(|core| endpoints(options, tls_port, core).into_iter().map(move |endpoint| (core, endpoint)))
         .collect();
     let place = |socket| {
         let (core, endpoint) = places.remove(places.iter().position(|(_, endpoint)| endpoint.is_bound_by(&socket))?)?;
@@ -202,7 +206,7 @@ fn distribute(options: &Options, sockets: Vec<OwnedFd>) -> Vec<(u16, OwnedFd)> {
 
 /// Checks every address that is not inherited. A process that was killed a moment ago may hold one still: the kernel ends its rings behind
 /// its back.
-fn resolve_ports(options: &mut Options, inherited: &[OwnedFd]) -> Result<(), StartError> {
+fn resolve_ports(options: &mut Options, tls_port: Option<u16>, inherited: &[OwnedFd]) -> Result<(), StartError> {
     let probe = |address| match inherited.iter().any(|socket| Endpoint::Clients(address).is_bound_by(socket)) {
         true => Ok(address),
         false => when_free(PORT_WAIT, || Listener::probe_tcp(address)).map_err(|error| cannot_listen(address, &error)),
@@ -214,7 +218,8 @@ fn resolve_ports(options: &mut Options, inherited: &[OwnedFd]) -> Result<(), Sta
         options.port = options.addresses.first().map_or(0, SocketAddr::port);
     }
     let shards = (0..options.cores).flat_map(|core| shard_addresses(options, core));
-    redis_addresses(options).into_iter().chain(shards).try_for_each(|address| probe(address).map(drop))
+    let others = [options.redis_port, tls_port].into_iter().flat_map(|port| addresses_with(options, port));
+    others.chain(shards).try_for_each(|address| probe(address).map(drop))
 }
 
 /// Finds the usual mistakes in the path of a unix socket, without making the socket.
@@ -228,10 +233,17 @@ fn check_path(path: &Path) -> io::Result<()> {
 }
 
 /// The line that tells where the node listens.
-pub(in crate::node) fn announcement(options: &Options) -> String {
-    let mut places: Vec<_> = options.addresses.iter().map(ToString::to_string).collect();
+pub(in crate::node) fn announcement(options: &Options, tls: &TlsOptions) -> String {
+    let rules = tls_rules(options, tls);
+    let with_rule = |address: &SocketAddr| match rules.iter().find(|(name, _)| *name == address.to_string()) {
+        Some((name, Rule { mode: Mode::Only, .. })) => format!("{name} (TLS)"),
+        Some((name, _)) => format!("{name} (TLS optional)"),
+        None => address.to_string(),
+    };
+    let mut places: Vec<_> =
+        options.addresses.iter().chain(&addresses_with(options, tls.settings.port)).map(with_rule).collect();
     places.extend(options.unix_socket.iter().map(|path| path.display().to_string()));
-    places.extend(redis_addresses(options).iter().map(|address| format!("{address} (Redis clients)")));
+    places.extend(addresses_with(options, options.redis_port).iter().map(|address| with_rule(address) + " (Redis clients)"));
     if let Some(base) = options.shard_ports {
         places.push(format!("shard ports {base} to {}", base + options.cores - 1));
     }
@@ -239,9 +251,20 @@ pub(in crate::node) fn announcement(options: &Options) -> String {
     format!("pbcache listens on {} with {cores} and {} MB", places.join(", "), options.memory_mb)
 }
 
-/// Where Redis clients alone are listened for: on the same addresses, or on all of them where there are none.
-fn redis_addresses(options: &Options) -> Vec<SocketAddr> {
-    let Some(port) = options.redis_port else { return Vec::new() };
+/// The listeners that speak TLS, by their names. A unix socket never does.
+pub(super) fn tls_rules(options: &Options, tls: &TlsOptions) -> Vec<(String, Rule)> {
+    let usual = Rule { mode: tls.settings.mode, clients: tls.settings.clients };
+    let shards = (0..options.cores).flat_map(|core| shard_addresses(options, core));
+    let others = addresses_with(options, options.redis_port).into_iter().chain(shards).map(|address| (address, usual));
+    let own_port =
+        addresses_with(options, tls.settings.port).into_iter().map(|address| (address, Rule { mode: Mode::Only, ..usual }));
+    let all = options.addresses.iter().copied().zip(tls.rules.iter().copied()).chain(others).chain(own_port);
+    all.filter(|(_, rule)| rule.mode != Mode::Off).map(|(address, rule)| (address.to_string(), rule)).collect()
+}
+
+/// Where an additional port is listened on: on the same addresses, or on all of them where there are none.
+fn addresses_with(options: &Options, port: Option<u16>) -> Vec<SocketAddr> {
+    let Some(port) = port else { return Vec::new() };
     let mut addresses: Vec<_> = options.addresses.iter().map(|address| SocketAddr::new(address.ip(), port)).collect();
     if addresses.is_empty() {
         addresses.push(SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, port)));

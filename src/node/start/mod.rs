@@ -13,6 +13,7 @@ pub mod process;
 pub mod signals;
 pub mod supervisor;
 mod takeover;
+pub(super) mod tls;
 
 use std::io;
 

@@ -5,9 +5,18 @@
 
 use std::mem::MaybeUninit;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 /// The program has called `block`: a signal wakes it, and does not kill it.
 static BLOCKED: AtomicBool = AtomicBool::new(false);
+
+/// What SIGHUP does.
+static ON_HANGUP: Mutex<Vec<Box<dyn Fn() + Send>>> = Mutex::new(Vec::new());
+
+/// Has the thread in `wait` call `reload` at every SIGHUP.
+pub(crate) fn on_hangup(reload: impl Fn() + Send + 'static) {
+    ON_HANGUP.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(reload));
+}
 
 /// Blocks the signals that `wait` takes, in this thread and in those it starts later. Call before any thread is started.
 pub fn block() {
@@ -34,8 +43,8 @@ pub fn is_pending() -> bool {
     }
 }
 
-/// Waits for a signal that ends the node: SIGTERM, SIGINT, or SIGUSR1 (memcached's graceful stop). SIGHUP is taken and has no
-/// effect yet, so that a closed terminal does not end a node.
+/// Waits for a signal that ends the node: SIGTERM, SIGINT, or SIGUSR1 (memcached's graceful stop). SIGHUP makes the node read
+/// its files again, and a closed terminal does not end it.
 pub fn wait() {
     let set = set();
     loop {
@@ -44,6 +53,7 @@ pub fn wait() {
         if unsafe { libc::sigwait(&raw const set, &raw mut signal) } == 0 && signal != libc::SIGHUP {
             return;
         }
+        ON_HANGUP.lock().unwrap_or_else(PoisonError::into_inner).iter().for_each(|reload| reload());
     }
 }
 

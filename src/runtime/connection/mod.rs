@@ -46,7 +46,7 @@ use crate::runtime::mesh::record::ReplyBytes;
 use crate::runtime::peer_socket::Peer;
 use crate::runtime::receiving::Receiving;
 use crate::runtime::replies::Sent;
-use crate::runtime::sys;
+use crate::runtime::{sys, tls};
 use crate::time::Timestamp;
 use crate::users::UserId;
 
@@ -175,6 +175,11 @@ impl Connection {
             self.conversation = Conversation::Node(NodeState { input, peer, session, since, is_stranger });
             self.is_undecided = false;
             return true;
+        }
+        if self.is_undecided && client.input.bytes.is_empty() && tls::is_hello(fresh) {
+            output.put(tls::NO_TLS_HERE);
+            client.input.closing = true;
+            return false;
         }
         self.is_undecided &= fresh.is_empty() && client.input.bytes.is_empty();
         if self.only_peers {

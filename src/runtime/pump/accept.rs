@@ -61,6 +61,7 @@ impl Pump {
                 counters.total_connections += 1;
                 let home = if listener.balanced && !self.core.draining { self.core.better_home() } else { None };
                 let session = listener.session(self.core.context.protocol);
+                self.core.shared().services.tls.accepted(fd.as_raw_fd(), listener);
                 self.place_connection((fd, session), (address, service), home);
             }
         }

@@ -76,8 +76,11 @@ impl Pump {
     /// Reads from the socket once and handles the bytes. Also returns whether the socket may have more.
     fn read(&mut self, id: u32) -> (Flow, bool) {
         let Some(socket) = &self.sockets[id as usize] else { return (Flow::Closing, false) };
-        let connection = &mut self.core.connections[id as usize];
         self.scratch.resize(SCRATCH_BYTES, 0);
+        if socket.layer.is_some() {
+            return self.read_records(id);
+        }
+        let connection = &mut self.core.connections[id as usize];
         let cut_bytes = connection.take_cut_request(&mut self.scratch);
         let mut receiving = connection.receiving();
         let rooms = receiving.iter_mut().flat_map(|receiving| receiving.rooms());

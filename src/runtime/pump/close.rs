@@ -16,6 +16,7 @@ use std::os::fd::AsRawFd;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::drain::Drain;
+use super::tls::end_records;
 use super::{Pump, Socket};
 use crate::limits;
 use crate::observe::events::{CloseReason, What};
@@ -59,6 +60,8 @@ impl Pump {
     pub(super) fn close_now(&mut self, id: u32, reason: CloseReason) {
         let Some(mut socket) = self.sockets[id as usize].take() else { return };
         self.core.close(id);
+        end_records(&mut socket);
+        self.remove_layer(&mut socket);
         if !socket.outgoing {
             self.core.note_connection(What::Closed(socket.address, reason), socket.fd.as_raw_fd());
             let shared = self.core.shared();
@@ -91,6 +94,9 @@ impl Pump {
         self.review_long_answers();
         if self.core.shared().services.settings.limits_output() {
             self.enforce_output_limits();
+        }
+        if self.layers_count > 0 {
+            self.close_silent();
         }
         if self.drain.as_ref().is_none_or(Drain::accepts) {
             std::mem::take(&mut self.resting).into_iter().for_each(|index| self.arm_accept(index));
@@ -155,6 +161,7 @@ impl Pump {
         let second = self.core.context.second();
         let Some(socket) = self.sockets[id as usize].as_mut().filter(|_| lingers && !self.core.draining) else { return false };
         if socket.lingering.is_none() {
+            end_records(socket);
             sys::end_output(socket.fd.as_raw_fd());
             socket.lingering =
                 Some(Lingering { until_s: second + limits::HTTP_LINGER_S_MAX, bytes: limits::HTTP_LINGER_BYTES_MAX });

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The files follow the life of a socket: `accept` or `dial`, `receive`, `burst`, `send`, `moves`, `close`. `idle` is the time between two turns,
-//! `drain` the end of the core, `disk` its files. A new kind of I/O gets a [`Mark`], an arm in `handle_completion` and a file.
+//! `drain` the end of the core, `disk` its files, `tls` its encrypted sockets. A new kind of I/O gets a [`Mark`], an arm in `handle_completion` and a file.
 //!
 //! Lives here: the pump's state and the order of a turn. Not here: the meaning of bytes (`core`, `connection`), the io_uring (`uring`).
 //! Unsafe lives here: cancellations are submitted; they point to no memory.
@@ -21,6 +21,7 @@ mod idle;
 mod moves;
 mod receive;
 mod send;
+mod tls;
 
 use std::io;
 use std::net::SocketAddr;
@@ -42,6 +43,8 @@ use crate::runtime::core::Core;
 use crate::runtime::listener::Listener;
 use crate::runtime::park::Doorbell;
 use crate::runtime::service::ServiceId;
+use crate::runtime::tls::Layer;
+use crate::runtime::tls::records::Records;
 use crate::runtime::uring::{Completion, Kind, Mark, Uring};
 
 /// Output of a turn that is sent before the turn goes on, in bytes: many connections with long replies do not make it grow. Smaller
@@ -81,6 +84,8 @@ struct Socket {
     active_s: u32,
     /// Where the client is; `None` on a unix socket.
     address: Option<SocketAddr>,
+    /// `None` where plain text is spoken.
+    layer: Option<Box<Layer>>,
 }
 
 impl Socket {
@@ -101,7 +106,12 @@ impl Socket {
             backlog: None,
             active_s,
             address: None,
+            layer: None,
         }
+    }
+
+    fn records(&mut self) -> Option<&mut Records> {
+        self.layer.as_deref_mut()?.records()
     }
 
     /// Whether this turn's output for it is long enough to block its conversation.
@@ -126,6 +136,10 @@ pub struct Pump {
     output: Buffer,
     /// Input of a burst that belongs to no body. Empty until the first burst.
     scratch: Vec<u8>,
+    /// The content of the records that were received last.
+    content: Vec<u8>,
+    /// Sockets with a layer.
+    layers_count: usize,
     /// Input of this turn's bursts.
     burst_bytes: usize,
     /// Connections with a range of `output`, in order.
@@ -180,6 +194,8 @@ impl Pump {
             spare: Vec::with_capacity(1024),
             output: Buffer::with_capacity(4 * limits::OUTPUT_TURN_BYTES_MAX),
             scratch: Vec::new(),
+            content: Vec::new(),
+            layers_count: 0,
             burst_bytes: 0,
             senders: Vec::new(),
             blocked: Vec::new(),

@@ -31,7 +31,10 @@ impl Pump {
     }
 
     pub(super) fn move_to(&mut self, id: u32, core: ShardId) {
-        let Some(socket) = self.sockets[id as usize].take() else { return };
+        let Some(mut socket) = self.sockets[id as usize].take() else { return };
+        if let Some(layer) = self.remove_layer(&mut socket) {
+            self.core.shared().services.tls.check_in(socket.fd.as_raw_fd(), layer);
+        }
         let Some(mut connection) = self.core.close(id) else { return };
         let identity = Some(std::mem::take(&mut connection.identity));
         let (session, input, peer) = connection.into_parts();
@@ -74,12 +77,15 @@ impl Pump {
         let goes_on = connection.is_peer() && connection.belongs_to().is_some();
         let generation = connection.generation;
         let active_s = self.core.context.second();
+        let layer = self.core.shared().services.tls.check_out(fd.as_raw_fd());
         self.insert_socket(id, Socket { address, service, ..Socket::new(fd, generation, active_s) });
+        layer.into_iter().for_each(|layer| self.add_layer(id, layer));
         if has_input {
             self.resume_conversation(id);
         } else {
             self.arm_receive(id);
         }
+        self.notice_end_of_records(id);
         if goes_on {
             self.core.to_flush.push(id);
         }

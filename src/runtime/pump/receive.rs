@@ -19,6 +19,7 @@ use crate::limits;
 use crate::observe::events::CloseReason;
 use crate::runtime::connection::Flow;
 use crate::runtime::service::ServiceId;
+use crate::runtime::tls::Layer;
 use crate::runtime::uring::{BUFFER_GROUP, Completion, Kind, Mark};
 
 /// Received bytes up to which they are taken for one request.
@@ -31,7 +32,8 @@ impl Pump {
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
         socket.receiving = true;
         let fd = types::Fd(socket.fd.as_raw_fd());
-        let entry = if socket.singles_count > 0 {
+        // An undecided socket may leave the core behind its first bytes, so no other receive may be under way then.
+        let entry = if socket.singles_count > 0 || matches!(socket.layer.as_deref(), Some(Layer::Undecided(_))) {
             let receive = opcode::Recv::new(fd, std::ptr::null_mut(), limits::RECEIVE_BUFFER_BYTES as u32)
                 .buf_group(BUFFER_GROUP)
                 .build();
@@ -60,7 +62,7 @@ impl Pump {
     pub(super) fn handle_receive(&mut self, completion: Completion) {
         let (mark, result) = (completion.mark, completion.result);
         let id = mark.index();
-        let (mut holds, mut lingers) = (false, false);
+        let (mut holds, mut lingers, mut has_layer) = (false, false, false);
         let live = match self.sockets.get_mut(id as usize).and_then(Option::as_mut) {
             Some(socket) if mark.is_of(socket.generation) => {
                 if !completion.more() {
@@ -73,6 +75,7 @@ impl Pump {
                 // Answers of other nodes are always taken: they would wait for each other's readers.
                 holds = !socket.outgoing && (socket.backlog.is_some() || socket.blocked);
                 lingers = socket.lingering.is_some();
+                has_layer = socket.layer.is_some();
                 true
             }
             _ => false,
@@ -82,11 +85,13 @@ impl Pump {
         }
         if let Some(buffer) = completion.buffer() {
             if live && result > 0 {
-                let bodies_start = self.output.bodies.len();
-                let start = self.output.bytes.len();
+                if has_layer {
+                    return self.receive_layered(id, (completion, buffer), holds);
+                }
+                let start = (self.output.bytes.len(), self.output.bodies.len());
                 let received = self.uring.received(buffer, result as usize);
                 self.core.context.shard.counters.bytes_read += result as u64;
-                let mut flow = match self.core.connections.get_mut(id as usize) {
+                let flow = match self.core.connections.get_mut(id as usize) {
                     Some(connection) if holds => {
                         connection.buffer(received, &self.core.context);
                         Flow::Blocked
@@ -94,16 +99,7 @@ impl Pump {
                     _ => self.core.receive(id, received, &mut self.output),
                 };
                 self.uring.recycle(buffer);
-                let is_full = result as usize >= limits::RECEIVE_BUFFER_BYTES;
-                if is_full || flow == Flow::Blocked {
-                    if self.core.connections[id as usize].awaits_long_value() {
-                        self.receive_singly(id);
-                    }
-                    flow = self.burst(id, flow, (start, bodies_start), is_full && !completion.more());
-                }
-                self.queue_output(id, start, bodies_start);
-                self.apply_flow(id, flow);
-                return;
+                return self.follow_receive(id, completion, flow, start);
             }
             self.uring.recycle(buffer);
         }
@@ -121,7 +117,21 @@ impl Pump {
         }
     }
 
-    fn handle_end(&mut self, id: u32) {
+    /// Goes on with a conversation that has handled received bytes and returned `flow`. Its output begins at `start` of bytes and bodies.
+    #[inline(always)]
+    pub(super) fn follow_receive(&mut self, id: u32, completion: Completion, mut flow: Flow, start: (usize, usize)) {
+        let is_full = completion.result as usize >= limits::RECEIVE_BUFFER_BYTES;
+        if is_full || flow == Flow::Blocked {
+            if self.core.connections[id as usize].awaits_long_value() {
+                self.receive_singly(id);
+            }
+            flow = self.burst(id, flow, start, is_full && !completion.more());
+        }
+        self.queue_output(id, start.0, start.1);
+        self.apply_flow(id, flow);
+    }
+
+    pub(super) fn handle_end(&mut self, id: u32) {
         let Some(connection) = self.core.connections.get_mut(id as usize) else { return };
         connection.end_of_input();
         if let Some(socket) = self.sockets[id as usize].as_mut()

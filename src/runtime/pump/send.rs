@@ -13,16 +13,18 @@
 //! Lives here: when output is sent. Not here: the bytes of a backlog (`backlog`), frames of long answers (`peer::relay`).
 //! Unsafe lives here: submissions point into the turn's output, which is not touched between the push and the `enter`.
 
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 
 use io_uring::{opcode, squeue, types};
 
 use super::Pump;
 use super::close::close_later;
+use super::tls::seal_backlog;
 use crate::arena::deferred::Progress;
 use crate::observe::events::CloseReason;
 use crate::runtime::backlog::Backlog;
 use crate::runtime::sys;
+use crate::runtime::tls::Layer;
 use crate::runtime::uring::{Kind, Mark};
 
 impl Pump {
@@ -89,6 +91,9 @@ impl Pump {
 
     /// One send per connection with output. Points into `output`, which stays as it is until `enter` has returned.
     pub(super) fn push_sends(&mut self) {
+        if self.layers_count > 0 {
+            self.seal_output();
+        }
         let base = self.output.bytes.as_ptr();
         for index in 0..self.senders.len() {
             let id = self.senders[index];
@@ -130,19 +135,17 @@ impl Pump {
             let socket = sockets.get_mut(id as usize).and_then(Option::as_mut);
             let Some(socket) = socket.filter(|socket| mark.is_of(socket.generation)) else { return };
             let Some((start, end)) = socket.output else { return };
-            match completion.result {
-                sent if sent >= 0 => {
-                    let rest = &output.bytes[start as usize + sent as usize..end as usize];
-                    socket.backlog.get_or_insert_with(|| Backlog::new(held)).put(rest);
-                    leftovers = true;
-                }
-                error if error == -libc::EAGAIN => {
-                    let rest = &output.bytes[start as usize..end as usize];
-                    socket.backlog.get_or_insert_with(|| Backlog::new(held)).put(rest);
-                    leftovers = true;
-                }
-                _ => broken.push(id),
+            if completion.result < 0 && completion.result != -libc::EAGAIN {
+                return broken.push(id);
             }
+            let rest = &output.bytes[start as usize + completion.result.max(0) as usize..end as usize];
+            let backlog = socket.backlog.get_or_insert_with(|| Backlog::new(held));
+            if socket.layer.is_some() {
+                backlog.put_sealed(rest)
+            } else {
+                backlog.put(rest)
+            }
+            leftovers = true;
         });
         let senders = std::mem::take(&mut self.senders);
         for &id in &senders {
@@ -176,6 +179,9 @@ impl Pump {
             // The send fails then, and its completion closes the connection.
             Some((Progress::Broken, _)) => sys::shutdown(socket.fd.as_raw_fd()),
             Some((_, bytes)) => self.core.context.shard.counters.bytes_written += bytes as u64,
+        }
+        if let Some(records) = socket.layer.as_deref_mut().and_then(Layer::records) {
+            seal_backlog(backlog, records, socket.fd.as_fd(), self.core.context.held_bytes.get());
         }
         backlog.sending = true;
         let mark = Mark::new(Kind::Backlog, socket.generation, id);

@@ -1,0 +1,267 @@
+//! The certificate that clients see, and the authorities that their own are checked against: read from files, and read again.
+//!
+//! New handshakes take what was read last; connections keep their keys. Files that cannot be used leave the old certificate in place.
+//!
+//! Lives here: from files to configurations of rustls, and the sentences for wrong files. Not here: when files are read (`acceptor`).
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+use rustls::crypto::ring::Ticketer;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{Error, RootCertStore, ServerConfig, version};
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+
+use super::{Clients, Settings};
+use crate::runtime::clock::unix_ms;
+
+/// Longest file: a system's bundle of authorities has a quarter of it.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The certificate of a node as it is now.
+pub(crate) struct Certificates {
+    settings: Settings,
+    current: RwLock<Arc<Loaded>>,
+    /// Why the files could not be used the last time. Its lock lets one thread read them at a time.
+    trouble: Mutex<Option<String>>,
+}
+
+/// What was made of the files.
+struct Loaded {
+    /// Of their bytes.
+    digest: blake3::Hash,
+    /// By `Clients`; only the first without authorities. Each has its own key for tickets: a session is resumed under the rule that it began with.
+    configs: Vec<Arc<ServerConfig>>,
+    /// When the certificate is valid, in unix seconds.
+    validity_s: (u64, u64),
+    loaded_s: u64,
+}
+
+/// A file, with the option that names it.
+struct File {
+    option: &'static str,
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+struct Files {
+    chain: File,
+    key: File,
+    authorities: Option<File>,
+}
+
+impl Certificates {
+    /// Reads the files for the first time. A certificate outside its time is only a warning: a cache that does not start helps nobody.
+    ///
+    /// # Errors
+    /// One sentence about the file that cannot be used.
+    pub fn load(settings: &Settings) -> Result<Arc<Self>, String> {
+        let files = Files::read(settings)?;
+        let loaded = files.load(settings)?;
+        if let Err(sentence) = files.check_validity(&loaded) {
+            log::warn!("{sentence}");
+        }
+        Ok(Arc::new(Self { settings: settings.clone(), current: RwLock::new(Arc::new(loaded)), trouble: Mutex::default() }))
+    }
+
+    /// Reads the files again, and uses them if they have changed. Logs a change, and each new kind of failure.
+    ///
+    /// # Errors
+    /// As `load`, or the new certificate is outside its time. The old one stays.
+    pub fn refresh(&self) -> Result<(), String> {
+        let mut trouble = self.trouble();
+        let result = self.replace();
+        if let Err(sentence) = &result
+            && trouble.as_ref() != Some(sentence)
+        {
+            log::warn!("the old certificate stays in use: {sentence}");
+        }
+        *trouble = result.clone().err();
+        result
+    }
+
+    fn replace(&self) -> Result<(), String> {
+        let files = Files::read(&self.settings)?;
+        if files.digest() == self.current().digest {
+            return Ok(());
+        }
+        let loaded = files.load(&self.settings)?;
+        files.check_validity(&loaded)?;
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
+        log::info!("the certificate in {} is in use from now on", files.chain.path.display());
+        Ok(())
+    }
+
+    /// The configuration for a new handshake.
+    ///
+    /// # Panics
+    /// If clients are to be checked without authorities, which the options refuse.
+    pub fn config(&self, clients: Clients) -> Arc<ServerConfig> {
+        self.current().configs[clients as usize].clone()
+    }
+
+    /// Seconds until the certificate ends; 0 after that.
+    pub fn expiry_s(&self) -> u64 {
+        self.current().validity_s.1.saturating_sub(unix_ms() / 1000)
+    }
+
+    /// Seconds since the certificate was taken into use.
+    pub fn age_s(&self) -> u64 {
+        (unix_ms() / 1000).saturating_sub(self.current().loaded_s)
+    }
+
+    /// Whether the files hold something else than what is in use, because they cannot be used.
+    pub fn has_refresh_failed(&self) -> bool {
+        self.trouble().is_some()
+    }
+
+    fn current(&self) -> Arc<Loaded> {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn trouble(&self) -> MutexGuard<'_, Option<String>> {
+        self.trouble.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Files {
+    fn read(settings: &Settings) -> Result<Self, String> {
+        let chain = settings.certificate.as_deref().unwrap_or(Path::new(""));
+        let key = settings.key.as_deref().map_or(("tls_cert", chain), |key| ("tls_key", key));
+        Ok(Self {
+            chain: File::read("tls_cert", chain)?,
+            key: File::read(key.0, key.1)?,
+            authorities: settings.authorities.as_deref().map(|path| File::read("tls_ca", path)).transpose()?,
+        })
+    }
+
+    fn digest(&self) -> blake3::Hash {
+        let mut hasher = blake3::Hasher::new();
+        for file in [&self.chain, &self.key].into_iter().chain(&self.authorities) {
+            hasher.update(blake3::hash(&file.bytes).as_bytes());
+        }
+        hasher.finalize()
+    }
+
+    fn load(&self, settings: &Settings) -> Result<Loaded, String> {
+        let (chain, key) = (self.chain.certificates()?, self.key.private_key()?);
+        let leaf = Certificate::from_der(&chain[0]).map_err(|error| self.chain.damaged(error))?;
+        let validity = leaf.tbs_certificate().validity();
+        let roots = Arc::new(self.authorities.as_ref().map_or(Ok(RootCertStore::empty()), File::roots)?);
+        let rules = if roots.is_empty() { &Clients::ALL[..1] } else { &Clients::ALL };
+        let configure = |&clients| configure(settings, (chain.clone(), key.clone_key()), (clients, roots.clone()));
+        Ok(Loaded {
+            digest: self.digest(),
+            configs: rules.iter().map(configure).collect::<Result<_, _>>().map_err(|error| self.explain(&error))?,
+            validity_s: (validity.not_before.to_unix_duration().as_secs(), validity.not_after.to_unix_duration().as_secs()),
+            loaded_s: unix_ms() / 1000,
+        })
+    }
+
+    fn explain(&self, error: &Error) -> String {
+        match error {
+            Error::InconsistentKeys(_) => self.key.says(&format!(
+                "holds a key that does not belong to the first certificate in {}; give the matching key, and put the node's own \
+                 certificate first",
+                self.chain.path.display()
+            )),
+            Error::InvalidCertificate(_) => self.chain.says(&format!(
+                "holds a certificate that cannot be used ({error}); give one of X.509 version 3, with a subjectAltName"
+            )),
+            _ => self.key.says("holds a key that cannot be used; give RSA of 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519"),
+        }
+    }
+
+    fn check_validity(&self, loaded: &Loaded) -> Result<(), String> {
+        match loaded.validity_s {
+            (_, end) if end < loaded.loaded_s => Err(self.chain.says("holds a certificate that has expired; renew it")),
+            (start, _) if loaded.loaded_s < start => {
+                Err(self.chain.says("holds a certificate that is not valid yet; wait, or check this machine's clock"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl File {
+    fn read(option: &'static str, path: &Path) -> Result<Self, String> {
+        let mut file = Self { option, path: path.into(), bytes: Vec::new() };
+        // Before it is opened: opening a pipe waits for a writer.
+        if path.metadata().is_ok_and(|kind| !kind.is_file() || kind.len() > FILE_BYTES_MAX) {
+            return Err(file.says("is not a regular file of at most 1 MiB; name a PEM file"));
+        }
+        match std::fs::File::open(path).and_then(|source| source.take(FILE_BYTES_MAX).read_to_end(&mut file.bytes)) {
+            Ok(_) => Ok(file),
+            Err(error) => {
+                Err(file.says(&format!("cannot be read: {error}; check the path, and that the node's user may read it")))
+            }
+        }
+    }
+
+    /// At least one.
+    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+        match CertificateDer::pem_slice_iter(&self.bytes).collect::<Result<Vec<_>, _>>() {
+            Ok(found) if found.is_empty() => Err(self.says("holds no certificate; name a PEM file with BEGIN CERTIFICATE")),
+            Ok(found) => Ok(found),
+            // The error may quote a line, and the file may hold a key too.
+            Err(_) => Err(self.damaged("its PEM is cut or garbled")),
+        }
+    }
+
+    fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
+        if memchr::memmem::find(&self.bytes, b"ENCRYPTED").is_some() {
+            return Err(self.says("holds a key with a passphrase; remove the passphrase with `openssl pkey`"));
+        }
+        PrivateKeyDer::from_pem_slice(&self.bytes)
+            .map_err(|_| self.says("holds no private key; give --tls_key a PEM file with BEGIN PRIVATE KEY"))
+    }
+
+    fn roots(&self) -> Result<RootCertStore, String> {
+        let mut roots = RootCertStore::empty();
+        self.certificates()?.into_iter().try_for_each(|root| roots.add(root)).map_err(|error| self.damaged(error))?;
+        Ok(roots)
+    }
+
+    fn damaged(&self, why: impl std::fmt::Display) -> String {
+        self.says(&format!("holds a damaged certificate ({why}); copy the file again"))
+    }
+
+    fn says(&self, rest: &str) -> String {
+        format!("--{} {} {rest}.", self.option, self.path.display())
+    }
+}
+
+fn configure(
+    settings: &Settings,
+    (chain, key): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
+    (clients, roots): (Clients, Arc<RootCertStore>),
+) -> Result<Arc<ServerConfig>, Error> {
+    let provider = super::provider();
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+    let verifier = match clients {
+        Clients::No => Ok(WebPkiClientVerifier::no_client_auth()),
+        Clients::Ask => verifier.allow_unauthenticated().build(),
+        Clients::Must => verifier.build(),
+    };
+    let versions = [&version::TLS13, &version::TLS12];
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(if settings.needs_1_3 { &versions[..1] } else { &versions })?
+        .with_client_cert_verifier(verifier.map_err(|error| Error::General(error.to_string()))?)
+        .with_single_cert(chain, key)?;
+    config.enable_secret_extraction = true;
+    // Sessions live in the clients' tickets, and cost the node no memory.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.ticketer = Ticketer::new()?;
+    config.send_tls13_tickets = 1;
+    Ok(Arc::new(config))
+}
+
+/// The common name of a certificate's subject.
+pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    let name = Certificate::from_der(certificate).ok()?.tbs_certificate().subject().common_name().ok()??;
+    Some(name.value().into_owned())
+}

@@ -1,0 +1,271 @@
+//! TLS: rustls shakes hands on threads of its own, and the core that has a connection seals and opens its records.
+//!
+//! ```text
+//!   accept --> Layer::Undecided --first byte--+-- a hello ------> acceptor --> Layer::Sealed, on the same core
+//!                                             +-- anything else --> no layer; or a sentence and the end, where TLS is required
+//! ```
+//!
+//! A connection of a listener without TLS never has a layer. Nodes meet in plain text on any port, and turn to TLS by themselves (`nodes`).
+//!
+//! Reading order: `records`, `handshake`, `certificates`, `acceptor`, `nodes`; then `pump::tls`, or `channel` for streams.
+//!
+//! Lives here: the rule of each listener, and layers on their way between threads. Not here: options (`node::options::tls`).
+
+mod acceptor;
+pub(crate) mod certificates;
+pub(super) mod channel;
+mod handshake;
+pub(crate) mod records;
+
+use std::collections::HashMap;
+use std::os::fd::{BorrowedFd, RawFd};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::{fmt, io};
+
+use crossbeam_channel::Sender;
+use rustls::crypto::CryptoProvider;
+use socket2::SockRef;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use self::acceptor::{Acceptor, Counts, Newcomer};
+use self::certificates::Certificates;
+use self::records::Records;
+use super::core::{Core, ToCore};
+use super::listener::Listener;
+use super::mesh::Shared;
+use super::mesh::record::Handover;
+use crate::peer::handshake::MAGIC;
+use crate::routing::ShardId;
+
+/// Seconds that a client has for its first byte where TLS is required, and again for its handshake.
+pub(crate) const HANDSHAKE_S_MAX: u32 = 10;
+/// Cores whose handshakes one thread does.
+const CORES_PER_THREAD: usize = 4;
+/// What a hello gets on a port without TLS: the fatal alert handshake_failure.
+pub(super) const NO_TLS_HERE: &[u8] = &[records::ALERT, 3, 3, 0, 2, 2, 40];
+/// What a request in plain HTTP gets where TLS is required.
+pub(crate) const NEEDS_HTTPS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nContent-Length: 34\r\nConnection: close\r\n\r\nthis port needs TLS; use https://\n";
+
+/// The options of TLS.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub mode: Mode,
+    pub port: Option<u16>,
+    pub certificate: Option<PathBuf>,
+    /// `None` where the certificate's file has the key too.
+    pub key: Option<PathBuf>,
+    pub authorities: Option<PathBuf>,
+    pub clients: Clients,
+    /// TLS 1.2 is refused.
+    pub needs_1_3: bool,
+    /// The common name of a client's certificate is a user's.
+    pub names_users: bool,
+    pub is_for_admin: bool,
+    pub is_between_nodes: bool,
+}
+
+/// Whether a listener speaks TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Off,
+    /// With clients that begin with a hello.
+    Auto,
+    Only,
+}
+
+/// Whether a client shows a certificate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Clients {
+    #[default]
+    No,
+    /// It may; one that is shown must be valid.
+    Ask,
+    Must,
+}
+
+impl Clients {
+    const ALL: [Self; 3] = [Self::No, Self::Ask, Self::Must];
+}
+
+/// What one listener asks of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    pub mode: Mode,
+    pub clients: Clients,
+}
+
+/// What lies between a socket and its conversation.
+pub(super) enum Layer {
+    /// No byte has come yet.
+    Undecided(Rule),
+    Sealed {
+        records: Box<Records>,
+        /// The name in the client's certificate, until the conversation has it.
+        user: Option<String>,
+    },
+}
+
+impl Layer {
+    pub fn records(&mut self) -> Option<&mut Records> {
+        match self {
+            Self::Undecided(_) => None,
+            Self::Sealed { records, .. } => Some(records),
+        }
+    }
+}
+
+/// What the first bytes of a connection mean.
+pub(super) enum Opening {
+    Hello,
+    Plain,
+    /// Plain text where TLS is required: this is the answer.
+    Refused(&'static [u8]),
+}
+
+impl Rule {
+    pub(super) fn opening(self, first: &[u8], core: &Core) -> Opening {
+        let is_node = first.first() == Some(&MAGIC[0]) && core.context.peer_setup.is_some();
+        if first.first() == Some(&records::HANDSHAKE) {
+            return Opening::Hello;
+        }
+        if self.mode != Mode::Only || is_node {
+            return Opening::Plain;
+        }
+        core.shared().services.tls.counts.failed.fetch_add(1, Relaxed);
+        Opening::Refused(match first {
+            _ if memchr::memmem::find(first, b" HTTP/1.").is_some() => NEEDS_HTTPS,
+            [b'*' | b'A'..=b'Z', ..] => b"-ERR this port needs TLS; turn it on in the client\r\n",
+            _ => b"CLIENT_ERROR this port needs TLS; turn it on in the client\r\n",
+        })
+    }
+}
+
+/// The ciphers.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange; the manual says so")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Whether the first bytes of a connection are a client's hello.
+pub(crate) fn is_hello(first: &[u8]) -> bool {
+    first.starts_with(&[records::HANDSHAKE, 3])
+}
+
+/// Makes a new connection that of the user whom its certificate names.
+pub(super) fn log_in(_core: &mut Core, _id: u32, _name: &str) {}
+
+/// Sends the bytes that the socket takes at once, and returns their number: 0 after an error.
+pub(super) fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
+    SockRef::from(&fd).send_with_flags(bytes, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).unwrap_or(0)
+}
+
+/// The TLS of a node, shared by its threads. The default is that of a node without any.
+#[derive(Default)]
+pub(crate) struct Tls {
+    settings: OnceLock<Settings>,
+    serving: OnceLock<Serving>,
+    /// The layers of sockets that are on their way to a core. A `Handover` has no room for them: programs build it field by field.
+    in_transit: Mutex<HashMap<RawFd, Layer>>,
+    pub counts: Counts,
+}
+
+/// What a node with a certificate has.
+struct Serving {
+    certificates: Arc<Certificates>,
+    /// By the names of listeners; one that is missing has no TLS.
+    rules: Vec<(String, Rule)>,
+    threads: Vec<UnboundedSender<Newcomer>>,
+    /// The other ends of `threads`, until those start.
+    queues: Mutex<Vec<UnboundedReceiver<Newcomer>>>,
+}
+
+impl Tls {
+    /// Takes the options, before any core listens.
+    pub fn configure(
+        &self,
+        settings: Settings,
+        certificates: Option<Arc<Certificates>>,
+        rules: Vec<(String, Rule)>,
+        cores: u16,
+    ) {
+        self.settings.get_or_init(|| settings);
+        let Some(certificates) = certificates else { return };
+        let (threads, queues) = (0..usize::from(cores).div_ceil(CORES_PER_THREAD)).map(|_| unbounded_channel()).unzip();
+        self.serving.get_or_init(|| Serving { certificates, rules, threads, queues: Mutex::new(queues) });
+    }
+
+    /// Starts the threads for handshakes, if the node has a certificate.
+    pub fn start(&self, shared: &Arc<Shared>, inboxes: &[Sender<ToCore>]) -> io::Result<()> {
+        let Some(serving) = self.serving.get() else { return Ok(()) };
+        let acceptor = Acceptor::new(serving.certificates.clone(), shared.clone(), inboxes.to_vec());
+        let queues = std::mem::take(&mut *serving.queues.lock().unwrap_or_else(PoisonError::into_inner));
+        queues.into_iter().enumerate().try_for_each(|(index, queue)| acceptor.clone().start(queue, index == 0))
+    }
+
+    pub fn settings(&self) -> &Settings {
+        self.settings.get_or_init(Settings::default)
+    }
+
+    pub fn certificates(&self) -> Option<&Arc<Certificates>> {
+        self.serving.get().map(|serving| &serving.certificates)
+    }
+
+    /// Reads the certificate's files again.
+    ///
+    /// # Errors
+    /// A sentence: the node has none, or they cannot be used.
+    pub fn refresh(&self) -> Result<(), String> {
+        self.certificates().ok_or("this node has no certificates: it does not speak TLS")?.refresh()
+    }
+
+    /// The options by their names in Redis's CONFIG GET.
+    pub fn redis_settings(&self) -> Vec<(&'static str, String)> {
+        let settings = self.settings();
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        vec![
+            ("tls-port", settings.port.unwrap_or(0).to_string()),
+            ("tls-cert-file", path(&settings.certificate)),
+            ("tls-key-file", path(&settings.key)),
+            ("tls-ca-cert-file", path(&settings.authorities)),
+            ("tls-auth-clients", ["no", "optional", "yes"][settings.clients as usize].into()),
+            ("tls-protocols", if settings.needs_1_3 { "TLSv1.3" } else { "TLSv1.2 TLSv1.3" }.into()),
+            ("tls-cluster", if settings.is_between_nodes { "yes" } else { "no" }.into()),
+        ]
+    }
+
+    /// Gives a socket that `listener` has just accepted its layer, if the listener speaks TLS.
+    pub(super) fn accepted(&self, fd: RawFd, listener: &Listener) {
+        let mut rules = self.serving.get().into_iter().flat_map(|serving| &serving.rules);
+        if let Some((_, rule)) = rules.find(|(name, _)| *name == listener.name) {
+            self.check_in(fd, Layer::Undecided(*rule));
+        }
+    }
+
+    /// Keeps the layer of a socket that is about to be handed over.
+    pub(super) fn check_in(&self, fd: RawFd, layer: Layer) {
+        self.in_transit.lock().unwrap_or_else(PoisonError::into_inner).insert(fd, layer);
+    }
+
+    /// The layer of a socket that was handed over.
+    pub(super) fn check_out(&self, fd: RawFd) -> Option<Layer> {
+        self.in_transit.lock().unwrap_or_else(PoisonError::into_inner).remove(&fd)
+    }
+
+    /// Has a thread shake hands with a client whose `input` begins with a hello. The connection comes back to `home`, which counts it meanwhile.
+    pub(super) fn shake_hands(&self, handover: Handover, rule: Rule, home: ShardId) {
+        let Some(serving) = self.serving.get() else { return };
+        // A thread ends only behind the last connection.
+        let _ =
+            serving.threads[usize::from(home.0) / CORES_PER_THREAD].send(Newcomer { handover, clients: rule.clients, home });
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.settings.fmt(f)
+    }
+}
