@@ -11,8 +11,8 @@
 //!
 //! The macs are keyed with what is derived from the secret, over fresh random numbers of both sides: a handshake that was listened to
 //! proves nothing the next time. Who calls proves first: a stranger who calls gets nothing to guess the secret by. Without a secret the
-//! macs are zeros, and the caller is believed only if it calls from the address of a node of the table (`Local::is_known`). What follows
-//! is not encrypted.
+//! macs are zeros, and the caller is believed only if it calls from the address of a node of the table (`Local::is_known`). Nothing is
+//! encrypted here: `runtime::tls::nodes` may put the whole conversation into TLS.
 //!
 //! A node of protocol 6 refuses any hello but its own, and any byte behind it. So every hello is one of protocol 6, and a caller that has
 //! an offer (`agreement`) says so where such a node does not look: its nonce ends in `OFFER_MARK`. Offers travel only where both sides have

@@ -18,6 +18,8 @@ use crossbeam_channel::Sender;
 
 use super::connection::Flow;
 use super::context::{Context, MembersRequest};
+use super::tls::nodes::Upgrade;
+use super::tls::records::Records;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::call::Fault;
@@ -109,6 +111,8 @@ impl PeerSetup {
 pub struct Peer {
     side: Side,
     stream: Stream,
+    /// During the handshake.
+    upgrade: Option<Box<Upgrade>>,
     pub(super) relay: Relay,
     /// The other side was told that this node ends: it closes when it has its answers.
     is_ending: bool,
@@ -144,8 +148,8 @@ impl Peer {
         let is_here = |caller: IpAddr| setup.trusts_loopback && caller.to_canonical().is_loopback();
         let is_known = caller.is_some_and(|caller| setup.known.has(caller) || is_here(caller));
         let local = setup.local(context, context.shard.id.0, is_known)?;
-        let stream = Stream::called_with(local, setup.offer(context));
-        Ok(Self { side: Side::Called { is_known }, stream, relay: Relay::default(), is_ending: false })
+        let (upgrade, stream) = Upgrade::called(local, setup.offer(context));
+        Ok(Self { side: Side::Called { is_known }, stream, upgrade: Some(upgrade), relay: Relay::default(), is_ending: false })
     }
 
     /// The conversation of a link that is being made.
@@ -153,6 +157,7 @@ impl Peer {
         Self {
             side: Side::Calling(link),
             stream: Stream::silent(setup.value_bytes_max),
+            upgrade: None,
             relay: Relay::default(),
             is_ending: false,
         }
@@ -165,8 +170,13 @@ impl Peer {
     pub fn connected(&mut self, setup: &PeerSetup, context: &Context) -> Result<(), String> {
         let Side::Calling(link) = self.side else { return Ok(()) };
         let target = context.shard.cluster.as_ref().map_or(0, |cluster| cluster.links.link(link).core);
-        self.stream.call_with(setup.local(context, target, true)?, setup.offer(context));
+        self.upgrade = Some(Upgrade::call(setup.local(context, target, true)?, Some(setup.offer(context)), &mut self.stream)?);
         Ok(())
+    }
+
+    /// The records of a conversation that has just turned to TLS. Its socket needs them before the next `flush`.
+    pub(super) fn take_records(&mut self) -> Option<Box<Records>> {
+        self.upgrade.as_mut()?.take_records()
     }
 
     /// The link that this conversation is, or is to become.
@@ -235,7 +245,9 @@ impl Peer {
 
     fn handle(&mut self, at: (u32, u32), mut fresh: &[u8], setup: &PeerSetup, context: &mut Context) -> Result<bool, String> {
         if matches!(self.side, Side::Called { .. } | Side::Calling(_)) {
-            let Some(identity) = self.stream.handshake(fresh)? else { return Ok(false) };
+            let Some(upgrade) = &mut self.upgrade else { return Ok(false) };
+            let Some(identity) = upgrade.handshake(&mut self.stream, fresh)? else { return Ok(false) };
+            self.upgrade = None;
             self.opened(identity, setup, context)?;
             fresh = &[];
         }

@@ -26,6 +26,8 @@ use crate::peer::handshake::{Identity, Local, NONCE_BYTES, key_of};
 use crate::peer::refusal::Cause;
 use crate::peer::stream::Stream;
 use crate::runtime::clock::unix_ms;
+use crate::runtime::tls::nodes::Upgrade;
+use crate::runtime::tls::records::Records;
 use crate::time::Timestamp;
 
 /// How long one node waits for another's control plane.
@@ -110,9 +112,38 @@ impl From<String> for AskError {
 pub(crate) struct Connection {
     socket: TcpStream,
     stream: Stream,
+    upgrade: Box<Upgrade>,
+    /// Once the connection has turned to TLS.
+    records: Option<Box<Records>>,
 }
 
 impl Connection {
+    /// Sends the stream's output.
+    fn send(&mut self) -> Result<(), String> {
+        let mut bytes = self.stream.output.flatten();
+        self.stream.output.clear();
+        self.records = self.records.take().or_else(|| self.upgrade.take_records());
+        if let Some(records) = &mut self.records {
+            records.seal(&std::mem::take(&mut bytes), &mut bytes);
+        }
+        self.socket.write_all(&bytes).map_err(|error| match is_closed(error.kind()) {
+            true => NO_NODE.into(),
+            false => format!("it takes no question: {error}"),
+        })
+    }
+
+    /// Waits for bytes of the stream. There may be none in what has come; the end of the connection is an error.
+    fn receive(&mut self) -> std::io::Result<Vec<u8>> {
+        let (mut received, mut content) = ([0; 16 << 10], Vec::new());
+        let has_ended = self.records.as_ref().is_some_and(|records| records.has_input_ended());
+        match (if has_ended { 0 } else { self.socket.read(&mut received)? }, &mut self.records) {
+            (0, _) => return Err(ErrorKind::ConnectionAborted.into()),
+            (count, Some(records)) => records.open(&received[..count], &mut content),
+            (count, None) => content.extend_from_slice(&received[..count]),
+        }
+        Ok(content)
+    }
+
     /// Whether the other side has neither closed it nor sent anything unasked.
     fn is_usable(&self) -> bool {
         let peeked =
@@ -164,29 +195,24 @@ impl Caller {
     fn open(&self, place: SocketAddr) -> Result<Connection, AskError> {
         let socket = self.connect(place).map_err(|error| error.to_string())?;
         let mut stream = Stream::silent(ANSWER_BYTES_MAX);
-        stream.call(self.local()?);
-        Ok(Connection { socket, stream })
+        let upgrade = Upgrade::call(self.local()?, None, &mut stream)?;
+        Ok(Connection { socket, stream, upgrade, records: None })
     }
 
     /// Ends the handshake if that is still to do, asks, and waits for the answer.
-    fn converse(
-        &self,
-        Connection { socket, stream }: &mut Connection,
-        verb: MemberVerb,
-        bytes: &[u8],
-    ) -> Result<PeerReply, AskError> {
+    fn converse(&self, connection: &mut Connection, verb: MemberVerb, bytes: &[u8]) -> Result<PeerReply, AskError> {
         let put_question = |output: &mut Buffer| {
             frame::write(output, (Kind::Members, 0, 0, 1), Stamp::default(), Value::Bytes(bytes), |meta| meta.push(verb as u8));
         };
-        let (mut received, mut asked, mut answer) = ([0; 16 << 10], stream.is_open(), None);
+        let (mut asked, mut answer) = (connection.stream.is_open(), None);
         if asked {
-            put_question(&mut stream.output);
+            put_question(&mut connection.stream.output);
         }
-        send(socket, &mut stream.output)?;
+        connection.send()?;
         while answer.is_none() {
-            let count = match socket.read(&mut received) {
-                Ok(count) if count > 0 => count,
-                Err(error) if !is_closed(error.kind()) && (asked || !speaks_lines(socket)) => {
+            let received = match connection.receive() {
+                Ok(received) => received,
+                Err(error) if !is_closed(error.kind()) && (asked || !speaks_lines(&mut connection.socket)) => {
                     return Err(AskError::Away(match error.kind() {
                         ErrorKind::WouldBlock | ErrorKind::TimedOut => {
                             format!("no answer in {:.1} s", self.patience.as_secs_f64())
@@ -197,9 +223,10 @@ impl Caller {
                 _ if asked => return Err(AskError::Away("the node has closed the connection".into())),
                 _ => return Err(AskError::NoNode),
             };
-            let mut fresh = &received[..count];
+            let (mut fresh, Connection { stream, upgrade, .. }) = (&received[..], &mut *connection);
             if !stream.is_open() {
-                let is_over = stream.handshake(fresh).map_err(|why| AskError::Handshake(Cause::decode(&why), why))?.is_some();
+                let is_over =
+                    upgrade.handshake(stream, fresh).map_err(|why| AskError::Handshake(Cause::decode(&why), why))?.is_some();
                 fresh = &[];
                 if is_over && !std::mem::replace(&mut asked, true) {
                     put_question(&mut stream.output);
@@ -213,7 +240,7 @@ impl Caller {
                 });
                 read.map_err(|garbled| format!("its answer cannot be read: {}", garbled.0))?;
             }
-            send(socket, &mut stream.output)?;
+            connection.send()?;
         }
         answer.ok_or_else(|| AskError::Away("no answer".into()))
     }
@@ -268,15 +295,6 @@ fn speaks_lines(socket: &mut TcpStream) -> bool {
     let mut answer = [0; 16];
     let is_sent = socket.write_all(b"\r\n").and_then(|()| socket.set_read_timeout(Some(EMPTY_LINE_WAIT)));
     is_sent.is_ok() && socket.read(&mut answer).is_ok_and(|count| count > 0 && answer[..count].is_ascii())
-}
-
-fn send(socket: &mut TcpStream, output: &mut Buffer) -> Result<(), String> {
-    let bytes = output.flatten();
-    output.clear();
-    socket.write_all(&bytes).map_err(|error| match is_closed(error.kind()) {
-        true => NO_NODE.into(),
-        false => format!("it takes no question: {error}"),
-    })
 }
 
 fn is_closed(kind: ErrorKind) -> bool {

@@ -11,8 +11,8 @@ use crate::node::options::Options;
 use crate::node::options::tls::TlsOptions;
 use crate::runtime::core::ToCore;
 use crate::runtime::mesh::Shared;
-use crate::runtime::tls::Mode;
 use crate::runtime::tls::certificates::Certificates;
+use crate::runtime::tls::{Mode, nodes};
 
 /// The options of TLS with the files that they name.
 pub(in crate::node) struct Prepared {
@@ -21,9 +21,12 @@ pub(in crate::node) struct Prepared {
 }
 
 impl Prepared {
-    /// Reads the files. A predecessor still serves if one of them is wrong.
+    /// Reads the files, before any other node is called. A predecessor still serves if one of them is wrong.
     pub fn load(options: &TlsOptions) -> Result<Self, StartError> {
         let settings = &options.settings;
+        if settings.is_between_nodes {
+            nodes::require();
+        }
         let is_used = settings.mode != Mode::Off || settings.port.is_some() || settings.is_for_admin;
         let certificates = is_used.then(|| Certificates::load(settings)).transpose().map_err(StartError)?;
         Ok(Self { options: options.clone(), certificates })

@@ -17,8 +17,10 @@ use super::close::close_later;
 use super::{OUTPUT_FLUSH_BYTES, Pump};
 use crate::limits;
 use crate::observe::events::CloseReason;
-use crate::runtime::connection::Flow;
+use crate::runtime::connection::{Connection, Flow};
+use crate::runtime::peer_socket::Peer;
 use crate::runtime::service::ServiceId;
+use crate::runtime::sys;
 use crate::runtime::tls::Layer;
 use crate::runtime::uring::{BUFFER_GROUP, Completion, Kind, Mark};
 
@@ -143,12 +145,11 @@ impl Pump {
 
     /// After some bytes were handled: arms, pauses, moves or closes as the conversation wants.
     fn apply_flow(&mut self, id: u32, flow: Flow) {
+        if self.core.connections.get(id as usize).is_some_and(Connection::is_peer) {
+            self.follow_node(id);
+        }
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
         socket.active_s = self.core.context.second();
-        if socket.service != ServiceId::Nodes && !socket.outgoing && self.core.connections[id as usize].is_peer() {
-            let shared = self.core.shared();
-            socket.service = shared.services.prove(socket.service);
-        }
         match flow {
             Flow::Read if socket.receiving => {
                 if self.core.context.mesh.peers_count() > 1 {
@@ -171,6 +172,20 @@ impl Pump {
                 }
             }
             Flow::Closing => close_later(socket, id, &mut self.closers),
+        }
+    }
+
+    /// Counts the socket of a node as such, and gives it the records when its conversation has turned to TLS.
+    fn follow_node(&mut self, id: u32) {
+        let Some(socket) = self.sockets[id as usize].as_mut() else { return };
+        if socket.service != ServiceId::Nodes && !socket.outgoing {
+            socket.service = self.core.shared().services.prove(socket.service);
+        }
+        match self.core.connections[id as usize].peer().and_then(Peer::take_records) {
+            None => {}
+            // No node calls within a client's TLS.
+            Some(_) if socket.layer.is_some() => sys::shutdown(socket.fd.as_raw_fd()),
+            Some(records) => self.add_layer(id, Layer::Sealed { records, user: None }),
         }
     }
 

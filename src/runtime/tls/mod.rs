@@ -15,6 +15,7 @@ mod acceptor;
 pub(crate) mod certificates;
 pub(super) mod channel;
 mod handshake;
+pub(crate) mod nodes;
 pub(crate) mod records;
 
 use std::collections::HashMap;
