@@ -299,10 +299,7 @@ impl Streams {
         let (rule, records) = match layer {
             None => (None, None),
             Some(Layer::Undecided(rule)) => (Some(rule), None),
-            Some(Layer::Sealed { records, user }) => {
-                user.iter().for_each(|name| tls::log_in(&mut self.core.borrow_mut(), id, name));
-                (None, Some(records))
-            }
+            Some(Layer::Sealed(records)) => (None, Some(records)),
         };
         // SAFETY: a descriptor of our own, given to the stream for good.
         let mut stream = Channel::new(unsafe { TcpStream::from_raw_fd(handover.fd.into_raw_fd()) }, records);

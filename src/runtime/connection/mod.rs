@@ -463,12 +463,6 @@ impl Connection {
         self.client().map_or(UserId::NOBODY, |client| client.session.login.user)
     }
 
-    /// Serves a new connection as the user that its certificate names. False if there is no such user, or it is off.
-    #[allow(dead_code)] // until TLS calls it
-    pub(crate) fn log_in_by_name(&mut self, name: &str, context: &Context) -> bool {
-        self.client_mut().is_some_and(|client| context.mesh.shared.services.users.certify(&mut client.session, name))
-    }
-
     /// What others are told of it, if it speaks RESP.
     pub fn told(&self) -> Option<Told> {
         self.client()?.session.told()

@@ -185,7 +185,7 @@ impl Pump {
             None => {}
             // No node calls within a client's TLS.
             Some(_) if socket.layer.is_some() => sys::shutdown(socket.fd.as_raw_fd()),
-            Some(records) => self.add_layer(id, Layer::Sealed { records, user: None }),
+            Some(records) => self.add_layer(id, Layer::Sealed(records)),
         }
     }
 

@@ -33,10 +33,8 @@ impl Pump {
     /// Puts a layer on a socket of this core.
     pub(super) fn add_layer(&mut self, id: u32, mut layer: Layer) {
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
-        if let Layer::Sealed { records, user } = &mut layer {
-            self.core.context.held_bytes.update(|held| held + records.held_bytes());
-            user.take().into_iter().for_each(|name| tls::log_in(&mut self.core, id, &name));
-        }
+        let held_bytes = layer.records().map_or(0, |records| records.held_bytes());
+        self.core.context.held_bytes.update(|held| held + held_bytes);
         socket.layer = Some(Box::new(layer));
         self.layers_count += 1;
     }
@@ -55,7 +53,7 @@ impl Pump {
         let mut content = std::mem::take(&mut self.content);
         content.clear();
         let undecided = match layer {
-            Layer::Sealed { records, .. } => {
+            Layer::Sealed(records) => {
                 open(records, received, &mut content, &self.core);
                 None
             }

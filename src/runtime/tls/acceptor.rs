@@ -145,7 +145,7 @@ impl Acceptor {
         format!("the client has not finished it in {HANDSHAKE_S_MAX} s")
     }
 
-    async fn shake_hands(&self, handover: Handover, clients: Clients) -> io::Result<(Handover, Layer)> {
+    async fn shake_hands(&self, mut handover: Handover, clients: Clients) -> io::Result<(Handover, Layer)> {
         let _place = self.places.acquire().await.map_err(io::Error::other)?;
         let socket = std::net::TcpStream::from(handover.fd);
         socket.set_nonblocking(true)?;
@@ -156,8 +156,11 @@ impl Acceptor {
         // io_uring would answer EAGAIN instead of waiting.
         socket.set_nonblocking(false)?;
         let names_users = self.shared.services.tls.settings().names_users;
-        let user = certificate.filter(|_| names_users).as_ref().and_then(common_name);
-        Ok((Handover { fd: socket.into(), input: content, ..handover }, Layer::Sealed { records, user }))
+        if let Some(name) = certificate.filter(|_| names_users).as_ref().and_then(common_name) {
+            // With the name of no user, the client may still send a password.
+            self.shared.services.users.certify(&mut handover.session, &name);
+        }
+        Ok((Handover { fd: socket.into(), input: content, ..handover }, Layer::Sealed(records)))
     }
 
     fn give_to_core(&self, handover: Handover, layer: Layer, index: usize) {

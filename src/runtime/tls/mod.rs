@@ -103,18 +103,14 @@ pub(crate) struct Rule {
 pub(super) enum Layer {
     /// No byte has come yet.
     Undecided(Rule),
-    Sealed {
-        records: Box<Records>,
-        /// The name in the client's certificate, until the conversation has it.
-        user: Option<String>,
-    },
+    Sealed(Box<Records>),
 }
 
 impl Layer {
     pub fn records(&mut self) -> Option<&mut Records> {
         match self {
             Self::Undecided(_) => None,
-            Self::Sealed { records, .. } => Some(records),
+            Self::Sealed(records) => Some(records),
         }
     }
 }
@@ -155,9 +151,6 @@ fn provider() -> Arc<CryptoProvider> {
 pub(crate) fn is_hello(first: &[u8]) -> bool {
     first.starts_with(&[records::HANDSHAKE, 3])
 }
-
-/// Makes a new connection that of the user whom its certificate names.
-pub(super) fn log_in(_core: &mut Core, _id: u32, _name: &str) {}
 
 /// Sends the bytes that the socket takes at once, and returns their number: 0 after an error.
 pub(super) fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
@@ -221,21 +214,6 @@ impl Tls {
     /// A sentence: the node has none, or they cannot be used.
     pub fn refresh(&self) -> Result<(), String> {
         self.certificates().ok_or("this node has no certificates: it does not speak TLS")?.refresh()
-    }
-
-    /// The options by their names in Redis's CONFIG GET.
-    pub fn redis_settings(&self) -> Vec<(&'static str, String)> {
-        let settings = self.settings();
-        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
-        vec![
-            ("tls-port", settings.port.unwrap_or(0).to_string()),
-            ("tls-cert-file", path(&settings.certificate)),
-            ("tls-key-file", path(&settings.key)),
-            ("tls-ca-cert-file", path(&settings.authorities)),
-            ("tls-auth-clients", ["no", "optional", "yes"][settings.clients as usize].into()),
-            ("tls-protocols", if settings.needs_1_3 { "TLSv1.3" } else { "TLSv1.2 TLSv1.3" }.into()),
-            ("tls-cluster", if settings.is_between_nodes { "yes" } else { "no" }.into()),
-        ]
     }
 
     /// Gives a socket that `listener` has just accepted its layer, if the listener speaks TLS.

@@ -112,8 +112,8 @@ pub(in crate::node::redis) fn is_host(text: &str) -> bool {
     (1..=255).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte))
 }
 
-fn tls_port(_: &Shared) -> Option<u16> {
-    None
+fn tls_port(shared: &Shared) -> Option<u16> {
+    shared.services.tls.settings().port
 }
 
 impl Survey {

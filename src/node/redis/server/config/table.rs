@@ -13,6 +13,7 @@ use super::output;
 use super::setting::{Setting, live, remembered};
 use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
 use crate::node::redis::server::persistence;
+use crate::node::state::NodeState;
 use crate::node::users;
 
 const I32_MAX: i64 = i32::MAX as i64;
@@ -123,10 +124,25 @@ pub(super) const SETTINGS: &[Setting] = &[
     live("tcp-keepalive", Number(0, 32_767), |node, _| settings(node).keepalive_s.load(Relaxed).to_string())
         .set(|node, value| settings(node).keepalive_s.store(value.parse().unwrap_or(0), Relaxed)),
     live("timeout", SMALL_COUNT, |node, _| node.options.idle_timeout_s.to_string()).set(effects::set_timeout),
+    live("tls-auth-clients", Nothing, |node, _| ["no", "optional", "yes"][tls(node).clients as usize].into()).instead("--tls_clients"),
+    live("tls-ca-cert-file", Nothing, |node, _| path(tls(node).authorities.as_deref())).instead("--tls_ca"),
+    live("tls-cert-file", Nothing, |node, _| path(tls(node).certificate.as_deref())).instead("--tls_cert"),
+    live("tls-cluster", Nothing, |node, _| effects::switch(tls(node).is_between_nodes)).instead("--cluster_tls"),
+    live("tls-key-file", Nothing, |node, _| path(tls(node).key.as_deref())).instead("--tls_key"),
+    live("tls-port", Nothing, |node, _| tls(node).port.unwrap_or(0).to_string()).instead("--tls_port"),
+    live("tls-protocols", Nothing, |node, _| if tls(node).needs_1_3 { "TLSv1.3" } else { "TLSv1.2 TLSv1.3" }.into()).instead("--tls_min"),
     remembered("tracking-table-max-keys", COUNT, "1000000").set(effects::track_at_most),
     remembered("zset-max-listpack-entries", COUNT, "128").also("zset-max-ziplist-entries"),
     remembered("zset-max-listpack-value", COUNT, "64").also("zset-max-ziplist-value"),
 ];
+
+fn tls(node: &NodeState) -> &crate::runtime::tls::Settings {
+    node.cores.shared.services.tls.settings()
+}
+
+fn path(file: Option<&std::path::Path>) -> String {
+    file.map(|file| file.display().to_string()).unwrap_or_default()
+}
 
 /// The setting of this name, in any case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Setting> {
