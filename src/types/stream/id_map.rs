@@ -39,7 +39,7 @@ impl<V> IdMap<V> {
 
     pub fn get(&self, id: Id) -> Option<&V> {
         let (chunk, at) = self.locate(id);
-        Some(&self.chunks[chunk][at.ok()?].1)
+        Some(&self.chunks.get(chunk)?[at.ok()?].1)
     }
 
     pub fn last(&self) -> Option<Id> {
