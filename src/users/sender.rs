@@ -86,6 +86,11 @@ impl Sender {
         let sentence = |denial: Denial| denial.sentence(&self.name, self.catalog.name(id), None);
         self.user.check(&self.catalog, id, words).map_err(|denial| format!("ERR ACL failure in script: {}", sentence(denial)))
     }
+
+    /// The same for a command that only the parser has, such as `SELECT`.
+    pub fn check_by_name(&self, words: &[&[u8]]) -> Result<(), String> {
+        self.catalog.of_request(words).map_or(Ok(()), |id| self.check(id.0, words))
+    }
 }
 
 /// No argument begins so by chance.

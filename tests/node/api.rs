@@ -210,7 +210,7 @@ fn keys_that_are_none_and_keys_that_are_secret_are_refused() {
 }
 
 /// A file with the token, for this test alone.
-struct TokenFile(PathBuf);
+pub struct TokenFile(PathBuf);
 
 impl TokenFile {
     fn new() -> Self {
@@ -234,12 +234,12 @@ fn act(port: u16, action: &str, fields: &str, body: &str) -> Answer {
 }
 
 /// A change below `/api/v1`, with the token.
-fn post(port: u16, path: &str, body: &Value) -> Answer {
+pub fn post(port: u16, path: &str, body: &Value) -> Answer {
     let fields = format!("Content-Type: application/json\r\nAuthorization: Bearer {TOKEN}\r\n");
     ask(port, "POST", &format!("/api/v1/{path}"), &fields, &body.to_string())
 }
 
-fn start_with_token(options: &[&str]) -> (Server, u16, TokenFile) {
+pub fn start_with_token(options: &[&str]) -> (Server, u16, TokenFile) {
     let token = TokenFile::new();
     let mut all = vec!["--cores", "2", "--admin_token_file", token.0.to_str().unwrap()];
     all.extend(options);

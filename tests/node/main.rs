@@ -38,6 +38,7 @@ mod redis;
 mod restart;
 mod room;
 mod sandbox;
+mod scripts;
 mod server;
 #[path = "../skip/mod.rs"]
 mod skip;

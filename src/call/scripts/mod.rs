@@ -61,7 +61,7 @@ pub(crate) struct Script {
     /// Unique in the process.
     pub id: u64,
     is_forgotten: AtomicBool,
-    /// It has run since eviction last looked at it.
+    /// Its SHA was asked for since eviction last looked at it.
     is_used: AtomicBool,
 }
 
@@ -151,11 +151,14 @@ impl Scripts {
                 Source::Text(text) => *script.text == *text,
                 Source::Sha(sha) => script.sha == *sha,
             };
-            let hash = xxh3_64(bytes);
-            if let Some(script) = found.scripts.get(&hash).filter(is_it).filter(|script| !script.is_forgotten()) {
-                if !script.is_used.load(Relaxed) {
+            let look = |script: &Arc<Script>| {
+                if matches!(source, Source::Sha(_)) && !script.is_used.load(Relaxed) {
                     script.is_used.store(true, Relaxed);
                 }
+                look(script)
+            };
+            let hash = xxh3_64(bytes);
+            if let Some(script) = found.scripts.get(&hash).filter(is_it).filter(|script| !script.is_forgotten()) {
                 return Ok(look(script));
             }
             let (script, hash) = match source {

@@ -176,9 +176,11 @@ impl<'a> Look<'a> {
                 return Reach::Node;
             }
             ([.., Mark(b"." | b":")], _) => true,
-            (_, [Name(b"redis"), Mark(b"."), Name(b"call" | b"pcall"), Mark(b"("), ..]) => return self.reach_of_call(at + 3),
-            (_, [Name(b"redis"), Mark(b"."), Name(name), ..]) => !name.ends_with(b"call"),
-            (_, [Name(b"redis" | b"_G" | b"loadstring"), ..]) => false,
+            (_, [Name(b"redis" | b"server"), Mark(b"."), Name(b"call" | b"pcall"), Mark(b"("), ..]) => {
+                return self.reach_of_call(at + 3);
+            }
+            (_, [Name(b"redis" | b"server"), Mark(b"."), Name(name), ..]) => !name.ends_with(b"call"),
+            (_, [Name(b"redis" | b"server" | b"_G" | b"loadstring"), ..]) => false,
             (_, [Name(b"KEYS"), Mark(b"["), ..]) => !self.is_assigned(self.behind[at + 1]),
             ([.., Mark(b"#")], [Name(b"KEYS"), ..]) => true,
             ([.., Name(name @ (b"unpack" | b"ipairs" | b"pairs" | b"getn")), Mark(b"(")], [Name(b"KEYS"), ..]) => {
@@ -283,6 +285,7 @@ mod tests {
             (Closed, "-- redis.call('get', 'a')\n--[==[ ]] redis.call('keys', '*') ]==] return 'redis.call(\\'get\\', 1)'"),
             (Closed, "return redis.call('object', 'encoding', KEYS[1]), redis.call('hget', KEYS[1], 'info')"),
             (Open, "return redis.call('get', 'a')"),
+            (Open, "return server.call('get', 'a')"),
             (Open, "return redis.call('get', KEYS[1] .. ':id')"),
             (Open, "local key = KEYS[1] .. ':id' return redis.call('get', key)"),
             (Open, "local key = KEYS[1] key, x = 'a', 1 return redis.call('get', key)"),

@@ -135,14 +135,14 @@ impl Runs {
         if elapsed_ms < LISTED_FROM_MS {
             return None;
         }
-        let run = run.get_or_insert_with(|| {
-            let run = Arc::new(Run { core, has_written: has_written.into(), ..Run::default() });
-            self.listed().push(run.clone());
-            run
-        });
+        let is_new = run.is_none();
+        let run = run.get_or_insert_with(|| Arc::new(Run { core, has_written: has_written.into(), ..Run::default() }));
         let is_past = |limit_ms: &AtomicU64| (1..=elapsed_ms).contains(&limit_ms.load(Relaxed));
         if is_past(&self.busy_ms) && !run.is_busy.swap(true, Relaxed) {
             self.busy_count.fetch_add(1, Relaxed);
+        }
+        if is_new {
+            self.listed().push(run.clone());
         }
         if run.is_stopped.load(Relaxed) || run.is_killed.load(Relaxed) {
             return Some(Ending::Killed);

@@ -14,6 +14,7 @@ use crate::call::{Done, Fault, Keys, flag};
 use crate::command::Call;
 use crate::engine::Engine;
 use crate::key::{Key, KeyBuffer};
+use crate::time::Timestamp;
 
 impl Engine {
     /// Shares the scripts of its node from now on.
@@ -41,10 +42,10 @@ impl Host for Here<'_> {
             return run(self.engine);
         }
         let grows = step.spec.flags & flag::DENYOOM != 0;
-        if self.engine.has_long && self.would_be_too_long(step, database) {
+        let call = Call { number: step.number, database, ..Call::default() };
+        if self.engine.has_long && would_be_too_long(self.engine, step, call, now) {
             return Err(Fault::TooLarge);
         }
-        let call = Call { number: step.number, database, ..Call::default() };
         let is_refused = self.engine.may_refuse && self.engine.keeps_no_more(call, now);
         let mut done = if is_refused { Err(Fault::Full) } else { run(self.engine) };
         // A script cannot come again after a tick.
@@ -63,12 +64,9 @@ impl Host for Here<'_> {
     }
 }
 
-impl Here<'_> {
-    #[cold]
-    fn would_be_too_long(&mut self, step: &Step<'_>, database: u8) -> bool {
-        let mut buffer = KeyBuffer::new();
-        let key = step.words.get(1).and_then(|name| Key::in_database(name, database, &mut buffer));
-        let more = step.words.iter().map(|word| word.len()).sum();
-        key.is_some_and(|key| self.engine.is_too_long(&key, Call { number: step.number, ..Call::default() }, more, self.now))
-    }
+#[cold]
+fn would_be_too_long(engine: &mut Engine, step: &Step<'_>, call: Call, now: Timestamp) -> bool {
+    let (mut buffer, more) = (KeyBuffer::new(), step.words.iter().map(|word| word.len()).sum());
+    let key = step.first_key().and_then(|name| Key::in_database(name, call.database, &mut buffer));
+    key.is_some_and(|key| engine.is_too_long(&key, call, more, now))
 }

@@ -21,11 +21,14 @@ use crate::call::scripts::{Ending, Host, Step};
 use crate::call::{Answer, Done, Event, Fault, Protocol, Random, Registry, Spec, Work, flag, parse_integer};
 use crate::command::Call;
 use crate::time::Timestamp;
+use crate::users::Sender;
 
 /// The running script as a client.
 pub(super) struct Caller<'c> {
     pub host: &'c mut dyn Host,
     pub watch: &'c Watch<'c>,
+    /// The user, unless it may do everything.
+    pub sender: Option<&'c Sender>,
     pub registry: &'c Registry,
     /// One moment for all commands, so that no key expires between two of them.
     pub now: Timestamp,
@@ -123,7 +126,7 @@ impl Caller<'_> {
     }
 
     /// Whether the script may run a command.
-    fn permit(&mut self, Step { spec, words, .. }: &Step<'_>) -> Result<(), Fault> {
+    fn permit(&mut self, Step { number, spec, words, .. }: &Step<'_>) -> Result<(), Fault> {
         if !fits_arity(spec.arity, words.len()) {
             return Err(WRONG_ARITY);
         }
@@ -131,6 +134,7 @@ impl Caller<'_> {
         if spec.flags & (flag::NOSCRIPT | flag::BLOCKING) == flag::NOSCRIPT {
             return Err(NOT_ALLOWED);
         }
+        self.sender.map_or(Ok(()), |sender| sender.check(*number, words)).map_err(Fault::Text)?;
         if self.is_read_only && (spec.flags & flag::WRITE != 0 || spec.name.ends_with("publish")) {
             return Err(Fault::Line("ERR Write commands are not allowed from read-only scripts."));
         }
@@ -156,6 +160,14 @@ impl Caller<'_> {
         }
     }
 
+    /// Whether the user may run a command; `None` if there is no such command.
+    fn has_right(&self, words: &[&[u8]]) -> Option<bool> {
+        match find(self.registry, words) {
+            Ok((number, _)) => Some(self.sender.is_none_or(|sender| sender.check(number, words).is_ok())),
+            Err(fault) => (fault == NOT_ALLOWED).then(|| self.sender.is_none_or(|sender| sender.check_by_name(words).is_ok())),
+        }
+    }
+
     /// Events wait for the end of the script, so they count as its memory.
     fn charge_events(&mut self, from: usize) {
         let new = self.events.as_ref().and_then(|events| events.get(from..)).unwrap_or_default();
@@ -172,6 +184,7 @@ impl Caller<'_> {
     /// `SELECT` holds until the script ends.
     fn select(&mut self, words: &[&[u8]]) -> Result<Done, Fault> {
         let [_, number] = words else { return Err(WRONG_ARITY) };
+        self.sender.map_or(Ok(()), |sender| sender.check_by_name(words)).map_err(Fault::Text)?;
         let number = u8::try_from(parse_integer(number).ok_or(Fault::NO_INTEGER)?).ok();
         let number =
             number.filter(|number| *number < self.databases_count).ok_or(Fault::Line("ERR DB index is out of range"))?;
@@ -203,6 +216,7 @@ pub(super) fn call(stack: &Stack, raises: bool) -> c_int {
             Answer::new(&mut caller.reply, Protocol::Resp2).error(line);
         }
         watch::spend(stack, 0);
+        stack.truncate(0);
         values::push(stack, &caller.reply);
         caller.reply.starts_with(b"-")
     });
@@ -211,11 +225,7 @@ pub(super) fn call(stack: &Stack, raises: bool) -> c_int {
 
 /// `redis.acl_check_cmd`.
 pub(super) fn check_rights(stack: &Stack) -> c_int {
-    let is_allowed = with(|caller| {
-        with_words(stack, |words| {
-            find(caller.registry, words).map_or_else(|fault| (fault == NOT_ALLOWED).then_some(true), |_| Some(true))
-        })
-    });
+    let is_allowed = with(|caller| with_words(stack, |words| caller.has_right(words)));
     match is_allowed {
         Ok(Some(is_allowed)) => stack.result(Item::Boolean(is_allowed)),
         Ok(None) => values::raise_error(stack, "ERR Invalid command passed to redis.acl_check_cmd()"),

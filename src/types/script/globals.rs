@@ -48,6 +48,9 @@ pub(super) fn install(stack: &Stack) {
         cover(stack);
         stack.set_named(name);
     }
+    // The name that Valkey has for it.
+    stack.push_field(globals, "redis");
+    stack.set_named("server");
     hide_metatable_of_strings(stack, globals);
     stack.push_function(native!(refuse_unknown), 0);
     super::values::wrap(stack, "__index");

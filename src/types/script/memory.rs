@@ -14,13 +14,16 @@ use super::watch;
 pub(super) struct Memory {
     pub used_bytes: Cell<usize>,
     pub limit_bytes: Cell<usize>,
+    /// In use after the last collection that was asked for, at most.
+    pub collected_bytes: Cell<usize>,
     /// The main state, while a script runs on it; null otherwise.
     pub running: Cell<*mut ffi::lua_State>,
 }
 
 impl Memory {
     pub fn new(limit_bytes: usize) -> Self {
-        Self { used_bytes: Cell::new(0), limit_bytes: Cell::new(limit_bytes), running: Cell::new(null_mut()) }
+        let (used_bytes, collected_bytes) = Default::default();
+        Self { used_bytes, limit_bytes: Cell::new(limit_bytes), collected_bytes, running: Cell::new(null_mut()) }
     }
 }
 

@@ -34,6 +34,7 @@ use crate::call::movable::Movable;
 use crate::call::query::{Query, Script};
 use crate::call::scripts::{Ending, Reach, Request, Scripts, Sha};
 use crate::call::{Answer, Done, Fault, Work, flag};
+use crate::users::Sender;
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[Definition] = &[
@@ -77,14 +78,20 @@ pub(crate) fn check(scripts: &Arc<Scripts>, text: &[u8]) -> Result<(), Fault> {
 }
 
 fn eval(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    let (words, sender) = Sender::split(words, work.registry, super::definitions)?;
     let request = Request::of(words)?;
     let interpreter = Interpreter::take(work.keys.host().ok_or(NO_HOST)?.scripts())?;
-    let done = run(work, &request, &interpreter);
+    let done = run(work, &request, sender.as_deref(), &interpreter);
     interpreter.put_back();
     done
 }
 
-fn run(work: &mut Work<'_>, request: &Request<'_, '_>, interpreter: &Interpreter) -> Result<Done, Fault> {
+fn run(
+    work: &mut Work<'_>,
+    request: &Request<'_, '_>,
+    sender: Option<&Sender>,
+    interpreter: &Interpreter,
+) -> Result<Done, Fault> {
     let Work { keys, answer, now, random, events, registry } = work;
     let (databases_count, word_bytes_max) = (keys.databases_count(), keys.value_bytes_max());
     let host = keys.host().ok_or(NO_HOST)?;
@@ -102,6 +109,7 @@ fn run(work: &mut Work<'_>, request: &Request<'_, '_>, interpreter: &Interpreter
     let mut caller = Caller {
         host,
         watch: &watch,
+        sender,
         registry,
         now: *now,
         random,

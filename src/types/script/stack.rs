@@ -461,6 +461,21 @@ impl Stack {
 
     pub fn collect(&self) {
         lua!(self.lua_gc(ffi::LUA_GCCOLLECT, 0));
+        self.memory().collected_bytes.set(self.used_bytes());
+    }
+
+    /// Lua 5.1 collects when its memory has doubled, and not when it is full: collects halfway to the limit.
+    pub fn collect_if_tight(&self) {
+        let (limit_bytes, collected_bytes) = (self.limit_bytes(), self.memory().collected_bytes.get());
+        let collected_bytes = collected_bytes.min(self.used_bytes());
+        self.memory().collected_bytes.set(collected_bytes);
+        if self.used_bytes() > collected_bytes.midpoint(limit_bytes).max(collected_bytes + limit_bytes / 32) {
+            self.collect();
+        }
+    }
+
+    pub fn limit_bytes(&self) -> usize {
+        self.memory().limit_bytes.get()
     }
 
     pub fn used_bytes(&self) -> usize {

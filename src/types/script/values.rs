@@ -135,7 +135,10 @@ impl Writer<'_, '_> {
         self.stack.pop(1);
         if depth > 0 {
             watch::spend(self.stack, 1);
-            self.stack.admit_output(self.answer.output().len() - self.start);
+            // A few tables that share their parts can stand for terabytes.
+            if self.answer.output().len() - self.start > self.stack.limit_bytes() {
+                raise_error(self.stack, "ERR the answer is longer than --script_memory allows");
+            }
         }
     }
 

@@ -123,7 +123,9 @@ pub(super) fn look(stack: &Stack) {
 pub(super) unsafe fn set_hook(state: *mut ffi::lua_State, instructions: c_int) {
     extern "C-unwind" fn hook(state: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
         // SAFETY: Lua calls a hook with the running state, and lets it raise errors.
-        look(&unsafe { Stack::new(state) });
+        let stack = unsafe { Stack::new(state) };
+        look(&stack);
+        stack.collect_if_tight();
     }
     // SAFETY: by the caller. Setting the same again would start the count anew.
     unsafe {

@@ -28,10 +28,11 @@ pub(super) const BASE: Library = natives![
     "xpcall" => handled_call,
 ];
 
-pub(super) const TABLES: [Contents; 4] = [
-    ("string", strings::FUNCTIONS, &[("dump", Item::Nil)]),
+pub(super) const TABLES: [Contents; 5] = [
+    ("string", strings::FUNCTIONS, &[]),
     ("table", natives!["insert" => insert, "remove" => remove, "sort" => sort, "foreach" => visit, "foreachi" => visit], &[]),
     ("math", natives!["random" => random, "randomseed" => seed], &[]),
+    ("os", natives!["clock" => clock], &[]),
     ("coroutine", natives!["resume" => resume, "wrap" => wrap], &[]),
 ];
 
@@ -188,6 +189,11 @@ fn wrap(stack: &Stack) -> c_int {
     });
     stack.push_function(resume, 2);
     1
+}
+
+/// Seconds from some moment on, as Redis 7.4 has them.
+fn clock(stack: &Stack) -> c_int {
+    stack.result(Item::Number(commands::with(|caller| caller.watch.runs.now_ms()) as f64 / 1000.0))
 }
 
 /// POSIX's `lrand48`, so that a seed gives the numbers that it gives in Redis.
