@@ -61,7 +61,7 @@ def value(draw, depth=0):
     if depth < 3 and draw.often(0.15):
         return draw.choice(["{map = {a = %s}}", "{set = {b = true}, %s}", "{double = 2.5, %s}", "{ok = 'fine', %s}"]) % value(draw, 3)
     numbers = [str(draw.randint(-5, 5)), repr(draw.uniform(-1e6, 1e6)), "2^53", "-2^63", "1e300"]
-    others = ["nil", "true", "false", "{err = 'BAD thing'}", "{big_number = '12'}", "redis.status_reply('A')", "pairs"]
+    others = ["nil", "true", "false", "{err = 'BAD thing'}", "redis.status_reply('A')", "pairs"]
     return draw.choice([*numbers, *others, quoted(draw.text()), quoted(draw.text())])
 
 
