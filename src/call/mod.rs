@@ -476,6 +476,10 @@ impl Fault {
 /// The error of a command that finds no room. Clients match these words of Redis.
 pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
+/// The error of a write of a stream in a ring in which some node could not keep its copy. [`Keys::take`] gives no stream out meanwhile.
+pub(crate) const STREAMS_NOT_SHARED: Fault =
+    Fault::Line("ERR a node of this ring runs a release without streams; upgrade all nodes before you write to a stream");
+
 /// A source of numbers that look random. A seed repeats them.
 #[derive(Clone, Copy, Debug)]
 pub struct Random(pub u64);

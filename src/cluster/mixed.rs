@@ -4,6 +4,7 @@
 //!   a command that the other node lacks    -->  an error for its client; nothing is executed
 //!   a command longer than its frames       -->  "too large"
 //!   an item longer than a copy may be      -->  "too large" too: with several copies, the least capacity of all nodes bounds items
+//!   a write of a stream                    -->  an error while a node that serves keys lacks the type
 //! ```
 //!
 //! A node of protocol 6 does not tell how long its frames may be. It is asked with a store that announces a length and brings no value:
@@ -80,6 +81,9 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
         }
     }
     turn.engine.limit_items(item_bytes_max);
+    let Cluster { links, view, .. } = &*turn.cluster;
+    let lacks_streams = |node| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has_command("xadd"));
+    turn.engine.refuses_streams = links.others().any(lacks_streams);
 }
 
 /// Asks a node whether it takes an item of this length.

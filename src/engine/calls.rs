@@ -520,6 +520,9 @@ impl Keys for Here<'_> {
         if self.is_prepared {
             return self.put_prepared(name, put);
         }
+        if put.kind == Kind::STREAM && self.engine.refuses_streams {
+            return Err(crate::call::STREAMS_NOT_SHARED);
+        }
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
         self.engine.listeners.invalidate(key.bytes);
@@ -542,6 +545,9 @@ impl Keys for Here<'_> {
 
     fn take(&mut self, name: &[u8]) -> Option<Box<dyn Large>> {
         let location = self.locate_again(name)?.found.location;
+        if self.engine.refuses_streams && self.engine.log.record(location).typing().kind == Kind::STREAM {
+            return None;
+        }
         self.engine.log.take_large(location)
     }
 

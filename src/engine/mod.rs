@@ -198,6 +198,8 @@ pub struct Engine {
     reaping: Option<Reaping>,
     /// A structure is longer than half of what one may be.
     has_long: bool,
+    /// Another node of the ring could not keep the copy of a stream.
+    pub(crate) refuses_streams: bool,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -345,6 +347,7 @@ impl Engine {
             journal: journal::Journal::default(),
             reaping: None,
             has_long: false,
+            refuses_streams: false,
             statistics: Statistics::default(),
         }
     }

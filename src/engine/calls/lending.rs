@@ -122,7 +122,8 @@ impl Engine {
         let mut here = Here::new(self, database, now);
         match image {
             images::Image { is_changed: false, value: Some(images::Value { form: images::Form::Large(large), .. }) } => {
-                if let Some((_, found)) = here.find(&key) {
+                // A value that has only grown for a read goes on as it lies there.
+                if let Some((_, found)) = here.find(&key).filter(|(_, found)| here.engine.log.is_large(found.location)) {
                     here.engine.log.return_large(found.location, large);
                 }
                 Ok(())

@@ -18,7 +18,7 @@ use super::id::Id;
 use super::large::Stream;
 use super::packed::{Head, Packed};
 use crate::arena::deferred::Source;
-use crate::call::{Answer, Content, Deadline, Fault, Keys, Kind, Large, New, Put};
+use crate::call::{Answer, Content, Deadline, Fault, Keys, Kind, Large, New, Put, STREAMS_NOT_SHARED};
 use crate::types::collection::PACKED_BYTES_MAX;
 use crate::types::collection::changes::Changes;
 
@@ -195,7 +195,7 @@ impl<'a> Edit<'a> {
         };
         let is_taken = stream.is_none();
         let take = || (keys.take(key)? as Box<dyn Any>).downcast().ok();
-        let stream = stream.map(Box::new).or_else(take).unwrap_or_default();
+        let stream = stream.map(Box::new).or_else(take).ok_or(STREAMS_NOT_SHARED)?;
         let changes = Changes::begin(is_there && keys.tells_changes());
         Ok(Self { stream, scope: Scope::default(), changes, deadline, is_taken })
     }
