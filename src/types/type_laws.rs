@@ -43,7 +43,9 @@ impl<'r> Bench<'r> {
     /// Where there is no such command.
     pub fn run(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, Fault> {
         let name = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
-        let spec = self.registry.find(&name).and_then(|number| self.registry.spec(number));
+        let subcommand = words.get(1).map(|word| format!("{name}|{}", String::from_utf8_lossy(word).to_ascii_lowercase()));
+        let number = subcommand.and_then(|name| self.registry.find(&name)).or_else(|| self.registry.find(&name));
+        let spec = number.and_then(|number| self.registry.spec(number));
         let spec = spec.unwrap_or_else(|| panic!("there is no command '{name}'"));
         let (count, arity) = (words.len(), usize::from(spec.arity.unsigned_abs()));
         if count < arity || (spec.arity > 0 && count > arity) {

@@ -14,6 +14,8 @@ mod dump;
 mod expiry;
 mod object;
 
+pub(super) use self::dump::body::{write_length, write_text};
+pub(super) use self::dump::packed::{Reader as DumpReader, listpack};
 pub(super) use self::object::container;
 use super::string::is;
 use crate::call::definition::{Definition, Group, specs};

@@ -27,11 +27,11 @@ impl Id {
         self.bits().checked_sub(1).map(Self::from_bits)
     }
 
-    fn bits(self) -> u128 {
+    pub(super) fn bits(self) -> u128 {
         u128::from(self.ms) << 64 | u128::from(self.sequence)
     }
 
-    fn from_bits(bits: u128) -> Self {
+    pub(super) fn from_bits(bits: u128) -> Self {
         Self { ms: (bits >> 64) as u64, sequence: bits as u64 }
     }
 

@@ -43,7 +43,7 @@ impl Counts {
     }
 
     /// How many entries were added up to an id, where that can be told without counting.
-    fn added_up_to(&self, id: Id) -> Option<i64> {
+    pub fn added_up_to(&self, id: Id) -> Option<i64> {
         let added = self.head.added as i64;
         if added == 0 || id == self.head.last || (self.length == 0 && id < self.head.last) {
             return Some(added);

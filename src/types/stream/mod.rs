@@ -4,7 +4,7 @@
 //!   commands   writing  trimming      reading  request      administration  claiming  info  lag
 //!   access     View to read, Edit to change
 //!   forms      packed: up to 4 KiB, no groups          large: entries, groups, id_map; parts
-//!   bytes      changes  entry  numbers  id
+//!   bytes      changes  entry  numbers  id      dump
 //! ```
 //!
 //! Lives here: the rows, and the errors that commands share. Not here: who waits for an entry (`node::redis::transactions`).
@@ -20,6 +20,7 @@ mod access;
 mod administration;
 mod changes;
 mod claiming;
+pub(super) mod dump;
 mod entries;
 mod entry;
 mod groups;
@@ -106,12 +107,12 @@ pub(crate) const COMMANDS: &[Definition] = &[
         .syntax("key group").doc("5.0.0", "Shows the consumers of a group."),
     Group::Stream.command("xinfo|help", 2, LOADING | STALE, info::help)
         .doc("5.0.0", "Lists the subcommands."),
-    Group::Internal.command(LAST_ID, 2, INTERNAL | READONLY, reading::last_id).key(1, "RO")
-        .doc("5.0.0", "Shows the last id of a stream, for a client that waits behind it."),
+    Group::Internal.command(LOOK, -2, INTERNAL | READONLY, reading::look).key(1, "RO")
+        .doc("5.0.0", "Tells a node whether its waiting clients may be served."),
 ];
 
-/// The name of the command by which a node learns what `$` stands for.
-pub(crate) const LAST_ID: &str = "xlastid";
+/// The name of the command by which a node looks at a stream for its waiting clients.
+pub(crate) const LOOK: &str = "xlook";
 
 fn integer(word: &[u8]) -> Result<i64, Fault> {
     parse_integer(word).ok_or(Fault::NO_INTEGER)

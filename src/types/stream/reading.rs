@@ -24,9 +24,15 @@ pub(super) fn length(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
     Ok(Done::Answered)
 }
 
-/// The id that `$` stands for.
-pub(super) fn last_id(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    access::read(work.keys, words[1], |view| Ok(view.map_or(Id::MIN, |view| view.head().last)))?.answer(&mut work.answer);
+/// `XLOOK key` tells the last id, which `$` stands for. `XLOOK key group` tells whether a read of that group would be answered.
+pub(super) fn look(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    if let Some(name) = words.get(2) {
+        let is_idle = |view: View<'_>| view.group(name).is_some_and(|group| view.top() <= group.progress.last);
+        let is_idle = access::read(work.keys, words[1], |view| Ok(view.is_some_and(is_idle)));
+        work.answer.flag(is_idle != Ok(true));
+    } else {
+        access::read(work.keys, words[1], |view| Ok(view.map_or(Id::MIN, |view| view.head().last)))?.answer(&mut work.answer);
+    }
     Ok(Done::Answered)
 }
 
@@ -96,7 +102,11 @@ pub(super) fn read(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
 /// Checks one key of a request, and tells whether it has a part in the answer.
 fn has_news(view: Option<View<'_>>, request: &Request<'_>, index: usize) -> Result<bool, Fault> {
     let Some((name, consumer)) = request.group else {
-        return Ok(matches!((request.start(index)?, view), (Start::Behind(id), Some(view)) if view.top() > id));
+        return Ok(match (request.start(index)?, view) {
+            (Start::Behind(id), Some(view)) => view.top() > id,
+            (Start::Last, Some(view)) => view.count() > 0,
+            _ => false,
+        });
     };
     let found = view.and_then(|view| Some((view.top(), view.group(name)?)));
     let (top, group) = found.ok_or_else(|| no_group(request.keys[index], name, " in XREADGROUP with GROUP option"))?;
@@ -130,6 +140,10 @@ fn take(work: &mut Work<'_>, request: &Request<'_>, index: usize) -> Result<Opti
         (None, Start::Behind(id)) => Taken::Indexes(access::read(work.keys, key, |view| {
             Ok(view.map_or(0..0, |view| view.behind(id, request.count_max)))
         })?),
+        (None, Start::Last) => {
+            let count = access::read(work.keys, key, |view| Ok(view.map_or(0, View::count)))?;
+            Taken::Indexes(count.saturating_sub(1)..count)
+        }
         (None, _) => Taken::Indexes(0..0),
     };
     Ok(Some(taken).filter(|taken| !matches!(taken, Taken::Indexes(indexes) if indexes.is_empty())))

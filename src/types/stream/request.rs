@@ -30,6 +30,8 @@ pub(crate) enum Start {
     Behind(Id),
     /// `$`: behind the last id of this moment.
     End,
+    /// `+`: at the last entry, as in Redis 7.4.
+    Last,
     /// `>`: behind what the group has read.
     Unread,
 }
@@ -81,6 +83,7 @@ impl<'a> Request<'a> {
     pub fn start(&self, index: usize) -> Result<Start, Fault> {
         match (self.starts[index], self.group) {
             (b"$", None) => Ok(Start::End),
+            (b"+", None) => Ok(Start::Last),
             (b">", Some(_)) => Ok(Start::Unread),
             (b"$", Some(_)) => Err(Fault::Line(
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \

@@ -95,7 +95,9 @@ impl Trim {
             limit => excess.min(limit),
         };
         let block = (BLOCK_BYTES * view.count() / view.entries_bytes()).clamp(1, BLOCK_ENTRIES);
-        if allowed == view.count() { allowed } else { allowed - allowed % block }
+        // Blocks are counted from the first entry that was ever added.
+        let gone = (view.head().added as usize).wrapping_sub(view.count()) % block;
+        if allowed == view.count() { allowed } else { allowed.saturating_sub((gone + allowed) % block) }
     }
 }
 

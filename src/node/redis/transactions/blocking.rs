@@ -83,7 +83,7 @@ impl Blocking {
             let want = |index| match (request.group, request.start(index)) {
                 (Some((group, _)), _) => Want::Group(group.into()),
                 (None, Ok(Start::Behind(id))) => Want::Behind(id),
-                (None, _) => Want::Behind(Id::MAX),
+                (None, _) => Want::Behind(Id::MIN),
             };
             let key = |name: &[u8]| KeyName { database: call.database, name: name.into() };
             request.keys.iter().enumerate().map(|(index, name)| (key(name), want(index))).collect()

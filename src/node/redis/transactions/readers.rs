@@ -11,7 +11,7 @@
 //! Lives here: the tries of these commands. Not here: their effect (`types::stream`), the table (`waiters`), deadlines (`serving`).
 
 use super::blocking::{Blocking, Want, batch_of, framed};
-use super::serving::{deliver, is_there, remove};
+use super::serving::{LOOKS_MAX, deliver, is_there, kind_of, remove};
 use super::waiters::Turn;
 use super::{Precedence, Ran, Transactions, ring};
 use crate::call::batch::Batch;
@@ -21,7 +21,7 @@ use crate::command::Call;
 use crate::key::KeyName;
 use crate::node::control::patiently;
 use crate::runtime::connection::waiting;
-use crate::types::stream::{Id, LAST_ID, Request};
+use crate::types::stream::{Id, LOOK, Request};
 
 /// The first try of a command. It becomes the one for later tries: each `$` is the last id of this moment.
 pub(super) fn try_first(transactions: &mut Transactions, command: &mut Blocking) -> Option<Ran> {
@@ -62,11 +62,46 @@ fn read_or_wait(transactions: &mut Transactions, call: Call, request: Request<'_
     read(transactions, call, request)
 }
 
-/// Serves the clients that wait for entries of a key, which has a value of this type.
-pub(super) fn serve(transactions: &mut Transactions, key: &KeyName, kind: Option<Kind>) {
-    // XREAD waits on whatever becomes of its key; a group that has gone with its key is an error.
-    let groups = (Want::Group(Box::default()), Turn::default());
-    let mut from = if kind == Some(Kind::STREAM) { (Want::Behind(Id::MIN), Turn::default()) } else { groups.clone() };
+/// Serves the clients that wait for entries of these keys.
+pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
+    let keys = if transactions.is_ring() { with_news(transactions, keys) } else { keys.iter().collect() };
+    keys.into_iter().for_each(|key| serve_key(transactions, key));
+}
+
+/// The keys of a ring whose waiters may be answered now. All coordinators are asked at once: most looks find nothing.
+fn with_news<'k>(transactions: &Transactions, keys: &'k [KeyName]) -> Vec<&'k KeyName> {
+    let mut probes = Vec::new();
+    for key in keys {
+        let mut from = FIRST;
+        while let Some((want, ..)) = transactions.waiters.next_reader(key, &from) {
+            from = beyond(&want);
+            probes.push((key, want));
+        }
+    }
+    let probe = |(key, want): &(&'k KeyName, Want)| {
+        let call = reading_call(transactions, Call { database: key.database, ..Call::default() }, LOOK);
+        match want {
+            Want::Behind(_) => (call, &*key.name, framed(&[LOOK.as_bytes(), &key.name])),
+            Want::Group(name) => (call, &*key.name, framed(&[LOOK.as_bytes(), &key.name, name])),
+        }
+    };
+    let has_news = |((_, want), answer): &(&(_, Want), Vec<u8>)| match want {
+        Want::Behind(id) => split_first(answer, false).is_some_and(|(last, _)| Id::parse(last).is_ok_and(|last| last > *id)),
+        Want::Group(_) => answer == b":1\r\n",
+    };
+    let answers = ask(transactions, probes.iter().map(probe));
+    let mut keys: Vec<&KeyName> = probes.iter().zip(answers).filter(has_news).map(|((key, _), _)| *key).collect();
+    keys.dedup();
+    keys
+}
+
+/// The place behind all waiters who find nothing if the one with this want finds nothing.
+fn beyond(want: &Want) -> (Want, Turn) {
+    (want.clone().max(Want::Behind(Id::MAX)), Turn::LAST)
+}
+
+fn serve_key(transactions: &mut Transactions, key: &KeyName) {
+    let mut from = FIRST;
     let mut shared: Option<(Batch, Vec<u8>)> = None;
     while let Some((want, turn, waiter)) = transactions.waiters.next_reader(key, &from) {
         let (client, command) = (waiter.client, waiter.command.clone());
@@ -79,7 +114,7 @@ pub(super) fn serve(transactions: &mut Transactions, key: &KeyName, kind: Option
         transactions.asking = Some(client);
         let known = shared.take().filter(|(batch, _)| *batch == command.batch).map(|(_, answer)| answer);
         let Some(answer) = known.or_else(|| try_again(transactions, &command, key)) else {
-            from = if is_group { (want, Turn::LAST) } else { groups.clone() };
+            from = beyond(&want);
             continue;
         };
         if is_group {
@@ -102,7 +137,11 @@ fn try_again(transactions: &mut Transactions, command: &Blocking, key: &KeyName)
     })?;
     let Ran::Answered(answer) = ran else { return None };
     let passes = is_null(&answer) || [&b"-TRYAGAIN"[..], b"-CLUSTERDOWN"].iter().any(|code| answer.starts_with(code));
-    (!passes).then_some(answer)
+    // XREAD waits on whatever becomes of this key; a group that has gone with it is an error.
+    let is_replaced = !command.is_final()
+        && answer.starts_with(b"-WRONGTYPE")
+        && (transactions.is_ring() || kind_of(transactions, key) != Some(Kind::STREAM));
+    (!passes && !is_replaced).then_some(answer)
 }
 
 fn read(transactions: &mut Transactions, call: Call, request: Request<'_>) -> Ran {
@@ -154,7 +193,7 @@ fn ask<'a>(transactions: &Transactions, commands: impl Iterator<Item = (Call, &'
     };
     let (mut answers, mut commands) = (Vec::new(), commands.peekable());
     while commands.peek().is_some() {
-        let asked: Vec<_> = commands.by_ref().take(super::serving::LOOKS_MAX).map(send).collect();
+        let asked: Vec<_> = commands.by_ref().take(LOOKS_MAX).map(send).collect();
         let lost = |call: &Call| if call.writes { LOST_WRITE } else { LOST_READ }.to_vec();
         answers.extend(
             asked
@@ -167,7 +206,7 @@ fn ask<'a>(transactions: &Transactions, commands: impl Iterator<Item = (Call, &'
 
 /// The last id of a stream as a word. The error is the client's answer.
 fn last_id(transactions: &mut Transactions, call: Call, key: &[u8]) -> Result<Vec<u8>, Vec<u8>> {
-    let (call, words) = (reading_call(transactions, call, LAST_ID), [LAST_ID.as_bytes(), key]);
+    let (call, words) = (reading_call(transactions, call, LOOK), [LOOK.as_bytes(), key]);
     let answer = match transactions.is_ring() {
         true => ask(transactions, [(call, key, framed(&words))].into_iter()).concat(),
         false => match transactions.execute(&batch_of(call, &words), &[], None, Precedence::Waiter) {
@@ -202,6 +241,8 @@ fn is_null(answer: &[u8]) -> bool {
     matches!(answer, b"*-1\r\n" | b"_\r\n")
 }
 
+/// The place before all waiters of a stream.
+const FIRST: (Want, Turn) = (Want::Behind(Id::MIN), Turn::FIRST);
 const LOST_READ: &[u8] = b"-CLUSTERDOWN no node for one of these keys could be reached; nothing was done\r\n";
 const LOST_WRITE: &[u8] =
     b"-ERR the node for one of these keys went away; the command may have been executed, so read the pending entries\r\n";

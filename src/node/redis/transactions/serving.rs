@@ -102,12 +102,11 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
         return;
     }
     let asking = transactions.asking;
-    for keys in keys.chunks(LOOKS_MAX) {
+    let others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters.has_only_readers(key)).cloned().collect();
+    readers::serve(transactions, keys);
+    for keys in others.chunks(LOOKS_MAX) {
         for (key, kind) in keys.iter().zip(kinds_of(transactions, keys)) {
-            readers::serve(transactions, key, kind);
-            if !transactions.waiters.has_only_readers(key) {
-                serve_key(transactions, key, kind);
-            }
+            serve_key(transactions, key, kind);
         }
     }
     transactions.asking = asking;
@@ -213,7 +212,7 @@ fn tell_engines(transactions: &Transactions, keys: &[KeyName], order: fn(&mut En
     }
 }
 
-fn kind_of(transactions: &Transactions, key: &KeyName) -> Option<Kind> {
+pub(super) fn kind_of(transactions: &Transactions, key: &KeyName) -> Option<Kind> {
     kinds_of(transactions, std::slice::from_ref(key)).pop().flatten()
 }
 

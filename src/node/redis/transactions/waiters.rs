@@ -39,6 +39,8 @@ pub(super) struct Waiters {
 pub(super) struct Turn(u64);
 
 impl Turn {
+    /// Before all waiters.
+    pub const FIRST: Self = Self(0);
     /// Behind all waiters.
     pub const LAST: Self = Self(u64::MAX);
 }

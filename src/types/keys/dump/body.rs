@@ -6,6 +6,7 @@
 //!              10 12 13 list, sorted set, hash: a ziplist              14 list: ziplists
 //!              16 17 20 hash, sorted set, set: a listpack              18 list: listpacks and long elements
 //!              11 set: an intset
+//!   15 19 21   streams: see `stream::dump`
 //!   from 128   types of programs that embed this library: their packed form as a text
 //! ```
 //!
@@ -18,6 +19,7 @@ use std::collections::HashSet;
 use super::packed::{Reader, Visit, intset, listpack, ziplist};
 use crate::call::{Fault, Kind, Registry, parse_double, print_double};
 use crate::types::collection::entry::{self, Digits, Entry, Packed};
+use crate::types::stream;
 
 /// The first type of an embedding program.
 const FOREIGN: u8 = Kind::FOREIGN.0;
@@ -66,18 +68,22 @@ fn raw_entries(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn write_length(length: usize, dump: &mut Vec<u8>) {
+pub(crate) fn write_length(length: usize, dump: &mut Vec<u8>) {
     match length {
         0..=0x3f => dump.push(length as u8),
         0x40..=0x3fff => dump.extend([0x40 | (length >> 8) as u8, length as u8]),
-        _ => {
+        0x4000..=0xffff_ffff => {
             dump.push(0x80);
             dump.extend((length as u32).to_be_bytes());
+        }
+        _ => {
+            dump.push(0x81);
+            dump.extend((length as u64).to_be_bytes());
         }
     }
 }
 
-fn write_text(text: &[u8], dump: &mut Vec<u8>) {
+pub(crate) fn write_text(text: &[u8], dump: &mut Vec<u8>) {
     write_length(text.len(), dump);
     dump.extend_from_slice(text);
 }
@@ -91,11 +97,14 @@ pub(super) fn read(body: &[u8], bytes_max: impl Fn(Kind) -> usize, registry: &Re
         2 | 11 | 20 => Kind::SET,
         3 | 5 | 12 | 17 => Kind::ZSET,
         4 | 13 | 16 => Kind::HASH,
+        _ if stream::dump::FORMS.contains(&form) => Kind::STREAM,
         _ => return Err(BAD_FORMAT),
     };
     let mut input = Reader { rest, text_bytes_max: bytes_max(kind), is_too_long: false };
     let packed = if kind == Kind::STRING || kind >= Kind::FOREIGN {
         input.text().map(Cow::into_owned)
+    } else if kind == Kind::STREAM {
+        stream::dump::read(form, &mut input, bytes_max(Kind::STRING))
     } else {
         let mut texts = Texts { entries: Vec::new(), count: 0, bytes_max: bytes_max(kind) };
         let (element_bytes_max, mut fits) = (bytes_max(Kind::STRING), true);

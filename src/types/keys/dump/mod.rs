@@ -4,19 +4,20 @@
 //!   | form 1 | body | version 2 | CRC-64 of all before 8 |
 //! ```
 //!
-//! Dumps are written so that every Redis since 4.0 reads them. A checksum is no signature: bytes that have a right one are not trusted, and what
-//! is no value ends in `Bad data format`.
+//! Dumps are written so that every Redis since 4.0 reads them, those of streams since 7.0 or 7.2.
+//! A checksum is no signature: bytes that have a right one are not trusted, and what is no value ends in `Bad data format`.
 //!
 //! Lives here: both commands, and the tail of a dump. Not here: its body (`body`), the small collections in it (`packed`).
 
-mod body;
+pub(super) mod body;
 mod crc64;
-mod packed;
+pub(super) mod packed;
 
 use self::crc64::crc64;
 use super::is;
 use crate::call::{Done, Fault, Kind, Put, Work, parse_integer};
 use crate::limits::KEY_BYTES_MAX;
+use crate::types::stream;
 
 /// Version that dumps are written with: the first in which scores are 8 bytes.
 const VERSION_WRITTEN: u16 = 8;
@@ -30,11 +31,11 @@ pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
         work.answer.null();
         return Ok(Done::Answered);
     };
-    if stored.kind == Kind::STREAM {
-        return Err(Fault::Line("ERR DUMP does not take streams; read the entries with XRANGE"));
-    }
-    let mut dump = body::write(stored.kind, &stored.value.packed());
-    dump.extend(VERSION_WRITTEN.to_le_bytes());
+    let (mut dump, version) = match stored.kind {
+        Kind::STREAM => stream::dump::write(&stored.value),
+        kind => (body::write(kind, &stored.value.packed()), VERSION_WRITTEN),
+    };
+    dump.extend(version.to_le_bytes());
     dump.extend(crc64(&dump).to_le_bytes());
     work.answer.bulk(&dump);
     Ok(Done::Answered)

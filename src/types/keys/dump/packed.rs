@@ -19,7 +19,7 @@ use std::borrow::Cow;
 
 /// Bytes that are left to be read.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     pub rest: &'a [u8],
     /// Longest text that may come out of a compressed one.
     pub text_bytes_max: usize,
@@ -127,7 +127,7 @@ fn unpack(packed: &[u8], length: usize) -> Option<Vec<u8>> {
 }
 
 /// Gives the texts of a listpack. `None` if it is none, or more than is wanted.
-pub(super) fn listpack(bytes: &[u8], found: Visit<'_>) -> Option<()> {
+pub(crate) fn listpack(bytes: &[u8], found: Visit<'_>) -> Option<()> {
     let mut input = Reader { rest: bytes, ..Reader::default() };
     let total = u32::from_le_bytes(input.array()?);
     input.take(2)?;
