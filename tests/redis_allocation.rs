@@ -136,3 +136,25 @@ fn several_sets_are_combined_without_an_allocation_for_each_member() {
         assert!(counting::allocations() - before < 200, "{request}");
     }
 }
+
+/// A large stream allocates its pages, and nothing else: two or three for a hundred entries.
+#[test]
+fn streams_allocate_only_pages() {
+    let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };
+    let mut engine = Engine::with_secret(options, Arena::new(8 << 20, 8 << 20, 1).unwrap(), [1, 2]);
+    engine.serve(types::built_in());
+    let mut session = Session::new(protocol::Options { registry: types::built_in(), ..protocol::Options::default() });
+    let (mut output, now) = (Buffer::with_capacity(4096), Timestamp::from_seconds(1_700_000_000));
+    let lines = |id: usize| {
+        let add = format!("XADD s MAXLEN ~ 1000 {id} job {id} state done by ann\r\n");
+        let reads = ["XREADGROUP GROUP g c COUNT 10 STREAMS s >\r\n", "XRANGE s - + COUNT 3\r\n"].map(String::from);
+        [[add, format!("XACK s g {}\r\n", id.saturating_sub(5))], reads].concat()
+    };
+    let requests: Vec<String> = (1..=4000).flat_map(lines).collect();
+    drive(&mut session, &mut engine, &[REQUESTS[0], "XGROUP CREATE s g 0 MKSTREAM\r\n"], now, &mut output);
+    drive(&mut session, &mut engine, &requests[..8000], now, &mut output);
+    let before = counting::allocations();
+    drive(&mut session, &mut engine, &requests[8000..], now, &mut output);
+    let count = counting::allocations() - before;
+    assert!(count < 80, "{count} allocations for 2,000 entries");
+}

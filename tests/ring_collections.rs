@@ -174,6 +174,9 @@ impl Pair {
     fn state(&mut self, index: usize, name: &str) -> Option<(u64, Vec<Vec<u8>>)> {
         let replica = self.nodes[index].engine.copy_of(&Key::new(name.as_bytes()), NOW)?;
         let packed = replica.value.to_vec();
+        if replica.typing.kind == ValueKind::STREAM {
+            return Some((replica.version.bits(), vec![packed]));
+        }
         let mut entries: Vec<Vec<u8>> = Vec::new();
         let mut rest = &packed[..];
         while let Some(length) = types::collection::entry::length(rest) {
@@ -274,6 +277,41 @@ fn both_have_the_same_after_any_commands_gaps_cuts_and_restarts() {
     println!("{longest:?} elements; {:?}", pair.sent);
     assert!(longest.iter().all(|&entries| entries > 1000), "{longest:?}");
     assert!([Kind::Change, Kind::Part].iter().all(|kind| pair.sent[&(*kind as u8)].0 > 100), "{:?}", pair.sent);
+}
+
+#[test]
+fn a_long_stream_comes_to_a_node_while_its_group_works_and_then_travels_as_changes() {
+    let mut pair = Pair::new();
+    let work = |pair: &mut Pair, ids: std::ops::Range<usize>| {
+        for id in ids {
+            let (consumer, old) = (id % 5, id / 2);
+            let lines = [
+                format!("XADD s MAXLEN ~ 1500 {id} job {id:040}"),
+                format!("XREADGROUP GROUP g {consumer} STREAMS s >"),
+                [format!("XACK s g {old}"), format!("XDEL s {old}"), format!("XAUTOCLAIM s g c 0 {old} COUNT 2")][id % 3]
+                    .clone(),
+            ];
+            for line in lines {
+                assert!(!pair.ask(id % 2, &line.split(' ').collect::<Vec<_>>()).starts_with('-'), "{line}");
+            }
+        }
+    };
+    pair.ask(0, &["XGROUP", "CREATE", "s", "g", "0", "MKSTREAM"]);
+    work(&mut pair, 1..2000);
+    for node in 0..2 {
+        pair.settle();
+        pair.restart(node);
+        pair.sent.clear();
+        work(&mut pair, 2000 + 100 * node..2100 + 100 * node);
+        pair.settle();
+        assert!(pair.expect_same("s") == 1 && pair.sent[&(Kind::Part as u8)].0 > 5, "{:?}", pair.sent);
+    }
+    pair.sent.clear();
+    work(&mut pair, 2200..2300);
+    let (count, bytes) = pair.sent[&(Kind::Change as u8)];
+    assert!(count > 200 && bytes / count < 200, "{bytes} bytes for {count} changes");
+    assert!(!pair.sent.contains_key(&(Kind::Part as u8)) && !pair.sent.contains_key(&(Kind::Put as u8)), "{:?}", pair.sent);
+    pair.expect_same("s");
 }
 
 /// Whether both have the same once one of them had something else than what is changed next.

@@ -27,6 +27,7 @@ mod settling;
 mod skip;
 mod stories;
 mod strangers;
+mod streams;
 mod waiting;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

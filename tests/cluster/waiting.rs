@@ -8,7 +8,7 @@ use self::stories::{Redis, until};
 use super::ring::Ring;
 
 #[path = "../node/queues/stories.rs"]
-mod stories;
+pub mod stories;
 
 /// Tells a story to two nodes, with one copy and with two.
 fn with_each_ring(story: impl Fn(&str, &str)) {

@@ -45,6 +45,7 @@ mod skip;
 mod snapshots;
 mod stats;
 mod steering;
+mod streams;
 mod subcommands;
 mod top;
 mod tracking;

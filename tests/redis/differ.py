@@ -131,6 +131,11 @@ def near(answer):
     return round(answer / 30_000) if isinstance(answer, int) and answer > 10_000 else answer
 
 
+def without_idle(answer):
+    """The rows of XPENDING without the time since their delivery."""
+    return [row[:2] + row[3:] for row in answer] if isinstance(answer, list) else answer
+
+
 # How answers are compared. `pop`, `walk`, `sample`, `exchange` and `transaction` are done by `Pair`.
 HOW = {
     "exact": lambda answer: answer,
@@ -139,6 +144,7 @@ HOW = {
     "fractions": fractions,
     "shape": shape,
     "near": near,
+    "idle": without_idle,
 }
 
 
@@ -303,11 +309,12 @@ class Pair:
             b"list": ([b"LRANGE"], [b"0", b"-1"], "exact"),
             b"set": ([b"SMEMBERS"], [], "unordered"),
             b"zset": ([b"ZRANGE"], [b"0", b"-1", b"WITHSCORES"], "fractions"),
+            b"stream": ([b"XRANGE"], [b"-", b"+"], "exact"),
         }
         for key in sorted(keys):
             kind = self.redis.ask([b"TYPE", key])[1]
             if kind == b"none":
-                lengths = [self.ours.ask([name, key]) for name in (b"HLEN", b"LLEN", b"SCARD", b"ZCARD")]
+                lengths = [self.ours.ask([name, key]) for name in (b"HLEN", b"LLEN", b"SCARD", b"ZCARD", b"XLEN")]
                 if any(length != 0 and "unknown command" not in str(length) for length in lengths):
                     return f"{key} is there, and not on redis-server"
                 continue

@@ -190,6 +190,7 @@ pub struct Clients {
     pub value_bytes: usize,
     /// Some keys have long values.
     pub writes_long: bool,
+    pub uses_streams: bool,
     /// Number of the calm period, while there is one.
     pub calm: Option<u32>,
     /// Everybody is there, and was but for one at a time.
@@ -222,6 +223,7 @@ impl Clients {
             keys,
             value_bytes,
             writes_long: false,
+            uses_streams: false,
             calm: None,
             steady: true,
             sound: Some(0),
@@ -356,6 +358,9 @@ impl Clients {
     }
 
     fn choose_key(&self, random: &mut Random) -> String {
+        if self.uses_streams && random.below(3) == 0 {
+            return format!("stream{}", random.below(typed::COUNT));
+        }
         if self.typed.0 && random.below(3) == 0 {
             let kinds = ["set", "queue", "hash", "pair"];
             let kind = kinds[random.below(if self.typed.1 { 4 } else { 3 }) as usize];

@@ -27,6 +27,7 @@ mod seeds;
 mod several;
 mod stop;
 mod stories;
+mod streams;
 mod trace;
 mod typed;
 mod world;
@@ -96,6 +97,11 @@ fn plan(seed: u64) -> (Plan, bool) {
 
 /// Runs one seed; what is broken.
 fn run(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
+    run_clients(seed, change, |_| {})
+}
+
+/// The same with a change of its clients.
+fn run_clients(seed: u64, change: impl FnOnce(&mut Plan), prepare: impl FnOnce(&mut Clients)) -> Vec<String> {
     let (mut plan, evicts) = plan(seed);
     change(&mut plan);
     let mut world = World::new(plan, seed);
@@ -103,6 +109,7 @@ fn run(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
     let mut clients = Clients::new(4, world.plan.keys, value_bytes, seed.is_multiple_of(3));
     clients.writes_long = !evicts && seed % 5 == 2;
     clients.use_types(&world.plan);
+    prepare(&mut clients);
     (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
     let mut calm = 0;
     for episode in 0..3 {

@@ -60,7 +60,7 @@ fn the_laws_hold_while_nodes_change_their_builds() {
 }
 
 /// Two nodes, and for each a key of which it is the first owner.
-fn pair(builds: [Build; 2], redundancy: usize) -> (Story, [String; 2]) {
+pub(super) fn pair(builds: [Build; 2], redundancy: usize) -> (Story, [String; 2]) {
     let plan = Plan { memory_bytes: 64 << 20, ..plan_of(vec![1; 2], redundancy, None) };
     let story = Story::of_world(World::of_builds(plan, builds.into(), 1));
     let key_of = |node| (0..100).map(|number| format!("k{number}")).find(|key| story.world.owners_of(key)[0] == node).unwrap();
@@ -74,7 +74,7 @@ fn set_long(story: &mut Story, node: usize, key: &str) -> String {
 
 /// The ring settles, and every frame was read.
 #[track_caller]
-fn expect_rest(story: &mut Story) {
+pub(super) fn expect_rest(story: &mut Story) {
     for _ in 0..6 {
         story.world.stir();
         story.pause(500);

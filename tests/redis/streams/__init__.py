@@ -12,7 +12,7 @@ class Command:
     """Words, and how their answers are compared.
 
     `how`: exact, unordered (elements in any order), pairs (the same of pairs), fractions (0.1 is 0.10000000000000001), shape (only how many,
-    of which type), near (times) · sample (random members: of those that `whole` answers) · pop (the same, gone afterwards) · walk (a whole
+    of which type), near (times), idle (rows of XPENDING without their times) · sample (random members: of those that `whole` answers) · pop (the same, gone afterwards) · walk (a whole
     iteration: the cursor is written `CURSOR`) · exchange (a DUMP, which the other server restores) · transaction (`among` stands before EXEC).
     """
 
@@ -32,9 +32,10 @@ class Draw(random.Random):
 
     is_large = False
     database = 0
+    stream_ms = 0  # of the id that a stream has got last
 
     # Three keys of each type, which are also met by commands of other types now and then.
-    KEYS = [b"%b%d" % (kind, number) for kind in (b"s", b"h", b"l", b"m", b"z", b"b", b"p") for number in (1, 2, 3)]
+    KEYS = [b"%b%d" % (kind, number) for kind in (b"s", b"h", b"l", b"m", b"z", b"b", b"p", b"x") for number in (1, 2, 3)]
     # The longest names that we take, and lengths at which some place of ours writes them otherwise. The empty one is a key as well.
     NAMES_BYTES = [0, 250, 251, 254, 255, 256, 2048]
     # A sorted set whose scores are all the same: of others, ranges of texts mean nothing. No other group writes it.
@@ -49,7 +50,7 @@ class Draw(random.Random):
         return self.random() < part
 
     def key(self, kind):
-        """A key of a group: `s`tring, `h`ash, `l`ist, `m`embers of a set, `z`set, `b`its, `p`robabilistic count."""
+        """A key of a group: `s`tring, `h`ash, `l`ist, `m`embers of a set, `z`set, `b`its, `p`robabilistic count, `x` for a stream."""
         if self.often(0.03):
             return kind.encode() * self.choice(self.NAMES_BYTES)
         return self.choice(self.KEYS) if self.often(0.01) else b"%b%d" % (kind.encode(), self.randint(1, 3))

@@ -45,6 +45,17 @@ const RARE_LINES: &[&str] =
     &["DEL ?", "PEXPIRE ? T", "PEXPIRE ? T", "RENAME l l", "SUNIONSTORE s s s", "LTRIM l 0 N", "COPY h h REPLACE"];
 const LOAN_LINES: &[&str] =
     &["LMOVE l l LEFT RIGHT", "LPUSH l E", "LPOP l", "RPUSH l * E", "LLEN l", "PEXPIRE l T", "PERSIST l", "RENAME l l"];
+/// `x` is a stream, `I` its next id.
+const STREAM_LINES: &[&str] = &[
+    "XADD x I * E E",
+    "XADD x I * N E",
+    "XADD x I * N E",
+    "XADD x MAXLEN 12 I f N",
+    "XGROUP CREATE x g 0 MKSTREAM",
+    "XREADGROUP GROUP g N COUNT N STREAMS x >",
+    "XAUTOCLAIM x g N 0 - COUNT N",
+    "XGROUP DELCONSUMER x g N",
+];
 const LENT: [&[u8]; 2] = [b"l0", b"l1"];
 
 fn pick<T: Copy>(choices: &[T], random: &mut Random) -> T {
@@ -55,7 +66,8 @@ pub fn word(pattern: &str, random: &mut Random) -> String {
     match pattern {
         "?" => word(pick(&["k", "h", "s", "z", "l"], random), random),
         "k" => format!("k{}", random.below(24)),
-        "h" | "s" | "z" | "l" => format!("{pattern}{}", random.below(2)),
+        "h" | "s" | "z" | "l" | "x" => format!("{pattern}{}", random.below(2)),
+        "I" => "*".into(),
         "E" => format!("{}{}", "e".repeat(250), random.below(200)),
         "N" => random.below(20).to_string(),
         "T" => (1 + random.below(3000)).to_string(),
@@ -93,6 +105,11 @@ pub fn write(shard: &mut Shard, random: &mut Random, now: Timestamp) {
         number => return drop(ask(shard, 0, &line(if number < 17 { RARE_LINES } else { LINES }, random), now)),
     };
     shard.engine.execute(&Command { key, verb, value: Value::Bytes(value.as_bytes()) }, now);
+}
+
+/// Tries one write of a stream.
+pub fn write_stream(shard: &mut Shard, random: &mut Random, now: Timestamp) {
+    ask(shard, 0, &line(STREAM_LINES, random), now);
 }
 
 /// Borrows both lists, as a transaction over several cores does.

@@ -15,6 +15,7 @@ mod stories;
 
 use pbcache::call::images::Images;
 use pbcache::engine::JournalMistake;
+use pbcache::shard::Shard;
 use pbcache::storage::Syncing;
 use pbcache::time::Timestamp;
 use pbcache::version::Version;
@@ -33,9 +34,17 @@ struct Run {
     turns: Vec<(u64, State)>,
     latest: State,
     loan: Option<Images>,
+    write: Write,
 }
 
+/// Tries one random write.
+type Write = fn(&mut Shard, &mut Random, Timestamp);
+
 fn run(seed: u64, mistake: Option<JournalMistake>) -> Result<(), Breach> {
+    run_writes(seed, mistake, commands::write)
+}
+
+fn run_writes(seed: u64, mistake: Option<JournalMistake>, write: Write) -> Result<(), Breach> {
     let evicts = seed % 4 == 3;
     let setup = Setup {
         syncing: if seed % 3 == 2 { Syncing::EverySecond } else { Syncing::Always },
@@ -44,8 +53,15 @@ fn run(seed: u64, mistake: Option<JournalMistake>) -> Result<(), Breach> {
         mistake,
         ..Setup::default()
     };
-    let mut run =
-        Run { node: Node::new(setup), random: Random(seed), evicts, turns: Vec::new(), latest: State::new(), loan: None };
+    let mut run = Run {
+        node: Node::new(setup),
+        random: Random(seed),
+        evicts,
+        turns: Vec::new(),
+        latest: State::new(),
+        loan: None,
+        write,
+    };
     run.node.shard.engine.observe(Version::first_at(node::START.plus_ms(seed % 2 * 60_000)));
     run.node.ask("SET k0 first");
     run.node.sync();
@@ -62,10 +78,10 @@ fn run(seed: u64, mistake: Option<JournalMistake>) -> Result<(), Breach> {
 
 impl Run {
     fn turn(&mut self) -> Result<(), Breach> {
-        let Self { node, random, latest, loan, .. } = self;
+        let Self { node, random, latest, loan, write, .. } = self;
         node.now = node.now.plus_ms(random.below(30));
         for _ in 0..random.below(8) {
-            commands::write(&mut node.shard, random, node.now);
+            write(&mut node.shard, random, node.now);
         }
         if let Some(images) = loan.take_if(|_| random.below(2) == 0) {
             commands::give_back(&mut node.shard, images, &commands::loan_lines(random), node.now);
@@ -138,6 +154,15 @@ fn a_start_gives_back_the_memory_of_a_turn_that_is_no_older_than_the_durable_one
             panic!("seed {seed} breaks the law {law}:\n{evidence}");
         }
     }
+}
+
+#[test]
+fn a_start_gives_back_streams_with_their_groups() {
+    for seed in seeds::sample(8).into_iter().take(2) {
+        assert_eq!(run_writes(seed, None, commands::write_stream), Ok(()), "seed {seed}");
+    }
+    let run = |seed| run_writes(seed, Some(JournalMistake::ChangesNotFollowed), commands::write_stream);
+    seeds::first_that_breaks("prefix", 0, |seed| run(seed).is_err_and(|(broken, _)| broken == "prefix"));
 }
 
 #[test]

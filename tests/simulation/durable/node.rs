@@ -211,7 +211,8 @@ impl Node {
 /// A line of words as a command of the registry.
 pub fn call(database: u8, line: &str) -> (Call, Vec<u8>) {
     let name = line.split(' ').next().unwrap().to_lowercase();
-    let number = types::built_in().find(&name).unwrap_or_else(|| panic!("no command {name}"));
+    let subcommand = line.split(' ').nth(1).and_then(|word| types::built_in().find(&format!("{name}|{}", word.to_lowercase())));
+    let number = subcommand.or_else(|| types::built_in().find(&name)).unwrap_or_else(|| panic!("no command {name}"));
     let writes = !["strlen", "llen"].contains(&name.as_str());
     let words = line.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len()).into_bytes()).collect::<Vec<_>>().concat();
     (Call { number, writes, database, has_more_keys: true, ..Call::default() }, words)
