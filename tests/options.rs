@@ -400,15 +400,8 @@ fn extended_settings_are_held_against_bounds_or_refused() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_refused() {
-    refused(
-        "-S",
-        "option -S (--enable_sasl) is refused: SASL authentication is not supported; bind to a private address or use --incoming_ip.",
-    );
-    refused(
-        "--auth-file=/x",
-        "option -Y (--auth_file) is refused: text authentication is not supported; bind to a private address or use --incoming_ip.",
-    );
+fn sasl_without_passwords_is_refused() {
+    refused("-S", "option -S (--enable_sasl) needs passwords for SASL; give --users_file with lines of NAME:PASSWORD.");
 }
 
 #[test]

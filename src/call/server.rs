@@ -257,11 +257,11 @@ pub(crate) const COMMANDS: &[Definition] = &[
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]").doc("1.0.0", "Stops the node, if it was started with --enable_shutdown."),
     Group::Server.container("function")
         .doc("7.0.0", "About libraries of functions; there are none."),
-    Group::Server.query("function|flush", -2, flag::WRITE | flag::NOSCRIPT, Query::FunctionFlush)
+    Group::Server.query("function|flush", -2, flag::WRITE | flag::NOSCRIPT, Query::FunctionFlush).categories("scripting")
         .syntax("[ASYNC|SYNC]").doc("7.0.0", "Removes all libraries."),
-    Group::Server.query("function|help", 2, PLAIN, Query::Help)
+    Group::Server.query("function|help", 2, PLAIN, Query::Help).categories("scripting")
         .doc("7.0.0", "Shows the subcommands."),
-    Group::Server.query("function|list", -2, flag::NOSCRIPT, Query::FunctionList)
+    Group::Server.query("function|list", -2, flag::NOSCRIPT, Query::FunctionList).categories("scripting")
         .syntax("[LIBRARYNAME pattern] [WITHCODE]").doc("7.0.0", "Shows the libraries."),
 ];
 

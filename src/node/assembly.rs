@@ -127,6 +127,7 @@ fn start_control(
     actions: Receiver<Action>,
 ) -> Result<JoinHandle<()>, StartError> {
     config::start(&mut control.node, &mut control.redis, settings)?;
+    users::reload_on_hangup(&control.node.cores, &control.node.ring);
     let thread = std::thread::Builder::new().name("pbcache-control".into());
     thread.spawn(move || control.run(&requests, &actions)).map_err(StartError::no_thread)
 }

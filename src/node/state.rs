@@ -16,6 +16,7 @@ use super::ring;
 use super::ring::members::RingState;
 use super::start::log_level;
 use super::users::Editor;
+use super::users::figures::Counts;
 use crate::call::Fault;
 use crate::command::Reply;
 use crate::engine::{DISK_FAILED, Statistics};
@@ -42,6 +43,7 @@ pub(crate) struct NodeState {
     planned_flush: Option<PlannedFlush>,
     /// The cores' counts at the last reset; empty before the first. The cores count on: `/metrics` never goes back.
     totals_at_reset: Vec<(Counters, Statistics)>,
+    logins_at_reset: Counts,
     watch_totals: Arc<WatchTotals>,
 }
 
@@ -104,6 +106,7 @@ impl NodeState {
             verbosity,
             planned_flush: None,
             totals_at_reset: Vec::new(),
+            logins_at_reset: Counts::default(),
             watch_totals,
         }
     }
@@ -164,10 +167,16 @@ impl NodeState {
     /// Counts from here on: all totals are told as what was added since.
     pub fn reset(&mut self) {
         self.watch_totals.reset();
+        self.logins_at_reset = Counts::of(self.users().users());
         self.totals_at_reset = self.cores.ask(|core| {
             core.context.shard.observer.prefixes.clear();
             (core.context.shard.counters, core.context.shard.engine.statistics())
         });
+    }
+
+    /// Logins and refusals since the last reset.
+    pub fn logins(&self) -> Counts {
+        Counts::of(self.users().users()).since(self.logins_at_reset)
     }
 
     /// The figures of each core, since the last reset.

@@ -16,9 +16,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::protocol::Session;
 use crate::time::Monotonic;
-use crate::users::Table;
 use crate::users::guesses::{Guesses, Network};
 use crate::users::journal::{Journal, Reason};
+use crate::users::{DEFAULT, Table, UserId};
 
 /// The users of a node.
 #[derive(Debug, Default)]
@@ -91,6 +91,11 @@ impl Users {
         let Some(account) = table.named(name.as_bytes()).filter(|account| account.user.is_on) else { return false };
         (session.login.user, session.login.certified, session.login.epoch) = (account.id, account.id, table.epoch);
         true
+    }
+
+    /// The name that lists show for a connection's user. One that has not logged in counts as `default`, as in Redis.
+    pub fn name_of(&self, user: UserId) -> String {
+        self.table().get(user).map_or(DEFAULT, |account| &account.name).into()
     }
 
     /// Whether a client's address has sent too many wrong passwords. Asks for the address only while some address has.

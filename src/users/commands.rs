@@ -1,10 +1,8 @@
 //! The commands that rules can name, with their categories and the rights that their keys need.
 //!
 //! ```text
-//!   | the registry's, by their numbers | the parser's, by their places | commands that only Redis has |
+//!   | the registry's, by their numbers | the parser's, by their places | commands that the registry lacks |
 //! ```
-//!
-//! The last part lets a file that was written for Redis load: `-replicaof` is no mistake.
 //!
 //! Lives here: this list. Not here: the rows themselves (`call::definition`), who may run what (`selector`).
 
@@ -69,11 +67,10 @@ impl Catalog {
         for spec in specs {
             catalog.add(spec, definitions.get(spec.name).copied(), spec.flags & flag::INTERNAL == 0);
         }
-        for (names, flags) in [(ABSENT_ADMIN, flag::ADMIN), (ABSENT_OTHERS, 0)] {
-            for name in names.split_whitespace() {
-                if catalog.find(name.as_bytes()).is_none() {
-                    catalog.add(Group::Server.define(name, -1, flags).spec, None, false);
-                }
+        // `watch` counts as MONITOR, and a file that was written for Redis may name either.
+        for (name, flags) in [("monitor", flag::ADMIN), ("script|debug", 0)] {
+            if catalog.find(name.as_bytes()).is_none() {
+                catalog.add(Group::Server.define(name, -1, flags).spec, None, false);
             }
         }
         let parents: Vec<_> = catalog.commands.iter().filter_map(|command| command.spec.name.split_once('|')).collect();
@@ -243,13 +240,6 @@ const TWINS: [(&str, Need); 8] = [
     ("object|encoding", Need::ANY),
 ];
 
-/// Commands of Redis 7.2 that a node may lack. memcached's `shutdown` and `watch` count as two of them.
-const ABSENT_ADMIN: &str = "failover migrate module module|list module|load module|loadex module|unload monitor pfdebug pfselftest psync \
-    replconf replicaof restore-asking shutdown slaveof sync cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots \
-    cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|reset cluster|saveconfig \
-    cluster|set-config-epoch cluster|setslot";
-const ABSENT_OTHERS: &str = "asking cluster fcall fcall_ro function|delete function|dump function|kill function|load function|restore \
-    function|stats script script|debug";
 /// The commands that only `protocol::resp::table` defines.
 const PARSER_ONLY: &str = "auth client|reply discard exec multi psubscribe punsubscribe quit reset select ssubscribe subscribe sunsubscribe \
     unsubscribe watch";

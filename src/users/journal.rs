@@ -10,6 +10,8 @@ use super::selector::Denial;
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     pub entries: VecDeque<Entry>,
+    /// `acllog-max-len`, if it was set.
+    pub entries_max: Option<usize>,
     entries_count: u64,
 }
 
@@ -76,7 +78,7 @@ impl Journal {
             }
         };
         self.entries.push_front(entry);
-        self.entries.truncate(ENTRIES_MAX);
+        self.entries.truncate(self.entries_max.unwrap_or(ENTRIES_MAX));
     }
 }
 

@@ -245,6 +245,17 @@ impl Selector {
 }
 
 impl Denial {
+    /// The error of a Redis client that has sent these words.
+    pub fn line(self, user: &str, command: &str, words: &[&[u8]]) -> String {
+        match self {
+            Self::Key(at) if command.starts_with("sort") && sort_pattern(words) == Some(at) => {
+                let option = String::from_utf8_lossy(words[at - 1]).to_ascii_uppercase();
+                format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")
+            }
+            _ => format!("NOPERM {}", self.sentence(user, command, None)),
+        }
+    }
+
     /// The sentence of Redis. It names the key or channel only if the request's words are given.
     pub fn sentence(self, user: &str, command: &str, words: Option<&[&[u8]]>) -> String {
         let (kind, at) = match self {

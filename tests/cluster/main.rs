@@ -28,6 +28,7 @@ mod skip;
 mod stories;
 mod strangers;
 mod streams;
+mod users;
 mod waiting;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -49,5 +49,6 @@ mod streams;
 mod subcommands;
 mod top;
 mod tracking;
+mod users;
 mod warm;
 mod watch;

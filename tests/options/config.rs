@@ -41,7 +41,9 @@ fn a_value_may_be_written_in_any_usual_way() {
 
 #[test]
 fn switches_take_yes_and_no() {
-    for row in table::ROWS.iter().filter(|row| row.value().is_empty() && !["license", "adopt"].contains(&row.name)) {
+    for row in
+        table::ROWS.iter().filter(|row| row.value().is_empty() && !["license", "adopt", "enable_sasl"].contains(&row.name))
+    {
         for yes in ["", " yes", " = True", "=on", " 1"] {
             same(format!("{}{yes}", row.name), &format!("--{}", row.name));
         }

@@ -22,6 +22,7 @@ use crate::limits;
 use crate::node::control::{Action, patiently};
 use crate::node::disk::sync_cores;
 use crate::node::start::ending::Ending;
+use crate::node::users::Editor;
 use crate::runtime::context::OwnedControl;
 use crate::time::Exptime;
 
@@ -62,7 +63,18 @@ async fn act(
     Path(name): Path<String>,
     request: Request,
 ) -> Response {
-    let known = ["flush", "memlimit", "verbosity", "reset", "refresh_certs", "drain", "shutdown", "set", "kill_scripts"];
+    let known = [
+        "flush",
+        "memlimit",
+        "verbosity",
+        "reset",
+        "refresh_certs",
+        "drain",
+        "shutdown",
+        "set",
+        "kill_scripts",
+        "reload_users",
+    ];
     let Some(name) = known.into_iter().find(|known| *known == name) else {
         return problem(StatusCode::NOT_FOUND, "there is no such action");
     };
@@ -94,6 +106,12 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
         "memlimit" => OwnedControl::CacheMemlimit { megabytes: words.megabytes.ok_or_else(|| missing("megabytes"))? },
         "verbosity" => OwnedControl::Verbosity { level: words.level.ok_or_else(|| missing("level"))? },
         "reset" => OwnedControl::Stats { group: b"reset".to_vec() },
+        "reload_users" => {
+            let app = app.clone();
+            let reload = move || Editor { cores: &app.ways.cores, ring: &app.facts.published, author: None }.reload();
+            let reloaded = asked(reload).await.ok_or_else(audit::unanswered)?;
+            return reloaded.map_err(|why| (StatusCode::CONFLICT, why.trim_start_matches("ERR ").into()));
+        }
         "kill_scripts" => {
             let is_any = app.facts.shared.services.scripts.runs.stop_all() > 0;
             return is_any.then_some(()).ok_or((StatusCode::CONFLICT, "no script is running".into()));

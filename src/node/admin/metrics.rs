@@ -14,7 +14,9 @@ use crate::latency;
 use crate::metrics::ROWS;
 use crate::node::control::figures;
 use crate::node::start::host;
+use crate::node::users::figures::Counts;
 use crate::runtime::board::Snapshot;
+use crate::users::journal::Reason;
 
 use Kind::{Counter, Gauge};
 
@@ -83,6 +85,7 @@ pub fn collect(facts: &Facts, snapshots: &[Snapshot], families: &mut Families) {
     }
     put_node(families, facts);
     put_scripts(families, &facts.shared.services.scripts);
+    put_users(families, Counts::of(&facts.shared.services.users));
     put_process(families, facts);
 }
 
@@ -239,6 +242,14 @@ fn put_scripts(families: &mut Families, scripts: &Scripts) {
         families.put("pbcache_scripts_ended", Counter, "Lua scripts that were killed or ran into a limit", labels, count);
     }
     families.put("pbcache_scripts", Gauge, "Lua scripts that are known", vec![], scripts.size().0 as u64);
+}
+
+fn put_users(families: &mut Families, counts: Counts) {
+    families.put("pbcache_logins", Counter, "Passwords that were checked", vec![], counts.logins);
+    for (reason, count) in Reason::ALL.into_iter().zip(counts.refusals) {
+        let help = "Wrong passwords, and requests that their users may not make";
+        families.put("pbcache_access_denied", Counter, help, vec![("reason", reason.name().to_string())], count);
+    }
 }
 
 /// Prometheus' own names for what it wants to know of any process.

@@ -23,6 +23,7 @@ use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::server::cluster::topology::{self, Card};
 use crate::node::redis::{channels, server, syncs};
+use crate::node::ring::user_tables;
 use crate::node::start::{StartError, start_thread};
 use crate::node::users::{Editor, spread};
 use crate::peer::frame::{MemberVerb, ToldCode};
@@ -80,6 +81,7 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
             serde_json::to_vec(&Card::of(&facts.options, &facts.shared)).map_err(|error| error.to_string())
         }
         Some(MemberVerb::Keys) if server::scripts::hear(keyspace, &request.value) => Ok(Vec::new()),
+        Some(MemberVerb::Keys) if *request.value == *user_tables::QUESTION => Ok(user_tables::digest(cores).into()),
         Some(MemberVerb::Keys) if request.value.starts_with(spread::QUESTION) => {
             spread::hear(&Editor { cores, ring: &facts.published, author: None }, &request.value).map(|()| Vec::new())
         }

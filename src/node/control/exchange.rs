@@ -26,6 +26,7 @@ use crate::peer::handshake::{Identity, Local, NONCE_BYTES, key_of};
 use crate::peer::refusal::Cause;
 use crate::peer::stream::Stream;
 use crate::runtime::clock::unix_ms;
+use crate::runtime::connection::gate;
 use crate::runtime::tls::nodes::Upgrade;
 use crate::runtime::tls::records::Records;
 use crate::time::Timestamp;
@@ -224,6 +225,10 @@ impl Caller {
                 _ => return Err(AskError::NoNode),
             };
             let (mut fresh, Connection { stream, upgrade, .. }) = (&received[..], &mut *connection);
+            if !stream.is_open() && fresh == gate::NO_SECRET {
+                let why = String::from_utf8_lossy(fresh).trim_start_matches("-NOAUTH").trim().to_string();
+                return Err(AskError::Handshake(Cause::decode(&why), why));
+            }
             if !stream.is_open() {
                 let is_over =
                     upgrade.handshake(stream, fresh).map_err(|why| AskError::Handshake(Cause::decode(&why), why))?.is_some();

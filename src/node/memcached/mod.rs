@@ -17,12 +17,12 @@ use self::watch::{Refused, Watching};
 use crate::command::{Error, Reply};
 use crate::node::control::figures::{Lines, ProcessFigures, WatchTotals};
 use crate::node::control::{Cores, Response, reply_to, sockets};
-use crate::node::ring;
 use crate::node::ring::members::RingState;
 use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
 use crate::node::start::ending::Ending;
 use crate::node::state::NodeState;
+use crate::node::{ring, users};
 use crate::observe::prefixes::Prefixes;
 use crate::protocol::Head;
 use crate::routing::{ShardId, Ticket};
@@ -95,13 +95,14 @@ impl MemcachedState {
         match words.next().unwrap_or("") {
             "" => {
                 let process = ProcessFigures { watch: self.watching.figures(), ..node.process() };
-                let lines = stats::general(&node.figures(), &process, &node.options);
+                let lines = node.logins().with_stats(stats::general(&node.figures(), &process, &node.options));
                 Response::Stats(tls::with_stats(lines, &node.cores.shared.services.tls))
             }
             "settings" => {
                 let limit_bytes = node.memory.limit_bytes() as u64;
                 let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
                 let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
+                let lines = users::figures::with_settings(lines, node.users().users());
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
             "storage" => Response::Stats(storage::stats(&node.persistence.status())),

@@ -18,7 +18,7 @@ pub(crate) struct UserOptions {
 }
 
 impl UserOptions {
-    pub(super) fn checked(values: &Values<'_>, _options: &mut Options) -> Result<Self, Mistake> {
+    pub(super) fn checked(values: &Values<'_>, options: &mut Options) -> Result<Self, Mistake> {
         let path = |name| match values.text(name) {
             Some("") => Err(wrong(name, "")),
             text => Ok(text.map(PathBuf::from)),
@@ -27,8 +27,13 @@ impl UserOptions {
         if values.is_set("enable_sasl") && files == Files::default() {
             return conflict(
                 &["enable_sasl"],
-                "option -S (--enable_sasl) needs passwords; give --users_file with lines of NAME:PASSWORD.".into(),
+                "option -S (--enable_sasl) needs passwords for SASL; give --users_file with lines of NAME:PASSWORD.".into(),
             );
+        }
+        if options.admin.shows_keys && files != Files::default() {
+            options
+                .remarks
+                .push("--admin_keys shows all keys and values on the admin listener, whatever the users may do".into());
         }
         Ok(Self { files })
     }

@@ -55,6 +55,9 @@ pub(crate) struct Explained {
     /// Why the ring is not settled, a sentence each.
     #[serde(default)]
     pub waits_for: Vec<String>,
+    /// The nodes whose users differ from this node's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users_differ: Vec<String>,
 }
 
 /// A change that was asked for.

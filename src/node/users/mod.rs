@@ -11,24 +11,23 @@
 
 pub(super) mod acl;
 mod delays;
+pub(super) mod figures;
 mod files;
 pub(super) mod spread;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 pub(super) use self::delays::Delays;
 use super::control::Cores;
 use super::options::Config;
 use super::ring::members::RingState;
-use super::start::StartError;
+use super::start::{StartError, signals};
 use crate::call::Registry;
 use crate::protocol::resp::table::ROWS;
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::connection::gate;
 use crate::runtime::users::{Files, Users};
 use crate::types;
-use crate::users::journal::Reason;
 use crate::users::{Catalog, DEFAULT, Draft, TABLE_BYTES_MAX, Table};
 
 /// The users of a node that is about to start.
@@ -112,15 +111,6 @@ impl Editor<'_> {
         })
     }
 
-    /// As `reload`, for a signal: a node without files does nothing, and the outcome is logged.
-    pub fn reload_and_log(&self) {
-        match self.reload() {
-            Ok(()) => log::info!("the users were read again"),
-            Err(why) if why == NO_FILE => {}
-            Err(why) => log::error!("the users stay as they were: {}", why.trim_start_matches("ERR ")),
-        }
-    }
-
     /// `CONFIG SET requirepass`.
     pub fn set_requirepass(&self, password: &str) -> Result<(), String> {
         if password == HIDDEN {
@@ -135,18 +125,31 @@ impl Editor<'_> {
     }
 }
 
+/// Has SIGHUP read the files again, if there are any.
+pub(super) fn reload_on_hangup(cores: &Cores, ring: &Arc<RingState>) {
+    if cores.shared.services.users.files.get().is_none_or(|files| *files == Files::default()) {
+        return;
+    }
+    let (cores, ring) = (cores.clone(), Arc::downgrade(ring));
+    signals::on_hangup(move || match ring.upgrade().map(|ring| Editor { cores: &cores, ring: &ring, author: None }.reload()) {
+        Some(Ok(())) => log::info!("the users were read again"),
+        Some(Err(why)) => log::error!("the users stay as they were: {}", why.trim_start_matches("ERR ")),
+        None => {}
+    });
+}
+
 /// `CONFIG GET requirepass`: only whether there is one.
 pub(super) fn requirepass(users: &Users) -> String {
     let has_password = users.table().named(DEFAULT.as_bytes()).is_some_and(|account| !account.user.passwords.is_empty());
     if has_password { HIDDEN.into() } else { String::new() }
 }
 
-/// The passwords that were checked, and the refusals in the order of [`Reason::ALL`], since the start.
-pub(super) fn counts(users: &Users) -> (u64, [u64; Reason::ALL.len()]) {
-    (users.logins.load(Relaxed), Reason::ALL.map(|reason| users.refusals(reason).load(Relaxed)))
+/// `CONFIG GET aclfile`.
+pub(super) fn aclfile(users: &Users) -> String {
+    users.files.get().and_then(|files| files.users.as_ref()).map_or(String::new(), |path| path.display().to_string())
 }
 
 const HIDDEN: &str = "(redacted)";
-const NO_FILE: &str = "ERR this node has no file of users; start it with --users_file";
+const NO_FILE: &str = "ERR This instance is not configured to use an ACL file; start it with --users_file";
 const NO_SECRET: &str = "passwords would not protect a ring without a secret, for whoever passes for a node may read and write every item; \
     give all nodes --cluster_secret_file";

@@ -8,7 +8,7 @@
 
 use super::answer::Form;
 use super::calls::Scanned;
-use super::wire::{self, Bulk, Fault};
+use super::wire::{self, Bulk, Fault, Header};
 use super::{Conversation, Front, Head, Stage, Stop, broken, framed, inline, refuse, table};
 use crate::command::Reply;
 use crate::limits::{INLINE_VALUE_BYTES_MAX, INPUT_SHORT_BYTES, RESP_ARGUMENT_BYTES_MAX, RESP_CALL_BYTES_MAX};
@@ -30,7 +30,8 @@ pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: b
         return Preview::Nothing;
     };
     forget(session);
-    let found = read(input).and_then(|named| {
+    let bounded = if is_stranger { bound_stranger(input) } else { Ok(()) };
+    let found = bounded.and_then(|()| read(input)).and_then(|named| {
         let Some((name, front)) = named else { return Ok(Preview::Nothing) };
         let end = if front.line_end > 0 { front.line_end } else { scan(session, conversation, name, &front, is_stranger)? };
         let (words, count) = (&input[front.name_at..end], front.count as usize + 1);
@@ -53,6 +54,17 @@ pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: b
     })
 }
 
+/// Refuses a stranger's request by its first two headers, before anything behind them is waited for.
+fn bound_stranger(input: &[u8]) -> Result<(), Stop> {
+    let is_long = |at| matches!(wire::bulk(input, at), Bulk::Known(_, length) if length > RESP_ARGUMENT_BYTES_MAX);
+    match wire::header(input, 0) {
+        _ if input[0] != b'*' => Ok(()),
+        Header::Number(words, _) if words > STRANGER_WORDS_MAX => Err(Stop::Line(STRANGER_WORDS, input.len())),
+        Header::Number(1.., name_at) if is_long(name_at) => Err(Stop::Line(STRANGER_BYTES, input.len())),
+        _ => Ok(()),
+    }
+}
+
 fn read(input: &[u8]) -> super::Named<'_> {
     if input[0] == b'*' { framed(input) } else { inline(input) }
 }
@@ -65,10 +77,6 @@ fn scan(
     front: &Front<'_>,
     is_stranger: bool,
 ) -> Result<usize, Stop> {
-    let too_much = |line| Stop::Line(line, front.input.len());
-    if is_stranger && front.count >= STRANGER_WORDS_MAX {
-        return Err(too_much(STRANGER_WORDS));
-    }
     let mut scanned = match conversation.stage {
         Stage::Call(scanned) => scanned,
         _ => Scanned { at: front.at as u32, left: front.count },
@@ -78,7 +86,7 @@ fn scan(
         let needed = match wire::bulk(front.input, scanned.at as usize) {
             Bulk::Wrong(fault, behind) => return Err(Stop::Broken(fault, behind)),
             Bulk::Known(_, length) if is_stranger && length > RESP_ARGUMENT_BYTES_MAX => {
-                return Err(too_much(STRANGER_BYTES));
+                return Err(Stop::Line(STRANGER_BYTES, front.input.len()));
             }
             Bulk::Known(_, length) if length > INLINE_VALUE_BYTES_MAX && scanned.left == 1 && ends_with_value() => break,
             Bulk::Known(start, length) if start + length + 2 <= front.input.len() => {
@@ -119,6 +127,6 @@ pub(crate) fn forget(session: &mut Session) {
 }
 
 /// Words of a request of a client that has not logged in, as in Redis.
-const STRANGER_WORDS_MAX: u32 = 10;
+const STRANGER_WORDS_MAX: i64 = 10;
 const STRANGER_WORDS: &str = "ERR Protocol error: unauthenticated multibulk length";
 const STRANGER_BYTES: &str = "ERR Protocol error: unauthenticated bulk length";

@@ -33,6 +33,7 @@ struct Client {
     descriptor: i32,
     id: u64,
     said: Said,
+    user: String,
     told: Told,
     command: Option<&'static str>,
     tracking: Option<Tracking>,
@@ -138,6 +139,7 @@ fn describe(core: &Core, index: usize, connection: &Connection) -> Option<Client
         id: connection.identity.id,
         said: connection.identity.said.as_deref().cloned().unwrap_or_default(),
         told: connection.told()?,
+        user: core.shared().services.users.name_of(connection.user()),
         command: connection.command_name(),
         tracking: connection.identity.tracking.as_deref().cloned(),
         listens: redis::listens(connection),
@@ -151,7 +153,7 @@ fn describe(core: &Core, index: usize, connection: &Connection) -> Option<Client
 }
 
 fn line(client: &Client, command: &str) -> String {
-    let Client { descriptor, id, said, told, age_s, idle_s, input_bytes, tracking, .. } = client;
+    let Client { descriptor, id, said, user, told, age_s, idle_s, input_bytes, tracking, .. } = client;
     let Addresses { remote, local } = client.addresses();
     let [sub, psub, ssub] = client.listens;
     let multi = told.queued.map_or(-1, i64::from);
@@ -170,7 +172,7 @@ fn line(client: &Client, command: &str) -> String {
     format!(
         "id={id} addr={remote} laddr={local} fd={descriptor} name={} age={age_s} idle={idle_s} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} \
          multi={multi} qbuf={input_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem={input_bytes} events=r \
-         cmd={command} user=default redir={} resp={} lib-name={} lib-ver={}\n",
+         cmd={command} user={user} redir={} resp={} lib-name={} lib-ver={}\n",
         said.name,
         told.database,
         redirect_of(tracking.as_ref()),
@@ -235,8 +237,10 @@ fn kill(node: &NodeState, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) ->
             }
             b"addr" => all.retain(|client| client.addresses().remote.as_bytes() == value),
             b"laddr" => all.retain(|client| client.addresses().local.as_bytes() == value),
-            b"user" if value != b"default" => return Err(format!("ERR No such user '{}'", shown(value))),
-            b"user" => {}
+            b"user" if node.users().users().table().named(value).is_none() => {
+                return Err(format!("ERR No such user '{}'", shown(value)));
+            }
+            b"user" => all.retain(|client| client.user.as_bytes() == value),
             b"type" => {
                 let is_meant = is_of(value)?;
                 all.retain(is_meant);

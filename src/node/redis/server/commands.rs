@@ -16,6 +16,7 @@ use crate::call::{Answer, KeyWords, Registry, Spec, flag};
 use crate::node::redis::{Done, SYNTAX, definitions};
 use crate::protocol::resp::table;
 use crate::types::glob;
+use crate::users;
 
 /// Answers a subcommand of `COMMAND`.
 pub(crate) fn answer(registry: &Registry, query: Command, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
@@ -126,54 +127,9 @@ fn put(rows: &[Spec], row: &Spec, answer: &mut Answer<'_>) {
 
 /// The categories of the access lists that Redis has.
 fn categories(row: &Spec) -> Vec<String> {
-    let has = |bit: u32| row.flags & bit != 0;
-    let is_container = row.arity == -2 && row.flags & !flag::SERVER == 0;
-    let of_group = match row.group {
-        _ if is_container => "",
-        "generic" => "keyspace",
-        "sorted-set" => "sortedset",
-        "transactions" => "transaction",
-        // A command about channels says so by its flag.
-        "server" | "pubsub" => "",
-        group => group,
-    };
-    let own = definitions::find(row.name).and_then(|definition| definition.categories).unwrap_or(of_group);
-    let mut names: Vec<String> = own.split_whitespace().map(|name| format!("@{name}")).collect();
-    let by_flag = [
-        (flag::WRITE, "@write"),
-        (flag::READONLY, "@read"),
-        (flag::ADMIN, "@admin"),
-        (flag::ADMIN, "@dangerous"),
-        (flag::PUBSUB, "@pubsub"),
-        (flag::BLOCKING, "@blocking"),
-    ];
-    names.extend(by_flag.iter().filter(|(bit, _)| has(*bit)).map(|(_, name)| name.to_string()));
-    names.push(if has(flag::FAST) { "@fast" } else { "@slow" }.into());
-    names.sort_by_key(|name| CATEGORIES.iter().position(|other| name[1..] == **other));
-    names
+    let bits = users::categories(row, definitions::find(row.name));
+    (0..).zip(users::CATEGORIES).filter(|(index, _)| bits >> index & 1 != 0).map(|(_, name)| format!("@{name}")).collect()
 }
-
-/// In the order of Redis.
-const CATEGORIES: [&str; 18] = [
-    "keyspace",
-    "read",
-    "write",
-    "set",
-    "sortedset",
-    "list",
-    "hash",
-    "string",
-    "bitmap",
-    "hyperloglog",
-    "pubsub",
-    "admin",
-    "fast",
-    "slow",
-    "blocking",
-    "dangerous",
-    "connection",
-    "transaction",
-];
 
 fn put_search(search: &Search, answer: &mut Answer<'_>) {
     answer.map(3);

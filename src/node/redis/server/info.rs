@@ -281,6 +281,9 @@ fn stats(figures: &Figures<'_>) -> Lines {
         ("cross_node_commands", cross_node.executed.load(Ordering::Relaxed).to_string()),
         ("cross_node_commands_in_part", cross_node.in_part.load(Ordering::Relaxed).to_string()),
     ])
+    .into_iter()
+    .chain(figures.node.logins().info())
+    .collect()
 }
 
 /// Error replies of all cores, by code.

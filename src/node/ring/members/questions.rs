@@ -21,6 +21,7 @@ use crate::node::ring::orders::{self, Need, Words};
 use crate::node::ring::settling::{Scope, Standing};
 use crate::node::ring::status;
 use crate::node::ring::survey::{self, Survey};
+use crate::node::ring::user_tables;
 use crate::node::start::start_thread;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::runtime::context::MembersRequest;
@@ -129,7 +130,7 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
     let take = |asker: &Mutex<Option<Asker>>| asker.lock().unwrap_or_else(PoisonError::into_inner).take();
     let run = move || {
         let find = |scope| Standing::find(&cores, &published, scope);
-        let (mut nodes, standing) = match need {
+        let (mut nodes, mut standing) = match need {
             Need::Standing(scope) => (Vec::new(), find(scope)),
             Need::RollCall => (survey::ask_now(&caller, &others), Standing::default()),
             _ => match find(Scope::Ring) {
@@ -137,6 +138,9 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
                 standing => (last.ask(&caller, &others), standing),
             },
         };
+        if matches!(need, Need::Survey) {
+            standing.users_differ = user_tables::differing(&cores, &caller, &if_settled, &nodes);
+        }
         nodes.push(own);
         let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };
         if let Some(asker) = take(&taken) {

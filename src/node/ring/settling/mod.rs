@@ -46,6 +46,9 @@ pub(crate) struct Standing {
     pub waits_for: Vec<String>,
     /// The id of the node's view; release 0.1.0 tells none.
     pub view: Option<String>,
+    /// The nodes whose users differ, where a survey has asked.
+    #[serde(skip)]
+    pub users_differ: Vec<String>,
 }
 
 /// Which nodes are asked.
@@ -64,7 +67,7 @@ impl Standing {
         let settled = waits_for.is_empty();
         let refusals = if settled { Vec::new() } else { published.check_refusals() };
         let ready = settled || (refusals.is_empty() && !is_ending(cores) && ring::has_share(cores));
-        Self { ready, settled, waits_for, view: Some(view_text(published.view().as_deref())) }
+        Self { ready, settled, waits_for, view: Some(view_text(published.view().as_deref())), users_differ: Vec::new() }
     }
 
     /// Adds a reason against `settled`.

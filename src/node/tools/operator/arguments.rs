@@ -16,6 +16,8 @@ pub(super) struct Arguments {
     pub node: String,
     pub cluster_name: String,
     pub secret_file: Option<PathBuf>,
+    /// Of `copy`.
+    pub login_file: Option<PathBuf>,
     pub is_forced: bool,
     pub is_plan: bool,
     pub is_json: bool,
@@ -46,6 +48,7 @@ impl Arguments {
             order,
             cluster_name: value("cluster_name").unwrap_or_default(),
             secret_file: value("cluster_secret_file").map(PathBuf::from),
+            login_file: value("login_file").map(PathBuf::from),
             is_forced: matches.get_flag("force"),
             is_plan: matches.get_flag("plan"),
             is_json: matches.get_flag("json"),
@@ -90,13 +93,14 @@ pub(in crate::node::tools) fn command() -> Command {
         .disable_help_subcommand(true)
 }
 
-fn options_with_values() -> [Arg; 3] {
+fn options_with_values() -> [Arg; 4] {
     let option =
         |name: &'static str, value: &'static str, hint: ValueHint| Arg::new(name).long(name).value_name(value).value_hint(hint);
     [
         option("node", "HOST[:PORT]", ValueHint::Hostname).default_value("127.0.0.1:11211").help("The node to ask."),
         option("cluster_name", "NAME", ValueHint::Other).default_value("pbcache").help("The node's --cluster_name."),
         option("cluster_secret_file", "FILE", ValueHint::FilePath).help("File with the ring's secret."),
+        option("login_file", "FILE", ValueHint::FilePath).help("For copy: file with NAME:PASSWORD, for nodes that ask."),
     ]
 }
 

@@ -11,6 +11,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -40,19 +41,27 @@ pub(super) struct Counts {
 }
 
 /// Copies the ring of `source` to that of `target`. Stops at the first node that fails or item that is refused, with a sentence.
-pub(super) fn run(source: &str, target: &str) -> Result<Counts, String> {
-    let (mut target, mut counts) = (Client::connect(target)?, Counts::default());
-    let mut nodes = Client::connect(source)?.list("stats ring", |line| Some(line.split_once(":address ")?.1.into()))?;
+pub(super) fn run(source: &str, target: &str, login: Option<&str>) -> Result<Counts, String> {
+    let (mut target, mut counts) = (Client::log_in(target, login)?, Counts::default());
+    let mut nodes = Client::log_in(source, login)?.list("stats ring", |line| Some(line.split_once(":address ")?.1.into()))?;
     if nodes.len() < 2 {
         nodes = vec![source.into()];
     }
     for node in nodes {
-        let mut source = Client::connect(&node)?;
+        let mut source = Client::log_in(&node, login)?;
         for keys in source.list("lru_crawler metadump all", key_of)?.chunks(BATCH_KEYS) {
             copy_batch(keys, &mut source, &mut target, &mut counts)?;
         }
     }
     Ok(counts)
+}
+
+/// The token of memcached's login, `NAME PASSWORD`, from the line `NAME:PASSWORD` of a file.
+pub(super) fn read_login(path: &Path) -> Result<String, String> {
+    let place = format!("--login_file {}", path.display());
+    let text = std::fs::read_to_string(path).map_err(|error| format!("{place} cannot be read: {error}"))?;
+    let pair = text.lines().next().and_then(|line| line.split_once(':'));
+    pair.map(|(name, password)| format!("{name} {password}")).ok_or(format!("{place} must begin with a line NAME:PASSWORD"))
 }
 
 fn copy_batch(keys: &[String], source: &mut Client, target: &mut Client, counts: &mut Counts) -> Result<(), String> {
@@ -114,6 +123,18 @@ struct Client {
 }
 
 impl Client {
+    /// Logs in only if the node asks for it: any other node would store the password as an item.
+    fn log_in(address: &str, login: Option<&str>) -> Result<Self, String> {
+        let mut client = Self::connect(address)?;
+        client.send(b"version\r\n")?;
+        if client.line()? != "CLIENT_ERROR unauthenticated" {
+            return Ok(client);
+        }
+        let token = login.ok_or(format!("{address} asks for a password; give --login_file"))?;
+        client.send(format!("set login 0 0 {}\r\n{token}\r\n", token.len()).as_bytes())?;
+        if client.line()? == "STORED" { Ok(client) } else { Err(format!("{address} refuses the user of --login_file")) }
+    }
+
     fn connect(address: &str) -> Result<Self, String> {
         let connect = || -> io::Result<TcpStream> {
             let stream = TcpStream::connect(address)?;

@@ -108,7 +108,8 @@ fn prepare(mut arguments: Arguments) -> Result<Request, String> {
 
 /// Copies another ring into that of the node, and tells the counts.
 fn copied(request: &Request, source: &str) -> Result<String, Trouble> {
-    let counts = copy::run(&options::with_port(source, PORT_DEFAULT), &request.arguments.node)
+    let login = request.arguments.login_file.as_deref().map(copy::read_login).transpose().map_err(Trouble::Silent)?;
+    let counts = copy::run(&options::with_port(source, PORT_DEFAULT), &request.arguments.node, login.as_deref())
         .map_err(|why| Trouble::Refused(format!("{why}; the copy is not complete, and may be run again")))?;
     let [copied, present, skipped] = [counts.copied, counts.present, counts.skipped].map(grouped);
     Ok(match request.arguments.is_json {
@@ -215,7 +216,13 @@ fn wait(request: &Request, what: &str, seconds: u64) -> Done {
             return match ask(request, "status").and_then(read::<Status>) {
                 Ok(status) => {
                     let status = Status { settled: status.settled && waits_for.is_empty(), ..status };
-                    done(format!("not {what} after {seconds} s\n{}", text::explained(&Explained { status, waits_for })), 1)
+                    done(
+                        format!(
+                            "not {what} after {seconds} s\n{}",
+                            text::explained(&Explained { status, waits_for, users_differ: Vec::new() })
+                        ),
+                        1,
+                    )
                 }
                 Err(trouble) => Done { code: 1, ..failure(request.arguments.is_json, trouble) },
             };

@@ -19,6 +19,13 @@ pub(super) fn explained(told: &Explained) -> String {
     if !told.waits_for.is_empty() {
         let _ = writeln!(text, "\nnot settled because\n  {}", told.waits_for.join("\n  "));
     }
+    if !told.users_differ.is_empty() {
+        let (me, others) = (&told.status.me, told.users_differ.join(", "));
+        let _ = writeln!(
+            text,
+            "\nthe users of {others} differ from those of {me}; give all nodes the same file, and send them SIGHUP"
+        );
+    }
     text
 }
 

@@ -51,7 +51,7 @@ pub(super) fn log_in(passage: &mut Passage<'_, '_>, credentials: Credentials<'_>
     login.failures += u8::from(!table.is_trivial);
     // An unknown name may be a password in the wrong place.
     let name = credentials.name.and_then(|name| table.named(name)).map_or("(unknown)", |account| &account.name);
-    passage.note(Reason::Auth, b"AUTH", name);
+    passage.note(Reason::Auth, "auth", b"AUTH", name);
     if !table.is_trivial && users(passage.context).note_guess(sys::peer_ip(descriptor), passage.context.at) {
         let protocol = protocol_name(&passage.client.session);
         log::warn!("audit user={name} protocol={protocol} from={} result=refused", passage.address());

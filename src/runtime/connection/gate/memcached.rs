@@ -135,8 +135,8 @@ pub(super) fn allows(passage: &Passage<'_, '_>, account: &Account, command: &Com
     let is_allowed = account.user.allows((id, need), name);
     match () {
         () if is_allowed => {}
-        () if account.user.allows_command(id) => passage.note(Reason::Key, name, &account.name),
-        () => passage.note(Reason::Command, catalog.name(id).as_bytes(), &account.name),
+        () if account.user.allows_command(id) => passage.note(Reason::Key, catalog.name(id), name, &account.name),
+        () => passage.note(Reason::Command, catalog.name(id), catalog.name(id).as_bytes(), &account.name),
     }
     is_allowed
 }
@@ -163,7 +163,7 @@ fn allows_control(passage: &Passage<'_, '_>, account: &Account, control: &Contro
     };
     let is_allowed = account.user.allows_command(passage.table.catalog.id_of(command));
     if !is_allowed {
-        passage.note(Reason::Command, command.as_bytes(), &account.name);
+        passage.note(Reason::Command, command, command.as_bytes(), &account.name);
     }
     is_allowed
 }

@@ -19,6 +19,7 @@ mod memcached;
 mod redis;
 mod review;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 pub(super) use self::redis::answer;
@@ -46,6 +47,8 @@ pub(super) struct Gate {
     table: Option<Arc<Table>>,
     /// The login at the front of the input has had its delay.
     has_waited: bool,
+    /// The turn of its last refusal, and its refusals in that turn.
+    noted: Cell<(u64, u32)>,
 }
 
 /// One request at the gate, with all that is needed to answer it.
@@ -195,14 +198,20 @@ impl<'p> Passage<'p, '_> {
     }
 
     /// Counts a refusal, and notes it for `ACL LOG`.
-    fn note(&self, reason: Reason, object: &[u8], user: &str) {
+    fn note(&self, reason: Reason, command: &str, object: &[u8], user: &str) {
         let Self { client, requester, context, .. } = self;
         users(context).refusals(reason).fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let (turn_ns, count) = client.gate.noted.get();
+        let count = if turn_ns == context.ns { count.saturating_add(1) } else { 1 };
+        client.gate.noted.set((context.ns, count));
+        if count > NOTES_PER_TURN_MAX {
+            return;
+        }
         let is_queued = client.session.told().is_some_and(|told| told.queued.is_some());
         let name = requester.identity.said.as_deref().map_or("", |said| &said.name);
         let own = self.account().map_or("", |account| &account.name);
         let (id, address, protocol) = (requester.identity.id, self.address(), protocol_name(&client.session));
-        let description = format!("id={id} addr={address} name={name} user={own} protocol={protocol}");
+        let description = format!("id={id} addr={address} name={name} cmd={command} user={own} protocol={protocol}");
         let refusal = Refusal { reason, is_queued, object: object.into(), user: user.into() };
         users(context).journal().add(refusal, description, context.now.unix_ms);
     }
@@ -225,3 +234,6 @@ fn protocol_name(session: &Session) -> &'static str {
         () => "text",
     }
 }
+
+/// A note takes a lock and a system call, and one `get` may name half a million forbidden keys.
+const NOTES_PER_TURN_MAX: u32 = 128;

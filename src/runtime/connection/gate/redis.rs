@@ -82,8 +82,8 @@ fn judge<'t>(passage: &Passage<'t, '_>, words: &[&[u8]], count: usize) -> Judgem
                 Denial::Command => command.spec.name.as_bytes(),
                 Denial::Key(at) | Denial::Channel(at) => words[at],
             };
-            passage.note(denial.into(), object, &account.name);
-            Judgement::Denied(id, format!("NOPERM {}", denial.sentence(&account.name, command.spec.name, None)))
+            passage.note(denial.into(), command.spec.name, object, &account.name);
+            Judgement::Denied(id, denial.line(&account.name, command.spec.name, words))
         }
     }
 }

@@ -34,6 +34,10 @@ pub(super) const POLICIES: &[&str] = &[
 /// In the order of the names.
 #[rustfmt::skip]
 pub(super) const SETTINGS: &[Setting] = &[
+    remembered("acl-pubsub-default", Words(&["resetchannels"]), "resetchannels"),
+    live("aclfile", Nothing, |node, _| users::aclfile(node.users().users())).instead("--users_file"),
+    remembered("acllog-max-len", Number(0, 10_000), "128")
+        .set(|node, value| node.users().users().journal().entries_max = value.parse().ok()),
     remembered("active-expire-effort", Number(1, 10), "1"),
     remembered("activedefrag", Switch, "no"),
     remembered("activerehashing", Switch, "yes"),
