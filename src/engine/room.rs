@@ -275,7 +275,7 @@ impl Engine {
         if now.unix_ms.abs_diff(self.waiting_since.unix_ms) >= WAIT_PERIOD_MS {
             self.waiting_since = now;
         }
-        now.unix_ms.abs_diff(self.waiting_since.unix_ms) < WAIT_MS_MAX
+        now.unix_ms.abs_diff(self.waiting_since.unix_ms) < if self.hand.is_some() { WAIT_EVICTING_MS_MAX } else { WAIT_MS_MAX }
     }
 
     /// Leases the missing memory, or gives free memory of one kind back to lease the other. False when neither can be done.
@@ -639,6 +639,8 @@ const CREDIT_SEGMENTS: usize = 3;
 /// Writes wait for dead memory of other cores for at most so many milliseconds in each period: long enough to wake a core, and cores
 /// that always have some cannot hold refusals up.
 const WAIT_MS_MAX: u64 = 50;
+/// The same under a volatile policy, where a full node is the rule and a refusal the exception.
+const WAIT_EVICTING_MS_MAX: u64 = 800;
 const WAIT_PERIOD_MS: u64 = 1000;
 /// At most one part in this many of the memory is freed beyond a wish, or kept free for claims.
 const MARGIN_PART: usize = 32;

@@ -94,3 +94,57 @@ impl Engine {
         false
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::Victims;
+    use crate::arena::Arena;
+    use crate::command::{Command, Delete, Get, Reply, Store, Value, Verb};
+    use crate::engine::{Engine, Options};
+    use crate::key::Key;
+    use crate::random::Random;
+    use crate::time::{Exptime, Timestamp};
+
+    const NOW: Timestamp = Timestamp { unix_ms: 1_700_000_000_000 };
+
+    /// Whether the command has found or stored its item; `None` if it is refused.
+    fn run(engine: &mut Engine, number: u64, verb: Verb, value: &[u8]) -> Option<bool> {
+        let name = number.to_string();
+        for _ in 0..1000 {
+            match engine.execute(&Command { key: Key::new(name.as_bytes()), verb, value: Value::Bytes(value) }, NOW) {
+                Reply::Busy => _ = engine.tick(NOW, 64),
+                Reply::Error(_) => return None,
+                reply => return Some(!matches!(reply, Reply::NotFound)),
+            }
+        }
+        panic!("key {number} starves");
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "thousands of stores take long there")]
+    fn items_without_an_expiry_stay_and_no_store_is_refused_while_they_fit() {
+        let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };
+        let mut engine = Engine::with_secret(options, Arena::new(8 << 20, 8 << 20, 1).unwrap(), [1, 2]);
+        engine.choose_victims(Victims::Expiring);
+        let (mut random, mut lasting, value) = (Random(7), BTreeSet::new(), [0; 100_000]);
+        for round in 0..60_000 {
+            let (number, expires) = (random.below(12_000), random.below(8) > 0);
+            let exptime = if expires { Exptime(1000) } else { Exptime::NEVER };
+            let length = if random.below(500) == 0 { 100_000 } else { [300, 2000][number as usize % 2] };
+            let (verb, value, sets_expiry) = match random.below(10) {
+                0 => (Verb::Delete(Delete::default()), &[][..], false),
+                1 | 2 => (Verb::Get(Get { touch: Some(exptime), ..Get::default() }), &[][..], true),
+                _ => (Verb::Store(Store { exptime, ..Store::default() }), &value[..length], true),
+            };
+            let is_there = run(&mut engine, number, verb, value).unwrap_or_else(|| panic!("refused in round {round}"));
+            assert!(is_there || !lasting.contains(&number), "key {number} is lost");
+            _ = if is_there && sets_expiry && !expires { lasting.insert(number) } else { lasting.remove(&number) };
+            if round % 2000 == 0 {
+                engine.verify();
+            }
+        }
+        assert!(engine.statistics().evicted > 5000 && engine.statistics().evicted == engine.statistics().evicted_nonzero);
+    }
+}

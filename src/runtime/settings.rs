@@ -18,12 +18,12 @@ pub(crate) struct Settings {
     pub normal_output: OutputLimit,
     /// `client-output-buffer-limit pubsub`. Until it is set, a subscriber's hard limit follows from the node's memory.
     pub listener_output: Arc<OutputLimit>,
-    texts: Mutex<Texts>,
+    control: Mutex<ControlSettings>,
 }
 
 /// The settings that only the control plane reads, on several of its threads.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Texts {
+pub(crate) struct ControlSettings {
     /// `maxmemory-policy`; empty until it is set.
     pub policy: &'static str,
     /// `cluster-announce-ip`; empty for none.
@@ -31,6 +31,8 @@ pub(crate) struct Texts {
     /// `cluster-announce-port` and `cluster-announce-tls-port`; 0 for none.
     pub announced_port: u16,
     pub announced_tls_port: u16,
+    /// `slowlog-max-len`, once it is set.
+    pub slow_calls_max: Option<usize>,
 }
 
 /// How much output a client may leave unread.
@@ -47,13 +49,13 @@ impl Default for Settings {
     fn default() -> Self {
         let normal_output = OutputLimit::default();
         let listener_output = Arc::new(OutputLimit { hard_bytes: BY_MEMORY.into(), ..OutputLimit::default() });
-        Self { keepalive_s: KEEPALIVE_S.into(), normal_output, listener_output, texts: Mutex::default() }
+        Self { keepalive_s: KEEPALIVE_S.into(), normal_output, listener_output, control: Mutex::default() }
     }
 }
 
 impl Settings {
-    pub fn texts(&self) -> MutexGuard<'_, Texts> {
-        self.texts.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn control(&self) -> MutexGuard<'_, ControlSettings> {
+        self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Gives a new TCP connection the keepalive that was set, where that is not the one which it has inherited.

@@ -25,6 +25,7 @@ mod ring;
 mod settling;
 #[path = "../skip/mod.rs"]
 mod skip;
+mod slots;
 mod stories;
 mod strangers;
 mod streams;

@@ -10,6 +10,7 @@ mod admin;
 mod admin_abuse;
 mod api;
 mod asking;
+mod config;
 mod databases;
 mod descriptors;
 mod durable;
@@ -42,6 +43,7 @@ mod scripts;
 mod server;
 #[path = "../skip/mod.rs"]
 mod skip;
+mod slots;
 mod snapshots;
 mod stats;
 mod steering;

@@ -16,6 +16,7 @@ use super::clients;
 use crate::call::query::Slow;
 use crate::call::{Answer, parse_integer};
 use crate::latency::{BUCKETS, Histogram, bound_s};
+use crate::limits::SLOW_REQUESTS_PER_CORE;
 use crate::node::redis::{Done, RedisState};
 use crate::node::state::NodeState;
 use crate::observe::commands::Count;
@@ -83,7 +84,23 @@ fn calls(node: &NodeState) -> Vec<(u64, SlowCall)> {
     // Of the same moment, the one that was noted last comes first.
     all.reverse();
     all.sort_by_key(|call| std::cmp::Reverse(call.unix_ms));
+    all.truncate(calls_max(node));
     all.into_iter().zip(0..).map(|(call, place)| (count.saturating_sub(place + 1), call)).collect()
+}
+
+/// `slowlog-max-len`. Whatever it is, each core keeps `SLOW_REQUESTS_PER_CORE` at most.
+pub(super) fn calls_max(node: &NodeState) -> usize {
+    node.cores.shared.services.settings.control().slow_calls_max.unwrap_or(SLOW_REQUESTS_PER_CORE)
+}
+
+/// Commands beyond the old length are dropped now, or a greater one would bring them back.
+pub(super) fn set_calls_max(node: &NodeState, count_max: usize) {
+    let old_max = calls_max(node);
+    node.cores.tell_all(move |core| {
+        let calls = &mut core.context.slow.calls;
+        calls.drain(..calls.len().saturating_sub(old_max));
+    });
+    node.cores.shared.services.settings.control().slow_calls_max = Some(count_max);
 }
 
 /// `SLOWLOG GET [count]`.
@@ -140,7 +157,9 @@ fn latest(slow: &[(u64, SlowRequest)], answer: &mut Answer<'_>) {
 
 /// `LATENCY HISTOGRAM [command ..]`; counts are cumulative.
 fn histograms(node: &NodeState, redis: &RedisState, names: &[&[u8]], answer: &mut Answer<'_>) {
-    let is_wanted = |name: &str| names.is_empty() || names.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
+    let is_named = |name: &str| names.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
+    let is_wanted =
+        |name: &str| names.is_empty() || is_named(name) || name.split_once('|').is_some_and(|(command, _)| is_named(command));
     let found: Vec<_> =
         commands(node, redis).into_iter().filter(|(name, count, _)| is_wanted(name) && count.calls > 0).collect();
     answer.map(found.len());

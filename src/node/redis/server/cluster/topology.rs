@@ -68,7 +68,15 @@ pub(super) struct Master {
 /// The cards of other nodes, by address.
 #[derive(Default)]
 pub(in crate::node) struct Cards {
-    known: Mutex<HashMap<String, (Option<Card>, Instant)>>,
+    known: Mutex<HashMap<String, Known>>,
+}
+
+/// What came of the last questions to a node.
+struct Known {
+    card: Option<Card>,
+    asked: Instant,
+    /// Questions in a row that it was too slow for.
+    misses_count: u32,
 }
 
 /// A client's question about the topology, with all that another thread needs to answer it.
@@ -82,14 +90,14 @@ pub(super) struct Survey {
 impl Card {
     /// `None` without `--redis_cluster`.
     pub fn of(options: &Options, shared: &Shared) -> Option<Self> {
-        let texts = shared.services.settings.texts().clone();
+        let settings = shared.services.settings.control().clone();
         let given = |port: u16| (port != 0).then_some(port);
         shared.databases.is_cluster().then(|| Self {
-            host: Some(texts.announced_host).filter(|host| !host.is_empty()),
-            announced_port: given(texts.announced_port),
+            host: Some(settings.announced_host).filter(|host| !host.is_empty()),
+            announced_port: given(settings.announced_port),
             has_main_port: options.protocols == Protocols::Any && !options.addresses.is_empty(),
             redis_port: options.redis_port,
-            tls_port: tls_port(shared).map(|port| given(texts.announced_tls_port).unwrap_or(port)),
+            tls_port: tls_port(shared).map(|port| given(settings.announced_tls_port).unwrap_or(port)),
         })
     }
 
@@ -179,17 +187,10 @@ fn stays_owner(view: &View, peer: crate::cluster::view::PeerId) -> bool {
     view.index_of(peer).is_some() && view.target.as_ref().is_none_or(|target| target.has(peer))
 }
 
-/// The addresses of the other owners that neither gossip nor a link has lost.
+/// The addresses of the other owners, but for those that gossip has lost. Links tell nothing here: they are made only for requests.
 fn live_owners<'v>(keyspace: &Keyspace, view: &'v View) -> Vec<&'v str> {
-    let away = keyspace.cores.ask_one(0, |core| {
-        let Some(cluster) = &core.context.shard.cluster else { return Vec::new() };
-        let links = cluster.links.ids().map(|id| cluster.links.link(id));
-        links.filter(|link| link.state.is_away()).map(|link| link.node).collect()
-    });
-    let (away, gossip) = (away.unwrap_or_default(), keyspace.published.gossip());
-    let is_live = |node: &&Node| {
-        !away.contains(&node.peer) && gossip.as_ref().is_none_or(|gossip| gossip.reach(&node.entry.id) != Reach::Down)
-    };
+    let gossip = keyspace.published.gossip();
+    let is_live = |node: &&Node| gossip.as_ref().is_none_or(|gossip| gossip.reach(&node.entry.id) != Reach::Down);
     let owners = view.nodes.iter().filter(|node| node.peer != view.me && stays_owner(view, node.peer));
     owners.filter(is_live).map(|node| node.entry.address.as_str()).collect()
 }
@@ -199,28 +200,38 @@ impl Cards {
     fn of(&self, addresses: &[&str], caller: &Caller) -> HashMap<String, Card> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|address, _| addresses.contains(&address.as_str()));
-        let is_stale = |address: &&str| known.get(*address).is_none_or(|(_, asked)| asked.elapsed() >= CARD_AGE_MAX);
+        let is_stale = |address: &&str| known.get(*address).is_none_or(|known| known.asked.elapsed() >= CARD_AGE_MAX);
         let stale: Vec<&str> = addresses.iter().copied().filter(is_stale).collect();
         let caller = Caller { patience: PATIENCE, ..caller.clone() };
-        for (address, reply) in
-            stale.iter().zip(at_once(&stale, |address| caller.ask(address, MemberVerb::Keys, QUESTION).ok()))
-        {
-            let card = match reply {
-                Some(PeerReply::Text(text)) => serde_json::from_str(&text).unwrap_or(None),
-                Some(refusal) if !refusal.is_busy() => None,
-                // Slow is not down: slots that came and went with the load would upset a client's SCAN.
-                _ => known.remove(*address).and_then(|(card, _)| card),
+        for (address, answer) in stale.iter().zip(at_once(&stale, |address| ask(&caller, address))) {
+            // Slow is not down at once: slots that came and went with the load would upset a client's SCAN.
+            let (card, misses_count) = match (answer, known.remove(*address)) {
+                (Some(card), _) => (card, 0),
+                (None, Some(old)) if old.misses_count < MISSES_MAX => (old.card, old.misses_count + 1),
+                (None, _) => (None, 0),
             };
-            known.insert((*address).into(), (card, Instant::now()));
+            known.insert((*address).into(), Known { card, asked: Instant::now(), misses_count });
         }
-        known.iter().filter_map(|(address, (card, _))| Some((address.clone(), card.clone()?))).collect()
+        known.iter().filter_map(|(address, known)| Some((address.clone(), known.card.clone()?))).collect()
     }
 }
 
-/// How long a card is trusted. A node that restarts with other ports is away in between, which drops its card sooner.
-const CARD_AGE_MAX: Duration = Duration::from_secs(2);
+/// A node's card if it has one; `None` if it is slow or busy. An error that comes in time means that nothing listens there.
+fn ask(caller: &Caller, address: &str) -> Option<Option<Card>> {
+    let began = Instant::now();
+    match caller.ask(address, MemberVerb::Keys, QUESTION) {
+        Ok(PeerReply::Text(text)) => Some(serde_json::from_str(&text).unwrap_or(None)),
+        Ok(refusal) => (!refusal.is_busy()).then_some(None),
+        Err(_) => (began.elapsed() < PATIENCE).then_some(None),
+    }
+}
+
+/// How long an answer is trusted.
+const CARD_AGE_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for another node: ioredis gives `CLUSTER SLOTS` one second.
 const PATIENCE: Duration = Duration::from_millis(400);
+/// Questions in a row that a node may miss and keep its slots.
+const MISSES_MAX: u32 = 2;
 
 #[cfg(test)]
 mod tests {

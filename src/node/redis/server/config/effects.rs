@@ -55,7 +55,7 @@ pub(super) fn set_memory(node: &mut NodeState, value: &str) -> Result<(), String
 /// `maxmemory-policy` in the database at this place. Until one is set, the name that is nearest to the node's own rule.
 pub(crate) fn policy(node: &NodeState, place: u8) -> &'static str {
     let shared = &node.cores.shared;
-    match shared.services.settings.texts().policy {
+    match shared.services.settings.control().policy {
         _ if node.options.evictions_disabled || shared.databases.is_kept(place) => "noeviction",
         "" => "allkeys-lfu",
         policy => policy,
@@ -75,7 +75,7 @@ pub(super) fn set_policy(node: &mut NodeState, value: &str) {
     let victims = victims(value);
     node.cores.tell_all(move |core| core.context.shard.engine.choose_victims(victims));
     node.options.evictions_disabled = victims == Victims::None;
-    node.cores.shared.services.settings.texts().policy = POLICIES.iter().find(|policy| **policy == value).unwrap_or(&"");
+    node.cores.shared.services.settings.control().policy = POLICIES.iter().find(|policy| **policy == value).unwrap_or(&"");
 }
 
 pub(super) fn set_clients_max(node: &mut NodeState, value: &str) -> Result<(), String> {

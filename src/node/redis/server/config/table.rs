@@ -12,7 +12,7 @@ use super::effects::{self, settings};
 use super::output;
 use super::setting::{Setting, live, remembered};
 use super::values::Takes::{self, Events, Memory, Nothing, Number, Switch, Text, Words};
-use crate::node::redis::server::persistence;
+use crate::node::redis::server::{persistence, slow};
 use crate::node::state::NodeState;
 use crate::node::users;
 
@@ -57,11 +57,11 @@ pub(super) const SETTINGS: &[Setting] = &[
     live("client-output-buffer-limit", Text, output::get).check(|_, value| output::parse(value).map(drop)).try_set(output::set),
     remembered("client-query-buffer-limit", Memory, "1073741824"),
     remembered("cluster-announce-ip", Text, "")
-        .check(effects::check_host).set(|node, value| settings(node).texts().announced_host = value.into()),
+        .check(effects::check_host).set(|node, value| settings(node).control().announced_host = value.into()),
     remembered("cluster-announce-port", PORT, "0")
-        .set(|node, value| settings(node).texts().announced_port = value.parse().unwrap_or(0)),
+        .set(|node, value| settings(node).control().announced_port = value.parse().unwrap_or(0)),
     remembered("cluster-announce-tls-port", PORT, "0")
-        .set(|node, value| settings(node).texts().announced_tls_port = value.parse().unwrap_or(0)),
+        .set(|node, value| settings(node).control().announced_tls_port = value.parse().unwrap_or(0)),
     live("cluster-enabled", Nothing, |node, _| effects::switch(node.cores.shared.databases.is_cluster())).instead("--redis_cluster"),
     remembered("cluster-node-timeout", COUNT, "15000"),
     remembered("cluster-require-full-coverage", Switch, "yes"),
@@ -119,7 +119,8 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("set-max-listpack-entries", COUNT, "128"),
     remembered("set-max-listpack-value", COUNT, "64"),
     live("slowlog-log-slower-than", Number(-1, i64::MAX), effects::slow_threshold).set(effects::set_slow_threshold),
-    remembered("slowlog-max-len", COUNT, "128"),
+    live("slowlog-max-len", COUNT, |node, _| slow::calls_max(node).to_string())
+        .set(|node, value| slow::set_calls_max(node, value.parse().unwrap_or(usize::MAX))),
     remembered("stop-writes-on-bgsave-error", Switch, "no")
         .check(|_, value| effects::only("no", value, "a failed snapshot stops no write; a failed log does, with --durability everysec or always")),
     remembered("stream-node-max-bytes", Memory, "4096"),
