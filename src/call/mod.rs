@@ -27,6 +27,7 @@ pub(crate) mod definition;
 pub(crate) mod glob;
 pub mod images;
 mod long_double;
+pub(crate) mod monitor;
 pub(crate) mod movable;
 pub(crate) mod query;
 mod registry;

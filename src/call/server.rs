@@ -38,7 +38,7 @@ fn unwatch(work: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
 /// Whether a row of the node can be one of several behind `MULTI`.
 pub fn may_be_queued(spec: &Spec) -> bool {
     !["connection", "cluster", "pubsub"].contains(&spec.group)
-        && !["debug", "move", "save", "shutdown", "swapdb"].contains(&spec.name)
+        && !["debug", "monitor", "move", "save", "shutdown", "swapdb"].contains(&spec.name)
 }
 
 /// No core runs it.
@@ -253,6 +253,8 @@ pub(crate) const COMMANDS: &[Definition] = &[
         .doc("1.0.0", "Begins to write the log anew from memory."),
     Group::Server.query("lastsave", 1, PLAIN | flag::FAST, Query::LastSave).categories("admin dangerous")
         .tips("nondeterministic_output").doc("1.0.0", "Shows the time of the last snapshot."),
+    Group::Server.query("monitor", 1, ADMIN, Query::Connection)
+        .doc("1.0.0", "Shows the commands of all clients from now on."),
     Group::Server.query("shutdown", -1, ADMIN | flag::ALLOW_BUSY, Query::Shutdown)
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]").doc("1.0.0", "Stops the node, if it was started with --enable_shutdown."),
     Group::Server.container("function")

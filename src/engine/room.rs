@@ -186,6 +186,9 @@ impl Engine {
             if may_keep && (self.exchange(demand) || self.log.leaving.shed()) {
                 continue;
             }
+            // Under a volatile policy: the longer a write waits, the more uses an item needs to stay.
+            let may_expire = may_keep && self.hand.is_some() && !self.exceeds_node(demand);
+            let uses_max = (victims / ROUNDS_PER_EXPIRING_USE) as u32;
             if may_keep && self.may_evict_for(demand) {
                 if self.held_bytes() < self.share_bytes() {
                     self.arena.want(self.log.segment_bytes());
@@ -196,8 +199,8 @@ impl Engine {
                 }
             } else if victims >= DEAD_SEGMENTS_MAX {
                 break;
-            } else if !(self.free_dead(now) || (may_keep && self.evict_expiring_for(demand, victims, now))) {
-                return Err(if self.waits_for_others(now) { Refusal::Busy } else { FULL });
+            } else if !(self.free_dead(now) || (may_expire && self.evict_expiring(uses_max, now.seconds()))) {
+                return Err(if self.waits_for_others(may_expire, now) { Refusal::Busy } else { FULL });
             }
             victims += 1;
         }
@@ -261,13 +264,9 @@ impl Engine {
         matches!(demand, Demand::Bytes { bytes, .. } if bytes > self.arena.limit_bytes().saturating_sub(self.arena.kept_bytes()))
     }
 
-    /// Under a volatile policy: the longer a write waits, the more uses an item needs to stay.
-    fn evict_expiring_for(&mut self, demand: Demand<'_>, round: usize, now: Timestamp) -> bool {
-        !self.exceeds_node(demand) && self.evict_expiring((round / ROUNDS_PER_EXPIRING_USE) as u32, now.seconds())
-    }
-
     /// Whether a write that would be refused waits for dead memory of other cores, which sleep while they are idle.
-    fn waits_for_others(&mut self, now: Timestamp) -> bool {
+    /// `may_expire`: they may evict items with an expiry for it.
+    fn waits_for_others(&mut self, may_expire: bool, now: Timestamp) -> bool {
         if !self.arena.has_dead_beside(self.options.core, now.seconds()) {
             self.waiting_since = Timestamp::default();
             return false;
@@ -275,7 +274,7 @@ impl Engine {
         if now.unix_ms.abs_diff(self.waiting_since.unix_ms) >= WAIT_PERIOD_MS {
             self.waiting_since = now;
         }
-        now.unix_ms.abs_diff(self.waiting_since.unix_ms) < if self.hand.is_some() { WAIT_EVICTING_MS_MAX } else { WAIT_MS_MAX }
+        now.unix_ms.abs_diff(self.waiting_since.unix_ms) < if may_expire { WAIT_EVICTING_MS_MAX } else { WAIT_MS_MAX }
     }
 
     /// Leases the missing memory, or gives free memory of one kind back to lease the other. False when neither can be done.
@@ -443,8 +442,12 @@ impl Engine {
 
     /// Under a volatile policy: whether this shard is to evict before a write has to wait for it, or while one of another core does.
     fn owes_expiring(&self) -> bool {
-        let wanted = || self.arena.wanted_bytes().min(self.overdraft_bytes_max());
-        self.hand.is_some() && self.missing_bytes(wanted() + self.log.segment_bytes()) > 0
+        self.hand.is_some() && {
+            // A wish that cannot be met is no reason to evict.
+            let wanted = Some(self.arena.wanted_bytes())
+                .filter(|bytes| !self.exceeds_node(Demand::Bytes { bytes: *bytes, is_kept: false }));
+            self.missing_bytes(wanted.unwrap_or(0) + self.log.segment_bytes()) > 0
+        }
     }
 
     /// Begins to empty a segment that is hardly worth its memory, though there is more. What was written a moment ago changes again, and
@@ -494,7 +497,13 @@ impl Engine {
             return wanted.max(self.missing_bytes(0));
         }
         // A wish also wakes the cores that have dead memory.
-        if wanted > 0 && !self.arena.has_dead_beside(self.options.core, now.seconds()) {
+        let others_give = || self.arena.has_dead_beside(self.options.core, now.seconds());
+        let stays = || match self.hand {
+            // Cores with victims always have something to give, so the wish must end when it is met.
+            Some(_) => self.owes_expiring() && (self.has_expiring() || others_give()),
+            None => others_give(),
+        };
+        if wanted > 0 && !stays() {
             self.arena.satisfy(wanted);
         }
         0

@@ -7,7 +7,7 @@
 //! Lives here: the order, and the channels between the threads. Not here: the checks themselves (`start`), the stop (`Node::stop`).
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 use std::thread::JoinHandle;
 
@@ -208,10 +208,12 @@ fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, Start
 
 /// What the cores share, with room for what is known of so many other nodes.
 fn shared(options: &Options, peers: usize, is_ring: bool, is_cluster: bool) -> Arc<Shared> {
+    let services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
+    services.channels.monitors.are_disabled.store(options.watch_disabled, Ordering::Relaxed);
     Arc::new(Shared {
         clock: Clock::default(),
         cores: (0..options.cores).map(|_| CoreState::new(peers)).collect(),
-        services: Services::new(options.incoming.clone().into(), options.conn_limit, is_ring),
+        services,
         numbered: AtomicU64::new(0),
         databases: Box::leak(Box::new(
             Databases::with(options.properties.iter().copied()).limited_to(options.databases).in_cluster(is_cluster),

@@ -7,15 +7,18 @@
 //!
 //! Lives here: the channels of one connection, the bytes of what it hears. Not here: who else listens (`node::redis::channels`).
 
+pub(crate) mod monitors;
 pub(crate) mod queue;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::monitors::{Entry, Monitors};
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, ChannelKind, Channels};
 use crate::limits;
+use crate::routing::Reader;
 use crate::runtime::context::{ChannelRequest, Context};
 use crate::runtime::settings::{BY_MEMORY, OutputLimit};
 
@@ -28,6 +31,8 @@ pub struct Listening {
     /// Memory for items of the node when the client first subscribed.
     memory_bytes: usize,
     output: Arc<OutputLimit>,
+    /// It has sent `MONITOR`.
+    monitor: Option<Entry>,
 }
 
 /// Something that was said.
@@ -69,6 +74,15 @@ impl Listening {
         }
     }
 
+    /// The connection of `reader` hears the lines of `MONITOR` from now on.
+    pub(crate) fn monitor(&mut self, monitors: &Arc<Monitors>, reader: Reader) {
+        self.monitor.get_or_insert_with(|| Entry::new(monitors, reader));
+    }
+
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.monitor.is_some()
+    }
+
     /// Whether the client may subscribe to all of these.
     fn has_room(&self, kind: ChannelKind, names: &[Arc<[u8]>]) -> bool {
         let new: BTreeSet<_> = names.iter().filter(|name| !self.channels[kind as usize].contains(*name)).collect();
@@ -94,7 +108,7 @@ impl Listening {
         ChannelKind::ALL.into_iter().flat_map(|kind| self.channels[kind as usize].iter().map(move |name| (kind, &**name)))
     }
 
-    /// Whether it listens to nothing.
+    /// Whether it listens to no channel.
     pub fn is_empty(&self) -> bool {
         self.channels.iter().all(BTreeSet::is_empty)
     }
@@ -153,7 +167,7 @@ impl Listening {
 
     /// Listens to nothing any more.
     pub fn end(&mut self, mut tell: impl FnMut(ChannelRequest)) {
-        self.names_bytes = 0;
+        (self.names_bytes, self.monitor) = (0, None);
         for kind in ChannelKind::ALL {
             let names = std::mem::take(&mut self.channels[kind as usize]);
             names.into_iter().for_each(|name| tell(ChannelRequest::Ignore { kind, name }));

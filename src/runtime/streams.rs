@@ -430,6 +430,10 @@ impl Streams {
             if draining {
                 let _ = stream.set_read_timeout(Some(Duration::from_millis(limits::DRAIN_LISTEN_MS)));
             }
+            if !draining && super::connection::redis::awaits_pushes(&self.core.borrow().connections[id as usize]) {
+                length = self.read_while_waiting(id, stream, &mut input).await;
+                continue;
+            }
             length = match self.read(id, stream, &mut input).await {
                 Err(_) if draining => return CloseReason::Shutdown,
                 Ok(length) if length > 0 => length,
@@ -446,7 +450,7 @@ impl Streams {
         }
     }
 
-    /// Reads from a client that waits for a key, without the idle timeout. Returns 0 when the core has news for it, or the client has gone.
+    /// Reads from a client that waits for a key or for pushes, without the idle timeout. Returns 0 when the core has news for it, or the client has gone.
     async fn read_while_waiting(&self, id: u32, stream: &mut Channel, input: &mut [u8]) -> usize {
         let mut is_registered = false;
         let news = poll_fn(|task| {

@@ -52,6 +52,21 @@ pub fn peer_ip(fd: RawFd) -> Option<IpAddr> {
     SockRef::from(&socket).peer_addr().ok()?.as_socket().map(|address| address.ip().to_canonical())
 }
 
+/// The other end of a connection as Redis shows it: `1.2.3.4:5`, `[::1]:5`, or `unix:` and the path that it has called.
+pub(crate) fn peer_name(fd: RawFd) -> String {
+    // SAFETY: as in `peer_ip`.
+    let socket = unsafe { BorrowedFd::borrow_raw(fd) };
+    let socket = SockRef::from(&socket);
+    let unix = || Some(format!("unix:{}", socket.local_addr().ok()?.as_pathname()?.to_string_lossy().escape_debug()));
+    socket
+        .peer_addr()
+        .ok()
+        .and_then(|address| address.as_socket())
+        .map(|address| address.to_string())
+        .or_else(unix)
+        .unwrap_or("?:0".into())
+}
+
 /// Has a socket that is bound to an address get its port when it connects. Refused, it gets one at once.
 pub fn choose_port_late(fd: RawFd) {
     let one: libc::c_int = 1;

@@ -12,10 +12,11 @@ fn connect(server: &Server) -> Redis {
 }
 
 /// Runs commands for each of these numbers, which replace `#`; `@` is a value of so many bytes. Returns how many are refused with OOM.
+/// Few are under way at once: values in flight take memory that no eviction frees.
 fn write(client: &mut Redis, commands: &str, numbers: Range<usize>, value_bytes: usize) -> usize {
     let commands = commands.replace('@', &"v".repeat(value_bytes));
     let all: Vec<String> = numbers.map(|number| commands.replace('#', &number.to_string())).collect();
-    all.chunks(50).map(|some| client.ask(&some.join("; ")).matches("OOM").count()).sum()
+    all.chunks((200_000 / value_bytes.max(4000)).max(1)).map(|some| client.ask(&some.join("; ")).matches("OOM").count()).sum()
 }
 
 fn count(client: &mut Redis, pattern: &str) -> usize {

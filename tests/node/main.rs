@@ -23,6 +23,7 @@ mod large;
 mod life;
 mod memcached;
 mod memory;
+mod monitor;
 #[path = "../original/mod.rs"]
 mod original;
 mod others;

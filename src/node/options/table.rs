@@ -431,7 +431,7 @@ pub const ROWS: &[Row] = &[
     row(PROTOCOL, "disable_cas", Nothing, "").short('C').doc("Show every CAS value as 0."),
     row(PROTOCOL, "disable_flush_all", Nothing, "").short('F').doc("Refuse `flush_all`, FLUSHDB and FLUSHALL."),
     row(PROTOCOL, "disable_dumping", Nothing, "").short('X').doc("Refuse commands that list keys, such as `stats cachedump`, `lru_crawler metadump`, KEYS and SCAN."),
-    row(PROTOCOL, "disable_watch", Nothing, "").short('W').doc("Refuse memcached's `watch` command."),
+    row(PROTOCOL, "disable_watch", Nothing, "").short('W').doc("Refuse memcached's `watch` and Redis' MONITOR."),
     row(PROTOCOL, "enable_shutdown", Nothing, "").short('A').doc("Let clients stop the node with the `shutdown` command."),
     row(USERS, "users_file", One("FILE"), "").short('Y').also(&["auth_file", "aclfile"])
         .doc("File of users for all protocols: lines of NAME:PASSWORD, or of `user NAME RULE...` as in an ACL file of Redis. SIGHUP reads it again."),

@@ -65,6 +65,11 @@ fn bound_stranger(input: &[u8]) -> Result<(), Stop> {
     }
 }
 
+/// Whether the next step of a Redis client begins a request.
+pub(crate) fn is_between_requests(session: &Session) -> bool {
+    matches!(session.state, State::Fresh | State::Open | State::Resp(Conversation { stage: Stage::Start | Stage::Call(_), .. }))
+}
+
 fn read(input: &[u8]) -> super::Named<'_> {
     if input[0] == b'*' { framed(input) } else { inline(input) }
 }

@@ -19,6 +19,7 @@ pub(crate) mod gate;
 pub(super) mod held;
 mod http;
 mod input;
+pub(crate) mod monitor;
 mod node;
 mod parse;
 mod plain;

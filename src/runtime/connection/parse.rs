@@ -19,8 +19,9 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
-use super::{Flow, bodies, calls, gate, http, plain, redis, waiting};
+use super::{Flow, bodies, calls, gate, http, monitor, plain, redis, waiting};
 use crate::buffer::Buffer;
+use crate::call;
 use crate::limits;
 use crate::protocol::http::GivenUp;
 use crate::protocol::{self, Session, Step};
@@ -141,6 +142,7 @@ fn advance(
                 return at;
             }
             Stop::Body { head, body, tail } => {
+                monitor::show_head(client, requester, &input[at..at + head], context);
                 client.receiving = Some(Box::new(Receiving::new(&input[at..at + head], body, tail)));
                 client.http.midway = false;
                 at += head;
@@ -215,10 +217,10 @@ fn run_batches(
     }
 }
 
-/// Whether each command of this client may have to wait for the end of a pause, or is measured.
+/// Whether each command of this client may have to wait for the end of a pause, or is measured or monitored.
 #[inline(always)]
 pub(super) fn is_unusual(client: &ClientState, context: &Context) -> bool {
-    (context.pause != Pause::No || context.slow.is_exact()) && client.session.is_resp()
+    (context.pause != Pause::No || context.slow.is_exact() || call::monitor::is_on()) && client.session.is_resp()
 }
 
 /// Whether plain requests and short commands may take their own loops, which nobody observes.
@@ -241,6 +243,9 @@ pub(super) fn take_planned(
         || matches!(dispatch::take_step(client, requester, &planned.step, context, output), Outcome::Blocked)
     {
         return Outcome::Blocked;
+    }
+    if is_unusual && call::monitor::is_on() {
+        monitor::show_step(client, requester, planned, input, context);
     }
     if is_unusual && !client.control_pending {
         context.note_exactly(&input[planned.offset_before..], requester.descriptor);

@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation, gate, scripts};
+use super::{Connection, Conversation, gate, monitor, scripts};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, batch};
@@ -129,6 +129,11 @@ pub(super) fn ask_server(
     if let Some(number) = context.protocol.registry.find(question.name).filter(|_| client.replies.is_empty()) {
         context.commands.count(number.into(), false);
     }
+    if question.name == "monitor" {
+        let answer = monitor::begin(client, requester, context);
+        client.answer(framing, b"", &Reply::Text(answer), output);
+        return Outcome::Done;
+    }
     // The control thread may be waiting for the very core that the script holds.
     if question.name == "script|kill" {
         let line = context.mesh.shared.services.scripts.runs.kill().err();
@@ -218,9 +223,9 @@ pub(super) fn change_listening(client: &mut ClientState, requester: &Requester<'
     client.replies.push_bytes(|output| {
         listening.change(channels, protocol, output, |request| context.tell_channels(ticket, request));
     });
-    let is_empty = listening.is_empty();
+    let (is_empty, is_monitor) = (listening.is_empty(), listening.is_monitor());
     client.session.set_listening(!is_empty);
-    if is_empty {
+    if is_empty && !is_monitor {
         client.listening = None;
     }
 }
@@ -262,6 +267,9 @@ pub(super) fn execute_transaction(
         }
         None => Outcome::Blocked,
     };
+    if matches!(outcome, Outcome::Done) && crate::call::monitor::is_on() {
+        monitor::show_queued(&transaction, requester, context);
+    }
     match outcome {
         Outcome::Blocked => client.transaction = Some(transaction),
         Outcome::Done => transaction.calls().for_each(|(call, _)| context.commands.count(call.number.into(), false)),
@@ -273,6 +281,11 @@ pub(super) fn execute_transaction(
 pub fn listens(connection: &Connection) -> [usize; ChannelKind::COUNT] {
     let Some(client) = connection.client() else { return Default::default() };
     client.listening.as_ref().map_or_else(Default::default, |listening| listening.counts())
+}
+
+/// Whether a client may get output that it has not asked for just now.
+pub(crate) fn awaits_pushes(connection: &Connection) -> bool {
+    connection.identity.tracking.is_some() || connection.client().is_some_and(|client| client.listening.is_some())
 }
 
 /// How much output a connection may leave unread; `None` for one of another protocol.
@@ -319,7 +332,7 @@ pub fn lose_redirect(connection: &mut Connection) {
 }
 
 /// Tells a client something that it did not ask for now. One that takes nothing any more is closed.
-fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce(&mut Vec<u8>)) {
     let Conversation::Client(client) = &mut connection.conversation else { return };
     client.unread_bytes =
         client.unread_bytes * usize::from(connection.unsent || connection.held.is_some()) + bytes + MESSAGE_BYTES;

@@ -5,15 +5,19 @@
 //!                      messages of other nodes     are refused, and sent again
 //!                      keyspace events             are dropped and counted: a write never waits for its listeners
 //!                      invalidations               become one invalidation of all keys
+//!   while it is half full:  lines of MONITOR       are dropped and counted, so that they never make a publisher wait
 //! ```
 //!
 //! Lives here: the bound, and the figures of that thread. Not here: the thread (`node::redis::channels`).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use crossbeam_channel::Sender;
 
+use super::monitors::Monitors;
+use crate::call::monitor;
 use crate::command::ChannelKind;
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 
@@ -29,6 +33,7 @@ pub(crate) struct ChannelQueue {
     pub forwards_dropped: AtomicU64,
     /// Names with a subscriber, by kind.
     pub names: [AtomicUsize; ChannelKind::COUNT],
+    pub monitors: Arc<Monitors>,
 }
 
 impl ChannelQueue {
@@ -40,6 +45,15 @@ impl ChannelQueue {
     /// Queues a request, or sheds it as the head of this file tells.
     pub fn send(&self, sender: &Sender<ControlRequest>, mut envelope: ControlRequest) {
         let OwnedControl::Channels(request) = &mut envelope.control else { return };
+        if let ChannelRequest::Events { events } = request
+            && self.bytes.load(Relaxed) >= QUEUE_BYTES_MAX / 2
+        {
+            let dropped_count = events.extract_if(.., |event| monitor::is_line(event)).count();
+            self.monitors.lines_dropped.fetch_add(dropped_count as u64, Relaxed);
+            if events.is_empty() {
+                return;
+            }
+        }
         match request {
             ChannelRequest::Events { events } if self.is_full() => {
                 self.events_dropped.fetch_add(events.len() as u64, Relaxed);

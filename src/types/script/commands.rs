@@ -18,7 +18,7 @@ use super::values;
 use super::watch::{self, Stop, Watch};
 use crate::call::batch::{Runner, fits_arity};
 use crate::call::scripts::{Ending, Host, Step};
-use crate::call::{Answer, Done, Event, Fault, Protocol, Random, Registry, Spec, Work, flag, parse_integer};
+use crate::call::{Answer, Done, Event, Fault, Protocol, Random, Registry, Spec, Work, flag, monitor, parse_integer};
 use crate::command::Call;
 use crate::time::Timestamp;
 use crate::users::Sender;
@@ -39,6 +39,8 @@ pub(super) struct Caller<'c> {
     pub is_read_only: bool,
     /// A full memory would have refused the script before it began.
     pub is_admitted: bool,
+    /// The number of the client's database.
+    pub database: u8,
     pub databases_count: u8,
     pub word_bytes_max: usize,
     /// The answer to the last command.
@@ -58,6 +60,7 @@ pub(super) struct SoFar {
     /// Where in `only_keys` the last key stood: loops go on from there.
     key_index: usize,
     event_bytes: usize,
+    monitored_bytes: usize,
 }
 
 impl Caller<'_> {
@@ -95,6 +98,9 @@ impl Caller<'_> {
         let must_go_on = self.is_admitted || self.watch.has_written();
         let step = Step { number, spec, words, selected: self.so_far.selected, must_go_on };
         self.permit(&step)?;
+        if monitor::is_on() {
+            self.show(spec, words);
+        }
         if spec.flags & flag::WRITE != 0 && !self.watch.begin_writing() {
             return Err(Fault::Busy);
         }
@@ -166,6 +172,16 @@ impl Caller<'_> {
             Ok((number, _)) => Some(self.sender.is_none_or(|sender| sender.check(number, words).is_ok())),
             Err(fault) => (fault == NOT_ALLOWED).then(|| self.sender.is_none_or(|sender| sender.check_by_name(words).is_ok())),
         }
+    }
+
+    /// A line for `MONITOR`. Lines have a bound of their own: a script must not fail because it is watched.
+    #[cold]
+    fn show(&mut self, spec: &Spec, words: &[&[u8]]) {
+        let is_shown = monitor::shows(spec) && self.so_far.monitored_bytes < monitor::SCRIPT_BYTES_MAX;
+        let Some(events) = self.events.as_mut().filter(|_| is_shown) else { return };
+        let line = monitor::event(self.so_far.selected.unwrap_or(self.database), "lua", words, words.len());
+        self.so_far.monitored_bytes += size_of::<Event>() + line.key.len();
+        events.push(line);
     }
 
     /// Events wait for the end of the script, so they count as its memory.

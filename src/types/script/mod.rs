@@ -93,7 +93,7 @@ fn run(
     interpreter: &Interpreter,
 ) -> Result<Done, Fault> {
     let Work { keys, answer, now, random, events, registry } = work;
-    let (databases_count, word_bytes_max) = (keys.databases_count(), keys.value_bytes_max());
+    let (database, databases_count, word_bytes_max) = (keys.database(), keys.databases_count(), keys.value_bytes_max());
     let host = keys.host().ok_or(NO_HOST)?;
     let watch = Watch::new(&interpreter.scripts.runs, host.core());
     let function = watch.during(|| interpreter.function(registry, request.source))?;
@@ -117,6 +117,7 @@ fn run(
         only_keys: (function.reach == Reach::Closed).then_some(request.keys),
         is_read_only: request.is_read_only || flags.is_read_only,
         is_admitted: flags.is_declared,
+        database,
         databases_count,
         word_bytes_max,
         reply: interpreter.reply.take(),

@@ -21,13 +21,14 @@ use crossbeam_channel::Receiver;
 
 use self::forward::Forwarder;
 use super::tracking::Trackers;
-use crate::call::{Answer, Event, Protocol};
+use crate::call::{Answer, Event, Protocol, monitor};
 use crate::command::ChannelKind;
 use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
 use crate::routing::{Reader, ShardId, Ticket};
+use crate::runtime::connection;
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::listening::Message;
@@ -35,6 +36,9 @@ use crate::types::glob;
 
 /// By name, the subscribers.
 type Listeners = HashMap<Arc<[u8]>, BTreeSet<Reader>, ahash::RandomState>;
+
+/// Bytes of lines that are delivered at once while more requests wait.
+const LINES_BYTES: usize = 16 << 10;
 
 /// The actor.
 struct Channels {
@@ -48,6 +52,8 @@ struct Channels {
     /// `notify-keyspace-events`.
     classes: Vec<u8>,
     trackers: Trackers,
+    /// Lines of `MONITOR` that are still to be delivered.
+    lines: Vec<u8>,
 }
 
 /// Starts the thread. It ends with the last core.
@@ -62,14 +68,17 @@ pub fn start(
 ) -> Result<(), StartError> {
     let forwarder = caller.map(|caller| Forwarder::new(caller, published, cores.shared.clone()));
     let trackers = Trackers::new(cores.clone());
-    let (listeners, deliveries, classes) = Default::default();
-    let mut channels = Channels { cores, listeners, deliveries, forwarder, classes, trackers };
+    let (listeners, deliveries, classes, lines) = Default::default();
+    let mut channels = Channels { cores, listeners, deliveries, forwarder, classes, trackers, lines };
     let run = move || {
-        for ControlRequest { core, ticket, control, .. } in requests {
+        for ControlRequest { core, ticket, control, .. } in &requests {
             let OwnedControl::Channels(request) = control else { continue };
             channels.cores.shared.services.channels.take(&request);
             channels.handle(core, ticket, request);
             channels.deliver();
+            if requests.is_empty() || channels.lines.len() >= LINES_BYTES {
+                channels.deliver_lines();
+            }
         }
     };
     start_thread("pbcache-channels", run)
@@ -160,8 +169,30 @@ impl Channels {
         }
     }
 
+    /// Hands the lines to the cores of the monitors.
+    fn deliver_lines(&mut self) {
+        if self.lines.is_empty() {
+            return;
+        }
+        let lines: Arc<[u8]> = std::mem::take(&mut self.lines).into();
+        let readers = self.cores.shared.services.channels.monitors.readers().clone();
+        for reader @ (core, id, _) in readers {
+            let lines = lines.clone();
+            let deliver = move |core: &mut Core| {
+                if core.connection_of(reader).is_some_and(|connection| connection::monitor::hear(connection, &lines)) {
+                    core.to_flush.push(id);
+                }
+            };
+            self.cores.send(core.0.into(), ToCore::Run(Box::new(deliver)));
+        }
+    }
+
     /// Tells what a command has said or done within a transaction, or to a key: *Redis keyspace notifications*.
     fn tell_event(&mut self, core: ShardId, event: &Event) {
+        if monitor::is_line(event) {
+            // Stamped here, so that the times of all cores rise together.
+            return monitor::put(event, std::time::UNIX_EPOCH.elapsed().unwrap_or_default(), &mut self.lines);
+        }
         if let Some((channel, message, is_sharded)) = event.as_message() {
             let (channel, message) = (channel.into(), message.into());
             let request = ChannelRequest::Publish { is_sharded, channel, message, is_answered: false };

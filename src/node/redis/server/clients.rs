@@ -18,7 +18,7 @@ use crate::node::state::NodeState;
 use crate::protocol::resp::Told;
 use crate::routing::ShardId;
 use crate::runtime::client::{Said, shown};
-use crate::runtime::connection::{Connection, redis};
+use crate::runtime::connection::{Connection, monitor, redis};
 use crate::runtime::context::{ControlRequest, OwnedTogether, Pause};
 use crate::runtime::core::Core;
 use crate::runtime::sys;
@@ -39,6 +39,7 @@ struct Client {
     tracking: Option<Tracking>,
     /// Channels, patterns, and channels of shards.
     listens: [usize; 3],
+    is_monitor: bool,
     age_s: u64,
     idle_s: u64,
     input_bytes: usize,
@@ -143,6 +144,7 @@ fn describe(core: &Core, index: usize, connection: &Connection) -> Option<Client
         command: connection.command_name(),
         tracking: connection.identity.tracking.as_deref().cloned(),
         listens: redis::listens(connection),
+        is_monitor: monitor::is_monitor(connection),
         age_s: seconds(connection.identity.since),
         idle_s: seconds(connection.last_command()),
         input_bytes: connection.input_bytes(),
@@ -158,6 +160,7 @@ fn line(client: &Client, command: &str) -> String {
     let [sub, psub, ssub] = client.listens;
     let multi = told.queued.map_or(-1, i64::from);
     let mut flags = String::new();
+    flags.extend(client.is_monitor.then_some('O'));
     flags.extend(client.is_listening().then_some('P'));
     flags.extend(told.queued.map(|_| 'x'));
     if let Some(tracking) = tracking {

@@ -273,6 +273,7 @@ fn stats(figures: &Figures<'_>) -> Lines {
         ("pubsubshard_channels", names(ChannelKind::Shard)),
         ("pubsub_events_dropped", channels.events_dropped.load(Ordering::Relaxed).to_string()),
         ("pubsub_forwards_dropped", channels.forwards_dropped.load(Ordering::Relaxed).to_string()),
+        ("monitor_lines_dropped", channels.monitors.lines_dropped.load(Ordering::Relaxed).to_string()),
         ("latest_fork_usec", "0".into()),
         ("tracking_total_keys", of_all(0)),
         ("tracking_total_items", of_all(1)),

@@ -77,6 +77,7 @@ fn is_under_way(client: &ClientState, identity: &Identity) -> bool {
     client.key_wait.is_some()
         || client.receiving.is_some()
         || client.watching
+        || client.listening.as_ref().is_some_and(|listening| listening.is_monitor())
         || client.dumping
         || preview::is_between_keys(&client.session)
         || identity.tracking.is_some()
