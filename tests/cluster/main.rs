@@ -22,6 +22,7 @@ mod partition;
 mod random;
 mod releases;
 mod ring;
+mod scripts;
 mod settling;
 #[path = "../skip/mod.rs"]
 mod skip;

@@ -29,6 +29,7 @@ mod original;
 mod others;
 mod packages;
 mod persistence;
+mod placing;
 #[path = "../ports/mod.rs"]
 mod ports;
 mod process;

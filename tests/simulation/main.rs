@@ -23,6 +23,7 @@ mod moves;
 mod queues;
 mod releases;
 mod ring;
+mod scripts;
 mod seeds;
 mod several;
 mod stop;

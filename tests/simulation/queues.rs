@@ -26,6 +26,7 @@ use pbcache::types::several::Trouble;
 
 use super::coordinators::Way;
 use super::releases::builds::Build;
+use super::scripts::Script;
 use super::several::{Ended, Holders, batch_of};
 use super::stories::{Story, plan_of};
 use super::world::{Plan, World};
@@ -57,6 +58,8 @@ struct Run {
     /// By client that waits for an answer: its node, and the number of its request.
     asking: BTreeMap<usize, (usize, usize)>,
     serial: usize,
+    /// Transfers, audits and some moves are scripts.
+    has_scripts: bool,
     is_calm: bool,
     is_stopped: bool,
     /// Two nodes may have answered for one key, and then nothing is promised.
@@ -81,6 +84,7 @@ impl Run {
             prefix: if seed.is_multiple_of(2) { format!("{seed}:") } else { format!("{{{seed}}}") },
             asking: BTreeMap::new(),
             serial: 0,
+            has_scripts: false,
             is_calm: true,
             is_stopped: false,
             was_parted: false,
@@ -108,6 +112,17 @@ impl Run {
         }
         self.serial += 1;
         self.asking.insert(client, (node, self.serial));
+        let script = match ROLES[client] {
+            // Without a tag a transaction is among them, so that holders of both kinds meet.
+            Role::Transfer if self.serial.is_multiple_of(4) && !self.prefix.starts_with('{') => None,
+            Role::Transfer => Some(Script::Transfer { is_closed: client.is_multiple_of(2) }),
+            Role::Audit => Some(Script::Audit),
+            Role::Move if client.is_multiple_of(2) => Some(Script::Move),
+            _ => None,
+        };
+        if let Some(script) = script.filter(|_| self.has_scripts) {
+            return self.holders.begin(&mut self.world, node, client, |wire| script.run(wire, self.prefix.clone()));
+        }
         let commands = match ROLES[client] {
             // Long enough that the lists outgrow what is copied as a whole.
             Role::Push => &format!("rpush @jobs {:0400}", self.serial),
@@ -219,13 +234,18 @@ impl Run {
 }
 
 /// The strings of an answer that are numbers, without their signs.
-fn numbers(answer: &[u8]) -> Vec<usize> {
+pub fn numbers(answer: &[u8]) -> Vec<usize> {
     String::from_utf8_lossy(answer).lines().filter_map(|line| line.trim_start_matches('-').parse().ok()).collect()
 }
 
 /// Runs one seed; what is broken.
 fn run(seed: u64, mistakes: Mistakes) -> Vec<String> {
     play(Run::new(seed, mistakes, Vec::new()), seed)
+}
+
+/// The same with scripts.
+pub fn run_with_scripts(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
+    play(Run { has_scripts: true, ..Run::new(seed, (mistake, None), Vec::new()) }, seed)
 }
 
 fn play(mut run: Run, seed: u64) -> Vec<String> {

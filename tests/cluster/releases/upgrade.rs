@@ -175,3 +175,18 @@ fn upgrade_answers_a_newer_command_rightly_or_with_an_error() {
     let answer = client.line(&format!("ZRANK {key} member WITHSCORE\r\n"));
     assert!(answer == "*2" || answer == format!("-{NOT_SHARED}"), "{answer}");
 }
+
+/// A script that the older node would refuse halfway must not begin.
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_runs_a_script_whole_or_not_at_all() {
+    let nodes = Nodes::start(Membership::List, &[(CURRENT, &[]), (&previous(), &[])]);
+    let (keys, mut client) = ([0, 1].map(|node| nodes.key_of(node, "n")), nodes.connect(0));
+    assert_eq!(client.line("SCRIPT LOAD return\r\n"), "$40");
+    client.read_line();
+    let answer =
+        client.line(&format!("EVAL \"redis.call('incr',ARGV[1]) return redis.call('incr',ARGV[2])\" 0 {}\r\n", keys.join(" ")));
+    assert!(answer == ":1" || answer == format!("-{NOT_SHARED}"), "{answer}");
+    assert_eq!(client.line(&format!("EXISTS {}\r\n", keys.join(" "))), if answer == ":1" { ":2" } else { ":0" });
+    nodes.expect_all_frames_read();
+}

@@ -88,6 +88,7 @@ pub(in crate::node) fn start_with(
         waiters: Waiters::default(),
         refused: Default::default(),
         events: Vec::new(),
+        guesses: Default::default(),
         look_at: Instant::now(),
         asking: None,
         paused: None,
@@ -109,6 +110,7 @@ struct Transactions {
     watches: Watches,
     /// What commands have told.
     events: Vec<Event>,
+    guesses: scripts::guesses::Memory,
     waiters: Waiters,
     refused: put_back::Refused,
     /// When the awaited keys of a ring are looked at next.

@@ -6,19 +6,23 @@
 //!
 //! A long structure is lent itself, so a command costs the same whatever its length, and what a script has written stays even if it is ended.
 //!
-//! Lives here: these loans, and the script's room. Not here: how keys travel (`lone`).
+//! Lives here: these loans, and the script's room. Not here: how keys travel (`lone`), which are borrowed ahead (`guesses`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::super::lone::{self, Demand, Notes};
 use super::super::{Precedence, Transactions, version_in};
+use super::guesses::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
 use crate::call::batch::{self, Batch};
 use crate::call::images::Growth;
-use crate::call::scripts::{BUSY, Step};
+use crate::call::scripts::{BUSY, Reach, Request, Script, Step, is_script};
+use crate::call::words::with_words;
 use crate::call::{Content, Fault, Keys as _, Protocol, Random, flag};
 use crate::engine::DISK_SLOW;
 use crate::key::KeyName;
+use crate::limits;
 use crate::runtime::core::Core;
 
 /// The keys that the cores have lent.
@@ -27,17 +31,59 @@ struct Loans<'t> {
     /// Each with its core.
     keys: BTreeMap<KeyName, usize>,
     allowance: Allowance,
+    lesson: Option<&'t mut Lesson>,
+}
+
+/// One run of an open script, from which the next ones learn.
+struct Lesson {
+    script: u64,
+    database: u8,
+    rules: Rules,
+    /// `KEYS`, in their order.
+    named: Vec<Box<[u8]>>,
+    built: Vec<Built>,
+}
+
+impl Lesson {
+    /// Of the first command, if that is such a script.
+    fn begin(transactions: &mut Transactions, batch: &Batch) -> Option<Self> {
+        let (registry, (call, words)) = (transactions.registry, batch::calls(&batch.bytes).next()?);
+        registry.spec(call.number).filter(|spec| is_script(spec))?;
+        with_words(words, call.is_line, |words| {
+            let request = Request::of(words).ok().filter(|request| request.keys.len() <= guesses::KEYS_MAX)?;
+            let id_if_open = |script: &Arc<Script>| (script.reach != Reach::Closed).then_some(script.id);
+            let script = transactions.cores.shared.services.scripts.with(registry, request.source, id_if_open).ok()??;
+            let (rules, named) = (transactions.guesses.take(script), request.keys.iter().map(|&name| name.into()).collect());
+            Some(Self { script, database: call.database, rules, named, built: Vec::new() })
+        })
+    }
+
+    fn end(mut self, transactions: &mut Transactions) {
+        self.rules.learn(&self.named, &self.built);
+        transactions.guesses.put(self.script, self.rules);
+    }
+
+    /// The keys with these names, as far as keys can have them.
+    fn keys(&self, names: impl Iterator<Item = Box<[u8]>>) -> impl Iterator<Item = KeyName> {
+        names.filter(|name| name.len() <= limits::RESP_KEY_BYTES_MAX).map(|name| KeyName { database: self.database, name })
+    }
 }
 
 /// Executes a command or a transaction that names these keys, and may reach others. Gives its answer.
 pub fn execute(
     transactions: &mut Transactions,
-    keys: BTreeMap<KeyName, usize>,
+    mut keys: BTreeMap<KeyName, usize>,
     batch: &Batch,
     watched: &[(KeyName, u64)],
     transaction: Option<Protocol>,
     precedence: Precedence,
 ) -> Vec<u8> {
+    let is_tracked = batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked);
+    // A client that tracks keys would hear of wrong guesses.
+    let mut lesson = if is_tracked { None } else { Lesson::begin(transactions, batch) };
+    if let Some(lesson) = &lesson {
+        keys.extend(lesson.keys(lesson.rules.of_named(&lesson.named)).map(|key| with_core(transactions, key)));
+    }
     let demand = Demand { has_script: true, ..Demand::of(transactions.registry, batch) };
     let mut copies = Copies::default();
     match lone::borrow(transactions, &keys, &demand, precedence) {
@@ -46,15 +92,24 @@ pub fn execute(
     }
     let is_broken = watched.iter().any(|(name, version)| version_in(&copies.images, name) != *version);
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
-    let mut stage = Stage::new(Loans { transactions, keys, allowance: Allowance::new() }, copies);
+    let mut stage = Stage::new(Loans { transactions, keys, allowance: Allowance::new(), lesson: lesson.as_mut() }, copies);
     let answer = if is_broken { aborted(transaction) } else { stage.run(batch, transaction, random, &mut events) };
     let Stage { source: Loans { keys, .. }, copies, .. } = stage;
     let mut notes = Notes::default();
-    if batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked) {
+    if is_tracked {
         notes.tracked.extend(keys.keys().cloned());
     }
     transactions.events.append(&mut events);
-    if lone::give_back(transactions, &keys, copies.images, &notes) { answer } else { lone::IN_PART.to_vec() }
+    let is_whole = lone::give_back(transactions, &keys, copies.images, &notes);
+    if let Some(lesson) = lesson {
+        lesson.end(transactions);
+    }
+    if is_whole { answer } else { lone::IN_PART.to_vec() }
+}
+
+fn with_core(transactions: &Transactions, key: KeyName) -> (KeyName, usize) {
+    let core = transactions.core_of(&key);
+    (key, core)
 }
 
 impl Source for Loans<'_> {
@@ -62,13 +117,21 @@ impl Source for Loans<'_> {
         self.transactions
     }
 
-    fn bring(&mut self, keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault> {
+    fn note_use(&mut self, key: &KeyName, was_missed: bool) {
+        let Some(Lesson { database, named, built, .. }) = self.lesson else { return };
+        let is_new = || !named.contains(&key.name) && built.iter().all(|other| other.name != key.name);
+        if key.database == *database && built.len() < guesses::KEYS_MAX && is_new() {
+            built.push(Built { name: key.name.clone(), was_missed });
+        }
+    }
+
+    fn bring(&mut self, mut keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault> {
         self.allowance.check()?;
-        let with_core = |key: KeyName| {
-            let core = self.transactions.core_of(&key);
-            (key, core)
-        };
-        let keys: BTreeMap<KeyName, usize> = keys.into_iter().map(with_core).collect();
+        if let Some((lesson, first)) = self.lesson.as_deref().zip(keys.first().cloned()) {
+            keys.extend(lesson.keys(lesson.rules.of_missed(&first.name)));
+        }
+        let missing = keys.into_iter().filter(|key| !self.keys.contains_key(key));
+        let keys: BTreeMap<KeyName, usize> = missing.map(|key| with_core(self.transactions, key)).collect();
         if lone::needs_busy_core(self.transactions, &keys) {
             return Err(Fault::Line(BUSY));
         }

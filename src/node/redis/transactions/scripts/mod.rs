@@ -26,6 +26,7 @@ use crate::key::{KeyName, NAME_REFUSED};
 use crate::limits;
 use crate::time::Timestamp;
 
+pub(super) mod guesses;
 pub(super) mod held;
 pub(super) mod lent;
 mod walks;
@@ -39,7 +40,10 @@ trait Source {
         Ok(None)
     }
 
-    /// Adds copies of these keys, which are missing.
+    /// A command names a key, which may be missing.
+    fn note_use(&mut self, _key: &KeyName, _is_missing: bool) {}
+
+    /// Adds copies of these keys, and perhaps of others.
     fn bring(&mut self, keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault>;
 
     /// Refuses a write for which there is no memory, or no disk. Its keys are there.
@@ -159,7 +163,9 @@ impl<S: Source> Stage<S> {
 
     fn note_use(&mut self, name: &[u8]) {
         let key = KeyName { database: self.database, name: name.into() };
-        if name.len() <= limits::RESP_KEY_BYTES_MAX && !self.copies.found.contains_key(&key) {
+        let is_missing = name.len() <= limits::RESP_KEY_BYTES_MAX && !self.copies.found.contains_key(&key);
+        self.source.note_use(&key, is_missing);
+        if is_missing {
             self.missed.insert(key);
         }
     }
