@@ -36,6 +36,24 @@ const TOOLS: &[(&str, &str)] = &[
     ("shellcheck", "shellcheck"),
     ("wrk", "wrk"),
     ("h2load", "nghttp2-client"),
+    ("openssl", "openssl"),
+    ("redis-cli", "redis-tools"),
+    ("php-cli", "php-cli"),
+    ("php-redis", "php-redis"),
+    ("php-predis", "php-predis"),
+    ("php-illuminate-bus", "php-illuminate-bus"),
+    ("php-illuminate-cache", "php-illuminate-cache"),
+    ("php-illuminate-events", "php-illuminate-events"),
+    ("php-illuminate-queue", "php-illuminate-queue"),
+    ("php-illuminate-redis", "php-illuminate-redis"),
+    ("php-symfony-cache", "php-symfony-cache"),
+    ("php-symfony-lock", "php-symfony-lock"),
+    ("php-symfony-messenger", "php-symfony-messenger"),
+    ("php-symfony-redis-messenger", "php-symfony-redis-messenger"),
+    ("php-symfony-semaphore", "php-symfony-semaphore"),
+    ("ruby-activesupport", "ruby-activesupport"),
+    ("ruby-redis-rack", "ruby-redis-rack"),
+    ("ruby-sidekiq", "ruby-sidekiq"),
 ];
 const STEPS: &[&str] =
     &["format", "scripts", "lint", "test", "torture", "debugtime", "miri", "loom", "docs", "page", "clients"];
@@ -65,6 +83,7 @@ impl Machine {
         machine.put("rustup", "echo \"rustup $*\" >>\"$TOLD\"");
         std::os::unix::fs::symlink("/usr/bin/env", machine.path("env")).unwrap();
         machine.put("sudo", "echo \"sudo $*\" >>\"$TOLD\"; [ \"$1\" != --non-interactive ] || shift; SUDO=1 exec \"$@\"");
+        machine.put("dpkg-query", "[ -e \"$HAVE/$4\" ] && echo installed");
         machine.apt(true);
         TOOLS.iter().for_each(|(tool, _)| machine.add(tool));
         machine
@@ -202,6 +221,13 @@ fn a_step_asks_for_its_own_tools_only() {
 fn a_memcached_of_ones_own_building_is_enough() {
     let machine = Machine::new("own").without(&["memcached"]);
     let end = machine.run_with(&["test"], &[("MEMCACHED", machine.path("git").as_path())]);
+    assert_eq!((end.code, end.told.len()), (0, 0), "{}", end.complained);
+}
+
+#[test]
+fn libraries_of_php_and_ruby_are_asked_for_on_debian_only() {
+    let machine = Machine::new("no-dpkg").without(&["dpkg-query", "apt-get", "php-redis", "ruby-sidekiq"]);
+    let end = machine.run(&["clients"]);
     assert_eq!((end.code, end.told.len()), (0, 0), "{}", end.complained);
 }
 

@@ -15,6 +15,7 @@ def same(got, wanted):
 
 
 def run():
+    print(f"cases {len(CASES)}", flush=True)
     for function in CASES:
         name = function.__name__.replace("_", " ")
         try:

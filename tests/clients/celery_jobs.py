@@ -1,13 +1,6 @@
 #!/usr/bin/env python3
-"""Celery with a server on this port as broker and as result backend: a worker of its own, and what applications ask of it.
+"""Celery with the server as broker and as result backend: a worker of its own, and what applications ask of it."""
 
-    celery_jobs.py PORT
-
-A worker looks after tasks that nobody has acknowledged, under a lock that it releases by a script: where there is no EVALSHA, it ends as soon as
-it has started. So its lock is another one here, and the first case tells whether that is needed.
-"""
-
-import contextlib
 import os
 import subprocess
 import sys
@@ -16,28 +9,15 @@ import time
 import celery
 import kombu.transport.redis
 
-PORT = os.environ.get("REDIS_PORT") or sys.argv[1]
-URL = f"redis://127.0.0.1:{PORT}/1"
+from application import APP_URL, PATIENCE_S as SECONDS, WORKER_URL
+
+# The worker imports this file.
+URL = f"{APP_URL if __name__ == '__main__' else WORKER_URL}/1"
 app = celery.Celery("celery_jobs", broker=URL, backend=URL)
 app.conf.update(
     broker_connection_retry_on_startup=True, result_expires=60, task_track_started=True, result_extended=True,
     broker_transport_options={"priority_steps": [0, 5, 9]}, worker_hijack_root_logger=False,
 )
-SECONDS = 10
-scripted_mutex = kombu.transport.redis.Mutex
-
-
-@contextlib.contextmanager
-def mutex(client, name, expire):
-    if not client.set(name, "", nx=True, ex=expire):
-        raise kombu.transport.redis.MutexHeld()
-    try:
-        yield
-    finally:
-        client.delete(name)
-
-
-kombu.transport.redis.Mutex = mutex
 
 
 @app.task
@@ -69,8 +49,11 @@ def main():
 
     @case
     def the_lock_of_a_worker():
-        with app.connection() as connection, scripted_mutex(connection.default_channel.client, "mutex", 5):
-            pass
+        with app.connection() as connection:
+            client = connection.default_channel.client
+            with kombu.transport.redis.Mutex(client, "mutex", 3600):
+                same(client.exists("mutex"), 1)
+            same(client.exists("mutex"), 0)
 
     @case
     def a_result():
@@ -91,7 +74,7 @@ def main():
 
     @case
     def a_chord():
-        same(celery.chord([add.s(1, 1), add.s(2, 2)], summed.s()).delay().get(timeout=5), 6)
+        same(celery.chord([add.s(1, 1), add.s(2, 2)], summed.s()).delay().get(timeout=SECONDS), 6)
 
     @case
     def later():
@@ -136,8 +119,8 @@ def main():
 
     @case
     def a_job_that_is_revoked():
-        job = add.apply_async((1, 1), countdown=2)
-        job.revoke()
+        app.control.revoke("revoked", reply=True, timeout=SECONDS, limit=1)
+        job = add.apply_async((1, 1), task_id="revoked")
         try:
             job.get(timeout=SECONDS)
         except celery.exceptions.TaskRevokedError:
@@ -145,9 +128,9 @@ def main():
         raise AssertionError("it ran")
 
     app.connection().default_channel.client.flushdb()
-    words = [sys.executable, "-m", "celery", "--app", "celery_jobs", "worker", "--concurrency", "2", "--loglevel", "ERROR"]
+    words = [sys.executable, "-m", "celery", "--app", "celery_jobs", "worker", "--concurrency", "2", "--loglevel", "ERROR", "--without-mingle"]
     folder = os.path.dirname(os.path.abspath(__file__))
-    worker = subprocess.Popen(words, cwd=folder, env=dict(os.environ, REDIS_PORT=PORT, PYTHONDONTWRITEBYTECODE="1", C_FORCE_ROOT="1"))
+    worker = subprocess.Popen(words, cwd=folder, env=dict(os.environ, PYTHONDONTWRITEBYTECODE="1", C_FORCE_ROOT="1"))
     try:
         run()
     finally:

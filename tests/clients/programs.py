@@ -46,9 +46,13 @@ def pytest(folder, arguments, extra=None):
 
 
 def lines(text):
-    """The verdicts of our own scripts: `ok NAME`, or `not ok NAME` and then why."""
+    """The verdicts of our own scripts: `ok NAME`, or `not ok NAME` and then why. Some begin with `cases N`."""
     found = re.findall(r"^(ok|not ok) (.*)\n((?:(?!ok |not ok ).*\n)*)", text + "\n", re.MULTILINE)
-    return {name: "" if verdict == "ok" else why or "failed" for verdict, name, why in found}
+    cases = {name: "" if verdict == "ok" else why or "failed" for verdict, name, why in found}
+    planned = re.search(r"^cases (\d+)$", text, re.MULTILINE)
+    if not cases or (planned and int(planned[1]) != len(cases)):
+        cases["(the script did not reach its end)"] = text or "it said nothing"
+    return cases
 
 
 def unittest(text):

@@ -1,7 +1,7 @@
 """Suites of clients of Redis and of what is built on them: their own tests where the archives of their sources have them, else scripts of
 ours. The server listens on REDIS_PORT.
 
-What wants a command that pbcache does not have is left out there, and counted by that command; so a command that goes missing is noticed.
+What wants a command that pbcache does not have is left out there, and counted by its refusal; so a command that goes missing is noticed.
 What is otherwise on purpose is listed below, with the reason, and must stay so. valkey-py's own tests insist on Valkey: it runs ours.
 """
 
@@ -11,19 +11,14 @@ from packages import HERE, PYTHON, WORK, source
 from programs import lines, node, pytest, python, run, unittest
 from servers import REDIS_PORT
 
-# Scripts, streams, places, SORT; one's own data centre; users; what a server of one's own has.
-LACKING = re.compile(
-    r"unknown command '((?:EVAL|FCALL)\w*|SCRIPT|FUNCTION|X[A-Z]+|GEO\w+|SORT\w*|CLUSTER|ACL|MONITOR|MODULE|MIGRATE|FAILOVER|PSYNC|"
-    r"(?:REPLICA|SLAVE)OF|SHUTDOWN)\b", re.IGNORECASE)
+# The refusals of functions, of modules, and of what a primary with replicas does.
+LACKING = re.compile(r"(function|migration|replication)s? (?:is|are) not supported|(module)s cannot be loaded|(SHUTDOWN) is disabled")
 
 # Cases that fail on purpose, and why. Their verdicts do not name the command.
-SCRIPT = "EVAL"
 DIFFERENT = {
-    "test_auth": "CONFIG SET requirepass",
     "test_bgsave": "snapshots without --data_dir",
     "test_lastsave": "snapshots without --data_dir",
     "test_config_set_multi_params": "maxmemory below 8 MB",
-    "test_info_with_non_utf8_errorstat": SCRIPT,
     "test_slowlog_get": "SLOWLOG of what is about no key",
     "test_expiretime": "exptime after 2106",
     "test_pexpiretime": "exptime after 2106",
@@ -32,22 +27,20 @@ DIFFERENT = {
     "test_latency_latest": "LATENCY without a threshold",
     "test_latency_reset": "LATENCY without a threshold",
     "test_command_list": "300 commands",
-    "test_command_getkeys": SCRIPT,
     "test_large_responses": "values of 5 MB",
-    "test_lock_released_by_thread[sqlite]": SCRIPT,
 }
 
 
 def lacking(case, why):
     """What pbcache does not have on purpose, if that made a case fail."""
     found = LACKING.search(why)
-    return found[1].upper() if found else DIFFERENT.get(case.rpartition(".")[2])
+    return found[found.lastindex].upper() if found else DIFFERENT.get(case.rpartition(".")[2])
 
 
 def redis_py(protocol):
     """The tests that came with it, but for those that want other servers: clusters, modules, TLS."""
     marks = " and ".join(f"not {mark}" for mark in ["onlycluster", "redismod", "ssl", "replica", "cp_integration", "multidb_integration"])
-    files = ["test_commands", "test_pipeline", "test_pubsub", "test_encoding", "test_lock", "test_connection_pool"]
+    files = ["test_commands", "test_pipeline", "test_pubsub", "test_encoding", "test_lock", "test_connection_pool", "test_scripting", "test_monitor"]
     arguments = [f"tests/{name}.py" for name in files]
     arguments += ["-m", marks, f"--protocol={protocol}", f"--redis-url=redis://127.0.0.1:{REDIS_PORT}/0"]
     return lambda: pytest(source("redis"), arguments)
@@ -81,10 +74,8 @@ SUITES = {
     "valkey-py": lambda: python("redis_clients.py", REDIS_PORT, "valkey"),
     "django": django,
     "django-redis": django_redis,
-    "celery": earlier("celery_jobs.py"),
     "arq": earlier("arq_jobs.py"),
-    "rq": earlier("rq_jobs.py"),
-    "rq restarts": earlier("rq_restarts.py"),
+    "rq restarts": lambda: python("rq_restarts.py", REDIS_PORT),
     "node-redis": lambda: node("redis.js", REDIS_PORT),
     "ioredis": lambda: node("ioredis.js", REDIS_PORT),
     "connect-redis": lambda: node("connect-redis.js", REDIS_PORT),

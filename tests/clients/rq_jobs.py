@@ -1,20 +1,19 @@
 #!/usr/bin/env python3
-"""rq with a server on this port: jobs, and workers that end when nothing is left to do.
-
-    rq_jobs.py PORT
-"""
+"""rq: jobs, and workers that end when nothing is left to do. Results are kept in streams."""
 
 import datetime
-import sys
+import multiprocessing
 import time
 
 import redis
 import rq
+import rq_thread
 from rq.registry import FailedJobRegistry, FinishedJobRegistry, ScheduledJobRegistry
 
+from application import APP_URL, PATIENCE_S, WORKER_URL, becomes
 from cases import case, run, same
 
-client = redis.Redis(host="127.0.0.1", port=int(sys.argv[1]), db=2)
+client = redis.Redis.from_url(APP_URL, db=1, socket_timeout=2 * PATIENCE_S)
 
 
 def add(one, two):
@@ -25,14 +24,14 @@ def fail():
     raise ValueError("as asked")
 
 
+def third_time():
+    tries = client.incr("tries")
+    return tries if tries == 3 else fail()
+
+
 def work(*queues):
     """A worker that forks for each job, as `rq worker --burst` does."""
-    rq.Worker(queues, connection=client).work(burst=True, logging_level="ERROR")
-
-
-def value(job):
-    """What it returned, which is no method in older versions of rq."""
-    return job.return_value() if callable(job.return_value) else job.return_value
+    rq.Worker([jobs.name for jobs in queues], connection=redis.Redis.from_url(WORKER_URL, db=1)).work(burst=True, logging_level="CRITICAL")
 
 
 def queue(name):
@@ -45,7 +44,7 @@ def a_result():
     job = jobs.enqueue("rq_jobs.add", 1, 2)
     same((jobs.count, jobs.job_ids, job.get_status()), (1, [job.id], "queued"))
     work(jobs)
-    same((value(job), job.get_status(refresh=True), jobs.count), (3, "finished", 0))
+    same((job.return_value(), job.get_status(refresh=True), jobs.count), (3, "finished", 0))
     assert job.id in FinishedJobRegistry(queue=jobs)
 
 
@@ -55,7 +54,7 @@ def many_at_once():
     data = [rq.Queue.prepare_data("rq_jobs.add", (number, 1)) for number in range(20)]
     made = jobs.enqueue_many(data)
     work(jobs)
-    same([value(job) for job in made], list(range(1, 21)))
+    same([job.return_value() for job in made], list(range(1, 21)))
 
 
 @case
@@ -65,7 +64,7 @@ def an_error_is_kept():
     work(jobs)
     assert job.id in FailedJobRegistry(queue=jobs)
     job.refresh()
-    assert "as asked" in job.exc_info
+    assert "as asked" in job.latest_result().exc_string
     FailedJobRegistry(queue=jobs).requeue(job.id)
     same(jobs.job_ids, [job.id])
 
@@ -77,7 +76,7 @@ def one_after_the_other():
     two = second.enqueue("rq_jobs.add", 3, 4, depends_on=one)
     same((second.count, two.get_status()), (0, "deferred"))
     work(first, second)
-    same(value(two), 7)
+    same(two.return_value(), 7)
 
 
 @case
@@ -108,6 +107,46 @@ def a_queue_is_emptied():
 
 
 @case
+def a_result_is_waited_for():
+    def work_once_waited_for():
+        becomes(lambda: any(row["cmd"] == "xread" for row in client.client_list()), True)
+        work(jobs)
+
+    jobs = queue("j")
+    job = jobs.enqueue("rq_jobs.add", 1, 2)
+    multiprocessing.Process(target=work_once_waited_for).start()
+    same(job.latest_result(timeout=PATIENCE_S).return_value, 3)
+
+
+@case
+def a_job_is_tried_again():
+    jobs = queue("k")
+    job = jobs.enqueue("rq_jobs.third_time", retry=rq.Retry(max=2))
+    work(jobs)
+    same([result.return_value for result in job.results()], [3])
+
+
+@case
+def a_unique_job_is_queued_once():
+    jobs = queue("l")
+    jobs.enqueue("rq_jobs.add", 1, 2, job_id="unique", unique=True)
+    try:
+        jobs.enqueue("rq_jobs.add", 3, 4, job_id="unique", unique=True)
+    except rq.exceptions.DuplicateJobError:
+        return same([job.args for job in jobs.jobs], [(1, 2)])
+    raise AssertionError("it was queued twice")
+
+
+@case
+def a_limit_holds_jobs_back():
+    jobs = queue("m")
+    made = [jobs.enqueue("rq_jobs.add", number, 1, rate_limit=rq.RateLimit("m", concurrency=2)) for number in range(5)]
+    same(jobs.count, 2)
+    work(jobs)
+    same([job.return_value() for job in made], [1, 2, 3, 4, 5])
+
+
+@case
 def workers_are_listed():
     worker = rq.Worker([queue("h")], connection=client, name=f"one-{time.time()}")
     worker.register_birth()
@@ -116,5 +155,6 @@ def workers_are_listed():
 
 
 if __name__ == "__main__":
+    rq_thread.shorten_its_sleep()
     client.flushdb()
     run()

@@ -19,6 +19,7 @@ import time
 
 import redis
 import rq
+import rq_thread
 from cases import case, run, same
 
 PORT = int(sys.argv[1])
@@ -103,5 +104,6 @@ def each_job_is_done_once():
 
 
 if __name__ == "__main__":
+    rq_thread.shorten_its_sleep()
     client.flushdb()
     run()

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Suites of real clients, run against pbcache and against memcached, or redis-server where they are clients of Redis; pbcache must do no
-worse, case by case. Those that speak HTTP run against pbcache alone, and every case must pass.
+worse, case by case. Those that speak HTTP run against pbcache alone, and every case must pass. So must every case of the
+frameworks, with redis-server and with several arrangements of pbcache (`framework_suites.py`).
 
     tests/clients/run.py [--server CMD] [--against CMD] [--only SUITE ...]
 
@@ -21,6 +22,7 @@ import sys
 import time
 from pathlib import Path
 
+import framework_suites
 import memcached_suites
 import redis_suites
 from memcached_suites import ALONE
@@ -29,10 +31,10 @@ from servers import PORT, REDIS_PORT, Server
 
 ORIGINAL = os.environ.get("MEMCACHED", "memcached")
 PROGRAM = os.environ.get("PBCACHE_BIN", f"{TARGET}/release/pbcache")
-COMMANDS = ["cargo", "curl", "h2load", ORIGINAL, "memccapable", "node", "npm", "redis-server", "wrk"]
+COMMANDS = ["cargo", "curl", "h2load", ORIGINAL, "memccapable", "node", "npm", "openssl", "redis-cli", "redis-server", "wrk"]
 # Some suites have it save what it has: among what is built.
 REDIS = f"redis-server --bind 127.0.0.1 --port {{port}} --save '' --dir {TARGET}"
-SUITES = [*memcached_suites.SUITES, *redis_suites.SUITES]
+SUITES = [*memcached_suites.SUITES, *redis_suites.SUITES, *framework_suites.SUITES]
 # Some cases of the suites depend on time. A suite with a failure is run twice more and must pass both times; the failure is printed, and a
 # run in which more suites than this needed that fails.
 REPEATED_MAX = 2
@@ -60,6 +62,8 @@ def passed(cases):
 
 def verdict(name, options):
     """One run of a suite against both: cases of theirs, cases of ours, the cases in which ours is worse, what ours lacks."""
+    if name in framework_suites.SUITES:
+        return *framework_suites.verdict(name, REDIS, options.server), []
     ours = ask(name, options.server)
     if name in ALONE:
         worse = [case for case, why in ours.items() if why]
@@ -94,7 +98,7 @@ def compare(options):
             regressions.append(f"{name}: {case}")
             if options.why:
                 regressions.append(ours.get(case, "")[-options.why:])
-        original = "redis" if name in redis_suites.SUITES else "memcached"
+        original = "memcached" if name in memcached_suites.SUITES else "redis"
         count = lambda cases: f"{len(passed(cases))} of {len(cases)}"
         say("{:18} {:9} {:>12}   pbcache {:>12}   {:12} {:4.0f} s{}".format(
             name, original, "-" if name in ALONE else count(theirs), count(ours), f"{len(worse)} worse" if worse else "no worse",
@@ -151,6 +155,8 @@ def main():
     if not options.inside:
         require(COMMANDS)
         install()
+        if not shutil.which("dpkg-query"):
+            say("the clients in PHP and Ruby are left out: they need Debian's packages")
         if shutil.which("unshare") and subprocess.run(NAMESPACE + ["true"], stderr=subprocess.DEVNULL).returncode == 0:
             raise SystemExit(apart(options.only or SUITES))
         say("no network namespace is allowed here: the suites run on this machine's loopback")

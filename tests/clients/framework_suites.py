@@ -1,0 +1,135 @@
+"""Suites of frameworks on Redis. A case is one feature, judged by its results: many libraries swallow errors.
+
+Every case must pass with redis-server, which proves the case, and with pbcache in each arrangement of its suite.
+A suite finds its servers in APP_PORT and WORKER_PORT: in a ring, the application and its workers talk to different nodes.
+"""
+
+import contextlib
+import secrets
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import certificates
+from packages import HERE, NODE_PATH, PYTHON
+from programs import lines, run
+from servers import REDIS_PORT, Server
+
+PORTS = [REDIS_PORT, REDIS_PORT + 1, REDIS_PORT + 2]
+INTERPRETERS = {".py": str(PYTHON), ".js": "node", ".php": "php", ".rb": "ruby"}
+PATIENCE_S = 60
+
+
+# An arrangement starts servers by a command and further options, and gives the port of the workers.
+@contextlib.contextmanager
+def lone(command, options="", cores=1):
+    with Server(f"{command} {options}", PORTS[0], cores=cores):
+        yield PORTS[0]
+
+
+@contextlib.contextmanager
+def three(command):
+    with contextlib.ExitStack() as servers:
+        for port in PORTS:
+            servers.enter_context(Server(command, port))
+        yield
+
+
+@contextlib.contextmanager
+def ring(command, options=""):
+    members = " ".join(f"--ringnode 127.0.0.1:{port}" for port in PORTS)
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(secrets.token_hex(), file=file, flush=True)
+        secret = f"--cluster_secret_file {file.name}"
+        with three(f"{command} {options} --redundancy 2 {members} {secret}"):
+            for port in PORTS:
+                line = f"{command.split()[0]} ring wait settled {PATIENCE_S} --node 127.0.0.1:{port} {secret}"
+                subprocess.run(line.split(), check=True, stdout=subprocess.DEVNULL)
+            yield PORTS[-1]
+
+
+@contextlib.contextmanager
+def redis_cluster(command, options):
+    def ask(port, *words):
+        return subprocess.run(["redis-cli", "-p", str(port), "cluster", *map(str, words)], capture_output=True, text=True).stdout
+
+    with three(f"{command} {options}"):
+        for index, port in enumerate(PORTS):
+            ask(port, "addslotsrange", 16384 * index // 3, 16384 * (index + 1) // 3 - 1)
+            ask(port, "meet", "127.0.0.1", PORTS[index - 1])
+        deadline = time.monotonic() + PATIENCE_S
+        while time.monotonic() < deadline and not all("cluster_state:ok" in ask(port, "info") for port in PORTS):
+            time.sleep(0.1)
+        yield PORTS[-1]
+
+
+LONE = {"1 core": lone, "4 cores": partial(lone, cores=4)}
+ALL = LONE | {"a ring": ring}
+# What the manual recommends for queues. Their suites use this database.
+TOGETHER = {"a ring with a database for queues": lambda command, _: ring(command, "--database 1=together,keep")}
+
+
+class Suite(NamedTuple):
+    script: str
+    arrangements: dict[str, Callable] = ALL
+    redis_arrangement: Callable = lone
+    # FOLDER stands for a new folder with `users.acl` and certificates.
+    options: str = ""
+    redis_options: str = ""
+
+    def ask(self, server, arrangement, command):
+        script = HERE / self.script
+        with tempfile.TemporaryDirectory() as folder:
+            options = self.options if server == "pbcache" else self.redis_options
+            if "FOLDER" in options:
+                shutil.copy(HERE / "users.acl", folder)
+                Path(folder, "users.acl").chmod(0o600)
+                certificates.found_authority(folder)
+                certificates.issue(folder, "first")
+            with arrangement(command, options.replace("FOLDER", folder)) as worker_port:
+                extra = {"SERVER": server, "APP_PORT": PORTS[0], "WORKER_PORT": worker_port, "FOLDER": folder, "NODE_PATH": NODE_PATH}
+                return lines(run([INTERPRETERS[script.suffix], str(script)], extra={name: str(value) for name, value in extra.items()}))
+
+
+SUITES = {
+    "bullmq": Suite("node/bullmq.js", ALL | TOGETHER),
+    "node queues": Suite("node/queues.js"),
+    "node web": Suite("node/web.js"),
+    "celery": Suite("celery_jobs.py"),
+    "rq": Suite("rq_jobs.py", ALL | TOGETHER),
+    "python queues": Suite("python_queues.py"),
+    "python caches": Suite("python_caches.py"),
+    "python web": Suite("python_web.py"),
+    "cluster": Suite(
+        "cluster_clients.py", {"a ring": ring}, redis_cluster,
+        "--redis_cluster even", "--cluster-enabled yes --cluster-config-file FOLDER/{port}.conf",
+    ),
+    "passwords": Suite("password_clients.py", options="--users_file FOLDER/users.acl", redis_options="--aclfile FOLDER/users.acl"),
+    "tls": Suite(
+        "tls_clients.py", LONE, lone, "--tls only --tls_cert FOLDER/server.pem --tls_key FOLDER/server.key",
+        "--port 0 --tls-port {port} --tls-auth-clients no --tls-cert-file FOLDER/server.pem --tls-key-file FOLDER/server.key",
+    ),
+}
+# Their libraries come as Debian's packages.
+if shutil.which("dpkg-query"):
+    SUITES |= {
+        "laravel": Suite("php/laravel.php"),
+        "symfony": Suite("php/symfony.php"),
+        "rails": Suite("ruby/rails.rb"),
+    }
+
+
+def verdict(name, redis, pbcache):
+    """The cases with redis-server, the cases with pbcache, and those that fail. A case passes only if it does in every arrangement."""
+    suite = SUITES[name]
+    theirs, ours = suite.ask("redis", suite.redis_arrangement, redis), {}
+    for title, arrangement in suite.arrangements.items():
+        for case, why in suite.ask("pbcache", arrangement, pbcache).items():
+            ours[case] = ours.get(case, "") + (why and f"{why}(with {title})\n")
+    failed = [f"{case} (fails with redis-server)" for case, why in theirs.items() if why]
+    return theirs, ours, failed + [case for case, why in ours.items() if why]
