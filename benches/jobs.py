@@ -1,0 +1,94 @@
+#!/usr/bin/env python3
+"""Does one worker of BullMQ, Celery, Sidekiq or rq do as many jobs a second with pbcache as with redis-server?
+
+A framework queues jobs that add a number, then its worker does them one at a time. The server runs on the first CPU and the framework
+on the last. Each round starts both servers anew, and they take turns in going first. `tests/run clients` installs the frameworks,
+and `tests/clients/speed/` has their programs.
+
+Units: jobs a second from the first job to the last; the server's CPU time for queueing and doing a job. Prints a Markdown table,
+in about two minutes. Would change our mind: fewer jobs a second than with redis-server in every round.
+"""
+
+import argparse
+import os
+import statistics
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from other_clients import CPUS, program_path, serve
+
+ROOT = Path(__file__).resolve().parent.parent
+PROGRAMS = ROOT / "tests/clients/speed"
+
+
+class Framework(NamedTuple):
+    name: str
+    jobs: int
+    command: list[str | Path]
+
+
+class Figures(NamedTuple):
+    jobs_per_second: float
+    cpu_us: float
+
+
+def frameworks(packages: Path) -> list[Framework]:
+    python = packages / "venv/bin/python"
+    return [
+        Framework("BullMQ", 3000, ["node", PROGRAMS / "bullmq.js"]),
+        Framework("Celery", 700, [python, PROGRAMS / "python.py", "celery"]),
+        Framework("Sidekiq", 8000, ["sidekiq", "--concurrency", "1", "--require", PROGRAMS / "sidekiq.rb"]),
+        Framework("rq", 500, [python, PROGRAMS / "python.py", "rq"]),
+    ]
+
+
+def measure(framework: Framework, server_command: list[str], packages: Path) -> Figures:
+    jobs = framework.jobs
+    with serve(server_command[0], *server_command) as server:
+        settings = {"PORT": str(server.port), "JOBS": str(jobs), "NODE_PATH": str(packages / "npm/node_modules")}
+        line = ["taskset", "--cpu-list", str(CPUS[-1]), *framework.command]
+        before_ns = server.cpu_ns()
+        done = subprocess.run(line, env=os.environ | settings, capture_output=True, text=True, timeout=120, check=False)
+        cpu_ns = server.cpu_ns() - before_ns
+    words = done.stdout.split()
+    if words[-1:] != [str(jobs * (jobs + 1) // 2)]:
+        sys.exit(f"{framework.name} did not do each job once with {server.name}: {done.stdout[-500:]}{done.stderr[-500:]}")
+    return Figures((jobs - 1) / float(words[-2]), cpu_ns / jobs / 1000)
+
+
+def print_row(name: str, ours: list[Figures], theirs: list[Figures]) -> None:
+    ratios = [own.jobs_per_second / other.jobs_per_second for own, other in zip(ours, theirs)]
+    own, other = (Figures(*map(statistics.median, zip(*rounds))) for rounds in (ours, theirs))
+    ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f}–{max(ratios):.2f})"
+    rates = f"{own.jobs_per_second:,.0f} | {other.jobs_per_second:,.0f}"
+    print(f"| {name} | {rates} | {ratio} | {own.cpu_us:,.0f} µs | {other.cpu_us:,.0f} µs |", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("pbcache", type=program_path)
+    parser.add_argument("redis", type=program_path)
+    parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="COUNT", help="default: 5")
+    parser.add_argument("--packages", type=Path, default=ROOT / "target/clients", metavar="FOLDER", help="default: target/clients")
+    options = parser.parse_args()
+    packages = options.packages.resolve()
+    if not (packages / "installed.json").exists():
+        sys.exit(f"{packages} lacks the frameworks: run `tests/run clients` once, or give --packages")
+    servers = [
+        [options.pbcache, *"--ip 127.0.0.1 --cores 1 --memory_size 256 --admin_port 0 --disable_tuning_hint".split()],
+        [options.redis, "--bind", "127.0.0.1", "--save", ""],
+    ]
+
+    print("| jobs a second | pbcache | Redis | pbcache ÷ Redis (least–greatest) | pbcache's CPU a job | Redis's |\n|---|---|---|---|---|---|")
+    for framework in frameworks(packages):
+        figures: tuple[list[Figures], list[Figures]] = [], []
+        for number in range(options.rounds):
+            for side in number % 2, 1 - number % 2:
+                figures[side].append(measure(framework, servers[side], packages))
+        print_row(framework.name, *figures)
+
+
+if __name__ == "__main__":
+    main()

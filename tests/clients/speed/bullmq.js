@@ -1,0 +1,19 @@
+// BullMQ's part in `benches/jobs.py`: queues JOBS numbers, and prints the seconds from the first job to the last, and their sum.
+const { Queue, Worker } = require("bullmq");
+
+const count = Number(process.env.JOBS);
+const connection = { host: "127.0.0.1", port: Number(process.env.PORT) };
+
+async function main() {
+  const queue = new Queue("numbers", { connection });
+  for (let number = 1; number <= count; number += 1) await queue.add("add", number, { removeOnComplete: 100 });
+  let [begin, sum] = [0, 0];
+  async function add(job) {
+    begin ||= performance.now();
+    sum += job.data;
+    if (job.data === count) process.stdout.write(`${(performance.now() - begin) / 1000} ${sum}\n`, () => process.exit(0));
+  }
+  new Worker("numbers", add, { connection });
+}
+
+main();
