@@ -192,6 +192,28 @@ fn a_script_that_fails_keeps_its_writes_and_their_events() {
 }
 
 #[test]
+fn a_script_has_the_rights_of_its_user() {
+    let server = Server::start(&["--cores", "2"]);
+    let mut client = connect(&server);
+    assert_eq!(client.ask("ACL SETUSER ann on >secret ~own* +@scripting +set; AUTH ann secret"), "OK; OK");
+    let mut eval = |script: &str| client.call(&["EVAL", script, "1", "own", "foreign"]);
+    assert_eq!(eval("return {redis.call('set', KEYS[1], 1), #ARGV}"), "OK 1");
+    assert_eq!(eval("return {redis.acl_check_cmd('set', 'own', 1), redis.acl_check_cmd('set', ARGV[1], 1)}"), "1 nil");
+    for script in ["redis.call('set', ARGV[1], 1)", "redis.call('del', KEYS[1])", "redis.call('select', 1)"] {
+        assert!(eval(script).starts_with("ERR ACL failure in script: "), "{script}");
+    }
+    assert_eq!(connect(&server).ask("MGET own foreign"), "1 nil");
+}
+
+#[test]
+fn a_script_waits_for_nothing_and_may_send_thousands_of_words() {
+    let server = Server::start(&["--cores", "1"]);
+    let waits = "return {redis.call('blpop', 'none', 0), redis.call('wait', 1, 0), redis.call('waitaof', 0, 1, 0)}";
+    survives(&server, "nil 0 0 0", &[waits]);
+    survives(&server, "7999", &["local t = {} for i = 1, 7999 do t[i] = i end return redis.call('lpush', 'l', unpack(t))"]);
+}
+
+#[test]
 fn random_scripts_have_the_results_of_redis() {
     if Command::new("redis-server").arg("--version").output().is_err() {
         return skip::because("redis-server is not installed");

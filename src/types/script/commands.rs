@@ -109,6 +109,9 @@ impl Caller<'_> {
         if spec.flags & flag::SERVER != 0 {
             match spec.name {
                 "time" => time(*now, &mut answer),
+                // The script's writes are nowhere else before its end.
+                "wait" => answer.integer(0),
+                "waitaof" => answer.raw(b"*2\r\n:0\r\n:0\r\n"),
                 _ => host.ask(&step, &mut answer)?,
             }
             return Ok(Done::Answered);
@@ -137,7 +140,7 @@ impl Caller<'_> {
             return Err(WRONG_ARITY);
         }
         // Redis 7.0 refuses the commands that may wait, and its flags say so; 7.2 runs them.
-        if spec.flags & (flag::NOSCRIPT | flag::BLOCKING) == flag::NOSCRIPT {
+        if spec.flags & (flag::NOSCRIPT | flag::BLOCKING) == flag::NOSCRIPT && !spec.name.starts_with("wait") {
             return Err(NOT_ALLOWED);
         }
         self.sender.map_or(Ok(()), |sender| sender.check(*number, words)).map_err(Fault::Text)?;
