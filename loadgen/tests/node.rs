@@ -5,6 +5,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Once;
@@ -104,6 +105,25 @@ fn a_client_that_knows_the_cores_never_crosses_them() {
         assert!(report["totals"]["requests"].as_u64().unwrap() > 100);
         assert_eq!(over_cores(node.port, "crossed") - before, 0, "{protocol}");
     }
+}
+
+#[test]
+fn a_password_is_given_in_each_protocol_that_has_a_login() {
+    let path = std::env::temp_dir().join(format!("loadgen-users-{}", std::process::id()));
+    let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).unwrap();
+    file.write_all(b"ada:sesame\n").unwrap();
+    let node = format!("{} --ip 127.0.0.1 --cores 1 --admin_port 0 --port {{port}} -Y {}", program().display(), path.display());
+    let compare = |more: &[&str], protocols: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+        command.args("compare --keys 100 --connections 2 --duration 0.05 --warm_up 0.01 --rounds 1".split(' ')).args(more);
+        let output = command.arg("--").args(protocols.iter().map(|name| format!("{name}:{node}"))).output().unwrap();
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let (code, said) = compare(&["--password_file", path.to_str().unwrap()], &["text", "meta", "binary", "resp"]);
+    assert_eq!(code, Some(0), "{said}");
+    let (code, said) = compare(&[], &["resp"]);
+    assert_eq!(code, Some(4), "{said}");
+    std::fs::remove_file(&path).unwrap();
 }
 
 #[test]
@@ -311,6 +331,21 @@ fn a_table_has_a_figure_in_every_cell_of_the_chosen_sections() {
     };
     let two_copies = f64::max(cpu(2, 0) / cpu(0, 0), cpu(2, 1) / cpu(0, 1));
     assert!(page.ends_with(&format!(" / {two_copies:.2} |\n")), "{two_copies}: {page}");
+    std::fs::remove_dir_all(&folder).unwrap();
+}
+
+#[test]
+fn a_table_measures_scripts_streams_tls_and_rights() {
+    let (mut command, folder) = table("guarded", "--duration 0.02 --sections scripts,tls,rights");
+    let temporary = folder.join("temporary");
+    std::fs::create_dir_all(&temporary).unwrap();
+    let output = command.env("TMPDIR", &temporary).output().expect("loadgen runs");
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    let page = std::fs::read_to_string(folder.join("table.md")).unwrap();
+    for part in ["| EVALSHA that frees a lock | 1 / 16 / 100 | ", "| TLS ÷ plain |", "| with rights on one prefix |"] {
+        assert!(page.contains(part), "`{part}` is not in {page}");
+    }
+    assert_eq!(std::fs::read_dir(&temporary).unwrap().count(), 0, "the key and the password are removed");
     std::fs::remove_dir_all(&folder).unwrap();
 }
 
