@@ -166,10 +166,11 @@ fn servers_with_tls_and_a_password_are_measured() {
     let redis = "redis-server --bind 127.0.0.1 --port 0 --tls-port {port} --tls-cert-file certificate --tls-key-file key \
                  --tls-auth-clients no --requirepass other --user ada on >sesame ~* +@all";
     let memcached = "memcached -l 127.0.0.1 -p {port} -u nobody -t 1 -Y password -Z -o ssl_chain_cert=certificate,ssl_key=key";
-    for (protocol, line) in [("resp", redis), ("text", memcached)] {
+    // With TLS, memcached 1.6.18 leaves a get unanswered that is pipelined behind a long set.
+    for (protocol, line, sizes) in [("resp", redis, "10-40k"), ("text", memcached, "100")] {
         let Some(peer) = Peer::start(protocol, line) else { continue };
         // Values of several records; new connections; `stats` or INFO, which need TLS and the password too.
-        for more in ["--depth 8 --value_size 10-40k --audit", "--churn 20"] {
+        for more in [&format!("--depth 8 --value_size {sizes} --audit"), "--churn 20"] {
             let report = peer.report(&format!("--protocol {protocol} --tls --password_file password {more}"));
             assert!(report["server_growth"][0]["get_hits"].as_f64() > Some(0.0), "{protocol}: {report}");
         }

@@ -116,7 +116,7 @@ pub fn id_of(answer: &[u8]) -> Option<u64> {
     let text = answer.strip_prefix(b"$")?.split(|byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r")?;
     let dash = memchr::memchr(b'-', text)?;
     let (milliseconds, sequence) = (number(&text[..dash])?, number(&text[dash + 1..])?);
-    (milliseconds < 1 << 43 && sequence < 1 << 20).then(|| milliseconds << 20 | sequence)
+    (milliseconds < 1 << 43 && sequence < 1 << 20).then_some(milliseconds << 20 | sequence)
 }
 
 /// The length that answers `xlen`.

@@ -192,7 +192,12 @@ impl Plan<'_> {
             ];
             cells.extend(peer.map(|peer| Cell { name: "peer with TLS".into(), ..self.cell(peer, guarded) }));
             let name = peer.map_or(name.into(), |peer| format!("{name}, beside {}", peer.name));
-            let depths: &[u32] = if shape.value_bytes == USUAL.value_bytes { &DEPTHS } else { &[1, 16] };
+            let depths: &[u32] = match peer.map(|peer| peer.role) {
+                _ if shape.value_bytes == USUAL.value_bytes => &DEPTHS,
+                // With TLS, memcached 1.6.18 leaves a get unanswered that is pipelined behind a long set.
+                Some(Memcached) => &[1],
+                _ => &[1, 16],
+            };
             at_depths(&self.row(&name, cells), depths)
         };
         let usual = |peer: Option<&Program>| match peer.map(|peer| peer.role) {
@@ -203,7 +208,8 @@ impl Plan<'_> {
             [Memcached, Valkey, Redis].map(|role| self.programs.get(role)).into_iter().filter(Option::is_some).collect();
         peers.resize(peers.len().max(1), None);
         let mut rows: Vec<Row> = peers.iter().flat_map(|&peer| lines(usual(peer).0, peer, usual(peer).1)).collect();
-        rows.extend(lines("values of 16 KiB", peers[0], Shape { keys: 1000, value_bytes: 16 << 10, ..usual(peers[0]).1 }));
+        let last = peers[peers.len() - 1];
+        rows.extend(lines("values of 16 KiB", last, Shape { keys: 1000, value_bytes: 16 << 10, ..usual(last).1 }));
         let text = "The default load over TLS, in the peer's protocol: `memcached -Z`, or `--tls-port`. Handshakes are not counted.\n\
                     The client asks for TLS 1.3 with AES-128-GCM first. Values of 16 KiB have 1,000 keys.";
         (text.into(), rows)
