@@ -162,6 +162,7 @@ pub fn check(fd: &OwnedFd, services: &Services, is_redis: bool) -> Admission {
 #[cfg(test)]
 mod tests {
     use std::net::TcpStream;
+    use std::time::Duration;
 
     use super::*;
 
@@ -172,7 +173,7 @@ mod tests {
         let _client = TcpStream::connect(listener.local_addr().unwrap().as_socket().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
         assert!(accepted.keepalive().unwrap());
-        assert_eq!(accepted.tcp_keepalive_time().unwrap(), std::time::Duration::from_secs(300));
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), Duration::from_secs(300));
     }
 
     #[test]
