@@ -64,7 +64,7 @@ pub struct Streams {
     doorbell: Rc<Doorbell>,
     /// Connections that wait for something to come to their core.
     sleepers: RefCell<Vec<Waker>>,
-    /// Connections that wait for a key: each is woken for its own answer only.
+    /// Connections that wait for a key or a message: each is woken for its own output only.
     key_waiters: RefCell<HashMap<u32, Waker>>,
     idle_timeout_s: u32,
     /// The task of each open connection.
@@ -336,8 +336,7 @@ impl Streams {
         let mut first = vec![0; READ_BYTES];
         match stream.read(&mut first).await {
             Ok(count @ 1..) => first.truncate(count),
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return ControlFlow::Break(Some(CloseReason::IdleTimeout)),
-            _ => return ControlFlow::Break(Some(CloseReason::Normal)),
+            end => return ControlFlow::Break(Some(reason_of(&end))),
         }
         let core = &mut *self.core.borrow_mut();
         match rule.opening(&first, core) {
@@ -397,7 +396,8 @@ impl Streams {
                     connection.unsent = false;
                     (connection.is_drained(), connection.waits_for_control(), draining && connection.is_owed_nothing())
                 };
-                if drained && flow != Flow::Blocked {
+                // A message that came during the write woke nobody, so another step looks for it.
+                if drained && flow != Flow::Blocked && !(has_output && self.gets_pushes(id)) {
                     break;
                 }
                 if watches_to_the_end {
@@ -430,7 +430,7 @@ impl Streams {
             if draining {
                 let _ = stream.set_read_timeout(Some(Duration::from_millis(limits::DRAIN_LISTEN_MS)));
             }
-            if !draining && super::connection::redis::awaits_pushes(&self.core.borrow().connections[id as usize]) {
+            if !draining && self.gets_pushes(id) {
                 length = self.read_while_waiting(id, stream, &mut input).await;
                 continue;
             }
@@ -438,16 +438,18 @@ impl Streams {
                 Err(_) if draining => return CloseReason::Shutdown,
                 Ok(length) if length > 0 => length,
                 end => {
-                    reason = match end {
-                        Ok(_) => CloseReason::Normal,
-                        Err(error) if error.kind() == io::ErrorKind::TimedOut => CloseReason::IdleTimeout,
-                        Err(_) => CloseReason::Error,
-                    };
+                    reason = reason_of(&end);
                     self.core.borrow_mut().connections[id as usize].end_of_input();
                     0
                 }
             };
         }
+    }
+
+    /// Whether a client gets output that it has not asked for just now: messages of channels, or changes of keys.
+    fn gets_pushes(&self, id: u32) -> bool {
+        let connection = &self.core.borrow().connections[id as usize];
+        super::connection::redis::awaits_pushes(connection) && !connection.is_closing()
     }
 
     /// Reads from a client that waits for a key or for pushes, without the idle timeout. Returns 0 when the core has news for it, or the client has gone.
@@ -559,6 +561,15 @@ fn publish(core: &mut Core) {
     core.context.mesh.publish(CoreState::write_doorbell);
     if core.context.arena.wanted_bytes() > 0 {
         core.context.mesh.nudge(CoreState::write_doorbell);
+    }
+}
+
+/// Why a connection ends whose read has brought nothing.
+fn reason_of(end: &io::Result<usize>) -> CloseReason {
+    match end {
+        Ok(_) => CloseReason::Normal,
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => CloseReason::IdleTimeout,
+        Err(_) => CloseReason::Error,
     }
 }
 
