@@ -86,3 +86,13 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations: { summary: "the recovery of {{ $labels.instance }} makes no progress" }
+      - alert: PbcacheCertificateExpires
+        expr: pbcache_certificate_expiry_seconds < 14 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "the certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}" }
+      - alert: PbcacheCertificateRefreshFailed
+        expr: pbcache_certificate_refresh_failed == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} cannot use its new certificate and keeps the old one; its log tells why" }

@@ -30,6 +30,7 @@ mod slots;
 mod stories;
 mod strangers;
 mod streams;
+mod tls;
 mod users;
 mod waiting;
 

@@ -303,7 +303,9 @@ fn the_alert_rules_and_the_dashboard_ask_for_metrics_that_are_there() {
         panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap()).map(|target| target["expr"].to_string()).collect();
     // Of a ring, so that there are metrics of other nodes too.
     let ring = ["--advertise", "127.0.0.9:5", "--ringnode", "127.0.0.9:5", "--ringnode", "127.0.0.8:5"];
-    let (server, port) = start(&[&["--cores", "1"], &ring[..]].concat());
+    let authority = crate::tls::Authority::new();
+    let tls = authority.expand("--cores 1 --tls auto --tls_cert @node.pem --tls_key @node.key");
+    let (server, port) = start(&tls.split(' ').chain(ring).collect::<Vec<_>>());
     server.connect().ask("mn\r\n", "MN\r\n");
     server.connect().send("get k\r\n");
     let there = until(port, "/metrics", |answer| answer.body.contains("pbcache_request_seconds_bucket"));

@@ -51,6 +51,7 @@ mod stats;
 mod steering;
 mod streams;
 mod subcommands;
+mod tls;
 mod top;
 mod tracking;
 mod users;

@@ -16,7 +16,7 @@ function pageOf({ id, address }) {
   if (!admin || id === state.ring.me) return null;
   const reachable = admin.replace(/^(0\.0\.0\.0|\[::\])/, () => hostOf(address));
   const isLocal = isLoopback(hostOf(address)) && isLoopback(location.hostname);
-  return isLoopback(hostOf(reachable)) && !isLocal ? null : `http://${reachable}/`;
+  return isLoopback(hostOf(reachable)) && !isLocal ? null : `${location.protocol}//${reachable}/`;
 }
 
 export function nameOf({ id }) {
