@@ -68,8 +68,8 @@ impl Pump {
             shared.cores[self.core.id().0 as usize].connections.fetch_sub(1, Relaxed);
             shared.services.leave(socket.service);
         }
-        if socket.output.is_some() {
-            // Whoever gets this index in the same turn sends for itself.
+        if socket.output.is_some() || socket.backlog.is_some() {
+            // Whoever gets this index in the same turn sends for itself. A backlog may have taken over this turn's output.
             self.senders.retain(|&sender| sender != id);
         }
         let sending = socket.backlog.as_ref().is_some_and(|backlog| backlog.sending);
