@@ -401,7 +401,10 @@ fn extended_settings_are_held_against_bounds_or_refused() {
 
 #[test]
 fn sasl_without_passwords_is_refused() {
-    refused("-S", "option -S (--enable_sasl) needs passwords for SASL; give --users_file with lines of NAME:PASSWORD.");
+    let parse = |line: &str| Config::parse(line.split(' ').map(String::from), CPUS).map(drop);
+    let sentence = "option -S (--enable_sasl) needs passwords for SASL; give --users_file with lines of NAME:PASSWORD.";
+    assert_eq!(parse("pbcache -S"), Err(Refusal::Wrong(sentence.into())));
+    assert_eq!([parse("pbcache -S -Y users"), parse("pbcache -S --auth-file=users")], [Ok(()), Ok(())]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The commands that rules can name, with their categories and the rights that their keys need.
 //!
 //! ```text
-//!   | the registry's, by their numbers | the parser's, by their places | commands that the registry lacks |
+//!   | the registry's, by their numbers | the parser's, by their places | SCRIPT DEBUG, which only Redis has |
 //! ```
 //!
 //! Lives here: this list. Not here: the rows themselves (`call::definition`), who may run what (`selector`).
@@ -67,12 +67,8 @@ impl Catalog {
         for spec in specs {
             catalog.add(spec, definitions.get(spec.name).copied(), spec.flags & flag::INTERNAL == 0);
         }
-        // `watch` counts as MONITOR, and a file that was written for Redis may name either.
-        for (name, flags) in [("monitor", flag::ADMIN), ("script|debug", 0)] {
-            if catalog.find(name.as_bytes()).is_none() {
-                catalog.add(Group::Server.define(name, -1, flags).spec, None, false);
-            }
-        }
+        // A file that was written for Redis may name it.
+        catalog.add(Group::Scripting.define("script|debug", -1, 0).spec, None, false);
         let parents: Vec<_> = catalog.commands.iter().filter_map(|command| command.spec.name.split_once('|')).collect();
         for command in &mut catalog.commands {
             command.has_subcommands = parents.iter().any(|(parent, _)| *parent == command.spec.name);

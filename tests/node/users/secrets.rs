@@ -59,8 +59,9 @@ fn no_output_of_the_node_has_a_password() {
     ];
     shown.extend(questions.map(|question| say(&mut admin, question)));
     assert!(shown.iter().any(|text| text.contains("[AUTH, (redacted), (redacted)]")), "the slow log has the logins");
-    for client in [&mut monitor, &mut watcher] {
-        shown.extend(std::iter::repeat_with(|| client.line()).take_while(|line| !line.contains("last")));
+    for client in [&monitor, &watcher] {
+        let lines = BufReader::new(&client.stream).lines().map(Result::unwrap);
+        shown.extend(lines.take_while(|line| !line.contains("last")));
     }
     for group in ["", " settings", " conns"] {
         let mut client = node.text("admin");

@@ -199,7 +199,7 @@ impl<'p> Passage<'p, '_> {
 
     /// Counts a refusal, and notes it for `ACL LOG`.
     fn note(&self, reason: Reason, command: &str, object: &[u8], user: &str) {
-        let Self { client, requester, context, .. } = self;
+        let Self { client, context, .. } = self;
         users(context).refusals(reason).fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (turn_ns, count) = client.gate.noted.get();
         let count = if turn_ns == context.ns { count.saturating_add(1) } else { 1 };
@@ -208,12 +208,27 @@ impl<'p> Passage<'p, '_> {
             return;
         }
         let is_queued = client.session.told().is_some_and(|told| told.queued.is_some());
-        let name = requester.identity.said.as_deref().map_or("", |said| &said.name);
-        let own = self.account().map_or("", |account| &account.name);
-        let (id, address, protocol) = (requester.identity.id, self.address(), protocol_name(&client.session));
-        let description = format!("id={id} addr={address} name={name} cmd={command} user={own} protocol={protocol}");
         let refusal = Refusal { reason, is_queued, object: object.into(), user: user.into() };
+        let description = self.describe(command);
         users(context).journal().add(refusal, description, context.now.unix_ms);
+    }
+
+    /// The client in the form of `CLIENT LIST`. Libraries convert all these numbers, so those that are not counted are there as 0.
+    fn describe(&self, command: &str) -> String {
+        let (identity, session) = (&self.requester.identity, &self.client.session);
+        let (told, age_s) =
+            (session.told().unwrap_or_default(), self.context.now.unix_ms.saturating_sub(identity.since.unix_ms) / 1000);
+        format!(
+            "id={} addr={} name={} age={age_s} idle=0 db={} sub=0 psub=0 ssub=0 multi={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 \
+             oll=0 omem=0 tot-mem=0 cmd={command} user={} protocol={}",
+            identity.id,
+            self.address(),
+            identity.said.as_deref().map_or("", |said| &said.name),
+            told.database,
+            told.queued.map_or(-1, i64::from),
+            self.account().map_or("", |account| &account.name),
+            protocol_name(session),
+        )
     }
 
     fn address(&self) -> String {
