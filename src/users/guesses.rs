@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::time::Monotonic;
 
-/// Wrong passwords in a row after which a connection is closed.
+/// Wrong passwords in a row after which a connection without a user is closed.
 pub(crate) const CONNECTION_FAILURES_MAX: u8 = 3;
 /// How long a login from a suspect address waits for its verdict, in milliseconds.
 pub(crate) const DELAY_MS: u64 = 1000;

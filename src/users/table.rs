@@ -180,7 +180,8 @@ impl Draft {
                 let mut user = User::default();
                 user.apply_all(rules, catalog).map_err(|wrong| match wrong.why {
                     SYNTAX => "a rule is not understood; a password follows `>` and has no spaces".to_string(),
-                    why => format!("`{}`: {why}", wrong.shown),
+                    // Any word may be the rest of a password with a space.
+                    why => why.to_string(),
                 })?;
                 rules.iter().filter_map(|rule| rule.strip_prefix(b">")).for_each(on_password);
                 (*name, user)

@@ -95,7 +95,7 @@ fn the_files_are_read_again_and_a_wrong_one_changes_nothing() {
     until(|| say(&mut admin, "ACL USERS") == "[admin, ann, default]");
     talk(&mut node.server.connect(), &[("AUTH the-first-password", WRONG_PASSWORD), ("AUTH the-second-password", "OK")]);
     write(&node.site, "users", &file(&[("bob", ""), ("eve", "+nosuch")]));
-    assert!(say(&mut admin, "ACL LOAD").ends_with("line 5: `+nosuch`: Unknown command or category name in ACL"));
+    assert!(say(&mut admin, "ACL LOAD").ends_with("line 5: Unknown command or category name in ACL"));
     assert_eq!((act(), say(&mut admin, "ACL USERS")), (409, "[admin, ann, default]".into()));
     write(&node.site, "users", &file(&[("bob", "")]));
     assert_eq!((act(), say(&mut admin, "ACL USERS")), (200, "[admin, bob, default]".into()));

@@ -190,7 +190,8 @@ fn every_listener_has_the_gate() {
 fn guessing_ends_the_connection_and_slows_the_address() {
     let node = Guarded::start(&[], &[]);
     let mut admin = node.redis("admin");
-    for _ in 0..3 {
+    (0..3).for_each(|_| assert_eq!(say(&mut admin, "AUTH admin guess"), WRONG_PASSWORD));
+    for _ in 0..2 {
         let mut client = node.server.connect();
         client.ask(array("AUTH admin guess").repeat(4), format!("{WRONG_PASSWORD}\r\n").repeat(3));
         is_closed(&mut client);

@@ -1,7 +1,7 @@
 //! A password is checked, whichever protocol has brought it.
 //!
 //! ```text
-//!   wrong 3 times in a row              --> the connection is closed behind the third answer
+//!   wrong 3 times before a login        --> the connection is closed behind the third answer
 //!   wrong 10 times from one address     --> each further verdict comes a second late, also a good one: else silence would tell
 //! ```
 //!
@@ -42,13 +42,13 @@ pub(super) fn log_in(passage: &mut Passage<'_, '_>, credentials: Credentials<'_>
     }
     users(passage.context).logins.fetch_add(1, Relaxed);
     passage.client.gate.open_in = 0;
+    let is_stranger = passage.account().is_none() || passage.client.session.is_http();
     let login = &mut passage.client.session.login;
     if let Some(account) = account {
         (login.user, login.failures, login.is_spared) = (account.id, 0, false);
         return Verdict::Accepted;
     }
-    // Without passwords there is nothing to guess.
-    login.failures += u8::from(!table.is_trivial);
+    login.failures += u8::from(is_stranger);
     // An unknown name may be a password in the wrong place.
     let name = credentials.name.and_then(|name| table.named(name)).map_or("(unknown)", |account| &account.name);
     passage.note(Reason::Auth, "auth", b"AUTH", name);
