@@ -42,7 +42,8 @@ def actor(function, **options):
     """The function as an actor of the application, while a worker of another broker runs it."""
     actors = []
     for url in URLS:
-        broker = RedisBroker(url=url)
+        # By default one call in a thousand does the upkeep, which would leave its test to chance.
+        broker = RedisBroker(url=url, maintenance_chance=1_000_000 if function is third_time else 0)
         broker.add_middleware(Results(backend=ResultsBackend(url=url)))
         actors.append(dramatiq.actor(function, broker=broker, queue_name=function.__name__, store_results=True, **options))
     worker = dramatiq.Worker(actors[1].broker, worker_threads=2, worker_timeout=50)

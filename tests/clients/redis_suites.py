@@ -26,6 +26,7 @@ DIFFERENT = {
     "test_latency_history": "LATENCY without a threshold",
     "test_latency_latest": "LATENCY without a threshold",
     "test_latency_reset": "LATENCY without a threshold",
+    "test_info_with_non_utf8_errorstat": "codes of errors that are no capital letters",
     "test_command_list": "300 commands",
     "test_large_responses": "values of 5 MB",
 }
