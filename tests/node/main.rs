@@ -13,6 +13,7 @@ mod asking;
 mod config;
 mod databases;
 mod descriptors;
+mod differential;
 mod durable;
 mod exporter;
 mod folder;

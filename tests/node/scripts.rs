@@ -1,10 +1,9 @@
-//! Scripts that are endless, greedy or hostile, and random ones beside redis-server.
+//! Scripts that are endless, greedy or hostile.
 //!
 //! The law: such a script ends, its client is told, and the next script notices nothing.
 //!
-//! Lives here: that law, and the table of known scripts. Not here: single answers (`transcripts/resp/scripts`), where scripts run (`placing`).
-
-use std::process::Command;
+//! Lives here: that law, and the table of known scripts. Not here: single answers (`transcripts/resp/scripts`), where scripts run (`placing`),
+//! random scripts (`differential`).
 
 use pbcache::key::Key;
 use pbcache::routing::Routes;
@@ -14,8 +13,7 @@ use crate::api::{post, start_with_token};
 use crate::asking::get;
 use crate::ports::free_ports;
 use crate::queues::stories::{Redis, until};
-use crate::server::{Server, free_port};
-use crate::skip;
+use crate::server::Server;
 
 fn connect(server: &Server) -> Redis {
     Redis::connect(&server.address().to_string())
@@ -211,34 +209,4 @@ fn a_script_waits_for_nothing_and_may_send_thousands_of_words() {
     let waits = "return {redis.call('blpop', 'none', 0), redis.call('wait', 1, 0), redis.call('waitaof', 0, 1, 0)}";
     survives(&server, "nil 0 0 0", &[waits]);
     survives(&server, "7999", &["local t = {} for i = 1, 7999 do t[i] = i end return redis.call('lpush', 'l', unpack(t))"]);
-}
-
-#[test]
-fn random_scripts_have_the_results_of_redis() {
-    if Command::new("redis-server").arg("--version").output().is_err() {
-        return skip::because("redis-server is not installed");
-    }
-    let ports = [free_port(), free_port()];
-    let ring: Vec<String> = ports.iter().flat_map(|port| ["--ringnode".into(), format!("127.0.0.1:{port}")]).collect();
-    let ring: Vec<&str> = ring.iter().map(String::as_str).chain(["--cores", "1", "--redundancy", "2"]).collect();
-    let [member, _other] = ports.map(|port| Server::spawn(crate::server::command(port, &ring), port));
-    until(|| connect(&member).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1") == "OK");
-    for (server, protocol) in [(Server::start(&["--cores", "1"]), "3"), (Server::start(&["--cores", "4"]), "2"), (member, "2")]
-    {
-        let mut differ = Command::new("python3");
-        differ.args([
-            "-B",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/differ.py"),
-            "--ours",
-            &server.address().to_string(),
-        ]);
-        let output =
-            differ.args(["--only", "scripts", "--runs", "1", "--length", "600", "--protocol", protocol]).output().unwrap();
-        assert!(
-            output.status.success(),
-            "{}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-    }
 }

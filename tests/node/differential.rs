@@ -1,0 +1,48 @@
+//! Seeded random commands and scripts have the answers of redis-server, on one core, on four, and in a ring with two copies.
+//!
+//! Lives here: the nodes. Not here: the commands and their comparison (`tests/redis/`).
+
+use std::process::Command;
+
+use crate::queues::stories::{Redis, until};
+use crate::server::{self, Server, free_port};
+use crate::skip;
+
+fn compare(server: &Server, protocol: &str) {
+    if Command::new("redis-server").arg("--version").output().is_err() {
+        return skip::because("redis-server is not installed");
+    }
+    for group in ["scripts", "libraries", "stream", "sort", "geo"] {
+        let output = Command::new("python3")
+            .args([
+                "-B",
+                concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/differ.py"),
+                "--ours",
+                &server.address().to_string(),
+            ])
+            .args(["--only", group, "--runs", "1", "--length", "600", "--protocol", protocol])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{group}: {}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    }
+}
+
+#[test]
+fn one_core_answers_as_redis_does() {
+    compare(&Server::start(&["--cores", "1"]), "3");
+}
+
+#[test]
+fn four_cores_answer_as_redis_does() {
+    compare(&Server::start(&["--cores", "4"]), "2");
+}
+
+#[test]
+fn a_ring_answers_as_redis_does() {
+    let ports = [free_port(), free_port()];
+    let ring: Vec<String> = ports.iter().flat_map(|port| ["--ringnode".into(), format!("127.0.0.1:{port}")]).collect();
+    let ring: Vec<&str> = ring.iter().map(String::as_str).chain(["--cores", "1", "--redundancy", "2"]).collect();
+    let [member, _other] = ports.map(|port| Server::spawn(server::command(port, &ring), port));
+    until(|| Redis::connect(&member.address().to_string()).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1") == "OK");
+    compare(&member, "2");
+}
