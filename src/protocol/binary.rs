@@ -476,7 +476,7 @@ fn failure(opcode: u8, error: Error) -> (u16, &'static str) {
         Error::Binary { status, text } => (status, text),
         Error::Unreachable => UNREACHABLE,
         Error::Interrupted => INTERRUPTED,
-        Error::Line(line) if super::is_of_disk(line) => (TEMPORARY_FAILURE, line),
+        Error::Line(line) if super::is_outage(line) => (TEMPORARY_FAILURE, line),
         Error::Line(_) if opcode == STAT => NOT_FOUND,
         Error::Line(_) | Error::Arity(_) | Error::Listening(_) => INVALID,
     }

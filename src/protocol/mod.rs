@@ -619,6 +619,6 @@ pub fn encode(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>, output: &mut
 
 /// Whether an error's line is the refusal of a write for the disk's sake, or of a request for a core that a script holds.
 /// Such lines are worded for Redis clients.
-fn is_of_disk(line: &str) -> bool {
+fn is_outage(line: &str) -> bool {
     line.starts_with("MISCONF ") || line.starts_with("BUSY ")
 }

@@ -683,7 +683,7 @@ fn put_stat(name: &str, value: &str, output: &mut Buffer) {
 /// Writes the words of an error, without the line end. The same for meta commands.
 pub(super) fn put_error(error: Error, output: &mut Buffer) {
     let line = error_line(error);
-    if super::is_of_disk(line) {
+    if super::is_outage(line) {
         output.put(b"SERVER_ERROR ");
     }
     output.put(line.as_bytes());

@@ -269,7 +269,7 @@ fn fail(head: Head, error: Error, output: &mut Buffer) {
         Error::WrongType => (Status::Conflict, "the key holds a value of Redis clients that is no string"),
         Error::NonNumeric => (Status::InternalError, "this is no number"),
         Error::Overflow => (Status::InternalError, "the number would leave 64 bits"),
-        Error::Line(line) if crate::protocol::is_of_disk(line) => (Status::Unavailable, line),
+        Error::Line(line) if crate::protocol::is_outage(line) => (Status::Unavailable, line),
         Error::Line(line) | Error::Arity(line) | Error::Listening(line) => (Status::InternalError, line),
         Error::Binary { text, .. } => (Status::InternalError, text),
     };
