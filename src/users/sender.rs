@@ -27,6 +27,8 @@ pub(crate) struct Sender {
     catalog: Rc<Catalog>,
 }
 
+type Words<'w, 'a> = &'w [&'a [u8]];
+
 thread_local! {
     /// The last senders of this thread, the latest first. A thread serves one registry.
     static RECENT: RefCell<Vec<Rc<Sender>>> = const { RefCell::new(Vec::new()) };
@@ -54,7 +56,7 @@ impl Sender {
         words: &'w [&'a [u8]],
         registry: &Registry,
         definitions: impl FnOnce() -> D,
-    ) -> Result<(&'w [&'a [u8]], Option<Rc<Self>>), Fault> {
+    ) -> Result<(Words<'w, 'a>, Option<Rc<Self>>), Fault> {
         let sent = Self::strip(words);
         let Some(word) = words.get(sent.len()) else { return Ok((words, None)) };
         RECENT.with_borrow_mut(|recent| {
@@ -100,3 +102,23 @@ const SCRIPT_WORDS_MIN: usize = 3;
 const RECENT_MAX: usize = 16;
 const UNKNOWN_RULES: &str =
     "ERR the rules of this user name a command that the node of the keys does not know; upgrade that node";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types;
+
+    /// Nodes of other releases send these bytes.
+    #[test]
+    fn the_word_of_version_1_limits_a_script() {
+        let words: [&[u8]; 4] =
+            [b"eval", b"return 1", b"0", b"\0\xffpbcache sender 1\xff\0worker ~jobs:* resetchannels -@all +llen"];
+        let (sent, sender) = Sender::split(&words, types::built_in(), types::definitions).unwrap();
+        assert_eq!(sent, &words[..3]);
+        let may = |name: &str, key: &str| {
+            let number = types::built_in().find(name).unwrap();
+            sender.as_ref().unwrap().check(number, &[name.as_bytes(), key.as_bytes()]).is_ok()
+        };
+        assert_eq!([may("llen", "jobs:1"), may("llen", "other"), may("lpop", "jobs:1")], [true, false, false]);
+    }
+}

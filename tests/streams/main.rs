@@ -53,7 +53,7 @@ struct Commands {
 
 impl Commands {
     fn next(&mut self, random: &mut Random) -> String {
-        let lines = [RARE, OTHERS, ADDS][(random.below(60) + 29) / 30 % 3];
+        let lines = [RARE, OTHERS, ADDS][random.below(60).div_ceil(30)];
         let line = lines[random.below(lines.len())];
         if self.lacks_groups && line.contains(" G") {
             return self.next(random);

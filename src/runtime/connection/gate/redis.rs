@@ -133,17 +133,20 @@ pub(in crate::runtime::connection) fn answer(
     let mut bytes = Vec::new();
     let mut answer = Answer::new(&mut bytes, Protocol::Resp2);
     let needs_password = table.named(DEFAULT.as_bytes()).is_none_or(|account| !account.user.needs_no_password);
-    with_words(question.words, question.is_line, |words| match (Claim::of(question.name, words), passage.account()) {
-        (_, Some(account)) if question.name == "acl|whoami" => Some(answer.bulk(account.name.as_bytes())),
-        (Claim::Password(_), _) if !needs_password => Some(answer.error(client::NO_PASSWORD)),
-        (Claim::Password(credentials) | Claim::User(credentials), _) => match login::log_in(passage, credentials) {
-            Verdict::Accepted if question.name == "auth" => Some(answer.ok()),
-            Verdict::Accepted => None,
-            Verdict::Refused => Some(answer.error(client::WRONG_PASSWORD)),
-            Verdict::Later => Some(()),
-        },
-        (Claim::Nobody, None) => Some(answer.error(HELLO_NO_AUTH)),
-        (Claim::Nobody | Claim::Other, _) => None,
+    with_words(question.words, question.is_line, |words| {
+        match (Claim::of(question.name, words), passage.account()) {
+            (_, Some(account)) if question.name == "acl|whoami" => answer.bulk(account.name.as_bytes()),
+            (Claim::Password(_), _) if !needs_password => answer.error(client::NO_PASSWORD),
+            (Claim::Password(credentials) | Claim::User(credentials), _) => match login::log_in(passage, credentials) {
+                Verdict::Accepted if question.name == "auth" => answer.ok(),
+                Verdict::Accepted => return None,
+                Verdict::Refused => answer.error(client::WRONG_PASSWORD),
+                Verdict::Later => {}
+            },
+            (Claim::Nobody, None) => answer.error(HELLO_NO_AUTH),
+            (Claim::Nobody | Claim::Other, _) => return None,
+        }
+        Some(())
     })?;
     if bytes.is_empty() {
         return Some(Outcome::Blocked);

@@ -23,7 +23,7 @@ pub(super) fn amend(
     answer: &mut Answer<'_>,
 ) -> Option<()> {
     let images = copies.images.get_mut(&database)?;
-    let (mut made, mut removed): (Vec<(&[u8], Kind)>, BTreeSet<&[u8]>) = Default::default();
+    let (mut made, mut removed) = (Vec::<(&[u8], Kind)>::new(), BTreeSet::<&[u8]>::new());
     for (key, was_there) in copies.found.iter().filter(|(key, _)| key.database == database) {
         match (was_there, images.peek(&key.name)) {
             (false, Some(stored)) => made.push((&key.name, stored.kind)),
