@@ -93,10 +93,12 @@ pub(crate) enum Command {
 /// A subcommand of `SCRIPT`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Script {
+    Debug,
     Exists,
     Flush,
     Kill,
     Load,
+    Show,
 }
 
 /// A subcommand of `CONFIG`.

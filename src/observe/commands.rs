@@ -49,6 +49,14 @@ impl Commands {
         }
     }
 
+    /// One that was counted before has ended with an error.
+    #[cold]
+    pub(crate) fn fail(&mut self, number: usize) {
+        if let Some(count) = self.counts.get_mut(number) {
+            count.failed += 1;
+        }
+    }
+
     /// One was refused.
     #[cold]
     pub fn reject(&mut self, number: usize) {

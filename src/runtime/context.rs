@@ -18,7 +18,7 @@ use crate::call::Event;
 use crate::call::batch::Batch;
 use crate::call::words::{split_first, with_words};
 use crate::cluster::Turn;
-use crate::command::{ChannelKind, Command, Control, Error, Question, Together, Value, Verb};
+use crate::command::{Call, ChannelKind, Command, Control, Error, Question, Together, Value, Verb};
 use crate::engine::{DISK_SLOW, Invalidated};
 use crate::key::KeyName;
 use crate::latency::Latency;
@@ -491,7 +491,7 @@ impl Context {
     #[inline]
     pub fn number_of(&self, verb: &Verb, head: &Head) -> usize {
         match (verb, head) {
-            (Verb::Call(call), _) => call.number.into(),
+            (Verb::Call(call), _) if call.number != Call::EXEC => call.number.into(),
             (_, Head::Resp(head)) => self.protocol.registry.specs().len() + head.command(),
             _ => usize::MAX,
         }

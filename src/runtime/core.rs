@@ -428,6 +428,10 @@ impl Core {
             let Some(mut turn) = context.turn() else { return false };
             let is_taken =
                 turn.submit_repeated(Origin::Core(core, *ticket), *repeated_since, command, framing.head, framing.words);
+            // One that the ring passes on was counted when the ring took it.
+            if is_taken && OperationId::of_ticket(*ticket).is_none() {
+                context.commands.count(context.number_of(&command.verb, &framing.head), false);
+            }
             self.note_ring_work();
             return is_taken;
         }

@@ -14,7 +14,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use ipnet::IpNet;
@@ -23,6 +23,7 @@ use super::listening::queue::ChannelQueue;
 use super::settings::Settings;
 use super::tls::Tls;
 use super::users::Users;
+use crate::call::scripts::Scripts;
 use crate::limits;
 
 /// As what a connection is served.
@@ -100,10 +101,12 @@ pub struct Services {
     /// Of publishers and subscribers.
     pub(crate) channels: ChannelQueue,
     /// The Lua scripts that clients have brought.
-    pub(crate) scripts: Arc<crate::call::scripts::Scripts>,
+    pub(crate) scripts: Arc<Scripts>,
     pub(crate) settings: Settings,
     /// Who may log in, and do what.
-    pub(crate) users: Users,
+    pub(crate) users: Arc<Users>,
+    /// Keys that clients wait for, as with `BLPOP`.
+    pub(crate) awaited_keys_count: AtomicUsize,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
     idle_timeout_s: AtomicU32,
     /// Another process has the listening sockets too, and goes on with them.
@@ -120,15 +123,19 @@ const AS_STARTED: u32 = u32::MAX;
 impl Services {
     /// Those of a node with so many clients at most from these networks, in a ring or alone.
     pub fn new(admitted: Arc<[IpNet]>, clients_max: u32, is_ring: bool) -> Self {
+        let (scripts, users) = (Arc::<Scripts>::default(), Arc::<Users>::default());
+        let noting = users.clone();
+        _ = scripts.note_refusal.set(Box::new(move |refusal, unix_ms| noting.note_scripted(refusal, unix_ms)));
         Self {
             unproven: Service::new(admitted.clone(), limits::PEER_UNPROVEN_MAX),
             has_nodes: AtomicBool::new(is_ring),
-            scripts: Arc::default(),
+            scripts,
             nodes: Service::new(admitted.clone(), u32::MAX),
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),
             settings: Settings::default(),
-            users: Users::default(),
+            users,
+            awaited_keys_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use crate::protocol::Session;
 use crate::time::Monotonic;
 use crate::users::guesses::{Guesses, Network};
-use crate::users::journal::{Journal, Reason};
+use crate::users::journal::{Journal, Reason, Refusal};
 use crate::users::{DEFAULT, Table, UserId};
 
 /// The users of a node.
@@ -114,6 +114,17 @@ impl Users {
 
     pub fn journal(&self) -> MutexGuard<'_, Journal> {
         locked(&self.journal)
+    }
+
+    /// Counts and notes what was refused to a script. Only the user travels with a script, so the client's other fields are empty.
+    pub fn note_scripted(&self, refusal: Refusal, unix_ms: u64) {
+        self.refusals(refusal.reason).fetch_add(1, Relaxed);
+        let client = format!(
+            "id=0 addr= name= age=0 idle=0 db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 \
+             tot-mem=0 cmd=eval user={} protocol=resp",
+            refusal.user
+        );
+        self.journal().add(refusal, client, unix_ms);
     }
 
     /// The count of refusals for a reason, since the start.

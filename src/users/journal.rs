@@ -32,11 +32,18 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub reason: Reason,
-    /// The command was to be queued behind `MULTI`.
-    pub is_queued: bool,
+    pub within: Within,
     /// The command, key or channel.
     pub object: Vec<u8>,
     pub user: String,
+}
+
+/// Where a refused command stood.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Within {
+    Request,
+    Transaction,
+    Script,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,4 +93,4 @@ const ENTRIES_MAX: usize = 128;
 /// A refusal joins an entry among so many, if that is not older than so many milliseconds.
 const ALIKE_ENTRIES_MAX: usize = 10;
 const ALIKE_MS: u64 = 60_000;
-const OBJECT_BYTES_MAX: usize = crate::limits::RESP_KEY_BYTES_MAX;
+pub(super) const OBJECT_BYTES_MAX: usize = crate::limits::RESP_KEY_BYTES_MAX;

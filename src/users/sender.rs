@@ -13,6 +13,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::commands::{Catalog, CommandId};
+use super::journal::{OBJECT_BYTES_MAX, Refusal, Within};
 use super::selector::Denial;
 use super::table::Account;
 use super::user::User;
@@ -82,15 +83,23 @@ impl Sender {
     /// Whether the script may run the command with this number in the registry.
     ///
     /// # Errors
-    /// The line of the error.
-    pub fn check(&self, number: u16, words: &[&[u8]]) -> Result<(), String> {
+    /// The line of the error, and what was refused.
+    pub fn check(&self, number: u16, words: &[&[u8]]) -> Result<(), (String, Refusal)> {
         let id = CommandId(number);
-        let sentence = |denial: Denial| denial.sentence(&self.name, self.catalog.name(id), None);
-        self.user.check(&self.catalog, id, words).map_err(|denial| format!("ERR ACL failure in script: {}", sentence(denial)))
+        self.user.check(&self.catalog, id, words).map_err(|denial| {
+            let command = self.catalog.name(id);
+            let object = match denial {
+                Denial::Command => command.as_bytes(),
+                Denial::Key(at) | Denial::Channel(at) => &words[at][..words[at].len().min(OBJECT_BYTES_MAX)],
+            };
+            let refusal =
+                Refusal { reason: denial.into(), within: Within::Script, object: object.into(), user: self.name.clone() };
+            (format!("ERR ACL failure in script: {}", denial.sentence(&self.name, command, None)), refusal)
+        })
     }
 
     /// The same for a command that only the parser has, such as `SELECT`.
-    pub fn check_by_name(&self, words: &[&[u8]]) -> Result<(), String> {
+    pub fn check_by_name(&self, words: &[&[u8]]) -> Result<(), (String, Refusal)> {
         self.catalog.of_request(words).map_or(Ok(()), |id| self.check(id.0, words))
     }
 }

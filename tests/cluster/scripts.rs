@@ -98,3 +98,13 @@ fn with_two_copies_a_killed_node_takes_no_acknowledged_write_with_it() {
         end.store(counts.iter().map(|count| count.load(Relaxed)).max().unwrap() + 20, Relaxed);
     });
 }
+
+/// Symptom: 100 `SET`s counted as 80. Cause: a core did not count what another core gave it for the ring.
+#[test]
+fn commandstats_counts_a_write_with_copies_once() {
+    let (_ring, nodes) = start(2, &["--cores", "2", "--redundancy", "2"]);
+    let mut clients = [0, 1].map(|node| Redis::connect(&nodes[node]));
+    (0..100).for_each(|key| assert_eq!(clients[0].ask(&format!("SET {key} 1")), "OK"));
+    let infos = clients.map(|mut client| client.ask("INFO commandstats"));
+    assert!(infos[0].contains("cmdstat_set:calls=100,"), "{infos:?}");
+}

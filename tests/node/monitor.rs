@@ -74,6 +74,16 @@ fn the_commands_of_a_script_follow_its_own_line() {
     }
 }
 
+/// Symptom: a monitor saw a `MULTI` without an end. Cause: no refused request was shown. Cure: an aborted `EXEC` is.
+#[test]
+fn an_aborted_exec_is_shown() {
+    let server = Server::start(&["--cores", "1"]);
+    let (mut monitor, mut client) = (monitor(&server), connect(&server));
+    assert!(client.ask("MULTI; SET k; EXEC; PING").contains("EXECABORT"));
+    let expected = [r#"0 client "MULTI""#, r#"0 client "EXEC""#, r#"0 client "PING""#];
+    assert_eq!(expected.map(|_| next(&mut monitor)), expected);
+}
+
 #[test]
 fn no_password_is_shown() {
     let server = Server::start(&["--cores", "1"]);

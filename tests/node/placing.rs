@@ -22,6 +22,23 @@ fn scripts_are_atomic_on_one_core_on_four_and_in_a_database_that_is_together() {
     }
 }
 
+/// Symptom: a script with the flag `no-writes` waited for the end of `CLIENT PAUSE WRITE`. Cause: only the command's name was looked at.
+/// Cure: the first line of its text is too.
+#[test]
+fn a_script_with_the_flag_no_writes_passes_a_pause_of_writes() {
+    let server = Server::start(&["--cores", "2"]);
+    let [mut admin, mut reader, mut writer] = [(); 3].map(|()| connect(&server));
+    let script = "#!lua flags=no-writes\nreturn redis.call('exists', KEYS[1])";
+    let sha = admin.call(&["SCRIPT", "LOAD", script]);
+    assert_eq!(admin.ask("CLIENT PAUSE 600000 WRITE"), "OK");
+    writer.send_words(&["EVAL", "#!lua\nreturn redis.call('incr', KEYS[1])", "1", "k"]);
+    until(|| admin.ask("INFO clients").contains("blocked_clients:1"));
+    assert_eq!(eval(&mut reader, script, &["k"], &[]), "0");
+    assert_eq!(reader.ask(&format!("EVALSHA {sha} 1 k; MULTI; EVALSHA {sha} 1 k; EXEC")), "0; OK; QUEUED; 0");
+    assert_eq!(admin.ask("CLIENT UNPAUSE"), "OK");
+    assert_eq!(writer.answer(), "1");
+}
+
 /// Runs until it is killed, with a list of its own that it has not named.
 const ENDLESS: &str = "redis.call('llen', ARGV[1] .. 'jobs') redis.call('dbsize') while true do end";
 

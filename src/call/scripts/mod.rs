@@ -13,9 +13,10 @@
 use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -23,15 +24,19 @@ use super::movable::Movable;
 use super::words::with_words;
 use super::{Answer, Fault, Protocol, Registry, Spec};
 use crate::command::Call;
+use crate::users::journal::Refusal;
 
 mod host;
 mod reach;
 mod runs;
+pub(crate) mod shebang;
+mod tally;
 mod tokens;
 
 pub(crate) use host::{Host, Step};
 pub(crate) use reach::Reach;
 pub(crate) use runs::{BUSY, Ending, Run, Runs};
+pub(crate) use tally::{Calls, Tally};
 
 /// The scripts of one node.
 #[derive(Default)]
@@ -40,7 +45,12 @@ pub struct Scripts {
     /// Rises whenever a script is forgotten, so that threads drop what they keep of it.
     generation: AtomicU64,
     pub(crate) runs: Runs,
+    pub(crate) tally: Tally,
+    pub(crate) note_refusal: OnceLock<NoteRefusal>,
 }
+
+/// Hears of a command that a script's sender may not run, with the time in Unix milliseconds.
+pub(crate) type NoteRefusal = Box<dyn Fn(Refusal, u64) + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 #[derive(Default)]
 struct Known {
@@ -112,6 +122,15 @@ impl Scripts {
     /// Which keys the script of a request reaches. `None` if the request will only be refused, as for an unknown SHA.
     pub(crate) fn reach(&self, registry: &Registry, words: &[&[u8]]) -> Option<Reach> {
         self.with(registry, Request::of(words).ok()?.source, |script| script.reach).ok()
+    }
+
+    /// Whether the script of a request is known and has the flag `no-writes`.
+    pub(crate) fn declares_no_writes(&self, words: &[&[u8]]) -> bool {
+        let declares = |text: &[u8]| shebang::split(text).is_ok_and(|(flags, _)| flags.is_read_only);
+        Request::of(words).is_ok_and(|request| match request.source {
+            Source::Text(text) => declares(text),
+            Source::Sha(sha) => self.find(sha).is_some_and(|script| declares(&script.text)),
+        })
     }
 
     /// The same request with the text in place of its SHA, for a node that may not know the script. `None` if it has the text already, or

@@ -153,7 +153,7 @@ fn log(editor: &Editor<'_>, word: Option<&[u8]>, answer: &mut Answer<'_>) -> Don
         answer.map(10);
         answer.bulk(b"count");
         answer.integer(count as i64);
-        let context = if refusal.is_queued { "multi" } else { "toplevel" };
+        let context = ["toplevel", "multi", "lua"][refusal.within as usize];
         let texts = [refusal.reason.name().as_bytes(), context.as_bytes(), &refusal.object, refusal.user.as_bytes()];
         for (name, text) in ["reason", "context", "object", "username"].into_iter().zip(texts) {
             answer.bulk(name.as_bytes());

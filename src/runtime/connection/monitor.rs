@@ -61,7 +61,11 @@ pub(super) fn show_step(
 ) {
     let is_shown = match &planned.step {
         Step::Command { command, .. } => !matches!(command.verb, Verb::Call(call) if call.is_queued),
-        Step::Reply { reply, framing, .. } => matches!(framing.head, Head::Resp(head) if head.error_of(reply).is_none()),
+        Step::Reply { reply, framing, .. } => {
+            // An `EXEC` that fails still ends its `MULTI`.
+            let is_taken = |error: Option<&[u8]>| error.is_none_or(|line| line.starts_with(b"EXECABORT"));
+            matches!(framing.head, Head::Resp(head) if is_taken(head.error_of(reply)))
+        }
         _ => true,
     };
     if is_shown {

@@ -13,6 +13,7 @@ use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::{Connection, Conversation, gate, monitor, scripts};
 use crate::buffer::Buffer;
+use crate::call::scripts::is_script;
 use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, batch};
 use crate::command::{Call, ChannelKind, Channels, Command, Control, Error, Question, Reply, Together, Value, Verb};
@@ -190,14 +191,18 @@ fn track(
 #[cold]
 pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context) -> bool {
     let registry = context.protocol.registry;
-    let may_write = |call: Call| {
+    let may_write = |call: Call, words: &[u8]| match registry.spec(call.number) {
+        Some(spec) if call.writes && is_script(spec) && context.pause != Pause::No => {
+            !with_words(words, call.is_line, |words| context.mesh.shared.services.scripts.declares_no_writes(words))
+        }
         // Counting may write down what was counted.
-        call.writes || call.is_message || registry.spec(call.number).is_some_and(|spec| spec.name == "pfcount")
+        spec => call.writes || call.is_message || spec.is_some_and(|spec| spec.name == "pfcount"),
     };
     let writes = match step {
-        Step::Command { command, .. } => match command.verb {
-            Verb::Call(call) => may_write(call),
-            Verb::Get(_) | Verb::Inspect => false,
+        Step::Command { command, .. } => match (command.verb, command.value) {
+            (Verb::Call(call), Value::Bytes(words)) => may_write(call, words),
+            (Verb::Call(call), _) => call.writes || may_write(call, b""),
+            (Verb::Get(_) | Verb::Inspect, _) => false,
             _ => true,
         },
         Step::Control { control, .. } => match control {
@@ -205,7 +210,7 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
             Control::Server(question) => ["flushdb", "swapdb", "move"].contains(&question.name),
             Control::Together(Together::Exec { .. }) => {
                 let transaction = client.transaction.as_deref();
-                transaction.is_some_and(|transaction| transaction.calls().any(|(call, _)| may_write(call)))
+                transaction.is_some_and(|transaction| transaction.calls().any(|(call, words)| may_write(call, words)))
             }
             _ => false,
         },
@@ -245,8 +250,9 @@ pub(super) fn execute_transaction(
             context.forget_watched(requester.id, requester.generation);
         }
         let line = if count == ABORTED_COUNT { ABORTED } else { transaction::TOO_LONG };
-        context.commands.count_error(line.as_bytes());
-        client.answer(framing, b"", &Reply::Error(Error::Line(line)), output);
+        let reply = Reply::Error(Error::Line(line));
+        self::count(&reply, framing, context);
+        client.answer(framing, b"", &reply, output);
         return Outcome::Done;
     };
     let name = match context.shard.cluster.is_some() {

@@ -57,7 +57,8 @@ pub(super) fn begin(
     context: &mut Context,
 ) -> Outcome {
     let outcome = dispatch::ask_control(client, requester, &Control::Together(request), framing, context);
-    if client.key_wait.is_some() {
+    if let Some(wait) = client.key_wait {
+        context.commands.count(wait.number.into(), false);
         context.shard.engine.start_awaiting_keys_of(command);
     }
     outcome
@@ -97,7 +98,11 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
     if !is_there(core, ticket) {
         return Err(bytes);
     }
-    core.connections[ticket.connection as usize].control_answered(false);
+    let connection = &mut core.connections[ticket.connection as usize];
+    if let Some(wait) = connection.client().and_then(|client| client.key_wait).filter(|_| bytes.starts_with(b"-")) {
+        core.context.commands.fail(wait.number.into());
+    }
+    connection.control_answered(false);
     core.hold_for_control(ticket.connection);
     core.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
     Ok(())

@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Definition] = &[
     Group::Bitmap.command("getbit", 3, flag::READONLY | flag::FAST, getbit).key(1, "RO access")
         .syntax("key offset").doc("2.2.0", "Shows a bit."),
     Group::Bitmap.command("bitcount", -2, flag::READONLY, bitcount).key(1, "RO access")
-        .syntax("key [start end [BYTE|BIT]]").doc("2.6.0", "Counts the bits that are set."),
+        .syntax("key [start [end [BYTE|BIT]]]").doc("2.6.0", "Counts the bits that are set."),
     Group::Bitmap.command("bitpos", -3, flag::READONLY, bitpos).key(1, "RO access")
         .syntax("key bit [start [end [BYTE|BIT]]]").doc("2.8.7", "Finds the first bit that is set, or the first that is not."),
     Group::Bitmap.command("bitop", -4, WRITE, bitop).key(2, "OW update").keys(3, -1, "RO access")
@@ -103,6 +103,7 @@ fn bitcount(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         None => 0,
         Some(text) => match words.len() {
             2 => count(text.bytes),
+            3 => count_range(text.bytes, parse_integer(words[2]).ok_or(Fault::SYNTAX)?, -1, None)?,
             4 | 5 => {
                 let first = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;
                 let last = parse_integer(words[3]).ok_or(Fault::NO_INTEGER)?;

@@ -17,11 +17,12 @@ use super::stack::{Item, Stack};
 use super::values;
 use super::watch::{self, Stop, Watch};
 use crate::call::batch::{Runner, fits_arity};
-use crate::call::scripts::{Ending, Host, Step};
+use crate::call::scripts::{Calls, Ending, Host, Scripts, Step};
 use crate::call::{Answer, Done, Event, Fault, Protocol, Random, Registry, Spec, Work, flag, monitor, parse_integer};
 use crate::command::Call;
 use crate::time::Timestamp;
 use crate::users::Sender;
+use crate::users::journal::Refusal;
 
 /// The running script as a client.
 pub(super) struct Caller<'c> {
@@ -61,6 +62,8 @@ pub(super) struct SoFar {
     key_index: usize,
     event_bytes: usize,
     monitored_bytes: usize,
+    calls: Calls,
+    refusals: Vec<Refusal>,
 }
 
 impl Caller<'_> {
@@ -71,6 +74,15 @@ impl Caller<'_> {
         let result = work();
         CURRENT.set(std::ptr::null_mut());
         result
+    }
+
+    /// Adds the commands and refusals of a script that has ended to those of the node.
+    #[inline]
+    pub fn report(&mut self, scripts: &Scripts) {
+        scripts.tally.add(&self.so_far.calls, self.host.core(), self.registry.specs().len());
+        if let Some(note) = scripts.note_refusal.get() {
+            self.so_far.refusals.drain(..).for_each(|refusal| note(refusal, self.now.unix_ms));
+        }
     }
 
     /// Runs a command, and leaves its answer in `reply`.
@@ -98,6 +110,14 @@ impl Caller<'_> {
         let must_go_on = self.is_admitted || self.watch.has_written();
         let step = Step { number, spec, words, selected: self.so_far.selected, must_go_on };
         self.permit(&step)?;
+        let done = self.run(&step);
+        self.so_far.calls.count(number, done.is_err() || self.reply.starts_with(b"-"));
+        done
+    }
+
+    #[inline]
+    fn run(&mut self, step: &Step<'_>) -> Result<Done, Fault> {
+        let &Step { spec, words, .. } = step;
         if monitor::is_on() {
             self.show(spec, words);
         }
@@ -112,15 +132,15 @@ impl Caller<'_> {
                 // The script's writes are nowhere else before its end.
                 "wait" => answer.integer(0),
                 "waitaof" => answer.raw(b"*2\r\n:0\r\n:0\r\n"),
-                _ => host.ask(&step, &mut answer)?,
+                _ => host.ask(step, &mut answer)?,
             }
             return Ok(Done::Answered);
         }
-        if host.forward(&step, &mut answer)? {
+        if host.forward(step, &mut answer)? {
             return Ok(Done::Answered);
         }
         let told = events.as_ref().map_or(0, |events| events.len());
-        let done = host.execute(&step, &mut |keys| {
+        let done = host.execute(step, &mut |keys| {
             let answer = Answer::new(reply, *protocol);
             let done =
                 (spec.run)(&mut Work { keys, answer, now: *now, random, events: events.as_deref_mut(), registry }, words);
@@ -143,7 +163,7 @@ impl Caller<'_> {
         if spec.flags & (flag::NOSCRIPT | flag::BLOCKING) == flag::NOSCRIPT && !spec.name.starts_with("wait") {
             return Err(NOT_ALLOWED);
         }
-        self.sender.map_or(Ok(()), |sender| sender.check(*number, words)).map_err(Fault::Text)?;
+        self.sender.map_or(Ok(()), |sender| sender.check(*number, words)).map_err(|denied| self.refuse(denied))?;
         if self.is_read_only && (spec.flags & flag::WRITE != 0 || spec.name.ends_with("publish")) {
             return Err(Fault::Line("ERR Write commands are not allowed from read-only scripts."));
         }
@@ -167,6 +187,15 @@ impl Caller<'_> {
         } else {
             Err(Fault::Line("ERR the script has changed KEYS in a hidden way; name all keys in KEYS"))
         }
+    }
+
+    /// Keeps a refusal for `ACL LOG`, and returns its error.
+    #[cold]
+    fn refuse(&mut self, (line, refusal): (String, Refusal)) -> Fault {
+        if self.so_far.refusals.len() < REFUSALS_MAX {
+            self.so_far.refusals.push(refusal);
+        }
+        Fault::Text(line)
     }
 
     /// Whether the user may run a command; `None` if there is no such command.
@@ -203,7 +232,7 @@ impl Caller<'_> {
     /// `SELECT` holds until the script ends.
     fn select(&mut self, words: &[&[u8]]) -> Result<Done, Fault> {
         let [_, number] = words else { return Err(WRONG_ARITY) };
-        self.sender.map_or(Ok(()), |sender| sender.check_by_name(words)).map_err(Fault::Text)?;
+        self.sender.map_or(Ok(()), |sender| sender.check_by_name(words)).map_err(|denied| self.refuse(denied))?;
         let number = u8::try_from(parse_integer(number).ok_or(Fault::NO_INTEGER)?).ok();
         let number =
             number.filter(|number| *number < self.databases_count).ok_or(Fault::Line("ERR DB index is out of range"))?;
@@ -312,5 +341,7 @@ const OF_CONNECTION: &str =
     "auth discard exec multi psubscribe punsubscribe quit reset select ssubscribe subscribe sunsubscribe unsubscribe watch";
 /// As many words take no allocation.
 const WORDS_FEW: usize = 32;
+/// Refusals of one script that are logged and counted.
+const REFUSALS_MAX: usize = 128;
 const WRONG_ARITY: Fault = Fault::Line("ERR Wrong number of args calling Redis command from script");
 const NOT_ALLOWED: Fault = Fault::Line("ERR This Redis command is not allowed from script");

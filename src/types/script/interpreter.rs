@@ -16,9 +16,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use mlua::ffi;
 
 use super::memory::{Memory, allocate};
-use super::shebang::{self, Flags};
 use super::stack::{CHUNK_NAME, Item, Stack};
 use super::{commands, globals, libraries, values, watch};
+use crate::call::scripts::shebang::{self, Flags};
 use crate::call::scripts::{Reach, Request, Script, Scripts, Sha, Source};
 use crate::call::{Answer, Fault, Registry};
 

@@ -18,7 +18,6 @@ mod interpreter;
 mod libraries;
 mod memory;
 mod redis;
-mod shebang;
 mod stack;
 mod standard;
 mod values;
@@ -44,6 +43,8 @@ pub(crate) const COMMANDS: &[Definition] = &[
     runs("evalsha_ro", READS).syntax("sha1 numkeys [key]... [arg]...").doc("7.0.0", "Runs a known script that only reads."),
     Group::Scripting.container("script")
         .doc("2.6.0", "About Lua scripts."),
+    Group::Scripting.query("script|debug", 3, flag::NOSCRIPT, Query::Script(Script::Debug))
+        .syntax("YES|SYNC|NO").doc("3.2.0", "Accepts NO: there is no debugger."),
     Group::Scripting.query("script|exists", -3, flag::NOSCRIPT, Query::Script(Script::Exists))
         .tips("request_policy:all_shards response_policy:agg_logical_and")
         .syntax("sha1...").doc("2.6.0", "Shows which scripts are known."),
@@ -58,6 +59,8 @@ pub(crate) const COMMANDS: &[Definition] = &[
     Group::Scripting.query("script|load", 3, flag::NOSCRIPT | flag::STALE, Query::Script(Script::Load))
         .tips("request_policy:all_nodes response_policy:all_succeeded")
         .syntax("script").doc("2.6.0", "Makes a script known, and shows its SHA-1."),
+    Group::Scripting.query("script|show", 3, flag::NOSCRIPT, Query::Script(Script::Show))
+        .syntax("sha1").doc("8.0.0", "Shows the text of a known script."),
 ];
 
 const WRITES: u32 = flag::NOSCRIPT | flag::STALE;
@@ -125,6 +128,10 @@ fn run(
     };
     let start = answer.output().len();
     let result = watch.during(|| caller.during(|| interpreter.run(&function, request, answer)));
+    // Else the script runs again.
+    if !matches!(watch.stop(), Some(Stop::ByHost)) {
+        caller.report(&interpreter.scripts);
+    }
     interpreter.reply.set(caller.reply);
     if result.is_err() || watch.stop().is_some() {
         answer.output().truncate(start);

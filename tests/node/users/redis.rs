@@ -157,6 +157,22 @@ fn a_script_has_the_rights_of_its_sender() {
 }
 
 #[test]
+fn refusals_within_scripts_are_logged_and_counted() {
+    let node = Guarded::start(&[("scripter", "~own:* +@all -incr")], &[]);
+    let mut client = node.redis("scripter");
+    // The first runs on the core of its key, the second on a thread of its own.
+    for request in ["EVAL redis.pcall('incr',KEYS[1]) 1 own:a", "EVAL redis.pcall('get','x'..KEYS[1]) 1 own:a"] {
+        (0..2).for_each(|_| assert_eq!(say(&mut client, request), "nil"));
+    }
+    assert_eq!(say(&mut client, "EVAL return(redis.acl_check_cmd('incr','own:a')) 0"), "nil");
+    let (log, info) = (node.admin("ACL LOG"), node.admin("INFO stats"));
+    for entry in ["command, context, lua, object, incr", "key, context, lua, object, xown:a"] {
+        assert!(log.contains(&format!("count, 2, reason, {entry}, username, scripter")), "{log}");
+    }
+    assert!(info.contains("acl_access_denied_cmd:2") && info.contains("acl_access_denied_key:2"), "{info}");
+}
+
+#[test]
 fn a_connection_keeps_its_user_on_another_core() {
     let node = Guarded::start(&[WORKER], &[]);
     let mut client = node.redis("worker");

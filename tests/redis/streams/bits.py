@@ -58,4 +58,8 @@ def command(draw):
         (1, lambda: Command("PERSIST", key)),
         (1, lambda: Command(draw.choice(["BITCOUNT", "BITPOS", "BITOP", "BITFIELD", "SETBIT"]), *draw.names(6))),
     ]
-    return draw.choices([row[1] for row in rows], [row[0] for row in rows])[0]()
+    command = draw.choices([row[1] for row in rows], [row[0] for row in rows])[0]()
+    # Redis 7 refuses a start without an end; we accept it.
+    if command.words[0] == b"BITCOUNT" and len(command.words) == 3:
+        command.words.append(b"-1")
+    return command

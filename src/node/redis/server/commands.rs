@@ -198,7 +198,7 @@ fn put_docs(rows: &[Spec], row: &Spec, answer: &mut Answer<'_>) {
 fn list(registry: &Registry, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
     let rows = rows(registry);
     let names: Vec<&str> = match words {
-        [] => rows.iter().filter(|row| !row.name.contains('|')).map(|row| row.name).collect(),
+        [] => rows.iter().map(|row| row.name).collect(),
         [by, what, value] if by.eq_ignore_ascii_case(b"filterby") => {
             let category = format!("@{}", String::from_utf8_lossy(value).to_ascii_lowercase());
             let is_wanted = |row: &&Spec| match what.to_ascii_lowercase().as_slice() {

@@ -62,6 +62,7 @@ pub(crate) fn answer(
             node.reset();
             redis.history = Default::default();
             node.cores.tell_all(|core| core.context.commands.clear());
+            node.cores.shared.services.scripts.tally.clear();
         }
         Config::Rewrite => return Err("ERR The server is running without a config file".into()),
     }

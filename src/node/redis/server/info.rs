@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use super::{clients, config, persistence, slow};
@@ -191,6 +192,7 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
         ("maxclients", figures.node.options.conn_limit.to_string()),
         ("blocked_clients", clients::blocked(figures.node).to_string()),
         ("tracking_clients", clients::tracking(figures.node).to_string()),
+        ("total_blocking_keys", figures.node.cores.shared.services.awaited_keys_count.load(Relaxed).to_string()),
     ])
 }
 

@@ -1,4 +1,4 @@
-//! `SCRIPT LOAD`, `EXISTS`, `FLUSH` and `KILL`.
+//! `SCRIPT LOAD`, `EXISTS`, `SHOW`, `FLUSH`, `KILL` and `DEBUG`.
 //!
 //! In a ring, `LOAD` of a new script and `FLUSH` are told to the other nodes before the client hears the answer. A node that misses a script
 //! answers `NOSCRIPT`, which clients mend by sending the text.
@@ -6,7 +6,7 @@
 //! Lives here: these answers, and what nodes tell each other. Not here: the table (`call::scripts`), the interpreter (`types::script`).
 
 use crate::call::query::Script;
-use crate::call::scripts::sha_of;
+use crate::call::scripts::{NO_SCRIPT, sha_of};
 use crate::call::{Answer, Fault, OUT_OF_MEMORY};
 use crate::node::control::exchange::at_once;
 use crate::node::redis::keyspace::Keyspace;
@@ -31,6 +31,9 @@ pub(crate) fn answer(keyspace: &Keyspace, query: Script, words: &[&[u8]], answer
             answer.array(words.len());
             words.iter().for_each(|sha| answer.flag(scripts.find(sha).is_some()));
         }
+        Script::Show => answer.bulk(&scripts.find(words[0]).ok_or_else(|| refusal(NO_SCRIPT))?.text),
+        Script::Debug if words[0].eq_ignore_ascii_case(b"no") => answer.ok(),
+        Script::Debug => return Err("ERR there is no debugger for scripts; use redis.log, or MONITOR".into()),
         Script::Flush => {
             let is_mode = |word: &&[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
             if words.len() > 1 || !words.iter().all(is_mode) {

@@ -188,7 +188,9 @@ pub(crate) fn commands(node: &NodeState, redis: &RedisState) -> Vec<(&'static st
         None => ROWS[number - specs.len()].name,
     };
     let mut all: BTreeMap<&'static str, (Count, Histogram)> = BTreeMap::new();
-    for (number, count, histogram) in node.cores.ask(|core| core.context.commands.list()).into_iter().flatten() {
+    let scripted = node.cores.shared.services.scripts.tally.list().map(|(number, count)| (number, count, Histogram::default()));
+    for (number, count, histogram) in node.cores.ask(|core| core.context.commands.list()).into_iter().flatten().chain(scripted)
+    {
         let (counts, times) = all.entry(name(number)).or_default();
         counts.calls += count.calls;
         counts.failed += count.failed;

@@ -12,6 +12,7 @@
 //! Lives here: beginning and end of a wait. Not here: the table (`waiters`), the commands' words (`blocking`), the order among
 //! readers of streams (`readers`), the socket (`runtime::connection`).
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::blocking::{Blocking, framed};
@@ -50,6 +51,7 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
         Ran::Waits(patience_ms, nothing) => {
             let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
             let keys = transactions.waiters.insert(Waiter { client, command, deadline, nothing });
+            show_keys_count(transactions);
             // The cores of a lone node began to await the keys when they took them back.
             if transactions.is_ring() {
                 tell_engines(transactions, &keys, Engine::start_awaiting);
@@ -191,14 +193,21 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
     for mut waiter in waiters {
         waiter.command.batch.swap_databases(places);
         let keys = transactions.waiters.insert(waiter);
+        show_keys_count(transactions);
         tell_engines(transactions, &keys, Engine::start_awaiting);
     }
 }
 
 pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
     let (waiter, keys) = transactions.waiters.remove(turn)?;
+    show_keys_count(transactions);
     tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)
+}
+
+/// For `INFO`, which must not wait for this thread.
+fn show_keys_count(transactions: &Transactions) {
+    transactions.cores.shared.services.awaited_keys_count.store(transactions.waiters.keys_count(), Relaxed);
 }
 
 /// Tells the cores of these keys; in a ring all cores, because each sends its clients' commands to other nodes itself.

@@ -116,6 +116,11 @@ impl Waiters {
         self.by_turn.is_empty()
     }
 
+    /// How many keys are awaited.
+    pub fn keys_count(&self) -> usize {
+        self.by_key.len()
+    }
+
     /// All turns, oldest first.
     pub fn turns(&self) -> Vec<Turn> {
         self.by_turn.keys().copied().collect()

@@ -35,7 +35,7 @@ use crate::protocol::{Framing, Head, Session, Step};
 use crate::runtime::context::Context;
 use crate::runtime::sys;
 use crate::runtime::users::Users;
-use crate::users::journal::{Reason, Refusal};
+use crate::users::journal::{Reason, Refusal, Within};
 use crate::users::{Account, Table, Twin};
 
 /// The gate of one connection. Who the client is lies in its session, which moves with it to another core.
@@ -208,7 +208,8 @@ impl<'p> Passage<'p, '_> {
             return;
         }
         let is_queued = client.session.told().is_some_and(|told| told.queued.is_some());
-        let refusal = Refusal { reason, is_queued, object: object.into(), user: user.into() };
+        let within = if is_queued { Within::Transaction } else { Within::Request };
+        let refusal = Refusal { reason, within, object: object.into(), user: user.into() };
         let description = self.describe(command);
         users(context).journal().add(refusal, description, context.now.unix_ms);
     }

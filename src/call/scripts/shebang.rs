@@ -1,12 +1,12 @@
 //! The first line of a script, where it declares what it does: `#!lua flags=no-writes,allow-oom`.
 //!
-//! Lives here: reading that line. Not here: what follows from the flags (the parent module).
+//! Lives here: reading that line. Not here: what follows from the flags (`types::script`).
 
 use crate::call::Fault;
 
 /// What a script declares. The flags about replicas and slots are accepted and mean nothing here.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Flags {
+pub(crate) struct Flags {
     /// It has the line. Then a full memory refuses it as a whole, before it begins.
     pub is_declared: bool,
     pub is_read_only: bool,
@@ -14,7 +14,7 @@ pub(super) struct Flags {
 }
 
 /// The flags of a text, and the Lua behind them. The line end stays, so that lines keep their numbers.
-pub(super) fn split(text: &[u8]) -> Result<(Flags, &[u8]), Fault> {
+pub(crate) fn split(text: &[u8]) -> Result<(Flags, &[u8]), Fault> {
     if !text.starts_with(b"#!") {
         return Ok((Flags::default(), text));
     }

@@ -1,0 +1,67 @@
+//! What `INFO` counts of the commands of Redis clients.
+//!
+//! Lives here: commands that wait, transactions and scripts. Not here: single commands (`transcripts/resp/server`), rings (`cluster::scripts`).
+
+use crate::queues::stories::{Redis, until};
+use crate::server::Server;
+
+fn connect(server: &Server) -> Redis {
+    Redis::connect(&server.address().to_string())
+}
+
+/// How often a command was executed, and how often it has failed.
+fn counts(client: &mut Redis, name: &str) -> [u64; 2] {
+    let info = client.ask("INFO commandstats");
+    let fields = info.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{name}:"))).unwrap_or_default();
+    let field = |name| fields.split(',').find_map(|field| field.strip_prefix(name)?.parse().ok()).unwrap_or(0);
+    ["calls=", "failed_calls="].map(field)
+}
+
+#[test]
+fn a_command_that_waits_counts_once_and_so_do_its_keys() {
+    for cores in ["1", "3"] {
+        let server = Server::start(&["--cores", cores]);
+        let [mut admin, mut one, mut other] = [(); 3].map(|()| connect(&server));
+        assert_eq!(admin.ask("XGROUP CREATE s g $ MKSTREAM"), "OK");
+        one.send("BLPOP a b 0");
+        other.send("XREADGROUP GROUP g c BLOCK 0 STREAMS s >");
+        until(|| admin.ask("INFO clients").contains("total_blocking_keys:3\r"));
+        assert_eq!(admin.ask("RPUSH b job; XGROUP DESTROY s g"), "1; 1");
+        assert_eq!(one.answer(), "b job");
+        assert!(other.answer().starts_with("NOGROUP"));
+        assert_eq!(one.ask("BLPOP a 0.01"), "nil");
+        assert_eq!(["blpop", "xreadgroup"].map(|name| counts(&mut admin, name)), [[2, 0], [1, 1]]);
+        until(|| admin.ask("INFO clients").contains("total_blocking_keys:0\r"));
+    }
+}
+
+#[test]
+fn exec_counts_wherever_its_keys_lie() {
+    let server = Server::start(&["--cores", "3"]);
+    let mut client = connect(&server);
+    for key in 0..8 {
+        client.ask(&format!("MULTI; INCR {key}; EXEC; MULTI; INCR {key}; INCR other; EXEC"));
+    }
+    assert_eq!(["multi", "exec", "incr"].map(|name| counts(&mut client, name)), [[16, 0], [16, 0], [24, 0]]);
+}
+
+#[test]
+fn the_commands_of_scripts_count_wherever_these_run() {
+    let server = Server::start(&["--cores", "3"]);
+    let mut client = connect(&server);
+    for key in ["a", "b", "c", "d"] {
+        for name in ["KEYS[1]", "'n' .. KEYS[1]"] {
+            let script = format!("for _ = 1, 2 do redis.call('incr', {name}) end redis.pcall('llen', {name})");
+            assert_eq!(client.call(&["EVAL", &script, "1", key]), "nil");
+        }
+    }
+    assert_eq!(["eval", "incr", "llen"].map(|name| counts(&mut client, name)), [[8, 0], [16, 0], [8, 8]]);
+    assert_eq!(client.ask("CONFIG RESETSTAT"), "OK");
+    assert_eq!(counts(&mut client, "incr"), [0, 0]);
+}
+
+#[test]
+fn command_list_has_the_names_of_commandstats() {
+    let names = connect(&Server::start(&["--cores", "1"])).ask("COMMAND LIST");
+    assert!(["get", "client", "client|list"].iter().all(|name| names.split(' ').any(|own| own == *name)), "{names}");
+}
