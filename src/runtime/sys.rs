@@ -47,8 +47,8 @@ pub fn ring_doorbell(fd: RawFd) {
 
 /// The address of the other end of a TCP connection.
 pub fn peer_ip(fd: RawFd) -> Option<IpAddr> {
-    // SAFETY: the descriptor is of a live connection of the caller's, which is not closed meanwhile.
-    let socket = unsafe { BorrowedFd::borrow_raw(fd) };
+    // SAFETY: the descriptor is of a live connection of the caller's, which is not closed meanwhile. One without a socket has -1.
+    let socket = (fd >= 0).then(|| unsafe { BorrowedFd::borrow_raw(fd) })?;
     SockRef::from(&socket).peer_addr().ok()?.as_socket().map(|address| address.ip().to_canonical())
 }
 
