@@ -103,6 +103,7 @@ impl MemcachedState {
                 let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
                 let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
                 let lines = users::figures::with_settings(lines, node.users().users());
+                let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
             "storage" => Response::Stats(storage::stats(&node.persistence.status())),

@@ -8,11 +8,13 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
+use crate::call::scripts::Runs;
 use crate::engine::Statistics;
 use crate::limits;
 use crate::metrics::{Counters, ROWS};
@@ -119,6 +121,13 @@ pub fn settings(options: &Options, limit_bytes: u64, verbosity: u32, tuning_want
     };
     let memcached = SETTINGS.iter().map(|&(name, default)| (name.to_string(), value(name, default)));
     memcached.chain(own_settings(options)).chain([("pbcache_tuning_wanting".to_string(), tuning_wanting.to_string())]).collect()
+}
+
+/// Completes `stats settings`.
+pub(super) fn with_script_limits(mut lines: Lines, runs: &Runs) -> Lines {
+    lines.push(("pbcache_script_seconds".into(), (runs.limit_ms.load(Relaxed) / 1000).to_string()));
+    lines.push(("pbcache_script_memory".into(), (runs.memory_bytes.load(Relaxed) >> 20).to_string()));
+    lines
 }
 
 /// Our options by the names of the command line. A value is one word: programs that read `stats` take no more.
@@ -636,13 +645,15 @@ mod tests {
     fn every_option_is_shown_in_settings_or_by_memcacheds_name() {
         let lines = super::super::storage::with_settings(settings(&options(), 0, 0, 0), &Default::default());
         let lines = super::super::tls::with_settings(lines, &Default::default());
+        let lines =
+            with_script_limits(crate::node::users::figures::with_settings(lines, &Default::default()), &Default::default());
         let hidden = table::ROWS
             .iter()
             .map(|row| row.name)
             .filter(|name| lines.iter().all(|(key, _)| key != &format!("pbcache_{name}")));
         let by_memcached = "port ip unix_socket unix_mask listen_backlog max_item_size conn_limit idle_timeout disable_evictions protocol \
             disable_cas disable_flush_all disable_dumping disable_watch enable_shutdown verbose udp_port max_reqs_per_event delimiter \
-            slab_growth_factor slab_min_size memory_file";
+            slab_growth_factor slab_min_size memory_file enable_sasl";
         // Of the process, seen in the system; or without effect.
         let elsewhere = "config pidfile daemon user lock_memory enable_coredumps disable_tuning_hint license enable_largepages napi_ids extended";
         let mut expected: Vec<&str> = by_memcached.split_whitespace().chain(elsewhere.split_whitespace()).collect();
