@@ -275,10 +275,17 @@ fn flags_of(name: &str, access: &Access, words: &[&[u8]]) -> Vec<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::query::{Absent, Cluster, Query};
 
-    /// Every command by its group, with its subcommands in brackets.
+    /// Every command that is served, by its group, with its subcommands in brackets.
     fn table() -> String {
-        let rows = rows(crate::types::built_in());
+        let mut rows = rows(crate::types::built_in());
+        rows.retain(|row| {
+            !matches!(
+                definitions::query_of(row.name),
+                Some(Query::Absent(Absent::Refused(_)) | Query::Cluster(Cluster::Change))
+            )
+        });
         let mut lines = String::from("| | commands |\n|---|---|\n");
         for (group, title) in GROUPS {
             let own = rows.iter().filter(|row| row.group == group && !row.name.contains('|'));
