@@ -19,6 +19,12 @@ fn allowance(memory_mb: usize, cores: usize) -> usize {
     (memory_mb << 20) + limits::beside_memory_bytes(cores)
 }
 
+/// The allowance is for the release build, whose code takes 9 MiB. That of the tests' build takes 15, and counts as 12.
+fn resident_bytes(server: &Server) -> usize {
+    let excess_bytes = server.code_bytes().saturating_sub(12 << 20);
+    server.resident_bytes() - excess_bytes
+}
+
 fn fill(client: &mut Client, prefix: &str, count: usize, value_bytes: usize) {
     let value = "v".repeat(value_bytes);
     let batch = (256 << 10) / (value_bytes + 64) + 1;
@@ -39,7 +45,7 @@ fn ten_times_as_much_as_fits_stays_within_the_budget() {
         let mut most = 0;
         for part in 0..10 {
             fill(&mut client, &format!("part{part}:"), count / 10, value_bytes);
-            most = most.max(server.resident_bytes());
+            most = most.max(resident_bytes(&server));
         }
         assert!(most < allowance(64, cores), "{value_bytes} B values: {} MiB", most >> 20);
         let held: usize = client.stat("", "bytes").parse().unwrap();
@@ -70,7 +76,7 @@ fn a_full_node_takes_every_store_whatever_the_sizes() {
                 client.send(requests);
                 client.expect("STORED\r\n".repeat(8));
             }
-            most = most.max(server.resident_bytes());
+            most = most.max(resident_bytes(&server));
             let held: usize = client.stat("", "bytes").parse().unwrap();
             let share = held as f64 / (memory_mb << 20) as f64;
             assert!(
@@ -94,7 +100,7 @@ fn a_full_node_takes_every_store_whatever_the_sizes() {
 fn a_hundred_and_twenty_eight_cores_keep_to_their_part_of_memory() {
     let (cores, memory_mb) = (128usize, 256usize);
     let server = Server::start(&["--cores", &cores.to_string(), "--memory_size", &memory_mb.to_string()]);
-    assert!(server.resident_bytes() < cores * limits::CORE_BYTES / 2 + limits::PROCESS_BYTES, "nobody has asked for anything");
+    assert!(resident_bytes(&server) < cores * limits::CORE_BYTES / 2 + limits::PROCESS_BYTES, "nobody has asked for anything");
     // Every core to every other, more than full, and each receive buffer used.
     let mut clients: Vec<Client> = (0..2 * cores).map(|_| server.connect()).collect();
     let value = "v".repeat(1000);
@@ -106,7 +112,7 @@ fn a_hundred_and_twenty_eight_cores_keep_to_their_part_of_memory() {
             client.send(requests.collect::<String>());
             client.expect("STORED\r\n".repeat(64));
         }
-        most = most.max(server.resident_bytes());
+        most = most.max(resident_bytes(&server));
     }
     // Clients that do not take what they ask for, and requests that do not end.
     let many: String = (0..100).map(|i| format!(" 0:{i} 1:{i}")).collect();
@@ -118,7 +124,7 @@ fn a_hundred_and_twenty_eight_cores_keep_to_their_part_of_memory() {
     }
     for _ in 0..20 {
         clients[0].ask("mn\r\n", "MN\r\n");
-        most = most.max(server.resident_bytes());
+        most = most.max(resident_bytes(&server));
         std::thread::sleep(Duration::from_millis(50));
     }
     assert!(most < allowance(memory_mb, cores), "{} MiB of {}", most >> 20, allowance(memory_mb, cores) >> 20);
