@@ -140,10 +140,11 @@ fn run(work: &mut Work<'_>, key: &[u8], sort: &Sort<'_>) -> Result<Done, Fault> 
     let rows = rows.get(sort.offset..).unwrap_or_default();
     let rows = &rows[..rows.len().min(sort.count.unwrap_or(usize::MAX))];
 
-    let (mut results, mut bytes) = (Vec::new(), 0);
+    // A few thousand patterns would multiply a collection beyond any memory.
+    let (mut results, mut bytes) = (Vec::new(), rows.len() * (sort.gets.len() - 1) * size_of::<Option<Range<usize>>>());
     for (row, pattern) in rows.iter().flat_map(|row| sort.gets.iter().map(move |pattern| (row, pattern))) {
         let result = texts.look_up(work.keys, pattern, &row.element)?;
-        bytes += 1 + result.as_ref().map_or(0, Range::len);
+        bytes += result.as_ref().map_or(0, Range::len);
         if bytes > 2 * texts.bytes_max {
             return Err(Fault::TooLarge);
         }
