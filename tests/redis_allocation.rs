@@ -34,6 +34,14 @@ const REQUESTS: [&str; 12] = [
     "ZSCORE board ann\r\n",
 ];
 
+fn session_and_engine() -> (Session, Engine) {
+    let arena = Arena::new(8 << 20, 8 << 20, 1).unwrap();
+    let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };
+    let mut engine = Engine::with_secret(options, arena, [1, 2]);
+    engine.serve(types::built_in());
+    (Session::new(protocol::Options { registry: types::built_in(), ..protocol::Options::default() }), engine)
+}
+
 fn drive(session: &mut Session, engine: &mut Engine, requests: &[impl AsRef<str>], now: Timestamp, output: &mut Buffer) {
     for request in requests.iter().map(AsRef::as_ref) {
         let Step::Command { command, framing, .. } = session.step(request.as_bytes()) else {
@@ -49,11 +57,7 @@ fn drive(session: &mut Session, engine: &mut Engine, requests: &[impl AsRef<str>
 
 #[test]
 fn usual_commands_allocate_nothing() {
-    let arena = Arena::new(8 << 20, 8 << 20, 1).unwrap();
-    let options = Options { item_bytes_max: 1 << 20, core: 0, cores: 1, eviction_disabled: false, replication: None };
-    let mut engine = Engine::with_secret(options, arena, [1, 2]);
-    engine.serve(types::built_in());
-    let mut session = Session::new(protocol::Options { registry: types::built_in(), ..protocol::Options::default() });
+    let (mut session, mut engine) = session_and_engine();
     let (mut output, mut now) = (Buffer::with_capacity(4096), Timestamp::from_seconds(1_700_000_000));
     let mut rounds = |count: u32, output: &mut Buffer| {
         for round in 0..count {
@@ -69,6 +73,21 @@ fn usual_commands_allocate_nothing() {
     let before = counting::allocations();
     rounds(20_000, &mut output);
     assert_eq!(counting::allocations() - before, 0);
+}
+
+/// Symptom: under BullMQ the thread of channels took a sixth of the CPU time. Cause: every write of a script made a keyspace event, though
+/// nobody listened. Cure: `Keys::tells_events`.
+#[test]
+fn the_writes_of_a_script_make_no_events_for_nobody() {
+    let (mut session, mut engine) = session_and_engine();
+    let (mut output, now) = (Buffer::with_capacity(4096), Timestamp::from_seconds(1_700_000_000));
+    let requests = ["EVAL redis.call('incr',KEYS[1]);return(redis.call('del',KEYS[1])) 1 k\r\n"; 2000];
+    drive(&mut session, &mut engine, &requests, now, &mut output);
+    let before = counting::allocations();
+    drive(&mut session, &mut engine, &requests, now, &mut output);
+    let count = counting::allocations() - before;
+    assert!(count < 500, "{count}");
+    assert_eq!(output.bytes, b":1\r\n");
 }
 
 /// A part of a long value is read and written where it lies: in its record, in pages, in memory of its own. Who still reads the old value

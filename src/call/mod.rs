@@ -282,6 +282,11 @@ pub trait Keys {
         false
     }
 
+    /// Whether anybody listens to keyspace events. Transactions and scripts have a list of events in any case, for their messages.
+    fn tells_events(&self) -> bool {
+        true
+    }
+
     /// Length of the longest value that `put` takes, in bytes. Asked before a value is made that a client names the length of.
     fn value_bytes_max(&self) -> usize {
         limits::ITEM_BYTES_MAX
@@ -389,7 +394,7 @@ impl Work<'_> {
 
     #[inline(never)]
     fn push_event(&mut self, class: u8, name: &'static str, key: &[u8]) {
-        if let Some(events) = &mut self.events {
+        if let Some(events) = self.events.as_mut().filter(|_| self.keys.tells_events()) {
             events.push(Event { class, name, database: self.keys.database(), key: key.into() });
         }
     }

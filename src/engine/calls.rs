@@ -640,6 +640,10 @@ impl Keys for Here<'_> {
         self.engine.options.replication.is_some() || self.engine.follows_changes()
     }
 
+    fn tells_events(&self) -> bool {
+        self.engine.listeners.wants_events()
+    }
+
     fn value_bytes_max(&self) -> usize {
         (self.engine.options.item_bytes_max as usize).saturating_sub(limits::item_total_bytes(limits::KEY_BYTES_MAX, 0))
     }
