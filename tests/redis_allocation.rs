@@ -81,7 +81,8 @@ fn usual_commands_allocate_nothing() {
 fn the_writes_of_a_script_make_no_events_for_nobody() {
     let (mut session, mut engine) = session_and_engine();
     let (mut output, now) = (Buffer::with_capacity(4096), Timestamp::from_seconds(1_700_000_000));
-    let requests = ["EVAL redis.call('incr',KEYS[1]);return(redis.call('del',KEYS[1])) 1 k\r\n"; 2000];
+    let script = "redis.call('incr', KEYS[1]) return redis.call('del', KEYS[1])";
+    let requests = vec![format!("*4\r\n$4\r\nEVAL\r\n${}\r\n{script}\r\n$1\r\n1\r\n$1\r\nk\r\n", script.len()); 2000];
     drive(&mut session, &mut engine, &requests, now, &mut output);
     let before = counting::allocations();
     drive(&mut session, &mut engine, &requests, now, &mut output);
