@@ -27,6 +27,8 @@ pub struct Load {
 fn work(ring: &Ring, nodes: &[usize], prefix: &str, stop: &AtomicBool) -> Load {
     let mut clients: Vec<_> = nodes.iter().map(|&node| ring.connect(node)).collect();
     let mut load = Load::default();
+    // An increment that ended with an error may have been executed or not. One that was answered must count.
+    let (mut expected, mut uncertain) = (0, 0);
     for number in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -45,11 +47,17 @@ fn work(ring: &Ring, nodes: &[usize], prefix: &str, stop: &AtomicBool) -> Load {
             }
         }
         let counter = clients[number % count].line(&format!("incr {prefix}count 1\r\n"));
-        let expected = number.to_string();
         if number == 0 {
             assert_eq!(clients[0].line(&format!("set {prefix}count 0 0 1\r\n0\r\n")), "STORED");
-        } else if counter != expected {
-            load.wrong.push((Instant::now(), format!("incr: {counter}, and not {expected}")));
+            continue;
+        }
+        expected += 1;
+        match counter.parse::<usize>() {
+            Ok(count) if (expected - uncertain..=expected).contains(&count) => (expected, uncertain) = (count, 0),
+            answer => {
+                uncertain += usize::from(answer.is_err());
+                load.wrong.push((Instant::now(), format!("incr: {counter}, and not {expected}")));
+            }
         }
     }
     load

@@ -45,7 +45,8 @@ fn until_half(ring: &Ring, asked: usize, node: usize) {
 fn only_just_after(load: &Load, died: Instant) {
     let last = load.wrong.iter().map(|(at, _)| at.saturating_duration_since(died)).max().unwrap_or_default();
     let before = load.wrong.iter().find(|(at, _)| *at < died);
-    assert!(before.is_none() && last < Duration::from_secs(3), "errors go on for {last:?}: {:?}", load.wrong.last());
+    let ends = (load.wrong.first(), load.wrong.last());
+    assert!(before.is_none() && last < Duration::from_secs(3), "errors go on for {last:?}: {ends:?}");
 }
 
 /// Two join at once, and leave again; nobody feels it.
