@@ -325,6 +325,8 @@ fn a_failed_sync_is_healed_by_a_new_generation() {
     let first = site.paths("log", "");
     // A round fails the sync if it comes between the write and that sync, which are a second apart.
     until(|| {
+        // The state of the last round may have been read while some core still refused writes.
+        until(|| (0..64).all(|number| run.say(&format!("SET probe{number} 1")) == "+OK"));
         run.fill("a");
         until(|| run.stat("unsynced_bytes") == "0");
         site.switch("fail", true);
