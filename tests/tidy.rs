@@ -38,12 +38,14 @@ const FLOORS: &[&[&str]] = &[
         "placement",
         "sync",
         "users",
+        "upstream",
     ],
     &["protocol", "engine", "types", "peer", "membership", "storage"],
     &["cluster"],
     &["shard"],
     &["runtime"],
     &["node"],
+    &["embed"],
 ];
 /// The floor whose modules are strangers to each other.
 const SIBLINGS: usize = 1;
