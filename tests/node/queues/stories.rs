@@ -174,13 +174,16 @@ pub fn another_type_leaves_a_client_waiting(worker_node: &str, producer_node: &s
     let mut producer = Redis::connect(producer_node);
     let waits = ["BLPOP one two 0", "BZPOPMIN one 0", "BLPOP one 0", "BLMOVE three text LEFT LEFT 0"];
     let [mut either, mut set, mut list, mut mover] = waits.map(|wait| Redis::waiting(worker_node, wait));
-    assert_eq!(producer.ask("SET one x; GET one; RPUSH two a"), "OK; x; 1");
+    assert_eq!(producer.ask("SET one x; GET one"), "OK; x");
+    assert_eq!(producer.ask("RPUSH two a"), "1");
     assert_eq!(either.answer(), "two a");
     assert_eq!(producer.ask("RPUSH new b; RENAME new one"), "1; OK");
     assert_eq!(list.answer(), "one b");
     assert_eq!(producer.ask("ZADD one 1 c"), "1");
     assert_eq!(set.answer(), "one c 1");
-    assert_eq!(producer.ask("SET text x; RPUSH three d"), "OK; 1");
+    // One after the other: in a ring, a pipeline keeps its order only for each key.
+    assert_eq!(producer.ask("SET text x"), "OK");
+    assert_eq!(producer.ask("RPUSH three d"), "1");
     assert!(mover.answer().starts_with("WRONGTYPE"));
     assert_eq!(producer.ask("LPOP three"), "d");
 }
