@@ -47,11 +47,13 @@
 //!
 //! On the path of a local get there is no lock, no allocation, no log line, no clock reading (one per turn) and no system call
 //! of its own. No module below `runtime` knows a socket, a clock or a thread. No byte from a client reaches a panic.
+// Without the program, much that only it calls is left over.
+#![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
 
 /// Gives a module the names that it had in earlier releases: see `compat`.
 macro_rules! old_paths {
     ($($module:ident)::*) => {
-        #[cfg(not(test))]
+        #[cfg(all(feature = "program", not(test)))]
         #[doc(hidden)]
         pub use crate::compat$(::$module)*::*;
     };
@@ -62,7 +64,7 @@ pub mod buffer;
 pub mod call;
 pub mod cluster;
 pub mod command;
-#[cfg(not(test))]
+#[cfg(all(feature = "program", not(test)))]
 mod compat;
 pub mod engine;
 pub mod key;

@@ -53,13 +53,16 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
-    let (options, scripts, mut keeper) = (config.options.clone(), config.scripts, Keeper::open(config)?);
+    let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
+    let mut keeper = Keeper::open(config)?;
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
-    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, io)?;
+    let key = ring::key(&options)?;
+    let _tls = tls.require(key);
+    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
-    let shared = shared(&options, plan.as_ref().map_or(0, |_| limits::BOARD_PEERS_MAX), view.is_some(), is_cluster);
+    let shared = shared(&options, plan.as_ref(), is_cluster, is_embedded);
     scripts.apply(&shared.services.scripts.runs);
     users.install(&shared.services.users, view.is_some())?;
     let listening = tls.configure(&shared, &options);
@@ -80,43 +83,104 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     };
     let (inboxes, threads, drained) = starter.start_cores(&mut keeper, &sockets)?;
     let cores = Cores { inboxes, shared };
-    let (persistence, memory_file) = (keeper.persistence(), keeper.memory_file.take());
-    let handover = Handover { keeper: keeper.spawn(cores.clone())?, drained, memory_file, sockets };
-    meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
-    tls::start(&cores.shared, &cores.inboxes)?;
-    process::write_port_file(&options);
-    let (tuning_hint, findings) = look_at_machine(&options);
-    let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting).count();
+    let mut node = Node {
+        handover: Handover { keeper: None, drained, memory_file: keeper.memory_file.take(), sockets, _tls },
+        published: Arc::new(RingState::new(view).with_caller(plan.as_ref().map(|plan| plan.caller(&arena)), &cores)),
+        is_front: options.weight == Some(0),
+        is_listed: !options.ringnodes.is_empty() && options.joins.is_empty(),
+        cores,
+        threads,
+        control: None,
+        admin: None,
+        listening,
+        tuning_hint: None,
+    };
+    meet.iter().for_each(|meet| drop(meet.send(node.cores.clone())));
     let memory = Memory { arena, reserve_bytes };
-    let caller = plan.as_ref().map(|plan| plan.caller(&memory.arena));
-    let published = Arc::new(RingState::new(view).with_caller(caller.clone(), &cores));
-    channels::start(requests.channels, cores.clone(), published.clone(), caller.clone())?;
-    let (actions_sender, actions) = unbounded();
-    let ways = ControlHandle { cores: cores.clone(), actions: actions_sender };
-    let cross_node =
-        transactions::start_with(requests.together, ways.clone(), registry, published.clone(), &options, persistence.clone())?;
-    let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
-    start_members(requests.members, begin, cores.clone(), published.clone(), &options)?;
-    let facts = Arc::new(Facts {
-        shared: cores.shared.clone(),
-        memory: memory.clone(),
-        options: reported(options.clone(), admin.is_some()),
-        published: published.clone(),
-        io,
-        findings,
-        started: cores.shared.clock.now(),
-    });
-    let keyspace = Keyspace { cores: cores.clone(), published: published.clone(), caller: caller.clone(), registry };
-    if plan.is_some() {
-        peer_questions::start(requests.facts, facts.clone(), keyspace.clone(), channels_sender)?;
+    let rest =
+        ControlPlane { options, settings, registry, io, plan, in_ring, memory, keeper, admin, requests, channels_sender };
+    match rest.start(&mut node) {
+        Ok(()) => Ok(node),
+        // The program goes on, and must get its ports and its memory back.
+        Err(error) if is_embedded => {
+            node.stop();
+            Err(error)
+        }
+        Err(error) => Err(error),
     }
-    let admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
-    let (is_front, is_listed) = (options.weight == Some(0), !options.ringnodes.is_empty() && options.joins.is_empty());
-    let redis = RedisState::new(registry, keyspace, cross_node);
-    let control = Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
-    let (control, endings) = (Some(start_control(control, &settings, requests.control, actions)?), published.clone());
-    handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))?;
-    Ok(Node { cores, threads, control, admin, handover, published, is_front, is_listed, listening, tuning_hint })
+}
+
+/// The parts of a node that start when its cores listen.
+struct ControlPlane {
+    options: Options,
+    /// `--redis_config`.
+    settings: Vec<(String, String)>,
+    registry: &'static Registry,
+    io: IoBackend,
+    plan: Option<RingPlan>,
+    in_ring: Budget,
+    memory: Memory,
+    keeper: Keeper,
+    admin: Option<admin::Prepared>,
+    requests: Requests,
+    channels_sender: Sender<ControlRequest>,
+}
+
+impl ControlPlane {
+    fn start(self, node: &mut Node) -> Result<(), StartError> {
+        let Self { options, settings, registry, io, plan, in_ring, memory, keeper, admin, requests, channels_sender } = self;
+        let (cores, published, persistence) = (&node.cores, &node.published, keeper.persistence());
+        let caller = published.caller().cloned();
+        node.handover.keeper = keeper.spawn(cores.clone())?;
+        tls::start(&cores.shared, &cores.inboxes)?;
+        claim_process(cores, &options, published);
+        let (tuning_hint, findings) = look_at_machine(&options);
+        node.tuning_hint = tuning_hint;
+        let wanting = findings.iter().filter(|finding| finding.state == host::State::Wanting).count();
+        channels::start(requests.channels, cores.clone(), published.clone(), caller.clone())?;
+        let (actions_sender, actions) = unbounded();
+        let ways = ControlHandle { cores: cores.clone(), actions: actions_sender };
+        let cross_node = transactions::start_with(
+            requests.together,
+            ways.clone(),
+            registry,
+            published.clone(),
+            &options,
+            persistence.clone(),
+        )?;
+        let begin = plan.as_ref().and_then(|plan| plan.begin(&options, (memory.arena.clone(), in_ring.arena_bytes)));
+        start_members(requests.members, begin, cores.clone(), published.clone(), &options)?;
+        let facts = Arc::new(Facts {
+            shared: cores.shared.clone(),
+            memory: memory.clone(),
+            options: reported(options.clone(), admin.is_some()),
+            published: published.clone(),
+            io,
+            findings,
+            started: cores.shared.clock.now(),
+        });
+        let keyspace = Keyspace { cores: cores.clone(), published: published.clone(), caller: caller.clone(), registry };
+        if plan.is_some() {
+            peer_questions::start(requests.facts, facts.clone(), keyspace.clone(), channels_sender)?;
+        }
+        node.admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
+        let redis = RedisState::new(registry, keyspace, cross_node);
+        let control =
+            Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
+        node.control = Some(start_control(control, &settings, requests.control, actions)?);
+        let endings = published.clone();
+        node.handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))
+    }
+}
+
+/// What a node does to its process, unless that belongs to another program.
+fn claim_process(cores: &Cores, options: &Options, published: &RingState) {
+    if cores.shared.services.is_embedded {
+        // Whoever has taken the endings gets no signal.
+        return drop(published.endings());
+    }
+    process::write_port_file(options);
+    published.view().inspect(|view| preflight::allow_links(options.cores, options.conn_limit, view.others().count()));
 }
 
 /// Starts the control thread, with `--redis_config` in effect before its first request.
@@ -136,7 +200,10 @@ fn start_control(
 fn check(config: &Config) -> Result<IoBackend, StartError> {
     let options = &config.options;
     config::check(config)?;
-    preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?;
+    match config.is_embedded {
+        true => preflight::check_limits(options.cores).map_err(StartError)?,
+        false => preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?,
+    }
     let io = preflight::choose_io(options.io).map_err(StartError)?;
     Budget::new(options, false)?;
     config.memory_file().map(MemoryFile::check).transpose()?;
@@ -145,7 +212,7 @@ fn check(config: &Config) -> Result<IoBackend, StartError> {
         let is_plain = |path: &&Path| path.is_file() || !path.exists();
         ring::secret::read_file(options.cluster_secret_file.as_deref().filter(is_plain))?;
         if options.admin.address.port() != 0 && options.admin.token_file.as_deref().is_some_and(|path| is_plain(&path)) {
-            admin::guard::Guard::new(options)?;
+            admin::check(options)?;
         }
         disk::check(config).map_err(StartError)?;
     }
@@ -161,8 +228,12 @@ fn reported(mut options: Options, has_admin: bool) -> Options {
 }
 
 /// The ring of a node, how its memory is divided, and how that would be in a ring.
-fn plan_ring(options: &Options, io: IoBackend) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
-    let plan = ring::plan(options)?;
+fn plan_ring(
+    options: &Options,
+    key: Option<[u8; 32]>,
+    io: IoBackend,
+) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
+    let plan = ring::plan_with(options, key)?;
     seed_collections(options, plan.as_ref());
     let is_ring = plan.as_ref().is_some_and(|plan| plan.view.is_some());
     if is_ring && io == IoBackend::Streams {
@@ -170,9 +241,6 @@ fn plan_ring(options: &Options, io: IoBackend) -> Result<(Option<RingPlan>, Budg
             "a ring of nodes needs Linux 6.1 or later and io_uring; start without --ringnode and --join, or leave --io at auto."
                 .into(),
         ));
-    }
-    if let Some(view) = plan.as_ref().and_then(|plan| plan.view.as_ref()) {
-        preflight::allow_links(options.cores, options.conn_limit, view.others().count());
     }
     let budget = Budget::new(options, is_ring)?;
     // What it becomes when others join.
@@ -206,9 +274,11 @@ fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, Start
         .map_err(|error| StartError(format!("--memory_size {} cannot be mapped ({error}); lower it.", options.memory_mb)))
 }
 
-/// What the cores share, with room for what is known of so many other nodes.
-fn shared(options: &Options, peers: usize, is_ring: bool, is_cluster: bool) -> Arc<Shared> {
-    let services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
+/// What the cores share.
+fn shared(options: &Options, plan: Option<&RingPlan>, is_cluster: bool, is_embedded: bool) -> Arc<Shared> {
+    let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
+    let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
+    services.is_embedded = is_embedded;
     services.channels.monitors.are_disabled.store(options.watch_disabled, Ordering::Relaxed);
     Arc::new(Shared {
         clock: Clock::default(),
@@ -308,7 +378,10 @@ struct Starter<'a> {
 impl Starter<'_> {
     /// Starts the threads, has them load their items, and only then lets them listen: clients would hang in the backlog.
     fn start_cores(self, keeper: &mut Keeper, sockets: &Sockets) -> Result<Started, StartError> {
-        let cpus = preflight::assign_cpus(self.options.cores);
+        let cpus = match self.shared.services.is_embedded {
+            true => vec![None; self.options.cores.into()],
+            false => preflight::assign_cpus(self.options.cores),
+        };
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
         let (mut loading, mut drained, restored) = (Stage::default(), Stage::default(), Restored::default());

@@ -21,6 +21,7 @@
 //! Lives here: [`Node`], from readiness to its stop. Not here: the path of a request (`runtime`).
 #![allow(clippy::disallowed_methods)]
 
+#[cfg_attr(not(feature = "admin"), path = "admin/absent.rs")]
 pub mod admin;
 mod assembly;
 pub mod control;
@@ -32,6 +33,7 @@ pub mod redis;
 pub mod ring;
 pub mod start;
 mod state;
+#[cfg(feature = "program")]
 pub mod tools;
 mod users;
 
@@ -50,6 +52,7 @@ use self::start::start_thread;
 pub use self::start::{NOT_STARTED, StartError, log_level};
 use crate::call::Registry;
 use crate::runtime::core::ToCore;
+use crate::runtime::tls::nodes::Requirement;
 use crate::{limits, protocol, types};
 
 old_paths!(node);
@@ -81,6 +84,8 @@ struct Handover {
     drained: disk::Stage,
     memory_file: Option<disk::MemoryFile>,
     sockets: Arc<start::listeners::Sockets>,
+    /// With `--cluster_tls`, until the last word with another node.
+    _tls: Option<Requirement>,
 }
 
 impl Node {
@@ -199,7 +204,7 @@ impl Node {
     pub fn try_stop(mut self) -> Result<(), String> {
         self.leave();
         self.hand_out();
-        let Handover { keeper, drained, memory_file, sockets } = self.handover;
+        let Handover { keeper, drained, memory_file, sockets, _tls } = self.handover;
         let keeper = keeper.and_then(disk::Running::stop);
         for core in 0..self.threads.len() {
             self.cores.send(core, ToCore::Drain);

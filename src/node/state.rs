@@ -213,9 +213,11 @@ impl NodeState {
         self.verbosity
     }
 
-    /// Sets the level of the process's log.
+    /// Sets the level of the process's log, unless the node is embedded.
     pub fn set_verbosity(&mut self, level: u32) {
         self.verbosity = level;
-        log::set_max_level(log_level(level));
+        if !self.cores.shared.services.is_embedded {
+            log::set_max_level(log_level(level));
+        }
     }
 }

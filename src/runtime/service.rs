@@ -115,6 +115,8 @@ pub struct Services {
     pub(crate) disk_trouble: Mutex<Option<String>>,
     /// The certificate, and which listeners speak TLS.
     pub(crate) tls: Tls,
+    /// As `Config::is_embedded`.
+    pub(crate) is_embedded: bool,
 }
 
 /// In place of an idle timeout: `--idle_timeout` holds.
@@ -140,6 +142,7 @@ impl Services {
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),
             tls: Tls::default(),
+            is_embedded: false,
         }
     }
 

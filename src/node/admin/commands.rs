@@ -10,9 +10,9 @@ use std::time::Duration;
 use crossbeam_channel::{Sender, bounded};
 
 use super::App;
+use super::copies::{core_with, travelling};
 use crate::buffer::Buffer;
 use crate::command::{Command, Reply, Value, Verb};
-use crate::key::{self, Key};
 use crate::limits;
 use crate::node::control::patiently;
 use crate::node::options::Options;
@@ -35,12 +35,6 @@ pub(super) fn set(app: &App, key: Vec<u8>, value: Vec<u8>, ttl_s: u32) -> Option
     // Beyond 30 days an exptime is a date.
     let since_s = if i64::from(ttl_s) > Exptime::RELATIVE_MAX { app.facts.shared.clock.now().seconds().0 } else { 0 };
     ask(app, &Request { line: b"ms k 0\r\n\r\n", key, value, exptime: Exptime(since_s.saturating_add(ttl_s).into()) })
-}
-
-/// The core of this node that has a key.
-pub(super) fn core_with(options: &Options, key: &[u8]) -> usize {
-    let bucket = key::bucket_of(travelling(key).hash, options.buckets);
-    key::core_of(bucket, options.buckets, options.cores).into()
 }
 
 #[derive(Clone)]
@@ -91,10 +85,4 @@ fn submit(core: &mut Core, options: &Options, request: &Request, sender: Sender<
     protocol::encode(&framing, &request.key, &reply, &mut output);
     _ = sender.send(output.flatten());
     true
-}
-
-/// A stored key by database and name, for another node reads plain bytes as a name of database 0. Bytes that name no database are such a name.
-fn travelling(stored: &[u8]) -> Key<'_> {
-    let (place, name) = key::database_of(stored);
-    Key::named(name, place).unwrap_or_else(|| Key::from_client(stored))
 }

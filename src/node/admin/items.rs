@@ -20,13 +20,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::api::{asked, json_of, key_of, number_of, parameter, silent};
-use super::commands::{self, core_with};
-use super::{App, others, problem};
+pub use super::copies::copy_here;
+use super::{App, commands, others, problem};
 use crate::engine::Cursor;
-use crate::key::Key;
 use crate::limits;
 use crate::node::control::Cores;
-use crate::node::options::Options;
 use crate::observe::top::TopKey;
 use crate::runtime::core::Core;
 
@@ -295,17 +293,6 @@ fn read_item(mut reader: impl BufRead) -> io::Result<Option<Item>> {
         is_text,
         is_whole,
     }))
-}
-
-/// This node's own copy of a key, tombstones included, without its value; JSON's null where there is none. `None` if the core does not answer.
-pub fn copy_here(options: &Options, cores: &Cores, key: &[u8]) -> Option<Value> {
-    let (core, key) = (core_with(options, key), key.to_vec());
-    cores.ask_one(core, move |core| {
-        let now = core.context.now;
-        let Some(copy) = core.context.shard.engine.copy_of(&Key::new(&key), now) else { return Value::Null };
-        json!({ "version": copy.version.bits().to_string(), "written_unix_ms": copy.version.given_at().unix_ms, "size_bytes": copy.value.len(),
-            "flags": copy.client_flags, "ttl_s": copy.expiry.remaining(now.seconds()), "is_deleted": copy.tombstone, "is_stale": copy.stale })
-    })
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ pub mod api;
 mod audit;
 pub mod clients;
 mod commands;
+mod copies;
 pub mod events;
 pub mod exporter;
 pub mod facts;
@@ -156,6 +157,11 @@ pub fn prepare(options: &Options) -> Result<Option<Prepared>, StartError> {
         }
         Err(error) => Err(cannot_listen(admin.address, &error)),
     }
+}
+
+/// Reads the token's file, where that can be done twice.
+pub(super) fn check(options: &Options) -> Result<(), StartError> {
+    Guard::new(options).map(drop)
 }
 
 fn cannot_listen(address: SocketAddr, error: &io::Error) -> StartError {

@@ -8,14 +8,14 @@
 //! A question may take long, and no message waits for it. Sleeps until it is asked.
 //! Tells figures, names of keys, and of a key its version, size and times, never a value.
 //!
-//! Lives here: the answering side. Not here: who asks (`admin::others`), what is told (`admin::overview`, `admin::items`).
+//! Lives here: the answering side. Not here: who asks (`admin::others`), what is told (`admin::overview`, `admin::copies`).
 
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::facts::Facts;
-use super::{items, overview};
+use super::{copies, overview};
 use crate::limits::{FACTS_QUESTIONS_MAX, ITEM_KEY_BYTES_MAX};
 use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, PATIENCE};
@@ -73,7 +73,7 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
     let told = match MemberVerb::of(request.verb) {
         Some(MemberVerb::Facts) => serde_json::to_vec(&overview::report(facts)).map_err(|error| error.to_string()),
         Some(MemberVerb::Copy) if request.value.len() <= ITEM_KEY_BYTES_MAX => {
-            let copy = items::copy_here(&facts.options, cores, &request.value);
+            let copy = copies::copy_here(&facts.options, cores, &request.value);
             copy.map(|copy| copy.to_string().into_bytes()).ok_or_else(|| "a core does not answer".into())
         }
         Some(MemberVerb::Keys) if *request.value == *syncs::QUESTION => sync_cores(cores, PATIENCE).map(|()| Vec::new()),

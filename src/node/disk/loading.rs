@@ -53,10 +53,13 @@ pub(super) fn load<S: Source>(
     let (old, new) = (old.clone(), keeper.layout());
     let load = Arc::new(Load { open, old, new, moves, published: published.clone(), is_cancelled: false.into() });
     let (of_cores, mut looks_count) = (load.clone(), 0u64);
+    let is_embedded = keeper.config.is_embedded;
     let mut watch = || {
         load.is_cancelled.fetch_or(signals::is_pending(), Relaxed);
         let text = progress(&published.loading().unwrap_or_default());
-        supervisor::status(&text);
+        if !is_embedded {
+            supervisor::status(&text);
+        }
         if looks_count.is_multiple_of(LOOKS_PER_LINE) {
             log::warn!("{text}");
         }
@@ -68,7 +71,7 @@ pub(super) fn load<S: Source>(
     )?;
     let loads: Vec<_> =
         loads.into_iter().collect::<Option<_>>().ok_or("a signal has ended this node while it loaded its items.")?;
-    if looks_count > 0 {
+    if looks_count > 0 && !is_embedded {
         supervisor::status("");
     }
     published.node().recovery = report(&loads, started);

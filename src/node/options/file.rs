@@ -176,7 +176,7 @@ fn parse_named(parser: &mut Command, name: &str, values: &[String]) -> Result<Ve
         _ => format!("--{name}"),
     };
     match mistakes::row_of(&option) {
-        Some(row) if row.value().is_empty() => Ok(vec![Setting::new(row.name, switch_count(row, values)?)]),
+        Some(row) if row.value().is_empty() => Ok(vec![Setting::new(row.name, settings::switch_count(row, values)?)]),
         Some(row) if !values.is_empty() => parse_words(parser, vec![format!("{option}={}", one_value(row, values)?)]),
         // The parser has the sentences for an unknown name and a missing value.
         _ => parse_words(parser, vec![option]),
@@ -195,7 +195,7 @@ fn parse_words(parser: &mut Command, mut words: Vec<String>) -> Result<Vec<Setti
 fn one_value(row: &Row, values: &[String]) -> Result<String, String> {
     match (row.takes, row.bounds, values) {
         (Takes::Many(_), ..) => Ok(values.join(",")),
-        (_, Bounds::Words(words), [value]) => Ok(match boolean(value).filter(|_| words.contains(&"on")) {
+        (_, Bounds::Words(words), [value]) => Ok(match settings::boolean(value).filter(|_| words.contains(&"on")) {
             Some(is_on) => if is_on { "on" } else { "off" }.into(),
             None => value.to_ascii_lowercase(),
         }),
@@ -205,22 +205,6 @@ fn one_value(row: &Row, values: &[String]) -> Result<String, String> {
             "option --{} takes one value; put quotes around a value with spaces, and # before a comment.",
             row.name
         )),
-    }
-}
-
-fn switch_count(row: &Row, values: &[String]) -> Result<u8, String> {
-    let value = values.join(" ");
-    let count = if values.is_empty() { Some(1) } else { boolean(&value).map(u8::from) };
-    count
-        .or_else(|| value.parse().ok().filter(|_| row.takes == Takes::Count))
-        .ok_or_else(|| format!("option --{} has the value '{value}'; expected yes or no.", row.name))
-}
-
-fn boolean(value: &str) -> Option<bool> {
-    match value.to_ascii_lowercase().as_str() {
-        "yes" | "true" | "on" | "1" => Some(true),
-        "no" | "false" | "off" | "0" => Some(false),
-        _ => None,
     }
 }
 

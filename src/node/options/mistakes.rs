@@ -2,6 +2,7 @@
 //!
 //! Lives here: sentences for wrong words and values. Not here: relations of options (`options`), line numbers (`file`).
 
+#[cfg(feature = "program")]
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::Refusal;
@@ -42,6 +43,7 @@ pub(super) fn forgive(mut words: Vec<String>) -> Vec<String> {
 }
 
 /// clap's error about these words, as one sentence.
+#[cfg(feature = "program")]
 pub(super) fn refusal(error: &clap::Error, words: &[String]) -> Refusal {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => text.split_whitespace().next().unwrap_or_default(),

@@ -10,6 +10,7 @@
 
 mod addresses;
 mod disk;
+#[cfg(feature = "program")]
 mod file;
 pub(super) mod help;
 mod mistakes;
@@ -28,6 +29,7 @@ use ipnet::IpNet;
 
 pub use self::addresses::with_port;
 pub(crate) use self::disk::{DiskOptions, Durability};
+#[cfg(feature = "program")]
 use self::file::ConfigFile;
 use self::mistakes::{Mistake, conflict};
 use self::redis::RedisOptions;
@@ -54,6 +56,8 @@ pub struct Config {
     pub(crate) scripts: ScriptOptions,
     pub(crate) tls: TlsOptions,
     pub(crate) users: UserOptions,
+    /// The process belongs to another program: the node leaves its CPUs, limits, signals and log level alone.
+    pub(crate) is_embedded: bool,
 }
 
 /// The options of a node that keeps its items in memory only.
@@ -226,6 +230,7 @@ impl Config {
     ///
     /// # Errors
     /// [`Refusal`]: the first thing that is wrong, or text that was asked for.
+    #[cfg(feature = "program")]
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
         Self::parse_without(&[], words.into_iter().collect(), cpus)
     }
@@ -240,6 +245,14 @@ impl Config {
         self.disk.takeover.as_deref()
     }
 
+    /// Of a node inside another program, from names and values as a configuration file has them.
+    pub(crate) fn embedded(pairs: &[(String, String)]) -> Result<Self, String> {
+        let given = pairs.iter().map(|(name, value)| settings::of_embedded(name, value)).collect::<Result<Vec<_>, _>>()?;
+        let config = Self::checked(&Values(given.iter().collect()), 1).map_err(|mistake| mistake.sentence)?;
+        Ok(Self { is_embedded: true, ..config })
+    }
+
+    #[cfg(feature = "program")]
     fn parse_without(refused: &[&str], words: Vec<String>, cpus: usize) -> Result<Self, Refusal> {
         let words = mistakes::forgive(words);
         let mut parser = table::parser();
@@ -281,6 +294,7 @@ impl Config {
             scripts: ScriptOptions::checked(values, &mut options)?,
             tls: TlsOptions::checked(values, &mut options)?,
             users: UserOptions::checked(values, &mut options)?,
+            is_embedded: false,
             options,
         })
     }
@@ -294,6 +308,7 @@ impl From<Options> for Config {
             scripts: ScriptOptions::default(),
             tls: TlsOptions::default(),
             users: UserOptions::default(),
+            is_embedded: false,
             options,
         }
     }
@@ -304,6 +319,7 @@ impl Options {
     ///
     /// # Errors
     /// [`Refusal`]: the first thing that is wrong, an option that only a [`Config`] holds, or text that was asked for.
+    #[cfg(feature = "program")]
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
         let refused = [&disk::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, users::NAMES].concat();
         Config::parse_without(&refused, words.into_iter().collect(), cpus).map(|config| config.options)

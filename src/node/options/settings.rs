@@ -6,9 +6,10 @@
 //!
 //! Lives here: words to settings, memcached's `-o`. Not here: lines to words (`file`), the meaning of values (`values`).
 
+#[cfg(feature = "program")]
 use clap::Command;
 
-use super::table::{self, Extended, ROWS, Takes};
+use super::table::{self, Extended, ROWS, Row, Takes};
 use super::{Refusal, mistakes};
 
 /// One option with one value.
@@ -28,6 +29,7 @@ impl Setting {
 }
 
 /// The settings of a command line, whose first word is the program.
+#[cfg(feature = "program")]
 pub(super) fn parse(parser: &mut Command, words: &[String]) -> Result<Vec<Setting>, Refusal> {
     let matches = parser.try_get_matches_from_mut(words).map_err(|error| mistakes::refusal(&error, words))?;
     if let Some((short, name, reason)) = table::REFUSED.iter().find(|(_, name, _)| matches.value_source(name).is_some()) {
@@ -51,6 +53,38 @@ pub(super) fn parse(parser: &mut Command, words: &[String]) -> Result<Vec<Settin
     Ok(settings)
 }
 
+/// The setting that a program gives to its embedded node.
+pub(super) fn of_embedded(name: &str, value: &str) -> Result<Setting, String> {
+    let name = name.trim_start_matches("--");
+    let row = mistakes::row_of(&format!("--{name}"))
+        .ok_or_else(|| format!("option --{name} is unknown; `pbcache --help` lists the options."))?;
+    match row.takes {
+        _ if OF_PROCESS.contains(&row.name) => {
+            Err(format!("option --{} belongs to the program pbcache, not to a node inside another one; remove it.", row.name))
+        }
+        Takes::Nothing | Takes::Count => {
+            Ok(Setting::new(row.name, switch_count(row, Vec::from_iter((!value.is_empty()).then(|| value.into())).as_slice())?))
+        }
+        Takes::One(_) | Takes::Many(_) => Ok(Setting::new(row.name, value)),
+    }
+}
+
+pub(super) fn switch_count(row: &Row, values: &[String]) -> Result<u8, String> {
+    let value = values.join(" ");
+    let count = if values.is_empty() { Some(1) } else { boolean(&value).map(u8::from) };
+    count
+        .or_else(|| value.parse().ok().filter(|_| row.takes == Takes::Count))
+        .ok_or_else(|| format!("option --{} has the value '{value}'; expected yes or no.", row.name))
+}
+
+pub(super) fn boolean(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "yes" | "true" | "on" | "1" => Some(true),
+        "no" | "false" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}
+
 /// One `NAME[=VALUE]` of `-o`: the option that it stands for, or only its name if it has no effect.
 fn extended(word: &str) -> Result<Setting, String> {
     let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
@@ -68,3 +102,18 @@ fn extended(word: &str) -> Result<Setting, String> {
         None => Err(format!("option -o has no setting '{name}'; `memcached --help` lists the settings.")),
     }
 }
+
+/// Options that only `main` carries out, or that need the parser of command lines.
+const OF_PROCESS: &[&str] = &[
+    "config",
+    "daemon",
+    "drain_delay",
+    "enable_coredumps",
+    "extended",
+    "license",
+    "lock_memory",
+    "pidfile",
+    "takeover",
+    "user",
+    "verbose",
+];

@@ -8,6 +8,7 @@
 
 use std::fmt;
 
+#[cfg(feature = "program")]
 use clap::{Arg, ArgAction, Command};
 
 use super::{Durability, help};
@@ -589,6 +590,7 @@ const EXTENDED_REFUSED: &[(&str, &str)] =
 pub const REFUSED: &[(char, &str, &str)] = &[];
 
 /// The parser that the rows describe.
+#[cfg(feature = "program")]
 pub fn parser() -> Command {
     let version = Arg::new("version").long("version").short('V').action(ArgAction::Version);
     let help = Arg::new("help").long("help").short('h').action(ArgAction::HelpShort);
@@ -611,6 +613,7 @@ pub fn parser() -> Command {
     command.arg(help.help("Print this help and exit.")).arg(version.help("Print the version and exit."))
 }
 
+#[cfg(feature = "program")]
 pub(in crate::node) fn argument(row: &Row) -> Arg {
     let mut argument = Arg::new(row.name).long(row.name).help(help::wrap(&help::of(row))).help_heading(row.group);
     argument = match row.takes {

@@ -29,8 +29,8 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::bounded;
 
 use self::members::RingState;
-pub(super) use self::plan::own_id;
 pub use self::plan::{RingPlan, plan};
+pub(super) use self::plan::{key, own_id, plan_with};
 pub use self::reports::{Whereabouts, dirty_partitions, stats_handoff, stats_peers, stats_ring, stats_where, whereabouts};
 use crate::cluster::links::LinkState;
 use crate::cluster::{Cluster, Turn};

@@ -91,7 +91,16 @@ impl RingPlan {
 /// # Errors
 /// It cannot be told which of the nodes this is, the nodes contradict each other, or the secret cannot be read.
 pub fn plan(options: &Options) -> Result<Option<RingPlan>, StartError> {
-    let key = secret::of_ring(options)?.map(|secret| key_of(&secret));
+    plan_with(options, key(options)?)
+}
+
+/// The key of the ring's secret. Its file may be a pipe: call this once.
+pub(in crate::node) fn key(options: &Options) -> Result<Option<[u8; 32]>, StartError> {
+    Ok(secret::of_ring(options)?.map(|secret| key_of(&secret)))
+}
+
+/// As [`plan`], with the result of [`key`].
+pub(in crate::node) fn plan_with(options: &Options, key: Option<[u8; 32]>) -> Result<Option<RingPlan>, StartError> {
     // With a seed, the list is what the table begins with.
     if options.ringnodes.is_empty() || !options.joins.is_empty() {
         return if options.addresses.is_empty() && options.joins.is_empty() {

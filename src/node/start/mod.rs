@@ -7,6 +7,7 @@ mod descriptors;
 pub(super) mod ending;
 pub mod host;
 pub(super) mod listeners;
+#[cfg(feature = "program")]
 pub mod log_lines;
 pub mod preflight;
 pub mod process;

@@ -66,7 +66,7 @@ fn forbidden() -> String {
 pub fn raise_limits(cores: u16, connections: u32) -> Result<(), String> {
     // Where nothing is counted, glommio still looks at the limit.
     let memlock = if may_lock_memory() { MEMLOCK_BYTES_MIN } else { memlock_bytes(cores) };
-    raise(libc::RLIMIT_MEMLOCK, memlock).map_err(|_| too_little_locked_memory(cores))?;
+    raise(libc::RLIMIT_MEMLOCK, memlock).map_err(|hard| too_little_locked_memory(cores, hard))?;
     let files = files_count(cores, connections);
     if let Err(hard) = raise(libc::RLIMIT_NOFILE, files) {
         return Err(format!(
@@ -74,6 +74,15 @@ pub fn raise_limits(cores: u16, connections: u32) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Looks at the limit on locked memory, and leaves all limits as the program has set them.
+pub(crate) fn check_limits(cores: u16) -> Result<(), String> {
+    let needed = if may_lock_memory() { MEMLOCK_BYTES_MIN } else { memlock_bytes(cores) };
+    match limit_of(libc::RLIMIT_MEMLOCK) {
+        Some((soft, _)) if soft < needed => Err(too_little_locked_memory(cores, soft)),
+        _ => Ok(()),
+    }
 }
 
 /// Makes room for the links to `others_count` nodes beside all clients. A hard limit that is too low is a warning, once for each larger
@@ -126,11 +135,10 @@ pub(crate) fn memlock_bytes(cores: u16) -> u64 {
     MEMLOCK_BYTES_MIN.max(cores as u64 * MEMLOCK_BYTES_PER_CORE + MEMLOCK_BYTES_BESIDE)
 }
 
-fn too_little_locked_memory(cores: u16) -> String {
-    let hard = limit_of(libc::RLIMIT_MEMLOCK).map_or(0, |(_, hard)| hard);
+fn too_little_locked_memory(cores: u16, limit_bytes: u64) -> String {
     format!(
         "locked memory is limited to {} KiB, and --cores {cores} needs {} KiB; raise it with `ulimit -l` or LimitMEMLOCK=infinity.",
-        hard >> 10,
+        limit_bytes >> 10,
         memlock_bytes(cores) >> 10
     )
 }

@@ -11,8 +11,9 @@ use crate::node::options::Options;
 use crate::node::options::tls::TlsOptions;
 use crate::runtime::core::ToCore;
 use crate::runtime::mesh::Shared;
+use crate::runtime::tls::Mode;
 use crate::runtime::tls::certificates::Certificates;
-use crate::runtime::tls::{Mode, nodes};
+use crate::runtime::tls::nodes::Requirement;
 
 /// The options of TLS with the files that they name.
 pub(in crate::node) struct Prepared {
@@ -24,12 +25,14 @@ impl Prepared {
     /// Reads the files, before any other node is called. A predecessor still serves if one of them is wrong.
     pub fn load(options: &TlsOptions) -> Result<Self, StartError> {
         let settings = &options.settings;
-        if settings.is_between_nodes {
-            nodes::require();
-        }
         let is_used = settings.mode != Mode::Off || settings.port.is_some() || settings.is_for_admin;
         let certificates = is_used.then(|| Certificates::load(settings)).transpose().map_err(StartError)?;
         Ok(Self { options: options.clone(), certificates })
+    }
+
+    /// With `--cluster_tls`: as long as the result lives, the ring with this key is spoken to only over TLS.
+    pub fn require(&self, key: Option<[u8; 32]>) -> Option<Requirement> {
+        key.filter(|_| self.options.settings.is_between_nodes).map(Requirement::new)
     }
 
     /// The certificate of the admin listener, if that speaks TLS.
@@ -41,7 +44,7 @@ impl Prepared {
     pub fn configure(self, shared: &Shared, options: &Options) -> String {
         let announcement = listeners::announcement(options, &self.options);
         let rules = listeners::tls_rules(options, &self.options);
-        if let Some(certificates) = self.certificates.as_ref().map(Arc::downgrade) {
+        if let Some(certificates) = self.certificates.as_ref().filter(|_| !shared.services.is_embedded).map(Arc::downgrade) {
             // A failure is logged.
             signals::on_hangup(move || drop(certificates.upgrade().map(|certificates| certificates.refresh())));
         }

@@ -127,7 +127,9 @@ impl Editor<'_> {
 
 /// Has SIGHUP read the files again, if there are any.
 pub(super) fn reload_on_hangup(cores: &Cores, ring: &Arc<RingState>) {
-    if cores.shared.services.users.files.get().is_none_or(|files| *files == Files::default()) {
+    if cores.shared.services.is_embedded
+        || cores.shared.services.users.files.get().is_none_or(|files| *files == Files::default())
+    {
         return;
     }
     let (cores, ring) = (cores.clone(), Arc::downgrade(ring));

@@ -15,9 +15,7 @@
 //! Lives here: the way from plain text to records. Not here: the handshake of nodes (`peer::handshake`), sockets (`pump`, `exchange`).
 
 use std::net::Ipv4Addr;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -39,14 +37,37 @@ const INVITATION: u8 = 2;
 /// A message of the handshake begins with its length.
 const LENGTH_BYTES: usize = 4;
 
-/// `--cluster_tls`. Of the process, because programs build a `Caller` and a `PeerSetup` field by field.
-static IS_REQUIRED: AtomicBool = AtomicBool::new(false);
+/// The keys of the nodes of this process that have `--cluster_tls`. Not a field, because programs build a `Caller` and a `PeerSetup`
+/// field by field.
+static REQUIRED: Mutex<Vec<[u8; 32]>> = Mutex::new(Vec::new());
 /// Made when the first caller wants TLS.
 static OWN: LazyLock<Result<(Arc<ServerConfig>, CertificateDer<'static>), Error>> = LazyLock::new(server_config);
 
-/// From now on, this process speaks with other nodes only over TLS wherever it has a secret.
-pub(crate) fn require() {
-    IS_REQUIRED.store(true, Release);
+/// As long as this lives, the ring with its key is spoken to only over TLS.
+pub(crate) struct Requirement([u8; 32]);
+
+impl Requirement {
+    pub fn new(key: [u8; 32]) -> Self {
+        required().push(key);
+        Self(key)
+    }
+}
+
+impl Drop for Requirement {
+    fn drop(&mut self) {
+        let mut required = required();
+        if let Some(index) = required.iter().position(|key| *key == self.0) {
+            required.swap_remove(index);
+        }
+    }
+}
+
+fn required() -> MutexGuard<'static, Vec<[u8; 32]>> {
+    REQUIRED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn is_required(local: &Local) -> bool {
+    local.key.is_some_and(|key| required().contains(&key))
 }
 
 /// Stands in front of a [`Stream`] during its handshake, and turns the connection to TLS if either side wants that.
@@ -85,7 +106,7 @@ impl Upgrade {
     /// TLS cannot begin: no random numbers.
     pub fn call(local: Local, offer: Option<Arc<Offer>>, stream: &mut Stream) -> Result<Box<Self>, String> {
         let mut upgrade = Self::new(true, local, offer);
-        match upgrade.local.key.is_some() && IS_REQUIRED.load(Acquire) {
+        match is_required(&upgrade.local) {
             true => upgrade.stage = Stage::Asked(ask(&mut stream.output.bytes).map_err(failure)?),
             false => upgrade.begin(stream),
         }
@@ -146,7 +167,7 @@ impl Upgrade {
         if MAGIC_TLS.starts_with(&self.opening) || MAGIC.starts_with(&self.opening) {
             return Ok(None);
         }
-        if !IS_REQUIRED.load(Acquire) {
+        if !is_required(&self.local) {
             return self.pass(stream);
         }
         let hello = self.opening.strip_prefix(&MAGIC).filter(|_| matches!(self.stage, Stage::Opening));

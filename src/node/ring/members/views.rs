@@ -12,7 +12,10 @@ use crate::routing::ShardId;
 
 /// Gives the cores the view of the table, if it is another one.
 pub(super) fn publish(members: &mut Members) {
-    preflight::allow_links(members.begin.options.cores, members.cores.shared.services.clients.most(), members.others().count());
+    let services = &members.cores.shared.services;
+    if !services.is_embedded {
+        preflight::allow_links(members.begin.options.cores, services.clients.most(), members.others().count());
+    }
     let plan = Plan::of_table(&members.begin.table, &members.begin.me);
     let Some(view) = &members.view else { return begin_ring(members, &plan) };
     let next = match view.next_planned(&plan) {
