@@ -315,7 +315,7 @@ const DATABASES_BYTE: u8 = 16;
 const _: () = assert!(TOGETHER as usize + DATABASES_MAX as usize + DATABASES_BYTE as usize <= 256 && DATABASES_MAX < b'{');
 
 /// Decodes the text of a URI into `buffer`, which is empty. `None` if it is longer than a key from there, or no such text.
-fn decode_percent(text: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
+pub(crate) fn decode_percent(text: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let mut at = 0;
     while at < text.len() {

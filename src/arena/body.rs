@@ -75,6 +75,15 @@ impl Body {
         Some(deferred.unwrap_or_else(|| Deferred::new(&self.arena, None)))
     }
 
+    /// Has the answer that it stands for pass through another source.
+    pub(crate) fn wrap_deferred(&self, wrap: impl FnOnce(Box<dyn Source>) -> Box<dyn Source>) {
+        if let Some(deferred) = &self.deferred
+            && let Some(deferred) = &mut *deferred.lock().unwrap_or_else(PoisonError::into_inner)
+        {
+            deferred.wrap(wrap);
+        }
+    }
+
     /// Makes the value longer by `bytes`, which the caller then writes. Copies less than a chunk, once for each new page. False when the arena
     /// has not enough, and then nothing changed.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {

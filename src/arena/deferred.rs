@@ -80,6 +80,11 @@ impl Deferred {
         }
     }
 
+    /// Puts another source in front of its own.
+    pub(super) fn wrap(&mut self, wrap: impl FnOnce(Box<dyn Source>) -> Box<dyn Source>) {
+        self.source = self.source.take().map(wrap);
+    }
+
     fn give_up(&mut self) {
         self.source = None;
         self.charge();

@@ -22,8 +22,9 @@ use crate::call::batch::NOT_SHARED;
 use crate::command::{Command, Error, Store, Value, Verb};
 use crate::key::{Key, routing_hash};
 use crate::limits;
+use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Frame, Kind};
-use crate::protocol::{Head, resp};
+use crate::protocol::{Head, resp, routed};
 
 /// A core's own part in this.
 #[derive(Default)]
@@ -44,6 +45,11 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, link: LinkId) -> bool 
         Value::Bytes(words) => agreement.number_of(call, words).is_none(),
         words => agreement.number_of(call, &words.to_vec()).is_none(),
     });
+    // An older node would close the link for the framing of such an answer.
+    let is_unframed = call.and(links.other_tables(link)).is_some_and(|agreement| {
+        let head = frame::read_execute(op.stored.meta(), value).ok().and_then(|execute| Head::from_bytes(&execute.framing));
+        matches!(head, Some(Head::Http(_) | Head::Meta(_))) && !agreement.has(Feature::Records)
+    });
     match links.fit(links.link(link).node, value.len()) {
         // Its number there is not known before the handshake.
         _ if call.is_some() && links.link(link).state != LinkState::Up => {
@@ -51,6 +57,7 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, link: LinkId) -> bool 
             operations.park(id);
         }
         _ if is_lacking => conclude::fail(turn, id, Error::Line(NOT_SHARED)),
+        _ if is_unframed => conclude::fail(turn, id, Error::Line(routed::NOT_ROUTED)),
         Fit::Fits => return true,
         Fit::Unknown => operations.park(id),
         Fit::TooLong => conclude::fail(turn, id, Error::TooLarge),

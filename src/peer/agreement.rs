@@ -44,10 +44,12 @@ pub enum Feature {
     PulledReplies = 0,
     /// A coordinator holds keys for a command on keys of several nodes.
     HeldKeys = 1,
+    /// Tombstones of whole records, and calls that are answered in HTTP or the meta protocol.
+    Records = 5,
 }
 
 /// The features of this release.
-const FEATURES: u64 = 1 << Feature::PulledReplies as u8 | 1 << Feature::HeldKeys as u8;
+const FEATURES: u64 = 1 << Feature::PulledReplies as u8 | 1 << Feature::HeldKeys as u8 | 1 << Feature::Records as u8;
 
 /// The part of its former life that a node has restored from disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

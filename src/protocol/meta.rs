@@ -15,10 +15,12 @@
 //! it. `t` in front of `T` tells the old time to live, behind it the new one, and so `R` is compared. A key with `b` stays base64 text until the engine
 //! executes the command (see `key`), and is repeated as it was sent.
 //!
-//! Lives here: meta lines to commands, replies to lines. Not here: what a command does, when a line is complete (`text`).
+//! Lives here: meta lines to commands, replies to lines. Not here: what a command does, when a line is complete (`text`),
+//! the flag `G` (`records`).
 //! Words and answers follow memcached's doc/protocol.txt, *Meta Commands*; error texts are those of release 1.6.45.
 
 pub(super) mod plain;
+pub(super) mod records;
 
 use super::text::{self, BAD_DATA, BAD_FORMAT, LINE_END};
 use super::{Framing, Resume, Session, Step, scan};
@@ -40,6 +42,8 @@ pub struct Head {
     encoded: bool,
     /// CAS is shown as 0 (`-C`).
     cas_disabled: bool,
+    /// Flag `G`: the reply is that of a Redis command.
+    is_record: bool,
 }
 
 /// Which command it is.
@@ -56,14 +60,14 @@ enum Name {
 impl Head {
     pub(super) fn to_bytes(self) -> [u8; 6] {
         let flags = [self.quiet, self.value, self.encoded, self.cas_disabled].map(u8::from);
-        [self.name as u8, flags[0], flags[1], flags[2], flags[3], 0]
+        [self.name as u8, flags[0], flags[1], flags[2], flags[3], self.is_record.into()]
     }
 
     pub(super) fn from_bytes(bytes: [u8; 6]) -> Option<Self> {
         let names = [Name::Get, Name::Store, Name::Delete, Name::Arithmetic, Name::Inspect];
         let name = names.into_iter().find(|name| *name as u8 == bytes[0])?;
         let [quiet, value, encoded, cas_disabled] = [bytes[1], bytes[2], bytes[3], bytes[4]].map(|flag| flag != 0);
-        Some(Self { name, quiet, value, encoded, cas_disabled })
+        Some(Self { name, quiet, value, encoded, cas_disabled, is_record: bytes[5] != 0 })
     }
 }
 
@@ -133,6 +137,10 @@ fn keyed<'a>(session: &Session, line: &'a [u8], letter: u8, consumed: usize) -> 
         Err(fault) => return refuse(told(fault), consumed),
     };
     let verb = match name {
+        _ if flags.has(b'G') => match records::verb(session, name, &flags, words) {
+            Ok(verb) => verb,
+            Err(fault) => return refuse(told(fault), consumed),
+        },
         Name::Get => flags.get(),
         Name::Delete => flags.delete(),
         _ => match flags.arithmetic() {
@@ -158,6 +166,7 @@ fn framing<'a>(session: &Session, name: Name, letters: Letters, words: &'a [u8])
         value: letters.has(b'v'),
         encoded: letters.has(b'b'),
         cas_disabled: session.options.cas_disabled,
+        is_record: letters.has(b'G'),
     };
     Framing { head: super::Head::Meta(head), words }
 }
@@ -191,13 +200,13 @@ enum StoreFault {
 /// An `ms` as its line tells it.
 struct StoreLine<'a> {
     key: Key<'a>,
-    store: Store,
+    verb: Verb,
     length: usize,
     letters: Letters,
     words: &'a [u8],
 }
 
-fn parse_store(line: &[u8]) -> Result<StoreLine<'_>, StoreFault> {
+fn parse_store<'a>(session: &Session, line: &'a [u8]) -> Result<StoreLine<'a>, StoreFault> {
     let (key, from) = key_of(line);
     let end = scan::word_end(line, from);
     let length = match scan::unsigned(&line[from..end]) {
@@ -219,12 +228,14 @@ fn parse_store(line: &[u8]) -> Result<StoreLine<'_>, StoreFault> {
     if flags.opaque_too_long {
         return Err(refused(OPAQUE_TOO_LONG));
     }
-    Ok(StoreLine { key, store, length, letters: flags.letters, words })
+    let verb =
+        if flags.has(b'G') { records::verb(session, Name::Store, &flags, words).map_err(refused)? } else { Verb::Store(store) };
+    Ok(StoreLine { key, verb, length, letters: flags.letters, words })
 }
 
 /// `ms key length flags*` and the value.
 fn store<'a>(session: &mut Session, input: &'a [u8], line: &'a [u8], head_bytes: usize) -> Step<'a> {
-    let line = match parse_store(line) {
+    let line = match parse_store(session, line) {
         Ok(line) => line,
         Err(StoreFault::Length) => return refuse(BAD_FORMAT, head_bytes),
         Err(StoreFault::Field { fault, length }) => {
@@ -250,7 +261,7 @@ fn store<'a>(session: &mut Session, input: &'a [u8], line: &'a [u8], head_bytes:
 
 fn stored<'a>(session: &Session, line: &StoreLine<'a>, value: Value<'a>, consumed: usize) -> Step<'a> {
     Step::Command {
-        command: Command { key: line.key, verb: Verb::Store(line.store), value },
+        command: Command { key: line.key, verb: line.verb, value },
         framing: framing(session, Name::Store, line.letters, line.words),
         consumed,
     }
@@ -259,7 +270,7 @@ fn stored<'a>(session: &Session, line: &StoreLine<'a>, value: Value<'a>, consume
 /// The step of a large `ms` whose value has arrived or was dropped; `head` is its line, `tail` what came behind the value.
 pub(super) fn resume<'a>(session: &mut Session, head: &'a [u8], value: Value<'a>, tail: &'a [u8]) -> Step<'a> {
     // `step` has accepted this very line when it asked for the body.
-    let Ok(line) = parse_store(scan::line(head, head.len().saturating_sub(1))) else {
+    let Ok(line) = parse_store(session, scan::line(head, head.len().saturating_sub(1))) else {
         return refuse(BAD_FORMAT, head.len());
     };
     if tail != LINE_END {
@@ -399,7 +410,9 @@ impl Flags {
     #[inline]
     fn take(&mut self, letter: u8, token: &[u8]) -> Result<Result<(), &'static str>, &'static str> {
         let taken = match letter {
-            b'b' | b'c' | b'f' | b'h' | b'k' | b'l' | b'q' | b's' | b't' | b'u' | b'v' | b'x' | b'I' | b'L' | b'P' => Ok(()),
+            b'b' | b'c' | b'f' | b'h' | b'k' | b'l' | b'q' | b's' | b't' | b'u' | b'v' | b'x' | b'G' | b'I' | b'L' | b'P' => {
+                Ok(())
+            }
             b'O' => {
                 self.opaque_too_long = token.len() + 1 > META_OPAQUE_BYTES_MAX;
                 Ok(())
@@ -530,6 +543,7 @@ fn number(token: &[u8], fault: &'static str) -> Result<u64, &'static str> {
 #[inline]
 pub(super) fn encode(head: Head, words: &[u8], key: &[u8], reply: &Reply<'_>, output: &mut Buffer) {
     match (reply, head.name) {
+        _ if head.is_record => records::encode(head, words, key, reply, output),
         (Reply::Item(item), Name::Inspect) => encode_inspected(key, item, output),
         (Reply::Item(item), _) => {
             encode_item(Head { value: head.value && !is_known(words, item.cas), ..head }, words, key, item, output)

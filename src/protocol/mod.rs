@@ -40,6 +40,8 @@ pub mod http;
 pub mod meta;
 pub(crate) mod plain;
 pub mod resp;
+#[doc(hidden)]
+pub mod routed;
 pub mod scan;
 pub mod text;
 

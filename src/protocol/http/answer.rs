@@ -17,6 +17,7 @@
 use std::cell::Cell;
 
 use super::head::{digits, trim};
+use super::routes::{self, Shown};
 use super::{Miss, Mode};
 use crate::buffer::Buffer;
 use crate::command::{Error, Item, Reply};
@@ -42,6 +43,8 @@ pub(super) enum Form {
     Store,
     /// Of a delete.
     Delete,
+    /// That of a Redis command.
+    Call(Shown),
     /// This status, and words.
     Note(Status),
 }
@@ -111,6 +114,14 @@ impl Head {
         self.set(CONDITIONAL, is);
     }
 
+    pub(super) fn closes(self) -> bool {
+        self.has(CLOSING)
+    }
+
+    pub(super) fn has_body(self) -> bool {
+        !self.has(WITHOUT_BODY)
+    }
+
     fn set(&mut self, bit: u8, is: bool) {
         self.bits = if is { self.bits | bit } else { self.bits & !bit };
     }
@@ -125,6 +136,7 @@ impl Head {
             Form::Head => 1,
             Form::Store => 2,
             Form::Delete => 3,
+            Form::Call(shown) => shown as u8,
             // Answered where it was read.
             Form::Note(_) => u8::MAX,
         };
@@ -138,7 +150,7 @@ impl Head {
             1 => Form::Head,
             2 => Form::Store,
             3 => Form::Delete,
-            _ => return None,
+            byte => Form::Call(Shown::from_byte(byte)?),
         };
         Some(Self { form, bits: bytes[1], second: u32::from_le_bytes([bytes[2], bytes[3], bytes[4], bytes[5]]) })
     }
@@ -148,6 +160,7 @@ impl Head {
 pub(in crate::protocol) fn encode(head: Head, words: &[u8], reply: &Reply<'_>, output: &mut Buffer) {
     match (reply, head.form) {
         (Reply::Bye, _) => {}
+        (_, Form::Call(shown)) => routes::encode(head, shown, reply, output),
         (Reply::Text(text), Form::Note(status)) => note(head, status, text, output),
         (Reply::Item(item), Form::Get | Form::Head) => hit(head, words, item, output),
         (Reply::NotFound, Form::Get | Form::Head) => miss(head, words, output),
@@ -235,7 +248,7 @@ fn hit(head: Head, words: &[u8], item: &Item<'_>, output: &mut Buffer) {
     }
 }
 
-fn miss(head: Head, words: &[u8], output: &mut Buffer) {
+pub(super) fn miss(head: Head, words: &[u8], output: &mut Buffer) {
     if (Conditions { head, words }).fields(b"if-match").next().is_some() {
         start(head, Status::PreconditionFailed, output);
         return end(head, Some(0), output);
@@ -260,7 +273,7 @@ fn note(head: Head, status: Status, text: &[u8], output: &mut Buffer) {
     }
 }
 
-fn fail(head: Head, error: Error, output: &mut Buffer) {
+pub(super) fn fail(head: Head, error: Error, output: &mut Buffer) {
     let (status, text) = match error {
         Error::TooLarge => (Status::ContentTooLarge, "the value is longer than an item may be"),
         Error::OutOfMemory => (Status::Unavailable, "no memory could be freed in time; nothing was stored"),
@@ -277,7 +290,7 @@ fn fail(head: Head, error: Error, output: &mut Buffer) {
 }
 
 /// An answer in words.
-fn words_of(head: Head, status: Status, text: &[u8], output: &mut Buffer) {
+pub(super) fn words_of(head: Head, status: Status, text: &[u8], output: &mut Buffer) {
     start(head, status, output);
     output.put(b"Content-Type: text/plain\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-store\r\n");
     match status {
@@ -295,7 +308,7 @@ fn words_of(head: Head, status: Status, text: &[u8], output: &mut Buffer) {
 
 /// The first line and the date.
 #[inline]
-fn start(head: Head, status: Status, output: &mut Buffer) {
+pub(super) fn start(head: Head, status: Status, output: &mut Buffer) {
     output.put(status.line());
     output.put(&date(head.second));
 }
@@ -315,7 +328,7 @@ fn put_age(head: Head, item: &Item<'_>, output: &mut Buffer) {
 
 /// The length, what becomes of the connection, and the end of the head.
 #[inline]
-fn end(head: Head, length: Option<usize>, output: &mut Buffer) {
+pub(super) fn end(head: Head, length: Option<usize>, output: &mut Buffer) {
     if let Some(length) = length {
         output.put(b"Content-Length: ");
         output.put_number(length as u64);
@@ -548,7 +561,7 @@ const DATE_BYTES: usize = first_date!().len();
 const DATE_FORM: [u8; DATE_BYTES] = *first_date!().as_bytes().first_chunk().unwrap();
 
 /// Fields of every value. Nothing is kept of what a client called its type: bytes are bytes, and no browser shall guess.
-const KIND_FIELDS: &[u8] = kind_fields!().as_bytes();
+pub(super) const KIND_FIELDS: &[u8] = kind_fields!().as_bytes();
 const VALUE_FIELDS: &[u8] = value_fields!().as_bytes();
 
 /// The beginning of the answer with a whole value, and where its date is.

@@ -21,12 +21,14 @@
 use std::mem::MaybeUninit;
 
 use super::answer::{Form, Head, Status};
+use super::routes::Route;
 use super::target::{self, Path, Target};
 use super::{Mode, Refusal, host};
+use crate::call::Registry;
 use crate::command::{Delete, Get, Store, StoreMode, Verb};
 use crate::key::Key;
 use crate::limits::{HTTP_FIELDS_MAX, HTTP_WORDS_BYTES_MAX};
-use crate::protocol::Options;
+use crate::protocol::{Options, routed};
 use crate::time::Exptime;
 
 /// A request that may be performed, but for its body.
@@ -40,7 +42,7 @@ pub struct Request<'a> {
     pub expects: bool,
     /// What the answer needs, but for the time.
     pub answer: Head,
-    /// The lines of the head from the first to the last that the answer needs.
+    /// The lines of the head from the first to the last that the answer needs; of a route, the name of its item or job.
     pub words: &'a [u8],
 }
 
@@ -115,9 +117,10 @@ impl<'a> Request<'a> {
             return Err((Status::MethodNotAllowed, "this method is not served here"));
         }
         let target = Target::read(target)?;
-        let keeps = !fields.closes && (!fields.is_old || fields.keeps_alive);
+        // HTTP/1.0 has no chunks: the end of the connection ends a long answer of a route.
+        let keeps = !fields.closes && (!fields.is_old || (fields.keeps_alive && !matches!(target.path, Path::Route(_))));
         let conditional = fields.if_match.is_some() || fields.if_none_match.is_some();
-        let (action, form) = fields.action(method, &target)?;
+        let (action, form) = fields.action(method, &target, options.registry)?;
         let mut answer = Head::of(options, form);
         answer.set_closing(!keeps);
         answer.set_keeping(keeps && fields.is_old);
@@ -125,7 +128,11 @@ impl<'a> Request<'a> {
         if method == Method::Head {
             answer = answer.without_body();
         }
-        let words = if method.reads() { fields.words(head)? } else { &[] };
+        let words = match target.path {
+            Path::Route(route) => route.name,
+            _ if method.reads() => fields.words(head)?,
+            _ => &[],
+        };
         Ok(Self { action, length, keeps, expects: fields.expects && !fields.is_old, answer, words })
     }
 
@@ -142,6 +149,7 @@ impl<'a> Request<'a> {
     /// Whether its body is a value.
     pub fn is_store(&self) -> bool {
         matches!(self.action, Action::Command(_, Verb::Store(_)))
+            || matches!(self.answer.form, Form::Call(shown) if shown.takes_body())
     }
 }
 
@@ -268,13 +276,14 @@ impl<'a> Fields<'a> {
         Ok(authority.unwrap_or(field))
     }
 
-    fn action(&self, method: Method, target: &Target<'a>) -> Result<(Action<'a>, Form), Refusal> {
+    fn action(&self, method: Method, target: &Target<'a>, registry: &Registry) -> Result<(Action<'a>, Form), Refusal> {
         let key = match target.path {
             _ if method == Method::Options => return Ok((Action::Note(""), Form::Note(Status::Options))),
             Path::Everything => return Err((Status::BadRequest, "the target * is valid only with OPTIONS")),
             Path::Healthy if method.reads() => return Ok((Action::Note("ok"), Form::Note(Status::Ok))),
             Path::Ready if method.reads() => return Ok((Action::Ready, Form::Note(Status::Ok))),
             Path::Healthy | Path::Ready => return Err((Status::MethodNotAllowed, "this path is read-only; use GET or HEAD")),
+            Path::Route(route) => return self.call(method, target, route, registry),
             Path::Key(key) => key,
         };
         let (verb, form) = match method {
@@ -287,6 +296,24 @@ impl<'a> Fields<'a> {
             return Err((Status::BadRequest, "ttl and flags are valid only when a value is stored"));
         }
         Ok((Action::Command(key, verb), form))
+    }
+
+    fn call(
+        &self,
+        method: Method,
+        target: &Target<'a>,
+        route: Route<'a>,
+        registry: &Registry,
+    ) -> Result<(Action<'a>, Form), Refusal> {
+        let (name, shown) = route.command(method)?;
+        if target.is_for_stores() || (name == "hset" && self.max_age_s.is_some_and(|seconds| seconds > 0)) {
+            return Err((Status::BadRequest, "this path takes no ttl, max-age or flags; a key such as {RECORD}:ITEM does"));
+        }
+        if self.if_match.is_some() || (method.changes() && (self.if_none_match.is_some() || self.is_partial)) {
+            return Err((Status::BadRequest, "this path has no ETags and no parts; send the request without conditions"));
+        }
+        let verb = routed::verb(registry, name).ok_or((Status::NotImplemented, "this node lacks the command of this path"))?;
+        Ok((Action::Command(route.key, verb), Form::Call(shown)))
     }
 
     fn store(&self, target: &Target<'_>) -> Result<Store, Refusal> {
@@ -345,7 +372,7 @@ impl Codings {
 
 /// What a method asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Method {
+pub(super) enum Method {
     Get,
     Head,
     /// PUT and POST.

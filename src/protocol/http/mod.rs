@@ -18,7 +18,7 @@
 //! written by another node: all that it needs travels in [`Head`] and in the conditions of the head, as they were sent.
 //!
 //! Lives here: where a conversation stands, from heads and bodies to steps. Not here: what a head says (`head`), whom it may come from
-//! (`host`), which key it means (`target`), bodies in chunks (`chunks`), answers (`answer`).
+//! (`host`), which key it means (`target`), bodies in chunks (`chunks`), answers (`answer`), records and jobs (`routes`).
 //! RFC 9110 (what requests mean) and RFC 9112 (how they are written). Paths follow Velour Fog.
 
 mod answer;
@@ -26,7 +26,9 @@ mod chunks;
 pub(crate) mod credentials;
 mod head;
 mod host;
+mod json;
 mod plain;
+pub(super) mod routes;
 mod target;
 
 pub use self::answer::Head;

@@ -4,7 +4,8 @@
 //!   /KEY?ttl=60&flags=5         the key: what is between the first `/` and `?`, percent-decoded once
 //!   /get/?key=KEY, /get?key=KEY the same (Velour Fog); without `key=` they are the keys `get/` and `get`
 //!   /_/key/KEY                  any key, also one that begins with `_/`
-//!   /_/healthz, /_/readyz       for probes; nothing else below `/_/` is there
+//!   /_/healthz, /_/readyz       for probes
+//!   /_/record/, job/, where/    see `routes`; nothing else below `/_/` is there
 //!   http://HOST/KEY             as a proxy is asked: the same, with HOST instead of the field
 //!   *                           of OPTIONS: the server
 //! ```
@@ -17,6 +18,7 @@
 use super::Refusal;
 use super::answer::Status;
 use super::head::digits;
+use super::routes::Route;
 use crate::key::Key;
 use crate::limits::KEY_BYTES_MAX;
 use crate::time::Exptime;
@@ -29,6 +31,8 @@ pub struct Target<'a> {
     /// `?flags=`.
     pub client_flags: u32,
     has_flags: bool,
+    /// `?names`.
+    wants_names: bool,
 }
 
 /// What is asked for.
@@ -36,6 +40,8 @@ pub struct Target<'a> {
 pub enum Path<'a> {
     /// An item.
     Key(Key<'a>),
+    /// What a Redis command serves.
+    Route(Route<'a>),
     /// Whether the node works.
     Healthy,
     /// Whether new clients should come.
@@ -67,7 +73,7 @@ impl<'a> Target<'a> {
     /// # Errors
     /// 400 for a key or a query that is wrong, 404 for a path below `/_/` that is not there.
     pub fn read(target: &'a [u8]) -> Result<Self, Refusal> {
-        let nothing = Self { path: Path::Everything, ttl_s: None, client_flags: 0, has_flags: false };
+        let nothing = Self { path: Path::Everything, ttl_s: None, client_flags: 0, has_flags: false, wants_names: false };
         if target == b"*" {
             return Ok(nothing);
         }
@@ -86,11 +92,14 @@ impl<'a> Target<'a> {
             (b"/_/readyz", None) => Path::Ready,
             ([b'/', b'_', b'/', rest @ ..], None) => match rest.strip_prefix(b"key/") {
                 Some(name) => Path::Key(key(name)?),
-                None => return Err((Status::NotFound, "paths under /_/ are reserved; write such a key as /_/key/KEY")),
+                None => Path::Route(Route::read(rest, read.wants_names)?.ok_or(RESERVED)?),
             },
             ([b'/', name @ ..], None) => Path::Key(key(name)?),
             _ => return Err((Status::BadRequest, "there is no key")),
         };
+        if read.wants_names && !matches!(path, Path::Route(route) if route.lists_names()) {
+            return Err(UNKNOWN_PARAMETER);
+        }
         Ok(Self { path, ..read })
     }
 
@@ -112,7 +121,8 @@ impl<'a> Target<'a> {
                     self.client_flags = flags.ok_or((Status::BadRequest, "flags are a number of 32 bits"))?;
                     std::mem::replace(&mut self.has_flags, true)
                 }
-                _ => return Err((Status::BadRequest, "unknown query parameter; write ? in a key as %3F")),
+                b"names" if value.is_empty() => std::mem::replace(&mut self.wants_names, true),
+                _ => return Err(UNKNOWN_PARAMETER),
             };
             if repeated {
                 return Err((Status::BadRequest, "a query parameter is given twice"));
@@ -128,7 +138,7 @@ impl<'a> Target<'a> {
 }
 
 /// The key that this text stands for.
-fn key(text: &[u8]) -> Result<Key<'_>, Refusal> {
+pub fn key(text: &[u8]) -> Result<Key<'_>, Refusal> {
     if memchr::memchr(b'%', text).is_some() {
         return Key::from_percent(text)
             .ok_or((Status::BadRequest, "the key is empty, too long, or has a % without two hexadecimal digits"));
@@ -139,3 +149,6 @@ fn key(text: &[u8]) -> Result<Key<'_>, Refusal> {
         _ => Err((Status::BadRequest, "the key is longer than 250 bytes")),
     }
 }
+
+const RESERVED: Refusal = (Status::NotFound, "paths under /_/ are reserved; write such a key as /_/key/KEY");
+const UNKNOWN_PARAMETER: Refusal = (Status::BadRequest, "unknown query parameter; write ? in a key as %3F");

@@ -24,6 +24,7 @@ mod node;
 mod parse;
 mod plain;
 pub mod redis;
+mod routed;
 mod scripts;
 pub(crate) mod waiting;
 

@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation, gate, monitor, scripts};
+use super::{Connection, Conversation, gate, monitor, routed, scripts};
 use crate::buffer::Buffer;
 use crate::call::scripts::is_script;
 use crate::call::words::with_words;
@@ -43,6 +43,9 @@ pub(super) fn execute(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Option<Outcome> {
+    if crate::protocol::routed::is_unspelled(command, framing) {
+        return Some(routed::execute(client, requester, command, framing, context, output));
+    }
     let Value::Bytes(words) = command.value else { return None };
     if call.is_queued {
         client.transaction.get_or_insert_default().push(Call { is_queued: false, ..call }, words);

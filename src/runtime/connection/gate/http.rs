@@ -29,7 +29,7 @@ pub(super) fn pass(passage: &mut Passage<'_, '_>, before: &Session, step: Step<'
     let bare = (!is_whole).then(|| probe.resume_chunked(head, b""));
     let denied = match (passage.account(), bare.as_ref().unwrap_or(&step)) {
         (None, _) => Denied::Unknown,
-        (Some(account), Step::Command { command, .. }) if !memcached::allows(passage, account, command) => {
+        (Some(account), Step::Command { command, framing, .. }) if !memcached::allows(passage, account, command, framing) => {
             // Some clients send their password only when they are asked for it.
             if credentials::read(head, &mut [0; _]).is_none() { Denied::Unknown } else { Denied::Forbidden }
         }

@@ -8,13 +8,15 @@
 //! Lives here: these equivalents, and the refusals. Not here: the packets of SASL (`protocol::binary::sasl`).
 
 use super::login::{self, Verdict};
-use super::{Passage, Passed, http};
+use super::{Passage, Passed, http, redis};
+use crate::call::words::with_words;
 use crate::command::{Command, Control, Error, Item, Reply, Store, StoreMode, Value, Verb};
 use crate::key::{self, KeyBuffer};
 use crate::limits::INPUT_SHORT_BYTES;
 use crate::protocol::binary::sasl::{self, Sasl};
-use crate::protocol::{Credentials, Framing, Head, Session, Step};
+use crate::protocol::{Credentials, Framing, Head, Session, Step, routed};
 use crate::runtime::connection::parse::Stop;
+use crate::runtime::connection::routed::with_buffer;
 use crate::users::journal::Reason;
 use crate::users::{Account, Twin};
 
@@ -45,7 +47,7 @@ fn judge(
 ) -> Passed {
     let Some(account) = passage.account() else { return pass_stranger(passage, before, step, input) };
     let (framing, consumed, is_read) = match &step {
-        Step::Command { command, framing, consumed } if !allows(passage, account, command) => {
+        Step::Command { command, framing, consumed } if !allows(passage, account, command, framing) => {
             (framing, *consumed, matches!(command.verb, Verb::Get(_)))
         }
         Step::Control { control, framing, consumed } if !allows_control(passage, account, control) => {
@@ -114,7 +116,7 @@ fn pass_sasl(passage: &mut Passage<'_, '_>, packet: Sasl<'_>) -> Passed {
 }
 
 /// Whether a user may run a command of memcached or HTTP. Notes a refusal.
-pub(super) fn allows(passage: &Passage<'_, '_>, account: &Account, command: &Command<'_>) -> bool {
+pub(super) fn allows(passage: &Passage<'_, '_>, account: &Account, command: &Command<'_>, framing: &Framing<'_>) -> bool {
     if account.allows_all {
         return true;
     }
@@ -127,7 +129,7 @@ pub(super) fn allows(passage: &Passage<'_, '_>, account: &Account, command: &Com
         Verb::Delete(_) => Twin::Del,
         Verb::Touch(_) => Twin::Expire,
         Verb::Inspect => Twin::Object,
-        Verb::Call(_) => return false,
+        Verb::Call(_) => return allows_call(passage, command, framing),
     };
     let (catalog, mut buffer) = (&passage.table.catalog, KeyBuffer::new());
     let Some(name) = command.key.decode(&mut buffer).map(|key| key::unescaped(key.bytes)) else { return false };
@@ -139,6 +141,16 @@ pub(super) fn allows(passage: &Passage<'_, '_>, account: &Account, command: &Com
         () => passage.note(Reason::Command, catalog.name(id), catalog.name(id).as_bytes(), &account.name),
     }
     is_allowed
+}
+
+/// The same of a request that a Redis command serves: it needs the rights of that command.
+fn allows_call(passage: &Passage<'_, '_>, command: &Command<'_>, framing: &Framing<'_>) -> bool {
+    with_buffer(|buffer| {
+        let bare = Command { value: Value::EMPTY, ..*command };
+        let spelled = routed::spell(&passage.context.protocol, &bare, framing, buffer);
+        let Ok((Command { value: Value::Bytes(words), .. }, _)) = spelled else { return false };
+        with_words(words, false, |words| redis::allows(passage, words))
+    })
 }
 
 /// The same of a request to the node.

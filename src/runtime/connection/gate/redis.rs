@@ -88,6 +88,11 @@ fn judge<'t>(passage: &Passage<'t, '_>, words: &[&[u8]], count: usize) -> Judgem
     }
 }
 
+/// Whether the client's user may run a command. Notes a refusal.
+pub(super) fn allows(passage: &Passage<'_, '_>, words: &[&[u8]]) -> bool {
+    matches!(judge(passage, words, words.len()), Judgement::Allowed)
+}
+
 fn is_error(step: &Step<'_>) -> bool {
     matches!(step, Step::Reply { reply, framing: Framing { head: Head::Resp(head), .. }, .. } if head.error_of(reply).is_some())
 }
