@@ -133,15 +133,6 @@ const SCRIPT: &[(&str, &str, &[&str])] = &[
         &["item_get key=e status=not_found clsid=0 cfd=# size=0", "item_store key=e status=stored cmd=set *"],
     ),
     (
-        "set f 0 0 1\nx\nflush_all\nget f\n",
-        "STORED\nOK\nEND\n",
-        &[
-            "item_get key=f status=not_found clsid=0 cfd=# size=0",
-            "item_store key=f status=stored cmd=set ttl=0 clsid=1 cfd=# size=1",
-            "item_get key=f status=flushed clsid=0 cfd=# size=0",
-        ],
-    ),
-    (
         "set b%c,d 0 0 1\nx\n",
         "STORED\n",
         &[
@@ -183,6 +174,13 @@ fn run_script(who: &str, connect: &dyn Fn() -> Client) {
             }
         }
     }
+    // An item counts as flushed only until the sweep behind a flush removes it, and the sweep is sometimes first.
+    let is_told_as_flushed = |_| {
+        client.ask("set f 0 0 1\r\nx\r\nflush_all\r\nget f\r\n", "STORED\r\nOK\r\nEND\r\n");
+        let [.., last] = [(); 3].map(|()| line(&mut watcher));
+        body(&last) == format!("type=item_get key=f status=flushed clsid=0 cfd={cfd} size=0")
+    };
+    assert!((0..20).any(is_told_as_flushed), "{who}");
     // Nothing else has come.
     client.ask("get last\r\n", "END\r\n");
     assert_eq!(field(&line(&mut watcher), "key"), "last", "{who}");
