@@ -44,12 +44,22 @@ pub enum Feature {
     PulledReplies = 0,
     /// A coordinator holds keys for a command on keys of several nodes.
     HeldKeys = 1,
+    /// A coordinator tells other nodes to forget the keys that they have read.
+    Readers = 2,
+    /// A coordinator loads absent keys from an upstream.
+    Loads = 3,
+    /// Owners remember the writes that an upstream lacks.
+    Unsaved = 4,
     /// Tombstones of whole records, and calls that are answered in HTTP or the meta protocol.
     Records = 5,
+    /// Pins in the member table.
+    Pins = 6,
+    /// Handoff tells since when an owner has lacked a key.
+    Conflicts = 7,
 }
 
-/// The features of this release.
-const FEATURES: u64 = 1 << Feature::PulledReplies as u8 | 1 << Feature::HeldKeys as u8 | 1 << Feature::Records as u8;
+/// The features of this release: all up to the last one.
+const FEATURES: u64 = (2 << Feature::Conflicts as u8) - 1;
 
 /// The part of its former life that a node has restored from disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
