@@ -6,7 +6,7 @@
 //!
 //! | floor | modules | what they are |
 //! |---|---|---|
-//! | 0 words | [`command`], [`key`], [`time`], [`version`], [`limits`], [`metrics`], [`latency`], [`observe`], [`buffer`], [`call`], [`arena`], [`routing`], [`placement`], [`sync`], `users` | plain types that every floor speaks; which core and which nodes own a key; who may do what |
+//! | 0 words | [`command`], [`key`], [`time`], [`version`], [`limits`], [`metrics`], [`latency`], [`observe`], [`buffer`], [`call`], [`arena`], [`routing`], [`placement`], [`sync`], [`upstream`], `users` | plain types that every floor speaks; which core and which nodes own a key; who may do what |
 //! | 1 strangers | [`protocol`], [`engine`], [`types`], [`peer`], [`membership`], [`storage`] | sans-io state machines: bytes to commands, commands to replies, words between nodes, who is in the ring, logs and snapshots |
 //! | 2 cluster | [`cluster`] | which nodes hold a key, and what to do while they do not; still pure |
 //! | 3 shard | [`shard`] | what one core owns: items, counters, its part of the cluster; still pure |
@@ -84,8 +84,11 @@ pub mod storage;
 pub mod sync;
 pub mod time;
 pub mod types;
+pub mod upstream;
 pub(crate) mod users;
 pub mod version;
+
+pub use self::upstream::Upstream;
 
 old_paths!();
 

@@ -51,6 +51,7 @@ use crate::{engine, limits, protocol};
 /// Returns when every core listens.
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
+    let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
@@ -65,6 +66,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let shared = shared(&options, plan.as_ref(), is_cluster, is_embedded);
     scripts.apply(&shared.services.scripts.runs);
     users.install(&shared.services.users, view.is_some())?;
+    shared.services.upstreams.start(upstreams).map_err(StartError::no_thread)?;
     let listening = tls.configure(&shared, &options);
     let (queues, requests) = queues();
     let (resolver, meet) = plan.as_ref().map(|plan| resolver::start(plan.setup.clone())).transpose()?.unzip();

@@ -219,6 +219,7 @@ impl Node {
                 result = result.and(Err(format!("a core ended with an error: {error}")));
             }
         }
+        self.cores.shared.services.upstreams.stop();
         drop(self.cores);
         if let Some(control) = self.control.take() {
             let _ = control.join();

@@ -36,6 +36,7 @@ pub mod sys;
 pub(crate) mod tls;
 pub mod tracking;
 pub mod transaction;
+pub(crate) mod upstreams;
 pub mod uring;
 pub(crate) mod users;
 

@@ -22,6 +22,7 @@ use ipnet::IpNet;
 use super::listening::queue::ChannelQueue;
 use super::settings::Settings;
 use super::tls::Tls;
+use super::upstreams::Upstreams;
 use super::users::Users;
 use crate::call::scripts::Scripts;
 use crate::limits;
@@ -115,6 +116,8 @@ pub struct Services {
     pub(crate) disk_trouble: Mutex<Option<String>>,
     /// The certificate, and which listeners speak TLS.
     pub(crate) tls: Tls,
+    /// The sources of keys that are loaded on a miss.
+    pub(crate) upstreams: Upstreams,
     /// As `Config::is_embedded`.
     pub(crate) is_embedded: bool,
 }
@@ -142,6 +145,7 @@ impl Services {
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),
             tls: Tls::default(),
+            upstreams: Upstreams::default(),
             is_embedded: false,
         }
     }

@@ -25,6 +25,8 @@ mod large;
 mod life;
 mod memcached;
 mod memory;
+#[path = "../mock_upstream/mod.rs"]
+mod mock_upstream;
 mod monitor;
 #[path = "../original/mod.rs"]
 mod original;

@@ -19,11 +19,13 @@ pub(crate) mod scripts;
 mod settings;
 pub mod table;
 pub(crate) mod tls;
+pub(crate) mod upstreams;
 pub(crate) mod users;
 mod values;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 
@@ -35,6 +37,7 @@ use self::mistakes::{Mistake, conflict};
 use self::redis::RedisOptions;
 use self::scripts::ScriptOptions;
 use self::tls::TlsOptions;
+use self::upstreams::UpstreamOptions;
 use self::users::UserOptions;
 use self::values::Values;
 use crate::arena::SEGMENTS_BYTES_MAX;
@@ -42,6 +45,8 @@ use crate::call::databases::Properties;
 use crate::cluster::Ack;
 use crate::limits;
 use crate::protocol::{Protocols, http};
+use crate::runtime::upstreams::Source;
+use crate::upstream::Upstream;
 
 old_paths!(node::options);
 
@@ -55,6 +60,7 @@ pub struct Config {
     pub(crate) redis: RedisOptions,
     pub(crate) scripts: ScriptOptions,
     pub(crate) tls: TlsOptions,
+    pub(crate) upstreams: UpstreamOptions,
     pub(crate) users: UserOptions,
     /// The process belongs to another program: the node leaves its CPUs, limits, signals and log level alone.
     pub(crate) is_embedded: bool,
@@ -253,6 +259,14 @@ impl Config {
     }
 
     #[cfg(feature = "program")]
+    /// Gives the keys with a prefix a source of the program's own. `rule` is `--upstream` without the URL, such as `user:/ttl=60`.
+    ///
+    /// # Errors
+    /// [`Refusal::Wrong`]: a setting is wrong, or the prefix has an upstream already.
+    pub fn add_upstream(&mut self, rule: &str, upstream: Arc<dyn Upstream>) -> Result<(), Refusal> {
+        self.upstreams.add(rule, Source::Program(upstream)).map_err(Refusal::Wrong)
+    }
+
     fn parse_without(refused: &[&str], words: Vec<String>, cpus: usize) -> Result<Self, Refusal> {
         let words = mistakes::forgive(words);
         let mut parser = table::parser();
@@ -293,6 +307,7 @@ impl Config {
             redis,
             scripts: ScriptOptions::checked(values, &mut options)?,
             tls: TlsOptions::checked(values, &mut options)?,
+            upstreams: UpstreamOptions::checked(values)?,
             users: UserOptions::checked(values, &mut options)?,
             is_embedded: false,
             options,
@@ -307,6 +322,7 @@ impl From<Options> for Config {
             redis: RedisOptions::default(),
             scripts: ScriptOptions::default(),
             tls: TlsOptions::default(),
+            upstreams: UpstreamOptions::default(),
             users: UserOptions::default(),
             is_embedded: false,
             options,
@@ -321,7 +337,7 @@ impl Options {
     /// [`Refusal`]: the first thing that is wrong, an option that only a [`Config`] holds, or text that was asked for.
     #[cfg(feature = "program")]
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
-        let refused = [&disk::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, users::NAMES].concat();
+        let refused = [&disk::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, upstreams::NAMES, users::NAMES].concat();
         Config::parse_without(&refused, words.into_iter().collect(), cpus).map(|config| config.options)
     }
 

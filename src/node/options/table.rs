@@ -76,6 +76,7 @@ const NETWORK: &str = "Network";
 const TLS: &str = "TLS";
 const RING: &str = "Ring";
 const DISK: &str = "Disk";
+const UPSTREAMS: &str = "Upstreams";
 const LIMITS: &str = "Limits";
 const PROTOCOL: &str = "Protocol";
 const USERS: &str = "Users";
@@ -376,6 +377,15 @@ pub const ROWS: &[Row] = &[
     row(DISK, "takeover", One("PATH"), "")
         .bounds(Form("the path of a unix socket"))
         .doc("Restart without refusing a connection. A new process with the same path takes the listening sockets from the running one, which then stops."),
+    row(UPSTREAMS, "upstream", Many("PREFIX=URL"), "")
+        .bounds(Form("a prefix, optionally settings such as /ttl=60 and /write=through, then = and an http, https, file or s3 URL"))
+        .doc("Load missing keys with this prefix from a web service, a folder or an S3 bucket. The longest prefix wins."),
+    row(UPSTREAMS, "upstream_ca", One("FILE"), "")
+        .doc("Authorities to trust for https and S3 upstreams, as PEM, in place of those of the machine."),
+    row(UPSTREAMS, "upstream_credentials", One("FILE"), "")
+        .doc("Keys for S3 upstreams, in the format of AWS's credentials file. Without it, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are used."),
+    row(UPSTREAMS, "upstream_proxy", Nothing, "")
+        .doc("Reach upstreams through the proxy that ALL_PROXY, HTTPS_PROXY or HTTP_PROXY names, except for the hosts in NO_PROXY."),
     row(LIMITS, "max_item_size", One("BYTES"), "1m")
         .short('I')
         .bounds(Size(1 << 10, limits::ITEM_BYTES_MAX as u64))

@@ -1,0 +1,188 @@
+//! The upstreams of a node: their queues, their threads and the built-in sources.
+//!
+//! ```text
+//!   core --load, write--> Pool: queues --> threads --> Upstream (http, folder, s3, a program's)
+//!     ^                     ^                 |
+//!     |                  keeper: starts threads, fails calls that are overdue
+//!     +------------------ done ---------------+
+//! ```
+//!
+//! A core never starts a thread: that takes long, and the thread would inherit the core's CPU.
+//!
+//! Lives here: the door for the cores, start and stop. Not here: what a core does with a miss, an answer or a write.
+
+mod address;
+mod folder;
+mod health;
+mod http;
+mod pool;
+mod sources;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+pub(crate) use self::address::Address;
+use self::pool::Pool;
+pub(crate) use self::pool::{Refusal, Report};
+pub(crate) use self::sources::{Access, Source};
+use crate::upstream::{Failure, Loaded, OwnedChange, Rule, Rules, Written};
+
+/// All upstreams of a node. A rule is named by its index in [`Upstreams::rules`].
+#[derive(Default)]
+pub(crate) struct Upstreams {
+    started: OnceLock<Started>,
+    keeper: Mutex<Option<JoinHandle<()>>>,
+}
+
+struct Started {
+    rules: Rules,
+    /// One for each rule.
+    pools: Arc<[Arc<Pool>]>,
+}
+
+/// Upstreams whose files have been read, and that have no thread yet.
+pub(crate) struct Prepared(Started);
+
+impl Prepared {
+    /// The error is one sentence.
+    pub fn open(upstreams: &[(Rule, Source)], access: &Access, item_bytes_max: usize) -> Result<Self, String> {
+        let mut pools = Vec::new();
+        for (rule, source) in upstreams {
+            let upstream = source.open(rule, access, item_bytes_max);
+            let upstream = upstream.map_err(|why| format!("the upstream of '{}' {why}.", rule.name()))?;
+            pools.push(Arc::new(Pool::new(rule.clone(), source.to_string(), upstream, item_bytes_max)));
+        }
+        let rules = Rules::new(upstreams.iter().map(|(rule, _)| rule.clone()).collect());
+        pools.sort_by_key(|pool| rules.find(&pool.rule.prefix));
+        Ok(Self(Started { rules, pools: pools.into() }))
+    }
+}
+
+impl Upstreams {
+    /// Called once, before the cores start. A node without upstreams gets no thread.
+    pub fn start(&self, Prepared(started): Prepared) -> std::io::Result<()> {
+        if started.pools.is_empty() {
+            return Ok(());
+        }
+        let pools = started.pools.clone();
+        let keeper = thread::Builder::new().name("pbcache-sources".into()).spawn(move || keep(&pools))?;
+        started.pools.iter().for_each(|pool| pool.set_keeper(keeper.thread().clone()));
+        *lock(&self.keeper) = Some(keeper);
+        _ = self.started.set(started);
+        Ok(())
+    }
+
+    /// The rules, for a core to keep. They never change.
+    pub fn rules(&self) -> Rules {
+        self.started.get().map(|started| started.rules.clone()).unwrap_or_default()
+    }
+
+    /// Queues the load of a key. Unless that is refused, another thread calls `done` once, after twice `call_ms` at the latest.
+    ///
+    /// While the upstream is away, a call is let through now and then as the probe.
+    pub fn load(
+        &self,
+        rule: usize,
+        key: &[u8],
+        done: impl FnOnce(Result<Loaded, Failure>) + Send + 'static,
+    ) -> Result<(), Refusal> {
+        self.pools()[rule].load(key.into(), Box::new(done))
+    }
+
+    /// Queues all of these changes or none, as `load` does. `done` gets one result for each, in their order.
+    ///
+    /// Changes run side by side: the caller has at most one change of a key under way.
+    pub fn write(
+        &self,
+        rule: usize,
+        changes: Vec<OwnedChange>,
+        done: impl FnOnce(Vec<Result<Written, Failure>>) + Send + 'static,
+    ) -> Result<(), Refusal> {
+        if changes.is_empty() {
+            done(Vec::new());
+            return Ok(());
+        }
+        let gathered = Arc::new(Mutex::new((vec![Ok(Written::Done); changes.len()], changes.len(), Some(done))));
+        self.pools()[rule].write(changes, |index| {
+            let gathered = gathered.clone();
+            Box::new(move |result| {
+                let (results, missing_count, done) = &mut *lock(&gathered);
+                results[index] = result;
+                *missing_count -= 1;
+                if let Some(done) = done.take_if(|_| *missing_count == 0) {
+                    done(std::mem::take(results));
+                }
+            })
+        })
+    }
+
+    /// Whether the upstream counts as away. Only a call of `load` or `write` can end that.
+    pub fn is_away(&self, rule: usize) -> bool {
+        self.pools()[rule].is_away()
+    }
+
+    /// Most keys or changes that the upstream takes in one call.
+    pub fn batch_max(&self, rule: usize) -> usize {
+        self.pools()[rule].batch_max
+    }
+
+    /// The state and the counters of each upstream, in the order of the rules.
+    pub fn reports(&self) -> Vec<Report> {
+        self.pools().iter().map(|pool| pool.report()).collect()
+    }
+
+    /// Sets the counters to 0.
+    pub fn reset_counters(&self) {
+        self.pools().iter().for_each(|pool| pool.reset_counters());
+    }
+
+    /// Fails all that waits or runs, and ends the threads. It waits `STOP_WAIT` at most for a source that hangs.
+    pub fn stop(&self) {
+        let Some(keeper) = lock(&self.keeper).take() else { return };
+        self.pools().iter().for_each(|pool| pool.stop());
+        keeper.thread().unpark();
+        // A `done` may hold the last reference to the node, and drop it on the keeper's thread.
+        if keeper.thread().id() != thread::current().id() {
+            _ = keeper.join();
+        }
+        let end = Instant::now() + STOP_WAIT;
+        self.pools().iter().for_each(|pool| pool.join(end));
+    }
+
+    fn pools(&self) -> &[Arc<Pool>] {
+        self.started.get().map_or(&[], |started| &started.pools[..])
+    }
+}
+
+impl Drop for Upstreams {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl fmt::Debug for Upstreams {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.rules().fmt(formatter)
+    }
+}
+
+/// The keeper's thread. It sleeps while no upstream has a thread or a job.
+fn keep(pools: &[Arc<Pool>]) {
+    while !pools.iter().all(|pool| pool.is_stopped()) {
+        match pools.iter().filter(|pool| Pool::keep(pool)).count() {
+            0 => thread::park(),
+            _ => thread::park_timeout(KEEPER_PAUSE),
+        }
+    }
+}
+
+/// No code of a source runs under our locks, so a panic there poisons none.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// How late an overdue call may be noticed.
+const KEEPER_PAUSE: Duration = Duration::from_millis(100);
+const STOP_WAIT: Duration = Duration::from_secs(1);

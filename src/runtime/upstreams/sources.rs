@@ -1,0 +1,89 @@
+//! The kinds of sources, as the options name them, and what the built-in ones share.
+//!
+//! Lives here: from an address to its `Upstream`. Not here: each source's own work (`http`, `folder`, `s3`).
+
+use std::fmt;
+use std::io::{self, Read};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::address::{Address, Scheme};
+use super::{folder, http};
+use crate::upstream::{Failure, Rule, Upstream};
+
+/// Where the keys of a rule are. `Display` and `Debug` show no secret.
+#[derive(Clone)]
+pub(crate) enum Source {
+    BuiltIn(Address),
+    Program(Arc<dyn Upstream>),
+}
+
+/// What built-in sources need to reach their servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Access {
+    /// `--upstream_ca`.
+    pub ca_file: Option<PathBuf>,
+    /// `--upstream_credentials`.
+    pub credentials_file: Option<PathBuf>,
+    /// `--upstream_proxy`: the environment names the proxy.
+    pub uses_proxy: bool,
+}
+
+impl Source {
+    /// Reads the files that the source needs, and sends nothing. The error is the end of a sentence.
+    pub(super) fn open(&self, rule: &Rule, access: &Access, item_bytes_max: usize) -> Result<Arc<dyn Upstream>, String> {
+        let address = match self {
+            Self::Program(upstream) => return Ok(upstream.clone()),
+            Self::BuiltIn(address) => address,
+        };
+        Ok(match address.scheme {
+            Scheme::Http | Scheme::Https => Arc::new(http::open(address, rule, access, item_bytes_max)?),
+            Scheme::File => Arc::new(folder::Folder::open(address, rule, item_bytes_max)?),
+            Scheme::S3 => return Err("needs the cargo feature `s3`; use a build that has it".into()),
+        })
+    }
+}
+
+impl PartialEq for Source {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::BuiltIn(one), Self::BuiltIn(other)) => one == other,
+            (Self::Program(one), Self::Program(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+}
+
+impl Eq for Source {}
+
+impl fmt::Display for Source {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BuiltIn(address) => fmt::Display::fmt(address, formatter),
+            Self::Program(_) => formatter.write_str("program"),
+        }
+    }
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}
+
+/// Reads a value whose length may have been announced; `None`, and no more reading, if it is above the limit.
+pub(super) fn read_value(reader: impl Read, announced_bytes: u64, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+    if announced_bytes > bytes_max as u64 {
+        return Ok(None);
+    }
+    let mut bytes = Vec::with_capacity(announced_bytes as usize);
+    reader.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+    Ok((bytes.len() <= bytes_max).then_some(bytes))
+}
+
+pub(super) fn too_large(bytes_max: usize) -> Failure {
+    Failure::Unusable(format!("a value is larger than {bytes_max} bytes; raise --max_item_size"))
+}
+
+/// Why a change of a key without a name is refused.
+pub(super) const NO_NAME: &str = "the key cannot be a name at the upstream";

@@ -1,0 +1,186 @@
+//! Upstreams: a database, a web service or a folder that holds the truth of some keys. The cache loads them from there on a miss.
+//!
+//! ```text
+//!   client --get--> core --miss--> queue --> thread --Upstream::load--> your database
+//! ```
+//!
+//! A program implements [`Upstream`], or wraps an async function with [`from_async`].
+//!
+//! ```
+//! use pbcache::upstream::{Failure, Loaded, Upstream};
+//!
+//! struct Lengths;
+//!
+//! impl Upstream for Lengths {
+//!     fn load(&self, keys: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
+//!         for (index, key) in keys.iter().enumerate() {
+//!             found(index, Loaded::value(key.len().to_string()));
+//!         }
+//!         Ok(())
+//!     }
+//! }
+//! ```
+//!
+//! Lives here: the trait, its types, and the rule of a prefix. Not here: threads and built-in sources (`runtime::upstreams`).
+
+mod asynchronous;
+mod rule;
+
+use std::fmt;
+
+pub use self::asynchronous::{Task, from_async};
+pub(crate) use self::rule::{Rule, Rules, WhenAway, WriteMode};
+
+/// The source of the keys with one prefix.
+///
+/// The node calls it on threads of its own, several at once, so a method may block. A call that outlasts the rule's `call_ms`
+/// counts as failed, and so does one that panics.
+pub trait Upstream: Send + Sync + 'static {
+    /// Looks up at most [`batch_max`](Self::batch_max) keys, each with its prefix, and calls `found` with the index of each key.
+    ///
+    /// The first answer for a key counts. A key without an answer has failed: answer [`Loaded::Absent`] if it does not exist.
+    ///
+    /// # Errors
+    /// The failure of all keys that have no answer yet.
+    fn load(&self, keys: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure>;
+
+    /// Saves at most [`batch_max`](Self::batch_max) changes, and calls `written` with the index of each one that is safe or refused.
+    ///
+    /// Only rules with `write=through` or `write=behind` call it. A change may arrive more than once.
+    ///
+    /// # Errors
+    /// The failure of all changes that have no answer yet. Answers that were given stand: give them after the commit.
+    fn write(&self, changes: &[Change<'_>], written: &mut dyn FnMut(usize, Written)) -> Result<(), Failure> {
+        let _ = (changes, written);
+        Err(Failure::ReadOnly)
+    }
+
+    /// Most keys or changes in one call. The node asks once, and never waits for a batch of loads to fill.
+    fn batch_max(&self) -> usize {
+        1
+    }
+
+    /// The node stops: calls that still run should return now. The node waits one second for them, and then leaves their threads behind.
+    fn interrupt(&self) {}
+}
+
+/// What an upstream has for a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loaded {
+    /// A string.
+    Value {
+        /// The value.
+        bytes: Vec<u8>,
+        /// The flags that memcached clients get with it.
+        client_flags: u32,
+        /// Seconds for which it is fresh; `None` for the rule's `ttl`, 0 for a value that must not be kept.
+        ttl_s: Option<u32>,
+    },
+    /// A Redis hash: its fields with their values, and `ttl_s` as for a string.
+    Record(Vec<(Vec<u8>, Vec<u8>)>, Option<u32>),
+    /// The key does not exist.
+    Absent,
+}
+
+impl Loaded {
+    /// A string without flags that lives for the rule's `ttl`.
+    pub fn value(bytes: impl Into<Vec<u8>>) -> Self {
+        Self::Value { bytes: bytes.into(), client_flags: 0, ttl_s: None }
+    }
+
+    /// Bytes of the value, or of all fields and values.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Value { bytes, .. } => bytes.len(),
+            Self::Record(fields, _) => fields.iter().map(|(field, value)| field.len() + value.len()).sum(),
+            Self::Absent => 0,
+        }
+    }
+}
+
+/// A client's write or delete, on its way to the upstream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Change<'a> {
+    /// The key, with its prefix.
+    pub key: &'a [u8],
+    /// The new value; `None` for a delete.
+    pub value: Option<&'a [u8]>,
+    /// The flags of memcached clients.
+    pub client_flags: u32,
+    /// When the client wants the item to expire, in seconds since 1970.
+    pub expires_unix_s: Option<u32>,
+    /// Grows with each change of the key. An upstream that stores it can ignore a change that arrives late or twice.
+    pub version: u64,
+}
+
+impl<'a> Change<'a> {
+    /// A change without flags and expiry, for the tests of an upstream.
+    pub fn new(key: &'a [u8], value: Option<&'a [u8]>, version: u64) -> Self {
+        Self { key, value, client_flags: 0, expires_unix_s: None, version }
+    }
+}
+
+/// A [`Change`] that can wait in a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OwnedChange {
+    pub key: Vec<u8>,
+    pub value: Option<Vec<u8>>,
+    pub client_flags: u32,
+    pub expires_unix_s: Option<u32>,
+    pub version: u64,
+}
+
+impl OwnedChange {
+    pub fn as_change(&self) -> Change<'_> {
+        let Self { client_flags, expires_unix_s, version, .. } = *self;
+        Change { key: &self.key, value: self.value.as_deref(), client_flags, expires_unix_s, version }
+    }
+}
+
+/// What an upstream did with a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Written {
+    /// It is saved.
+    Done,
+    /// It is not saved, for this reason, and another try would end the same way.
+    Refused(String),
+}
+
+/// Why a call of an upstream has failed. The log and `stats upstream` show the text, so it must hold no secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The source does not work. After several of these the node stops calling it, and probes it now and then.
+    Away(String),
+    /// The source asks for a pause.
+    Busy {
+        /// Its length, in milliseconds; the node waits 30 seconds at most.
+        wait_ms: u32,
+    },
+    /// The source takes no writes.
+    ReadOnly,
+    /// The source works, but has no usable answer for these keys. Other keys are not affected.
+    Unusable(String),
+}
+
+impl Failure {
+    /// [`Failure::Away`] with the text of an error, as in `.map_err(Failure::away)?`.
+    pub fn away(error: impl fmt::Display) -> Self {
+        Self::Away(error.to_string())
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Away(reason) | Self::Unusable(reason) => formatter.write_str(reason),
+            Self::Busy { wait_ms } => write!(formatter, "the upstream asks for a pause of {wait_ms} ms"),
+            Self::ReadOnly => formatter.write_str("the upstream takes no writes"),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}

@@ -1,0 +1,182 @@
+//! The rule of an upstream: which keys it has, how long they live, and how it is called.
+//!
+//! ```text
+//!   user:/ttl=60/write=through        prefix "user:", two settings
+//!   img//ttl=60                       prefix "img/": the settings begin at the first part with a '='
+//! ```
+//!
+//! Lives here: the settings, their text and their bounds; the rule of a key. Not here: their effect, the address of the source.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::sync::Arc;
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+
+/// One prefix with its settings. `Display` gives all of them, in the form that `parse` reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rule {
+    pub prefix: Vec<u8>,
+    /// Life of a value whose upstream gives none.
+    pub ttl_s: u32,
+    /// For so long after its life a value is served while it is loaded again.
+    pub stale_s: u32,
+    /// For so long after its life a value is served while the upstream is away.
+    pub stale_if_away_s: u32,
+    /// For so long the absence of a key is remembered; 0 for not at all.
+    pub absent_s: u32,
+    /// A client waits so long for the upstream.
+    pub timeout_ms: u32,
+    /// A call may wait so long in the queue, and then run so long, before it counts as failed.
+    pub call_ms: u32,
+    /// Most calls at once.
+    pub threads: u32,
+    /// Most keys that wait for a thread; as many changes may wait beside them.
+    pub queue: u32,
+    pub away: WhenAway,
+    pub write: WriteMode,
+    /// `Cache-Control` of an HTTP answer decides the life of its value.
+    pub obeys_cache_control: bool,
+}
+
+/// What a client gets when a load fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WhenAway {
+    Miss,
+    Error,
+}
+
+/// Whether and when the writes of clients go to the upstream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriteMode {
+    No,
+    Through,
+    Behind,
+}
+
+impl Rule {
+    /// The default settings.
+    pub fn new(prefix: &[u8]) -> Self {
+        Self {
+            prefix: prefix.into(),
+            ttl_s: 300,
+            stale_s: 0,
+            stale_if_away_s: 0,
+            absent_s: 5,
+            timeout_ms: 1000,
+            call_ms: 10_000,
+            threads: 8,
+            queue: 1024,
+            away: WhenAway::Miss,
+            write: WriteMode::No,
+            obeys_cache_control: true,
+        }
+    }
+
+    /// Reads `PREFIX[/NAME=VALUE]...`. The error is the end of a sentence that begins with the upstream.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (prefix, settings) = match text.find('=') {
+            None => (text, None),
+            Some(equals) => match text[..equals].rfind('/') {
+                Some(slash) => (&text[..slash], Some(&text[slash + 1..])),
+                None => return Err("has a '=' in its prefix; write it as %3D, and put a '/' before each setting".into()),
+            },
+        };
+        let mut rule = Self::new(&percent_decode_str(prefix).collect::<Vec<_>>());
+        if rule.prefix.len() > PREFIX_BYTES_MAX {
+            return Err(format!("has a prefix of more than {PREFIX_BYTES_MAX} bytes; give a shorter one"));
+        }
+        for setting in settings.into_iter().flat_map(|settings| settings.split('/')) {
+            let (name, value) = setting.split_once('=').unwrap_or((setting, ""));
+            rule.set(name, value)?;
+        }
+        if rule.call_ms < rule.timeout_ms {
+            return Err(format!("has call_ms={} below timeout_ms={}; raise call_ms", rule.call_ms, rule.timeout_ms));
+        }
+        Ok(rule)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let number = |least: u32, most: u32| {
+            let number = value.parse().ok().filter(|number| (least..=most).contains(number));
+            number.ok_or_else(|| format!("has {name}={value}; expected a whole number from {least} to {most}"))
+        };
+        let word = |words: &[&str]| {
+            let index = words.iter().position(|word| *word == value);
+            index.ok_or_else(|| format!("has {name}={value}; expected {}", words.join(" or ")))
+        };
+        match name {
+            "ttl" => self.ttl_s = number(1, SECONDS_MAX)?,
+            "stale" => self.stale_s = number(0, SECONDS_MAX)?,
+            "stale_if_away" => self.stale_if_away_s = number(0, SECONDS_MAX)?,
+            "absent" => self.absent_s = number(0, SECONDS_MAX)?,
+            "timeout_ms" => self.timeout_ms = number(1, TIMEOUT_MS_MAX)?,
+            "call_ms" => self.call_ms = number(1, 600_000)?,
+            "threads" => self.threads = number(1, 256)?,
+            "queue" => self.queue = number(1, 65_536)?,
+            "away" => self.away = [WhenAway::Miss, WhenAway::Error][word(&AWAY)?],
+            "write" => self.write = [WriteMode::No, WriteMode::Through, WriteMode::Behind][word(&WRITE)?],
+            "cache_control" => self.obeys_cache_control = word(&CACHE_CONTROL)? == 1,
+            _ => {
+                return Err(format!(
+                    "has the unknown setting '{name}'; expected ttl, stale, stale_if_away, absent, timeout_ms, call_ms, threads, \
+                     queue, away, write or cache_control"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The prefix as one printable word.
+    pub fn name(&self) -> String {
+        const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'=').add(b',').add(b'"').add(b'\\');
+        percent_encode(&self.prefix, ESCAPED).to_string()
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { ttl_s, stale_s, stale_if_away_s, absent_s, timeout_ms, call_ms, threads, queue, .. } = self;
+        let (name, away, write) = (self.name(), AWAY[self.away as usize], WRITE[self.write as usize]);
+        let cache_control = CACHE_CONTROL[usize::from(self.obeys_cache_control)];
+        write!(
+            formatter,
+            "{name}/ttl={ttl_s}/stale={stale_s}/stale_if_away={stale_if_away_s}/absent={absent_s}/timeout_ms={timeout_ms}\
+             /call_ms={call_ms}/threads={threads}/queue={queue}/away={away}/write={write}/cache_control={cache_control}"
+        )
+    }
+}
+
+/// The rules of a node, the longest prefix first. A rule is named by its index here. A clone shares them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rules(Arc<[Rule]>);
+
+impl Rules {
+    pub fn new(mut rules: Vec<Rule>) -> Self {
+        rules.sort_by_key(|rule| (Reverse(rule.prefix.len()), rule.prefix.clone()));
+        Self(rules.into())
+    }
+
+    /// The index of the rule with the longest prefix of this key.
+    pub fn find(&self, key: &[u8]) -> Option<usize> {
+        self.0.iter().position(|rule| key.starts_with(&rule.prefix))
+    }
+}
+
+impl std::ops::Deref for Rules {
+    type Target = [Rule];
+
+    fn deref(&self) -> &[Rule] {
+        &self.0
+    }
+}
+
+const AWAY: [&str; 2] = ["miss", "error"];
+const WRITE: [&str; 3] = ["no", "through", "behind"];
+const CACHE_CONTROL: [&str; 2] = ["ignore", "obey"];
+/// The longest key of memcached clients.
+const PREFIX_BYTES_MAX: usize = 250;
+/// A year.
+const SECONDS_MAX: u32 = 365 * 24 * 3600;
+/// Another node gives up a forwarded request after 5 seconds.
+const TIMEOUT_MS_MAX: u32 = 4000;
