@@ -12,6 +12,7 @@
 //! | 3 shard | [`shard`] | what one core owns: items, counters, its part of the cluster; still pure |
 //! | 4 runtime | [`runtime`] | glommio and io_uring: sockets, queues between the cores, clocks |
 //! | 5 node | [`node`] | the control plane: options, start and stop, statistics, the member table, the admin listener |
+//! | 6 embed | `embed` | a node inside a program: the items at this root |
 //!
 //! # The way of a GET
 //!
@@ -66,6 +67,7 @@ pub mod cluster;
 pub mod command;
 #[cfg(all(feature = "program", not(test)))]
 mod compat;
+mod embed;
 pub mod engine;
 pub mod key;
 pub mod latency;
@@ -88,6 +90,7 @@ pub mod upstream;
 pub(crate) mod users;
 pub mod version;
 
+pub use self::embed::*;
 pub use self::upstream::Upstream;
 
 old_paths!();

@@ -172,6 +172,15 @@ pub const HELD_BYTES_SOFT: usize = 2 << 20;
 /// See [`HELD_BYTES_SOFT`], in bytes.
 pub const OUTPUT_TIGHT_BYTES_MAX: usize = 4 << 10;
 
+/// Memory of the unanswered commands of an embedding program on one core, in bytes: a million short ones fit.
+pub(crate) const LANE_BYTES_MAX: usize = 512 << 20;
+
+/// Commands of an embedding program that one core works on at once; the others wait in their queue.
+pub(crate) const LANE_SEATS_MAX: usize = 1024;
+
+/// The same for one key, so that a slow key leaves seats to the others.
+pub(crate) const LANE_SEATS_PER_KEY_MAX: usize = 64;
+
 /// Queues from the other cores to one core, in bytes; divided among them.
 pub const MESH_BYTES_PER_CORE: usize = 1 << 20;
 

@@ -55,7 +55,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
-    let mut keeper = Keeper::open(config)?;
+    let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
     let key = ring::key(&options)?;
@@ -63,7 +63,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
-    let shared = shared(&options, plan.as_ref(), is_cluster, is_embedded);
+    let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed));
     scripts.apply(&shared.services.scripts.runs);
     users.install(&shared.services.users, view.is_some())?;
     shared.services.upstreams.start(upstreams).map_err(StartError::no_thread)?;
@@ -94,6 +94,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
         threads,
         control: None,
         admin: None,
+        address: options.addresses.first().copied(),
         listening,
         tuning_hint: None,
     };
@@ -277,10 +278,10 @@ fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, Start
 }
 
 /// What the cores share.
-fn shared(options: &Options, plan: Option<&RingPlan>, is_cluster: bool, is_embedded: bool) -> Arc<Shared> {
+fn shared(options: &Options, plan: Option<&RingPlan>, is_cluster: bool, (is_embedded, is_closed): (bool, bool)) -> Arc<Shared> {
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
     let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
-    services.is_embedded = is_embedded;
+    (services.is_embedded, services.is_closed_to_clients) = (is_embedded, is_closed);
     services.channels.monitors.are_disabled.store(options.watch_disabled, Ordering::Relaxed);
     Arc::new(Shared {
         clock: Clock::default(),

@@ -62,7 +62,7 @@ pub const VERSION: &str = protocol::VERSION;
 
 /// A running node.
 pub struct Node {
-    cores: Cores,
+    pub(crate) cores: Cores,
     threads: Vec<JoinHandle<Result<(), String>>>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
@@ -71,6 +71,8 @@ pub struct Node {
     is_front: bool,
     /// Its ring is an explicit list.
     is_listed: bool,
+    /// Its first TCP address.
+    pub(crate) address: Option<std::net::SocketAddr>,
     /// Where it listens, as one text.
     pub listening: String,
     /// What is said of the machine, unless it is not to be.

@@ -24,6 +24,7 @@ use super::connection::{Connection, Flow, State, redis};
 use super::context::{Context, ControlRequest, MembersRequest, Pause};
 use super::disk::DiskState;
 use super::disk::holding::Holding;
+use super::lane::Lane;
 use super::listening::Message;
 #[doc(hidden)] // also its path in an earlier release: see `compat`
 pub use super::mesh::record::Handover;
@@ -120,6 +121,8 @@ pub struct Core {
     /// `None` until the core first has a log or writes a snapshot.
     pub(super) disk_state: Option<Box<DiskState>>,
     pub(super) holding: Holding,
+    /// `None` unless the node lives in a program.
+    pub(super) lane: Option<Box<Lane>>,
     publisher: Publisher,
     inbox: Receiver<ToCore>,
     generations: u32,
@@ -194,6 +197,7 @@ impl Core {
             draining: false,
             disk_state: None,
             holding: Holding::default(),
+            lane: None,
             publisher,
             bridge: Bridge::new(deps.resolver),
             inbox: deps.inbox,
@@ -641,7 +645,11 @@ impl Core {
 
     /// Whether something waits that a sleeping core would have to be woken for.
     pub fn has_inbound(&self) -> bool {
-        !self.inbox.is_empty() || self.context.mesh.has_inbound() || self.has_news_for_nodes() || self.has_news_of_disk()
+        !self.inbox.is_empty()
+            || self.context.mesh.has_inbound()
+            || self.has_news_for_nodes()
+            || self.has_news_of_disk()
+            || self.has_lane_work()
     }
 
     /// The least loaded core, if it has at least two connections fewer than this one: a new connection goes there.

@@ -6,7 +6,7 @@
 //!
 //! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`] (between the
 //! cores), [`peer_socket`] and [`bridge`] (other nodes), [`service`] and [`listener`] (who may come), [`board`] (what is shown of a core), [`uring`],
-//! [`park`], `disk` (its files), `tls`.
+//! [`park`], `disk` (its files), `tls`, `lane` (an embedding program).
 //!
 //! Lives here: I/O, clocks, threads of the data plane. Not here: what a command does, options, the control plane (`node`).
 #![allow(clippy::disallowed_methods)]
@@ -20,6 +20,7 @@ pub mod connection;
 pub mod context;
 pub mod core;
 pub(crate) mod disk;
+pub(crate) mod lane;
 pub mod listener;
 pub mod listening;
 pub mod mesh;

@@ -120,6 +120,8 @@ pub struct Services {
     pub(crate) upstreams: Upstreams,
     /// As `Config::is_embedded`.
     pub(crate) is_embedded: bool,
+    /// As `Config::is_closed_to_clients`.
+    pub(crate) is_closed_to_clients: bool,
 }
 
 /// In place of an idle timeout: `--idle_timeout` holds.
@@ -147,6 +149,7 @@ impl Services {
             tls: Tls::default(),
             upstreams: Upstreams::default(),
             is_embedded: false,
+            is_closed_to_clients: false,
         }
     }
 

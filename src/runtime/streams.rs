@@ -147,7 +147,7 @@ impl Streams {
 
     /// Waits until the next turn is due.
     async fn wait(&self) {
-        if self.core.borrow().is_mesh_blocked_by_disk() {
+        if self.core.borrow().is_mesh_blocked_by_disk() || self.core.borrow().has_lane_retries() {
             return sleep(RETRY).await;
         }
         self.core.borrow().context.mesh.own_state().prepare_to_wait();
@@ -193,7 +193,8 @@ impl Streams {
         let adopted = {
             let mut core = self.core.borrow_mut();
             core.begin_turn();
-            let any = core.pull() | core.pull_inbox() | core.pull_disk();
+            let any = core.pull() | core.pull_inbox() | core.pull_disk() | core.attend_lane();
+            core.claim_seats();
             core.to_flush.drain(..).filter_map(|id| self.key_waiters.borrow_mut().remove(&id)).for_each(Waker::wake);
             let now = core.context.now;
             if core.draining && self.requests_end.get() == Monotonic::LONG_AGO {

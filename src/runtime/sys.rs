@@ -54,6 +54,9 @@ pub fn peer_ip(fd: RawFd) -> Option<IpAddr> {
 
 /// The other end of a connection as Redis shows it: `1.2.3.4:5`, `[::1]:5`, or `unix:` and the path that it has called.
 pub(crate) fn peer_name(fd: RawFd) -> String {
+    if fd < 0 {
+        return "program".into();
+    }
     // SAFETY: as in `peer_ip`.
     let socket = unsafe { BorrowedFd::borrow_raw(fd) };
     let socket = SockRef::from(&socket);

@@ -36,7 +36,7 @@ pub fn list() -> Vec<SocketFigures> {
 pub fn figures(descriptor: i32) -> Option<SocketFigures> {
     // SAFETY: not -1; only asked for its addresses below. If it was closed meanwhile, the questions fail or are answered for the
     // connection that has its number now.
-    let borrowed = unsafe { BorrowedFd::borrow_raw(descriptor) };
+    let borrowed = (descriptor >= 0).then(|| unsafe { BorrowedFd::borrow_raw(descriptor) })?;
     let socket = SockRef::from(&borrowed);
     let local = socket.local_addr().ok()?;
     if socket.is_listener().ok()? {

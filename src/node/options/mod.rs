@@ -64,6 +64,8 @@ pub struct Config {
     pub(crate) users: UserOptions,
     /// The process belongs to another program: the node leaves its CPUs, limits, signals and log level alone.
     pub(crate) is_embedded: bool,
+    /// Its ports serve only other nodes.
+    pub(crate) is_closed_to_clients: bool,
 }
 
 /// The options of a node that keeps its items in memory only.
@@ -310,6 +312,7 @@ impl Config {
             upstreams: UpstreamOptions::checked(values)?,
             users: UserOptions::checked(values, &mut options)?,
             is_embedded: false,
+            is_closed_to_clients: false,
             options,
         })
     }
@@ -325,6 +328,7 @@ impl From<Options> for Config {
             upstreams: UpstreamOptions::default(),
             users: UserOptions::default(),
             is_embedded: false,
+            is_closed_to_clients: false,
             options,
         }
     }

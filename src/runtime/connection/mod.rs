@@ -19,6 +19,7 @@ pub(crate) mod gate;
 pub(super) mod held;
 mod http;
 mod input;
+pub(super) mod inside;
 pub(crate) mod monitor;
 mod node;
 mod parse;
@@ -184,6 +185,12 @@ impl Connection {
             return false;
         }
         self.is_undecided &= fresh.is_empty() && client.input.bytes.is_empty();
+        if !self.is_undecided && context.mesh.shared.services.is_closed_to_clients {
+            context.shard.counters.rejected_connections += 1;
+            output.put(inside::CLOSED);
+            client.input.closing = true;
+            return false;
+        }
         if self.only_peers {
             context.shard.counters.rejected_connections += 1;
             output.put(FULL);

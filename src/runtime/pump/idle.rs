@@ -38,7 +38,7 @@ impl Pump {
     pub(super) async fn wait(&mut self, busy: bool) -> io::Result<()> {
         if busy || !self.closers.is_empty() {
             self.uring.enter(0, None)?;
-        } else if !self.blocked.is_empty() || self.core.is_mesh_blocked_by_disk() {
+        } else if !self.blocked.is_empty() || self.core.is_mesh_blocked_by_disk() || self.core.has_lane_retries() {
             self.uring.enter(1, Some(WAIT_BLOCKED))?;
         } else {
             // Sending takes long enough for others to answer: a core that sends is not asleep, and need not be woken.

@@ -261,6 +261,7 @@ impl Pump {
         any |= self.core.pull();
         any |= self.core.pull_inbox();
         any |= self.core.pull_disk();
+        any |= self.core.attend_lane();
         self.take_over_arrivals();
         let more_replies = self.retry_blocked();
         any |= more_replies;

@@ -29,6 +29,7 @@ use crate::runtime::uring::{Kind, Mark};
 
 impl Pump {
     pub(super) fn flush_connections(&mut self) {
+        self.core.claim_seats();
         let mut to_flush = std::mem::take(&mut self.core.to_flush);
         for id in to_flush.drain(..) {
             let Some(connection) = self.core.connections.get(id as usize) else { continue };
@@ -161,7 +162,7 @@ impl Pump {
         self.output.clear();
         if !self.core.parts.is_empty() {
             let sockets = &self.sockets;
-            self.core.confirm_parts(|id| sockets[id as usize].as_ref().is_some_and(|socket| socket.backlog.is_none()));
+            self.core.confirm_parts(|id| matches!(sockets.get(id as usize), Some(Some(socket)) if socket.backlog.is_none()));
         }
         broken.into_iter().for_each(|id| self.close_now(id, CloseReason::Error));
         self.close_drained();

@@ -45,6 +45,8 @@ pub(super) struct Gate {
     open_in: u32,
     /// The table by which it was last judged, unless the gate is open.
     table: Option<Arc<Table>>,
+    /// The client is the program that the node lives in, and may do everything under any table.
+    pub is_trusted: bool,
     /// The login at the front of the input has had its delay.
     has_waited: bool,
     /// The turn of its last refusal, and its refusals in that turn.
@@ -96,6 +98,10 @@ pub(super) fn run(
     output: &mut Buffer,
     output_start: usize,
 ) -> Option<Stop> {
+    if client.gate.is_trusted {
+        client.gate.open_in = users(context).epoch();
+        return None;
+    }
     let kept = client.gate.table.take().filter(|table| table.epoch == users(context).epoch());
     let table = kept.unwrap_or_else(|| users(context).table());
     if !review::review(client, requester.identity, &table) {

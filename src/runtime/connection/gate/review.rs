@@ -45,7 +45,7 @@ pub(crate) fn review_all(core: &mut Core, author: Option<Ticket>) {
 /// Brings a connection up to a table. False if it must be closed.
 pub(super) fn review(client: &mut ClientState, identity: &Identity, table: &Table) -> bool {
     let login = client.session.login;
-    if login.epoch == table.epoch {
+    if login.epoch == table.epoch || client.gate.is_trusted {
         return true;
     }
     client.gate.open_in = 0;

@@ -1,0 +1,96 @@
+//! Why a command of a program has failed, and whether it may have been executed.
+//!
+//! Lives here: the variants, and which error line of a node is which. Not here: the lines themselves (`protocol`).
+
+use std::fmt;
+
+use crate::runtime::lane::queue::Loss;
+
+/// Why a command has failed, or a node did not start.
+///
+/// Before you repeat a command that must not count twice, ask [`may_have_been_executed`](Self::may_have_been_executed).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Error {
+    /// The node did not start: one sentence with the remedy.
+    Start(String),
+    /// The node has stopped.
+    Stopped,
+    /// No node that holds the key could be reached in time. One of them may have executed a write before it went away.
+    Away,
+    /// The command may have been executed, or a part of it: the sentence says what came between.
+    Unknown(String),
+    /// The item of a `cas` has another version, or is gone.
+    Changed,
+    /// The key is empty or longer than 250 bytes, or longer than 186 with spaces or control characters in it.
+    BadKey,
+    /// The item is larger than `max_item_size`.
+    TooLarge,
+    /// There is no memory for the item. The older value of the key may be gone.
+    Full,
+    /// Too many commands are under way, or a script holds the key. A later try may succeed.
+    Busy,
+    /// The node has refused the command with this line. A script keeps the writes that it made before its error.
+    Refused(String),
+    /// The codec could not encode the value.
+    Encode(String),
+}
+
+impl Error {
+    /// Whether the command may have taken effect all the same.
+    pub fn may_have_been_executed(&self) -> bool {
+        matches!(self, Self::Away | Self::Unknown(_))
+    }
+
+    /// The error that a line of the meta protocol or of RESP tells, without its `-` and its line end.
+    pub(super) fn of_line(line: &[u8]) -> Self {
+        let line = String::from_utf8_lossy(line);
+        let line = ["SERVER_ERROR ", "CLIENT_ERROR "].iter().find_map(|code| line.strip_prefix(code)).unwrap_or(&line);
+        let begins = |fronts: &[&str]| fronts.iter().any(|front| line.starts_with(front));
+        match () {
+            () if line.contains("may have been executed") || line.contains("executed in part") => Self::Unknown(line.into()),
+            () if begins(&["CLUSTERDOWN ", "no node for this key"]) => Self::Away,
+            () if begins(&["OOM ", "out of memory"]) => Self::Full,
+            () if begins(&["object too large", "ERR string exceeds maximum"]) => Self::TooLarge,
+            () if begins(&["BUSY ", "TRYAGAIN "]) => Self::Busy,
+            () => Self::Refused(line.into()),
+        }
+    }
+
+    /// An answer that has broken off.
+    pub(super) fn garbled() -> Self {
+        Self::Unknown("the node's answer is incomplete; the command may have been executed".into())
+    }
+}
+
+impl From<Loss> for Error {
+    fn from(loss: Loss) -> Self {
+        match loss {
+            Loss::Full => Self::Busy,
+            Loss::Stopped => Self::Stopped,
+            Loss::Unknown => Self::Unknown(
+                "the node stopped, its disk failed or another node went away before the answer; the command may have been executed".into(),
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Start(sentence) | Self::Unknown(sentence) | Self::Refused(sentence) => sentence,
+            Self::Encode(why) => return write!(f, "the value cannot be encoded: {why}"),
+            Self::Stopped => "the node has stopped; keep the `Node` for as long as its clients are used",
+            Self::Away => "no node for this key could be reached; try again later",
+            Self::Changed => "the item has changed or is gone; read it again",
+            Self::BadKey => {
+                "a key has 1 to 250 bytes, and at most 186 with spaces or control characters; use a hash of a longer one"
+            }
+            Self::TooLarge => "the item is too large; raise the option max_item_size",
+            Self::Full => "there is no memory for the item; raise memory_mb, or allow evictions",
+            Self::Busy => "the node is busy; await earlier commands, and try again",
+        })
+    }
+}
+
+impl std::error::Error for Error {}

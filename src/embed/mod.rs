@@ -1,0 +1,30 @@
+//! A node inside a Rust program: the items at the crate's root.
+//!
+//! ```text
+//!   Builder --start--> Node --client--> Client --get, set, call--> Pending --await, or wait--> Item, Reply, Error
+//!                                          | bytes of meta commands and RESP
+//!                                          v
+//!                                    runtime::lane
+//! ```
+//!
+//! Lives here: the API for programs. Not here: the node itself (`node`), the way to its cores (`runtime::lane`).
+#![allow(clippy::disallowed_methods)]
+
+mod builder;
+mod client;
+mod error;
+mod item;
+mod meta;
+mod node;
+mod pending;
+mod reply;
+mod typed;
+
+pub use self::builder::{Builder, Doors};
+pub use self::client::Client;
+pub use self::error::Error;
+pub use self::item::{Item, Ttl};
+pub use self::node::Node;
+pub use self::pending::Pending;
+pub use self::reply::Reply;
+pub use self::typed::{Codec, CodecError, Json, Typed};

@@ -1,0 +1,138 @@
+//! A program's Redis commands in RESP2, and their answers as trees.
+//!
+//! Lives here: these bytes from the client's side, and the commands that need a connection. Not here: the node's side (`protocol::resp`).
+
+use super::Error;
+
+/// The answer to [`Client::call`](super::Client::call), as a Redis client gets it with RESP2.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reply {
+    /// No value.
+    Null,
+    /// A word such as `OK`.
+    Status(String),
+    /// A whole number.
+    Integer(i64),
+    /// A string, or a number with a fraction.
+    Bytes(Vec<u8>),
+    /// Several replies. The fields and values of a hash alternate.
+    Array(Vec<Reply>),
+    /// An error inside an array. An error that is the whole answer is the `Err` of the command.
+    Error(Error),
+}
+
+impl Reply {
+    /// The number of an `Integer`.
+    pub fn as_integer(&self) -> Option<i64> {
+        if let Self::Integer(number) = self { Some(*number) } else { None }
+    }
+
+    /// The content of `Bytes` or a `Status`.
+    pub fn as_bytes(&self) -> Option<&[u8]> {
+        match self {
+            Self::Bytes(bytes) => Some(bytes),
+            Self::Status(word) => Some(word.as_bytes()),
+            _ => None,
+        }
+    }
+
+    /// The same, if it is UTF-8.
+    pub fn as_str(&self) -> Option<&str> {
+        str::from_utf8(self.as_bytes()?).ok()
+    }
+
+    /// The elements of an `Array`.
+    pub fn as_array(&self) -> Option<&[Reply]> {
+        if let Self::Array(elements) = self { Some(elements) } else { None }
+    }
+}
+
+/// The bytes of a command.
+pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum::<usize>() + 16);
+    let put_length = |bytes: &mut Vec<u8>, mark: u8, length: usize| {
+        bytes.push(mark);
+        bytes.extend_from_slice(itoa::Buffer::new().format(length).as_bytes());
+        bytes.extend_from_slice(b"\r\n");
+    };
+    put_length(&mut bytes, b'*', words.len());
+    for word in words {
+        put_length(&mut bytes, b'$', word.len());
+        bytes.extend_from_slice(word);
+        bytes.extend_from_slice(b"\r\n");
+    }
+    bytes
+}
+
+/// The tree of an answer.
+pub(super) fn decode(answer: Vec<u8>) -> Result<Reply, Error> {
+    match parse(&mut &answer[..], DEPTH_MAX).ok_or_else(Error::garbled)? {
+        Reply::Error(error) => Err(error),
+        reply => Ok(reply),
+    }
+}
+
+/// The same for a write to several keys, which may have failed for some of them only.
+pub(super) fn decode_of_several(answer: Vec<u8>) -> Result<Reply, Error> {
+    decode(answer).map_err(|error| match error {
+        Error::Full | Error::TooLarge | Error::Busy => {
+            Error::Unknown(format!("{error}; some of the keys may have been written"))
+        }
+        error => error,
+    })
+}
+
+fn parse(rest: &mut &[u8], depth_left: usize) -> Option<Reply> {
+    let end = memchr::memchr(b'\n', rest)?;
+    let (mark, line) = rest[..end].strip_suffix(b"\r")?.split_first()?;
+    *rest = &rest[end + 1..];
+    let number = || str::from_utf8(line).ok()?.parse::<i64>().ok();
+    Some(match mark {
+        b'+' => Reply::Status(String::from_utf8_lossy(line).into()),
+        b'-' => Reply::Error(Error::of_line(line)),
+        b':' => Reply::Integer(number()?),
+        b'$' | b'*' if number()? < 0 => Reply::Null,
+        b'$' => {
+            let (bytes, behind) = rest.split_at_checked(number()? as usize)?;
+            *rest = behind.strip_prefix(b"\r\n")?;
+            Reply::Bytes(bytes.to_vec())
+        }
+        b'*' => Reply::Array((0..number()?).map(|_| parse(rest, depth_left.checked_sub(1)?)).collect::<Option<_>>()?),
+        _ => return None,
+    })
+}
+
+/// Refuses a command that is about its connection: each call has a new one.
+pub(super) fn check(words: &[&[u8]]) -> Result<(), Error> {
+    let is_meant = |name: &&str| {
+        let mut words = words.iter();
+        name.split(' ').all(|part| words.next().is_some_and(|word| word.eq_ignore_ascii_case(part.as_bytes())))
+    };
+    if words.is_empty() {
+        return Err(Error::Refused("a call needs the name of a command as its first word".into()));
+    }
+    match NEED_A_CONNECTION.iter().find_map(|(names, remedy)| Some((names.iter().copied().find(is_meant)?, remedy))) {
+        Some((name, remedy)) => Err(Error::Refused(format!("{name} needs a connection, which a call does not have; {remedy}"))),
+        None => Ok(()),
+    }
+}
+
+#[rustfmt::skip]
+const NEED_A_CONNECTION: &[(&[&str], &str)] = &[
+    (&["MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH"], "use `cas`, or a script with EVAL"),
+    (&["SELECT"], "a program's keys are in database 0"),
+    (&["AUTH", "ACL WHOAMI"], "a program has all rights in its own node"),
+    (&["CLIENT TRACKING", "CLIENT CACHING", "CLIENT GETREDIR", "CLIENT TRACKINGINFO"], "use a near cache"),
+    (
+        &[
+            "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "MONITOR", "HELLO", "RESET", "QUIT",
+            "READONLY", "READWRITE", "ASKING", "CLIENT REPLY", "CLIENT ID", "CLIENT INFO", "CLIENT SETNAME", "CLIENT GETNAME",
+            "CLIENT SETINFO", "CLIENT NO-EVICT", "CLIENT NO-TOUCH",
+        ],
+        "use a Redis client with `Doors::All`",
+    ),
+];
+
+/// Arrays within arrays that an answer may have: a script can nest them at will, and a tree is dropped by recursion.
+const DEPTH_MAX: usize = 128;
