@@ -70,6 +70,18 @@ fn an_overwriting_set_allocates_nothing() {
 }
 
 #[test]
+fn a_hit_of_a_near_cache_allocates_nothing() {
+    let node = pbcache::Node::builder().start().unwrap();
+    node.client().set("present", "7", pbcache::Ttl::FOREVER).wait().unwrap();
+    let near = node.client().near::<u64>("").build();
+    let read = || ["present", "absent"].map(|key| near.get(key).wait().unwrap().as_deref().copied());
+    assert_eq!(read(), [Some(7), None]);
+    let before = counting::allocations();
+    assert_eq!(read(), [Some(7), None]);
+    assert_eq!((counting::allocations() - before, near.figures().hits), (0, 2));
+}
+
+#[test]
 fn the_counter_counts() {
     let before = counting::allocations();
     drop(std::hint::black_box(Box::new(7)));

@@ -12,7 +12,8 @@ use super::links::LinkId;
 use super::operations::{OpState, OperationId};
 use super::requests::{InFlight, Purpose};
 use super::{
-    Mistake, Turn, conclude, coordinate, drain, flush, forward, handoff, holds, mixed, repair, replicate, send_copy, sharing,
+    Mistake, Turn, conclude, coordinate, drain, flush, forward, handoff, holds, mixed, near, repair, replicate, send_copy,
+    sharing,
 };
 use crate::command::{Error, Value};
 use crate::limits;
@@ -153,6 +154,7 @@ fn dispatch(
         Purpose::Fence(number, round) => return flush::on_answer(turn, number, round, frame),
         Purpose::Pending(sent) => return handoff::on_copied(turn, &sent, frame),
         Purpose::Repair => {}
+        Purpose::Reader(number) => near::on_answer(turn, number, Some((frame, sent_at))),
         Purpose::Sync if waited_for_clock => retry(turn),
         Purpose::Sync => {}
         Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, Some(frame)),
@@ -210,6 +212,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
             replicate::begin_anew(turn, attempt.id, Version::NONE)
         }
         Purpose::Refetch(..) => {}
+        Purpose::Reader(number) => near::on_answer(turn, number, None),
         Purpose::Copy(attempt, node) => replicate::on_copy_failed(turn, attempt, node),
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),

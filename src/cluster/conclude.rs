@@ -12,7 +12,7 @@ use std::collections::hash_map::Entry;
 
 use super::handoff::purge;
 use super::operations::{OperationId, StoredCommand};
-use super::{Cluster, Turn, commit};
+use super::{Cluster, Turn, commit, readers};
 use crate::command::{Command, Error, Reply};
 use crate::key::{Encoding, Key, KeyBuffer};
 use crate::peer::frame;
@@ -61,9 +61,12 @@ pub(super) fn pin(turn: &mut Turn<'_>, id: OperationId) {
 
 /// The answer goes out; the request lives on if something of it is still under way.
 pub(super) fn answer(turn: &mut Turn<'_>, id: OperationId) {
-    let Cluster { operations, outbox, .. } = &mut *turn.cluster;
+    readers::collect(turn, None);
+    let Cluster { operations, outbox, readers, .. } = &mut *turn.cluster;
     let Some(op) = operations.get(id).filter(|op| !op.is_answered()) else { return };
-    outbox.put(op.origin, &mut op.write_state().reply);
+    if !readers::hold(readers, op.hash, op.origin, &mut op.write_state().reply) {
+        outbox.put(op.origin, &mut op.write_state().reply);
+    }
     operations.unchain(id);
 }
 

@@ -26,7 +26,7 @@ use super::merge::{self, Fetched};
 use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
 use super::requests::Purpose;
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, reads, refuse, replicate};
+use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, readers, reads, refuse, replicate};
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
 use crate::limits;
 use crate::observe::Client;
@@ -70,7 +70,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     let owners_count = owners.len();
     cluster.active_now(turn.at);
-    if !cluster.leases.has_all(turn.at) || turn.is_missing(command.key.hash) {
+    if !cluster.leases.has_all(turn.at) || turn.is_missing(command.key.hash) || readers::may_hold(turn, command) {
         return None;
     }
     // What is written goes to those as well who own it next.
@@ -440,6 +440,7 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
 /// Goes on with a request according to what came of its execution.
 #[inline]
 fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
+    readers::collect(turn, Some(id));
     match outcome {
         Outcome::Busy => try_at_next_tick(turn, id),
         Outcome::Done => conclude::finish(turn, id),

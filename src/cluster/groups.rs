@@ -17,7 +17,7 @@ use super::conclude::{self, with_command};
 use super::holds::{self, Hold};
 use super::mistakes::planted;
 use super::operations::{NewOperation, OpState, OperationId, Passage};
-use super::{Origin, Turn, replicate, send_copy};
+use super::{Origin, Turn, readers, replicate, send_copy};
 use crate::buffer::Buffer;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::engine::Touches;
@@ -35,6 +35,7 @@ pub(super) struct Groups(Vec<Group>);
 
 struct Group {
     origin: Origin,
+    hash: u64,
     token: u64,
     reply: Buffer,
     /// See [`plan::takes_away`].
@@ -138,7 +139,8 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[
     let takes_away = replicate::takes_away(turn, id);
     let Some(op) = turn.op(id) else { return };
     let reply = std::mem::take(&mut op.write_state().reply);
-    let mut group = Group { origin: op.origin, token, reply, takes_away, sent: Vec::new(), postponed: Vec::new() };
+    let mut group =
+        Group { origin: op.origin, hash: op.hash, token, reply, takes_away, sent: Vec::new(), postponed: Vec::new() };
     conclude::end(turn, id);
     let mut slow_flow = None;
     for member in members {
@@ -210,7 +212,10 @@ pub(super) fn advance(turn: &mut Turn<'_>) -> bool {
     let Some(index) = groups.iter_mut().position(has_arrived) else { return false };
     let mut group = groups.swap_remove(index);
     if group.postponed.is_empty() {
-        turn.cluster.outbox.put(group.origin, &mut group.reply);
+        readers::collect(turn, None);
+        if !readers::hold(&mut turn.cluster.readers, group.hash, group.origin, &mut group.reply) {
+            turn.cluster.outbox.put(group.origin, &mut group.reply);
+        }
         return true;
     }
     for (copy, key_hash) in std::mem::take(&mut group.postponed) {

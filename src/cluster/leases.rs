@@ -21,6 +21,7 @@ use super::requests::{Purpose, Request};
 use super::view::PeerId;
 use crate::limits;
 use crate::peer::frame::{self, Kind};
+use crate::peer::near::HAS_READERS;
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -268,7 +269,8 @@ impl Leases {
 pub(super) fn request(turn: &mut Turn<'_>, link: LinkId) {
     if turn.cluster.requests.has_room(&turn.cluster.links, link) {
         let (moment, committed_through) = (turn.moment(), commit::committed_through(turn));
-        turn.cluster.send(Request::new(link, Kind::Sync, Purpose::Sync), moment, |output| {
+        let flags = if turn.cluster.readers.has_sessions() { HAS_READERS } else { 0 };
+        turn.cluster.send(Request::new(link, Kind::Sync, Purpose::Sync).with_flags(flags), moment, |output| {
             frame::write_version(committed_through, output);
         });
     }

@@ -128,4 +128,19 @@ pub enum Mistake {
     /// A node keeps the items of an old snapshot though the others have forgotten later deletes.
     #[cfg(feature = "planted_faults")]
     OldStateTrusted,
+    /// A reader counts its lease from the arrival of the answer.
+    #[cfg(feature = "planted_faults")]
+    LeaseFromArrival,
+    /// A write is answered before its readers have forgotten the key.
+    #[cfg(feature = "planted_faults")]
+    ForgetNotAwaited,
+    /// A copy is confirmed before the readers have forgotten its key.
+    #[cfg(feature = "planted_faults")]
+    CopyNotHeld,
+    /// A coordinator keeps its readers when the view changes.
+    #[cfg(feature = "planted_faults")]
+    ReadersOutliveView,
+    /// A node that has started again gets leases while readers trust its former life.
+    #[cfg(feature = "planted_faults")]
+    FormerReadersForgotten,
 }

@@ -14,6 +14,7 @@
 //!                  merge         a peer's version of a key
 //!   other nodes    serve         their requests                     answers       their responses, losses, retries
 //!                  leases        may this core answer alone         mixed         other releases, or other options
+//!   near caches    readers       who keeps copies of our keys       near          the copies that this core keeps
 //!   the ring       switch        a new view                         progress      nodes that have taken it over
 //!                  handoff/      hints and transfers                repair        anti-entropy
 //!                  flush         flush_all, in two rounds           drain         a planned stop
@@ -83,11 +84,16 @@ pub mod links;
 mod merge;
 mod mistakes;
 mod mixed;
+#[cfg(feature = "planted_faults")]
+pub mod near;
+#[cfg(not(feature = "planted_faults"))]
+pub(crate) mod near;
 mod notes;
 mod operations;
 mod origin;
 mod output;
 pub mod progress;
+mod readers;
 mod reads;
 mod receive_copy;
 mod refuse;
@@ -174,6 +180,8 @@ pub struct Cluster {
     holds: Holds,
     groups: Groups,
     sharing: Sharing,
+    readers: readers::Readers,
+    near: near::Near,
     flushes: Flushes,
     refused: Refused,
     /// Writes of which copies are under way.
@@ -252,6 +260,8 @@ impl Cluster {
             holds: Holds::default(),
             groups: Groups::default(),
             sharing: Sharing::default(),
+            readers: readers::Readers::default(),
+            near: near::Near::default(),
             flushes: Flushes::default(),
             refused: Refused::default(),
             writes: Writes::default(),
@@ -306,6 +316,7 @@ impl Cluster {
             || !self.confirmations.is_empty()
             || !self.parts.is_empty()
             || !self.arrivals.is_empty()
+            || self.readers.is_on()
     }
 
     /// Whether the ring changes, or has just changed: everybody says how far it is.

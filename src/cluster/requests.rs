@@ -37,6 +37,8 @@ pub enum Purpose {
     Pending(SentItem),
     /// A copy for a node whose own was older.
     Repair,
+    /// A step of a reader, by its number in `near`.
+    Reader(u32),
     /// Only its lease.
     Sync,
     /// Whether a node takes an item of this length: see `mixed`.

@@ -18,7 +18,7 @@ use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
 use super::operations::Passage;
 use super::refuse::{follows_refused, refuse, refuse_key};
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, reads, receive_copy, repair, send_copy};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, readers, reads, receive_copy, repair, send_copy};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Reply, Value, Verb};
@@ -326,7 +326,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
 /// What this core reports to a node, and the flags that grant it a lease, if it can be granted: nothing is held for it that it does not know of, and it is not
 /// away for us.
 fn grant_lease(turn: &mut Turn<'_>, from: PeerRequest) -> ReportFlags {
-    let Some(node) = from.node else { return ReportFlags::NONE };
+    let Some(node) = from.node.filter(|_| !readers::is_unsettled(turn)) else { return ReportFlags::NONE };
     let Cluster { progress, links, operations, .. } = &mut *turn.cluster;
     let mut flags = progress.flags(links, operations);
     flags |= ReportFlags::SETTLED.when(turn.is_planted(Mistake::SettledEarly));

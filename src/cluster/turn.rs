@@ -19,8 +19,8 @@ use super::output::Outputs;
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
-    Cluster, Mistake, answers, commit, conclude, confirmations, coordinate, flush, kept, leases, ledger, mixed, repair, serve,
-    sharing, switch,
+    Cluster, Mistake, answers, commit, conclude, confirmations, coordinate, flush, kept, leases, ledger, mixed, near, readers,
+    repair, serve, sharing, switch,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -95,13 +95,15 @@ impl Turn<'_> {
     /// This node is about to end: this core takes no more commands of other nodes, and finishes what it coordinates.
     pub fn begin_drain(&mut self) {
         self.cluster.drain = Drain::Finishing;
+        readers::end_all(self);
+        near::tick(self);
         // What waits goes back to where it came from.
         answers::retry(self);
     }
 
     /// Whether it has finished that.
     pub fn has_finished(&self) -> bool {
-        drain::has_finished(self)
+        drain::has_finished(self) && readers::have_gone(self)
     }
 
     /// All cores of this node have: other nodes are to be told by `say_go_away`, over each link that they have made.
@@ -126,6 +128,7 @@ impl Turn<'_> {
     /// key without asking. While nodes differ in their views, a key may have two coordinators, as in a partition: a read may be stale, and
     /// of two writes the later one stays. What was acknowledged is not lost, if a node that goes leaves another copy behind.
     pub fn handle_view(&mut self, view: Arc<View>) {
+        readers::on_view(self);
         switch::install(self, view);
         answers::retry(self);
         coordinate::advance_woken(self);
@@ -173,7 +176,10 @@ impl Turn<'_> {
                 self.cluster.leases.end_of_node(node, &self.cluster.links);
             }
         }
-        let result = serve::serve(self, from, frame, output);
+        let result = match readers::concern(self, frame) {
+            true => readers::serve(self, from, frame, output, serve::serve),
+            false => serve::serve(self, from, frame, output),
+        };
         coordinate::advance_woken(self);
         result
     }
@@ -232,6 +238,7 @@ impl Turn<'_> {
         let was_up = down(&mut self.cluster.links, link, self.at);
         self.cluster.links.note_trouble(node, why);
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
+        readers::on_link_lost(self, node);
         self.cluster.progress.on_link_lost(link, was_up, self.at);
         handoff::on_link_lost(self, node, was_up);
         for purpose in self.cluster.requests.take_lost(link, |_| true) {
@@ -280,6 +287,7 @@ impl Turn<'_> {
     /// What is to be done now and then. Cheap when it is called too often.
     pub fn tick(&mut self) {
         confirmations::release(self);
+        readers::collect(self, None);
         handoff::pace(self);
         if self.at < self.cluster.ticked_at + TICK_MS {
             return;
@@ -310,6 +318,8 @@ impl Turn<'_> {
         for link in self.cluster.links.heartbeats_due(active, self.at) {
             leases::request(self, link);
         }
+        near::tick(self);
+        readers::tick(self);
         answers::retry(self);
         commit::hint_timed_out(self);
         self.cluster.arrivals.tick(self.at);
@@ -443,6 +453,11 @@ impl Turn<'_> {
         (((2 * core + 1) << 63) / cores) as u64
     }
 
+    /// Whether this node is about to end.
+    pub(super) fn is_draining(&self) -> bool {
+        self.cluster.drain != Drain::No
+    }
+
     pub(super) fn me(&self) -> PeerId {
         self.cluster.view.me
     }
@@ -481,6 +496,7 @@ impl Turn<'_> {
         }
         self.cluster.leases.forget_node(node, &self.cluster.links);
         if known == Known::Restarted {
+            readers::on_restart(self, node);
             self.cluster.leases.forget_grant(node);
             self.cluster.progress.on_lost_memory(self.at);
         }

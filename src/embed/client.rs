@@ -11,14 +11,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::meta::{self, Line};
+use super::near::Nearby;
 use super::pending::Decode;
-use super::{Codec, Error, Item, Json, Pending, Reply, Ttl, Typed, reply};
+use super::{Codec, Error, Item, Json, NearBuilder, Pending, Reply, Ttl, Typed, reply};
 use crate::call::batch::fits_arity;
 use crate::call::{Registry, flag};
 use crate::key::Key;
 use crate::limits::item_total_bytes;
 use crate::routing::Routes;
 use crate::runtime::lane::queue::{Command, Form, Queue};
+use crate::runtime::near::Watch;
 
 /// Sends commands to a [`Node`](super::Node) of this process, and through it to its ring. Cheap to clone, and for any thread.
 ///
@@ -33,6 +35,7 @@ struct Lanes {
     routes: Routes,
     item_bytes_max: usize,
     registry: &'static Registry,
+    nearby: Nearby,
 }
 
 /// Which item a store replaces.
@@ -45,15 +48,19 @@ enum Condition {
 }
 
 impl Client {
-    pub(super) fn new(queues: Vec<Arc<Queue>>, routes: Routes, item_bytes_max: usize, registry: &'static Registry) -> Self {
-        Self(Arc::new(Lanes { queues, routes, item_bytes_max, registry }))
+    pub(super) fn new(
+        queues: Vec<Arc<Queue>>,
+        routes: Routes,
+        item_bytes_max: usize,
+        registry: &'static Registry,
+        nearby: Nearby,
+    ) -> Self {
+        Self(Arc::new(Lanes { queues, routes, item_bytes_max, registry, nearby }))
     }
 
     /// Reads an item; `None` if there is none.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Pending<Option<Item>> {
-        let key = key.as_ref();
-        let line = Line::new(b"mg", key, meta::ITEM_FLAGS.len()).map(|line| line.words(meta::ITEM_FLAGS).end());
-        self.send(key, line, Form::MetaRead, meta::item)
+        self.get_watched(key.as_ref(), None)
     }
 
     /// Reads several items at once, each at a moment of its own. The results have the order of the keys; the first error ends them all.
@@ -130,6 +137,25 @@ impl Client {
         Typed::new(self.clone(), codec)
     }
 
+    /// A cache in this process for the keys with a prefix, whose values are JSON. Build it once, and clone it.
+    pub fn near<T: Serialize + DeserializeOwned + Send + Sync + 'static>(&self, prefix: impl AsRef<[u8]>) -> NearBuilder<T> {
+        self.near_with(prefix, Json)
+    }
+
+    /// The same for values that this codec reads.
+    pub fn near_with<T: Send + Sync + 'static>(&self, prefix: impl AsRef<[u8]>, codec: impl Codec<T>) -> NearBuilder<T> {
+        NearBuilder::new(self.clone(), prefix.as_ref(), codec)
+    }
+
+    pub(super) fn nearby(&self) -> &Nearby {
+        &self.0.nearby
+    }
+
+    pub(super) fn get_watched(&self, key: &[u8], watch: Option<Box<Watch>>) -> Pending<Option<Item>> {
+        let line = Line::new(b"mg", key, meta::ITEM_FLAGS.len()).map(|line| line.words(meta::ITEM_FLAGS).end());
+        self.send_watched(key, line, Form::MetaRead, watch, meta::item)
+    }
+
     pub(super) fn queues(&self) -> &[Arc<Queue>] {
         &self.0.queues
     }
@@ -173,18 +199,29 @@ impl Client {
         let (bytes, decode) = (reply::encode(words), if writes_several { reply::decode_of_several } else { reply::decode });
         match first {
             Some(key) => self.send(key, Ok(bytes), Form::Resp, decode),
-            None => Pending::send(&self.0.queues[0], Command { bytes, form: Form::Resp, key_hash: None }, decode),
+            None => Pending::send(&self.0.queues[0], Command { bytes, form: Form::Resp, key_hash: None, watch: None }, decode),
         }
     }
 
     fn send<T>(&self, key: &[u8], bytes: Result<Vec<u8>, Error>, form: Form, decode: Decode<T>) -> Pending<T> {
+        self.send_watched(key, bytes, form, None, decode)
+    }
+
+    fn send_watched<T>(
+        &self,
+        key: &[u8],
+        bytes: Result<Vec<u8>, Error>,
+        form: Form,
+        watch: Option<Box<Watch>>,
+        decode: Decode<T>,
+    ) -> Pending<T> {
         let bytes = match bytes {
             Ok(bytes) => bytes,
             Err(error) => return Pending::known(Err(error)),
         };
         let key = Key::from_client(key);
         let queue = &self.0.queues[usize::from(self.0.routes.core_of(key.hash).0)];
-        Pending::send(queue, Command { bytes, form, key_hash: Some(key.whole_hash()) }, decode)
+        Pending::send(queue, Command { bytes, form, key_hash: Some(key.whole_hash()), watch }, decode)
     }
 }
 

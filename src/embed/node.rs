@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::near::Nearby;
 use super::{Builder, Client, Error, Pending};
 use crate::call::Registry;
 use crate::node::options::Config;
@@ -42,7 +43,7 @@ impl Node {
             let lane = Lane::new(Arc::clone(queue));
             cores.ask_one(core, move |core| core.open_lane(lane));
         }
-        let client = Client::new(queues, routes, item_bytes_max as usize, registry);
+        let client = Client::new(queues, routes, item_bytes_max as usize, registry, Nearby::new(&cores.shared.clock));
         Ok(Self { endings: running.endings(), running: Some(running), client })
     }
 

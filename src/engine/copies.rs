@@ -278,6 +278,8 @@ impl Engine {
 
     /// This core is part of a ring from now on: deletes leave tombstones, and its versions differ from those of other nodes.
     pub fn replicate(&mut self, replication: Replication) {
+        self.void_copies();
+        self.listeners.join_ring();
         self.options.replication = Some(replication);
         self.version_bits = VersionBits::new(&self.options);
         if self.fences.is_empty() {
@@ -434,6 +436,7 @@ impl Engine {
             self.renew(location, now);
         } else {
             self.journal.changes_count += 1;
+            self.tell_readers(location);
         }
     }
 

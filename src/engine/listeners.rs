@@ -37,6 +37,10 @@ pub(super) struct Listeners {
     /// The client of the running command, as a reader and by its descriptor.
     reader: Reader,
     writer: i32,
+    /// The coordinators of keys say when those change, and this core's own writes say nothing.
+    is_in_ring: bool,
+    /// A coordinator can no longer say so: clients must drop all that they have read.
+    has_lost_reads: bool,
     /// Keys that clients wait for, and those among them that were written, by the hash of the whole key.
     awaited: HashMap<u64, Interest, ahash::RandomState>,
     arrived: Vec<u64>,
@@ -74,7 +78,7 @@ impl Listeners {
     #[inline]
     pub fn has_news(&self) -> bool {
         let has_invalidations = || self.readers.as_ref().is_some_and(|readers| !readers.invalidations.is_empty());
-        !self.events.is_empty() || !self.arrived.is_empty() || has_invalidations()
+        !self.events.is_empty() || !self.arrived.is_empty() || has_invalidations() || self.has_lost_reads
     }
 }
 
@@ -154,20 +158,48 @@ impl Listeners {
     /// The running command writes a key.
     #[inline]
     pub fn invalidate(&mut self, key: &[u8]) {
-        if let Some(readers) = &mut self.readers {
+        if let Some(readers) = self.readers.as_mut().filter(|_| !self.is_in_ring) {
             readers.invalidate(key, self.writer);
         }
     }
 
     /// A key expires or is evicted, so the client of the running command hears of it too.
     pub fn invalidate_for_all(&mut self, key: &[u8]) {
-        if let Some(readers) = &mut self.readers {
+        if let Some(readers) = self.readers.as_mut().filter(|_| !self.is_in_ring) {
             readers.invalidate(key, NO_WRITER);
         }
     }
 
     pub fn take_invalidations(&mut self) -> Option<Vec<Invalidated>> {
         take_any(&mut self.readers.as_mut()?.invalidations)
+    }
+}
+
+/// Invalidations in a ring.
+impl Listeners {
+    /// Reads from before are noted at no coordinator.
+    pub fn join_ring(&mut self) {
+        self.is_in_ring = true;
+        self.lose_reads_in_ring();
+    }
+
+    /// `writer` is a descriptor, or 0.
+    pub fn invalidate_in_ring(&mut self, key_hash: u64, writer: i32) {
+        if let Some(readers) = &mut self.readers {
+            readers.invalidate_hash(key_hash, if writer > 0 { writer } else { NO_WRITER });
+        }
+    }
+
+    pub fn lose_reads_in_ring(&mut self) {
+        self.has_lost_reads |= self.is_in_ring && self.tracked_counts()[0] > 0;
+    }
+
+    pub fn take_lost_reads(&mut self) -> bool {
+        mem::take(&mut self.has_lost_reads)
+    }
+
+    pub fn note_ring(&mut self) {
+        self.is_in_ring = true;
     }
 }
 

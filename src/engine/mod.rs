@@ -26,7 +26,7 @@
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `listeners`, `number`, `write`, `calls`, `deltas`, `journal`. Not here: bytes of a protocol, other cores.
+//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -57,6 +57,7 @@ mod journal;
 mod kept;
 mod listeners;
 mod long_answers;
+pub(crate) mod near;
 mod news;
 mod number;
 mod plain;
@@ -193,6 +194,7 @@ pub struct Engine {
     /// What the last command has changed in one.
     deltas: deltas::Deltas,
     listeners: Listeners,
+    near: near::NearKeys,
     journal: journal::Journal,
     /// Keys that have ended are looked for.
     reaping: Option<Reaping>,
@@ -344,6 +346,7 @@ impl Engine {
             given: None,
             deltas: deltas::Deltas::default(),
             listeners: Listeners::new(),
+            near: near::NearKeys::default(),
             journal: journal::Journal::default(),
             reaping: None,
             has_long: false,
@@ -429,6 +432,7 @@ impl Engine {
     /// replaces it (memcached's rule).
     pub fn flush(&mut self, at: Timestamp) {
         self.planned = Some(at);
+        self.void_copies();
         self.note_planned_flush();
         self.advance(self.now);
     }
@@ -487,6 +491,7 @@ impl Engine {
     #[cold]
     fn set_fence(&mut self, fence: Version) {
         self.fence = fence;
+        self.void_copies();
         self.counts.flush(fence, self.last_version);
         self.sweep_again();
         self.note_fence();

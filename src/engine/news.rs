@@ -156,6 +156,10 @@ impl Engine {
 
     /// Remembers who has read the keys of a command.
     pub(super) fn note_reads(&mut self, call: Call, words: &[u8]) {
+        // In a ring the call may be one of another node's client.
+        if self.options.replication.is_some() {
+            return;
+        }
         let (registry, reader) = (self.registry, self.listeners.reader());
         _ = batch::each_key(registry, call, words, |database, name| self.note_read(name, database, reader));
     }
@@ -166,6 +170,33 @@ impl Engine {
         let mut buffer = KeyBuffer::new();
         let Some(key) = Key::in_database(name, database, &mut buffer) else { return };
         self.listeners.note_read(&key, reader, bytes_max, &self.arena, &mut self.random);
+    }
+
+    /// As `note_read`, for a plain key of a ring, on the core that watches it.
+    pub(crate) fn note_read_in_ring(&mut self, key: &Key<'_>, reader: Reader) {
+        let bytes_max = self.share_bytes() / limits::READERS_PART;
+        self.listeners.note_ring();
+        self.listeners.note_read(key, reader, bytes_max, &self.arena, &mut self.random);
+    }
+
+    /// Tells the clients that have read a key of a ring. `writer` is the descriptor of the client that has written it, or 0.
+    pub(crate) fn invalidate_read(&mut self, key_hash: u64, writer: i32) {
+        self.listeners.invalidate_in_ring(key_hash, writer);
+    }
+
+    /// Whether clients wait to hear of keys that they have read.
+    pub(crate) fn has_tracked_reads(&self) -> bool {
+        self.tracked_counts()[0] > 0
+    }
+
+    /// A coordinator no longer tells of the keys that clients have read.
+    pub(crate) fn lose_tracked_reads(&mut self) {
+        self.listeners.lose_reads_in_ring();
+    }
+
+    /// Whether that has happened since the last call.
+    pub(crate) fn take_lost_reads(&mut self) -> bool {
+        self.listeners.take_lost_reads()
     }
 
     /// Removes keys that have ended, some at a time, where somebody wants to hear of it. Returns whether there is more to look at now.

@@ -62,6 +62,7 @@ impl Engine {
         extent.version_max = extent.version_max.max(version);
         self.index.update(place, Slot::live(location, (slot.frequency() + 1).min(3), false));
         self.statistics.items_total += 1;
+        self.tell_readers(location);
         self.journal.note_set((key.bytes, hash), version, set, expiry);
         Ok(version)
     }

@@ -12,6 +12,7 @@
 pub mod agreement;
 pub mod frame;
 pub mod handshake;
+pub(crate) mod near;
 pub(crate) mod refusal;
 pub(crate) mod relay;
 pub mod stream;

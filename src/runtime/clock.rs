@@ -49,6 +49,11 @@ impl Default for Clock {
 }
 
 impl Clock {
+    /// A clock with the same `at`, for who may outlive the node.
+    pub(crate) fn twin(&self) -> Self {
+        Self { started: self.started, ..Self::default() }
+    }
+
     /// Nanoseconds that never go back, for what lasts microseconds. About 25 ns.
     pub fn ns(&self) -> u64 {
         let elapsed = self.started.elapsed();

@@ -404,6 +404,9 @@ impl Context {
             let ticket = Ticket::NOBODY;
             self.tell_channels(ticket, ChannelRequest::Changes { changes });
         }
+        if self.shard.engine.take_lost_reads() {
+            self.tell_channels(Ticket::NOBODY, ChannelRequest::Flushed);
+        }
         if let Some(hashes) = self.shard.engine.take_arrived() {
             self.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
         }

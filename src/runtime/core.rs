@@ -31,7 +31,7 @@ pub use super::mesh::record::Handover;
 use super::mesh::record::{Received, ReplyBytes, Request, Writer};
 use super::mesh::{CorePeer, Mesh, Shared};
 use super::peer_socket::{Peer, PeerSetup};
-use super::tracking::Tracking;
+use super::tracking::{self, Tracking};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::cluster::{OperationId, Origin};
@@ -427,6 +427,9 @@ impl Core {
     ) -> bool {
         let Request { ticket, repeated_since, command, framing } = request;
         let context = &mut self.context;
+        if let Verb::Call(call @ Call { is_tracked: true, .. }) = command.verb {
+            tracking::watch_call(context, call, command.value, (core, ticket.connection, ticket.generation));
+        }
         let is_repeated = repeated_since.is_some();
         if context.shard.cluster.is_some() && (is_repeated || context.place(command) != Some(Place::Here)) {
             let Some(mut turn) = context.turn() else { return false };

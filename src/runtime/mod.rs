@@ -24,6 +24,7 @@ pub(crate) mod lane;
 pub mod listener;
 pub mod listening;
 pub mod mesh;
+pub(crate) mod near;
 pub mod park;
 pub mod peer_socket;
 mod plain;

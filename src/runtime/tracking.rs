@@ -6,11 +6,18 @@
 //!   another client: SET k         --> [invalidate, [k]]        a push; or a message, to the client that REDIRECT names
 //! ```
 //!
+//! In a ring the core that sends a read to the key's coordinator remembers it, and sends a watch ahead over the same link (`cluster::near`).
+//!
 //! Lives here: what was asked for, and how it is told. Not here: who is told when (`node::redis::tracking`).
 //! Options, their order and the words of errors are those of Redis 7.0, `networking.c` and `tracking.c`.
 
-use crate::call::{Answer, Protocol, parse_integer};
+use super::context::Context;
+use crate::call::{Answer, Protocol, batch, parse_integer};
+use crate::cluster::near;
+use crate::command::{Call, Command, Value};
+use crate::key::{Key, KeyBuffer};
 use crate::protocol::resp::Tracks;
+use crate::routing::{Place, Reader};
 
 /// What one client has asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,6 +124,35 @@ fn join(mut given: Vec<Box<[u8]>>, before: &[Box<[u8]>]) -> Result<Vec<Box<[u8]>
         return Err(format!("ERR a client can track at most {PREFIXES_MAX} prefixes; use fewer, shorter ones"));
     }
     Ok(given)
+}
+
+/// Watches the key of a tracked command of a ring, unless another core of this node will. False for a command that needs the thread of
+/// transactions, which watches its keys itself.
+pub(super) fn watch_single(context: &mut Context, call: Call, command: &Command<'_>, reader: Reader) -> bool {
+    let is_single = !Call { is_tracked: false, ..call }.is_unusual();
+    if is_single && !matches!(context.place(command), Some(Place::Core(_))) {
+        watch_call(context, call, command.value, reader);
+    }
+    is_single
+}
+
+/// Watches the keys of a tracked command that this core is about to execute or send on. Does nothing on a lone node.
+#[cold]
+pub(super) fn watch_call(context: &mut Context, call: Call, words: Value<'_>, reader: Reader) {
+    if context.shard.cluster.is_some() {
+        let registry = context.protocol.registry;
+        _ = batch::each_key(registry, call, &words.to_vec(), |database, name| watch_key(context, database, name, reader));
+    }
+}
+
+/// The same for one key.
+pub(crate) fn watch_key(context: &mut Context, database: u8, name: &[u8], reader: Reader) {
+    let mut buffer = KeyBuffer::new();
+    let (Some(key), Some(mut turn)) = (Key::in_database(name, database, &mut buffer), context.turn()) else { return };
+    // Before the note: what has changed so far is no news for this read.
+    near::prepare(&mut turn);
+    turn.engine.note_read_in_ring(&key, reader);
+    near::watch(&mut turn, &key, None);
 }
 
 /// `CLIENT CACHING YES | NO`: of what reads from now on the keys are remembered.

@@ -20,6 +20,7 @@ mod histories;
 mod laws;
 mod moved;
 mod moves;
+mod near;
 mod queues;
 mod releases;
 mod ring;

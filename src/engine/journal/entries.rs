@@ -99,6 +99,7 @@ impl Engine {
     /// A record was written.
     #[inline(always)]
     pub(in crate::engine) fn note_record(&mut self, location: Location, hash: u64) {
+        self.tell_readers(location);
         self.journal.changes_count += 1;
         if self.journal.is_on {
             self.enter_record(location, hash);
@@ -124,6 +125,7 @@ impl Engine {
     /// A record is about to be deleted.
     #[inline]
     pub(in crate::engine) fn note_removal(&mut self, location: Location, hash: u64) {
+        self.tell_readers(location);
         self.journal.changes_count += 1;
         if self.journal.is_on {
             self.journal.enter_key(self.log.record(location).key(), hash, Version::NONE, 0);
@@ -133,6 +135,7 @@ impl Engine {
     /// A record is about to be evicted.
     #[inline]
     pub(in crate::engine) fn note_loss(&mut self, location: Location) {
+        self.tell_readers(location);
         if (self.journal.is_on | self.journal.is_loading) && !is_planted!(self, EvictionUnlogged) {
             let hash = self.hash_at(location);
             self.journal.enter_loss(self.log.record(location).key(), hash);
@@ -141,6 +144,7 @@ impl Engine {
 
     /// A record has expired. A replay keeps a structure beyond its end, which a later change may move, until an entry tells that it is gone.
     pub(in crate::engine) fn note_expiry(&mut self, location: Location, hash: u64) {
+        self.tell_readers(location);
         if self.journal.is_on && self.log.is_large(location) {
             // With its version, for the tombstone that may take its place.
             let (record, shown) = (self.log.record(location), self.journal.shown);

@@ -85,6 +85,7 @@ impl Engine {
     /// A record is about to get a version where it lies. Of a structure, `changes` tell what is new in it; `None` if that is not known.
     #[inline(always)]
     pub(in crate::engine) fn note_restamp(&mut self, location: Location, version: Version, changes: Option<&[u8]>) {
+        self.tell_readers(location);
         self.journal.changes_count += 1;
         if self.journal.is_following {
             self.enter_restamp(location, version, changes);

@@ -151,6 +151,13 @@ impl Readers {
         }
     }
 
+    /// Invalidates a key that was read, by the hash of the whole key.
+    pub fn invalidate_hash(&mut self, hash: u64, writer: i32) {
+        if let Some(&place) = self.places.get(&hash) {
+            self.invalidate_at(place, writer);
+        }
+    }
+
     /// Invalidates random keys while there are too many.
     fn trim(&mut self, bytes_max: usize, random: &mut Random) {
         let is_full = |readers: &Self| {

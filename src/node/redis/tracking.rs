@@ -12,14 +12,15 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::call::Answer;
-use crate::call::Protocol;
+use crate::call::batch::{self, Batch};
+use crate::call::{Answer, Protocol, Registry};
 use crate::engine::{Invalidated, Wanted};
+use crate::key::KeyName;
 use crate::node::control::Cores;
-use crate::routing::{Reader, Ticket};
+use crate::routing::{Reader, Routes, Ticket};
 use crate::runtime::context::ChannelRequest;
 use crate::runtime::core::{Core, ToCore};
-use crate::runtime::tracking::{NO_CLIENT, Tracking};
+use crate::runtime::tracking::{self, NO_CLIENT, Tracking};
 
 /// The clients that want to hear.
 pub(crate) struct Trackers {
@@ -147,6 +148,18 @@ impl Trackers {
     /// Tells a client that nobody hears for it any more.
     pub fn lose_redirect(&self, reader: Reader) {
         self.cores.send(reader.0.0.into(), ToCore::Run(Box::new(move |core| core.lose_redirect(reader))));
+    }
+}
+
+/// Has the keys of the tracked commands of a batch watched in a ring: each by the core over which the caller reads it next.
+pub(super) fn watch_batch(cores: &Cores, registry: &Registry, routes: &Routes, batch: &Batch, reader: Reader) {
+    for (call, words) in batch::calls(&batch.bytes).filter(|(call, _)| call.is_tracked) {
+        _ = batch::each_key(registry, call, words, |database, name| {
+            let key = KeyName { database, name: name.into() };
+            let core = routes.core_of(key.routing_hash()).0.into();
+            let watch = move |core: &mut Core| tracking::watch_key(&mut core.context, key.database, &key.name, reader);
+            cores.send(core, ToCore::Run(Box::new(watch)));
+        });
     }
 }
 

@@ -33,7 +33,7 @@ pub use self::plan::{RingPlan, plan};
 pub(super) use self::plan::{key, own_id, plan_with};
 pub use self::reports::{Whereabouts, dirty_partitions, stats_handoff, stats_peers, stats_ring, stats_where, whereabouts};
 use crate::cluster::links::LinkState;
-use crate::cluster::{Cluster, Turn};
+use crate::cluster::{Cluster, Turn, near};
 use crate::limits;
 use crate::node::control::{Cores, patiently};
 use crate::runtime::core::Core;
@@ -55,7 +55,12 @@ pub fn flush(cores: &Cores) -> bool {
     let Some(fence) = bytes.first_chunk::<8>().map(|bytes| Version::from_bits(u64::from_le_bytes(*bytes))) else {
         return false;
     };
-    cores.tell_all(move |core| core.context.shard.engine.raise_fence(fence))
+    let is_flushed = cores.tell_all(move |core| core.context.shard.engine.raise_fence(fence));
+    // No longer than a lease.
+    while cores.ask(|core| core.context.turn().is_some_and(|mut turn| near::is_flush_unconfirmed(&mut turn))).contains(&true) {
+        std::thread::sleep(FINISH_LOOK);
+    }
+    is_flushed
 }
 
 /// Whether the ring is settled as far as this node can tell: every member is there, and neither side holds anything for the other. Who asks keeps

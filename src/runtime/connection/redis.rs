@@ -75,6 +75,9 @@ pub(super) fn execute(
     }
     // A core answers others at once: it never waits for them.
     let is_elsewhere = match context.shard.cluster.is_some() {
+        true if call.is_tracked => {
+            !tracking::watch_single(context, call, command, (context.shard.id, requester.id, requester.generation))
+        }
         true => transaction::key_here(context, std::iter::once((call, words))).is_none(),
         false => {
             (call.may_wait && context.shard.route(command.key.hash) != Place::Here)
@@ -171,7 +174,7 @@ fn track(
     let order = with_words(question.words, question.is_line, |words| tracking::read(&words[2..], before));
     let mut bytes = Vec::new();
     match order {
-        Ok(Some(_)) if context.shard.cluster.is_some() => bytes.extend_from_slice(IN_RING),
+        Ok(Some(Tracking { is_broadcast: true, .. })) if context.shard.cluster.is_some() => bytes.extend_from_slice(IN_RING),
         Ok(Some(_)) if !client.replies.is_empty() => return Outcome::Blocked,
         Ok(Some(tracking)) => {
             let request = ChannelRequest::Track { tracking: Box::new(tracking) };
@@ -260,6 +263,7 @@ pub(super) fn execute_transaction(
     };
     let name = match context.shard.cluster.is_some() {
         _ if watches => None,
+        true if requester.identity.tracking.is_some() => None,
         true => transaction::key_here(context, batch::calls(&batch.bytes)),
         false => transaction::key_of(context, batch::calls(&batch.bytes)),
     };
@@ -381,6 +385,6 @@ pub fn swap_databases(connection: &mut Connection, places: (u8, u8)) {
 }
 
 const IN_RING: &[u8] =
-    b"-ERR CLIENT TRACKING is not possible in a ring: writes on other nodes would not be reported; turn client-side caching off\r\n";
+    b"-ERR BCAST is not possible in a ring: other nodes report only the keys that were read; track without BCAST\r\n";
 /// What a message takes beside its words, about.
 const MESSAGE_BYTES: usize = 32;

@@ -19,6 +19,7 @@ use std::task::{Poll, Waker};
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::runtime::mesh::Shared;
+use crate::runtime::near::Watch;
 
 /// The requests of a program for one core.
 pub(crate) struct Queue {
@@ -53,6 +54,8 @@ pub(crate) struct Command {
     pub form: Form,
     /// `Key::whole_hash` of the key by which it keeps its order.
     pub key_hash: Option<u64>,
+    /// Of a near cache that wants to keep the answer.
+    pub watch: Option<Box<Watch>>,
 }
 
 /// The protocol of a command, and what `CLIENT PAUSE` must know of a meta command.
@@ -272,7 +275,8 @@ pub(crate) struct Signal(Request);
 
 impl Signal {
     pub fn new() -> (Self, Arc<Slot>) {
-        let (slot, command) = (Arc::<Slot>::default(), Command { bytes: Vec::new(), form: Form::Resp, key_hash: None });
+        let (slot, command) =
+            (Arc::<Slot>::default(), Command { bytes: Vec::new(), form: Form::Resp, key_hash: None, watch: None });
         (
             Self(Request { command, answer: Answer::default(), is_started: false, weight_bytes: 0, slot: Some(slot.clone()) }),
             slot,

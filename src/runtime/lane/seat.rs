@@ -76,6 +76,7 @@ impl Seat {
         } else if is_paused(command.form, core.context.pause) {
             return Next::Unpause;
         } else {
+            command.watch.take().into_iter().for_each(|watch| watch.begin(&mut core.context));
             inside::speak(&mut core.connections[id as usize], command.form == Form::Resp, &core.context);
             *is_started = true;
         }

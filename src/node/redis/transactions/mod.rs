@@ -283,6 +283,9 @@ impl Transactions {
             let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters.awaits(key)).cloned().collect();
             serving::serve(self, &awaited);
         }
+        if let Some(client) = self.asking {
+            super::tracking::watch_batch(&self.cores, self.registry, &self.routes, batch, client.reader());
+        }
         match reach {
             Some(reach) => Ran::Answered(scripts::held::execute(self, &keys, batch, watched, transaction, reach)),
             None => ring::execute(self, &keys, batch, watched, transaction),

@@ -1,0 +1,34 @@
+//! A near cache's request to hear when a key changes, on its way to the key's core. It travels with the read, and runs just before it.
+//!
+//! Lives here: that step, on a lone node and in a ring. Not here: what follows from it (`engine::near`, `cluster::near`).
+
+use std::sync::Arc;
+
+use super::context::Context;
+use crate::cluster::near::{self, Forgets, Grant};
+use crate::key::{Key, KeyBuffer};
+
+/// The watch of one key of database 0.
+pub(crate) struct Watch {
+    name: Box<[u8]>,
+    forgets: Arc<Forgets>,
+    grant: Grant,
+}
+
+impl Watch {
+    pub fn new(name: &[u8], forgets: Arc<Forgets>, grant: Grant) -> Box<Self> {
+        Box::new(Self { name: name.into(), forgets, grant })
+    }
+
+    /// Runs on the core that the key's hash belongs to.
+    #[cold]
+    pub(super) fn begin(&self, context: &mut Context) {
+        let mut buffer = KeyBuffer::new();
+        let Some(key) = Key::in_database(&self.name, 0, &mut buffer) else { return };
+        context.shard.engine.share_forgets(&self.forgets);
+        match context.turn() {
+            Some(mut turn) => near::watch(&mut turn, &key, Some(self.grant.clone())),
+            None => _ = self.grant.set(context.shard.engine.watch_own(&key, context.now, context.at)),
+        }
+    }
+}
