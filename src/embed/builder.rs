@@ -6,11 +6,14 @@
 
 use std::fmt::{self, Display};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::{Error, Node};
 use crate::call::Registry;
 use crate::node::options::Config;
+use crate::runtime::upstreams::Source;
 use crate::types;
+use crate::upstream::Upstream;
 
 /// Describes a [`Node`] before its start.
 ///
@@ -98,6 +101,14 @@ impl Builder {
         Self { registry, ..self }
     }
 
+    /// Loads missing keys with a prefix from this source. `rule` is the prefix with its settings, such as `user:/ttl=60/write=through`.
+    ///
+    /// A web service, a folder or a bucket needs no code: `.option("upstream", "user:=http://10.0.0.9:8080/users/")`.
+    pub fn upstream(self, rule: impl Into<String>, upstream: impl Upstream) -> Self {
+        let rule = rule.into();
+        self.hook(move |config| config.upstreams.add(&rule, Source::Program(Arc::new(upstream))))
+    }
+
     /// Changes the configuration once the options are read. An error is one sentence, and ends the start.
     #[allow(dead_code)] // for upstreams and jobs
     pub(super) fn hook(mut self, hook: impl FnOnce(&mut Config) -> Result<(), String> + Send + 'static) -> Self {
@@ -130,7 +141,9 @@ impl Builder {
 
 impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Builder").field("settings", &self.settings).field("doors", &self.doors).finish_non_exhaustive()
+        // The URL of an upstream may hold a password.
+        let settings: Vec<_> = self.settings.iter().filter(|(name, _)| name != "upstream").collect();
+        f.debug_struct("Builder").field("settings", &settings).field("doors", &self.doors).finish_non_exhaustive()
     }
 }
 

@@ -167,6 +167,7 @@ impl NodeState {
     /// Counts from here on: all totals are told as what was added since.
     pub fn reset(&mut self) {
         self.watch_totals.reset();
+        self.cores.shared.services.upstreams.reset_counters();
         self.logins_at_reset = Counts::of(self.users().users());
         self.totals_at_reset = self.cores.ask(|core| {
             core.context.shard.observer.prefixes.clear();

@@ -37,6 +37,7 @@ pub mod peer_questions;
 pub mod permits;
 mod storage;
 mod tls;
+mod upstreams;
 
 use std::future::poll_fn;
 use std::io;
@@ -465,6 +466,7 @@ pub fn collect(facts: &Facts) -> Families {
     let mut families = Families::default();
     metrics::collect(facts, &snapshots, &mut families);
     tls::collect(&facts.shared.services.tls, &mut families);
+    upstreams::collect(&facts.shared.services.upstreams, &mut families);
     if facts.options.admin.metrics_compat {
         exporter::collect(facts, &snapshots, &mut families);
     }

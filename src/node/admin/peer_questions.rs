@@ -23,7 +23,7 @@ use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::server::cluster::topology::{self, Card};
 use crate::node::redis::{channels, server, syncs};
-use crate::node::ring::user_tables;
+use crate::node::ring::{upstream_rules, user_tables};
 use crate::node::start::{StartError, start_thread};
 use crate::node::users::{Editor, spread};
 use crate::peer::frame::{MemberVerb, ToldCode};
@@ -82,6 +82,7 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
         }
         Some(MemberVerb::Keys) if server::scripts::hear(keyspace, &request.value) => Ok(Vec::new()),
         Some(MemberVerb::Keys) if *request.value == *user_tables::QUESTION => Ok(user_tables::digest(cores).into()),
+        Some(MemberVerb::Keys) if *request.value == *upstream_rules::QUESTION => Ok(upstream_rules::digest(cores).into()),
         Some(MemberVerb::Keys) if request.value.starts_with(spread::QUESTION) => {
             spread::hear(&Editor { cores, ring: &facts.published, author: None }, &request.value).map(|()| Vec::new())
         }

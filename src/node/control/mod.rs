@@ -10,6 +10,7 @@ pub mod figures;
 pub mod resolver;
 pub mod sockets;
 pub mod units;
+pub(super) mod upstreams;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use self::tuning::Crawl;
 use self::watch::{Refused, Watching};
 use crate::command::{Error, Reply};
 use crate::node::control::figures::{Lines, ProcessFigures, WatchTotals};
-use crate::node::control::{Cores, Response, reply_to, sockets};
+use crate::node::control::{Cores, Response, reply_to, sockets, upstreams};
 use crate::node::ring::members::RingState;
 use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
@@ -104,9 +104,11 @@ impl MemcachedState {
                 let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
                 let lines = users::figures::with_settings(lines, node.users().users());
                 let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);
+                let lines = upstreams::with_settings(lines, &node.cores.shared.services.upstreams);
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
             "storage" => Response::Stats(storage::stats(&node.persistence.status())),
+            "upstream" => Response::Stats(upstreams::stats(&node.cores.shared.services.upstreams)),
             "items" => Response::Stats(stats::items(&node.figures())),
             "slabs" => Response::Stats(stats::slabs(&node.figures(), node.memory.arena.segment_bytes() as u64)),
             "shards" => Response::Stats(stats::shards(&node.figures(), &node.options)),

@@ -647,6 +647,7 @@ mod tests {
         let lines = super::super::tls::with_settings(lines, &Default::default());
         let lines =
             with_script_limits(crate::node::users::figures::with_settings(lines, &Default::default()), &Default::default());
+        let lines = crate::node::control::upstreams::with_settings(lines, &Default::default());
         let hidden = table::ROWS
             .iter()
             .map(|row| row.name)

@@ -78,6 +78,7 @@ impl Listed {
         let others: Vec<_> = others.map(|node| (node.entry.id.to_string(), node.entry.address.clone())).collect();
         let nodes = if standing.settled { self.last.ask_all(caller, &others) } else { self.last.ask(caller, &others) };
         let users_differ = super::user_tables::differing(cores, caller, &others, &nodes);
+        let upstreams_differ = super::upstream_rules::differing(cores, caller, &others, &nodes);
         let mut survey = Survey { nodes, ..Survey::default() };
         survey.nodes.push(self.own_figures());
         let status = Status {
@@ -93,7 +94,7 @@ impl Listed {
             nodes: view.nodes.iter().map(|node| self.node_now(node, &survey)).collect(),
             ..Status::default()
         };
-        json!(status::Explained { status, waits_for: standing.waits_for, users_differ })
+        json!(status::Explained { status, waits_for: standing.waits_for, users_differ, upstreams_differ })
     }
 
     fn node_now(&self, &Node { ref entry, peer, .. }: &Node, survey: &Survey) -> NodeNow {

@@ -22,6 +22,7 @@ pub mod settle_waiters;
 pub(super) mod settling;
 pub mod status;
 pub mod survey;
+pub(super) mod upstream_rules;
 pub(super) mod user_tables;
 
 use std::time::{Duration, Instant};

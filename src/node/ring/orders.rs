@@ -150,8 +150,8 @@ pub(crate) fn obey(members: &mut Members, order: &Words, survey: &Survey, standi
     let told = match order.words()[..] {
         ["status"] => {
             let status = status::of(members, survey);
-            let Standing { waits_for, users_differ, .. } = with_table(standing, &status);
-            json!(Explained { status, waits_for, users_differ })
+            let Standing { waits_for, users_differ, upstreams_differ, .. } = with_table(standing, &status);
+            json!(Explained { status, waits_for, users_differ, upstreams_differ })
         }
         ["is"] => json!(with_table(standing, &status::of(members, survey))),
         ["tell"] => json!(members.own_figures()),

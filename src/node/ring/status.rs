@@ -58,6 +58,9 @@ pub(crate) struct Explained {
     /// The nodes whose users differ from this node's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users_differ: Vec<String>,
+    /// The members whose upstreams differ from this node's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upstreams_differ: Vec<String>,
 }
 
 /// A change that was asked for.

@@ -82,6 +82,8 @@ pub fn install(level: LevelFilter) {
     let builder = |level| {
         let mut builder = Builder::new();
         builder.filter_level(level).write_style(style).target(Target::Pipe(Box::new(LogLines)));
+        // It would log the URLs and requests of upstreams, with their secrets.
+        builder.filter_module("ureq", LevelFilter::Off);
         builder
     };
     let mut of_start = builder(level);

@@ -143,7 +143,7 @@ impl Rule {
 
 /// The ciphers.
 #[allow(deprecated, reason = "ring has no post-quantum key exchange; the manual says so")]
-fn provider() -> Arc<CryptoProvider> {
+pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -92,6 +92,11 @@ impl Upstream for Folder {
 
     fn write(&self, changes: &[Change<'_>], written: &mut dyn FnMut(usize, Written)) -> Result<(), Failure> {
         for (index, change) in changes.iter().enumerate() {
+            if change.value.is_some() && change.client_flags != 0 {
+                // The client would later get the bytes without the flags, and decode them wrongly.
+                written(index, Written::Refused("a folder cannot keep the flags of memcached clients".into()));
+                continue;
+            }
             match self.file_of(change.key).map(|path| self.save(&path, change.value)) {
                 None => written(index, Written::Refused(NO_NAME.into())),
                 Some(Ok(())) => written(index, Written::Done),

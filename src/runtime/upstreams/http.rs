@@ -20,6 +20,7 @@ use base64::Engine;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use ureq::http::request::Builder;
 use ureq::http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
@@ -33,11 +34,14 @@ use crate::upstream::{Change, Failure, Loaded, Rule, Upstream, Written};
 
 /// How the requests of a service differ from those of another.
 pub(super) trait Service: Send + Sync + 'static {
-    /// The request for a key, without a body; `None` for a key that has no name there.
-    fn request(&self, method: Method, key: &[u8]) -> Result<Option<ureq::http::request::Builder>, Failure>;
+    /// The header with the flags of memcached clients.
+    const FLAGS: &str;
+
+    /// The request without its body; `None` for a key that has no name there. A load is a change without a value and a version.
+    fn request(&self, method: Method, change: &Change<'_>) -> Option<Builder>;
 
     /// The failure that an answer other than 2xx means at this service alone.
-    fn failure(&self, _status: StatusCode, _body: &[u8]) -> Option<Failure> {
+    fn failure(&self, _method: &Method, _status: StatusCode, _body: &[u8]) -> Option<Failure> {
         None
     }
 }
@@ -72,7 +76,7 @@ impl<S: Service> Http<S> {
         let roots = if is_tls || proxy.is_some() { authorities(access)? } else { Vec::new() };
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(roots)))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
+            .unversioned_rustls_crypto_provider(crate::runtime::tls::provider());
         let config = Agent::config_builder()
             .http_status_as_error(false)
             .max_redirects(0)
@@ -88,19 +92,10 @@ impl<S: Service> Http<S> {
 
     /// Sends a request, and fails for the statuses that mean the same for all methods. `None` for a key without a name.
     fn exchange(&self, method: Method, change: &Change<'_>) -> Result<Option<Response<Body>>, Failure> {
-        let Some(mut request) = self.service.request(method.clone(), change.key)? else { return Ok(None) };
+        let Some(request) = self.service.request(method.clone(), change) else { return Ok(None) };
         // A node loads nothing for a request with this header, so a ring that is its own upstream does not go round.
-        request = request.header("via", "1.1 pbcache");
-        if method != Method::GET {
-            request = request.header("pbcache-version", change.version);
-        }
-        if change.client_flags != 0 {
-            request = request.header(FLAGS, change.client_flags);
-        }
-        if let Some(unix_s) = change.expires_unix_s {
-            request = request.header("pbcache-expires", unix_s);
-        }
-        let request = request.body(()).map_err(|_| Failure::Unusable(NO_NAME.into()))?;
+        // Only a URL that is too long fails here.
+        let Ok(request) = request.header("via", "1.1 pbcache").body(()) else { return Ok(None) };
         let send = |request: Request<()>| match change.value {
             Some(value) => self.agent.run(request.map(|()| value)),
             None => self.agent.run(request),
@@ -121,7 +116,7 @@ impl<S: Service> Http<S> {
             (200..=299, _) => Ok(Some(response)),
             (429 | 503, Some(seconds)) => Err(Failure::Busy { wait_ms: seconds.saturating_mul(1000) }),
             (401 | 407 | 408 | 429 | 500.., _) => Err(Failure::Away(answered(status))),
-            _ => self.service.failure(status, &body).map_or(Ok(Some(response)), Err),
+            _ => self.service.failure(&method, status, &body).map_or(Ok(Some(response)), Err),
         }
     }
 
@@ -140,7 +135,7 @@ impl<S: Service> Http<S> {
         let bytes = read_value(body.into_reader(), announced_bytes, self.item_bytes_max);
         Ok(Loaded::Value {
             bytes: bytes.map_err(|error| failure_of(error.into()))?.ok_or_else(|| too_large(self.item_bytes_max))?,
-            client_flags: number(&head.headers, FLAGS).unwrap_or(0),
+            client_flags: number(&head.headers, S::FLAGS).unwrap_or(0),
             ttl_s: life_s(&head.headers).filter(|_| self.obeys_cache_control),
         })
     }
@@ -181,15 +176,20 @@ struct Web {
 }
 
 impl Service for Web {
-    fn request(&self, method: Method, key: &[u8]) -> Result<Option<ureq::http::request::Builder>, Failure> {
+    const FLAGS: &str = "pbcache-flags";
+
+    fn request(&self, method: Method, change: &Change<'_>) -> Option<Builder> {
         const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
-        let Some(name) = self.address.name_of(key, self.prefix_bytes) else { return Ok(None) };
-        let url = format!("{}{}{}", self.front, percent_encode(name, ESCAPED), self.address.after);
-        let request = Request::builder().method(method).uri(url);
-        Ok(Some(match &self.authorization {
-            Some(authorization) => request.header("authorization", authorization),
-            None => request,
-        }))
+        let name = percent_encode(self.address.name_of(change.key, self.prefix_bytes)?, ESCAPED);
+        let headers = [
+            ("authorization", self.authorization.clone()),
+            ("pbcache-version", (method != Method::GET).then(|| change.version.to_string())),
+            ("pbcache-expires", change.expires_unix_s.map(|unix_s| unix_s.to_string())),
+            (Self::FLAGS, (change.client_flags != 0).then(|| change.client_flags.to_string())),
+        ];
+        let request = Request::builder().method(method).uri(format!("{}{name}{}", self.front, self.address.after));
+        let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        Some(headers.fold(request, |request, (name, value)| request.header(name, value)))
     }
 }
 
@@ -269,8 +269,6 @@ fn failure_of(error: Error) -> Failure {
     }
 }
 
-/// The flags of memcached clients.
-const FLAGS: &str = "pbcache-flags";
 const CLOSED: [ErrorKind; 3] = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
 /// Of an answer that is no value.
 const OTHER_BODY_BYTES_MAX: usize = 16 << 10;

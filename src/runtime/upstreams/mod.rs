@@ -16,6 +16,8 @@ mod folder;
 mod health;
 mod http;
 mod pool;
+#[cfg(feature = "s3")]
+mod s3;
 mod sources;
 
 use std::fmt;
@@ -40,6 +42,7 @@ struct Started {
     rules: Rules,
     /// One for each rule.
     pools: Arc<[Arc<Pool>]>,
+    access: Access,
 }
 
 /// Upstreams whose files have been read, and that have no thread yet.
@@ -56,20 +59,19 @@ impl Prepared {
         }
         let rules = Rules::new(upstreams.iter().map(|(rule, _)| rule.clone()).collect());
         pools.sort_by_key(|pool| rules.find(&pool.rule.prefix));
-        Ok(Self(Started { rules, pools: pools.into() }))
+        Ok(Self(Started { rules, pools: pools.into(), access: access.clone() }))
     }
 }
 
 impl Upstreams {
     /// Called once, before the cores start. A node without upstreams gets no thread.
     pub fn start(&self, Prepared(started): Prepared) -> std::io::Result<()> {
-        if started.pools.is_empty() {
-            return Ok(());
+        if !started.pools.is_empty() {
+            let pools = started.pools.clone();
+            let keeper = thread::Builder::new().name("pbcache-sources".into()).spawn(move || keep(&pools))?;
+            started.pools.iter().for_each(|pool| pool.set_keeper(keeper.thread().clone()));
+            *lock(&self.keeper) = Some(keeper);
         }
-        let pools = started.pools.clone();
-        let keeper = thread::Builder::new().name("pbcache-sources".into()).spawn(move || keep(&pools))?;
-        started.pools.iter().for_each(|pool| pool.set_keeper(keeper.thread().clone()));
-        *lock(&self.keeper) = Some(keeper);
         _ = self.started.set(started);
         Ok(())
     }
@@ -133,7 +135,16 @@ impl Upstreams {
         self.pools().iter().map(|pool| pool.report()).collect()
     }
 
-    /// Sets the counters to 0.
+    /// The same with the counters since `reset_counters`.
+    pub fn reports_since_reset(&self) -> Vec<Report> {
+        self.pools().iter().map(|pool| pool.report_since_reset()).collect()
+    }
+
+    pub fn access(&self) -> Access {
+        self.started.get().map(|started| started.access.clone()).unwrap_or_default()
+    }
+
+    /// `stats reset`. The metrics go on rising.
     pub fn reset_counters(&self) {
         self.pools().iter().for_each(|pool| pool.reset_counters());
     }
@@ -186,3 +197,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// How late an overdue call may be noticed.
 const KEEPER_PAUSE: Duration = Duration::from_millis(100);
 const STOP_WAIT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests;

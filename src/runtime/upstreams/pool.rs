@@ -78,6 +78,25 @@ pub(crate) struct Counters {
     pub outages: u64,
 }
 
+impl Counters {
+    fn since(&self, earlier: &Self) -> Self {
+        Self {
+            calls: self.calls - earlier.calls,
+            calls_us: self.calls_us - earlier.calls_us,
+            loads_found: self.loads_found - earlier.loads_found,
+            loads_absent: self.loads_absent - earlier.loads_absent,
+            loads_failed: self.loads_failed - earlier.loads_failed,
+            loaded_bytes: self.loaded_bytes - earlier.loaded_bytes,
+            writes_done: self.writes_done - earlier.writes_done,
+            writes_refused: self.writes_refused - earlier.writes_refused,
+            writes_failed: self.writes_failed - earlier.writes_failed,
+            shed_full: self.shed_full - earlier.shed_full,
+            shed_away: self.shed_away - earlier.shed_away,
+            outages: self.outages - earlier.outages,
+        }
+    }
+}
+
 type Done<A> = Box<dyn FnOnce(Result<A, Failure>) + Send>;
 
 #[derive(Default)]
@@ -91,6 +110,7 @@ struct State {
     free_count: usize,
     health: Health,
     counters: Counters,
+    counters_at_reset: Counters,
     last_failure: Option<(String, Instant)>,
     is_stopped: bool,
 }
@@ -129,8 +149,8 @@ impl<Q, A> Jobs<Q, A> {
         old.map(|(_, dones)| std::mem::take(dones)).collect()
     }
 
-    fn has_overdue(&self) -> bool {
-        self.running.iter().any(|(_, (_, dones))| dones.is_empty())
+    fn overdue_count(&self) -> usize {
+        self.running.iter().filter(|(_, (_, dones))| dones.is_empty()).count()
     }
 }
 
@@ -170,7 +190,7 @@ impl Pool {
         let queued_bytes = || queue.iter().map(|(change, ..)| change.value.as_ref().map_or(0, Vec::len)).sum::<usize>();
         // An overdue write may still happen, and must not come after a newer one.
         let is_full =
-            queue.len() >= self.rule.queue as usize || queued_bytes() >= QUEUE_BYTES_MAX || state.writes.has_overdue();
+            queue.len() >= self.rule.queue as usize || queued_bytes() >= QUEUE_BYTES_MAX || state.writes.overdue_count() > 0;
         state.admit(count, is_full, now)?;
         state.writes.queue.extend(changes.into_iter().enumerate().map(|(index, change)| (change, done_of(index), now)));
         self.wake(state, count);
@@ -203,16 +223,20 @@ impl Pool {
         let (limit, mut state) = (Duration::from_millis(call_ms.into()), lock(&self.state));
         let (loads, writes) = (state.loads.take_running(limit, now), state.writes.take_running(limit, now));
         let late = Failure::Away(format!("no answer within call_ms={call_ms}"));
-        (0..loads.len() + writes.len()).for_each(|_| state.note(Some(&late), now, now));
-        let loads = loads.into_iter().flatten().chain(state.loads.take_queued(limit, now)).collect();
-        let writes = writes.into_iter().flatten().chain(state.writes.take_queued(limit, now)).collect();
+        let (queued_loads, queued_writes) = (state.loads.take_queued(limit, now), state.writes.take_queued(limit, now));
+        // A long queue is no failure of the source, unless the source holds every thread.
+        let is_stuck = state.loads.overdue_count() + state.writes.overdue_count() == self.rule.threads as usize;
+        let failures_count = loads.len() + writes.len() + if is_stuck { queued_loads.len() + queued_writes.len() } else { 0 };
+        (0..failures_count).for_each(|_| state.note(Some(&late), now, now));
+        let loads = loads.into_iter().flatten().chain(queued_loads).collect();
+        let writes = writes.into_iter().flatten().chain(queued_writes).collect();
         let lacking = self.threads_lacking(&state);
         state.threads_count += lacking;
         state.free_count += lacking;
         let is_active = state.threads_count > 0;
         self.fail(state, loads, writes, &late);
-        self.publish_health();
         (0..lacking).for_each(|_| self.start_thread());
+        self.publish_health();
         is_active
     }
 
@@ -376,8 +400,15 @@ impl Pool {
         }
     }
 
+    pub fn report_since_reset(&self) -> Report {
+        let earlier = lock(&self.state).counters_at_reset;
+        let report = self.report();
+        Report { counters: report.counters.since(&earlier), ..report }
+    }
+
     pub fn reset_counters(&self) {
-        lock(&self.state).counters = Counters::default();
+        let mut state = lock(&self.state);
+        state.counters_at_reset = state.counters;
     }
 
     /// Fails every job, and tells the threads and the source to end.

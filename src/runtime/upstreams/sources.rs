@@ -39,6 +39,9 @@ impl Source {
         Ok(match address.scheme {
             Scheme::Http | Scheme::Https => Arc::new(http::open(address, rule, access, item_bytes_max)?),
             Scheme::File => Arc::new(folder::Folder::open(address, rule, item_bytes_max)?),
+            #[cfg(feature = "s3")]
+            Scheme::S3 => Arc::new(super::s3::open(address, rule, access, item_bytes_max)?),
+            #[cfg(not(feature = "s3"))]
             Scheme::S3 => return Err("needs the cargo feature `s3`; use a build that has it".into()),
         })
     }

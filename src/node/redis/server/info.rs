@@ -22,6 +22,7 @@ use crate::engine::Statistics;
 use crate::latency::Histogram;
 use crate::metrics::Counters;
 use crate::node::control::figures::{CoreFigures, ProcessFigures, resident_bytes, totals};
+use crate::node::control::upstreams;
 use crate::node::redis::{Done, RedisState, keyspace};
 use crate::node::start::physical_memory_bytes;
 use crate::node::state::NodeState;
@@ -114,7 +115,8 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
         place,
     };
     let mut text = String::new();
-    for (name, is_default) in SECTIONS {
+    let has_upstreams = !node.cores.shared.services.upstreams.rules().is_empty();
+    for (name, is_default) in SECTIONS.into_iter().chain(has_upstreams.then_some(("upstreams", true))) {
         if everything || is(name) || (default && is_default) {
             if !text.is_empty() {
                 text.push_str("\r\n");
@@ -152,6 +154,7 @@ fn section(figures: &Figures<'_>, name: &str, text: &mut String) {
         }
         "cluster" => lines([("cluster_enabled", u8::from(figures.node.cores.shared.databases.is_cluster()).to_string())]),
         "keyspace" => keyspace(figures),
+        "upstreams" => upstreams::info(&figures.node.cores.shared.services.upstreams),
         _ => Vec::new(),
     };
     lines.iter().for_each(|(name, value)| _ = write!(text, "{name}:{value}\r\n"));

@@ -21,7 +21,7 @@ use crate::node::ring::orders::{self, Need, Words};
 use crate::node::ring::settling::{Scope, Standing};
 use crate::node::ring::status;
 use crate::node::ring::survey::{self, Survey};
-use crate::node::ring::user_tables;
+use crate::node::ring::{upstream_rules, user_tables};
 use crate::node::start::start_thread;
 use crate::peer::frame::{MemberVerb, ToldCode};
 use crate::runtime::context::MembersRequest;
@@ -123,6 +123,9 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
     let others = if matches!(need, Need::RollCall) { those(&|record| !record.is_front) } else { those(&is_heard) };
     // In a settled ring every owner has just answered, though gossip may not have heard of its return.
     let (if_settled, own) = (those(&|record| !record.is_front || is_heard(record)), members.own_figures());
+    // Front nodes load nothing.
+    let is_front = members.begin.table.get(members.begin.me.as_str()).is_some_and(|own| own.is_front);
+    let loaders = those(&|record| !record.is_front && !is_front);
     let (caller, cores, last) = (members.begin.caller.clone(), members.cores.clone(), members.last.clone());
     // Where there is no thread, whoever asks is told so.
     let asker = Arc::new(Mutex::new(Some(asker)));
@@ -140,6 +143,7 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
         };
         if matches!(need, Need::Survey) {
             standing.users_differ = user_tables::differing(&cores, &caller, &if_settled, &nodes);
+            standing.upstreams_differ = upstream_rules::differing(&cores, &caller, &loaders, &nodes);
         }
         nodes.push(own);
         let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };

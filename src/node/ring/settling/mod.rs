@@ -49,6 +49,9 @@ pub(crate) struct Standing {
     /// The nodes whose users differ, where a survey has asked.
     #[serde(skip)]
     pub users_differ: Vec<String>,
+    /// The same for upstreams.
+    #[serde(skip)]
+    pub upstreams_differ: Vec<String>,
 }
 
 /// Which nodes are asked.
@@ -67,7 +70,14 @@ impl Standing {
         let settled = waits_for.is_empty();
         let refusals = if settled { Vec::new() } else { published.check_refusals() };
         let ready = settled || (refusals.is_empty() && !is_ending(cores) && ring::has_share(cores));
-        Self { ready, settled, waits_for, view: Some(view_text(published.view().as_deref())), users_differ: Vec::new() }
+        Self {
+            ready,
+            settled,
+            waits_for,
+            view: Some(view_text(published.view().as_deref())),
+            users_differ: Vec::new(),
+            upstreams_differ: Vec::new(),
+        }
     }
 
     /// Adds a reason against `settled`.

@@ -219,7 +219,12 @@ fn wait(request: &Request, what: &str, seconds: u64) -> Done {
                     done(
                         format!(
                             "not {what} after {seconds} s\n{}",
-                            text::explained(&Explained { status, waits_for, users_differ: Vec::new() })
+                            text::explained(&Explained {
+                                status,
+                                waits_for,
+                                users_differ: Vec::new(),
+                                upstreams_differ: Vec::new()
+                            })
                         ),
                         1,
                     )

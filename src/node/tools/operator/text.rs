@@ -26,6 +26,10 @@ pub(super) fn explained(told: &Explained) -> String {
             "\nthe users of {others} differ from those of {me}; give all nodes the same file, and send them SIGHUP"
         );
     }
+    if !told.upstreams_differ.is_empty() {
+        let (me, others) = (&told.status.me, told.upstreams_differ.join(", "));
+        let _ = writeln!(text, "\nthe upstreams of {others} differ from those of {me}; give all members the same --upstream");
+    }
     text
 }
 
