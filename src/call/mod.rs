@@ -30,6 +30,7 @@ mod long_double;
 pub(crate) mod monitor;
 pub(crate) mod movable;
 pub(crate) mod query;
+pub(crate) mod records;
 mod registry;
 pub(crate) mod scripts;
 pub mod server;
@@ -334,6 +335,15 @@ pub trait Keys {
     /// The number by which clients know the database in which the keys lie.
     fn database(&self) -> u8 {
         0
+    }
+
+    /// Removes a key and all keys that have its name as their hash tag.
+    ///
+    /// # Errors
+    /// As `put`; and where the keys are not those of one core.
+    #[doc(hidden)]
+    fn remove_record(&mut self, _name: &[u8]) -> Result<(), Fault> {
+        Err(Fault::Line(server::NOT_AMONG_OTHERS))
     }
 
     /// What a script needs beside keys; `None` where no script can run.

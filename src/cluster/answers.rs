@@ -12,8 +12,8 @@ use super::links::LinkId;
 use super::operations::{OpState, OperationId};
 use super::requests::{InFlight, Purpose};
 use super::{
-    Mistake, Turn, conclude, coordinate, drain, flush, forward, handoff, holds, mixed, near, repair, replicate, send_copy,
-    sharing,
+    Mistake, Turn, conclude, coordinate, drain, flush, forward, handoff, holds, mixed, near, records, repair, replicate,
+    send_copy, sharing,
 };
 use crate::command::{Error, Value};
 use crate::limits;
@@ -194,7 +194,11 @@ fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
     };
     if frame.head.kind == Kind::Found && !frame.meta.is_empty() {
         let key = frame::read_replica(frame.meta, frame.value, horizon)?.replica.key;
-        let is_other = turn.cluster.operations.at(attempt).is_some_and(|op| op.key_hash != key.whole_hash());
+        let is_other = turn
+            .cluster
+            .operations
+            .at(attempt)
+            .is_some_and(|op| op.key_hash != key.whole_hash() && !records::is_tombstone_at(&key, op.hash));
         if is_other || turn.routes.core_of(key.hash) != turn.core {
             return Err(FrameError("a key that it was not asked for"));
         }

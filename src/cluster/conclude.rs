@@ -13,6 +13,7 @@ use std::collections::hash_map::Entry;
 use super::handoff::purge;
 use super::operations::{OperationId, StoredCommand};
 use super::{Cluster, Turn, commit, readers};
+use crate::call::records::Record;
 use crate::command::{Command, Error, Reply};
 use crate::key::{Encoding, Key, KeyBuffer};
 use crate::peer::frame;
@@ -131,8 +132,11 @@ pub(super) fn restore_command(turn: &mut Turn<'_>, id: OperationId, stored: Stor
     }
 }
 
-/// Calls `with` with the key in plain bytes.
+/// Calls `with` with the key in plain bytes. For the delete of a record, that is the key of its tombstone.
 pub(super) fn with_plain_key<T>(command: &Command<'_>, with: impl FnOnce(&Key<'_>) -> T) -> T {
+    if let Some(record) = Record::deleted_by(command) {
+        return with(&record.tombstone(&mut KeyBuffer::new()));
+    }
     if command.key.encoding == Encoding::Plain {
         return with(&command.key);
     }

@@ -24,9 +24,11 @@ use super::drain::Drain;
 use super::links::{LinkId, Reach};
 use super::merge::{self, Fetched};
 use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
+use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, readers, reads, refuse, replicate};
+use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
 use crate::limits;
 use crate::observe::Client;
@@ -75,7 +77,9 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     // What is written goes to those as well who own it next.
     let is_only_mine = owners_count == 1 && turn.cluster.view.target.is_none() && !Claim::is_in(&command.verb);
-    if is_only_mine || (is_plain_get(&command.verb) && reads::is_local(turn, command)) {
+    if (is_only_mine && Record::deleted_by(command).is_none())
+        || (is_plain_get(&command.verb) && reads::is_local(turn, command))
+    {
         return Some(Place::Here);
     }
     None
@@ -382,6 +386,11 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
     if !is_read && turn.cluster.requests.is_full() {
         return try_at_next_tick(turn, id);
     }
+    match records::obstacle(turn, id) {
+        Some(Obstacle::Hold) => return try_at_next_tick(turn, id),
+        Some(Obstacle::Refusal(error)) => return conclude::fail(turn, id, error),
+        None => {}
+    }
     if has_claim {
         return run_claim(turn, id);
     }
@@ -460,7 +469,7 @@ fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bo
         return true;
     }
     with_plain_key(command, |plain| match (turn.engine.copy_of(plain, turn.now), command.verb) {
-        (None, _) => true,
+        (None, _) => turn.engine.record_deleted_at(plain) <= since,
         (Some(replica), _) if replica.version <= since => true,
         // A tombstone may be that of somebody else, who has deleted what this one or one behind it wrote.
         (Some(replica), Verb::Store(_)) => !replica.tombstone && replica.value.to_vec() == command.value.to_vec(),

@@ -143,4 +143,19 @@ pub enum Mistake {
     /// A node that has started again gets leases while readers trust its former life.
     #[cfg(feature = "planted_faults")]
     FormerReadersForgotten,
+    /// The tombstone of a record covers nothing where it arrives as a copy.
+    #[cfg(feature = "planted_faults")]
+    RecordNotMerged,
+    /// A copy that comes after the delete of its record is taken.
+    #[cfg(feature = "planted_faults")]
+    RecordLateCopiesTaken,
+    /// A cover ends before its keys are removed.
+    #[cfg(feature = "planted_faults")]
+    RecordUnswept,
+    /// A node that asks for a key does not hear that its record was deleted.
+    #[cfg(feature = "planted_faults")]
+    RecordUntold,
+    /// A cover hides what is written soon after the delete, too.
+    #[cfg(feature = "planted_faults")]
+    RecordHidesLaterWrites,
 }

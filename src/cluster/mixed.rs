@@ -69,6 +69,8 @@ pub(super) fn admit(turn: &mut Turn<'_>, id: OperationId, link: LinkId) -> bool 
 pub(super) fn tick(turn: &mut Turn<'_>) {
     let own_bytes_max = *turn.cluster.mixed.item_bytes_max.get_or_insert(turn.engine.item_bytes_max());
     let mut item_bytes_max = own_bytes_max;
+    #[cfg(feature = "planted_faults")]
+    super::records::plant(turn);
     for &node in turn.cluster.links.everyone().iter() {
         let Cluster { links, view, .. } = &mut *turn.cluster;
         let (serves, has_met) = (view.index_of(node).is_some(), links.agreement(node).is_some());

@@ -96,6 +96,7 @@ pub mod progress;
 mod readers;
 mod reads;
 mod receive_copy;
+mod records;
 mod refuse;
 mod repair;
 mod replicate;

@@ -18,10 +18,13 @@ use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
 use super::operations::Passage;
 use super::refuse::{follows_refused, refuse, refuse_key};
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, readers, reads, receive_copy, repair, send_copy};
+use super::{
+    Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, readers, reads, receive_copy, records, repair, send_copy,
+};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Reply, Value, Verb};
+use crate::key::KeyBuffer;
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
@@ -312,9 +315,10 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
             frame::write(output, head, stamp, replica.value, |meta| frame::write_replica(&replica, Along::default(), meta));
         }
         // What that node lacks was here and has gone: it must not take what it has for the newest.
-        None => match lacks {
-            Some(version) => {
-                let replica = turn.engine.tombstone(key, version, turn.now);
+        None => match records::tombstone_for(turn, (from.node, lacks), &key, &mut KeyBuffer::new())
+            .or_else(|| Some(turn.engine.tombstone(key, lacks?, turn.now)))
+        {
+            Some(replica) => {
                 frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&replica, Along::default(), meta));
             }
             None => frame::write(output, head, stamp, Value::EMPTY, |_| {}),

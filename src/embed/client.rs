@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::meta::{self, Line};
 use super::near::Nearby;
 use super::pending::Decode;
-use super::{Codec, Error, Item, Json, NearBuilder, Pending, Reply, Ttl, Typed, reply};
+use super::{Codec, Error, Item, Json, NearBuilder, Pending, Record, Reply, Ttl, Typed, reply};
 use crate::call::batch::fits_arity;
 use crate::call::{Registry, flag};
 use crate::key::Key;
@@ -125,6 +125,11 @@ impl Client {
     pub fn call(&self, words: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Pending<Reply> {
         let words: Vec<_> = words.into_iter().collect();
         self.call_words(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+    }
+
+    /// The record of this name: its items, and the delete of all its keys at once.
+    pub fn record(&self, name: impl AsRef<[u8]>) -> Record {
+        Record::new(self.clone(), name.as_ref())
     }
 
     /// The same cache with values of type `T`, stored as JSON.

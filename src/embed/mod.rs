@@ -18,6 +18,7 @@ mod meta;
 mod near;
 mod node;
 mod pending;
+mod record;
 mod reply;
 mod typed;
 
@@ -28,5 +29,6 @@ pub use self::item::{Item, Ttl};
 pub use self::near::{Near, NearBuilder, NearFigures};
 pub use self::node::Node;
 pub use self::pending::Pending;
+pub use self::record::Record;
 pub use self::reply::Reply;
 pub use self::typed::{Codec, CodecError, Json, Typed};

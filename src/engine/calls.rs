@@ -17,6 +17,7 @@ use super::write::{Source, Write};
 use crate::arena::deferred;
 use crate::call::batch::Runner;
 use crate::call::flag;
+use crate::call::records::{self, Record};
 use crate::call::scripts::{Host, is_script};
 use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
@@ -573,6 +574,11 @@ impl Keys for Here<'_> {
         self.engine.listeners.invalidate(key.bytes);
         self.engine.delete_found(key.bytes, hash, found, self.now);
         true
+    }
+
+    fn remove_record(&mut self, name: &[u8]) -> Result<(), Fault> {
+        self.shown = None;
+        self.engine.delete_record(Record::new(self.database, name).ok_or(Fault::Line(records::NAME_REFUSED))?, self.now)
     }
 
     fn expire(&mut self, name: &[u8], deadline: Deadline) -> Result<bool, Fault> {

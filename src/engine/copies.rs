@@ -12,7 +12,7 @@
 //! An item that expires leaves a tombstone too, where another node may still have what it had overwritten: one that was written since
 //! something was last held elsewhere for this shard (`settle`).
 //!
-//! Lives here: merge, export, tombstones, fences. Not here: who else holds a copy, what travels (`cluster`).
+//! Lives here: merge, export, tombstones, fences. Not here: who else holds a copy, what travels (`cluster`), whole records (`covers`).
 //! Merge is the last-writer-wins register of Shapiro et al., *Conflict-free Replicated Data Types*, with a total order on ties.
 
 use std::cmp::Ordering;
@@ -24,7 +24,7 @@ use super::segment::{Location, Queue};
 use super::versions::VersionBits;
 use super::write::{Source, Write};
 use super::{Cursor, Engine, Merge, Replication, Used};
-use crate::call::Kind;
+use crate::call::{Kind, records};
 use crate::command::{Replica, Reply, Typing, Value};
 use crate::key::{self, Key, KeyBuffer};
 use crate::time::{Expiry, Seconds, Timestamp};
@@ -46,7 +46,10 @@ impl Engine {
             self.advance(now);
         }
         let seconds = now.seconds();
-        if let Some(kept) = self.refuses(incoming.version) {
+        if let Some(record) = records::Record::of_tombstone(incoming.key.bytes).filter(|_| incoming.tombstone) {
+            return self.merge_record(record, incoming, now);
+        }
+        if let Some(kept) = self.refuses(incoming.version).or_else(|| self.refuses_covered(incoming)) {
             return kept;
         }
         if !self.takes_copies() {
@@ -147,8 +150,11 @@ impl Engine {
         }
     }
 
-    /// Gives the item or tombstone of a key a new version. `None` if there is none.
+    /// Gives the item or tombstone of a key a new version. `None` if there is none, and for that of a record, whose cover would not follow.
     pub fn bump_version_of(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Version> {
+        if records::Record::of_tombstone(key.bytes).is_some() {
+            return None;
+        }
         let hash = self.index.hash(key);
         let (_, location) = self.locate(hash, key.bytes, now.seconds())?;
         self.bump_version(location, now);
@@ -227,7 +233,7 @@ impl Engine {
         let seconds = now.seconds();
         self.walk_lines(cursor, now, budget, &mut |engine, slot| {
             let replica = engine.incoming(slot);
-            if replica.version < engine.fence {
+            if replica.version < engine.fence || engine.is_covered(engine.log.record(slot.location())) {
                 return;
             }
             match replica.expiry.expired(seconds) {
@@ -371,7 +377,7 @@ impl Engine {
         let log = &self.log;
         let place = self.index.find(hash, |location| log.record(location).key() == key)?;
         let location = self.index.slot(place).location();
-        if !log.record(location).unreadable(now, self.fence) {
+        if !log.record(location).unreadable(now, self.fence) && !self.is_covered(log.record(location)) {
             return Some((place, location));
         }
         self.remove_unreadable(Found { place, location }, hash, now);

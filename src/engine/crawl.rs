@@ -1,7 +1,7 @@
-//! A walk over the index that removes expired and flushed items which lie among living ones.
+//! A walk over the index that removes expired, flushed and covered items which lie among living ones.
 //!
 //! ```text
-//!   keys are counted, or writes are about to be refused --> first step at once --> a step each tick --> pause
+//!   keys are counted, a record is deleted, or writes are about to be refused --> first step at once --> a step each tick --> pause
 //! ```
 //!
 //! A cache needs no crawl: such items go with their segment. So none runs unasked, nor before the earliest expiry has come.
@@ -38,14 +38,23 @@ impl Engine {
         if self.counts.earliest_s > now.seconds().0.saturating_add(1) {
             return true;
         }
-        let has_paused = now.unix_ms.abs_diff(self.crawl.ended.unix_ms) >= (self.index.count / LINES_PER_MS) as u64;
         let is_small = self.index.count <= FIRST_LINES;
-        if !is_small && (self.crawl.is_under_way() || !has_paused) {
+        if !is_small && (self.crawl.is_under_way() || !self.has_crawl_paused(now)) {
             return false;
         }
-        self.counts.earliest_crawled_s = NEVER_S;
-        self.crawl_lines(0, FIRST_LINES, now);
+        self.begin_crawl(now, FIRST_LINES);
         is_small
+    }
+
+    pub(super) fn has_crawl_paused(&self, now: Timestamp) -> bool {
+        now.unix_ms.abs_diff(self.crawl.ended.unix_ms) >= (self.index.count / LINES_PER_MS) as u64
+    }
+
+    /// Begins at the first line, with a step of so many.
+    pub(super) fn begin_crawl(&mut self, now: Timestamp, lines: usize) {
+        self.counts.earliest_crawled_s = NEVER_S;
+        self.covers.begin_crawl();
+        self.crawl_lines(0, lines, now);
     }
 
     /// Takes a step of the running crawl. False if there is none.
@@ -55,22 +64,27 @@ impl Engine {
 
     fn crawl_lines(&mut self, first: usize, count: usize, now: Timestamp) {
         let end = self.index.count.min(first + count);
+        let mut dead = std::mem::take(&mut self.crawl.dead);
         for line in first..end {
+            let mut earliest_s = self.counts.earliest_crawled_s;
             self.index.visit_line(line, |slot| {
                 let record = self.log.record(slot.location());
-                if record.has_ended(now) || record.version() < self.fence {
-                    self.crawl.dead.push(slot.location());
+                if record.has_ended(now) || record.version() < self.fence || self.is_covered(record) {
+                    dead.push(slot.location());
                 } else if !record.is_tombstone() {
-                    self.counts.earliest_crawled_s = self.counts.earliest_crawled_s.min(expiry_max_of(record.expiry()));
+                    earliest_s = earliest_s.min(expiry_max_of(record.expiry()));
                 }
             });
-            while let Some(location) = self.crawl.dead.pop() {
+            self.counts.earliest_crawled_s = earliest_s;
+            while let Some(location) = dead.pop() {
                 self.remove_dead(location, now.seconds());
             }
         }
+        self.crawl.dead = dead;
         self.crawl.line = (end < self.index.count).then_some(end);
         if !self.crawl.is_under_way() {
             (self.counts.earliest_s, self.crawl.ended) = (self.counts.earliest_crawled_s, now);
+            self.end_crawled_covers();
         }
     }
 
@@ -86,6 +100,6 @@ impl Engine {
 /// Lines of the first step, with some 4,000 keys: a small shard is done at once.
 const FIRST_LINES: usize = 700;
 /// Lines of a step in a tick.
-const TICK_LINES: usize = 32;
+pub(super) const TICK_LINES: usize = 32;
 /// The pause between two crawls is a millisecond for so many lines: 600 keys at a cache miss each are 6 % of it.
 const LINES_PER_MS: usize = 100;

@@ -272,7 +272,7 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
-        if let Some(kept) = self.refuses(incoming.version) {
+        if let Some(kept) = self.refuses(incoming.version).or_else(|| self.refuses_covered(incoming)) {
             return kept;
         }
         let (seconds, hash) = (now.seconds(), self.index.hash(&incoming.key));

@@ -351,7 +351,7 @@ impl Engine {
         self.statistics.judged += 1;
         let Some(place) = self.place_of(location, hash) else { return true };
         let record = self.log.record(location);
-        if record.unreadable(now, self.fence) {
+        if record.unreadable(now, self.fence) || self.is_covered(record) {
             self.remove_unreadable(Found { place, location }, hash, now);
             return true;
         }

@@ -83,7 +83,7 @@ impl Engine {
         })?;
         let location = self.index.slot(place).location();
         let record = log.record_of(location, record_bytes);
-        if record.has_ended(self.now) || record.version() < self.fence || record.is_tombstone() {
+        if record.has_ended(self.now) || record.version() < self.fence || record.is_tombstone() || self.is_covered(record) {
             self.found_hidden(Found { place, location }, hash, now);
             return None;
         }
@@ -104,6 +104,9 @@ impl Engine {
 
     #[cold]
     pub(super) fn remove_unreadable(&mut self, found: Found, hash: u64, now: Seconds) {
+        if self.is_covered(self.log.record(found.location)) {
+            return self.remove_covered(found, hash);
+        }
         let expired = self.log.record(found.location).has_ended(self.now.max(Timestamp::from_seconds(now.0)));
         if expired && self.listeners.is_active() {
             self.tell_gone(found.location, b'x', "expired");
@@ -176,10 +179,11 @@ impl Engine {
         };
         let slot = self.index.slot(place);
         let location = slot.location();
+        let floor = self.floor_of(key);
         let header = self.log.bytes_mut(location, record_bytes);
-        if item::is_special(header, seconds, self.fence) {
+        if item::is_special(header, seconds, floor) {
             let record = self.log.record_of(location, record_bytes);
-            if record.is_tombstone() || record.version() < self.fence || record.has_ended(now) {
+            if record.is_tombstone() || record.version() < self.fence || record.has_ended(now) || self.is_covered(record) {
                 self.found_hidden(Found { place, location }, hash, seconds);
                 return self.get_absent(key, get, now);
             }

@@ -16,6 +16,7 @@ use std::mem;
 
 use crate::arena::Arena;
 use crate::call::databases::Databases;
+use crate::call::records::Record;
 use crate::call::{Event, Random};
 use crate::key::{Key, database_of};
 use crate::routing::Reader;
@@ -160,6 +161,13 @@ impl Listeners {
     pub fn invalidate(&mut self, key: &[u8]) {
         if let Some(readers) = self.readers.as_mut().filter(|_| !self.is_in_ring) {
             readers.invalidate(key, self.writer);
+        }
+    }
+
+    /// A record is deleted.
+    pub fn invalidate_record(&mut self, record: Record<'_>) {
+        if let Some(readers) = &mut self.readers {
+            readers.invalidate_record(record);
         }
     }
 

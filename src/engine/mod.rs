@@ -24,7 +24,7 @@
 //!
 //! Single-threaded, no locks, no clock, no I/O. Everything that the engine holds is charged to the [`Arena`].
 //!
-//! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `index`, `hasher`,
+//! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `covers`, `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
 //! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
@@ -46,6 +46,7 @@ mod calls;
 mod census;
 mod compaction;
 mod copies;
+mod covers;
 mod crawl;
 mod deltas;
 mod eviction;
@@ -74,6 +75,8 @@ mod watch;
 mod write;
 
 pub(crate) use self::calls::touches::Touches;
+#[cfg(feature = "planted_faults")]
+pub(crate) use self::covers::CoverMistake;
 pub use self::deltas::{Added, Arrival};
 #[cfg(feature = "planted_faults")]
 pub use self::journal::JournalMistake;
@@ -150,6 +153,7 @@ pub struct Engine {
     queue_size: QueueSize,
     sweep: Sweep,
     crawl: Crawl,
+    covers: covers::Covers,
     counts: Counts,
     /// Some items may not be evicted, so a write may be refused.
     may_refuse: bool,
@@ -320,6 +324,7 @@ impl Engine {
             queue_size: QueueSize::default(),
             sweep: Sweep::default(),
             crawl: Crawl::default(),
+            covers: covers::Covers::default(),
             counts: Counts::default(),
             may_refuse: options.eviction_disabled,
             hand: None,
@@ -451,7 +456,11 @@ impl Engine {
         self.show_all();
         self.walk_lines(cursor, now, budget, &mut |engine, slot| {
             let record = engine.log.record(slot.location());
-            if !record.is_tombstone() && !record.unreadable(seconds, engine.fence) && !record.has_ended(now) {
+            if !record.is_tombstone()
+                && !record.unreadable(seconds, engine.fence)
+                && !record.has_ended(now)
+                && !engine.is_covered(record)
+            {
                 visit(Entry { key: record.key(), item: engine.item(slot, seconds) });
             }
         })

@@ -26,8 +26,8 @@ impl Engine {
         let hash = self.begin_plain(key, now)?;
         self.show_key(key.bytes);
         let Some((place, slot)) = self.index.first_match(hash) else { return Ok(None) };
-        let record =
-            PlainRecord::of(self.log.rest_mut(slot.location()), key.bytes, now.seconds(), self.fence).ok_or(NotPlain)?;
+        let floor = self.floor_of(key);
+        let record = PlainRecord::of(self.log.rest_mut(slot.location()), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
         if !slot.is_saturated() {
             self.index.touch(place, true);
         }
@@ -46,7 +46,8 @@ impl Engine {
         let expiry = set.exptime.expiry(now.seconds());
         let Some((place, slot)) = self.index.first_match(hash) else { return self.put_plain(key, hash, None, set, expiry) };
         let location = slot.location();
-        let record = PlainRecord::of(self.log.rest_mut(location), key.bytes, now.seconds(), self.fence).ok_or(NotPlain)?;
+        let floor = self.floor_of(key);
+        let record = PlainRecord::of(self.log.rest_mut(location), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
         let (old_expiry, has_shape) = (record.expiry(), record.has_shape_of(set));
         let id = self.log.extent_of(location);
         if !has_shape || segment::expiry_max_of(expiry) > self.log.extent(id).expiry_max_s {

@@ -43,6 +43,7 @@ impl Engine {
             | self.log.leaving.shed()
             | (self.reaping.is_some() && self.reap_ended(now))
             | self.continue_crawl(now)
+            | self.sweep_covers(now)
             | self.free_ahead(now, budget);
         if self.may_refuse {
             self.note_kept();

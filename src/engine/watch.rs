@@ -71,7 +71,7 @@ impl Engine {
         let found = match () {
             () if record.is_tombstone() => Lookup::Nothing,
             () if record.expiry().expired(now.seconds()) => Lookup::Expired,
-            () if record.unreadable(now.seconds(), self.fence) => Lookup::Flushed,
+            () if record.unreadable(now.seconds(), self.fence) || self.is_covered(record) => Lookup::Flushed,
             () => Lookup::Item,
         };
         if found != Lookup::Item {

@@ -13,7 +13,7 @@
 
 use super::{Framing, Head, http, meta};
 use crate::arena::Body;
-use crate::call::{Answer, KeyWords, Protocol, Registry, flag, parse_integer};
+use crate::call::{Answer, KeyWords, Protocol, Registry, flag, parse_integer, records};
 use crate::command::{Call, Command, Error, Item, Reply, Value, Verb};
 use crate::key::{self, Key, KeyBuffer};
 
@@ -78,7 +78,7 @@ pub fn spell<'a>(
         answer.bulk_of(command.value.len(), |output| command.value.each_slice(|slice| output.extend_from_slice(slice)));
     }
     let key = Key::named(&buffer[key_end - name.len()..key_end], database).ok_or(MALFORMED)?;
-    let verb = Verb::Call(Call { is_long: false, database, ..call });
+    let verb = Verb::Call(Call { is_long: false, has_more_keys: records::is_delete(spec), database, ..call });
     Ok((Command { key, verb, value: Value::Bytes(buffer) }, Framing { head: framing.head, words }))
 }
 

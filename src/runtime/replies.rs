@@ -40,6 +40,8 @@ pub struct Replies {
     gathered: Gathered,
     /// Length of recent replies from other cores, in bytes: the larger of the last one and a decaying memory.
     recent_bytes: usize,
+    /// No request is taken until all slots have gone out.
+    is_barred: bool,
 }
 
 /// A request that was sent elsewhere.
@@ -83,8 +85,16 @@ impl Replies {
     #[inline]
     pub fn are_enough(&self) -> bool {
         let count = self.slots.len();
-        count >= limits::REPLIES_WAITING_MIN
-            && (count >= limits::REPLIES_WAITING_MAX || count * self.recent_bytes >= limits::OUTPUT_TURN_BYTES_MAX)
+        let are_many = || {
+            count >= limits::REPLIES_WAITING_MIN
+                && (count >= limits::REPLIES_WAITING_MAX || count * self.recent_bytes >= limits::OUTPUT_TURN_BYTES_MAX)
+        };
+        count > 0 && (self.is_barred || are_many())
+    }
+
+    /// The replies under way are enough, until all of them have gone out.
+    pub(crate) fn bar(&mut self) {
+        self.is_barred = !self.is_empty();
     }
 
     /// Number that the next slot will have.
@@ -248,6 +258,7 @@ impl Replies {
             self.slots.pop_front();
             self.first = self.first.wrapping_add(1);
         }
+        self.is_barred = false;
         self.stash.bytes.clear();
         if self.stash.bytes.capacity() > limits::STASH_KEPT_BYTES_MAX {
             self.stash.bytes = Vec::new();

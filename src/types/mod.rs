@@ -26,6 +26,7 @@ pub mod holding;
 pub mod keys;
 pub mod list;
 mod popping;
+mod record;
 pub(crate) mod script;
 pub mod set;
 pub mod several;
@@ -66,6 +67,7 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, counts::COMMANDS),
     (None, keys::COMMANDS),
     (None, transfer::COMMANDS),
+    (None, record::COMMANDS),
     (None, channel::COMMANDS),
     (Some(hash::TYPE), hash::COMMANDS),
     (Some(list::TYPE), list::COMMANDS),

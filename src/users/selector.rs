@@ -91,6 +91,7 @@ impl Selector {
         });
         forbidden.or_else(|| match command.spec.name {
             "sort" | "sort_ro" => sort_pattern(words).filter(|_| !self.reads_prefix(b"")),
+            "record|del" => words.get(2).filter(|name| !self.deletes_tag(name)).map(|_| 2),
             "client|tracking" => self.forbidden_broadcast(words),
             _ => None,
         })
@@ -111,6 +112,14 @@ impl Selector {
             at += if is_any(option, &["prefix", "redirect"]) { 2 } else { 1 };
         }
         broadcast.filter(|_| !has_prefix && !self.reads_prefix(b""))
+    }
+
+    /// Whether all keys with a hash tag may be deleted, wherever in a key it stands: that takes a pattern such as `*{user:*}*`.
+    fn deletes_tag(&self, name: &[u8]) -> bool {
+        let is_open =
+            |text: &[u8]| text.starts_with(b"*") && text.ends_with(b"*") && !text.iter().any(|byte| b"[\\".contains(byte));
+        let tag = [b"{", name, b"}"].concat();
+        self.keys.iter().any(|(pattern, rights)| rights.write && is_open(&pattern.text) && pattern.matches(&tag))
     }
 
     /// Whether all keys that begin so may be read.

@@ -20,6 +20,7 @@ mod operator;
 mod partition;
 #[path = "../random/mod.rs"]
 mod random;
+mod records;
 mod releases;
 mod ring;
 mod scripts;

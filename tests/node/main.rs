@@ -41,6 +41,7 @@ mod prometheus;
 mod queues;
 #[path = "../random/mod.rs"]
 mod random;
+mod records;
 mod redis;
 mod restart;
 mod room;

@@ -6,6 +6,7 @@ mod beside;
 mod changes;
 mod http;
 mod memcached;
+mod records;
 mod redis;
 mod secrets;
 

@@ -22,6 +22,7 @@ mod moved;
 mod moves;
 mod near;
 mod queues;
+mod records;
 mod releases;
 mod ring;
 mod scripts;

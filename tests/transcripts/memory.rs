@@ -16,7 +16,7 @@ use pbcache::engine::{self, Engine};
 use pbcache::limits;
 use pbcache::protocol::http::{Chunks, Fault};
 use pbcache::protocol::resp::Gathered;
-use pbcache::protocol::{self, Framing, Session, Step};
+use pbcache::protocol::{self, Framing, Session, Step, routed};
 use pbcache::runtime::client::{self, Identity};
 use pbcache::time::{Exptime, Timestamp};
 
@@ -289,6 +289,12 @@ impl Memory {
         let output = &mut connection.output;
         let start = output.bytes.len();
         match step {
+            Step::Command { command, framing, .. } if routed::is_unspelled(&command, &framing) => {
+                match routed::spell(&connection.session.options(), &command, &framing, &mut Vec::new()) {
+                    Ok((command, framing)) => self.execute(&command, &framing, output)?,
+                    Err(error) => protocol::encode(&framing, command.key.bytes, &Reply::Error(error), output),
+                }
+            }
             Step::Command { command, framing, .. } => {
                 self.execute(&command, &framing, output)?;
                 if let Some(part) = framing.head.part() {

@@ -47,6 +47,11 @@ impl Lent {
         self.claims.is_empty()
     }
 
+    /// Whether a key of the database at this place is lent.
+    pub fn has_loans_in(&self, place: u8) -> bool {
+        self.loans_counts.get(&place).is_some_and(|count| *count > 0)
+    }
+
     /// Holds a key for its waiters. False if it is held already.
     pub(super) fn hold(&mut self, hash: u64, now: Timestamp) -> bool {
         let claim = self.claims.entry(hash).or_default();
@@ -168,7 +173,7 @@ impl Engine {
             value => &value.to_vec(),
         };
         let may_reach = |(call, words): (Call, &[u8])| {
-            self.lent.loans_counts.get(&call.database).is_some_and(|count| *count > 0)
+            self.lent.has_loans_in(call.database)
                 && reach::of_call(self.registry, &self.scripts, call, words) > Some(Reach::Closed)
         };
         if call.number == Call::EXEC { batch::calls(words).any(may_reach) } else { may_reach((call, words)) }

@@ -46,7 +46,11 @@ impl Engine {
         let hash = self.index.hash(key);
         let (place, slot) = self.index.first_match(hash)?;
         let record = self.log.record(slot.location());
-        if record.key() != key.bytes || record.has_ended(self.now) || record.version() < self.fence || record.is_tombstone() {
+        if record.key() != key.bytes
+            || record.has_ended(self.now)
+            || record.version() < self.floor_of(key)
+            || record.is_tombstone()
+        {
             return self.locate_unusual(hash, key, now);
         }
         Some(Located::new(hash, Found { place, location: slot.location() }, record))

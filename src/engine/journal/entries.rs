@@ -47,6 +47,8 @@ pub(super) enum What {
     },
     /// Counts only while the key has the structure of this copy.
     Structure(Version, Step),
+    /// The value is the key of a record's tombstone.
+    Cover,
     Fence,
     PlannedFlush,
     PartitionFence(u32),
@@ -153,6 +155,11 @@ impl Engine {
         }
     }
 
+    pub(in crate::engine) fn note_cover(&mut self, key: &[u8], version: Version) {
+        self.journal.changes_count += 1;
+        self.journal.enter_keyless(What::Cover, version, key);
+    }
+
     pub(in crate::engine) fn note_fence(&mut self) {
         self.journal.changes_count += 1;
         self.journal.enter_keyless(What::Fence, self.fence, &[]);
@@ -203,6 +210,7 @@ impl Engine {
                 }
                 What::Key => self.drain_key(entry, key, &mut put),
                 What::Structure(copy, step) => self.step_of(entry, (copy, step), key, value).into_iter().for_each(&mut put),
+                What::Cover => put(Noted::Cover(value, entry.version)),
                 What::Fence => put(Noted::Fence(entry.version)),
                 What::PlannedFlush => put(Noted::PlannedFlush(self.planned)),
                 What::PartitionFence(partition) => put(Noted::PartitionFence(partition, entry.version)),

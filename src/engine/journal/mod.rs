@@ -104,6 +104,8 @@ pub(crate) enum Noted<'e> {
     },
     /// The key has nothing any more.
     Dropped(Key<'e>),
+    /// A record was deleted: the key of its tombstone, and its version.
+    Cover(&'e [u8], Version),
     Fence(Version),
     PlannedFlush(Option<Timestamp>),
     PartitionFence(u32, Version),
@@ -333,6 +335,10 @@ impl Engine {
                 (Verb::Call(call), _) => removes(call),
                 _ => false,
             }
+    }
+
+    pub(super) fn is_loading(&self) -> bool {
+        self.journal.is_loading
     }
 
     /// As `may_write`, and counts a refusal.

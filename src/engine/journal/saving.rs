@@ -68,7 +68,7 @@ impl Engine {
     /// In a ring, an item that has expired still keeps older copies away.
     fn is_worth_saving(&self, record: Record<'_>) -> bool {
         let guards = self.options.replication.is_some() && record.version() > self.settled;
-        record.version() >= self.fence && (guards || !record.expiry().expired(self.now.seconds()))
+        record.version() >= self.fence && !self.is_covered(record) && (guards || !record.expiry().expired(self.now.seconds()))
     }
 }
 

@@ -66,7 +66,8 @@ impl Copier {
         let key = self.keys.front()?;
         let hash = engine.index.hash(&Key::new(key));
         let mut bytes = key.len();
-        if let Some(location) = engine.slot_of(key, hash).map(|slot| slot.location()) {
+        let location = engine.slot_of(key, hash).map(|slot| slot.location());
+        if let Some(location) = location.filter(|&location| !engine.is_covered(engine.log.record(location))) {
             if engine.log.lacks_large(location) {
                 return None;
             }

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 
 use crate::arena::Arena;
 use crate::call::Random;
+use crate::call::records::Record;
 use crate::key::{Key, KeyName, database_of};
 use crate::limits;
 use crate::routing::Reader;
@@ -155,6 +156,15 @@ impl Readers {
     pub fn invalidate_hash(&mut self, hash: u64, writer: i32) {
         if let Some(&place) = self.places.get(&hash) {
             self.invalidate_at(place, writer);
+        }
+    }
+
+    /// Invalidates the keys of a record that were read. O(keys).
+    pub fn invalidate_record(&mut self, record: Record<'_>) {
+        for place in (0..self.entries.len()).rev() {
+            if record.has(&self.entries[place].key) {
+                self.invalidate_at(place as u32, NO_WRITER);
+            }
         }
     }
 

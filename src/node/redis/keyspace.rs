@@ -8,6 +8,7 @@
 //!
 //! Clients read cursors as doubles: none is larger than these hold. A core that has shrunk its index meanwhile begins again, so that a key that is
 //! there all the time comes at least once. In a ring several nodes have a key; the first of them that is there tells of it.
+//! A pattern that begins with a hash tag is looked for on the one core that has the tag.
 //!
 //! Lives here: walks over the keys of a node and of its ring. Not here: the walk over one core's (`engine`).
 
@@ -27,7 +28,7 @@ use crate::call::query::{self, Query};
 use crate::call::slots::{SLOTS_COUNT, slot_of};
 use crate::call::{Answer, Random, Registry, parse_integer};
 use crate::cluster::Cluster;
-use crate::cluster::view::View;
+use crate::cluster::view::{PeerId, View};
 use crate::command::{Command, Delete, Value, Verb};
 use crate::engine::Cursor;
 use crate::key::{Key, bucket_of, database_of};
@@ -98,6 +99,14 @@ pub struct Tally {
 }
 
 impl Look {
+    /// The routing hash of all names that can match, if the pattern begins with a hash tag without wildcards.
+    fn only_hash(&self) -> Option<u64> {
+        let pattern = self.pattern.as_deref().filter(|pattern| pattern.starts_with(b"{"))?;
+        let tag = &pattern[..=memchr::memchr(b'}', pattern)?];
+        let is_literal = tag.len() > 2 && !tag.iter().any(|byte| b"*?[\\".contains(byte));
+        Key::named(tag, self.names_of?).filter(|_| is_literal).map(|key| key.hash)
+    }
+
     fn is_in_slots(&self, name: &[u8]) -> bool {
         self.slots.as_ref().is_none_or(|slots| slots.contains(&slot_of(name)))
     }
@@ -162,12 +171,16 @@ impl Keyspace {
                 return Err(SYNTAX.into());
             }
         }
-        let place = RingCursor::of_cursor(cursor);
+        let (mut place, nodes) = (RingCursor::of_cursor(cursor), self.nodes_for(&look));
+        if nodes.len() < self.nodes() && !nodes.contains(&place.node) {
+            // The walk begins, or the tag has gone to another node.
+            place = RingCursor { node: nodes.start, core: 0, spot: 0 };
+        }
         (look.core, look.spot) = (place.core, place.spot);
         let found = self.look(place.node, &look)?;
         let next = match found.next {
             Some((core, spot)) => RingCursor { node: place.node, core, spot }.cursor(),
-            None if place.node + 1 < self.nodes() => RingCursor { node: place.node + 1, core: 0, spot: 0 }.cursor(),
+            None if place.node + 1 < nodes.end => RingCursor { node: place.node + 1, core: 0, spot: 0 }.cursor(),
             None => 0,
         };
         answer.array(2);
@@ -360,9 +373,18 @@ impl Keyspace {
         self.published.view().map_or(1, |view| view.nodes.len())
     }
 
+    /// The places of the nodes that may tell of a name that matches.
+    fn nodes_for(&self, look: &Look) -> Range<usize> {
+        let teller = look.only_hash().zip(self.published.view()).and_then(|(hash, view)| {
+            let peer = self.cores.ask_one(0, move |core| teller_of(core.context.shard.cluster.as_ref()?, hash))??;
+            view.nodes.iter().position(|node| node.peer == peer)
+        });
+        teller.map_or(0..self.nodes(), |node| node..node + 1)
+    }
+
     /// Looks at everything, in pieces, until `take` has enough.
     fn look_at_all(&self, look: &Look, mut take: impl FnMut(Matches) -> bool) -> Result<(), Refusal> {
-        for node in 0..self.nodes() {
+        for node in self.nodes_for(look) {
             let mut look = Look { budget: LOOKS_MAX, ..look.clone() };
             loop {
                 let found = self.look(node, &look)?;
@@ -409,9 +431,11 @@ impl Keyspace {
     /// Looks at a piece of the keys of this node.
     pub fn look_here(&self, look: &Look) -> Matches {
         let (mut all, mut left, mut bytes) = (Matches::default(), look.budget.clamp(1, LOOKS_MAX), 0);
-        let (mut core, mut spot) = (look.core, look.spot);
-        for _ in 0..self.cores.inboxes.len() + PIECES_MAX {
-            if core >= self.cores.inboxes.len() {
+        let only = look.only_hash().and_then(|hash| self.cores.ask_one(0, move |core| core.context.shard.routes.core_of(hash)));
+        let cores = only.map_or(0..self.cores.inboxes.len(), |core| usize::from(core.0)..usize::from(core.0) + 1);
+        let (mut core, mut spot) = if look.core < cores.start { (cores.start, 0) } else { (look.core, look.spot) };
+        for _ in 0..cores.len() + PIECES_MAX {
+            if core >= cores.end {
                 return all;
             }
             let (look, registry) = (look.clone(), self.registry);
@@ -426,7 +450,7 @@ impl Keyspace {
                 break;
             }
         }
-        all.next = Some((core, spot)).filter(|(core, _)| *core < self.cores.inboxes.len());
+        all.next = Some((core, spot)).filter(|(core, _)| *core < cores.end);
         all
     }
 }
@@ -445,7 +469,7 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
     let mut piece = Piece { names: Vec::new(), tallies: BTreeMap::new(), looked_at: 0, next: None };
     let Shard { engine, cluster, .. } = &mut core.context.shard;
     let mut next = Some(cursor_of(spot, |cursor| engine.walk(cursor, now, 1, &mut |_| {})));
-    let (mut steps, mut bytes) = (0, 0);
+    let (mut steps, mut bytes, is_for_tag) = (0, 0, look.only_hash().is_some());
     while let Some(from) = next.filter(|_| piece.looked_at < wanted && steps < LOOKS_AT_ONCE && bytes < PIECE_BYTES_MAX) {
         // A line without items is a step, too.
         let budget = (wanted - piece.looked_at + 4).min(LOOKS_AT_ONCE - steps).min(LOOKS_BETWEEN_BYTES);
@@ -455,14 +479,14 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
             if !look.is_in_slots(name) || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, entry.key)) {
                 return;
             }
-            // Keys of other databases are passed by, like lines without any.
-            piece.looked_at += u32::from(look.names_of.is_none_or(|own| own == database));
+            let matches = look.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
+            // Keys of other databases are passed by, like lines without any. So are those of other tags.
+            piece.looked_at += u32::from(look.names_of.is_none_or(|own| own == database) && (matches || !is_for_tag));
             let tally = piece.tallies.entry(database).or_default();
             tally.keys += 1;
             if let Some(seconds) = entry.item.remaining_s {
                 (tally.expires, tally.ttl_s) = (tally.expires + 1, tally.ttl_s + u64::from(seconds));
             }
-            let matches = look.pattern.as_ref().is_none_or(|pattern| glob::matches(pattern, name));
             if look.names_of == Some(database) && matches {
                 bytes += name.len();
                 piece.names.push(name.to_vec());
@@ -478,11 +502,13 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
 
 /// Whether this node tells of a key: it is the first of the key's ranking that is there.
 fn tells_of(cluster: &Cluster, key: &[u8]) -> bool {
-    let (view, hash): (&View, u64) = (&cluster.view, Key::new(key).hash);
+    teller_of(cluster, Key::new(key).hash) == Some(cluster.view.me)
+}
+
+fn teller_of(cluster: &Cluster, hash: u64) -> Option<PeerId> {
+    let view: &View = &cluster.view;
     let buckets = view.ring.buckets();
-    let first =
-        view.ranking(bucket_of(hash, buckets)).find(|&peer| peer == view.me || !cluster.links.is_away(peer, hash, buckets));
-    first == Some(view.me)
+    view.ranking(bucket_of(hash, buckets)).find(|&peer| peer == view.me || !cluster.links.is_away(peer, hash, buckets))
 }
 
 /// Whether a key of a core has a type. One that is lent keeps its type until it is back.

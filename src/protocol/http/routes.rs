@@ -51,7 +51,7 @@ pub(super) enum Shown {
     Item = 6,
     /// By the count of new items.
     Stored = 7,
-    /// By the count of removed ones.
+    /// By the count of removed ones, or `OK`.
     Deleted = 8,
     /// As JSON; the body of the request is an argument, unless it is empty.
     Job = 9,
@@ -168,7 +168,7 @@ fn encode_whole(head: Head, shown: Shown, bytes: &[u8], output: &mut Buffer) {
             answer::end(head, Some(text.len()), output);
             output.put(if head.has_body() { text } else { b"" });
         }
-        (Shown::Stored | Shown::Deleted, Some(Element::Number(count))) => {
+        (Shown::Stored | Shown::Deleted, Some(Element::Number(count) | Element::Text(count))) => {
             let status = match (shown, count == b"0") {
                 (Shown::Stored, false) => Status::Created,
                 (Shown::Deleted, true) => Status::NotFound,

@@ -78,6 +78,8 @@ pub(super) fn encode(head: Head, words: &[u8], key: &[u8], reply: &Reply<'_>, ou
             put_error(TOO_LONG.as_bytes(), output);
         }
         Outcome::Deferred(body) => encode_whole(head, words, key, &routed::collect(body), output),
+        // The gate has the words of this protocol.
+        Outcome::Refused(line) if line.starts_with(b"CLIENT_ERROR ") => super::encode(head, words, key, reply, output),
         Outcome::Refused(line) => put_error(line.strip_prefix(b"ERR ").unwrap_or(line), output),
         Outcome::Failed(error) => super::encode(head, words, key, &Reply::Error(error), output),
     }
@@ -98,7 +100,7 @@ fn encode_whole(head: Head, words: &[u8], key: &[u8], bytes: &[u8], output: &mut
         },
         (Name::Store, Some((Element::Number(b"0"), _))) if adds() => Reply::NotStored,
         (Name::Store, Some((Element::Number(_), _))) => Reply::Stored(Item::with_cas(0)),
-        (Name::Delete, Some((Element::Number(_), _))) => Reply::Deleted,
+        (Name::Delete, Some((Element::Number(_) | Element::Text(_), _))) => Reply::Deleted,
         _ => Reply::Error(routed::MALFORMED),
     };
     super::encode(head, words, key, &reply, output);

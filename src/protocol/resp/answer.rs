@@ -139,7 +139,7 @@ impl Head {
     }
 
     /// One of several answers that are gathered.
-    pub(super) fn part(self, sums: bool, last: bool) -> Self {
+    pub(crate) fn part(self, sums: bool, last: bool) -> Self {
         let bits = (if sums { SUM } else { ALL_OK }) | if last { LAST } else { 0 };
         Self { bits: self.bits | if self.is_quiet() { 0 } else { bits }, ..self }
     }

@@ -20,7 +20,7 @@ use crate::call::movable::Movable;
 use crate::call::scripts::is_script;
 use crate::call::server::{NOT_AMONG_OTHERS, may_be_queued};
 use crate::call::words::{split_first, with_words};
-use crate::call::{Spec, flag, parse_integer};
+use crate::call::{Spec, flag, parse_integer, records};
 use crate::command::{Call, Command, Control, Error, Question, Reply, Value, Verb};
 use crate::key::{Key, NAME_REFUSED};
 use crate::limits::{RESP_CALL_BYTES_MAX, RESP_KEY_BYTES_MAX, SAMPLE_COUNT_MAX, item_total_bytes};
@@ -106,7 +106,7 @@ fn call<'a>(
         conversation.tracks = conversation.tracks.behind();
     }
     let is_queued = conversation.queue != Queue::No;
-    if spec.flags & flag::SERVER != 0 && !(is_queued && may_be_queued(spec)) {
+    if (spec.flags & flag::SERVER != 0 && !(is_queued && may_be_queued(spec))) || (is_queued && records::is_delete(spec)) {
         let words = (value, is_line);
         return question(session, Conversation { stage: Stage::Start, ..conversation }, spec.name, words, quiet, consumed);
     }
@@ -122,7 +122,7 @@ fn call<'a>(
         number,
         writes: spec.flags & flag::WRITE != 0 || (is_script(spec) && spec.flags & flag::READONLY == 0),
         is_resp3: conversation.resp3,
-        has_more_keys: has_more_keys || may_reach(spec),
+        has_more_keys: has_more_keys || may_reach(spec) || records::is_delete(spec),
         may_wait: spec.flags & flag::BLOCKING != 0 && (has_more_keys || asks_to_wait(spec, value, is_line)),
         is_message: spec.flags & flag::PUBSUB != 0,
         is_queued,

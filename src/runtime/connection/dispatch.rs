@@ -81,6 +81,19 @@ pub(super) fn execute(
     {
         return outcome;
     }
+    execute_routed(client, requester, command, framing, context, output)
+}
+
+/// As `execute`, by the key alone.
+#[inline(always)]
+pub(super) fn execute_routed(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
     let place = match context.shard.cluster.is_some() {
         false => context.shard.route(command.key.hash),
         true => match place_in_ring(client, requester, command, framing, context) {

@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation, gate, monitor, routed, scripts};
+use super::{Connection, Conversation, gate, monitor, records, routed, scripts};
 use crate::buffer::Buffer;
 use crate::call::scripts::is_script;
 use crate::call::words::with_words;
@@ -51,6 +51,9 @@ pub(super) fn execute(
         client.transaction.get_or_insert_default().push(Call { is_queued: false, ..call }, words);
         client.answer(framing, b"", &Reply::Encoded(b"+QUEUED\r\n"), output);
         return Some(Outcome::Done);
+    }
+    if call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(crate::call::records::is_delete) {
+        return Some(records::delete(client, requester, command, framing, context, output));
     }
     if call.is_tracked {
         context.shard.engine.set_reader((context.shard.id, requester.id, requester.generation));

@@ -16,8 +16,8 @@ use std::fmt;
 use arrayvec::ArrayVec;
 
 use super::duplicates::Duplicates;
-use super::records::{BEGIN, NO_FLUSH, RING};
-use crate::call::{Kind, Large};
+use super::records::{BEGIN, COVER, NO_FLUSH, RING};
+use crate::call::{Kind, Large, records};
 use crate::command::{Replica, Typing, Value};
 use crate::engine::{Engine, Entries, Overflow, Restored, is_planted};
 use crate::key::{Key, KeyBuffer, database_of};
@@ -221,6 +221,11 @@ impl Loader {
                 }
                 self.source.arrivals.push(Arrival { key: key.bytes.into(), copy, parts_count: 0, large: None });
             }
+            Record::Note { topic: COVER, version, bytes } => {
+                if let Some(key) = self.own_key(shard, Key::new(bytes), &mut KeyBuffer::new()) {
+                    shard.engine.restore_cover(key.bytes, version);
+                }
+            }
             Record::Note { topic: RING, bytes, .. } => {
                 if let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO) {
                     turn.restore_note(bytes);
@@ -249,6 +254,10 @@ impl Loader {
                 self.skipped += 1;
                 return Ok(());
             }
+        }
+        if replica.tombstone {
+            // A snapshot may have met keys of a record before their delete, and its tombstone afterwards.
+            engine.restore_cover(replica.key.bytes, replica.version);
         }
         let restored = engine.restore_item(replica);
         if replica.tombstone
@@ -384,6 +393,10 @@ pub(super) fn key_of<'r>(record: &'r Record<'_>) -> Option<&'r Key<'r>> {
 
 /// The key at the place to which its database moves.
 fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'k mut KeyBuffer) -> Option<Key<'k>> {
+    if let Some(record) = records::Record::of_tombstone(key.bytes) {
+        let place = moves.find(|(source, _)| *source == record.place).map_or(record.place, |(_, target)| target);
+        return Some(records::Record { place, ..record }.tombstone(buffer));
+    }
     let (place, name) = database_of(key.bytes);
     match moves.find(|(source, _)| *source == place) {
         Some((_, target)) => Key::in_database(name, target, buffer),

@@ -9,6 +9,8 @@ use crate::version::Version;
 
 /// The parts of a structure follow. The note's bytes are the key, and its version names the copy.
 pub(super) const BEGIN: u8 = 0;
+/// A record was deleted with the note's version. Its bytes are the key of the record's tombstone.
+pub(super) const COVER: u8 = 5;
 /// Bytes of the cluster.
 pub(super) const RING: u8 = 64;
 /// The moment in a `Record::FlushAt` that cancels a planned flush.
@@ -22,6 +24,7 @@ pub(super) fn record(noted: Noted<'_>) -> Record<'_> {
         Noted::Part(replica, Part { index, is_last, total_bytes }) => Record::Part { replica, index, is_last, total_bytes },
         Noted::Change { replica, base } => Record::Change { replica, base },
         Noted::Dropped(key) => Record::Dropped { key, version: Version::NONE },
+        Noted::Cover(bytes, version) => Record::Note { topic: COVER, version, bytes },
         Noted::Fence(version) => Record::Fence(version),
         Noted::PlannedFlush(at) => Record::FlushAt(at.unwrap_or(NO_FLUSH)),
         Noted::PartitionFence(partition, version) => Record::PartitionFence { partition, version },

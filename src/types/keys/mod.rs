@@ -12,7 +12,7 @@
 
 mod dump;
 mod expiry;
-mod object;
+pub(super) mod object;
 
 pub(super) use self::dump::body::{write_length, write_text};
 pub(super) use self::dump::packed::{Reader as DumpReader, listpack};

@@ -253,7 +253,11 @@ fn commands(counters: &Counters) -> u64 {
 
 fn stats(figures: &Figures<'_>) -> Lines {
     let (counters, engine, cross_node) = (&figures.counters, &figures.engine, &figures.redis.cross_node);
-    let tracked = figures.node.cores.ask(|core| core.context.shard.engine.tracked_counts());
+    let counts = figures
+        .node
+        .cores
+        .ask(|core| (core.context.shard.engine.tracked_counts(), core.context.shard.engine.deleted_records()));
+    let (tracked, records): (Vec<_>, Vec<_>) = counts.into_iter().unzip();
     let of_all = |index: usize| tracked.iter().map(|counts| counts[index]).sum::<usize>().to_string();
     // All cores know the same prefixes.
     let prefixes = tracked.first().map_or(0, |counts| counts[2]);
@@ -283,6 +287,8 @@ fn stats(figures: &Figures<'_>) -> Lines {
         ("tracking_total_keys", of_all(0)),
         ("tracking_total_items", of_all(1)),
         ("tracking_total_prefixes", prefixes.to_string()),
+        ("records_deleted", records.iter().map(|(deleted, _)| deleted).sum::<u64>().to_string()),
+        ("records_unswept", records.iter().map(|(_, unswept)| unswept).sum::<u64>().to_string()),
         ("total_error_replies", errors(figures).values().sum::<u64>().to_string()),
         ("cross_node_commands", cross_node.executed.load(Ordering::Relaxed).to_string()),
         ("cross_node_commands_in_part", cross_node.in_part.load(Ordering::Relaxed).to_string()),

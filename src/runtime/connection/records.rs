@@ -1,0 +1,75 @@
+//! `RECORD DEL` on its way from a client to the core of the record.
+//!
+//! A ring orders the requests of a connection key by key, and this command concerns many keys. So it waits for the answers before it, and
+//! the requests behind it wait for its answer.
+//!
+//! In a database other than 0 that does not lie together, the key `R` routes apart from its tag. It gets a `DEL` of its own there.
+//!
+//! Lives here: these two rules, and the refusals. Not here: the delete (`engine::covers`).
+
+use super::client::{ClientState, Requester};
+use super::dispatch::{self, Outcome};
+use crate::buffer::Buffer;
+use crate::call::records::{NAME_REFUSED, Record};
+use crate::call::{Answer, Protocol};
+use crate::command::{Call, Command, Error, Reply, Value, Verb};
+use crate::key::Key;
+use crate::protocol::{Framing, Head};
+use crate::runtime::context::Context;
+use crate::upstream::WriteMode;
+
+/// Executes the command, or sends it on its way.
+pub(super) fn delete(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    let record = match admit(command, context) {
+        Ok(record) => record,
+        Err(line) => {
+            let reply = Reply::Error(Error::Line(line));
+            super::redis::count_error(&reply, framing, &mut context.commands);
+            client.answer(framing, command.key.bytes, &reply, output);
+            return Outcome::Done;
+        }
+    };
+    let is_ring = context.shard.cluster.is_some();
+    if is_ring && !client.replies.is_empty() {
+        return Outcome::Blocked;
+    }
+    let (tag, mut command, mut framing) = (record.tag(), *command, *framing);
+    let apart = Key::named(&tag, record.place).filter(|key| key.hash != command.key.hash);
+    if let (Some(key), Head::Resp(head), Some(number)) = (apart, framing.head, context.protocol.registry.find("del")) {
+        let mut words = Vec::new();
+        [b"del", record.name].iter().for_each(|word| Answer::new(&mut words, Protocol::Resp2).bulk(word));
+        let verb = Verb::Call(Call { number, writes: true, database: record.place, ..Call::default() });
+        let first = Command { verb, value: Value::Bytes(&words), ..command };
+        framing.head = Head::Resp(head.part(false, false));
+        if let Outcome::Blocked = dispatch::execute_routed(client, requester, &first, &framing, context, output) {
+            return Outcome::Blocked;
+        }
+        // If the second part must wait, the first one comes again, which does no harm.
+        (command.key, framing.head) = (key, Head::Resp(head.part(false, true)));
+    }
+    let outcome = dispatch::execute_routed(client, requester, &command, &framing, context, output);
+    if is_ring {
+        client.replies.bar();
+    }
+    outcome
+}
+
+/// The record of the command, unless it is refused. An upstream takes deletes key by key, and nobody knows the keys of a record.
+fn admit<'a>(command: &Command<'a>, context: &Context) -> Result<Record<'a>, &'static str> {
+    let record = Record::deleted_by(command).ok_or(NAME_REFUSED)?;
+    let (rules, tag) = (context.mesh.shared.services.upstreams.rules(), record.tag());
+    let is_written = |key: &[u8]| rules.find(key).is_some_and(|rule| rules[rule].write != WriteMode::No);
+    let mut within = rules.iter().map(|rule| &rule.prefix[..]).filter(|prefix| prefix.starts_with(&tag));
+    let has_writer = is_written(record.name) || is_written(&tag) || within.any(is_written);
+    if has_writer && record.place == 0 { Err(WRITTEN_UPSTREAM) } else { Ok(record) }
+}
+
+const WRITTEN_UPSTREAM: &str =
+    "ERR keys of this record are written to an upstream, which cannot delete a record; delete them one by one";
