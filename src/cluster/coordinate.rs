@@ -27,7 +27,7 @@ use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Pass
 use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, readers, reads, refuse, replicate};
+use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, loads, readers, reads, refuse, replicate};
 use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
 use crate::limits;
@@ -37,6 +37,7 @@ use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::time::Monotonic;
 use crate::types::holding::claim::Claim;
+use crate::version::Version;
 
 /// Who goes on with a request.
 enum Direction {
@@ -52,6 +53,8 @@ enum Outcome {
     Busy,
     /// It was not executed: see `may_repeat`.
     Overtaken,
+    /// It waits for a load, and has left its chain.
+    Loading,
     Copy,
 }
 
@@ -73,6 +76,9 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     let owners_count = owners.len();
     cluster.active_now(turn.at);
     if !cluster.leases.has_all(turn.at) || turn.is_missing(command.key.hash) || readers::may_hold(turn, command) {
+        return None;
+    }
+    if turn.engine.has_upstreams() && turn.engine.may_wait_for_load(command, turn.now) {
         return None;
     }
     // What is written goes to those as well who own it next.
@@ -453,6 +459,7 @@ fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
     match outcome {
         Outcome::Busy => try_at_next_tick(turn, id),
         Outcome::Done => conclude::finish(turn, id),
+        Outcome::Loading => {}
         Outcome::Overtaken => conclude::fail(turn, id, Error::Interrupted),
         Outcome::Copy => {
             turn.cluster.operations.enter(id, OpState::Writing { waiting: 0 });
@@ -481,6 +488,15 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     let Some(framing) = Head::from_bytes(&execute.framing) else { return Outcome::Done };
     let framing = Framing { head: framing, words: execute.words };
     let command = &execute.command;
+    if turn.engine.has_upstreams() {
+        match loads::admit(turn, id, command, &framing) {
+            loads::Verdict::Execute => {}
+            loads::Verdict::Later => return Outcome::Busy,
+            loads::Verdict::Waits => return Outcome::Loading,
+            loads::Verdict::Done => return Outcome::Done,
+            loads::Verdict::Stored(version) => return begin_copies(turn, id, version),
+        }
+    }
     turn.engine.poll_change();
     turn.engine.forget_changes();
     let before = turn.engine.glance_for(turn.observer, command, turn.now);
@@ -521,6 +537,12 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
         return Outcome::Done;
     };
     turn.cluster.operations.note_repeated(id, version);
+    begin_copies(turn, id, version)
+}
+
+/// A request has written this version.
+#[inline(always)]
+fn begin_copies(turn: &mut Turn<'_>, id: OperationId, version: Version) -> Outcome {
     let was_current = turn.cluster.leases.has_all(turn.at);
     let Some(op) = turn.op(id) else { return Outcome::Done };
     let write = op.write_state();

@@ -9,6 +9,7 @@
 //!                  reads         peers that are read first          sharing       one answer for many reads of a hot key
 //!                  groups        several keys of one routing hash   holds         keys that are kept for one holder
 //!                  conclude      the end of a request               refuse        commands that go back to their sender
+//!                  loads         misses that wait for an upstream
 //!   its copies     replicate     copies of one command              commit        writes that all owners have
 //!                  send_copy     whole, as changes, or in parts     receive_copy  the other side of that
 //!                  merge         a peer's version of a key
@@ -81,6 +82,7 @@ mod kept;
 mod leases;
 mod ledger;
 pub mod links;
+pub(crate) mod loads;
 mod merge;
 mod mistakes;
 mod mixed;

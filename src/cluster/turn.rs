@@ -19,8 +19,8 @@ use super::output::Outputs;
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
-    Cluster, Mistake, answers, commit, conclude, confirmations, coordinate, flush, kept, leases, ledger, mixed, near, readers,
-    repair, serve, sharing, switch,
+    Cluster, Mistake, answers, commit, conclude, confirmations, coordinate, flush, kept, leases, ledger, loads, mixed, near,
+    readers, repair, serve, sharing, switch,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -281,6 +281,14 @@ impl Turn<'_> {
         let origin = op.origin;
         self.cluster.outbox.put(origin, reply);
         conclude::end(self, id);
+        coordinate::advance_woken(self);
+    }
+
+    /// The load of a stored key has ended. With `must_store` the engine has something to store, and to copy.
+    pub(crate) fn handle_load_end(&mut self, key: &[u8], must_store: bool) {
+        if let Some(id) = loads::end(self, key, must_store) {
+            coordinate::try_again(self, id);
+        }
         coordinate::advance_woken(self);
     }
 

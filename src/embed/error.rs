@@ -30,6 +30,8 @@ pub enum Error {
     Full,
     /// Too many commands are under way, or a script holds the key. A later try may succeed.
     Busy,
+    /// The key is not in the cache, and its upstream has failed or has not answered in time.
+    UpstreamAway,
     /// The node has refused the command with this line. A script keeps the writes that it made before its error.
     Refused(String),
     /// The codec could not encode the value.
@@ -53,6 +55,7 @@ impl Error {
             () if begins(&["OOM ", "out of memory"]) => Self::Full,
             () if begins(&["object too large", "ERR string exceeds maximum"]) => Self::TooLarge,
             () if begins(&["BUSY ", "TRYAGAIN "]) => Self::Busy,
+            () if begins(&["UPSTREAMAWAY "]) => Self::UpstreamAway,
             () => Self::Refused(line.into()),
         }
     }
@@ -88,6 +91,7 @@ impl fmt::Display for Error {
             }
             Self::TooLarge => "the item is too large; raise the option max_item_size",
             Self::Full => "there is no memory for the item; raise memory_mb, or allow evictions",
+            Self::UpstreamAway => "the upstream of this key gave no answer in time; try again later",
             Self::Busy => "the node is busy; await earlier commands, and try again",
         })
     }

@@ -314,7 +314,7 @@ impl Here<'_> {
         Some(Stored {
             kind: typing.kind,
             value,
-            deadline: typing.deadline(record.expiry()),
+            deadline: typing.deadline(record.life_end()),
             client_flags: record.client_flags(),
             version: record.version().bits(),
         })
@@ -560,8 +560,10 @@ impl Keys for Here<'_> {
         if self.engine.arena.charge(bytes) {
             let record = self.engine.log.record(found.location);
             let (version, expiry, typing) = (record.version(), record.expiry(), record.typing());
+            let cas_override = record.cas_override();
             // Without room it stays as it is.
             _ = self.give(key, large, bytes, |write| {
+                write.cas_override = cas_override;
                 (write.version, write.expiry, write.typing) = (Some(version), expiry, typing);
             });
         }
@@ -570,7 +572,12 @@ impl Keys for Here<'_> {
     fn remove(&mut self, name: &[u8]) -> bool {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.key(name, &mut buffer) else { return false };
-        let Some((hash, found)) = self.find(&key) else { return false };
+        let Some((hash, found)) = self.find(&key) else {
+            if self.engine.has_upstream(key.bytes) {
+                self.engine.note_deleted(&key);
+            }
+            return false;
+        };
         self.engine.listeners.invalidate(key.bytes);
         self.engine.delete_found(key.bytes, hash, found, self.now);
         true

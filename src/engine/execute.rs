@@ -51,8 +51,8 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
-        if self.listeners.is_active() | !self.lent.is_empty() | self.journal.is_guarding {
-            return self.run_told(command, now);
+        if self.listeners.is_active() | !self.lent.is_empty() | self.journal.is_guarding | self.has_upstreams() {
+            return self.run_beside_loads(command, now);
         }
         self.run_plain(command, now)
     }
@@ -75,6 +75,9 @@ impl Engine {
     /// The item of a key. One that is out of its time is removed and not found.
     #[inline]
     pub(super) fn find(&mut self, hash: u64, key: &[u8], now: Seconds) -> Option<Found> {
+        if self.has_upstream(key) {
+            self.before_find(hash, key);
+        }
         let (log, mut record_bytes) = (&self.log, 0);
         let place = self.index.find(hash, |location| {
             let record = log.record(location);
@@ -146,7 +149,7 @@ impl Engine {
     /// What a reply tells about the item in a record.
     #[inline]
     fn item_of<'e>(&'e self, record: Record<'e>, fetched: bool, now: Seconds) -> Item<'e> {
-        let expiry = record.expiry();
+        let expiry = record.life_end();
         Item {
             value: self.log.value(record),
             client_flags: record.client_flags(),

@@ -308,7 +308,24 @@ impl<'a> Record<'a> {
     /// What clients see as CAS.
     #[inline]
     pub fn cas(&self) -> u64 {
-        self.cas_override().unwrap_or(self.version().bits())
+        self.cas_override().filter(|_| self.grace_s() == 0).unwrap_or(self.version().bits())
+    }
+
+    /// Seconds that a loaded value stays behind the end of its life: see `loads::life`. 0 for any other item.
+    #[inline]
+    pub fn grace_s(&self) -> u32 {
+        let mark = self.cas_override().map_or(0, |cas| cas ^ self.version().bits());
+        if mark & !(u64::from(GRACE_S_MAX) << GRACE_SHIFT) == GRACE_BIT {
+            (mark >> GRACE_SHIFT) as u32 & GRACE_S_MAX
+        } else {
+            0
+        }
+    }
+
+    /// The expiry that clients see.
+    #[inline]
+    pub fn life_end(&self) -> Expiry {
+        Expiry(self.expiry().0.saturating_sub(self.grace_s()))
     }
 
     /// The shape that this record has.
@@ -499,6 +516,22 @@ pub(super) fn idle_s(header: &[u8], now: Seconds) -> u32 {
     let code = u16::from_le_bytes([header[16], header[17]]) >> TIME_SHIFT;
     now.0.saturating_sub(written(header).0.saturating_add(seconds_of(code)))
 }
+
+/// What stands in place of a client's CAS in a record with a grace. No other version makes a grace of it.
+pub(super) fn grace_mark(version: Version, grace_s: u32) -> u64 {
+    version.bits() ^ (GRACE_BIT | u64::from(grace_s) << GRACE_SHIFT)
+}
+
+/// Takes the grace of a whole record away. Its CAS stays.
+pub(super) fn end_grace(record: &mut [u8]) {
+    let at = type_offset(u32_at(record, 12)) - 8;
+    record.copy_within(..8, at);
+}
+
+/// Longest grace, in seconds: 388 days.
+pub(super) const GRACE_S_MAX: u32 = (1 << 25) - 1;
+const GRACE_SHIFT: u32 = 38;
+const GRACE_BIT: u64 = 1 << 63;
 
 /// Sets the expiry and nothing else. The record ends with that second: see `set_early`.
 #[inline]

@@ -26,7 +26,7 @@
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `covers`, `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`. Not here: bytes of a protocol, other cores.
+//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`, `loads`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -57,6 +57,7 @@ mod item;
 mod journal;
 mod kept;
 mod listeners;
+mod loads;
 mod long_answers;
 pub(crate) mod near;
 mod news;
@@ -83,6 +84,9 @@ pub use self::journal::JournalMistake;
 pub(crate) use self::journal::{Copier, Entries, Gate, Noted, Overflow, Part, Pass, Pour, Restored, Target, is_planted};
 pub use self::journal::{DISK_FAILED, DISK_SLOW};
 pub use self::listeners::{Invalidated, Wanted};
+#[cfg(feature = "planted_faults")]
+pub use self::loads::LoadMistake;
+pub(crate) use self::loads::{Admission, Asker, Ended, Fetched, LoadCounts, LoadId, Request, Storing, UPSTREAM_AWAY};
 pub(crate) use self::plain::NotPlain;
 pub(crate) use self::volatile::Victims;
 use census::Counts;
@@ -199,6 +203,8 @@ pub struct Engine {
     deltas: deltas::Deltas,
     listeners: Listeners,
     near: near::NearKeys,
+    /// `None` where no key has an upstream.
+    loads: Option<Box<loads::Loads>>,
     journal: journal::Journal,
     /// Keys that have ended are looked for.
     reaping: Option<Reaping>,
@@ -352,6 +358,7 @@ impl Engine {
             deltas: deltas::Deltas::default(),
             listeners: Listeners::new(),
             near: near::NearKeys::default(),
+            loads: None,
             journal: journal::Journal::default(),
             reaping: None,
             has_long: false,

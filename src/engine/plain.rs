@@ -25,7 +25,9 @@ impl Engine {
     pub(crate) fn get_plain(&mut self, key: &Key<'_>, now: Timestamp) -> Result<Option<Item<'_>>, NotPlain> {
         let hash = self.begin_plain(key, now)?;
         self.show_key(key.bytes);
-        let Some((place, slot)) = self.index.first_match(hash) else { return Ok(None) };
+        let Some((place, slot)) = self.index.first_match(hash) else {
+            return if self.has_upstream(key.bytes) { Err(NotPlain) } else { Ok(None) };
+        };
         let floor = self.floor_of(key);
         let record = PlainRecord::of(self.log.rest_mut(slot.location()), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
         if !slot.is_saturated() {
@@ -44,7 +46,9 @@ impl Engine {
             return Err(NotPlain);
         }
         let expiry = set.exptime.expiry(now.seconds());
-        let Some((place, slot)) = self.index.first_match(hash) else { return self.put_plain(key, hash, None, set, expiry) };
+        let Some((place, slot)) = self.index.first_match(hash) else {
+            return if self.has_upstream(key.bytes) { Err(NotPlain) } else { self.put_plain(key, hash, None, set, expiry) };
+        };
         let location = slot.location();
         let floor = self.floor_of(key);
         let record = PlainRecord::of(self.log.rest_mut(location), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;

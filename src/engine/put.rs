@@ -65,6 +65,7 @@ impl Engine {
 
     /// Writes an item. On success its version; on a refusal nothing changed, but others may have been evicted.
     pub(super) fn put(&mut self, write: &Write<'_>, now: Timestamp) -> Result<Version, Refusal> {
+        self.overtake_load(write.key);
         let value_bytes = self.source_bytes(write);
         let mut shape = Shape {
             key_bytes: write.key.len(),

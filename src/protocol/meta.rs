@@ -44,6 +44,8 @@ pub struct Head {
     cas_disabled: bool,
     /// Flag `G`: the reply is that of a Redis command.
     is_record: bool,
+    /// With `value`: a failed load is an error. It travels in that flag's byte, which older releases compare with 0.
+    pub(super) wants_load_errors: bool,
 }
 
 /// Which command it is.
@@ -60,14 +62,14 @@ enum Name {
 impl Head {
     pub(super) fn to_bytes(self) -> [u8; 6] {
         let flags = [self.quiet, self.value, self.encoded, self.cas_disabled].map(u8::from);
-        [self.name as u8, flags[0], flags[1], flags[2], flags[3], self.is_record.into()]
+        [self.name as u8, flags[0], flags[1] | u8::from(self.wants_load_errors) << 1, flags[2], flags[3], self.is_record.into()]
     }
 
     pub(super) fn from_bytes(bytes: [u8; 6]) -> Option<Self> {
         let names = [Name::Get, Name::Store, Name::Delete, Name::Arithmetic, Name::Inspect];
         let name = names.into_iter().find(|name| *name as u8 == bytes[0])?;
         let [quiet, value, encoded, cas_disabled] = [bytes[1], bytes[2], bytes[3], bytes[4]].map(|flag| flag != 0);
-        Some(Self { name, quiet, value, encoded, cas_disabled, is_record: bytes[5] != 0 })
+        Some(Self { name, quiet, value, encoded, cas_disabled, is_record: bytes[5] != 0, wants_load_errors: bytes[2] & 2 != 0 })
     }
 }
 
@@ -164,6 +166,7 @@ fn framing<'a>(session: &Session, name: Name, letters: Letters, words: &'a [u8])
         name,
         quiet: letters.has(b'q'),
         value: letters.has(b'v'),
+        wants_load_errors: session.is_inside && letters.has(b'v'),
         encoded: letters.has(b'b'),
         cas_disabled: session.options.cas_disabled,
         is_record: letters.has(b'G'),

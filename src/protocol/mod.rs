@@ -116,6 +116,8 @@ pub struct Session {
     last: resp::LastCommand,
     /// As whom the client is served. No step changes it, so it never runs ahead of execution.
     pub(crate) login: Login,
+    /// Its client is the program that the node lives in, which tells a failed load from a miss.
+    pub(crate) is_inside: bool,
 }
 
 /// Who a client says that it is.
@@ -300,6 +302,20 @@ impl Head {
         }
     }
 
+    /// Whether its request, with these words of its framing, may load a key from an upstream.
+    pub(crate) fn may_load(&self, verb: &crate::command::Verb, words: &[u8]) -> bool {
+        match self {
+            Head::Http(_) => !http::via::is_from_node(words),
+            Head::Resp(head) => !(head.tells_presence() && matches!(verb, crate::command::Verb::Get(_))),
+            Head::Text(_) | Head::Meta(_) | Head::Binary(_) => true,
+        }
+    }
+
+    /// Whether its client gets an error, and no miss, when a load fails.
+    pub(crate) fn wants_load_errors(&self) -> bool {
+        matches!(self, Head::Http(_) | Head::Meta(meta::Head { wants_load_errors: true, .. }))
+    }
+
     /// Which of several answers it is that the client gets as one; `None` for an answer of its own.
     #[inline]
     pub fn part(&self) -> Option<resp::Part> {
@@ -341,7 +357,15 @@ impl Session {
             Protocols::BinaryOnly => State::Binary,
             Protocols::RespOnly => State::Resp(resp::Conversation::new(options.numbers)),
         };
-        Self { options, state, second: 0, leaving: false, last: resp::LastCommand::NONE, login: Login::default() }
+        Self {
+            options,
+            state,
+            second: 0,
+            leaving: false,
+            last: resp::LastCommand::NONE,
+            login: Login::default(),
+            is_inside: false,
+        }
     }
 
     /// Takes at most one step from the front of `input`, which must continue where the last step's `consumed` ended.
@@ -619,8 +643,9 @@ pub fn encode(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>, output: &mut
     }
 }
 
-/// Whether an error's line is the refusal of a write for the disk's sake, or of a request for a core that a script holds.
+/// Whether an error's line is the refusal of a write for the disk's sake, of a request for a core that a script holds, or of a key
+/// that could not be loaded.
 /// Such lines are worded for Redis clients.
 fn is_outage(line: &str) -> bool {
-    line.starts_with("MISCONF ") || line.starts_with("BUSY ")
+    line.starts_with("MISCONF ") || line.starts_with("BUSY ") || line.starts_with("UPSTREAMAWAY ")
 }

@@ -166,6 +166,7 @@ impl Core {
     pub fn has_deadlines(&self) -> bool {
         !self.bridge.late.is_empty()
             || !self.bridge.collecting.is_empty()
+            || self.context.shard.engine.has_load_deadlines()
             || self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.is_busy(self.context.at))
     }
 

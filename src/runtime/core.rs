@@ -26,6 +26,7 @@ use super::disk::DiskState;
 use super::disk::holding::Holding;
 use super::lane::Lane;
 use super::listening::Message;
+use super::loads::Loading;
 #[doc(hidden)] // also its path in an earlier release: see `compat`
 pub use super::mesh::record::Handover;
 use super::mesh::record::{Received, ReplyBytes, Request, Writer};
@@ -35,8 +36,8 @@ use super::tracking::{self, Tracking};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
 use crate::cluster::{OperationId, Origin};
-use crate::command::{Call, Reply, Verb};
-use crate::engine::Prefetch;
+use crate::command::{Call, Error, Reply, Verb};
+use crate::engine::{Admission, Prefetch, UPSTREAM_AWAY};
 use crate::key::Key;
 use crate::latency::Latency;
 use crate::limits;
@@ -123,6 +124,8 @@ pub struct Core {
     pub(super) holding: Holding,
     /// `None` unless the node lives in a program.
     pub(super) lane: Option<Box<Lane>>,
+    /// `None` where no key has an upstream.
+    pub(super) loading: Option<Box<Loading>>,
     publisher: Publisher,
     inbox: Receiver<ToCore>,
     generations: u32,
@@ -161,7 +164,8 @@ pub struct CoreDeps {
 
 impl Core {
     /// A core without connections.
-    pub fn new(deps: CoreDeps) -> Self {
+    pub fn new(mut deps: CoreDeps) -> Self {
+        let loading = Loading::begin(&mut deps.shard, &deps.mesh.shared);
         let (now, ns) = deps.mesh.shared.clock.read_ns();
         let publisher = Publisher::new(&deps.mesh.own_state().board);
         Self {
@@ -198,6 +202,7 @@ impl Core {
             disk_state: None,
             holding: Holding::default(),
             lane: None,
+            loading,
             publisher,
             bridge: Bridge::new(deps.resolver),
             inbox: deps.inbox,
@@ -447,7 +452,13 @@ impl Core {
             context.shard.engine.set_reader((core, ticket.connection, ticket.generation));
         }
         let number = context.number_of(&command.verb, &framing.head);
-        let mut reply = context.shard.execute(command, client, context.now);
+        let admission = super::loads::admit(context, (core, *ticket), command, framing);
+        let mut reply = match admission {
+            Admission::Now => context.shard.execute(command, client, context.now),
+            Admission::Kept => return true,
+            Admission::Later => return false,
+            Admission::Refused => Reply::Error(Error::Line(UPSTREAM_AWAY)),
+        };
         if let Reply::Busy = reply {
             let since = *starved_since.get_or_insert(context.at);
             if context.at < since + limits::STARVED_MS_MAX {
@@ -653,6 +664,7 @@ impl Core {
             || self.has_news_for_nodes()
             || self.has_news_of_disk()
             || self.has_lane_work()
+            || self.has_news_of_loads()
     }
 
     /// The least loaded core, if it has at least two connections fewer than this one: a new connection goes there.

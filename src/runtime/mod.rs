@@ -23,6 +23,7 @@ pub(crate) mod disk;
 pub(crate) mod lane;
 pub mod listener;
 pub mod listening;
+mod loads;
 pub mod mesh;
 pub(crate) mod near;
 pub mod park;

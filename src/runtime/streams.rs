@@ -31,6 +31,7 @@ use super::connection::{Connection, Flow};
 use super::core::Core;
 use super::disk;
 use super::listener::{self, Admission, Listener};
+use super::loads;
 use super::mesh::CoreState;
 use super::mesh::record::Handover;
 use super::park::Doorbell;
@@ -151,7 +152,8 @@ impl Streams {
             return sleep(RETRY).await;
         }
         self.core.borrow().context.mesh.own_state().prepare_to_wait();
-        let (has_inbound, tick) = (self.core.borrow().has_inbound(), self.disk_tick.get());
+        let load_tick = self.core.borrow().context.shard.engine.has_load_deadlines().then_some(loads::TICK);
+        let (has_inbound, tick) = (self.core.borrow().has_inbound(), self.disk_tick.get().or(load_tick));
         match tick {
             _ if has_inbound => {}
             Some(tick) => futures_lite::future::or(self.doorbell.wait(), sleep(tick)).await,
@@ -193,7 +195,7 @@ impl Streams {
         let adopted = {
             let mut core = self.core.borrow_mut();
             core.begin_turn();
-            let any = core.pull() | core.pull_inbox() | core.pull_disk() | core.attend_lane();
+            let any = core.pull() | core.pull_inbox() | core.pull_disk() | core.attend_lane() | core.attend_loads();
             core.claim_seats();
             core.to_flush.drain(..).filter_map(|id| self.key_waiters.borrow_mut().remove(&id)).for_each(Waker::wake);
             let now = core.context.now;
@@ -531,6 +533,9 @@ impl Streams {
         core.begin_turn();
         core.flush(id, output);
         let flow = core.receive(id, bytes, output);
+        if core.has_news_of_loads() {
+            self.doorbell.wake();
+        }
         let now = core.context.now;
         core.context.shard.engine.tick(now, UPKEEP_BUDGET);
         core.context.tell_news();

@@ -12,9 +12,12 @@ mod collections;
 mod databases;
 mod durable;
 mod http;
+mod loads;
 mod long_answers;
 mod long_keys;
 mod membership;
+#[path = "../mock_upstream/mod.rs"]
+mod mock_upstream;
 mod moves;
 mod operator;
 mod partition;

@@ -23,6 +23,7 @@ mod http;
 mod items;
 mod large;
 mod life;
+mod loads;
 mod memcached;
 mod memory;
 #[path = "../mock_upstream/mod.rs"]

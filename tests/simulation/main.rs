@@ -18,6 +18,7 @@ mod durable;
 mod evil;
 mod histories;
 mod laws;
+mod loads;
 mod moved;
 mod moves;
 mod near;

@@ -88,6 +88,7 @@ impl Engine {
         self.lent.claims.entry(key.whole_hash()).or_default().loans += 1;
         *self.lent.loans_counts.entry(database).or_default() += 1;
         self.note_loan(&key);
+        self.begin_writing();
         let mut here = Here::new(self, database, now);
         let Stored { kind, value, deadline, client_flags, version } = here.get(name)?;
         let form = match value {

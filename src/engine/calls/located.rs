@@ -44,6 +44,9 @@ impl Engine {
     #[inline(always)]
     pub(super) fn locate_item(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Located> {
         let hash = self.index.hash(key);
+        if self.has_upstream(key.bytes) {
+            return if self.hides_old(hash, key.bytes) { None } else { self.locate_unusual(hash, key, now) };
+        }
         let (place, slot) = self.index.first_match(hash)?;
         let record = self.log.record(slot.location());
         if record.key() != key.bytes

@@ -70,6 +70,9 @@ pub struct Look {
     /// Only keys of these slots are named and counted. A node of an older release does not know this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     slots: Option<Range<u16>>,
+    /// The keys are about to be deleted: loads under way must not be stored. A node of an older release has no loads.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ends_loads: bool,
     /// Where the walk goes on.
     core: usize,
     spot: u64,
@@ -328,7 +331,7 @@ impl Keyspace {
             return if is_flushed { Ok(()) } else { Err("ERR not everything could be flushed; flush again".into()) };
         }
         let mut all_gone = true;
-        self.look_at_all(&Look { names_of: Some(database), ..Look::default() }, |found| {
+        self.look_at_all(&Look { names_of: Some(database), ends_loads: database == 0, ..Look::default() }, |found| {
             all_gone &= found.names.chunks(DELETED_AT_ONCE).all(|names| self.delete(database, names));
             all_gone
         })?;
@@ -468,6 +471,9 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
     let now = core.context.now;
     let mut piece = Piece { names: Vec::new(), tallies: BTreeMap::new(), looked_at: 0, next: None };
     let Shard { engine, cluster, .. } = &mut core.context.shard;
+    if look.ends_loads && spot == 0 {
+        engine.overtake_loads();
+    }
     let mut next = Some(cursor_of(spot, |cursor| engine.walk(cursor, now, 1, &mut |_| {})));
     let (mut steps, mut bytes, is_for_tag) = (0, 0, look.only_hash().is_some());
     while let Some(from) = next.filter(|_| piece.looked_at < wanted && steps < LOOKS_AT_ONCE && bytes < PIECE_BYTES_MAX) {

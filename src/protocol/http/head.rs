@@ -23,7 +23,7 @@ use std::mem::MaybeUninit;
 use super::answer::{Form, Head, Status};
 use super::routes::Route;
 use super::target::{self, Path, Target};
-use super::{Mode, Refusal, host};
+use super::{Mode, Refusal, host, via};
 use crate::call::Registry;
 use crate::command::{Delete, Get, Store, StoreMode, Verb};
 use crate::key::Key;
@@ -182,6 +182,7 @@ impl<'a> Fields<'a> {
     fn take(&mut self, head: &'a [u8], name: &'a str, value: &'a [u8]) -> Result<(), Refusal> {
         let is = |other: &str| name.eq_ignore_ascii_case(other);
         match name.len() {
+            3 if is("Via") && via::names_node(value) => self.need(head, name, value),
             4 if is("Host") => {
                 let repeated = self.host.replace(value).is_some();
                 if repeated {

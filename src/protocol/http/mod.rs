@@ -30,6 +30,7 @@ mod json;
 mod plain;
 pub(super) mod routes;
 mod target;
+pub(super) mod via;
 
 pub use self::answer::Head;
 pub use self::chunks::{Chunks, Fault};

@@ -17,7 +17,7 @@ use std::cell::RefCell;
 
 use super::answer::{Form, Head};
 use super::head::{is_token, trim};
-use super::{Rules, host};
+use super::{Rules, host, via};
 use crate::key::Key;
 use crate::limits::{HTTP_FIELDS_MAX, HTTP_HEAD_BYTES_MAX, KEY_BYTES_MAX};
 use crate::protocol::{Options, scan};
@@ -123,6 +123,7 @@ fn take_other<'a>(line: &'a [u8], host: &mut Option<&'a [u8]>) -> Option<()> {
     let (name, value) = (&line[..colon], line[colon..].strip_prefix(b":")?);
     let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
     match (name.len(), name.first()? | 0x20) {
+        (3, b'v') if is("Via") => (!via::names_node(value)).then_some(()),
         (4, b'h') if is("Host") => host.replace(trim(value)).is_none().then_some(()),
         (10, b'c') if is("Connection") => trim(value).eq_ignore_ascii_case(b"keep-alive").then_some(()),
         (14, b's') if is("Sec-Fetch-Site") => (!trim(value).eq_ignore_ascii_case(b"cross-site")).then_some(()),

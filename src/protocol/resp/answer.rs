@@ -160,6 +160,11 @@ impl Head {
         if self.bits & BEGINS != 0 { MGET } else { self.number as usize }
     }
 
+    /// Whether it is of a key of `TOUCH`, or of another command that tells only whether its key is there.
+    pub(in crate::protocol) fn tells_presence(self) -> bool {
+        self.form == Form::Flag
+    }
+
     /// Whether it is of one key of `MGET`.
     #[inline]
     pub(crate) fn is_of_array(self) -> bool {

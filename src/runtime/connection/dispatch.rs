@@ -15,12 +15,14 @@ use super::client::{ClientState, Requester};
 use super::{redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
-use crate::command::{Call, Command, Control, Reply, Together, Value, Verb};
+use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
+use crate::engine::{Admission, UPSTREAM_AWAY};
 use crate::latency::Kind;
 use crate::observe::Client;
 use crate::protocol::{self, Framing, Head, Step};
 use crate::routing::Place;
 use crate::runtime::context::{Context, ControlRequest, OwnedControl};
+use crate::runtime::loads;
 use crate::runtime::replies::Sent;
 use crate::version::Version;
 
@@ -118,6 +120,11 @@ pub(super) fn execute_at(
     match place {
         Place::Here => {
             client.steering.1 = 0;
+            if context.shard.engine.has_upstreams()
+                && let Some(outcome) = wait_for_load(client, requester, command, framing, context, output)
+            {
+                return outcome;
+            }
             let observed = Client { descriptor: requester.descriptor, meta: framing.head.is_meta() };
             let number = context.number_of(&command.verb, &framing.head);
             let reply = context.shard.execute(command, observed, context.now);
@@ -180,6 +187,25 @@ pub(super) fn place_in_ring(
         Some(place) => ControlFlow::Continue(place),
         None => ControlFlow::Break(submit(client, requester, command, framing, context)),
     }
+}
+
+/// Lets a command on a key of this core wait for an upstream. `None` if it is to be executed now.
+#[cold]
+fn wait_for_load(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Option<Outcome> {
+    match loads::admit(context, (context.shard.id, client.next_ticket(requester)), command, framing) {
+        Admission::Now => return None,
+        Admission::Later => return Some(Outcome::Blocked),
+        Admission::Kept => client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part()),
+        Admission::Refused => client.answer(framing, command.key.bytes, &Reply::Error(Error::Line(UPSTREAM_AWAY)), output),
+    }
+    Some(Outcome::Done)
 }
 
 /// A command was `Busy`: it waits, unless only later pushes are in its way.

@@ -41,7 +41,9 @@ pub(in crate::runtime) fn rest(connection: &mut Connection, context: &Context) -
 
 /// `--protocol` and `--disable_cas` are about clients on the network.
 fn session(protocols: Protocols, context: &Context) -> Session {
-    Session::new(protocol::Options { protocols, cas_disabled: false, ..context.protocol })
+    let mut session = Session::new(protocol::Options { protocols, cas_disabled: false, ..context.protocol });
+    session.is_inside = true;
+    session
 }
 
 /// The last words to a client of a node that serves only its program and other nodes.

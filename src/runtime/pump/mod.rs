@@ -265,6 +265,7 @@ impl Pump {
         self.take_over_arrivals();
         let more_replies = self.retry_blocked();
         any |= more_replies;
+        any |= self.core.attend_loads();
         self.attend_nodes();
         self.flush_connections();
         let more_pieces = self.attend_long_answers();

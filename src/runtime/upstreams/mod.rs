@@ -29,6 +29,7 @@ pub(crate) use self::address::Address;
 use self::pool::Pool;
 pub(crate) use self::pool::{Refusal, Report};
 pub(crate) use self::sources::{Access, Source};
+use crate::engine::LoadCounts;
 use crate::upstream::{Failure, Loaded, OwnedChange, Rule, Rules, Written};
 
 /// All upstreams of a node. A rule is named by its index in [`Upstreams::rules`].
@@ -133,6 +134,11 @@ impl Upstreams {
     /// The state and the counters of each upstream, in the order of the rules.
     pub fn reports(&self) -> Vec<Report> {
         self.pools().iter().map(|pool| pool.report()).collect()
+    }
+
+    /// Adds what a core has counted.
+    pub fn count_reads(&self, rule: usize, counts: LoadCounts) {
+        self.pools()[rule].count_reads(counts);
     }
 
     /// The same with the counters since `reset_counters`.

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use super::health::Health;
 use super::lock;
+use crate::engine::LoadCounts;
 use crate::upstream::{Failure, Loaded, OwnedChange, Rule, Upstream, Written};
 
 pub(super) struct Pool {
@@ -76,6 +77,8 @@ pub(crate) struct Counters {
     pub shed_away: u64,
     /// How often the upstream went away.
     pub outages: u64,
+    /// What the cores have done with reads that found no fresh value.
+    pub reads: LoadCounts,
 }
 
 impl Counters {
@@ -93,6 +96,7 @@ impl Counters {
             shed_full: self.shed_full - earlier.shed_full,
             shed_away: self.shed_away - earlier.shed_away,
             outages: self.outages - earlier.outages,
+            reads: self.reads.combined(earlier.reads, u64::saturating_sub),
         }
     }
 }
@@ -398,6 +402,11 @@ impl Pool {
             counters: state.counters,
             last_failure: state.last_failure.as_ref().map(|(reason, at)| (reason.clone(), at.elapsed())),
         }
+    }
+
+    pub fn count_reads(&self, counts: LoadCounts) {
+        let reads = &mut lock(&self.state).counters.reads;
+        *reads = reads.combined(counts, u64::saturating_add);
     }
 
     pub fn report_since_reset(&self) -> Report {

@@ -1,0 +1,138 @@
+//! Between a core's loads and the threads of the upstreams.
+//!
+//! ```text
+//!   once a turn:  results <--channel, doorbell-- threads <-- new loads        answers --> own connections, operations, other cores
+//! ```
+//!
+//! Loads leave at the end of a turn, so the misses of one multi-get reach the upstream together.
+//!
+//! Lives here: this traffic. Not here: who waits (`engine::loads`), the answers (`shard::loads`), the threads (`upstreams`).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender};
+
+use super::context::Context;
+use super::core::Core;
+use super::mesh::Shared;
+use super::mesh::record::ReplyBytes;
+use crate::buffer::Buffer;
+use crate::cluster::{self, Origin};
+use crate::command::Command;
+use crate::engine::{Admission, Asker, Fetched, LoadId};
+use crate::protocol::Framing;
+use crate::routing::{ShardId, Ticket};
+use crate::shard::{Shard, loads};
+
+/// A core's ends of this traffic.
+pub(super) struct Loading {
+    sender: Sender<(LoadId, Fetched)>,
+    results: Receiver<(LoadId, Fetched)>,
+    /// Keys whose values wait for memory.
+    unstored: Vec<Box<[u8]>>,
+    /// Answers for other cores whose queue was full.
+    late: VecDeque<(Asker, Buffer)>,
+}
+
+impl Loading {
+    /// Tells a shard the rules of the node. `None` if there are none.
+    pub(super) fn begin(shard: &mut Shard, shared: &Shared) -> Option<Box<Self>> {
+        shard.engine.load_by(shared.services.upstreams.rules());
+        shard.engine.has_upstreams().then(|| {
+            let (sender, results) = crossbeam_channel::unbounded();
+            Box::new(Self { sender, results, unstored: Vec::new(), late: VecDeque::new() })
+        })
+    }
+}
+
+/// Decides about a command that is about to be executed on its key's core, for the client of this core and ticket.
+///
+/// A ring has decided before: a command that may have to wait has become an operation.
+#[inline(always)]
+pub(super) fn admit(
+    context: &mut Context,
+    asker: (ShardId, Ticket),
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+) -> Admission {
+    #[cold]
+    fn admit_alone(context: &mut Context, asker: (ShardId, Ticket), command: &Command<'_>, framing: &Framing<'_>) -> Admission {
+        let request = cluster::loads::request(asker, &Origin::Core(asker.0, asker.1), command, framing);
+        let admission = context.shard.engine.admit_alone(&request, context.now, context.at);
+        if admission == Admission::Kept {
+            let number = context.number_of(&command.verb, &framing.head);
+            context.commands.count(number, false);
+        }
+        admission
+    }
+    match context.shard.engine.has_upstreams() && context.shard.cluster.is_none() {
+        true => admit_alone(context, asker, command, framing),
+        false => Admission::Now,
+    }
+}
+
+impl Core {
+    /// Takes the results of loads, hands new loads out and answers their waiters. Returns whether anybody was answered.
+    #[inline]
+    pub(super) fn attend_loads(&mut self) -> bool {
+        let Some(mut loading) = self.loading.take() else { return false };
+        let any = self.attend(&mut loading);
+        self.loading = Some(loading);
+        any
+    }
+
+    /// Whether `attend_loads` has something to do at once.
+    #[inline]
+    pub(super) fn has_news_of_loads(&self) -> bool {
+        self.loading.as_ref().is_some_and(|loading| {
+            !loading.results.is_empty() || !loading.late.is_empty() || self.context.shard.engine.has_load_news()
+        })
+    }
+
+    fn attend(&mut self, loading: &mut Loading) -> bool {
+        let Context { shard, now, at, .. } = &mut self.context;
+        loading.unstored.retain(|key| !loads::store(shard, key, *now, *at));
+        for (id, fetched) in loading.results.try_iter().take(RESULTS_PER_TURN_MAX) {
+            loading.unstored.extend(loads::handle_loaded(shard, id, fetched, *now, *at));
+        }
+        self.start_loads(loading);
+        let mut answers = std::mem::take(&mut loading.late);
+        let Context { shard, now, at, mesh, .. } = &mut self.context;
+        loads::answer(shard, *now, *at, &mut |asker, output| answers.push_back((asker, std::mem::take(output))));
+        shard.engine.take_load_counts(|rule, counts| mesh.shared.services.upstreams.count_reads(rule, counts));
+        let any = !answers.is_empty();
+        for (asker, mut answer) in answers {
+            if asker.core == self.id() {
+                self.place(asker.ticket, ReplyBytes::Carried(Box::new(answer)));
+            } else if !self.context.mesh.reply_marked(asker.core, asker.ticket, &mut answer, false) {
+                loading.late.push_back((asker, answer));
+            }
+        }
+        any
+    }
+
+    fn start_loads(&mut self, loading: &Loading) {
+        let Context { shard, now, at, mesh, protocol, .. } = &mut self.context;
+        while let Some((id, rule, name)) = shard.engine.poll_load() {
+            // Weak: the node owns the queue in which this waits.
+            let (sender, shared, core) = (loading.sender.clone(), Arc::downgrade(&mesh.shared), usize::from(shard.id.0));
+            let registry = protocol.registry;
+            let queued = mesh.shared.services.upstreams.load(rule, &name, move |result| {
+                let fetched = result.map_or(Fetched::Failed, |loaded| loads::fetched(loaded, registry));
+                if let (Ok(()), Some(shared)) = (sender.send((id, fetched)), shared.upgrade()) {
+                    shared.cores[core].ring_doorbell();
+                }
+            });
+            if queued.is_err() {
+                loads::handle_loaded(shard, id, Fetched::Failed, *now, *at);
+            }
+        }
+    }
+}
+
+/// How often a core without a tick of its own looks at the deadlines of its loads.
+pub(super) const TICK: Duration = Duration::from_millis(10);
+/// Each may copy a value of the longest kind.
+const RESULTS_PER_TURN_MAX: usize = 64;

@@ -1,0 +1,125 @@
+//! The answers of requests that have waited for an upstream, on a lone node and in a ring.
+//!
+//! ```text
+//!   handle_loaded --> the engine --> stored at once, or by an operation of the ring
+//!   answer        --> waiters of the loads that have ended; then, on a lone node, the commands that have waited for their turn
+//! ```
+//!
+//! Lives here: these steps, and the packed form of a loaded record. Not here: who waits (`engine::loads`), threads and queues (`runtime::loads`).
+
+use super::Shard;
+use crate::buffer::Buffer;
+use crate::call::batch::Runner;
+use crate::call::images::{Form, Images};
+use crate::call::{Kind, Random, Registry};
+use crate::command::{Call, Error, Reply};
+use crate::engine::{Admission, Asker, Ended, Fetched, LoadId, Storing, UPSTREAM_AWAY};
+use crate::limits;
+use crate::observe::Client;
+use crate::protocol::{self, Framing, Head};
+use crate::time::{Monotonic, Timestamp};
+use crate::upstream::Loaded;
+
+/// A load has ended. Returns its key if a lone node has no memory for the value yet: see `store`.
+pub(crate) fn handle_loaded(
+    shard: &mut Shard,
+    id: LoadId,
+    fetched: Fetched,
+    now: Timestamp,
+    at: Monotonic,
+) -> Option<Box<[u8]>> {
+    let (key, must_store) = shard.engine.handle_loaded(id, fetched, now, at)?;
+    if let Some(mut turn) = shard.turn(now, at) {
+        turn.handle_load_end(&key, must_store);
+        return None;
+    }
+    (must_store && !store(shard, &key, now, at)).then_some(key)
+}
+
+/// Stores a loaded value on a lone node. False if that is to be tried again.
+pub(crate) fn store(shard: &mut Shard, key: &[u8], now: Timestamp, at: Monotonic) -> bool {
+    shard.engine.store_loaded(key, true, now, at) != Storing::Busy
+}
+
+/// Gives each answer that is known to `deliver`, which empties its buffer.
+pub(crate) fn answer(shard: &mut Shard, now: Timestamp, at: Monotonic, deliver: &mut dyn FnMut(Asker, &mut Buffer)) {
+    shard.engine.expire_loads(at);
+    for mut ended in shard.engine.take_ended() {
+        answer_waiters(shard, &mut ended, now, deliver);
+    }
+    for key in shard.engine.take_due_queues() {
+        replay(shard, &key, (now, at), deliver);
+    }
+}
+
+fn answer_waiters(shard: &mut Shard, ended: &mut Ended, now: Timestamp, deliver: &mut dyn FnMut(Asker, &mut Buffer)) {
+    let mut output = Buffer::default();
+    for waiter in std::mem::take(&mut ended.waiters) {
+        let request = waiter.request();
+        // It has missed, whatever it gets now.
+        shard.counters.record(&request.command.verb, &Reply::NotFound);
+        if let Some(head) = Head::from_bytes(&request.asker.head) {
+            let reply = shard.engine.answer_waiter(ended, &waiter, now);
+            protocol::encode(&Framing { head, words: request.words }, request.command.key.bytes, &reply, &mut output);
+        }
+        deliver(request.asker, &mut output);
+    }
+}
+
+/// Executes the commands of a key that have waited for their turn.
+fn replay(shard: &mut Shard, key: &[u8], (now, at): (Timestamp, Monotonic), deliver: &mut dyn FnMut(Asker, &mut Buffer)) {
+    let mut output = Buffer::default();
+    while let Some((waiter, admission)) = shard.engine.poll_queue(key, now, at) {
+        let request = waiter.request();
+        let Some(head) = Head::from_bytes(&request.asker.head) else { continue };
+        let client = Client { descriptor: request.asker.ticket.descriptor, meta: head.is_meta() };
+        let reply = match admission {
+            Admission::Now => shard.execute(&request.command, client, now),
+            _ => Reply::Error(Error::Line(UPSTREAM_AWAY)),
+        };
+        let reply = match reply {
+            Reply::Busy if at - waiter.since < limits::PEER_OPERATION_MS_MAX => return shard.engine.requeue(key, waiter),
+            Reply::Busy => Reply::Error(Error::OutOfMemory),
+            reply => reply,
+        };
+        protocol::encode(&Framing { head, words: request.words }, request.command.key.bytes, &reply, &mut output);
+        deliver(request.asker, &mut output);
+    }
+}
+
+/// What an upstream has answered, as the engine stores it. A long record takes long: not on a core.
+pub(crate) fn fetched(loaded: Loaded, registry: &Registry) -> Fetched {
+    match loaded {
+        Loaded::Value { bytes, client_flags, ttl_s } => Fetched::Value { kind: Kind::STRING, bytes, client_flags, ttl_s },
+        // No hash is empty.
+        Loaded::Record(fields, _) if fields.is_empty() => Fetched::Absent,
+        Loaded::Record(fields, ttl_s) => match packed_hash(&fields, registry) {
+            Some(bytes) => Fetched::Value { kind: Kind::HASH, bytes, client_flags: 0, ttl_s },
+            None => Fetched::Failed,
+        },
+        Loaded::Absent => Fetched::Absent,
+    }
+}
+
+/// The packed form that `HSET` makes of these fields.
+fn packed_hash(fields: &[(Vec<u8>, Vec<u8>)], registry: &Registry) -> Option<Vec<u8>> {
+    let call = Call { number: registry.find("hset")?, writes: true, ..Call::default() };
+    let mut words = Vec::new();
+    let pairs = fields.iter().flat_map(|(field, value)| [&field[..], &value[..]]);
+    for word in [&b"hset"[..], b"key"].into_iter().chain(pairs) {
+        words.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        words.extend_from_slice(word);
+        words.extend_from_slice(b"\r\n");
+    }
+    let mut images = Images::default();
+    let mut runner = Runner { registry, now: Timestamp::default(), random: &mut Random(1), events: None };
+    runner.run(call, &words, &mut images, &mut Vec::new()).ok()?;
+    Some(match images.take_out(b"key")?.value?.form {
+        Form::Packed(bytes) => bytes,
+        Form::Large(large) => {
+            let mut bytes = Vec::with_capacity(large.packed_bytes());
+            large.pack(&mut |piece| bytes.extend_from_slice(piece));
+            bytes
+        }
+    })
+}
