@@ -17,12 +17,14 @@ use std::future::poll_fn;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
+use std::sync::{Arc, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use glommio::io::BufferedFile;
 use glommio::timer::sleep;
 
+use super::service::Services;
 use super::sys;
 
 /// How long a parked core sleeps at most: expiry and time-outs are looked at once a second.
@@ -30,35 +32,45 @@ const TICK: Duration = Duration::from_secs(1);
 
 /// The bell and the signal of one core, and the task that waits for them.
 pub struct Doorbell {
-    /// The two ends of the bell: to read, to write.
-    bell: (OwnedFd, OwnedFd),
-    signal: OwnedFd,
+    descriptors: Arc<Descriptors>,
     rung: Cell<bool>,
     /// The tasks are to end.
     ended: Cell<bool>,
     sleeper: Cell<Option<Waker>>,
 }
 
+#[derive(Debug)]
+pub(super) struct Descriptors {
+    /// The two ends of the bell: to read, to write.
+    bell: (OwnedFd, OwnedFd),
+    signal: OwnedFd,
+}
+
 impl Doorbell {
     /// A fresh bell and signal.
     pub fn new() -> io::Result<Rc<Self>> {
-        let (bell, signal) = (sys::new_pipe()?, sys::new_eventfd()?);
-        Ok(Rc::new(Self { bell, signal, rung: Cell::new(false), ended: Cell::new(false), sleeper: Cell::new(None) }))
+        let descriptors = Arc::new(Descriptors { bell: sys::new_pipe()?, signal: sys::new_eventfd()? });
+        Ok(Rc::new(Self { descriptors, rung: Cell::new(false), ended: Cell::new(false), sleeper: Cell::new(None) }))
+    }
+
+    /// Keeps the descriptors open as long as any thread can ring. A late write would else go to the file that has their number next.
+    pub(super) fn outlive_core(&self, services: &Services) {
+        services.doorbells.lock().unwrap_or_else(PoisonError::into_inner).push(self.descriptors.clone());
     }
 
     /// What other threads write to.
     pub fn bell_fd(&self) -> RawFd {
-        self.bell.1.as_raw_fd()
+        self.descriptors.bell.1.as_raw_fd()
     }
 
     /// What the io_uring of the core reads.
     pub fn heard_fd(&self) -> RawFd {
-        self.bell.0.as_raw_fd()
+        self.descriptors.bell.0.as_raw_fd()
     }
 
     /// What the io_uring signals completions on.
     pub fn signal_fd(&self) -> RawFd {
-        self.signal.as_raw_fd()
+        self.descriptors.signal.as_raw_fd()
     }
 
     /// Starts the tasks that wake a parked core: one reads the signal, one ticks. End them before the executor ends.
@@ -77,7 +89,7 @@ impl Doorbell {
     }
 
     async fn read_signals(&self) {
-        let Ok(signal) = self.signal.try_clone() else { return };
+        let Ok(signal) = self.descriptors.signal.try_clone() else { return };
         // SAFETY: a descriptor of our own, given to the file for good.
         let file = unsafe { BufferedFile::from_raw_fd(signal.into_raw_fd()) };
         while file.read_at(0, 8).await.is_ok() && !self.ended.get() {

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex};
 use ipnet::IpNet;
 
 use super::listening::queue::ChannelQueue;
+use super::park;
 use super::settings::Settings;
 use super::tls::Tls;
 use super::upstreams::Upstreams;
@@ -114,6 +115,8 @@ pub struct Services {
     are_listeners_passed_on: AtomicBool,
     /// Why the disk does not work now, as a sentence for the admin page.
     pub(crate) disk_trouble: Mutex<Option<String>>,
+    /// See `Doorbell::outlive_core`.
+    pub(super) doorbells: Mutex<Vec<Arc<park::Descriptors>>>,
     /// The certificate, and which listeners speak TLS.
     pub(crate) tls: Tls,
     /// The sources of keys that are loaded on a miss.
@@ -146,6 +149,7 @@ impl Services {
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             disk_trouble: Mutex::default(),
+            doorbells: Mutex::default(),
             tls: Tls::default(),
             upstreams: Upstreams::default(),
             is_embedded: false,

@@ -87,6 +87,7 @@ impl Streams {
     pub fn new(mut core: Core, idle_timeout_s: u32) -> io::Result<Rc<Self>> {
         core.context.shard.engine.defer_long_answers();
         let doorbell = Doorbell::new()?;
+        doorbell.outlive_core(&core.context.mesh.shared.services);
         // Without a ring of our own, others ring the eventfd that glommio reads.
         core.context.mesh.own_state().doorbell.store(doorbell.signal_fd() as u32 + 1, Release);
         Ok(Rc::new(Self {

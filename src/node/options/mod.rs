@@ -260,7 +260,6 @@ impl Config {
         Ok(Self { is_embedded: true, ..config })
     }
 
-    #[cfg(feature = "program")]
     /// Gives the keys with a prefix a source of the program's own. `rule` is `--upstream` without the URL, such as `user:/ttl=60`.
     ///
     /// # Errors
@@ -269,6 +268,7 @@ impl Config {
         self.upstreams.add(rule, Source::Program(upstream)).map_err(Refusal::Wrong)
     }
 
+    #[cfg(feature = "program")]
     fn parse_without(refused: &[&str], words: Vec<String>, cpus: usize) -> Result<Self, Refusal> {
         let words = mistakes::forgive(words);
         let mut parser = table::parser();
