@@ -99,11 +99,14 @@ fn watch_own(turn: &mut Turn<'_>, key: &Key<'_>, grant: Option<Grant>) -> bool {
         }
     }
     let permit = turn.engine.watch_own(key, turn.now, turn.at);
+    extend_own(turn);
+    permit.map(|permit| give(grant, permit)).is_some()
+}
+
+fn give(grant: Option<Grant>, permit: Permit) {
     if let Some(grant) = grant {
         _ = grant.set(permit);
     }
-    extend_own(turn);
-    true
 }
 
 fn watch_other(turn: &mut Turn<'_>, link: LinkId, key: &Key<'_>, grant: Option<Grant>) -> bool {
@@ -153,12 +156,10 @@ pub(super) fn on_answer(turn: &mut Turn<'_>, number: u32, response: Option<(&Fra
             go_on(turn, link, (lease_ms > 0).then(|| start + lease_ms.min(limits::PEER_LEASE_MS)));
         }
         (What::Poll, _) => end(turn, link),
-        (What::Watch { permit, grant, .. }, Some(((life_ms, _), sent_at))) => {
-            if let Some(grant) = grant {
-                _ = grant.set(permit.until(sent_at + life_ms));
-            }
+        (What::Watch { permit, grant, .. }, Some(((life_ms @ 1.., _), sent_at))) => {
+            give(grant, permit.until(sent_at + life_ms))
         }
-        (What::Watch { key_hash, .. }, None) => turn.engine.invalidate_read(key_hash, 0),
+        (What::Watch { key_hash, .. }, _) => turn.engine.invalidate_read(key_hash, 0),
         (What::Leave, _) => {}
     }
 }

@@ -187,8 +187,7 @@ impl Listeners {
 impl Listeners {
     /// Reads from before are noted at no coordinator.
     pub fn join_ring(&mut self) {
-        self.is_in_ring = true;
-        self.lose_reads_in_ring();
+        (self.is_in_ring, self.has_lost_reads) = (true, self.readers.is_some());
     }
 
     /// `writer` is a descriptor, or 0.

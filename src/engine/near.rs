@@ -173,13 +173,14 @@ impl Engine {
     }
 
     /// This process becomes a reader of a key of this core. On a lone node the lease has no end; in a ring the cluster extends it.
-    pub(crate) fn watch_own(&mut self, key: &Key<'_>, now: Timestamp, at: Monotonic) -> Permit {
+    /// `None` if nothing may be kept of the key.
+    pub(crate) fn watch_own(&mut self, key: &Key<'_>, now: Timestamp, at: Monotonic) -> Option<Permit> {
         let life_ms = self.add_reader(key, OWN_READER, now);
         let lease = self.near.own_lease.get_or_insert_default().clone();
         if self.options.replication.is_none() {
             lease.extend(Monotonic::NEVER);
         }
-        self.permit(lease, key.whole_hash()).until(at + life_ms)
+        (life_ms > 0).then(|| self.permit(lease, key.whole_hash()).until(at + life_ms))
     }
 
     pub(crate) fn own_lease(&self) -> Option<&Arc<Lease>> {
@@ -223,7 +224,7 @@ impl Engine {
         }
         self.near.keys.insert(entry);
         self.charge_readers();
-        end_ms.map_or(u64::MAX, |end_ms| end_ms.saturating_sub(now.unix_ms))
+        end_ms.map_or(u64::MAX, |end_ms| end_ms.saturating_sub(now.unix_ms + LIFE_SLACK_MS))
     }
 
     /// Whether a key with this routing hash has a reader.
@@ -314,6 +315,8 @@ fn entries_of(hash: u64, key_hashes: RangeInclusive<u64>) -> RangeInclusive<Chan
 
 /// Counters of a node: 4 MiB. With as many objects in its near caches, a forget costs one other object.
 const COUNTERS_COUNT: usize = 1 << 19;
+/// What a reader is not told of an item's life, in milliseconds: two clocks round.
+const LIFE_SLACK_MS: u64 = 3;
 /// Bytes of an entry in a tree whose nodes are two thirds full.
 const ENTRY_BYTES: usize = 40;
 /// Entries of one core, whatever its memory: a flush frees them all at once.

@@ -28,7 +28,11 @@ impl Watch {
         context.shard.engine.share_forgets(&self.forgets);
         match context.turn() {
             Some(mut turn) => near::watch(&mut turn, &key, Some(self.grant.clone())),
-            None => _ = self.grant.set(context.shard.engine.watch_own(&key, context.now, context.at)),
+            None => {
+                if let Some(permit) = context.shard.engine.watch_own(&key, context.now, context.at) {
+                    _ = self.grant.set(permit);
+                }
+            }
         }
     }
 }

@@ -19,6 +19,7 @@ mod membership;
 #[path = "../mock_upstream/mod.rs"]
 mod mock_upstream;
 mod moves;
+mod near;
 mod operator;
 mod partition;
 #[path = "../random/mod.rs"]
@@ -35,6 +36,7 @@ mod stories;
 mod strangers;
 mod streams;
 mod tls;
+mod tracking;
 mod users;
 mod waiting;
 

@@ -20,6 +20,7 @@ use crate::node::control::Cores;
 use crate::routing::{Reader, Routes, Ticket};
 use crate::runtime::context::ChannelRequest;
 use crate::runtime::core::{Core, ToCore};
+use crate::runtime::sys;
 use crate::runtime::tracking::{self, NO_CLIENT, Tracking};
 
 /// The clients that want to hear.
@@ -133,6 +134,9 @@ impl Trackers {
         // Who reads from now on is remembered anew; what was read before is void when the message comes.
         self.cores.tell_all(|core| core.context.shard.engine.forget_readers());
         self.clients.iter().for_each(|(reader, tracker)| self.send(*reader, tracker.target, None));
+        for &reader in &self.broadcasts {
+            self.cores.send(reader.0.0.into(), ToCore::Run(Box::new(move |core| close_in_ring(core, reader))));
+        }
     }
 
     fn send(&self, reader: Reader, target: Option<Reader>, names: Option<Names>) {
@@ -160,6 +164,13 @@ pub(super) fn watch_batch(cores: &Cores, registry: &Registry, routes: &Routes, b
             let watch = move |core: &mut Core| tracking::watch_key(&mut core.context, key.database, &key.name, reader);
             cores.send(core, ToCore::Run(Box::new(watch)));
         });
+    }
+}
+
+/// Closes a client that hears of prefixes, if its lone node has become part of a ring: it would wait in vain.
+fn close_in_ring(core: &mut Core, reader: Reader) {
+    if core.context.shard.cluster.is_some() {
+        core.connection_of(reader).into_iter().for_each(|connection| sys::shutdown(connection.descriptor));
     }
 }
 

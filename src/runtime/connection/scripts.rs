@@ -94,6 +94,10 @@ fn choose(context: &Context, call: Call, words: &[&[u8]]) -> Way {
     if reach != Reach::Closed {
         return if !is_ring && transaction::has_one_core(context, call, reach) { Way::Usual } else { Way::Thread };
     }
+    // The thread has the keys watched.
+    if is_ring && call.is_tracked {
+        return Way::Thread;
+    }
     if !is_ring && routes.cores_count() == 1 {
         return Way::Usual;
     }

@@ -1,0 +1,231 @@
+//! Near caches of nodes inside this process: alone, as full members and as front nodes.
+//!
+//! Each check waits until a read is a hit, changes the key, and demands that the very next read is no hit. A node that stands still only
+//! ends leases, which cannot make that fail.
+//!
+//! Lives here: every way in which a key changes, and the figures. Not here: faults and exact times (`simulation::near`).
+
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use pbcache::{Builder, Doors, Error, Near, Node, Ttl};
+
+use crate::ring::Client;
+
+/// Commands that change the key `@`, which is `1` before, or absent if they begin with `!`. The last line of each reply begins as told.
+const CHANGES: &[(&str, &str)] = &[
+    ("set @ 0 0 1\r\n2\r\n", "STORED"),
+    ("set @ 0 0 5\r\n23456\r\n", "STORED"),
+    ("!add @ 0 0 1\r\n2\r\n", "STORED"),
+    ("append @ 0 0 1\r\n2\r\n", "STORED"),
+    ("incr @ 1\r\n", "2"),
+    ("touch @ 1000\r\n", "TOUCHED"),
+    ("gat 1000 @\r\n", "END"),
+    ("delete @\r\n", "DELETED"),
+    ("ms @ 1\r\n2\r\n", "HD"),
+    ("md @ I\r\n", "HD"),
+    ("PUT /@ HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n2", "HTTP/1.1 20"),
+    ("SET @ 2\r\n", "+OK"),
+    ("!SETNX @ 2\r\n", ":1"),
+    ("INCRBY @ 2\r\n", ":3"),
+    ("SETRANGE @ 0 7\r\n", ":1"),
+    ("SETBIT @ 6 1\r\n", ":0"),
+    ("PEXPIRE @ 900000\r\n", ":1"),
+    ("MSET other 1 @ 2 third 3\r\n", "+OK"),
+    ("MSET {@}a 1 @ 2\r\n", "+OK"),
+    ("RENAME @ elsewhere\r\n", "+OK"),
+    ("MOVE @ 1\r\n", ":1"),
+    ("MULTI\r\nINCR @\r\nEXEC\r\n", ":2"),
+    ("MULTI\r\nSET other 1\r\nINCRBY @ 4\r\nEXEC\r\n", ":5"),
+    ("EVAL \"return redis.call('incrby', KEYS[1], 5)\" 1 @\r\n", ":6"),
+    ("EVAL \"return redis.call('incrby', KEYS[2], 6)\" 2 other @\r\n", ":7"),
+    ("!RPUSH @ x\r\n", ":1"),
+    ("FLUSHDB\r\n", "+OK"),
+    ("flush_all\r\n", "OK"),
+    ("FLUSHDB\r\n", "+OK"),
+];
+
+fn builder() -> Builder {
+    Node::builder().memory_mb(64).listen("127.0.0.1:0").doors(Doors::All).option("handoff_rate", 0)
+}
+
+fn join(builder: Builder, seed: &Node) -> Node {
+    let node = builder.join(seed.address()).start().unwrap();
+    node.ready().wait().unwrap();
+    node
+}
+
+#[track_caller]
+pub fn until(mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(30);
+    while !holds() {
+        assert!(Instant::now() < end, "waited in vain");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// A read's result if it was a hit.
+fn hit(near: &Near<u64>, key: &str) -> Option<Option<u64>> {
+    let before = near.figures().hits;
+    let value = near.get(key).wait().ok()?;
+    (near.figures().hits > before).then(|| value.as_deref().copied())
+}
+
+/// Sends a command over a new connection. False if it has failed, as when a node stood still.
+fn change(node: &Node, command: &str, last_line: &str) -> bool {
+    let mut client = Client::new(TcpStream::connect(node.address().unwrap()).unwrap());
+    client.send(command.as_bytes());
+    loop {
+        let line = client.read_line();
+        if line.starts_with(last_line) {
+            return true;
+        }
+        if !["+OK", "+QUEUED", "*1", "*2", "1"].contains(&line.as_str()) && !line.starts_with("VALUE") {
+            println!("{command:?}: {line}");
+            return false;
+        }
+    }
+}
+
+fn every_change_is_seen(writers: &[&Node], readers: &[&Node]) {
+    let nears: Vec<Near<u64>> = readers.iter().map(|node| node.client().near("n:").build()).collect();
+    let (cache, mut tries) = (writers[0].client(), 0);
+    for (index, (command, last_line)) in CHANGES.iter().enumerate() {
+        until(|| {
+            tries += 1;
+            let (key, before) = (format!("n:{tries}"), (!command.starts_with('!')).then_some(1));
+            if before.is_some() && cache.set(&key, "1", Ttl::FOREVER).wait().is_err() {
+                return false;
+            }
+            until(|| nears.iter().filter(|near| hit(near, &key).is_some()).count() == nears.len());
+            let is_changed =
+                change(writers[index % writers.len()], &command.trim_start_matches('!').replace('@', &key), last_line);
+            for (reader, near) in nears.iter().enumerate().filter(|_| is_changed) {
+                assert_eq!(hit(near, &key), None, "reader {reader} after {command:?}");
+            }
+            is_changed
+        });
+    }
+}
+
+#[test]
+fn a_lone_node_forgets_whatever_changes_a_key() {
+    for cores in [1, 3] {
+        let node = builder().cores(cores).start().unwrap();
+        every_change_is_seen(&[&node], &[&node]);
+    }
+}
+
+#[test]
+fn members_and_front_nodes_forget_whatever_changes_a_key() {
+    for copies in [1, 2] {
+        let first = builder().redundancy(copies).cores(2).start().unwrap();
+        // A copy from the time alone must not outlive the change to a ring.
+        let early = first.client().near::<u64>("n:").build();
+        until(|| hit(&early, "n:early").is_some());
+        let second = join(builder().redundancy(copies), &first);
+        let front = join(builder().redundancy(copies).front(), &first);
+        assert_eq!(hit(&early, "n:early"), None);
+        every_change_is_seen(&[&first, &second, &front], &[&first, &second, &front]);
+    }
+}
+
+/// With one owner nobody can stand in for it, so values are judged too.
+#[test]
+fn readers_beside_a_writer_never_get_a_value_from_before_its_last_write() {
+    let owner = builder().cores(2).start().unwrap();
+    let front = join(builder().front(), &owner);
+    let acknowledged = std::sync::atomic::AtomicU64::new(0);
+    let order = std::sync::atomic::Ordering::SeqCst;
+    std::thread::scope(|scope| {
+        for node in [&owner, &front] {
+            let (near, acknowledged) = (node.client().near::<u64>("").build(), &acknowledged);
+            scope.spawn(move || {
+                while let least @ ..300 = acknowledged.load(order) {
+                    if let Ok(value) = near.get("count").wait() {
+                        assert!(value.as_deref().copied().unwrap_or(0) >= least, "{value:?} after {least}");
+                    }
+                    std::thread::yield_now();
+                }
+            });
+        }
+        let cache = owner.client();
+        while acknowledged.load(order) < 300 {
+            if let Ok(count) = cache.incr("count", 1, Ttl::FOREVER).wait() {
+                acknowledged.store(count, order);
+            }
+        }
+    });
+}
+
+#[test]
+fn an_object_ends_with_its_item_by_expiry_and_by_eviction() {
+    let owner = builder().memory_mb(32).start().unwrap();
+    let front = join(builder().front(), &owner);
+    let (cache, near) = (owner.client(), front.client().near::<u64>("n:").build());
+    until(|| {
+        cache.set("n:short", "1", Ttl::secs(3)).wait().unwrap();
+        (0..10).any(|_| hit(&near, "n:short") == Some(Some(1)))
+    });
+    until(|| cache.get("n:short").wait().unwrap().is_none());
+    assert_ne!(hit(&near, "n:short"), Some(Some(1)));
+
+    cache.set("n:cold", "1", Ttl::FOREVER).wait().unwrap();
+    until(|| hit(&near, "n:cold") == Some(Some(1)));
+    let (filling, mut number) = (vec![b'x'; 4000], 0);
+    until(|| {
+        let keys: Vec<String> = (number..number + 500).map(|number| format!("fill{number}")).collect();
+        number += keys.len();
+        keys.iter().for_each(|key| drop(cache.set(key, &filling, Ttl::FOREVER)));
+        // Items that nobody reads would only push out each other.
+        (0..2).for_each(|_| _ = cache.get_many(&keys).wait());
+        // `me` is no use of the item.
+        Client::new(TcpStream::connect(owner.address().unwrap()).unwrap()).line("me n:cold\r\n") == "EN"
+    });
+    assert_eq!(cache.delete("n:cold").wait(), Ok(false));
+    assert_ne!(hit(&near, "n:cold"), Some(Some(1)));
+}
+
+#[test]
+fn the_figures_tell_what_was_kept_and_whether_it_pays() {
+    let node = Node::builder().start().unwrap();
+    let (cache, near) = (node.client(), node.client().near::<u64>("n:").memory_mb(1).build());
+    for (key, value) in [("n:good", "7"), ("n:bad", "seven"), ("other", "8")] {
+        cache.set(key, value, Ttl::FOREVER).wait().unwrap();
+    }
+    let [first, second] = [(); 2].map(|()| near.get("n:good").wait().unwrap().unwrap());
+    assert!(Arc::ptr_eq(&first, &second));
+    assert_eq!([hit(&near, "n:bad"), hit(&near, "n:bad")], [None, Some(None)]);
+    assert_eq!([(); 2].map(|()| near.get("other").wait().unwrap()), [Some(Arc::new(8)), Some(Arc::new(8))]);
+    cache.set("n:good", "9", Ttl::FOREVER).wait().unwrap();
+    assert_eq!(near.get("n:good").wait(), Ok(Some(Arc::new(9))));
+    let figures = near.figures();
+    assert_eq!((figures.hits, figures.misses, figures.changed, figures.unkept, figures.undecodable), (2, 5, 1, 2, 1));
+    assert!(!figures.pays());
+    (0..8).for_each(|_| assert_eq!(hit(&near, "n:good"), Some(Some(9))));
+    assert!(near.figures().pays());
+    assert_eq!(near.get("n:".repeat(2000)).wait(), Err(Error::BadKey));
+
+    let reads: Vec<_> = (0..10_000).map(|number| near.get(format!("n:{number}"))).collect();
+    reads.into_iter().for_each(|read| assert_eq!(read.wait(), Ok(None)));
+    assert!((1 << 19..=1 << 20).contains(&near.figures().bytes), "{:?}", near.figures());
+    until(|| hit(&near, "n:good").is_some());
+    drop(node);
+    assert_eq!(near.get("n:good").wait(), Err(Error::Stopped));
+}
+
+/// An eighth of 32 MB has room for fewer than 105,000 keys.
+#[test]
+fn a_key_that_the_table_of_readers_drops_is_forgotten() {
+    let node = Node::builder().memory_mb(32).start().unwrap();
+    let (cache, near) = (node.client(), node.client().near::<u64>("").build());
+    let keys: Vec<String> = (0..110_000).map(|number| number.to_string()).collect();
+    for keys in keys.chunks(1000) {
+        keys.iter().map(|key| near.get(key)).collect::<Vec<_>>().into_iter().for_each(|read| _ = read.wait().unwrap());
+    }
+    let some = || keys.iter().step_by(100);
+    assert!((1..1100).contains(&some().filter(|key| hit(&near, key).is_none()).count()));
+    some().for_each(|key| _ = cache.set(key, "1", Ttl::FOREVER).wait().unwrap());
+    some().for_each(|key| assert_eq!(near.get(key).wait(), Ok(Some(Arc::new(1)))));
+}
