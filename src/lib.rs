@@ -1,5 +1,22 @@
 //! pbcache: a cache node that memcached clients use as they use memcached, one core at a time.
 //!
+//! # For programs
+//!
+//! ```
+//! use pbcache::{Node, Ttl};
+//!
+//! let node = Node::builder().memory_mb(64).start()?;
+//! let cache = node.client();
+//! cache.set("greeting", "hello", Ttl::secs(300)).wait()?; // or `.await`, on any runtime
+//! assert!(cache.get("greeting").wait()?.is_some());
+//! # Ok::<(), pbcache::Error>(())
+//! ```
+//!
+//! Begin at [`Node::builder`] and [`Client`]. [`Near`] keeps decoded objects, [`Upstream`] loads missing keys, [`call`] and [`types`] add
+//! types of values, and [`placement`] computes the owners of a key.
+//!
+//! The rest of this page is for those who work on pbcache. `cargo doc --features internals` shows the modules that it names.
+//!
 //! # The floors
 //!
 //! A module imports only from floors below its own, and the strangers of floor 1 never import each other; `tests/tidy.rs` checks it.
@@ -60,34 +77,55 @@ macro_rules! old_paths {
     };
 }
 
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod arena;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod buffer;
 pub mod call;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod cluster;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod command;
 #[cfg(all(feature = "program", not(test)))]
 mod compat;
 mod embed;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod engine;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod key;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod latency;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod limits;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod membership;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod metrics;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod node;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod observe;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod peer;
 pub mod placement;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod routing;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod runtime;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod shard;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod storage;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod sync;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod time;
 pub mod types;
 pub mod upstream;
 pub(crate) mod users;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod version;
 
 pub use self::embed::*;
