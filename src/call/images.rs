@@ -7,7 +7,9 @@
 //! Lives here: keys in a plain map, and which of them have changed. Not here: how copies come and go (`runtime`).
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
+use super::jobs::Jobs;
 use super::{Content, Deadline, Fault, Keys, Kind, Large, New, Put, Stored};
 use crate::limits;
 
@@ -30,6 +32,8 @@ pub struct Images {
     pub tells_changes: bool,
     /// All changes of a key since it was brought, where they are known.
     changes: HashMap<Box<[u8]>, Vec<u8>, ahash::RandomState>,
+    /// The jobs that may run on these keys.
+    pub(crate) jobs: Option<Arc<Jobs>>,
 }
 
 /// One key.
@@ -95,6 +99,11 @@ impl Images {
         self.images.iter().map(|(key, image)| (&**key, image))
     }
 
+    /// Whether a key was brought or written, be it absent.
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
+        self.images.contains_key(key)
+    }
+
     /// Takes a key out, with what has become of it.
     pub fn take_out(&mut self, key: &[u8]) -> Option<Image> {
         self.images.remove(key)
@@ -157,6 +166,10 @@ impl Images {
 }
 
 impl Keys for Images {
+    fn jobs(&self) -> Option<&Arc<Jobs>> {
+        self.jobs.as_ref()
+    }
+
     fn databases_count(&self) -> u8 {
         self.bounds.map_or(super::DATABASES_USUAL, |bounds| bounds.databases_count)
     }

@@ -26,6 +26,7 @@ pub mod databases;
 pub(crate) mod definition;
 pub(crate) mod glob;
 pub mod images;
+pub mod jobs;
 mod long_double;
 pub(crate) mod monitor;
 pub(crate) mod movable;
@@ -344,6 +345,12 @@ pub trait Keys {
     #[doc(hidden)]
     fn remove_record(&mut self, _name: &[u8]) -> Result<(), Fault> {
         Err(Fault::Line(server::NOT_AMONG_OTHERS))
+    }
+
+    /// The jobs of the node; `None` where no job can run.
+    #[doc(hidden)]
+    fn jobs(&self) -> Option<&std::sync::Arc<jobs::Jobs>> {
+        None
     }
 
     /// What a script needs beside keys; `None` where no script can run.

@@ -39,6 +39,8 @@ pub(crate) enum Query {
     FunctionFlush,
     FunctionList,
     Info,
+    JobHome,
+    JobNames,
     LastSave,
     Lolwut,
     Role,

@@ -12,8 +12,8 @@ use super::links::LinkId;
 use super::operations::{OpState, OperationId};
 use super::requests::{InFlight, Purpose};
 use super::{
-    Mistake, Turn, conclude, coordinate, drain, flush, forward, handoff, holds, mixed, near, records, repair, replicate,
-    send_copy, sharing,
+    Mistake, Turn, conclude, conflicts, coordinate, drain, flush, forward, handoff, holds, mixed, near, records, repair,
+    replicate, send_copy, sharing,
 };
 use crate::command::{Error, Value};
 use crate::limits;
@@ -27,6 +27,7 @@ use crate::version::Version;
 /// It is no response to anything, or cannot be read.
 pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
     turn.observe_head(&frame.head);
+    conflicts::on_heard(turn, turn.cluster.links.link(link).node);
     if frame.head.kind == Kind::GoAway {
         drain::on_go_away(turn, link);
         retry(turn);

@@ -83,7 +83,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     // What is written goes to those as well who own it next.
     let is_only_mine = owners_count == 1 && turn.cluster.view.target.is_none() && !Claim::is_in(&command.verb);
-    if (is_only_mine && Record::deleted_by(command).is_none())
+    if (is_only_mine && Record::deleted_by(command).is_none() && !turn.engine.is_job_apart(command))
         || (is_plain_get(&command.verb) && reads::is_local(turn, command))
     {
         return Some(Place::Here);
@@ -496,6 +496,10 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
             loads::Verdict::Done => return Outcome::Done,
             loads::Verdict::Stored(version) => return begin_copies(turn, id, version),
         }
+    }
+    // The requests of a key have one chain, so no two of them ask at once.
+    if turn.engine.is_job_apart(command) && turn.engine.waits_for_job(command, 0) {
+        return Outcome::Busy;
     }
     turn.engine.poll_change();
     turn.engine.forget_changes();

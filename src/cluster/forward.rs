@@ -10,11 +10,13 @@
 //! other side (`serve`).
 
 use super::links::LinkId;
+use super::mistakes::planted;
 use super::operations::{OpState, OperationId};
 use super::requests::Forward;
 use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conclude, holds, leases, mixed, refuse, sharing};
 use crate::buffer::Buffer;
-use crate::command::{Effect, Error, Value};
+use crate::call::words::with_words;
+use crate::command::{Call, Effect, Error, Value, Verb};
 use crate::limits;
 use crate::peer::frame::{Frame, FrameError, Kind, RefusedFlags};
 use crate::time::Monotonic;
@@ -126,6 +128,7 @@ pub(super) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: M
     let overtaken = sent && turn.cluster.operations.is_read_before_writes(id);
     let overtaken = overtaken && !turn.is_planted(Mistake::ReadsRepeated);
     let until = if turn.is_planted(Mistake::GivenUpEarly) { Monotonic::LONG_AGO } else { until };
+    let is_once = sent && turn.op(id).is_some_and(|op| op.effect == Effect::Once) && !is_repeatable_job(turn, id);
     let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return false };
     if overtaken {
         end_overtaken(turn, id);
@@ -133,7 +136,7 @@ pub(super) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: M
     }
     if sent && op.effect != Effect::Pure {
         (op.may_be_executed, op.not_before) = (true, until);
-        if op.effect == Effect::Once {
+        if is_once {
             conclude::fail(turn, id, Error::Interrupted);
             return false;
         }
@@ -143,6 +146,17 @@ pub(super) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: M
     }
     turn.cluster.operations.enter(id, OpState::Waiting);
     true
+}
+
+/// Whether a request runs a job that may take effect twice, as far as this node knows the job.
+fn is_repeatable_job(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let is_repeatable = conclude::with_command(turn, id, |turn, execute| match execute.command.verb {
+        Verb::Call(call) if call.number != Call::EXEC => {
+            with_words(&execute.command.value.to_vec(), call.is_line, |words| turn.engine.jobs().is_repeatable(words))
+        }
+        _ => false,
+    });
+    is_repeatable == Some(true) || planted!(turn.cluster.options, JobRepeated)
 }
 
 /// Ends a read whose answer is lost, while the writes behind it may have been executed: nobody knows any more what was there in front of

@@ -158,4 +158,13 @@ pub enum Mistake {
     /// A cover hides what is written soon after the delete, too.
     #[cfg(feature = "planted_faults")]
     RecordHidesLaterWrites,
+    /// The absence of a node begins anew with every link that cannot be made.
+    #[cfg(feature = "planted_faults")]
+    AbsenceRenewed,
+    /// A core that has stood still takes that time for a split.
+    #[cfg(feature = "planted_faults")]
+    StandstillIgnored,
+    /// Every job is sent again when its node goes away.
+    #[cfg(feature = "planted_faults")]
+    JobRepeated,
 }

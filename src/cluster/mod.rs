@@ -19,6 +19,7 @@
 //!   the ring       switch        a new view                         progress      nodes that have taken it over
 //!                  handoff/      hints and transfers                repair        anti-entropy
 //!                  flush         flush_all, in two rounds           drain         a planned stop
+//!   splits         conflicts     keys that both sides wrote         reload        their deletes
 //!   the disk       ledger        hints that outlive a restart       notes         their bytes
 //!                  kept          versions that nobody sends again   confirmations responses that wait for a sync
 //!   tables         operations    requests under way here            requests      those under way to other nodes
@@ -38,6 +39,7 @@ use std::sync::Arc;
 use self::commit::{Uncommitted, Writes};
 use self::conclude::Pins;
 use self::confirmations::Confirmations;
+use self::conflicts::Splits;
 use self::drain::Drain;
 use self::flush::Flushes;
 use self::groups::Groups;
@@ -71,6 +73,7 @@ mod answers;
 mod commit;
 mod conclude;
 mod confirmations;
+mod conflicts;
 mod coordinate;
 mod drain;
 mod flush;
@@ -100,6 +103,7 @@ mod reads;
 mod receive_copy;
 mod records;
 mod refuse;
+mod reload;
 mod repair;
 mod replicate;
 mod requests;
@@ -111,6 +115,8 @@ mod switch;
 mod turn;
 pub mod view;
 
+pub(crate) use self::conflicts::Conflict;
+pub use self::conflicts::Conflicts;
 pub use self::handoff::filling::TransferFigures;
 pub use self::kept::Restored;
 pub use self::mistakes::Mistake;
@@ -202,6 +208,7 @@ pub struct Cluster {
     watermark: Watermark,
     restored: Restored,
     confirmations: Confirmations,
+    splits: Splits,
     cache: OwnersCache,
     scratch: Buffer,
     /// Millisecond of the last request for which leases matter.
@@ -279,6 +286,7 @@ impl Cluster {
             watermark: Watermark::default(),
             restored: Restored::default(),
             confirmations: Confirmations::default(),
+            splits: Splits::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,
@@ -302,6 +310,12 @@ impl Cluster {
         Self { restored, ..self }
     }
 
+    /// Reports conflicts to its node from now on.
+    #[doc(hidden)]
+    pub fn share_conflicts(&mut self, conflicts: Arc<Conflicts>) {
+        self.splits.report = conflicts;
+    }
+
     /// The part of its former life that this node has restored, for its offers. Final once all cores have loaded.
     pub fn kept(&self) -> Option<Kept> {
         self.restored.least()
@@ -320,6 +334,7 @@ impl Cluster {
             || !self.parts.is_empty()
             || !self.arrivals.is_empty()
             || self.readers.is_on()
+            || self.splits.has_reloads()
     }
 
     /// Whether the ring changes, or has just changed: everybody says how far it is.

@@ -19,8 +19,8 @@ use super::output::Outputs;
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
-    Cluster, Mistake, answers, commit, conclude, confirmations, coordinate, flush, kept, leases, ledger, loads, mixed, near,
-    readers, repair, serve, sharing, switch,
+    Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
+    mixed, near, readers, reload, repair, serve, sharing, switch,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -172,6 +172,7 @@ impl Turn<'_> {
         let from = PeerRequest { node: from.node.filter(|&node| self.cluster.view.has(node)), ..from };
         if let Some(node) = from.node {
             self.on_contact(node);
+            conflicts::on_heard(self, node);
             if !self.shares_view(&frame.head) {
                 self.cluster.leases.end_of_node(node, &self.cluster.links);
             }
@@ -234,6 +235,7 @@ impl Turn<'_> {
             }
             _ => why,
         };
+        conflicts::on_link_lost(self, link);
         let until = self.cluster.links.may_execute_until(link);
         let was_up = down(&mut self.cluster.links, link, self.at);
         self.cluster.links.note_trouble(node, why);
@@ -300,6 +302,7 @@ impl Turn<'_> {
         if self.at < self.cluster.ticked_at + TICK_MS {
             return;
         }
+        conflicts::tick(self);
         self.cluster.hints.note_evicted(self.engine.evicted_count());
         let passed_ms = self.at - self.cluster.ticked_at;
         if passed_ms >= STOOD_STILL_MS {
@@ -335,6 +338,7 @@ impl Turn<'_> {
         purge::purge_slice(self);
         purge::unowned_slice(self);
         repair::tick(self);
+        reload::tick(self);
         kept::tick(self);
         ledger::tick(self);
     }

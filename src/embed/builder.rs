@@ -8,8 +8,9 @@ use std::fmt::{self, Display};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Error, Node};
+use super::{Error, Job, JobOptions, JobResult, Node, jobs};
 use crate::call::Registry;
+use crate::call::jobs::NamedJob;
 use crate::node::options::Config;
 use crate::runtime::upstreams::Source;
 use crate::types;
@@ -109,8 +110,25 @@ impl Builder {
         self.hook(move |config| config.upstreams.add(&rule, Source::Program(Arc::new(upstream))))
     }
 
+    /// Adds a job: a function that clients run by its name, on the node and core that coordinate its key. Add it on all nodes that own keys.
+    ///
+    /// The core serves nobody else meanwhile, so the function must be short, and must not wait for a [`Client`](super::Client).
+    pub fn job(self, name: &str, function: impl Fn(&mut Job<'_>) -> JobResult + Send + Sync + 'static) -> Self {
+        self.job_with(name, JobOptions::new(), function)
+    }
+
+    /// As [`job`](Self::job), with options.
+    pub fn job_with(
+        self,
+        name: &str,
+        options: JobOptions,
+        function: impl Fn(&mut Job<'_>) -> JobResult + Send + Sync + 'static,
+    ) -> Self {
+        let job = NamedJob::new(name, options, function);
+        self.hook(|config| jobs::add(config, job))
+    }
+
     /// Changes the configuration once the options are read. An error is one sentence, and ends the start.
-    #[allow(dead_code)] // for upstreams and jobs
     pub(super) fn hook(mut self, hook: impl FnOnce(&mut Config) -> Result<(), String> + Send + 'static) -> Self {
         self.hooks.push(Box::new(hook));
         self

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::meta::{self, Line};
 use super::near::Nearby;
 use super::pending::Decode;
-use super::{Codec, Error, Item, Json, NearBuilder, Pending, Record, Reply, Ttl, Typed, reply};
+use super::{Codec, Error, Home, Item, Json, NearBuilder, Pending, Record, Reply, Ttl, Typed, jobs, reply};
 use crate::call::batch::fits_arity;
 use crate::call::{Registry, flag};
 use crate::key::Key;
@@ -130,6 +130,21 @@ impl Client {
     /// The record of this name: its items, and the delete of all its keys at once.
     pub fn record(&self, name: impl AsRef<[u8]>) -> Record {
         Record::new(self.clone(), name.as_ref())
+    }
+
+    /// Runs a [job](super::Builder::job) where its key is coordinated. A job that fails ends with [`Error::Refused`], and has written nothing.
+    pub fn job(&self, name: &str, key: impl AsRef<[u8]>, arguments: &[&[u8]]) -> Pending<Reply> {
+        self.job_on(name, [key], arguments)
+    }
+
+    /// As [`job`](Self::job), on several keys of one record: `R` and those with the tag `{R}`.
+    pub fn job_on(&self, name: &str, keys: impl IntoIterator<Item = impl AsRef<[u8]>>, arguments: &[&[u8]]) -> Pending<Reply> {
+        self.call(jobs::words(name, keys, arguments))
+    }
+
+    /// The node that coordinates a key now.
+    pub fn home(&self, key: impl AsRef<[u8]>) -> Pending<Home> {
+        self.call([b"JOB", &b"HOME"[..], key.as_ref()]).map(jobs::home)
     }
 
     /// The same cache with values of type `T`, stored as JSON.

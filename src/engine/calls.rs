@@ -27,6 +27,7 @@ use crate::time::{Expiry, Timestamp};
 
 mod admission;
 mod arrivals;
+mod jobs;
 mod lending;
 mod located;
 mod scripts;
@@ -696,6 +697,10 @@ impl Keys for Here<'_> {
 
     fn database(&self) -> u8 {
         self.engine.numbers.number_of(self.database)
+    }
+
+    fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {
+        Some(&self.engine.jobs)
     }
 
     fn host(&mut self) -> Option<&mut dyn Host> {

@@ -186,6 +186,8 @@ pub struct Engine {
     registry: &'static Registry,
     numbers: &'static Databases,
     scripts: Arc<crate::call::scripts::Scripts>,
+    jobs: Arc<crate::call::jobs::Jobs>,
+    has_jobs_apart: bool,
     /// Some databases are never evicted; what the other cores know of the bytes that they take here.
     keeps: bool,
     kept_bytes_noted: usize,
@@ -347,6 +349,8 @@ impl Engine {
             registry: Registry::none(),
             numbers: Databases::plain(),
             scripts: Arc::default(),
+            jobs: Arc::default(),
+            has_jobs_apart: false,
             keeps: false,
             kept_bytes_noted: 0,
             answer: Vec::new(),

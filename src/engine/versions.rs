@@ -13,7 +13,7 @@
 //!
 //! Lives here: these bits. Not here: the parts of a version (`version`), which of two items wins (`copies`).
 
-use super::Options;
+use super::{Engine, Options};
 use crate::limits::PEER_CLOCK_SKEW_MS_MAX;
 use crate::time::Timestamp;
 use crate::version::Version;
@@ -58,6 +58,13 @@ impl VersionBits {
     #[inline]
     fn align(&self, least: Version, low: u64) -> Version {
         Version::from_bits(least.bits() + (low.wrapping_sub(least.bits()) & self.mask))
+    }
+}
+
+impl Engine {
+    /// Whether a version has the bits of this node. One other node in sixteen has the same.
+    pub(crate) fn may_have_given(&self, version: Version) -> bool {
+        (version.bits() ^ self.version_bits.own) & self.version_bits.node_mask == 0
     }
 }
 

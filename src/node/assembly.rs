@@ -55,6 +55,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
+    let jobs = std::mem::take(&mut config.jobs);
     let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
@@ -65,6 +66,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed));
     scripts.apply(&shared.services.scripts.runs);
+    jobs.apply(&shared, &options);
     users.install(&shared.services.users, view.is_some())?;
     shared.services.upstreams.start(upstreams).map_err(StartError::no_thread)?;
     let listening = tls.configure(&shared, &options);
@@ -97,6 +99,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
         address: options.addresses.first().copied(),
         listening,
         tuning_hint: None,
+        job_threads: Default::default(),
     };
     meet.iter().for_each(|meet| drop(meet.send(node.cores.clone())));
     let memory = Memory { arena, reserve_bytes };
@@ -135,6 +138,7 @@ impl ControlPlane {
         let (cores, published, persistence) = (&node.cores, &node.published, keeper.persistence());
         let caller = published.caller().cloned();
         node.handover.keeper = keeper.spawn(cores.clone())?;
+        node.job_threads.start(cores, &Routes::new(options.cores, options.buckets), registry)?;
         tls::start(&cores.shared, &cores.inboxes)?;
         claim_process(cores, &options, published);
         let (tuning_hint, findings) = look_at_machine(&options);
@@ -419,6 +423,17 @@ impl Starter<'_> {
         Ok((inboxes, threads, drained))
     }
 
+    fn engine_options(&self, core: u16) -> engine::Options {
+        let options = self.options;
+        engine::Options {
+            item_bytes_max: options.item_bytes_max,
+            core,
+            cores: options.cores,
+            eviction_disabled: options.evictions_disabled,
+            replication: self.plan.filter(|plan| plan.view.is_some()).map(|plan| plan.replication(options)),
+        }
+    }
+
     fn deps(
         &self,
         index: u16,
@@ -426,14 +441,7 @@ impl Starter<'_> {
         inbox: Receiver<ToCore>,
         restored: Restored,
     ) -> impl FnOnce() -> CoreDeps + Send + 'static {
-        let options = self.options;
-        let engine_options = engine::Options {
-            item_bytes_max: options.item_bytes_max,
-            core: index,
-            cores: options.cores,
-            eviction_disabled: options.evictions_disabled,
-            replication: self.plan.filter(|plan| plan.view.is_some()).map(|plan| plan.replication(options)),
-        };
+        let (options, engine_options) = (self.options, self.engine_options(index));
         let protocol = protocol::Options {
             item_bytes_max: options.item_bytes_max,
             protocols: options.protocols,
@@ -453,12 +461,14 @@ impl Starter<'_> {
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
         let (registry, numbers) = (self.registry, self.shared.databases);
-        let scripts = self.shared.services.scripts.clone();
+        let Services { scripts, jobs, conflicts, .. } = &self.shared.services;
+        let (scripts, jobs, conflicts) = (scripts.clone(), jobs.clone(), conflicts.clone());
         let engine = move || {
             let mut engine = engine::Engine::new(engine_options, arena.clone());
             engine.serve(registry);
             engine.number(numbers);
             engine.share_scripts(scripts);
+            engine.share_jobs(jobs);
             (engine, arena)
         };
         move || {
@@ -467,7 +477,9 @@ impl Starter<'_> {
                 shard: Shard {
                     cluster: plan.as_ref().and_then(|plan| {
                         let view = plan.view.clone()?;
-                        Some(Box::new(Cluster::new(view, ShardId(index), plan.options.clone()).with_restored(restored)))
+                        let mut cluster = Cluster::new(view, ShardId(index), plan.options.clone()).with_restored(restored);
+                        cluster.share_conflicts(conflicts);
+                        Some(Box::new(cluster))
                     }),
                     observer: Observer::new(delimiter, detail),
                     ..Shard::new(ShardId(index), routes, engine)

@@ -64,6 +64,7 @@ pub const VERSION: &str = protocol::VERSION;
 pub struct Node {
     pub(crate) cores: Cores,
     threads: Vec<JoinHandle<Result<(), String>>>,
+    job_threads: control::jobs::JobThreads,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
     handover: Handover,
@@ -221,6 +222,7 @@ impl Node {
                 result = result.and(Err(format!("a core ended with an error: {error}")));
             }
         }
+        self.job_threads.stop(&self.cores);
         self.cores.shared.services.upstreams.stop();
         drop(self.cores);
         if let Some(control) = self.control.take() {

@@ -104,6 +104,12 @@ pub struct Services {
     pub(crate) channels: ChannelQueue,
     /// The Lua scripts that clients have brought.
     pub(crate) scripts: Arc<Scripts>,
+    /// The jobs of the program that embeds the node.
+    pub(crate) jobs: Arc<crate::call::jobs::Jobs>,
+    /// `--note`.
+    pub(crate) note: std::sync::OnceLock<String>,
+    /// Keys that both sides of a split have written.
+    pub(crate) conflicts: Arc<crate::cluster::Conflicts>,
     pub(crate) settings: Settings,
     /// Who may log in, and do what.
     pub(crate) users: Arc<Users>,
@@ -140,6 +146,9 @@ impl Services {
             unproven: Service::new(admitted.clone(), limits::PEER_UNPROVEN_MAX),
             has_nodes: AtomicBool::new(is_ring),
             scripts,
+            jobs: Arc::default(),
+            note: Default::default(),
+            conflicts: Arc::default(),
             nodes: Service::new(admitted.clone(), u32::MAX),
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),

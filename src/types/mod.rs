@@ -80,4 +80,5 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, crate::call::slots::COMMANDS),
     (None, crate::call::absent::COMMANDS),
     (None, acl::COMMANDS),
+    (None, crate::call::jobs::commands::COMMANDS),
 ];

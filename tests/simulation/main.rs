@@ -11,12 +11,14 @@
 
 mod change;
 mod clients;
+mod conflicts;
 mod controls;
 mod coordinators;
 mod disk;
 mod durable;
 mod evil;
 mod histories;
+mod jobs;
 mod laws;
 mod loads;
 mod moved;

@@ -249,6 +249,7 @@ impl Engine {
                 Some(spec) if ["set", "setex", "psetex"].contains(&spec.name) && !is_conditional(call, command.value) => {
                     Need::Nothing
                 }
+                Some(spec) if matches!(spec.name, "job|run" | "job|read") => Need::Change,
                 Some(spec) if VALUE_GROUPS.contains(&spec.group) && call.writes => change,
                 Some(spec) if VALUE_GROUPS.contains(&spec.group) => Need::Show,
                 Some(_) => Need::Order,

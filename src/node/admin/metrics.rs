@@ -85,6 +85,7 @@ pub fn collect(facts: &Facts, snapshots: &[Snapshot], families: &mut Families) {
     }
     put_node(families, facts);
     put_scripts(families, &facts.shared.services.scripts);
+    put_jobs(families, &facts.shared.services);
     put_users(families, Counts::of(&facts.shared.services.users));
     put_process(families, facts);
 }
@@ -242,6 +243,17 @@ fn put_scripts(families: &mut Families, scripts: &Scripts) {
         families.put("pbcache_scripts_ended", Counter, "Lua scripts that were killed or ran into a limit", labels, count);
     }
     families.put("pbcache_scripts", Gauge, "Lua scripts that are known", vec![], scripts.size().0 as u64);
+}
+
+fn put_jobs(families: &mut Families, services: &crate::runtime::service::Services) {
+    for (job, counts) in services.jobs.list() {
+        for (name, help, count) in counts.counters() {
+            families.put(&format!("pbcache_job_{name}"), Counter, help, vec![("job", job.to_string())], count);
+        }
+    }
+    for (name, help, count) in services.conflicts.counts() {
+        families.put(&format!("pbcache_{name}"), Counter, help, vec![], count);
+    }
 }
 
 fn put_users(families: &mut Families, counts: Counts) {

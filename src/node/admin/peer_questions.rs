@@ -22,7 +22,7 @@ use crate::node::control::exchange::{BUSY, PATIENCE};
 use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::server::cluster::topology::{self, Card};
-use crate::node::redis::{channels, server, syncs};
+use crate::node::redis::{channels, jobs, server, syncs};
 use crate::node::ring::{upstream_rules, user_tables};
 use crate::node::start::{StartError, start_thread};
 use crate::node::users::{Editor, spread};
@@ -80,6 +80,7 @@ fn answer(facts: &Facts, keyspace: &Keyspace, request: &MembersRequest) {
         Some(MemberVerb::Keys) if *request.value == *topology::QUESTION => {
             serde_json::to_vec(&Card::of(&facts.options, &facts.shared)).map_err(|error| error.to_string())
         }
+        Some(MemberVerb::Keys) if *request.value == *jobs::QUESTION => Ok(jobs::own_note(cores).into()),
         Some(MemberVerb::Keys) if server::scripts::hear(keyspace, &request.value) => Ok(Vec::new()),
         Some(MemberVerb::Keys) if *request.value == *user_tables::QUESTION => Ok(user_tables::digest(cores).into()),
         Some(MemberVerb::Keys) if *request.value == *upstream_rules::QUESTION => Ok(upstream_rules::digest(cores).into()),

@@ -7,6 +7,7 @@
 
 pub mod exchange;
 pub mod figures;
+pub(super) mod jobs;
 pub mod resolver;
 pub mod sockets;
 pub mod units;

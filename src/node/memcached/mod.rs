@@ -3,6 +3,7 @@
 //! Lives here: from a command to its reply. Not here: parsing (`protocol::text`), effects that other protocols share (`node::state`).
 
 mod dumps;
+mod jobs;
 pub mod stats;
 pub(super) mod storage;
 pub(super) mod tls;
@@ -105,8 +106,11 @@ impl MemcachedState {
                 let lines = users::figures::with_settings(lines, node.users().users());
                 let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);
                 let lines = upstreams::with_settings(lines, &node.cores.shared.services.upstreams);
+                let lines = jobs::with_settings(lines, &node.cores.shared);
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
+            "jobs" => Response::Stats(jobs::stats(&node.cores.shared.services.jobs)),
+            "conflicts" => Response::Stats(jobs::conflicts(&node.cores.shared, node.options.dump_disabled)),
             "storage" => Response::Stats(storage::stats(&node.persistence.status())),
             "upstream" => Response::Stats(upstreams::stats(&node.cores.shared.services.upstreams)),
             "items" => Response::Stats(stats::items(&node.figures())),
@@ -193,7 +197,9 @@ fn ring_stats(node: &NodeState, group: &str, rest: &[u8]) -> Response {
             Some(key) => Response::Stats(ring::stats_where(view, &node.cores, &node.options, key)),
             None => Response::error("CLIENT_ERROR usage: stats where KEY"),
         },
-        _ => Response::Stats(ring::stats_handoff(view, &node.cores)),
+        _ => {
+            Response::Stats(jobs::with_conflicts(ring::stats_handoff(view, &node.cores), &node.cores.shared.services.conflicts))
+        }
     }
 }
 

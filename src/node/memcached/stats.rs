@@ -660,6 +660,8 @@ mod tests {
         let mut expected: Vec<&str> = by_memcached.split_whitespace().chain(elsewhere.split_whitespace()).collect();
         // Shown by `CONFIG GET`.
         expected.extend(["redis_cluster", "redis_config"]);
+        // Shown by `jobs::with_settings`, which needs a running node.
+        expected.extend(["conflicts", "note"]);
         let mut hidden: Vec<&str> = hidden.collect();
         expected.sort_unstable();
         hidden.sort_unstable();

@@ -13,6 +13,7 @@ mod disk;
 #[cfg(feature = "program")]
 mod file;
 pub(super) mod help;
+pub(crate) mod jobs;
 mod mistakes;
 pub(crate) mod redis;
 pub(crate) mod scripts;
@@ -33,6 +34,7 @@ pub use self::addresses::with_port;
 pub(crate) use self::disk::{DiskOptions, Durability};
 #[cfg(feature = "program")]
 use self::file::ConfigFile;
+use self::jobs::JobSettings;
 use self::mistakes::{Mistake, conflict};
 use self::redis::RedisOptions;
 use self::scripts::ScriptOptions;
@@ -59,6 +61,7 @@ pub struct Config {
     pub(crate) disk: DiskOptions,
     pub(crate) redis: RedisOptions,
     pub(crate) scripts: ScriptOptions,
+    pub(crate) jobs: JobSettings,
     pub(crate) tls: TlsOptions,
     pub(crate) upstreams: UpstreamOptions,
     pub(crate) users: UserOptions,
@@ -307,6 +310,7 @@ impl Config {
         Ok(Self {
             disk,
             redis,
+            jobs: JobSettings::checked(values, &options)?,
             scripts: ScriptOptions::checked(values, &mut options)?,
             tls: TlsOptions::checked(values, &mut options)?,
             upstreams: UpstreamOptions::checked(values)?,
@@ -323,6 +327,7 @@ impl From<Options> for Config {
         Self {
             disk: DiskOptions::none(&options),
             redis: RedisOptions::default(),
+            jobs: JobSettings::default(),
             scripts: ScriptOptions::default(),
             tls: TlsOptions::default(),
             upstreams: UpstreamOptions::default(),
@@ -341,7 +346,8 @@ impl Options {
     /// [`Refusal`]: the first thing that is wrong, an option that only a [`Config`] holds, or text that was asked for.
     #[cfg(feature = "program")]
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
-        let refused = [&disk::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, upstreams::NAMES, users::NAMES].concat();
+        let refused =
+            [&disk::NAMES, jobs::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, upstreams::NAMES, users::NAMES].concat();
         Config::parse_without(&refused, words.into_iter().collect(), cpus).map(|config| config.options)
     }
 

@@ -347,6 +347,12 @@ pub const ROWS: &[Row] = &[
         .bounds(Number(0, 10_000_000))
         .note(", 0 for no limit")
         .doc("Items per second that each core sends to a returning or joining node."),
+    row(RING, "conflicts", Many("MODE"), "count")
+        .bounds(Form("count or reload, for all databases or for one below --databases: 4=reload"))
+        .doc("What happens to a key that both sides of a split have written. `count` keeps the later write; `reload` deletes the key, so that its next reader takes it from its source."),
+    row(RING, "note", One("TEXT"), "")
+        .bounds(Form("a line of at most 256 bytes"))
+        .doc("A text that JOB HOME shows for the keys of this node, such as the URL of the program that embeds it."),
     row(RING, "cluster_name", One("NAME"), "pbcache")
         .bounds(Form("1 to 255 printable ASCII characters without spaces, commas and slashes"))
         .doc("Name of the ring. Nodes with another name are refused."),

@@ -10,7 +10,7 @@
 use super::definitions::query_of;
 use super::server::cluster::{self, Sight};
 use super::server::{self, absent, clients, commands, config, info, persistence, slow};
-use super::{Done, RedisState, orders, refused, sample, syncs, unknown, written};
+use super::{Done, RedisState, jobs, orders, refused, sample, syncs, unknown, written};
 use crate::call::Answer;
 use crate::call::query::{Keyspace, Query, Script};
 use crate::call::server::NOT_AMONG_OTHERS;
@@ -64,6 +64,10 @@ pub(in crate::node) fn answer(
             }
             Err(refusal) => refused(&refusal),
         },
+        Some(Query::JobHome) => {
+            let homes = jobs::Homes::of(&node.options, redis);
+            on_worker(redis, question, request, move |place, words, answer| homes.answer(place, words[2], answer))
+        }
         // Compiling may take long, and so may other nodes.
         Some(Query::Script(query @ (Script::Load | Script::Flush))) => {
             let (keyspace, question) = (redis.keyspace.clone(), question.clone());
@@ -136,6 +140,7 @@ fn execute(
             answer.ok();
         }
         Query::Script(query) => server::scripts::answer(&redis.keyspace, query, &words[2..], answer)?,
+        Query::JobNames => jobs::names(&node.cores.shared.services.jobs, answer),
         Query::Time => server::time(answer),
         Query::Role => server::role(answer),
         Query::Wait => server::wait(node, &words[1..], answer)?,
@@ -150,7 +155,7 @@ fn execute(
         Query::Absent(query) => absent::answer(query, words, answer)?,
         Query::Cluster(query) => Sight::of(node, redis, None)?.answer(query, question.database, &words[2..], answer)?,
         Query::ReadMode => cluster::check_enabled(node).map(|()| answer.ok())?,
-        Query::Shutdown | Query::LoginDelay => return Err(NOT_AMONG_OTHERS.into()),
+        Query::Shutdown | Query::LoginDelay | Query::JobHome => return Err(NOT_AMONG_OTHERS.into()),
         Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample | Query::Save => {
             return Err(NOT_AMONG_OTHERS.into());
         }

@@ -32,6 +32,7 @@ mod census;
 pub mod channels;
 pub(crate) mod definitions;
 pub(super) mod dispatch;
+pub(super) mod jobs;
 pub mod keyspace;
 mod orders;
 pub mod sample;
@@ -72,6 +73,7 @@ pub struct RedisState {
     syncs: Syncs,
     cards: Arc<Cards>,
     delays: Delays,
+    notes: Arc<jobs::Notes>,
 }
 
 impl RedisState {
@@ -96,6 +98,7 @@ impl RedisState {
             syncs,
             cards,
             delays,
+            notes: Arc::default(),
         }
     }
 }

@@ -97,6 +97,9 @@ pub(super) fn execute_routed(
     output: &mut Buffer,
 ) -> Outcome {
     let place = match context.shard.cluster.is_some() {
+        false if context.shard.engine.is_job_apart(command) && waits_for_job(client, requester, command, context) => {
+            return Outcome::Blocked;
+        }
         false => context.shard.route(command.key.hash),
         true => match place_in_ring(client, requester, command, framing, context) {
             ControlFlow::Continue(place) => place,
@@ -206,6 +209,13 @@ fn wait_for_load(
         Admission::Refused => client.answer(framing, command.key.bytes, &Reply::Error(Error::Line(UPSTREAM_AWAY)), output),
     }
     Some(Outcome::Done)
+}
+
+/// Whether a long job of a lone node is still to run. Its copy of the key must have what this connection has written before.
+#[cold]
+fn waits_for_job(client: &ClientState, requester: &Requester<'_>, command: &Command<'_>, context: &Context) -> bool {
+    let connection = u64::from(context.shard.id.0) << 32 | u64::from(requester.id);
+    !client.replies.is_empty() || context.shard.engine.waits_for_job(command, connection)
 }
 
 /// A command was `Busy`: it waits, unless only later pushes are in its way.

@@ -305,6 +305,7 @@ impl Transactions {
         images
             .iter_mut()
             .for_each(|(place, images)| (images.database, images.now_ms) = (databases.number_of(*place), now.unix_ms));
+        images.values_mut().for_each(|images| images.jobs = Some(self.cores.shared.services.jobs.clone()));
         let mut answer = Vec::new();
         let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };
         let calls = batch::calls(&batch.bytes);

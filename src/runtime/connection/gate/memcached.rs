@@ -158,7 +158,7 @@ fn allows_control(passage: &Passage<'_, '_>, account: &Account, control: &Contro
     let command = match *control {
         Control::FlushAll { .. } => "flushall",
         Control::Stats { group } => match first_words(group) {
-            [b"cachedump", _] | [b"detail", b"dump"] => "keys",
+            [b"cachedump", _] | [b"conflicts", _] | [b"detail", b"dump"] => "keys",
             [b"detail", _] => "config|set",
             [b"reset", _] => "config|resetstat",
             [b"conns", _] => "client|list",

@@ -1,0 +1,64 @@
+//! `stats jobs` and `stats conflicts`.
+//!
+//! Lives here: their lines. Not here: the counting (`call::jobs`, `cluster::conflicts`).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::stats::uri_encode;
+use crate::call::jobs::Jobs;
+use crate::cluster::{Conflict, Conflicts};
+use crate::node::control::figures::Lines;
+use crate::runtime::mesh::Shared;
+
+/// `stats jobs`.
+pub(super) fn stats(jobs: &Jobs) -> Lines {
+    let mut lines = vec![("jobs".into(), jobs.list().count().to_string())];
+    for (job, counts) in jobs.list() {
+        lines.extend(counts.counters().map(|(name, _, count)| (format!("{job}:{name}"), count.to_string())));
+        lines.push((format!("{job}:longest_us"), counts.longest_us.load(Relaxed).to_string()));
+    }
+    lines
+}
+
+/// Completes `stats handoff`.
+pub(super) fn with_conflicts(mut lines: Lines, conflicts: &Conflicts) -> Lines {
+    lines.extend(conflicts.counts().map(|(name, _, count)| (name.into(), count.to_string())));
+    lines
+}
+
+/// `stats conflicts`: the counts, then the latest keys, the newest first.
+pub(super) fn conflicts(shared: &Shared, hides_keys: bool) -> Lines {
+    let conflicts = &shared.services.conflicts;
+    let mut lines = with_conflicts(Lines::new(), conflicts);
+    for (index, Conflict { place, name, node, unix_ms, has_won }) in conflicts.latest().into_iter().enumerate() {
+        let mut put = |field: &str, value: String| lines.push((format!("{index}:{field}"), value));
+        if !hides_keys {
+            put("key", word_of(&name));
+        }
+        put("database", shared.databases.number_of(place).to_string());
+        put("time", (unix_ms / 1000).to_string());
+        put("node", node);
+        put("winner", if has_won { "here" } else { "there" }.into());
+    }
+    lines
+}
+
+/// Completes `stats settings`.
+pub(super) fn with_settings(mut lines: Lines, shared: &Shared) -> Lines {
+    let (databases, services) = (&shared.databases, &shared.services);
+    let reloaded = (0..databases.count).filter(|&number| services.conflicts.reloads(databases.place_of(number)));
+    let conflicts = match reloaded.map(|number| format!("{number}=reload")).collect::<Vec<_>>() {
+        words if words.is_empty() => "count".into(),
+        words if words.len() == usize::from(databases.count) => "reload".into(),
+        words => words.join(","),
+    };
+    let note = services.note.get().filter(|note| !note.is_empty()).map_or("none".into(), |note| note.replace(' ', "%20"));
+    lines.extend([("pbcache_conflicts".into(), conflicts), ("pbcache_note".into(), note)]);
+    lines
+}
+
+fn word_of(key: &[u8]) -> String {
+    let mut word = Vec::new();
+    uri_encode(key, &mut word);
+    String::from_utf8_lossy(&word).into()
+}

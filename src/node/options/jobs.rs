@@ -1,0 +1,58 @@
+//! The jobs of a node, its `--note`, and `--conflicts`.
+//!
+//! Lives here: their values. Not here: names and bounds (`table`), their effect (`call::jobs`, `cluster::conflicts`).
+
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use super::Options;
+use super::mistakes::{Mistake, wrong};
+use super::values::Values;
+use crate::call::jobs::NamedJob;
+use crate::runtime::mesh::Shared;
+
+/// The options that only a [`Config`](super::Config) holds.
+pub(super) const NAMES: &[&str] = &["note", "conflicts"];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct JobSettings {
+    /// Those of the program that embeds the node.
+    pub jobs: Vec<NamedJob>,
+    note: String,
+    /// The numbers of the databases whose keys are deleted after a conflict.
+    reloaded: Vec<u8>,
+}
+
+impl JobSettings {
+    pub(super) fn checked(values: &Values<'_>, options: &Options) -> Result<Self, Mistake> {
+        let note = values.text("note").unwrap_or_default();
+        if note.len() > NOTE_BYTES_MAX || note.contains(char::is_control) {
+            return Err(wrong("note", note));
+        }
+        let (mut by_default, mut by_number) = (false, vec![None; options.databases.into()]);
+        for word in values.list("conflicts") {
+            let (number, mode) = word.split_once('=').map_or((None, word), |(number, mode)| (Some(number), mode));
+            if !["count", "reload"].contains(&mode) {
+                return Err(wrong("conflicts", word));
+            }
+            match number.map(|number| by_number.get_mut(number.parse::<usize>().ok()?)) {
+                None => by_default = mode == "reload",
+                Some(Some(reloads)) => *reloads = Some(mode == "reload"),
+                Some(None) => return Err(wrong("conflicts", word)),
+            }
+        }
+        let reloaded = (0..options.databases).filter(|&number| by_number[usize::from(number)].unwrap_or(by_default)).collect();
+        Ok(Self { jobs: Vec::new(), note: note.into(), reloaded })
+    }
+
+    /// Gives them to the cores of a node.
+    pub(crate) fn apply(&self, shared: &Shared, options: &Options) {
+        static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+        shared.services.jobs.install(&self.jobs, || STARTED.elapsed().as_micros() as u64);
+        shared.services.note.get_or_init(|| self.note.clone());
+        let places = self.reloaded.iter().map(|&number| shared.databases.place_of(number)).collect();
+        shared.services.conflicts.configure(places, options.dump_disabled);
+    }
+}
+
+const NOTE_BYTES_MAX: usize = 256;
