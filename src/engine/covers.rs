@@ -212,7 +212,7 @@ impl Engine {
         self.note_cover(tombstone.bytes, version);
         self.cover(record, version);
         self.covers.deleted_count += 1;
-        self.overtake_loads();
+        self.overtake_loads_of(tombstone.hash);
         self.listeners.invalidate_record(record);
         if self.near.is_on() {
             self.tell_readers_of(tombstone.hash, 0..=u64::MAX);

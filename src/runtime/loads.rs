@@ -100,13 +100,24 @@ impl Core {
         self.start_loads(loading);
         let mut answers = std::mem::take(&mut loading.late);
         let Context { shard, now, at, mesh, .. } = &mut self.context;
-        loads::answer(shard, *now, *at, &mut |asker, output| answers.push_back((asker, std::mem::take(output))));
+        let may_tell_writes = (shard.cluster.is_none() && !answers.is_empty())
+            | loads::answer(shard, *now, *at, &mut |asker, output| answers.push_back((asker, std::mem::take(output))));
         shard.engine.take_load_counts(|rule, counts| mesh.shared.services.upstreams.count_reads(rule, counts));
         let any = !answers.is_empty();
+        // With `--durability always`, a write that has waited for its turn is answered when all that this core has logged is durable.
+        let position = if may_tell_writes && shard.engine.holds_answers() { shard.engine.journal_position() } else { 0 };
+        let is_unsynced = position > shard.engine.durable_position();
         for (asker, mut answer) in answers {
+            if is_unsynced {
+                let is_here = asker.core == self.id();
+                self.hold_for_ring(
+                    if is_here { Origin::Connection(asker.ticket) } else { Origin::Core(asker.core, asker.ticket) },
+                    position,
+                );
+            }
             if asker.core == self.id() {
                 self.place(asker.ticket, ReplyBytes::Carried(Box::new(answer)));
-            } else if !self.context.mesh.reply_marked(asker.core, asker.ticket, &mut answer, false) {
+            } else if !self.context.mesh.reply_marked(asker.core, asker.ticket, &mut answer, is_unsynced) {
                 loading.late.push_back((asker, answer));
             }
         }

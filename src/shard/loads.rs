@@ -41,27 +41,33 @@ pub(crate) fn store(shard: &mut Shard, key: &[u8], now: Timestamp, at: Monotonic
     shard.engine.store_loaded(key, true, now, at) != Storing::Busy
 }
 
-/// Gives each answer that is known to `deliver`, which empties its buffer.
-pub(crate) fn answer(shard: &mut Shard, now: Timestamp, at: Monotonic, deliver: &mut dyn FnMut(Asker, &mut Buffer)) {
+/// Gives each answer that is known to `deliver`, which empties its buffer. Returns whether some may be those of writes.
+pub(crate) fn answer(shard: &mut Shard, now: Timestamp, at: Monotonic, deliver: &mut dyn FnMut(Asker, &mut Buffer)) -> bool {
     shard.engine.expire_loads(at);
     for mut ended in shard.engine.take_ended() {
         answer_waiters(shard, &mut ended, now, deliver);
     }
-    for key in shard.engine.take_due_queues() {
-        replay(shard, &key, (now, at), deliver);
+    let keys = shard.engine.take_due_queues();
+    for key in &keys {
+        replay(shard, key, (now, at), deliver);
     }
+    !keys.is_empty()
 }
 
 fn answer_waiters(shard: &mut Shard, ended: &mut Ended, now: Timestamp, deliver: &mut dyn FnMut(Asker, &mut Buffer)) {
-    let mut output = Buffer::default();
+    let (mut output, mut copied_bytes) = (Buffer::default(), 0);
     for waiter in std::mem::take(&mut ended.waiters) {
         let request = waiter.request();
         // It has missed, whatever it gets now.
         shard.counters.record(&request.command.verb, &Reply::NotFound);
         if let Some(head) = Head::from_bytes(&request.asker.head) {
-            let reply = shard.engine.answer_waiter(ended, &waiter, now);
+            let reply = match copied_bytes < COPIED_BYTES_MAX {
+                true => shard.engine.answer_waiter(ended, &waiter, now),
+                false => Reply::Error(Error::Line(CROWDED)),
+            };
             protocol::encode(&Framing { head, words: request.words }, request.command.key.bytes, &reply, &mut output);
         }
+        copied_bytes += output.bytes.len();
         deliver(request.asker, &mut output);
     }
 }
@@ -123,3 +129,7 @@ fn packed_hash(fields: &[(Vec<u8>, Vec<u8>)], registry: &Registry) -> Option<Vec
         }
     })
 }
+
+/// Bytes of the answers to one load, which are all made at once. Long strings are shared and do not count: long hashes do.
+const COPIED_BYTES_MAX: usize = 128 << 20;
+const CROWDED: &str = "BUSY too many clients have waited for this long value; try again";

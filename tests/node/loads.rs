@@ -3,6 +3,8 @@
 //! Lives here: what loads, what a waiting read sees, and the life of a value, on one core, on four, and on the other I/O back end.
 //! Not here: the sources themselves, exact times and the laws (`simulation`), rings (`cluster`).
 
+use pbcache::upstream::{Failure, Loaded, Upstream};
+
 use crate::asking;
 use crate::folder::until;
 use crate::mock_upstream::MockUpstream;
@@ -77,6 +79,7 @@ fn a_write_does_not_wait_for_a_load_and_the_load_does_not_show_after_it() {
             ("SET @ x\r\nDEL @", "+OK\r\n:1"),
             ("MULTI\r\nDEL @ a b c d\r\nEXEC", "+OK\r\n+QUEUED\r\n*1\r\n:0"),
             ("EVAL \"return redis.call('del',KEYS[1])\" 1 @", ":0"),
+            ("RECORD DEL @", "+OK"),
             ("FLUSHDB", "+OK"),
             ("FLUSHALL", "+OK"),
         ];
@@ -191,6 +194,29 @@ fn an_absence_is_remembered_until_a_delete() {
 }
 
 #[test]
+fn the_delete_of_a_record_ends_its_loads_and_absences_and_no_others() {
+    in_each_way("", |server, mock| {
+        let (mut reader, mut resp) = (redis(server), redis(server));
+        resp.ask("MGET u:{r}absent u:{s}absent\r\n", "*2\r\n$-1\r\n$-1\r\n");
+        ["u:{r}absent", "u:{s}absent", "u:{r}held", "u:{s}held"].iter().for_each(|key| mock.put(key, "1"));
+        mock.close_gate();
+        reader.send("MGET u:{r}held u:{s}held\r\n");
+        ["u:{r}held", "u:{s}held"].iter().for_each(|key| mock.await_count("GET", key, 1));
+        resp.ask("RECORD DEL r\r\n", "+OK\r\n");
+        // Behind the sweep, nothing but the table of loads knows of the delete.
+        until(|| {
+            resp.send("INFO stats\r\nECHO end\r\n");
+            resp.lines_until("end").contains(&"records_unswept:0".to_string())
+        });
+        mock.open_gate();
+        reader.expect("*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
+        resp.ask("EXISTS u:{r}held\r\nEXISTS u:{s}held\r\n", ":0\r\n:1\r\n");
+        resp.ask("MGET u:{r}absent u:{s}absent\r\n", "*2\r\n$1\r\n1\r\n$-1\r\n");
+        until(|| server.connect().stat("upstream", "0:reads_absent") == "1");
+    });
+}
+
+#[test]
 fn readers_of_a_long_value_share_one_load_and_may_vanish() {
     in_each_way("", |server, mock| {
         let value = "v".repeat(300_000);
@@ -208,6 +234,28 @@ fn readers_of_a_long_value_share_one_load_and_may_vanish() {
         others.iter_mut().for_each(|other| other.ask("mg k v\r\n", "VA 1\r\n1\r\n"));
         assert_eq!(mock.calls().len(), 1);
     });
+}
+
+#[test]
+fn a_program_gets_loaded_values_and_records_and_tells_a_failure_from_a_miss() {
+    struct Source;
+    impl Upstream for Source {
+        fn load(&self, keys: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
+            match keys[0] {
+                b"u:value" => found(0, Loaded::Value { bytes: b"v".into(), client_flags: 7, ttl_s: None }),
+                b"u:record" => found(0, Loaded::Record(vec![(b"f".into(), b"v".into())], None)),
+                b"u:absent" => found(0, Loaded::Absent),
+                _ => return Err(Failure::away("planted")),
+            }
+            Ok(())
+        }
+    }
+    let node = pbcache::Node::builder().upstream("u:/timeout_ms=4000", Source).start().unwrap();
+    let cache = node.client();
+    assert!(cache.get("u:value").wait().unwrap().is_some());
+    assert!(cache.get("u:absent").wait().unwrap().is_none());
+    assert_eq!(cache.get("u:failing").wait().err(), Some(pbcache::Error::UpstreamAway));
+    assert_eq!(cache.call(["HLEN", "u:record"]).wait(), Ok(pbcache::Reply::Integer(1)));
 }
 
 #[test]

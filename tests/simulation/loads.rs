@@ -360,6 +360,22 @@ fn a_record_is_a_hash_whose_life_a_write_keeps() {
 }
 
 #[test]
+fn a_write_that_builds_on_the_value_of_a_written_upstream_waits_for_it() {
+    for redundancy in [1, 2] {
+        let mut stage = Stage::new(plan_of(vec![1; 3], redundancy, None), 1, "k/write=through/absent=0", None);
+        stage.put("k", "10");
+        stage.source.insert("kf".into(), None);
+        let numbers = [0, 1, 2].map(|node| stage.send(node, "incr k 1\r\n"));
+        let mut sums = numbers.map(|number| stage.answer_of(number));
+        sums.sort();
+        assert_eq!((sums, stage.calls_count), (["11", "12", "13"].map(String::from), 1));
+        assert_eq!(stage.ask(0, "add ka 0 0 1\r\n1\r\n"), "STORED");
+        assert!(stage.ask(1, "add kf 0 0 1\r\n1\r\n").starts_with("SERVER_ERROR UPSTREAMAWAY "));
+        assert_eq!((stage.ask(2, "set kf 0 0 1\r\n1\r\n").as_str(), stage.calls_count), ("STORED", 3));
+    }
+}
+
+#[test]
 fn beyond_the_bound_of_a_connection_a_read_is_a_miss_at_once() {
     let mut stage = Stage::small("k/timeout_ms=4000");
     stage.put("k", "1");

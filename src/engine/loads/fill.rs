@@ -227,7 +227,7 @@ impl Engine {
             Some(exptime) => (exptime.expiry(now), 0),
             None => (Expiry(now.0.saturating_add(life_s)), rule.stale_s.max(rule.stale_if_away_s).min(item::GRACE_S_MAX)),
         };
-        let is_long = kind == Some(Kind::STRING) && bytes.len() > limits::COPIED_VALUE_BYTES_MAX;
+        let is_long = kind == Some(Kind::STRING) && bytes.len() > limits::INLINE_VALUE_BYTES_MAX;
         let body = if is_long { self.body_with(&bytes) } else { None };
         if body.is_some() {
             bytes = Vec::new();

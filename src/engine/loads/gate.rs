@@ -252,6 +252,8 @@ impl Engine {
                 Some(spec) if matches!(spec.name, "job|run" | "job|read") => Need::Change,
                 Some(spec) if VALUE_GROUPS.contains(&spec.group) && call.writes => change,
                 Some(spec) if VALUE_GROUPS.contains(&spec.group) => Need::Show,
+                // A job runs on the value, whether or not its writes go to the upstream.
+                Some(spec) if spec.name.starts_with("job|") => Need::Change,
                 Some(_) => Need::Order,
                 None => Need::Nothing,
             },

@@ -193,11 +193,18 @@ impl Engine {
         #[cold]
         #[inline(never)]
         fn overtake(loads: &mut Loads, key: &[u8]) {
-            loads.overtake(key);
+            if loads.rule_of(key).is_some() {
+                loads.overtake(key);
+            }
         }
         if let Some(loads) = &mut self.loads {
             overtake(loads, key);
         }
+    }
+
+    /// The keys of the record with this routing hash are deleted.
+    pub(super) fn overtake_loads_of(&mut self, hash: u64) {
+        self.loads.iter_mut().for_each(|loads| loads.table.overtake_tag(hash));
     }
 
     /// Keys are deleted that nobody can name one by one: no load under way is stored, and no absence is remembered.

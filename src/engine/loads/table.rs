@@ -15,6 +15,7 @@ use ahash::RandomState;
 
 use super::fill::Fill;
 use super::waiter::{Request, Waiter};
+use crate::key::Key;
 use crate::limits;
 use crate::time::{Exptime, Monotonic};
 use crate::version::Version;
@@ -71,9 +72,9 @@ pub(super) struct Table {
     /// Keys whose queues may go on.
     due: Vec<Box<[u8]>>,
     tally: Tally,
-    /// By a secret hash of the key, and the same hashes in the order of their coming.
-    endings: HashMap<u64, Ending, RandomState>,
-    endings_order: VecDeque<(u64, Version)>,
+    /// By the routing hash and a secret hash of the key, and the same hashes in the order of their coming.
+    endings: BTreeMap<(u64, u64), Ending>,
+    endings_order: VecDeque<((u64, u64), Version)>,
 }
 
 /// The waiters of loads and queues together.
@@ -153,7 +154,17 @@ impl Table {
             self.current.remove(key);
         }
         if !self.endings.is_empty() {
-            self.endings.remove(&self.endings.hasher().hash_one(key));
+            self.endings.remove(&self.hashes_of(key));
+        }
+    }
+
+    /// The same for all keys with a routing hash. O(loads).
+    pub fn overtake_tag(&mut self, hash: u64) {
+        if !self.current.is_empty() {
+            self.current.retain(|key, _| Key::new(key).hash != hash);
+        }
+        while let Some((&hashes, _)) = self.endings.range((hash, 0)..=(hash, u64::MAX)).next() {
+            self.endings.remove(&hashes);
         }
     }
 
@@ -292,14 +303,18 @@ impl Table {
             }
             self.endings_order.pop_front();
         }
-        let hash = self.endings.hasher().hash_one(key);
+        let hash = self.hashes_of(key);
         self.endings.insert(hash, ending);
         self.endings_order.push_back((hash, ending.version));
     }
 
     /// How the last load of a key has ended, unless the key was written or flushed since.
     pub fn ending(&self, key: &[u8], fence: Version) -> Option<Ending> {
-        self.endings.get(&self.endings.hasher().hash_one(key)).copied().filter(|ending| ending.version >= fence)
+        self.endings.get(&self.hashes_of(key)).copied().filter(|ending| ending.version >= fence)
+    }
+
+    fn hashes_of(&self, key: &[u8]) -> (u64, u64) {
+        (Key::new(key).hash, self.current.hasher().hash_one(key))
     }
 }
 
@@ -310,7 +325,7 @@ const WAITERS_MAX: usize = limits::PEER_OPERATIONS_MAX / 2;
 const WAITERS_BYTES_MAX: usize = limits::PEER_OPERATIONS_BYTES_MAX / 2;
 /// The same of one connection: half of the window of a link stays free. A client's own bound is lower.
 const CONNECTION_WAITERS_MAX: u32 = limits::PEER_WINDOW / 2;
-/// Absences that one core remembers: about 4 MB.
+/// Absences that one core remembers: about 5 MB.
 const ENDINGS_MAX: usize = 50_000;
 /// Least time between two looks at all deadlines.
 const EXPIRY_PAUSE_MS: u64 = 5;

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use super::{IOS, PATIENCE, Redis, Site, until};
+use crate::mock_upstream::MockUpstream;
 use crate::server::{Server, command, free_port};
 use crate::skip;
 
@@ -93,6 +94,33 @@ fn transactions_waiters_and_quiet_stores_wait_but_other_readers_do_not() {
             memcached.expect("MN\r\n");
         }
     }
+}
+
+#[test]
+fn a_write_that_has_waited_for_a_load_waits_for_the_disk_and_a_loaded_value_keeps_its_life() {
+    let (site, mock) = (Site::new(), MockUpstream::start());
+    let options =
+        format!("--durability always --cores 2 --upstream {}", mock.option("u:/ttl=1000/stale=50000/timeout_ms=4000"));
+    let server = site.start(&options);
+    let [mut writer, mut witness] = [&server; 2].map(Redis::connect);
+    mock.put("u:kept", "1");
+    assert_eq!(writer.ask("GET u:kept"), "1");
+    // The same core syncs behind the load.
+    writer.ask("SET {u:kept} 1");
+    for key in ["u:a", "u:b", "u:c", "u:d"] {
+        let commands = format!("GET {key}; INCR {key}");
+        mock.put(key, "1");
+        mock.close_gate();
+        writer.send(&commands);
+        mock.await_count("GET", key, 1);
+        hang(&site, || mock.open_gate());
+        assert!(is_silent(writer.0.get_ref(), &mut witness), "{commands} was answered");
+        site.switch("hang", false);
+        assert_eq!(writer.answers_to(&commands).unwrap(), "1; 2");
+    }
+    drop(server);
+    let life_s: u32 = Redis::connect(&site.start(&options)).ask("TTL u:kept").parse().unwrap();
+    assert!((700..=1000).contains(&life_s), "{life_s}");
 }
 
 #[test]
