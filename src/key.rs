@@ -33,8 +33,12 @@
 //!   with a hash tag   | 0 | 127 | 255 | name           without   | 0 | 127 | 255 | { | name | } |
 //! ```
 //!
+//! The keys of a pinned database have one of 4,096 hash tags in front of the name: see `flocks`.
+//!
 //! Lives here: hashing and the arithmetic of places. Not here: who owns a bucket (`ring`), where an item lies (`engine`).
 //! Hash tags follow the Redis Cluster specification, *Hash tags*.
+
+pub(crate) mod flocks;
 
 use arrayvec::ArrayVec;
 use base64::Engine as _;
@@ -77,7 +81,8 @@ pub enum Encoding {
     /// They are its text in a URI: `%41` is `A` (RFC 3986 section 2.1).
     Percent,
     /// They are its name in the database of Redis clients at this place, 1 to 239: what stands in front of it is told above. Place 0 is what
-    /// all doors share: only names that are stored escaped have this encoding there.
+    /// all doors share: only names that are stored escaped have this encoding there. From 241 on, they are the base64 text of a name in a
+    /// pinned database.
     Database(u8),
 }
 
@@ -88,6 +93,7 @@ impl Encoding {
             0 => Some(Self::Plain),
             1 => Some(Self::Base64),
             2 => Some(Self::Percent),
+            3..=12 => Some(Self::Database(byte - 3 + BASE64_FIRST)),
             byte => byte.checked_sub(DATABASES_BYTE).filter(|&number| number > 0).map(Self::Database),
         }
     }
@@ -99,6 +105,7 @@ impl Encoding {
             Self::Plain | Self::Database(0) => 0,
             Self::Base64 => 1,
             Self::Percent => 2,
+            Self::Database(number @ BASE64_FIRST..=BASE64_LAST) => number - BASE64_FIRST + 3,
             Self::Database(number) => DATABASES_BYTE + number,
         }
     }
@@ -184,6 +191,11 @@ impl<'a> Key<'a> {
         }
     }
 
+    /// The key of the same base64 text in the pinned database at this place.
+    pub(crate) fn base64_in(&self, place: u8) -> Option<Self> {
+        Self::from_text(self.bytes, Encoding::Database(place - flocks::PLACE_FIRST + BASE64_FIRST))
+    }
+
     fn from_text(text: &'a [u8], encoding: Encoding) -> Option<Self> {
         let key = Self { bytes: text, hash: 0, encoding, has_hash_tag: false };
         let mut buffer = KeyBuffer::new();
@@ -221,6 +233,12 @@ impl<'a> Key<'a> {
                 store_name(&name, buffer)?;
             }
             Encoding::Database(0) => store_name(self.bytes, buffer)?,
+            Encoding::Database(place @ flocks::PLACE_FIRST..=flocks::PLACE_LAST) => store_pinned(place, self.bytes, buffer)?,
+            Encoding::Database(number @ BASE64_FIRST..=BASE64_LAST) => {
+                let mut bytes = [0; KEY_BYTES_MAX];
+                let count = STANDARD.decode_slice(self.bytes, &mut bytes).ok()?;
+                store_pinned(number - BASE64_FIRST + flocks::PLACE_FIRST, &bytes[..count], buffer)?;
+            }
             Encoding::Database(number) => {
                 buffer.try_extend_from_slice(&[0, number]).ok()?;
                 if number >= TOGETHER {
@@ -261,6 +279,7 @@ pub fn database_of(key: &[u8]) -> (u8, &[u8]) {
         [0, place @ 1..DATABASES_MAX, name @ ..] | [0, place @ TOGETHER..PLACES_END, b'{', _, b'}', name @ ..] => {
             (*place, name)
         }
+        [0, place, b'{', _, _, _, b'}', name @ ..] if flocks::is_pinned(*place) => (*place, name),
         [0, ..] => (0, unescaped(key)),
         key => (0, key),
     }
@@ -301,6 +320,11 @@ fn store_name(name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
     pieces.iter().try_for_each(|piece| buffer.try_extend_from_slice(piece).ok())
 }
 
+/// Writes a name of the pinned database at this place to `buffer` as it is stored. `None` if it is too long.
+fn store_pinned(place: u8, name: &[u8], buffer: &mut KeyBuffer) -> Option<()> {
+    buffer.try_extend_from_slice(&flocks::head(place, name)).and_then(|()| buffer.try_extend_from_slice(name)).ok()
+}
+
 /// What a Redis client is told of a name that no key can have.
 pub const NAME_REFUSED: &str = "ERR a key has 2048 bytes at most";
 /// The databases at places from here on have all their keys at one place of the ring, so on one core.
@@ -310,6 +334,10 @@ const PLACES_END: u8 = TOGETHER + DATABASES_MAX;
 /// Stands in front of a name of database 0 that would be read as another key. No database has the place 127.
 const ESCAPE: [u8; 3] = [0, 127, 255];
 const _: () = assert!(RESP_KEY_BYTES_MAX + ESCAPE.len() + 2 <= ITEM_KEY_BYTES_MAX);
+const _: () = assert!(RESP_KEY_BYTES_MAX + flocks::HEAD_BYTES <= ITEM_KEY_BYTES_MAX && DATABASES_MAX < flocks::PLACE_FIRST);
+/// The numbers of `Encoding::Database` for base64 text in the pinned databases: a public enum cannot get a variant.
+const BASE64_FIRST: u8 = 241;
+const BASE64_LAST: u8 = BASE64_FIRST + flocks::NUMBER_MAX - 1;
 /// What the place of a database is added to where it travels.
 const DATABASES_BYTE: u8 = 16;
 const _: () = assert!(TOGETHER as usize + DATABASES_MAX as usize + DATABASES_BYTE as usize <= 256 && DATABASES_MAX < b'{');

@@ -14,7 +14,7 @@ pub const KEY_BYTES_MAX: usize = 250;
 pub const RESP_KEY_BYTES_MAX: usize = 2048;
 
 /// Longest key that an item has, in bytes: that of a Redis client, behind the place of its database and perhaps a hash tag.
-pub const ITEM_KEY_BYTES_MAX: usize = RESP_KEY_BYTES_MAX + 5;
+pub const ITEM_KEY_BYTES_MAX: usize = RESP_KEY_BYTES_MAX + 7;
 
 /// Databases that Redis clients may choose from, at most. The place of each is a part of its keys, and has one bit for whether they lie
 /// together; Redis itself starts with 16.

@@ -5,7 +5,7 @@
 //!   place:    0  1  2  3         -->          2  1  0  3        a place is a part of each key, and never changes
 //! ```
 //!
-//! A database whose keys lie together (`--database N=together`) has a place from 128 on: see `key`. Whether a place is kept, that is never
+//! A database whose keys lie together (`--database N=together`) has a place from 128 on, a pinned one from 113 on: see `key`. Whether a place is kept, that is never
 //! evicted, its cores are told here.
 //!
 //! Lives here: which number stands for which place. Not here: who is told that they are exchanged (`node::redis::transactions`).
@@ -13,7 +13,8 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
-use crate::key::TOGETHER;
+use super::pinned::Pinned;
+use crate::key::{TOGETHER, flocks};
 use crate::limits::DATABASES_MAX;
 
 /// Numbers and places, for all cores of a node.
@@ -26,6 +27,7 @@ pub struct Databases {
     pub(crate) count: u8,
     /// `--redis_cluster`.
     is_cluster: bool,
+    pub(crate) pinned: Pinned,
 }
 
 /// What a database is for, beside caching: `--database`.
@@ -58,7 +60,7 @@ impl Databases {
             places[number] = AtomicU8::new(number as u8);
             number += 1;
         }
-        Self { places, kept: [false; COUNT_MAX], count: super::DATABASES_USUAL, is_cluster: false }
+        Self { places, kept: [false; COUNT_MAX], count: super::DATABASES_USUAL, is_cluster: false, pinned: Pinned::NONE }
     }
 
     /// The same, but these numbers stand for databases with properties. They are below `limits::DATABASES_MAX`, and 0 is not together.
@@ -71,6 +73,20 @@ impl Databases {
             databases.kept[usize::from(place)] = is_kept;
         }
         databases
+    }
+
+    /// The same, with these databases at the places of pinned ones.
+    pub(crate) fn with_pinned(mut self, pinned: Pinned) -> Self {
+        for number in pinned.numbers() {
+            self.kept.swap(usize::from(number), usize::from(flocks::place_of(number)));
+            self.places[usize::from(number)] = AtomicU8::new(flocks::place_of(number));
+        }
+        Self { pinned, ..self }
+    }
+
+    /// Whether a number stands for a pinned database. It never stands for another one: pins and prefixes name it.
+    pub(crate) fn is_pinned(&self, number: u8) -> bool {
+        flocks::is_pinned(self.place_of(number))
     }
 
     /// The same, with database 0 shown as the slots of a cluster or not.

@@ -27,7 +27,7 @@ use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Pass
 use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, loads, readers, reads, refuse, replicate};
+use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, loads, outsiders, readers, reads, refuse, replicate};
 use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
 use crate::limits;
@@ -45,6 +45,8 @@ enum Direction {
     Node(LinkId),
     /// Something must become known first, or a lease must end.
     Later,
+    /// A pin allows only nodes that are away.
+    Nobody,
 }
 
 /// What came of an execution.
@@ -208,13 +210,14 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
             Direction::Node(link) => forward::send(turn, id, link),
             Direction::Me if core == turn.core => coordinate(turn, id),
             Direction::Me => move_to(turn, id, core),
+            Direction::Nobody => outsiders::fail(turn, id),
         },
     }
 }
 
 #[inline(always)]
 fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
-    if hops >= HOPS_MAX && turn.cluster.view.me_index.is_some() {
+    if hops >= HOPS_MAX && turn.cluster.view.me_index.is_some() && !outsiders::forwards_anyway(turn, hash) {
         return Direction::Me;
     }
     let (bucket, buckets, at) = (turn.bucket_of(hash), turn.buckets(), turn.at);
@@ -258,8 +261,11 @@ fn direct_by_ranking(turn: &mut Turn<'_>, hash: u64) -> Direction {
             Reach::Away => waits_until = waits_until.max(leases.granted_until(node)),
         }
     }
+    if outsiders::is_outside(turn, hash) {
+        return Direction::Nobody;
+    }
     // A node that only routes waits until one of those that serve is back.
-    if view.me_index.is_some() { Direction::Me } else { Direction::Later }
+    if turn.cluster.view.me_index.is_some() { Direction::Me } else { Direction::Later }
 }
 
 /// Gives a request to another core of this node, where its key lives. The answer comes back here: what came behind it waits for it.

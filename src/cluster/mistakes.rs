@@ -167,4 +167,10 @@ pub enum Mistake {
     /// Every job is sent again when its node goes away.
     #[cfg(feature = "planted_faults")]
     JobRepeated,
+    /// A pin serves as soon as it is asked for. The simulator plants it where it makes views.
+    #[cfg(feature = "planted_faults")]
+    PinsAtOnce,
+    /// A node that a pin shuts out stands in for the pin's nodes.
+    #[cfg(feature = "planted_faults")]
+    OutsiderStandsIn,
 }

@@ -102,7 +102,8 @@ fn probe(turn: &mut Turn<'_>, node: PeerId, item_bytes: u32) {
     }
     // A key of this core's part of the ring needs no link of its own.
     let mut names = (0..NAMES_TRIED_MAX).map(|number| format!("{PROBE_KEY}:{number}"));
-    let name = names.find(|name| turn.routes.core_of(routing_hash(name.as_bytes())) == turn.core);
+    let is_fit = |hash: u64| turn.routes.core_of(hash) == turn.core && !turn.cluster.view.shuts_out(node, turn.bucket_of(hash));
+    let name = names.find(|name| is_fit(routing_hash(name.as_bytes())));
     let key = Key::new(name.as_deref().unwrap_or(PROBE_KEY).as_bytes());
     let Some(link) = turn.reach(node, key.hash).link() else { return };
     let links = &turn.cluster.links;

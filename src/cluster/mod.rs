@@ -19,6 +19,7 @@
 //!   the ring       switch        a new view                         progress      nodes that have taken it over
 //!                  handoff/      hints and transfers                repair        anti-entropy
 //!                  flush         flush_all, in two rounds           drain         a planned stop
+//!                  outsiders     nodes that a pin shuts out
 //!   splits         conflicts     keys that both sides wrote         reload        their deletes
 //!   the disk       ledger        hints that outlive a restart       notes         their bytes
 //!                  kept          versions that nobody sends again   confirmations responses that wait for a sync
@@ -97,6 +98,7 @@ mod notes;
 mod operations;
 mod origin;
 mod output;
+mod outsiders;
 pub mod progress;
 mod readers;
 mod reads;

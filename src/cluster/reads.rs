@@ -85,7 +85,7 @@ pub(super) fn choose_peers(
     let Cluster { cache, view, links: table, leases, operations, .. } = &mut *turn.cluster;
     let owners = view.owners(cache, bucket);
     let mut links = ArrayVec::<(PeerId, LinkId), READ_PEERS_MAX>::new();
-    for node in view.ranking(bucket).filter(|&node| node != me).take(READ_PEERS_MAX) {
+    for node in view.ranking_of_all(bucket).filter(|&node| node != me).take(READ_PEERS_MAX) {
         match table.reach(node, hash, buckets, at) {
             Reach::Away => {}
             Reach::Unknown => {

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::membership::changes::{self, Layouts};
 use crate::membership::table::{Record, Table};
-use crate::placement::{Layout, Member, NodeId, NodeIndex, OwnersCache, REDUNDANCY_MAX, Ring, RingError, ViewId};
+use crate::placement::{Layout, Member, NodeId, NodeIndex, OwnersCache, Pin, REDUNDANCY_MAX, Ring, RingError, ViewId};
 
 old_paths!(cluster::view);
 
@@ -117,7 +117,7 @@ impl Plan {
         Self { entries, buckets, redundancy, redundancy_next: redundancy, serving, target: None }
     }
 
-    /// What follows from a table for one of its nodes.
+    /// What follows from a table for one of its nodes, but for its pins: [`View::of_table`] has those too.
     pub fn of_table(table: &Table, me: &NodeId) -> Self {
         let Layouts { serving, target } = changes::layouts(table);
         let is_placed = |id: &NodeId| {
@@ -168,7 +168,7 @@ impl View {
     /// # Errors
     /// What the ring refuses: an id twice, weights out of bounds, ..
     pub fn new(entries: &[Entry], me: &NodeId, buckets: u32, redundancy: usize) -> Result<Self, RingError> {
-        Self::of(&Plan::settled(entries, buckets, redundancy), me, &[])
+        Self::of(&Plan::settled(entries, buckets, redundancy), &NO_PINS, me, &[])
     }
 
     /// The first view of a process; `me` is one of the entries.
@@ -176,7 +176,15 @@ impl View {
     /// # Errors
     /// What the rings refuse.
     pub fn planned(plan: &Plan, me: &NodeId) -> Result<Self, RingError> {
-        Self::of(plan, me, &[])
+        Self::of(plan, &NO_PINS, me, &[])
+    }
+
+    /// The first view of a process whose ring has a member table.
+    ///
+    /// # Errors
+    /// What the rings refuse.
+    pub fn of_table(table: &Table, me: &NodeId) -> Result<Self, RingError> {
+        Self::of(&Plan::of_table(table, me), &changes::pins(table), me, &[])
     }
 
     /// The view that comes after this one: other nodes, this one among them, or other copies.
@@ -193,16 +201,26 @@ impl View {
     /// # Errors
     /// As `next`.
     pub fn next_planned(&self, plan: &Plan) -> Result<Self, RingError> {
-        Self::of(plan, self.id_of(self.me), &self.seen)
+        Self::of(plan, &NO_PINS, self.id_of(self.me), &self.seen)
     }
 
-    fn of(plan: &Plan, me: &NodeId, seen: &[NodeId]) -> Result<Self, RingError> {
+    /// As `next`, with the layouts and pins of a member table.
+    ///
+    /// # Errors
+    /// As `next`.
+    pub fn next_of_table(&self, table: &Table) -> Result<Self, RingError> {
+        let me = self.id_of(self.me);
+        Self::of(&Plan::of_table(table, me), &changes::pins(table), me, &self.seen)
+    }
+
+    fn of(plan: &Plan, [pins, pins_next]: &[Vec<Pin>; 2], me: &NodeId, seen: &[NodeId]) -> Result<Self, RingError> {
         let &Plan { ref entries, buckets, redundancy, redundancy_next, .. } = plan;
-        let ring_of = |members: &[Member], redundancy| {
-            Ring::new(Layout { buckets, redundancy, members: members.to_vec(), assignments: Vec::new() })
+        let ring_of = |members: &[Member], redundancy, pins: &[Pin]| {
+            Ring::pinned(Layout { buckets, redundancy, members: members.to_vec(), assignments: Vec::new() }, pins)
         };
-        let ring = ring_of(&plan.serving, redundancy)?;
-        let target = plan.target.as_ref().map(|(members, is_moving)| Ok((ring_of(members, redundancy_next)?, *is_moving)));
+        let ring = ring_of(&plan.serving, redundancy, pins)?;
+        let target =
+            plan.target.as_ref().map(|(members, is_moving)| Ok((ring_of(members, redundancy_next, pins_next)?, *is_moving)));
         let target = target.transpose()?;
         let mut seen = seen.to_vec();
         let mut sorted: Vec<&Entry> = entries.iter().collect();
@@ -296,6 +314,23 @@ impl View {
         self.ring.ranking(bucket).map(|index| self.peer(index))
     }
 
+    /// As `ranking`, with the nodes that a pin shuts out: they may still have writes from before it.
+    pub(super) fn ranking_of_all(&self, bucket: u32) -> impl Iterator<Item = PeerId> + '_ {
+        self.ring.ranking(bucket).with_outsiders().map(|index| self.peer(index))
+    }
+
+    /// Whether a pin forbids a node to answer for a bucket, even as a stand-in.
+    #[inline]
+    pub(super) fn shuts_out(&self, peer: PeerId, bucket: u32) -> bool {
+        let is_outside = |set: &[NodeIndex]| self.index_of(peer).is_none_or(|index| !set.contains(&index));
+        self.ring.confined_to(bucket).is_some_and(is_outside)
+    }
+
+    /// Whether either layout has pins.
+    pub(crate) fn has_pins(&self) -> bool {
+        self.ring.has_pins() || self.target.as_ref().is_some_and(|target| target.ring.has_pins())
+    }
+
     /// As `ranking`, with the owners from the cache.
     #[inline]
     pub(super) fn cached_ranking(&self, cache: &mut OwnersCache, bucket: u32) -> impl Iterator<Item = PeerId> + use<'_> {
@@ -377,6 +412,10 @@ fn gains(before: &Ring, after: &Ring, id: &NodeId) -> bool {
     let member = |ring: &Ring, id: &NodeId| ring.index_of(id.as_str()).map(|index| ring.member(index).clone());
     let Some(new) = member(after, id) else { return false };
     let Some(old) = member(before, id) else { return true };
+    // Under pins any change may give anything to anybody. The transfer sends only what a node really gains.
+    if before.has_pins() || after.has_pins() {
+        return before.view() != after.view();
+    }
     let made_room = |old: &Member| match member(after, &old.id) {
         Some(new) => new.weight < old.weight || new.zone != old.zone,
         None => true,
@@ -413,6 +452,7 @@ fn peer_of(id: &NodeId, seen: &mut Vec<NodeId>) -> PeerId {
     PeerId(index as u16)
 }
 
+const NO_PINS: [Vec<Pin>; 2] = [Vec::new(), Vec::new()];
 /// Nodes that one process may ever see in its views: ids are 16 bits, and none is given twice.
 const PEERS_MAX: usize = 1 << 16;
 

@@ -3,15 +3,16 @@
 //! ```text
 //!   serving   normal + leaving, with their weights                       reads, coordinators
 //!   target    serving with the first change of the queue applied         copies of writes go there too; its new owners get what they lack
-//!   queue     joins, leaves, weights, zones, redundancy by (moving first, asked, id)      the first is under way, the others wait
+//!   queue     joins, leaves, weights, zones, redundancy, pins by (moving first, asked, id)      the first is under way, the others wait
 //! ```
 //!
 //! All of it is a function of the table, in whole numbers: two nodes with the same table agree, and nobody decides for the others.
 //!
 //! Lives here: those functions. Not here: who writes which record when (`driver`), what a layout means (`placement`).
 
+use super::pins::PinRecord;
 use super::table::{Record, State, Table, Written};
-use crate::placement::{Member, NodeId};
+use crate::placement::{Member, NodeId, Pin};
 
 /// What a node wants to become.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,7 +25,7 @@ pub enum ChangeKind {
     Weight,
     /// To fail together with others than before.
     Zone,
-    /// The ring as a whole is to have more or fewer copies of every item.
+    /// The ring as a whole changes: it is to have more or fewer copies of every item, or another pin.
     Redundancy,
 }
 
@@ -96,19 +97,40 @@ fn change_of_ring(table: &Table) -> Option<Change> {
 
 /// The changes that were asked for, in their order. Whose data moves comes first: it has been the first before.
 pub fn queue(table: &Table) -> Vec<Change> {
-    let mut changes: Vec<Change> = table.records().filter_map(change_of).chain(change_of_ring(table)).collect();
-    changes.sort_by(|a, b| (!a.is_moving, a.asked, &a.node).cmp(&(!b.is_moving, b.asked, &b.node)));
+    queue_with_pins(table).into_iter().map(|(change, _)| change).collect()
+}
+
+/// The same, each with its record if it is that of a pin. `ChangeKind` is released, and cannot get a variant for these.
+pub(crate) fn queue_with_pins(table: &Table) -> Vec<(Change, Option<&PinRecord>)> {
+    let of_pins = table.pins().live().filter(|pin| pin.is_changing()).filter_map(|pin| {
+        let node = table.serving().next()?.id.clone();
+        Some((Change { node, kind: ChangeKind::Redundancy, asked: pin.written, is_moving: pin.is_moving }, Some(pin)))
+    });
+    let others = table.records().filter_map(change_of).chain(change_of_ring(table));
+    let mut changes: Vec<_> = others.map(|change| (change, None)).chain(of_pins).collect();
+    changes.sort_by(|(a, _), (b, _)| (!a.is_moving, a.asked, &a.node).cmp(&(!b.is_moving, b.asked, &b.node)));
     changes
+}
+
+/// The pin whose change is the first of the queue, if that is a pin's.
+#[doc(hidden)]
+pub fn first_pin(table: &Table) -> Option<&PinRecord> {
+    queue_with_pins(table).into_iter().next()?.1
+}
+
+/// The pins of the serving layout, and those of the target.
+pub(crate) fn pins(table: &Table) -> [Vec<Pin>; 2] {
+    [None, first_pin(table).map(|pin| &pin.scope)].map(|changed| table.pins().placed(table.ring().buckets, changed))
 }
 
 /// Both layouts of a table.
 pub fn layouts(table: &Table) -> Layouts {
     let member = |record: &Record, weight, zone: &str| Member { id: record.id.clone(), weight, zone: zone.into() };
     let serving: Vec<Member> = table.serving().map(|record| member(record, record.weight, &record.zone)).collect();
-    let head = queue(table).into_iter().next();
-    let target = head.and_then(|change| {
+    let head = queue_with_pins(table).into_iter().next();
+    let target = head.and_then(|(change, pin)| {
         if change.kind == ChangeKind::Redundancy {
-            let redundancy = table.ring().redundancy_next;
+            let redundancy = if pin.is_some() { table.ring().redundancy } else { table.ring().redundancy_next };
             return Some(Target { members: serving.clone(), redundancy, is_moving: change.is_moving });
         }
         let record = table.get(change.node.as_str())?;
@@ -172,6 +194,7 @@ mod tests {
             ab.merge(&b, NOW_MS).unwrap();
             ba.merge(&a, NOW_MS).unwrap();
             assert_eq!((queue(&ab), layouts(&ab)), (queue(&ba), layouts(&ba)));
+            assert_eq!(pins(&ab), pins(&ba));
             let Layouts { serving, target: Some(target) } = layouts(&ab) else { continue };
             let only = |some: &[Member], others: &[Member]| some.iter().filter(|member| !others.contains(member)).count();
             assert!(only(&serving, &target.members) <= 1 && only(&target.members, &serving) <= 1);

@@ -8,9 +8,12 @@
 //!   text:    bytes u8 | that many                                                                            all little-endian
 //! ```
 //!
-//! Version 1 is read still: it is what lies in a `--data_dir` of before.
+//! Version 1 is read still: it is what lies in a `--data_dir` of before. Version 3 has the `pins` behind the records. Only a ring that has or had
+//! a pin writes it: older releases cannot read it, and so cannot join a ring whose owners they would get wrong.
 //!
 //! Lives here: writing, reading with bounds, digests. Not here: what may stand in a table (`table`).
+
+mod pins;
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,8 +21,9 @@ use super::table::{Record, Refusal, RingRecord, State, Table, Written};
 use crate::limits::MEMBER_RECORDS_MAX;
 use crate::placement::NodeId;
 
-/// The version of these bytes.
+/// The version of these bytes, without pins and with them.
 const VERSION: u8 = 2;
+const VERSION_PINS: u8 = 3;
 const FLAG_MOVING: u8 = 1;
 const FLAG_FRONT: u8 = 2;
 const FLAG_ZONE: u8 = 4;
@@ -29,7 +33,7 @@ const PACE_NONE: u32 = u32::MAX;
 /// The bytes of a table.
 pub fn encode(table: &Table) -> Vec<u8> {
     let ring = table.ring();
-    let mut output = vec![VERSION];
+    let mut output = vec![if table.pins.is_unused() { VERSION } else { VERSION_PINS }];
     output.extend_from_slice(&ring.ring_id.to_le_bytes());
     output.extend_from_slice(&ring.written.0.to_le_bytes());
     output.extend_from_slice(&ring.buckets.to_le_bytes());
@@ -39,6 +43,9 @@ pub fn encode(table: &Table) -> Vec<u8> {
     put_text(&ring.name, &mut output);
     output.extend_from_slice(&(table.records().len() as u16).to_le_bytes());
     table.records().for_each(|record| put_record(record, &mut output));
+    if !table.pins.is_unused() {
+        pins::write(&table.pins, &mut output);
+    }
     output
 }
 
@@ -49,7 +56,7 @@ pub fn encode(table: &Table) -> Vec<u8> {
 pub fn decode(bytes: &[u8], now_ms: u64) -> Result<Table, Refusal> {
     let mut reader = Reader(bytes);
     let version = reader.u8()?;
-    if !(1..=VERSION).contains(&version) {
+    if !(1..=VERSION_PINS).contains(&version) {
         return Err(Refusal::Garbled("another version"));
     }
     let mut ring = RingRecord::new(reader.u64()?, String::new(), 0, 0);
@@ -77,6 +84,9 @@ pub fn decode(bytes: &[u8], now_ms: u64) -> Result<Table, Refusal> {
             return Err(Refusal::Garbled("records out of their order"));
         }
         table.put(record, now_ms)?;
+    }
+    if version == VERSION_PINS {
+        table.pins = pins::read(&mut reader)?;
     }
     if !reader.0.is_empty() {
         return Err(Refusal::Garbled("more than what it says"));

@@ -12,6 +12,7 @@
 //! (`cluster`), how the record spreads (`node`).
 
 use super::changes::{self, ChangeKind};
+use super::pins::PinRecord;
 use super::table::{Record, Refusal, RingRecord, State, Table};
 use crate::placement::NodeId;
 use crate::time::Monotonic;
@@ -149,16 +150,46 @@ pub fn blockers(table: &Table, me: &NodeId, reports: &Reports) -> Vec<(NodeId, B
 /// The ring's record as it comes next, if its redundancy is the first change and it is time for a step: new copies count when all of them are
 /// there. Whoever owns something may write it, and all write the same; who is away holds nothing up.
 pub fn next_ring(table: &Table, me: &NodeId, reports: &Reports) -> Option<RingRecord> {
+    let ring = table.ring().clone();
+    match ring_step(table, me, reports).filter(|_| changes::first_pin(table).is_none())? {
+        Step::Move => Some(RingRecord { is_moving: true, ..ring }),
+        Step::End => Some(RingRecord { redundancy: ring.redundancy_next, is_moving: false, ..ring }),
+    }
+}
+
+/// The same for the record of a pin.
+#[doc(hidden)]
+pub fn next_pin(table: &Table, me: &NodeId, reports: &Reports) -> Option<PinRecord> {
+    let pin = changes::first_pin(table)?;
+    match ring_step(table, me, reports)? {
+        Step::Move => Some(PinRecord { is_moving: true, ..pin.clone() }),
+        Step::End => Some(pin.done()),
+    }
+}
+
+/// A step of a change of the whole ring.
+enum Step {
+    Move,
+    End,
+}
+
+/// The next step of the first change, if it is one of the whole ring and it is time for that.
+fn ring_step(table: &Table, me: &NodeId, reports: &Reports) -> Option<Step> {
     let head = changes::queue(table).into_iter().next().filter(|head| head.kind == ChangeKind::Redundancy)?;
     if !table.get(me.as_str())?.state.is_serving() || !reports.all_say(table, me.as_str(), |report| report.shares_view) {
         return None;
     }
-    let ring = table.ring().clone();
     if !head.is_moving {
-        return Some(RingRecord { is_moving: true, ..ring });
+        return Some(Step::Move);
     }
-    let all_whole = reports.is_whole && reports.all_say(table, me.as_str(), |report| report.is_whole);
-    all_whole.then_some(RingRecord { redundancy: ring.redundancy_next, is_moving: false, ..ring })
+    (reports.is_whole && reports.all_say(table, me.as_str(), |report| report.is_whole)).then_some(Step::End)
+}
+
+/// Whether a pin allows no other node for its keys: they have no other copy, and would have no owner.
+fn is_only_holder(table: &Table, id: &NodeId) -> bool {
+    let members = changes::layouts(table).serving;
+    let mut rules = table.pins().live().filter_map(|pin| pin.now.as_ref()).filter(|rule| rule.is_only);
+    rules.any(|rule| members.iter().filter(|member| rule.holders.include(member)).map(|member| &member.id).eq([id]))
 }
 
 /// The record of a node whose change holds up all others and that is away for `CHANGE_AWAY_MS_MAX`: one that joins is removed, for it owns
@@ -200,7 +231,7 @@ pub fn write_off(
     let is_first = table.serving().find(|record| is_there(&record.id)).is_some_and(|first| first.id == *me);
     let patience_ms = if is_first { after_ms } else { after_ms.saturating_add(REMOVAL_SECOND_MS) };
     let is_gone = |record: &&Record| !is_there(&record.id) && gone_ms(&record.id).is_some_and(|gone_ms| gone_ms >= patience_ms);
-    let record = table.serving().find(is_gone)?;
+    let record = table.serving().filter(is_gone).find(|record| !is_only_holder(table, &record.id))?;
     let all_whole = reports.is_whole && reports.all_say(table, me.as_str(), |report| report.shares_view && report.is_whole);
     let written = table.next_written(now_ms);
     let (weight_next, zone_next) = (record.weight, record.zone.clone());
@@ -486,6 +517,14 @@ mod tests {
         let mut one_copy = of(5);
         one_copy.set_redundancy(1, NOW_MS);
         assert_eq!(off(&one_copy, "a", &["d"], 900, 900), None, "it would be lost for good");
+        for (holders, removed) in [(&["d"][..], None), (&["d", "e"], Some("d"))] {
+            let mut pinned = of(5);
+            pinned
+                .ask_pin(super::super::pins::Scope::Key("k".into()), super::super::pins::tests::to(holders, true), NOW_MS)
+                .unwrap();
+            pinned.put_pin(&changes::first_pin(&pinned).unwrap().done());
+            assert_eq!(off(&pinned, "a", &["d"], 900, 900).as_deref(), removed, "the last node of a pin stays");
+        }
         let mut busy = of(5);
         busy.put(record("f", State::Joining, NOW_MS), NOW_MS).unwrap();
         assert_eq!(off(&busy, "a", &["d"], 900, 900), None, "a change is under way");

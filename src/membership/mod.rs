@@ -4,6 +4,7 @@
 //!   table   one record a node, merged by a rule that gives the same whatever comes first     codec   its bytes, bounded
 //!   changes which layout serves, which one comes next, whose turn it is: functions of the table
 //!   driver  what this node writes next of itself                                             file    the table on disk
+//!   pins    keys that lie on chosen nodes, now and next
 //!   gossip  who can be reached by anybody, and records on their way                          seal    the envelope of a datagram
 //! ```
 //!
@@ -17,5 +18,7 @@ pub mod codec;
 pub mod driver;
 pub mod file;
 pub mod gossip;
+#[doc(hidden)]
+pub mod pins;
 pub mod seal;
 pub mod table;

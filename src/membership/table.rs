@@ -1,4 +1,4 @@
-//! The member table: a record for each member, for the last nodes that have gone, and one for the ring.
+//! The member table: a record for each member, for the last nodes that have gone, one for the ring, and its pins.
 //!
 //! ```text
 //!   joining --> normal <--> leaving --> left          removed: from any, written by others          new join: epoch + 1, joining
@@ -27,6 +27,7 @@ use crate::limits::{MEMBER_RECORDS_MAX, MEMBER_TEXT_BYTES_MAX, PEER_CLOCK_SKEW_M
 use crate::placement::{NodeId, REDUNDANCY_MAX, WEIGHT_MAX};
 
 use super::codec;
+use super::pins::{PINS_MAX, PinRecord, Pins, Rule, Scope};
 
 /// When something was written, by a hybrid logical clock: 48 bits of milliseconds and 16 of a counter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -268,12 +269,13 @@ impl fmt::Display for Refusal {
 pub struct Table {
     ring: RingRecord,
     records: BTreeMap<NodeId, Record>,
+    pub(super) pins: Pins,
 }
 
 impl Table {
     /// A ring without nodes so far.
     pub fn new(ring: RingRecord) -> Self {
-        Self { ring, records: BTreeMap::new() }
+        Self { ring, records: BTreeMap::new(), pins: Pins::default() }
     }
 
     /// What it has of the ring.
@@ -329,6 +331,32 @@ impl Table {
         self.ring.merge(ring)
     }
 
+    pub(crate) fn pins(&self) -> &Pins {
+        &self.pins
+    }
+
+    /// Asks for another rule of a scope, or for none: a change as those of nodes are.
+    ///
+    /// # Errors
+    /// It cannot be, or the table has no room for it; nothing changed.
+    #[doc(hidden)]
+    pub fn ask_pin(&mut self, scope: Scope, rule: Option<Rule>, now_ms: u64) -> Result<(), Refusal> {
+        if self.pins.get(&scope).is_none() && self.pins.live().count() >= PINS_MAX {
+            return Err(Refusal::Impossible { id: "the ring".into(), what: "as many pins as it can hold; unpin some" });
+        }
+        let mut pins = self.pins.clone();
+        pins.ask(scope, rule, self.next_written(now_ms));
+        check_pins(&pins, now_ms)?;
+        self.pins = pins;
+        Ok(())
+    }
+
+    /// Takes over the next step of a pin's change. Whether it is one.
+    #[doc(hidden)]
+    pub fn put_pin(&mut self, record: &PinRecord) -> bool {
+        self.pins.put(record)
+    }
+
     /// Takes over what beats what is here. Whether anything did.
     ///
     /// # Errors
@@ -341,7 +369,7 @@ impl Table {
         check_same("cluster", &ours.name, &theirs.name)?;
         check_same("number of buckets", &ours.buckets, &theirs.buckets)?;
         other.check(now_ms)?;
-        Ok(self.merge_all(other.records(), now_ms)? | self.ring.merge(&other.ring))
+        Ok(self.merge_all(other.records(), now_ms)? | self.ring.merge(&other.ring) | self.pins.merge(&other.pins))
     }
 
     /// As `merge`, for one record.
@@ -391,12 +419,13 @@ impl Table {
     /// Names the first that is not.
     pub fn check(&self, now_ms: u64) -> Result<(), Refusal> {
         self.ring.check(now_ms)?;
+        check_pins(&self.pins, now_ms)?;
         self.records().try_for_each(|record| record.check(now_ms))
     }
 
     /// What the next record that this node writes is stamped with: above everything in the table.
     pub fn next_written(&self, now_ms: u64) -> Written {
-        let of_ring = self.ring.written.max(self.ring.paced);
+        let of_ring = self.ring.written.max(self.ring.paced).max(self.pins.written());
         let greatest = self.records().map(|record| record.written).max().unwrap_or_default().max(of_ring);
         Written::at(now_ms).max(Written(greatest.0 + 1))
     }
@@ -410,6 +439,11 @@ impl Table {
     pub fn digest(&self) -> u64 {
         codec::digest(&codec::encode(self))
     }
+}
+
+fn check_pins(pins: &Pins, now_ms: u64) -> Result<(), Refusal> {
+    let latest = Written::at(now_ms.saturating_add(PEER_CLOCK_SKEW_MS_MAX + 1));
+    pins.impossible(latest).map_or(Ok(()), |what| Err(Refusal::Impossible { id: "the ring".into(), what }))
 }
 
 /// Two rings must have this in common.
@@ -480,6 +514,7 @@ pub(super) mod tests {
             record.zone_next = random.pick(&["", "", "z"]).into();
             table.put(record, NOW_MS).unwrap();
         }
+        table.pins = super::super::pins::tests::draw(random);
         table
     }
 

@@ -34,6 +34,7 @@ use super::{Handover, Node, users};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
+use crate::call::pinned::Pinned;
 use crate::cluster::{Cluster, Restored};
 use crate::observe::Observer;
 use crate::routing::{Routes, ShardId};
@@ -56,15 +57,16 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
     let jobs = std::mem::take(&mut config.jobs);
+    let pinned = config.pinned.clone();
     let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
     let key = ring::key(&options)?;
     let _tls = tls.require(key);
-    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, io)?;
+    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, &pinned, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
-    let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed));
+    let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed), pinned);
     scripts.apply(&shared.services.scripts.runs);
     jobs.apply(&shared, &options);
     users.install(&shared.services.users, view.is_some())?;
@@ -238,9 +240,10 @@ fn reported(mut options: Options, has_admin: bool) -> Options {
 fn plan_ring(
     options: &Options,
     key: Option<[u8; 32]>,
+    pinned: &Pinned,
     io: IoBackend,
 ) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
-    let plan = ring::plan_with(options, key)?;
+    let plan = ring::plan_with(options, key, pinned)?;
     seed_collections(options, plan.as_ref());
     let is_ring = plan.as_ref().is_some_and(|plan| plan.view.is_some());
     if is_ring && io == IoBackend::Streams {
@@ -282,7 +285,13 @@ fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, Start
 }
 
 /// What the cores share.
-fn shared(options: &Options, plan: Option<&RingPlan>, is_cluster: bool, (is_embedded, is_closed): (bool, bool)) -> Arc<Shared> {
+fn shared(
+    options: &Options,
+    plan: Option<&RingPlan>,
+    is_cluster: bool,
+    (is_embedded, is_closed): (bool, bool),
+    pinned: Pinned,
+) -> Arc<Shared> {
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
     let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
     (services.is_embedded, services.is_closed_to_clients) = (is_embedded, is_closed);
@@ -293,7 +302,10 @@ fn shared(options: &Options, plan: Option<&RingPlan>, is_cluster: bool, (is_embe
         services,
         numbered: AtomicU64::new(0),
         databases: Box::leak(Box::new(
-            Databases::with(options.properties.iter().copied()).limited_to(options.databases).in_cluster(is_cluster),
+            Databases::with(options.properties.iter().copied())
+                .limited_to(options.databases)
+                .in_cluster(is_cluster)
+                .with_pinned(pinned),
         )),
         listening: AtomicU32::new(options.cores.into()),
         leaving: AtomicBool::new(false),

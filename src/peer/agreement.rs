@@ -117,6 +117,8 @@ pub struct Offer {
     /// Types and commands as they travel: equal tables are told by one comparison.
     tables: Vec<u8>,
     persistence: Persistence,
+    /// Its ring has pins. Does not travel.
+    has_pins: bool,
 }
 
 impl Offer {
@@ -126,13 +128,38 @@ impl Offer {
         write_table(registry.types().iter().map(|row| (row.kind.0, row.name)), &mut tables);
         write_table(registry.specs().iter().map(|spec| (spec.arity as u8, spec.name)), &mut tables);
         let (release, protocols) = (env!("CARGO_PKG_VERSION"), PROTOCOL_MIN..=PROTOCOL);
-        Self { release, protocols, features: FEATURES, value_bytes_max, registry, tables, persistence: Persistence::default() }
+        Self {
+            release,
+            protocols,
+            features: FEATURES,
+            value_bytes_max,
+            registry,
+            tables,
+            persistence: Persistence::default(),
+            has_pins: false,
+        }
     }
 
     /// Of a node that has restored items at its start, or keeps a log.
     #[must_use]
     pub fn with_disk(self, kept: Option<Kept>, has_log: bool) -> Self {
         Self { persistence: Persistence { kept, has_log }, ..self }
+    }
+
+    /// Of a node whose ring has pins, or has none.
+    pub(crate) fn with_pins(self, has_pins: bool) -> Self {
+        Self { has_pins, ..self }
+    }
+
+    /// Refuses a link to a node that would compute other owners. Questions to a control plane name no core, and pass.
+    pub(super) fn admit(&self, agreement: Agreement, peer: &identity::Identity) -> Result<Agreement, String> {
+        if self.has_pins && !agreement.has(Feature::Pins) && peer.target_core != u16::MAX {
+            return Err(format!(
+                "the ring has pins, which {} (pbcache {}) does not know; upgrade it.",
+                peer.id, agreement.release
+            ));
+        }
+        Ok(agreement)
     }
 
     pub(super) fn write(&self, output: &mut Vec<u8>) {

@@ -126,7 +126,7 @@ impl Connecting {
             identity::check(own, &peer)?;
             let mut own_offer = Vec::new();
             if let Some(offer) = &self.offer {
-                self.agreement = Some(offer.agree(offered, (&own.id, &peer.id))?);
+                self.agreement = Some(offer.admit(offer.agree(offered, (&own.id, &peer.id))?, &peer)?);
                 if !offered.is_empty() {
                     offer.write(&mut own_offer);
                 }
@@ -190,7 +190,7 @@ impl Accepting {
                 return Err(garbled());
             }
             if let Some(offer) = &self.offer {
-                self.agreement = Some(offer.agree(offered, (&self.local.identity.id, &peer.id))?);
+                self.agreement = Some(offer.admit(offer.agree(offered, (&self.local.identity.id, &peer.id))?, &peer)?);
             }
             put(OK, mac_of(self.local.key, b"accept", said).as_bytes(), output);
             return Ok(Progress::Done(peer));
@@ -334,6 +334,27 @@ mod tests {
         }
         let unfinished = || Err("unfinished".into());
         (done_a.unwrap_or_else(unfinished), done_b.unwrap_or_else(unfinished))
+    }
+
+    #[test]
+    fn a_ring_with_pins_has_no_link_to_a_release_without_them_and_answers_its_questions() {
+        let offer = Offer::new(crate::call::Registry::none(), 1 << 20);
+        let mut older = offer.clone();
+        older.features = 3;
+        let admit = |has_pins, caller: Option<&Offer>, target_core| {
+            let (mut calling, mut to_called, mut to_caller) = (local("old", None), Vec::new(), Vec::new());
+            calling.identity.target_core = target_core;
+            let mut connecting = Connecting::offering(calling, caller.cloned().map(Arc::new), &mut to_called);
+            let mut accepting = Accepting::offering(local("a", None), Some(Arc::new(offer.clone().with_pins(has_pins))));
+            accepting.feed(&mut to_called, &mut to_caller).unwrap();
+            connecting.feed(&mut to_caller, &mut to_called).unwrap();
+            accepting.feed(&mut to_called, &mut to_caller).map(drop)
+        };
+        assert!([Some(&older), None].into_iter().all(|old| admit(true, old, 0).unwrap_err().contains("the ring has pins")));
+        assert_eq!(
+            [admit(false, Some(&older), 0), admit(true, Some(&offer), 0), admit(true, None, u16::MAX)],
+            [Ok(()), Ok(()), Ok(())]
+        );
     }
 
     fn finished(progress: Result<Progress, String>) -> Option<Result<Identity, String>> {

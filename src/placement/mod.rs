@@ -29,11 +29,12 @@
 //! `SPEC.md` in this folder defines the function for other languages, and `tests/placement/vectors.txt` has values to check them by.
 //!
 //! Lives here: the layout, its rules, its view id. Not here: scores (`score`), the order (`preference`), what a change moves
-//! (`moves`), the cache for large rings (`cache`); and nothing at all of hashing keys, of liveness, of addresses or of sockets.
+//! (`moves`), pins (`pins`), the cache for large rings (`cache`); and nothing at all of hashing keys, of liveness, of addresses or of sockets.
 #![forbid(unsafe_code)]
 
 mod cache;
 mod moves;
+mod pins;
 mod preference;
 mod score;
 
@@ -43,9 +44,11 @@ use std::sync::Arc;
 
 pub use cache::OwnersCache;
 pub use moves::{Move, Moves, moved};
+pub use pins::{Holders, Pin};
 pub use preference::{Owners, Ranking};
 pub use score::{LOG_FRACTION_BITS, LOG2};
 
+use pins::Exceptions;
 use score::Divisor;
 
 /// Contiguous parts of the ring that are the unit of work for transfer, digests and dirty bits. The bucket places, not the partition.
@@ -148,8 +151,9 @@ pub struct Ring {
     nodes: Box<[Node]>,
     /// Where in `nodes` each zone ends.
     zone_ends: Box<[u16]>,
-    /// Sorted, disjoint.
-    assigned: Box<[Assigned]>,
+    /// Of pins and assignments.
+    exceptions: Exceptions,
+    has_pins: bool,
     buckets: u32,
     redundancy: usize,
     /// How many nodes own each bucket that is not assigned: `redundancy`, or all with a weight.
@@ -169,19 +173,16 @@ struct Node {
     index: NodeIndex,
 }
 
-/// An assignment, resolved: first to last bucket, and the members among its nodes.
-#[derive(Debug)]
-struct Assigned {
-    first: u32,
-    last: u32,
-    nodes: Box<[NodeIndex]>,
-}
-
 impl Ring {
     /// The ring of this layout. O(members * log members), whatever the number of buckets.
     pub fn new(layout: Layout) -> Result<Self, RingError> {
+        Self::pinned(layout, &[])
+    }
+
+    /// The same with pins. Where they overlap, an earlier one counts before a later one, and any of them before an assignment.
+    pub fn pinned(layout: Layout, pins: &[Pin]) -> Result<Self, RingError> {
         let layout = layout.sorted()?;
-        let view = layout.view();
+        let view = pins::view_with(layout.view(), pins);
         let members: Box<[Member]> = layout.members.into();
         let mut by_zone: Vec<usize> = (0..members.len()).collect();
         by_zone.sort_by(|&a, &b| members[a].zone.cmp(&members[b].zone));
@@ -201,13 +202,14 @@ impl Ring {
             equal: members.iter().all(|member| member.weight == members[0].weight),
             owners_count: members.iter().filter(|member| member.weight > 0).count().min(layout.redundancy),
             zones_count: zones().filter(|zone| zone.iter().any(|&index| members[index].weight > 0)).count(),
-            assigned: Box::default(),
+            exceptions: Exceptions::default(),
+            has_pins: !pins.is_empty(),
             buckets: layout.buckets,
             redundancy: layout.redundancy,
             view,
             members,
         };
-        ring.assigned = layout.assignments.iter().filter_map(|assignment| ring.resolve(assignment)).collect();
+        ring.exceptions = Exceptions::of(&ring, pins, &layout.assignments);
         Ok(ring)
     }
 
@@ -273,22 +275,15 @@ impl Ring {
         Some(NodeIndex(index as u16))
     }
 
-    /// The nodes that a bucket is assigned to; empty where the ranking decides.
-    #[inline]
-    fn assigned_to(&self, bucket: u32) -> &[NodeIndex] {
-        if self.assigned.is_empty() {
-            return &[];
-        }
-        let index = self.assigned.partition_point(|assigned| assigned.last < bucket);
-        self.assigned.get(index).filter(|assigned| assigned.first <= bucket).map_or(&[], |assigned| &assigned.nodes)
+    /// Whether it was made with pins.
+    pub(crate) fn has_pins(&self) -> bool {
+        self.has_pins
     }
 
-    /// `None` if it has no effect: no bucket lies there, or none of its nodes is a member.
-    fn resolve(&self, assignment: &Assignment) -> Option<Assigned> {
-        let first = self.buckets_of(*assignment.partitions.start()).start;
-        let end = self.buckets_of(*assignment.partitions.end()).end;
-        let nodes: Box<[_]> = assignment.nodes.iter().filter_map(|id| self.index_of(id.as_str())).collect();
-        (first < end && !nodes.is_empty()).then(|| Assigned { first, last: end - 1, nodes })
+    /// The only nodes that may hold a bucket, where its pin says so.
+    #[inline]
+    pub(crate) fn confined_to(&self, bucket: u32) -> Option<&[NodeIndex]> {
+        self.exceptions.set_of(bucket).filter(|set| set.is_only).map(|set| &set.nodes[..])
     }
 }
 
@@ -303,11 +298,8 @@ impl Layout {
         assignments.sort_by_key(|assignment| *assignment.partitions.start());
 
         let mut bytes = Vec::new();
-        let number = |bytes: &mut Vec<u8>, number: u64| bytes.extend_from_slice(&number.to_le_bytes());
-        let text = |bytes: &mut Vec<u8>, text: &[u8]| {
-            bytes.extend_from_slice(&(text.len() as u64).to_le_bytes());
-            bytes.extend_from_slice(text);
-        };
+        let number = |bytes: &mut Vec<u8>, number: u64| put_number(number, bytes);
+        let text = |bytes: &mut Vec<u8>, text: &[u8]| put_text(text, bytes);
         text(&mut bytes, VIEW_LABEL);
         number(&mut bytes, u64::from(self.buckets));
         number(&mut bytes, self.redundancy as u64);
@@ -430,6 +422,17 @@ impl fmt::Display for RingError {
 }
 
 impl std::error::Error for RingError {}
+
+/// A number in the bytes of a view id.
+fn put_number(number: u64, bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(&number.to_le_bytes());
+}
+
+/// A text in the bytes of a view id.
+fn put_text(text: &[u8], bytes: &mut Vec<u8>) {
+    put_number(text.len() as u64, bytes);
+    bytes.extend_from_slice(text);
+}
 
 /// Printable ASCII without spaces, so that names fit into lines, tables and the sort order of every language.
 fn is_name(text: &str) -> bool {

@@ -20,17 +20,20 @@
 //!
 //! Lives here: comparison, owners, ranking. Not here: the numbers compared (`score`). *Preference list* is Dynamo's word.
 
+use super::pins::Set;
 use super::score::{log, score, stride};
 use super::{Node, NodeIndex, REDUNDANCY_MAX, Ring};
 
-/// The owners of a bucket, best first, all distinct. At least one, at most `redundancy`. Reads as a slice.
+/// The owners of a bucket, best first, all distinct. At most `redundancy`; none only under a [`super::Pin`] with `is_only` whose holders are
+/// all gone. Reads as a slice.
 #[derive(Clone, Copy)]
 pub struct Owners {
     nodes: [NodeIndex; REDUNDANCY_MAX],
     count: u8,
 }
 
-/// All members in the order in which they are asked for a bucket: its owners, then the others. Nothing is allocated.
+/// All members in the order in which they are asked for a bucket: its owners, then the others. Nothing is allocated. Under a
+/// [`super::Pin`] with `is_only`, only its holders.
 ///
 /// Each fallback costs a pass over the members, about what [`Ring::owners_of`] costs.
 #[derive(Clone, Debug)]
@@ -42,6 +45,9 @@ pub struct Ranking<'r> {
     given: usize,
     /// Key of the last one given by rank.
     last: Weighted,
+    /// All nodes of the bucket's set were given.
+    is_behind_set: bool,
+    has_outsiders: bool,
 }
 
 /// A member in the race for a bucket, as an integer: the greatest wins. No two members have the same.
@@ -70,9 +76,8 @@ impl Ring {
     /// With equal weights and one copy 9 ns for 3 nodes, 20 ns for 10; `benches/placement.rs` measures it. [`super::OwnersCache`] serves large rings.
     #[inline]
     pub fn owners_of(&self, bucket: u32) -> Owners {
-        let listed = self.assigned_to(bucket);
-        if !listed.is_empty() {
-            return self.owners_assigned(bucket, listed);
+        if let Some(set) = self.exceptions.set_of(bucket) {
+            return self.owners_in(set, bucket);
         }
         if self.equal { self.owners_by::<Equal>(bucket) } else { self.owners_by::<Weighted>(bucket) }
     }
@@ -85,13 +90,13 @@ impl Ring {
     /// As `ranking`, where the owners of the bucket are known.
     #[inline]
     pub(crate) fn ranking_from(&self, bucket: u32, owners: Owners) -> Ranking<'_> {
-        Ranking { ring: self, bucket, owners, given: 0, last: Weighted(u128::MAX) }
+        Ranking { ring: self, bucket, owners, given: 0, last: Weighted(u128::MAX), is_behind_set: false, has_outsiders: false }
     }
 
     /// As `owners_of`. The usual rings write in place: a copy of owners just written stalls on their small fields.
     #[inline]
     pub(super) fn write_owners(&self, bucket: u32, owners: &mut Owners) {
-        let is_usual = self.equal && self.assigned.is_empty() && self.zones_count == 1;
+        let is_usual = self.equal && self.exceptions.is_empty() && self.zones_count == 1;
         match self.owners_count {
             1 if is_usual => *owners = self.owners_unzoned::<Equal, 1>(stride(bucket)),
             2 if is_usual => *owners = self.owners_unzoned::<Equal, 2>(stride(bucket)),
@@ -157,11 +162,19 @@ impl Ring {
         owners
     }
 
-    /// Who a bucket is assigned to, then by rank: those of unused zones, and if there are none, any.
+    /// The first nodes of a bucket's set, then by rank: those of unused zones, and if there are none, any.
     #[cold]
-    fn owners_assigned(&self, bucket: u32, listed: &[NodeIndex]) -> Owners {
-        let mut owners = Owners::of(&listed[..listed.len().min(self.redundancy)]);
+    #[inline(never)]
+    fn owners_in(&self, set: &Set, bucket: u32) -> Owners {
+        let mut owners = Owners::of(&[]);
+        match &set.ranked {
+            Some(ring) => ring.owners_of(bucket).iter().for_each(|index| owners.push(set.nodes[usize::from(index.0)])),
+            None => set.nodes.iter().take(self.redundancy).for_each(|&node| owners.push(node)),
+        }
         let ranked_from = usize::from(owners.count);
+        if set.is_only || ranked_from == self.redundancy {
+            return owners;
+        }
         for zones_differ in [true, false] {
             let mut last = Weighted(u128::MAX);
             while usize::from(owners.count) < self.redundancy
@@ -287,17 +300,34 @@ impl Iterator for Ranking<'_> {
             self.given += 1;
             return owner;
         }
-        // Behind the owners, who is assigned beyond the redundancy; then the rest.
-        let listed = self.ring.assigned_to(self.bucket);
-        if let Some(&node) = listed.get(self.given) {
+        let Some(set) = self.ring.exceptions.set_of(self.bucket) else { return self.next_by_rank(|_| true) };
+        // Behind the owners, the rest of the set; then the others.
+        if !self.is_behind_set {
             self.given += 1;
-            return Some(node);
+            let next = match set.ranked {
+                Some(_) => self.next_by_rank(|node| set.nodes.binary_search(&node).is_ok()),
+                None => set.nodes.get(self.given - 1).copied(),
+            };
+            if next.is_some() {
+                return next;
+            }
+            (self.is_behind_set, self.last) = (true, Weighted(u128::MAX));
         }
+        if set.is_only && !self.has_outsiders { None } else { self.next_by_rank(|node| !set.nodes.contains(&node)) }
+    }
+}
+
+impl Ranking<'_> {
+    /// The same, but it goes on behind the set of a pin that has `is_only`.
+    pub(crate) fn with_outsiders(self) -> Self {
+        Self { has_outsiders: true, ..self }
+    }
+
+    fn next_by_rank(&mut self, is_wanted: impl Fn(NodeIndex) -> bool) -> Option<NodeIndex> {
         loop {
-            let next = self.ring.after(self.bucket, self.last, &self.owners)?;
-            self.last = next;
-            if !listed.contains(&next.node()) {
-                return Some(next.node());
+            self.last = self.ring.after(self.bucket, self.last, &self.owners)?;
+            if is_wanted(self.last.node()) {
+                return Some(self.last.node());
             }
         }
     }

@@ -95,7 +95,8 @@ impl PeerSetup {
         let by_memory = (context.arena.limit_bytes() / 2 + frame::VALUE_BYTES_SLACK).min(frame::VALUE_BYTES_MAX);
         let offer = Offer::new(context.protocol.registry, self.value_bytes_max.max(by_memory));
         let kept = context.shard.cluster.as_ref().and_then(|cluster| cluster.kept());
-        Arc::new(offer.with_disk(kept, context.shard.engine.has_journal()))
+        let has_pins = context.shard.cluster.as_ref().is_some_and(|cluster| cluster.view.has_pins());
+        Arc::new(offer.with_disk(kept, context.shard.engine.has_journal()).with_pins(has_pins))
     }
 
     fn local(&self, context: &Context, target_core: u16, is_known: bool) -> Result<Local, String> {

@@ -22,6 +22,7 @@ mod moves;
 mod near;
 mod operator;
 mod partition;
+mod pins;
 #[path = "../random/mod.rs"]
 mod random;
 mod records;

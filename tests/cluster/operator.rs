@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::ring::{Ring, value_of};
 
 /// One founds, the others join; each with its options.
-fn ring_of(common: &[&str], each: &[&[&str]]) -> Ring {
+pub fn ring_of(common: &[&str], each: &[&[&str]]) -> Ring {
     let mut ring = Ring::found(&[common, each[0]].concat());
     ring.options_of_all(common);
     for (node, options) in each.iter().enumerate().skip(1) {
@@ -31,14 +31,14 @@ fn items(ring: &Ring, node: usize) -> u64 {
 
 /// What an order that is obeyed tells.
 #[track_caller]
-fn obeyed(ring: &Ring, node: usize, words: &[&str]) -> String {
+pub fn obeyed(ring: &Ring, node: usize, words: &[&str]) -> String {
     let (text, code) = ring.operate(node, words);
     assert_eq!(code, 0, "{words:?}: {text}");
     text
 }
 
 #[track_caller]
-fn refused(ring: &Ring, node: usize, words: &[&str], why: &str) {
+pub fn refused(ring: &Ring, node: usize, words: &[&str], why: &str) {
     let (text, code) = ring.operate(node, words);
     assert!(code == 1 && text.starts_with("refused: ") && text.contains(why), "{words:?}: {code}: {text}");
     assert!(ring.json(node, words)["refused"].as_str().is_some_and(|text| text.contains(why)), "{words:?}");

@@ -57,6 +57,7 @@ class Ring:
     def __init__(self, buckets, redundancy):
         self.buckets, self.redundancy = buckets, redundancy
         self.members, self.assignments = {}, []  # id: (weight, zone); (first, last, ids)
+        self.pins = []  # (ranges, kind, names, only)
 
     def ranking(self, bucket):
         def place(id):
@@ -64,18 +65,35 @@ class Ring:
             return cost(s, self.members[id][0]), -s, id
         return sorted(self.members, key=place)
 
-    def owners_and_others(self, bucket):
-        partition = bucket * 4096 // self.buckets
-        listed = [id for first, last, ids in self.assignments if first <= partition <= last for id in ids if id in self.members]
-        ranking = self.ranking(bucket)
-        chosen = listed[:self.redundancy]
+    def choose(self, chosen, ranking):
         for zones_differ in (True, False):
             for id in ranking:
                 weight, zone = self.members[id]
                 used = any(self.members[other][1] == zone for other in chosen)
                 if len(chosen) < self.redundancy and weight > 0 and id not in chosen and not (zones_differ and used):
-                    chosen.append(id)
-        pinned = [id for id in chosen if id in listed]
+                    chosen = [*chosen, id]
+        return chosen
+
+    def listed(self, bucket, ranking):
+        """The members that a pin or an assignment puts first, and whether the preference list ends behind them."""
+        for ranges, kind, names, only in self.pins:
+            if kind == "ordered":
+                listed = [id for id in dict.fromkeys(names) if id in self.members]
+            else:
+                held = [id for id in ranking if (self.members[id][1] if kind == "zone" else id) in names and self.members[id][0]]
+                chosen = self.choose([], held)
+                listed = [id for id in held if id in chosen] + [id for id in held if id not in chosen]
+            if any(first <= bucket <= last for first, last in ranges) and (listed or only):
+                return listed, only
+        partition = bucket * 4096 // self.buckets
+        return [id for first, last, ids in self.assignments if first <= partition <= last for id in ids if id in self.members], 0
+
+    def owners_and_others(self, bucket):
+        ranking = self.ranking(bucket)
+        listed, only = self.listed(bucket, ranking)
+        ranking = [] if only else ranking
+        pinned = listed[:self.redundancy]
+        chosen = self.choose(pinned, ranking)
         owners = pinned + [id for id in ranking if id in chosen and id not in pinned]
         others = [id for id in listed if id not in owners]
         others += [id for id in ranking if id not in owners and id not in others]
@@ -93,6 +111,12 @@ class Ring:
         data += number(len(self.assignments))
         for first, last, ids in sorted(self.assignments):
             data += number(first) + number(last) + number(len(ids)) + b"".join(text(id) for id in ids)
+        if self.pins:
+            data = text("pbcache pins 1") + number(digest(data)) + number(len(self.pins))
+        for ranges, kind, names, only in self.pins:
+            data += number(len(ranges)) + b"".join(number(first) + number(last) for first, last in ranges)
+            data += number(only) + number(("ordered", "ranked", "zone").index(kind))
+            data += number(len(names)) + b"".join(text(name) for name in names)
         return "%016x" % digest(data)
 
 
@@ -110,7 +134,7 @@ def main(path):
         if line.startswith("#"):
             continue
         word, *fields = line.split(" ")
-        if word not in ("member", "assign") and view:
+        if word not in ("member", "assign", "pin") and view:
             check(view[0], ring.view(), view[1])
             view = None
         if word == "log2":
@@ -124,10 +148,13 @@ def main(path):
             ring.members[fields[0]] = (int(fields[1]), "" if fields[2] == "-" else fields[2])
         elif word == "assign":
             ring.assignments.append((int(fields[0]), int(fields[1]), fields[2].split(",")))
+        elif word == "pin":
+            ranges = [tuple(map(int, part.split("-"))) for part in fields[0].split(",")]
+            ring.pins.append((ranges, fields[1], fields[2].split(","), int(fields[3])))
         elif word == "hash":
             bucket = int(fields[0], 16) * ring.buckets // 2**64
             owners, others = ring.owners_and_others(bucket)
-            found = [str(bucket), str(bucket * 4096 // ring.buckets), ",".join(owners), ",".join(others) or "-"]
+            found = [str(bucket), str(bucket * 4096 // ring.buckets), ",".join(owners) or "-", ",".join(others) or "-"]
             check(number, found, fields[1:])
         else:
             wrong.append(f"line {number}: what is {word}?")

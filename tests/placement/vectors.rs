@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use pbcache::key::routing_hash;
-use pbcache::placement::{Assignment, LOG2, Layout, NodeId, Ring};
+use pbcache::placement::{Assignment, Holders, LOG2, Layout, NodeId, Pin, Ring};
 
 use super::{ids, member, skip};
 
@@ -42,6 +42,36 @@ fn layouts() -> Vec<(&'static str, Layout)> {
     ]
 }
 
+/// Every kind of holders, with and without `only`, over one another and over an assignment.
+fn pinned_layouts() -> Vec<(&'static str, Layout, Vec<Pin>)> {
+    let ids = |numbers: &[u8]| numbers.iter().map(|number| NodeId::new(&format!("p{number}")).unwrap()).collect::<Vec<_>>();
+    let members: Vec<_> = (0..8).map(|i| member(&format!("p{i}"), [1, 2, 5, 0][i % 4], ["eu", "us", "asia"][i % 3])).collect();
+    let pins = |is_only| {
+        vec![
+            Pin::new(vec![0..=0, 7..=7], Holders::Ordered(ids(&[3, 9, 1, 0, 5])), is_only),
+            Pin::new(vec![5..=9], Holders::Ranked(ids(&[0, 1, 3, 4, 6])), is_only),
+            Pin::new(vec![2..=2, 8..=12], Holders::Zone("eu".into()), is_only),
+            Pin::new(vec![13..=15], Holders::Zone("mars".into()), is_only),
+            Pin::new(vec![18..=99], Holders::Ranked(ids(&[2])), is_only),
+        ]
+    };
+    let assignments = vec![Assignment { partitions: 2048..=3400, nodes: ids(&[5]) }];
+    let layout = |redundancy| Layout { buckets: 20, redundancy, members: members.clone(), assignments: assignments.clone() };
+    vec![("pins", layout(3), pins(false)), ("pins-only", layout(2), pins(true))]
+}
+
+fn pin_line(pin: &Pin) -> String {
+    let ranges: Vec<String> = pin.buckets.iter().map(|range| format!("{}-{}", range.start(), range.end())).collect();
+    let list = |ids: &[NodeId]| ids.iter().map(NodeId::as_str).collect::<Vec<_>>().join(",");
+    let holders = match &pin.holders {
+        Holders::Ordered(ids) => format!("ordered {}", list(ids)),
+        Holders::Ranked(ids) => format!("ranked {}", list(ids)),
+        Holders::Zone(zone) => format!("zone {zone}"),
+        other => panic!("{other:?} is not specified"),
+    };
+    format!("pin {} {holders} {}\n", ranges.join(","), u8::from(pin.is_only))
+}
+
 fn render() -> String {
     let mut text = String::from(HEAD);
     for (index, entry) in LOG2.iter().enumerate() {
@@ -52,8 +82,8 @@ fn render() -> String {
         let hex: String = key.bytes().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "key {hex} {:016x}", routing_hash(key.as_bytes())).unwrap();
     }
-    for (name, layout) in layouts() {
-        let ring = Ring::new(layout.clone()).unwrap();
+    for (name, layout, pins) in layouts().into_iter().map(|(name, layout)| (name, layout, Vec::new())).chain(pinned_layouts()) {
+        let ring = Ring::pinned(layout.clone(), &pins).unwrap();
         writeln!(text, "ring {name} {} {} {}", layout.buckets, layout.redundancy, ring.view()).unwrap();
         for member in &layout.members {
             let zone = if member.zone.is_empty() { "-" } else { &member.zone };
@@ -63,15 +93,19 @@ fn render() -> String {
             let nodes: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
             writeln!(text, "assign {} {} {}", partitions.start(), partitions.end(), nodes.join(",")).unwrap();
         }
+        text.extend(pins.iter().map(pin_line));
         for i in 0..40u64 {
             let spread = i.wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let hash = [0, u64::MAX, 0x0020_0000_0000_0000, 0x0673_0000_0000_0000][i as usize % 4]
                 .wrapping_add(spread.wrapping_mul(i / 4));
+            // Every bucket of a small ring.
+            let hash = if pins.is_empty() { hash } else { u64::MAX / 40 * i };
             let bucket = ring.bucket(hash);
             let (owners, ranking) = (ring.owners_of(bucket), ring.ranking(bucket));
             let fallbacks = ids(&ring, ranking.skip(owners.len())).join(",");
             let fallbacks = if fallbacks.is_empty() { "-" } else { &fallbacks };
             let owners = ids(&ring, owners.to_vec()).join(",");
+            let owners = if owners.is_empty() { "-" } else { &owners };
             writeln!(text, "hash {hash:016x} {bucket} {} {owners} {fallbacks}", ring.partition(bucket)).unwrap();
         }
     }

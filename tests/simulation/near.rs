@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pbcache::cluster::near::{self, Forgets, Grant, Permit};
-use pbcache::cluster::view::Plan as ViewPlan;
 use pbcache::cluster::{Ack, Mistake};
 use pbcache::key::Key;
 use pbcache::membership::driver::Order;
@@ -93,7 +92,7 @@ impl Run {
         let mut tables = Tables::new(&mut world);
         let front = Record { id: id(FRONT), is_front: true, ..tables.tables[0].get(id(0).as_str()).unwrap().clone() };
         tables.tables.iter_mut().for_each(|table| _ = table.put(front.clone(), EPOCH_MS).unwrap());
-        world.begins_with.insert(FRONT, ViewPlan::of_table(&tables.tables[0], &id(FRONT)));
+        world.begins_with.insert(FRONT, tables.tables[0].clone());
         world.add();
         world.members.pop();
         tables.tables.push(tables.tables[0].clone());

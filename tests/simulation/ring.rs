@@ -10,10 +10,12 @@
 //!
 //! Lives here: the tables of the nodes and how they spread, changes by seed, their laws and planted mistakes. Not here: machinery (`world`).
 
+mod pins;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pbcache::cluster::view::Plan as ViewPlan;
+use pbcache::cluster::view::View;
 use pbcache::cluster::{Ack, Mistake};
 use pbcache::membership::changes;
 use pbcache::membership::codec;
@@ -68,7 +70,7 @@ impl Tables {
         let mut table = self.tables[seed].clone();
         let record = driver::start_record(&table, &start(world, node), world.clock(seed).unix_ms);
         table.put(record, world.clock(seed).unix_ms).unwrap();
-        world.begins_with.insert(node, ViewPlan::of_table(&table, &id(node)));
+        world.begins_with.insert(node, table.clone());
         world.add();
         world.members.pop();
         self.tables.push(table);
@@ -84,7 +86,7 @@ impl Tables {
         let mut table = self.tables[seed].clone();
         let record = driver::start_record(&table, &start(world, node), now_ms);
         table.put(record, now_ms).unwrap();
-        world.begins_with.insert(node, ViewPlan::of_table(&table, &id(node)));
+        world.begins_with.insert(node, table.clone());
         world.restart(node);
         self.hearings.retain(|(other, _), _| *other != node);
         self.tables[node] = table;
@@ -144,11 +146,20 @@ impl Tables {
         }
     }
 
+    /// The view of a node's table.
+    fn next_view(&self, world: &World, node: usize, view: &View) -> View {
+        let table = &self.tables[node];
+        let is_planted = world.plan.mistake == Some(Mistake::PinsAtOnce);
+        let Some(pin) = changes::first_pin(table).filter(|_| is_planted) else { return view.next_of_table(table).unwrap() };
+        let mut hasty = table.clone();
+        hasty.put_pin(&pin.done());
+        view.next_of_table(&hasty).unwrap()
+    }
+
     /// A core takes the view of its node's table over, if it is another one.
     fn install(&mut self, world: &mut World, node: usize, core: usize) {
-        let plan = ViewPlan::of_table(&self.tables[node], &id(node));
         let view = world.nodes[node].cores[core].cluster.as_ref().unwrap().view.clone();
-        let next = Arc::new(view.next_planned(&plan).unwrap());
+        let next = Arc::new(self.next_view(world, node, &view));
         if next.id() != view.id() || next.nodes.len() != view.nodes.len() {
             if std::env::var_os("SIMULATION_TRACE").is_some() {
                 println!("{} core {node}.{core} installs {:08x}", world.now, next.stamp());
@@ -161,8 +172,7 @@ impl Tables {
     fn look(&mut self, world: &mut World, node: usize) {
         let cores = world.nodes[node].cores.iter().map(|core| core.cluster.as_ref().unwrap().reports());
         let Some(reports) = Reports::of_cores(cores) else { return };
-        let plan = ViewPlan::of_table(&self.tables[node], &id(node));
-        let view = world.nodes[node].cores[0].cluster.as_ref().unwrap().view.next_planned(&plan).unwrap();
+        let view = self.next_view(world, node, &world.nodes[node].cores[0].cluster.as_ref().unwrap().view);
         let now_ms = world.clock(node).unix_ms;
         if view.id().0 == reports.view {
             let away_ms = self.head_away_ms(world, node, &reports);
@@ -173,7 +183,10 @@ impl Tables {
                 self.tell(world, node);
             }
             let ring = driver::next_ring(&self.tables[node], &id(node), &reports);
-            if ring.is_some_and(|ring| self.tables[node].put_ring(&ring)) {
+            let pin = driver::next_pin(&self.tables[node], &id(node), &reports);
+            if ring.is_some_and(|ring| self.tables[node].put_ring(&ring))
+                || pin.is_some_and(|pin| self.tables[node].put_pin(&pin))
+            {
                 self.tell(world, node);
             }
         }

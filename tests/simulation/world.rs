@@ -20,7 +20,7 @@ use std::sync::{Arc, Once};
 use pbcache::arena::{Arena, Body};
 use pbcache::buffer::Buffer;
 use pbcache::cluster::links::LinkId;
-use pbcache::cluster::view::{self, Entry, PeerId, View};
+use pbcache::cluster::view::{Entry, PeerId, View};
 use pbcache::cluster::{
     Ack, Cluster, ClusterOptions, EncodedReply, Mistake, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn,
 };
@@ -168,7 +168,7 @@ pub struct World {
     /// The nodes that are in the ring, by their places in `nodes`: what a node hears of by `switch`.
     pub members: Vec<usize>,
     /// What a node begins with when it starts, where that is not all of `members`.
-    pub begins_with: BTreeMap<usize, view::Plan>,
+    pub begins_with: BTreeMap<usize, pbcache::membership::table::Table>,
     pub random: Random,
     /// `cut[a][b]`: nothing that a sends reaches b.
     pub cut: Vec<Vec<bool>>,
@@ -261,7 +261,7 @@ impl World {
     fn make(&mut self, node: usize, seed: u64) -> Node {
         let plan = &self.plan;
         let view = Arc::new(match self.begins_with.get(&node) {
-            Some(begin) => View::planned(begin, &id(node)).unwrap(),
+            Some(begin) => View::of_table(begin, &id(node)).unwrap(),
             None => View::new(&self.entries(node), &id(node), plan.buckets, plan.redundancy).unwrap(),
         });
         let (cores, build, skew_ms) = (plan.cores[node], self.next_build(node), plan.skew_ms[node]);

@@ -24,12 +24,14 @@ use super::{App, Visitor, problem};
 use crate::placement::NodeId;
 
 /// The orders, and the fields that each takes beside `plan` and `force`.
-const ORDERS: [(&str, &str); 5] = [
+const ORDERS: [(&str, &str); 7] = [
     ("leave", "node"),
     ("remove", "node"),
     ("weight", "node and weight"),
     ("pace", "pace, as a whole number or \"default\""),
     ("cancel", "node, or no field"),
+    ("pin", "what, such as \"database 3\", to, and perhaps only"),
+    ("unpin", "what, such as \"database 3\""),
 ];
 /// Longer than the actor waits for a node to which it passes an order on.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -41,6 +43,10 @@ struct Fields {
     node: Option<String>,
     weight: Option<u32>,
     pace: Option<Value>,
+    what: Option<String>,
+    to: Option<String>,
+    #[serde(default)]
+    only: bool,
     #[serde(default)]
     plan: bool,
     #[serde(default)]
@@ -66,7 +72,7 @@ pub(super) async fn order(
     request: Request,
 ) -> Response {
     let Some(order) = ORDERS.into_iter().find(|(known, _)| *known == name) else {
-        return problem(StatusCode::NOT_FOUND, "there is no such order: use leave, remove, weight, pace or cancel");
+        return problem(StatusCode::NOT_FOUND, "there is no such order: use leave, remove, weight, pace, cancel, pin or unpin");
     };
     let words = audit::authorized(&app, request).await.and_then(|fields| words_of(order, fields));
     let action = format!("ring order={:?}", words.as_ref().unwrap_or(&name));
@@ -74,18 +80,34 @@ pub(super) async fn order(
 }
 
 /// The order as `pbcache ring` sends it.
-fn words_of((name, usage): (&str, &str), Fields { node, weight, pace, plan, force }: Fields) -> Result<String, Refusal> {
+fn words_of(
+    (name, usage): (&str, &str),
+    Fields { node, weight, pace, what, to, only, plan, force }: Fields,
+) -> Result<String, Refusal> {
+    let misfit = || (StatusCode::BAD_REQUEST, format!("the order {name} takes {usage}"));
     // With a space or two dashes, an id would be read as further words of the order.
     if node.as_ref().is_some_and(|node| NodeId::new(node).is_err() || node.starts_with("--")) {
         return Err((StatusCode::BAD_REQUEST, "node must be the id of a member, as /api/v1/members lists it".into()));
     }
+    let has_words = |text: &str, count| {
+        text.split_whitespace().count() == count && !text.split_whitespace().any(|word| word.starts_with("--"))
+    };
+    let pin = match (name, what, to) {
+        ("pin", Some(what), Some(to)) if has_words(&what, 2) && has_words(&to, 1) => {
+            Some(format!("pin {what} --to {to}{}", if only { " --only" } else { "" }))
+        }
+        ("unpin", Some(what), None) if has_words(&what, 2) && !only => Some(format!("unpin {what}")),
+        (_, None, None) if !only => None,
+        _ => return Err(misfit()),
+    };
     let words = match (name, node, weight, pace) {
+        ("pin" | "unpin", None, None, None) => pin.ok_or_else(misfit)?,
         ("leave" | "remove" | "cancel", Some(node), None, None) => format!("{name} {node}"),
         ("cancel", None, None, None) => name.into(),
         ("weight", Some(node), Some(weight), None) => format!("weight {node} {weight}"),
         ("pace", None, None, Some(pace)) if pace.is_u64() => format!("pace {pace}"),
         ("pace", None, None, Some(pace)) if pace == "default" => "pace default".into(),
-        _ => return Err((StatusCode::BAD_REQUEST, format!("the order {name} takes {usage}"))),
+        _ => return Err(misfit()),
     };
     Ok(format!("{words}{}{}", if plan { " --plan" } else { "" }, if force { " --force" } else { "" }))
 }

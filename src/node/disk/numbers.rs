@@ -18,7 +18,7 @@ pub fn places(databases: &Databases) -> Vec<u8> {
 pub fn restore(databases: &Databases, saved: &[u8]) -> Vec<(u8, u8)> {
     let numbered = || (0..DATABASES_MAX).zip(saved.iter().copied());
     for (number, place) in numbered() {
-        let holder = (0..DATABASES_MAX).find(|other| databases.place_of(*other) == place);
+        let holder = (0..DATABASES_MAX).find(|other| databases.place_of(*other) == place && !databases.is_pinned(number));
         if let Some(holder) = holder.filter(|holder| databases.properties_of(*holder) == databases.properties_of(number)) {
             databases.swap(number, holder);
         }

@@ -102,6 +102,7 @@ impl MemcachedState {
             "settings" => {
                 let limit_bytes = node.memory.limit_bytes() as u64;
                 let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
+                let lines = stats::with_pinned(lines, &node.cores.shared.databases.pinned);
                 let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
                 let lines = users::figures::with_settings(lines, node.users().users());
                 let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);

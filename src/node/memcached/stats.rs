@@ -123,6 +123,14 @@ pub fn settings(options: &Options, limit_bytes: u64, verbosity: u32, tuning_want
     memcached.chain(own_settings(options)).chain([("pbcache_tuning_wanting".to_string(), tuning_wanting.to_string())]).collect()
 }
 
+/// Adds the words of `--database` that `Options` has no room for.
+pub(super) fn with_pinned(mut lines: Lines, pinned: &crate::call::pinned::Pinned) -> Lines {
+    for (_, value) in lines.iter_mut().filter(|(name, _)| name == "pbcache_database") {
+        pinned.words().for_each(|word| *value = if value == "none" { word } else { format!("{value},{word}") });
+    }
+    lines
+}
+
 /// Completes `stats settings`.
 pub(super) fn with_script_limits(mut lines: Lines, runs: &Runs) -> Lines {
     lines.push(("pbcache_script_seconds".into(), (runs.limit_ms.load(Relaxed) / 1000).to_string()));

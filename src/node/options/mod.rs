@@ -15,6 +15,7 @@ mod file;
 pub(super) mod help;
 pub(crate) mod jobs;
 mod mistakes;
+mod pinned;
 pub(crate) mod redis;
 pub(crate) mod scripts;
 mod settings;
@@ -44,6 +45,7 @@ use self::users::UserOptions;
 use self::values::Values;
 use crate::arena::SEGMENTS_BYTES_MAX;
 use crate::call::databases::Properties;
+use crate::call::pinned::Pinned;
 use crate::cluster::Ack;
 use crate::limits;
 use crate::protocol::{Protocols, http};
@@ -59,6 +61,7 @@ pub struct Config {
     /// The options that a program may also set by hand.
     pub options: Options,
     pub(crate) disk: DiskOptions,
+    pub(crate) pinned: Pinned,
     pub(crate) redis: RedisOptions,
     pub(crate) scripts: ScriptOptions,
     pub(crate) jobs: JobSettings,
@@ -309,6 +312,7 @@ impl Config {
         }
         Ok(Self {
             disk,
+            pinned: pinned::checked(values, &options)?,
             redis,
             jobs: JobSettings::checked(values, &options)?,
             scripts: ScriptOptions::checked(values, &mut options)?,
@@ -326,6 +330,7 @@ impl From<Options> for Config {
     fn from(options: Options) -> Self {
         Self {
             disk: DiskOptions::none(&options),
+            pinned: Pinned::NONE,
             redis: RedisOptions::default(),
             jobs: JobSettings::default(),
             scripts: ScriptOptions::default(),
@@ -348,7 +353,9 @@ impl Options {
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
         let refused =
             [&disk::NAMES, jobs::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, upstreams::NAMES, users::NAMES].concat();
-        Config::parse_without(&refused, words.into_iter().collect(), cpus).map(|config| config.options)
+        let config = Config::parse_without(&refused, words.into_iter().collect(), cpus)?;
+        let why = "a pinned --database is not part of `Options`; this program must use `Config::parse` and `Node::start_from`.";
+        if config.pinned == Pinned::NONE { Ok(config.options) } else { Err(Refusal::Wrong(why.into())) }
     }
 
     /// What HTTP is told: the names of the ring's nodes are names of this one, too.

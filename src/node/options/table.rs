@@ -435,8 +435,8 @@ pub const ROWS: &[Row] = &[
         .bounds(Number(1, limits::DATABASES_MAX as u64))
         .doc("Number of Redis databases. memcached and HTTP clients use database 0."),
     row(PROTOCOL, "database", Many("N=FLAGS"), "")
-        .bounds(Form("a number below --databases with together, keep or both: 1=together,keep"))
-        .doc("Set up Redis database N for queues. `together` puts all its keys on one core; `keep` turns eviction off. Database 0 allows only `keep`."),
+        .bounds(Form("a number below --databases with together, keep, pinned or prefix=TEXT: 1=together,keep"))
+        .doc("Set up database N. `together` puts all its keys on one core; `keep` turns eviction off. `pinned` lets `pbcache ring pin` place database 1 to 10, and `prefix=TEXT` leads memcached and HTTP keys into it. Database 0 allows only `keep`."),
     row(PROTOCOL, "redis_cluster", One("MODE"), "off")
         .bounds(Words(&["off", "even"]))
         .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots. Any node still answers for every key."),

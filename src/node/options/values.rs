@@ -10,6 +10,7 @@ use ipnet::IpNet;
 
 use super::addresses::{PORT_DEFAULT, address, is_address, with_port};
 use super::mistakes::{Mistake, check_bounds, conflict, wrong};
+use super::pinned;
 use super::settings::Setting;
 use super::table::{self, ROWS, Takes};
 use super::{Admin, IoChoice, Options, RingNode};
@@ -171,7 +172,7 @@ impl<'a> Values<'a> {
         let mut all: BTreeMap<u8, Properties> = BTreeMap::new();
         let (mut last, databases) = (None, self.number("databases"));
         for word in self.list("database") {
-            let how = match word.split_once('=') {
+            let how = match word.split_once('=').filter(|_| !pinned::is_word(word)) {
                 Some((number, how)) => {
                     last = Some((number.parse::<u8>().map_err(|_| wrong("database", word))?, word));
                     how
@@ -188,6 +189,7 @@ impl<'a> Values<'a> {
                 }
                 "together" => properties.is_together = true,
                 "keep" => properties.is_kept = true,
+                _ if pinned::is_word(how) => {}
                 _ => return Err(wrong("database", word)),
             }
             if u64::from(number) >= databases {
@@ -198,7 +200,7 @@ impl<'a> Values<'a> {
                 return Err(Mistake { sentence, ..wrong("database", numbered) });
             }
         }
-        Ok(all.into_iter().collect())
+        Ok(all.into_iter().filter(|(_, how)| *how != Properties::default()).collect())
     }
 
     fn delimiter(&self) -> Result<char, Mistake> {

@@ -101,6 +101,9 @@ fn swap(node: &NodeState, redis: &RedisState, words: &[&[u8]]) -> Result<OwnedTo
         return Err("ERR SWAPDB is not possible in a ring: other nodes would go on with the old numbers".into());
     }
     let databases = node.cores.shared.databases;
+    if one != other && (databases.is_pinned(one) || databases.is_pinned(other)) {
+        return Err("ERR SWAPDB is not possible with a pinned database: its pins and prefixes name its number".into());
+    }
     if databases.properties_of(one) != databases.properties_of(other) {
         let [one_how, other_how] = [one, other].map(|number| databases.properties_of(number));
         return Err(format!(

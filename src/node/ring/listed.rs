@@ -94,7 +94,7 @@ impl Listed {
             nodes: view.nodes.iter().map(|node| self.node_now(node, &survey)).collect(),
             ..Status::default()
         };
-        json!(status::Explained { status, waits_for: standing.waits_for, users_differ, upstreams_differ })
+        json!(status::Explained { status, waits_for: standing.waits_for, users_differ, upstreams_differ, pins: Vec::new() })
     }
 
     fn node_now(&self, &Node { ref entry, peer, .. }: &Node, survey: &Survey) -> NodeNow {

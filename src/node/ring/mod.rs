@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   start      plan --> joining (the first member table) --> members (keeps and spreads it, with gossip) --> a View for every core
-//!   operator   orders --> survey (figures of all nodes) --> status, preview, settling
+//!   operator   orders --> survey (figures of all nodes) --> status, preview, settling, pins
 //! ```
 //!
 //! Lives here: steps that all cores take together: flush, readiness, the hand-over before a stop. Not here: requests and copies (`cluster`), the
@@ -13,6 +13,7 @@ pub mod joining;
 pub(super) mod listed;
 pub mod members;
 pub mod orders;
+pub(super) mod pins;
 mod plan;
 pub mod preview;
 pub(super) mod refusals;

@@ -4,6 +4,7 @@
 //!   status, log, is                        the ring, its last changes, whether this node is ready and the ring settled
 //!   leave, cancel, weight N, zone NAME     a node's own change: with the id of another one behind the verb, that one is asked
 //!   redundancy N, pace N, remove ID        of the ring: any node will do
+//!   pin .., unpin .., pins, holds          the same: see `pins`
 //!   --plan  what would move    --force  in spite of what speaks against it    --here  do not ask another one    tell  figures, for other nodes
 //! ```
 //!
@@ -15,12 +16,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::members::{Members, Source};
-use super::preview::{self, Owners, Preview};
+use super::pins::{self, Asked, Holdings};
+use super::preview::{self, Preview};
 use super::settling::{Scope, Standing};
 use super::status::{self, Explained, Status};
 use super::survey::Survey;
 use crate::membership::changes::{self, ChangeKind};
 use crate::membership::driver::{self, Order};
+use crate::membership::pins::{Rule, Scope as PinScope};
 use crate::membership::table::{PACE_MAX, Record, State, Table};
 use crate::node::control::units::{duration, grouped};
 use crate::placement::{NodeId, REDUNDANCY_MAX, WEIGHT_MAX};
@@ -49,6 +52,8 @@ pub(crate) enum Need {
     Survey,
     /// Figures of all owners, asked for after the order came: links take 0.6 s to notice a crash, and idle ones never do.
     RollCall,
+    /// The same, and every member's answer to `holds`.
+    Holdings,
     /// It is for the node at this address; these are the words for it.
     Elsewhere(String, String),
 }
@@ -80,6 +85,7 @@ struct Intent {
 enum Write {
     Record(Box<Record>),
     Redundancy(u8),
+    Pin(PinScope, Option<Rule>),
 }
 
 impl Words {
@@ -135,6 +141,10 @@ impl Words {
         Ok(match words[..] {
             ["is"] => Need::Standing(self.scope()),
             ["status"] => Need::Survey,
+            ["pin" | "unpin", ..] => Need::Holdings,
+            ["leave" | "weight" | "zone" | "redundancy" | "remove", ..] if table.pins().live().next().is_some() => {
+                Need::Holdings
+            }
             ["leave" | "weight" | "zone" | "redundancy" | "remove", ..] => Need::RollCall,
             ["cancel" | "pace", ..] if self.is_plan => Need::Survey,
             _ => Need::Nothing,
@@ -151,16 +161,18 @@ pub(crate) fn obey(members: &mut Members, order: &Words, survey: &Survey, standi
         ["status"] => {
             let status = status::of(members, survey);
             let Standing { waits_for, users_differ, upstreams_differ, .. } = with_table(standing, &status);
-            json!(Explained { status, waits_for, users_differ, upstreams_differ })
+            json!(Explained { status, waits_for, users_differ, upstreams_differ, pins: pins::list(&members.begin.table) })
         }
         ["is"] => json!(with_table(standing, &status::of(members, survey))),
         ["tell"] => json!(members.own_figures()),
+        ["holds"] => json!(pins::held(&members.cores)),
+        ["pins"] => json!(pins::list(&members.begin.table)),
         ["log"] => json!(members.log),
         ["cancel"] | ["cancel", _] if order.is_plan => json!(planned(plan_of_cancel(members, survey)?)),
         ["cancel"] | ["cancel", _] => json!(Outcome { done: Some(cancel(members)?), ..Outcome::default() }),
         ["pace", text] if order.is_plan => json!(planned(plan_of_pace(text, survey)?)),
         ["pace", text] => json!(Outcome { done: Some(set_pace(members, text)?), ..Outcome::default() }),
-        _ => json!(change(members, order, survey)?),
+        _ => json!(change(members, order, survey, &standing.holdings)?),
     };
     Ok(told.to_string())
 }
@@ -178,7 +190,7 @@ fn with_table(mut standing: Standing, status: &Status) -> Standing {
 }
 
 /// The node that an operator means: by its id, or by the id without its port where only one member fits.
-fn named<'t>(table: &'t Table, name: &str) -> Result<&'t Record, String> {
+pub(super) fn named<'t>(table: &'t Table, name: &str) -> Result<&'t Record, String> {
     let has_host = |record: &&Record| record.id.as_str().rsplit_once(':').is_some_and(|(host, _)| host == name);
     let mut fitting = table.records().filter(|record| !record.state.is_terminal()).filter(has_host);
     match (table.get(name), fitting.next(), fitting.next()) {
@@ -189,7 +201,7 @@ fn named<'t>(table: &'t Table, name: &str) -> Result<&'t Record, String> {
 }
 
 /// Begins a change of the layout, or tells what it would mean.
-fn change(members: &mut Members, order: &Words, survey: &Survey) -> Result<Outcome, String> {
+fn change(members: &mut Members, order: &Words, survey: &Survey, holdings: &Holdings) -> Result<Outcome, String> {
     let mut intent = match order.words()[..] {
         ["leave"] | ["leave", _] => leave(members, survey)?,
         ["weight", number] | ["weight", _, number] => {
@@ -209,16 +221,22 @@ fn change(members: &mut Members, order: &Words, survey: &Survey) -> Result<Outco
             )
         }
         ["remove", id] => remove(members, survey, id)?,
+        ["pin", ref words @ ..] => pin(members, survey, pins::pin(members, words, holdings)?)?,
+        ["unpin", ref words @ ..] => pin(members, survey, pins::unpin(&members.begin.table, words)?)?,
         _ => {
-            return Err("orders are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N and remove ID"
+            return Err("orders are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N, remove ID, pin, unpin and pins"
                 .into());
         }
     };
     let now = &members.begin.table;
-    let moves = preview_of(now, &intent, survey);
+    let (gone, lumps) = (intent.gone.as_ref().map(NodeId::as_str), holdings.lumps(now.ring().buckets));
+    let moves = preview::of_tables([now, &intent.then], gone, survey, lumps).ok();
+    // First: it names the keys that are at stake.
+    intent.against = [pins::too_few(now, &intent.then), intent.against].concat();
     intent.against.extend(moves.iter().flat_map(too_full));
     if order.is_plan {
-        return Ok(Outcome { moves, against: intent.against, ..Outcome::default() });
+        let would = matches!(intent.write, Write::Pin(PinScope::Key(_), Some(_))).then(|| bucket_mates(now, survey));
+        return Ok(Outcome { would, moves, against: intent.against, ..Outcome::default() });
     }
     if let Some(why) = intent.against.first().filter(|_| !order.is_forced) {
         return Err(why.clone());
@@ -230,16 +248,38 @@ fn change(members: &mut Members, order: &Words, survey: &Survey) -> Result<Outco
             members.begin.table.ask_redundancy(copies, unix_ms());
             members.changed(&before, Source::Here);
         }
+        Write::Pin(scope, rule) => ask_pin(members, scope, rule)?,
     }
     Ok(Outcome { done: Some(intent.done), would: None, moves, against: intent.against })
 }
 
-/// What moves between the owners of now and of then.
-fn preview_of(now: &Table, intent: &Intent, survey: &Survey) -> Option<Preview> {
-    let (before, after) = (changes::layouts(now).serving, changes::layouts(&intent.then).serving);
-    let owners = |members, table: &Table| Owners { members, redundancy: table.ring().redundancy };
-    let gone = intent.gone.as_ref().map(NodeId::as_str);
-    preview::of(&owners(&before, now), &owners(&after, &intent.then), now.ring().buckets, gone, survey).ok()
+/// Pins a scope, or unpins it.
+fn pin(members: &Members, survey: &Survey, Asked { scope, rule, mut against }: Asked) -> Result<Intent, String> {
+    let mut then = members.begin.table.clone();
+    then.ask_pin(scope.clone(), rule.clone(), unix_ms()).map_err(|refusal| refusal.to_string())?;
+    if let Some(done) = then.pins().get(&scope).map(|asked| asked.done()) {
+        then.put_pin(&done);
+    }
+    against.extend(busy(members, survey, None));
+    let done = format!("{scope} is to be {}", pins::place_text(rule.as_ref()));
+    Ok(Intent { write: Write::Pin(scope, rule), then, gone: None, done, against })
+}
+
+fn ask_pin(members: &mut Members, scope: PinScope, rule: Option<Rule>) -> Result<(), String> {
+    let before = members.begin.table.clone();
+    members.begin.table.ask_pin(scope, rule, unix_ms()).map_err(|refusal| refusal.to_string())?;
+    members.changed(&before, Source::Here);
+    Ok(())
+}
+
+/// A pinned key takes its whole bucket along.
+fn bucket_mates(table: &Table, survey: &Survey) -> String {
+    let copies = usize::from(table.ring().redundancy).min(table.serving().count()).max(1) as u64;
+    let items = survey.nodes.iter().fold(0, |sum: u64, node| sum.saturating_add(node.items)) / copies;
+    format!(
+        "the record would move with the other keys of its bucket, about {}",
+        grouped(items / u64::from(table.ring().buckets))
+    )
 }
 
 fn too_full(moves: &Preview) -> Option<String> {
@@ -344,10 +384,14 @@ fn remove(members: &Members, survey: &Survey, id: &str) -> Result<Intent, String
 
 /// One change at a time, and none while a node is away; but for the one that it is about.
 fn busy(members: &Members, survey: &Survey, but: Option<&NodeId>) -> Vec<String> {
-    let queue = changes::queue(&members.begin.table);
-    let under_way = queue.iter().find(|change| Some(&change.node) != but).map(|change| {
-        let whose = if status::is_of_ring(change) { "the ring" } else { change.node.as_str() };
-        format!("the {} of {whose} is under way; wait, or say --force to queue behind it", change.kind.name())
+    let queue = changes::queue_with_pins(&members.begin.table);
+    let under_way = queue.iter().find(|(change, pin)| pin.is_some() || Some(&change.node) != but).map(|(change, pin)| {
+        let (kind, whose) = match pin {
+            Some(pin) => (pins::kind(pin), pin.scope.to_string()),
+            None if status::is_of_ring(change) => (change.kind.name(), "the ring".into()),
+            None => (change.kind.name(), change.node.to_string()),
+        };
+        format!("the {kind} of {whose} is under way; wait, or say --force to queue behind it")
     });
     let mut owners = members.begin.table.serving().map(|record| &record.id);
     let away = owners.find(|&id| Some(id) != but && survey.of(id.as_str()).is_none());
@@ -374,7 +418,10 @@ fn plan_of_cancel(members: &Members, survey: &Survey) -> Result<String, String> 
     let queue = changes::queue(table);
     let is_first = queue.first().is_some_and(|head| status::is_of_ring(head) || head.node == *me);
     let what = match queue.first().filter(|head| status::is_of_ring(head)) {
-        Some(_) => format!("items would keep {}", copies_text(table.ring().redundancy)),
+        Some(_) => match changes::first_pin(table) {
+            Some(pin) => format!("{} would stay {}", pin.scope, pins::place_text(pin.now.as_ref())),
+            None => format!("items would keep {}", copies_text(table.ring().redundancy)),
+        },
         None => {
             let record = driver::ordered(table, me, Order::Cancel, unix_ms())?;
             match record.state {
@@ -394,6 +441,10 @@ fn plan_of_cancel(members: &Members, survey: &Survey) -> Result<String, String> 
 /// Takes back what is under way here, or the change of the ring.
 fn cancel(members: &mut Members) -> Result<String, String> {
     let (table, me) = (&members.begin.table, &members.begin.me);
+    if let Some(pin) = changes::first_pin(table).cloned() {
+        let done = format!("{} stays {}", pin.scope, pins::place_text(pin.now.as_ref()));
+        return ask_pin(members, pin.scope, pin.now).map(|()| done);
+    }
     let head = changes::queue(table).into_iter().next();
     if head.is_some_and(|head| head.kind == ChangeKind::Redundancy) {
         let (before, copies) = (table.clone(), table.ring().redundancy);

@@ -4,17 +4,20 @@
 //!   layout now, layout then --> owners of a sample of buckets --> who gets what from whom --> items, bytes, seconds, how full
 //! ```
 //!
-//! An estimate: four buckets of each partition stand for all, and the items that nodes tell of are taken to be spread evenly.
+//! An estimate: four buckets of each partition stand for all, and the items that nodes tell of are taken to be spread evenly, but for
+//! those of pinned databases, which are counted.
 //!
 //! Lives here: the comparison and its arithmetic. Not here: when a change is refused (`orders`), which buckets follow (`placement`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::survey::{NodeFigures, Survey};
 use crate::key::PARTITIONS_COUNT;
-use crate::placement::{self, Layout, Member, NodeIndex, Ring, RingError};
+use crate::membership::changes;
+use crate::membership::table::Table;
+use crate::placement::{self, Layout, Member, Move, NodeId, NodeIndex, Pin, Ring, RingError};
 
 /// Buckets that are looked at, where there are so many: a share of 1 % is told to within a tenth of it.
 const SAMPLES_MAX: u32 = 4 * PARTITIONS_COUNT;
@@ -60,18 +63,27 @@ pub struct Owners<'a> {
 }
 
 impl Owners<'_> {
-    fn ring(&self, buckets: u32) -> Result<Ring, RingError> {
+    fn ring(&self, buckets: u32, pins: &[Pin]) -> Result<Ring, RingError> {
         let redundancy = usize::from(self.redundancy);
-        Ring::new(Layout { buckets, redundancy, members: self.members.to_vec(), assignments: Vec::new() })
+        Ring::pinned(Layout { buckets, redundancy, members: self.members.to_vec(), assignments: Vec::new() }, pins)
     }
 }
 
-/// What one node gets and gives, in sampled buckets.
-#[derive(Clone, Copy, Default)]
-struct Buckets {
-    before: u64,
-    after: u64,
-    gained: u64,
+/// Items that lie in few buckets, which a sample of all buckets would miss: those of a pinned or `together` database.
+pub(super) struct Lump {
+    pub buckets: Vec<u32>,
+    /// Copies included.
+    pub items: u64,
+}
+
+/// What a change does to the items of the sampled buckets.
+#[derive(Default)]
+struct Traffic<'r> {
+    /// By node: items that it gets, and that it need not keep.
+    nodes: BTreeMap<&'r str, (f64, f64)>,
+    /// By who hands over, and to whom.
+    ways: BTreeMap<(&'r str, &'r str), f64>,
+    lost: f64,
 }
 
 /// Compares two layouts. `gone` is a node that cannot hand anything over.
@@ -85,89 +97,107 @@ pub fn of(
     gone: Option<&str>,
     survey: &Survey,
 ) -> Result<Preview, RingError> {
-    let (old, new) = (now.ring(buckets)?, then.ring(buckets)?);
-    let moves = placement::moved(&old, &new)?;
-    let samples = buckets.min(SAMPLES_MAX);
-    let mut nodes: BTreeMap<&str, Buckets> = BTreeMap::new();
-    // By who hands over, and to whom.
-    let mut ways: BTreeMap<(&str, &str), u64> = BTreeMap::new();
-    let mut lost = 0;
-    let (old_id, new_id) = (|index: NodeIndex| old.member(index).id.as_str(), |index: NodeIndex| new.member(index).id.as_str());
-    for sample in 0..samples {
-        let bucket = (u64::from(sample) * u64::from(buckets) / u64::from(samples)) as u32;
-        let owners = old.owners_of(bucket);
-        owners.iter().for_each(|&owner| nodes.entry(old_id(owner)).or_default().before += 1);
-        new.owners_of(bucket).iter().for_each(|&owner| nodes.entry(new_id(owner)).or_default().after += 1);
-        let Some(source) = owners.iter().map(|&owner| old_id(owner)).find(|id| Some(*id) != gone) else {
-            lost += 1;
-            continue;
-        };
-        for &winner in moves.of(bucket).iter().flat_map(|moved| moved.winners.iter()) {
-            nodes.entry(new_id(winner)).or_default().gained += 1;
-            *ways.entry((source, new_id(winner))).or_default() += 1;
-        }
+    of_rings([&now.ring(buckets, &[])?, &then.ring(buckets, &[])?], gone, survey, Vec::new())
+}
+
+/// As `of`, for the serving layouts of two tables, with their pins.
+pub(super) fn of_tables(
+    tables: [&Table; 2],
+    gone: Option<&str>,
+    survey: &Survey,
+    lumps: Vec<Lump>,
+) -> Result<Preview, RingError> {
+    let [old, new] = tables.map(|table| {
+        let (members, ring) = (changes::layouts(table).serving, table.ring());
+        Owners { members: &members, redundancy: ring.redundancy }.ring(ring.buckets, &table.pins().placed(ring.buckets, None))
+    });
+    of_rings([&old?, &new?], gone, survey, lumps)
+}
+
+fn of_rings([old, new]: [&Ring; 2], gone: Option<&str>, survey: &Survey, mut lumps: Vec<Lump>) -> Result<Preview, RingError> {
+    let moves = placement::moved(old, new)?;
+    let (items, item_bytes) = totals(old.members(), survey);
+    let spread = lumps.iter().fold(items, |rest, lump| rest.saturating_sub(lump.items));
+    lumps.push(Lump { buckets: samples(old).collect(), items: spread });
+    let mut traffic = Traffic::default();
+    for Lump { buckets, items } in &lumps {
+        let copies: usize = buckets.iter().map(|&bucket| old.owners_of(bucket).len()).sum();
+        let each = *items as f64 / copies.max(1) as f64;
+        buckets.iter().filter_map(|&bucket| moves.of(bucket)).for_each(|moved| traffic.add([old, new], gone, &moved, each));
     }
-    let copies = usize::from(now.redundancy).min(now.members.len()).max(1) as f64;
-    let scale = Scale::of(now.members, survey, copies * f64::from(samples));
-    let gained: u64 = nodes.values().map(|node| node.gained).sum();
-    let total = |part: fn(&Buckets) -> u64| nodes.values().map(part).sum::<u64>().max(1) as f64;
-    let (before, after) = (total(|node| node.before), total(|node| node.after));
-    let percent = |part: f64, whole: f64| (10_000.0 * part / whole).round() / 100.0;
-    let of_node = |(id, node): (&&str, &Buckets)| {
-        let figures = survey.of(id).filter(|figures| figures.limit_bytes > 0);
-        let full =
-            |figures: &NodeFigures| percent(figures.used_bytes as f64 + scale.bytes(node.gained), figures.limit_bytes as f64);
+    let [before, after] = [old, new].map(shares);
+    let ids: BTreeSet<&NodeId> = before.keys().chain(after.keys()).collect();
+    let of_node = |id: &NodeId| {
+        let (gained, dropped) = traffic.nodes.get(id.as_str()).copied().unwrap_or_default();
+        let figures = survey.of(id.as_str()).filter(|figures| figures.limit_bytes > 0);
+        let full = |figures: &NodeFigures| percent(figures.used_bytes as f64 + gained * item_bytes, figures.limit_bytes as f64);
         NodeMoves {
-            id: (*id).into(),
-            share: percent(node.before as f64, before),
-            share_next: percent(node.after as f64, after),
-            items_in: scale.items(node.gained),
-            items_out: scale.items((node.before + node.gained).saturating_sub(node.after)),
+            id: id.to_string(),
+            share: before.get(id).copied().unwrap_or_default(),
+            share_next: after.get(id).copied().unwrap_or_default(),
+            items_in: gained.round() as u64,
+            items_out: dropped.round() as u64,
             full_percent: figures.map(full),
         }
     };
+    let gained: f64 = traffic.ways.values().sum();
     Ok(Preview {
-        items: scale.items(gained),
-        bytes: scale.bytes(gained) as u64,
-        seconds: seconds(&ways, &scale, survey),
-        items_lost: scale.items(lost),
-        nodes: nodes.iter().map(of_node).collect(),
+        items: gained.round() as u64,
+        bytes: (gained * item_bytes) as u64,
+        seconds: seconds(&traffic.ways, survey),
+        items_lost: traffic.lost.round() as u64,
+        nodes: ids.into_iter().map(of_node).collect(),
     })
 }
 
-/// What a sampled bucket stands for.
-struct Scale {
-    items: f64,
-    item_bytes: f64,
-}
-
-impl Scale {
-    /// From what the owners tell; who is silent is taken to have as much as the others.
-    fn of(members: &[Member], survey: &Survey, samples: f64) -> Self {
-        let told: Vec<&NodeFigures> = members.iter().filter_map(|member| survey.of(member.id.as_str())).collect();
-        let sum = |part: fn(&NodeFigures) -> u64| told.iter().map(|node| part(node)).sum::<u64>() as f64;
-        let all = members.len() as f64 / told.len().max(1) as f64;
-        Self {
-            items: all * sum(|node| node.items) / samples,
-            item_bytes: sum(|node| node.item_bytes) / sum(|node| node.items).max(1.0),
+impl<'r> Traffic<'r> {
+    /// A bucket of so many items changes hands.
+    fn add(&mut self, [old, new]: [&'r Ring; 2], gone: Option<&str>, moved: &Move, items: f64) {
+        let old_id = |index: &NodeIndex| old.member(*index).id.as_str();
+        moved.losers.iter().for_each(|loser| self.nodes.entry(old_id(loser)).or_default().1 += items);
+        let source = old.owners_of(moved.bucket).iter().map(old_id).find(|id| Some(*id) != gone);
+        let Some(source) = source.filter(|_| !new.owners_of(moved.bucket).is_empty()) else {
+            self.lost += if moved.losers.is_empty() { 0.0 } else { items };
+            return;
+        };
+        for winner in moved.winners.iter().map(|&index| new.member(index).id.as_str()) {
+            self.nodes.entry(winner).or_default().0 += items;
+            *self.ways.entry((source, winner)).or_default() += items;
         }
     }
+}
 
-    fn items(&self, buckets: u64) -> u64 {
-        (buckets as f64 * self.items).round() as u64
-    }
+fn samples(ring: &Ring) -> impl Iterator<Item = u32> {
+    let (buckets, count) = (u64::from(ring.buckets()), u64::from(ring.buckets().min(SAMPLES_MAX)));
+    (0..count).map(move |sample| (sample * buckets / count) as u32)
+}
 
-    fn bytes(&self, buckets: u64) -> f64 {
-        buckets as f64 * self.items * self.item_bytes
-    }
+/// Each member's share of all copies, in percent.
+pub(super) fn shares(ring: &Ring) -> BTreeMap<NodeId, f64> {
+    let mut counts = vec![0.0; ring.members().len()];
+    samples(ring).for_each(|bucket| ring.owners_of(bucket).iter().for_each(|owner| counts[usize::from(owner.0)] += 1.0));
+    let total = counts.iter().sum::<f64>().max(1.0);
+    ring.members().iter().zip(counts).map(|(member, count)| (member.id.clone(), percent(count, total))).collect()
+}
+
+fn percent(part: f64, whole: f64) -> f64 {
+    (10_000.0 * part / whole).round() / 100.0
+}
+
+/// The items of all owners, and the bytes of one. Who is silent is taken to have as much as the others.
+fn totals(members: &[Member], survey: &Survey) -> (u64, f64) {
+    let told: Vec<&NodeFigures> = members.iter().filter_map(|member| survey.of(member.id.as_str())).collect();
+    let sum = |part: fn(&NodeFigures) -> u64| told.iter().map(|node| part(node) as f64).sum::<f64>();
+    let all = members.len() as f64 / told.len().max(1) as f64;
+    ((all * sum(|node| node.items)) as u64, sum(|node| node.item_bytes) / sum(|node| node.items).max(1.0))
 }
 
 /// Each core of a source hands over at its pace, to each node for itself: the longest way counts.
-fn seconds(ways: &BTreeMap<(&str, &str), u64>, scale: &Scale, survey: &Survey) -> Option<u64> {
-    let way = |(&(source, _), &buckets): (&(&str, &str), &u64)| {
+fn seconds(ways: &BTreeMap<(&str, &str), f64>, survey: &Survey) -> Option<u64> {
+    let way = |(&(source, _), &items): (&(&str, &str), &f64)| {
         let source = survey.of(source).filter(|source| source.pace > 0)?;
         let rate = u64::from(source.pace) * u64::from(source.cores.max(1));
-        Some(scale.items(buckets).div_ceil(rate))
+        Some((items.round() as u64).div_ceil(rate))
     };
     ways.iter().map(way).try_fold(0, |longest, seconds| Some(longest.max(seconds?)))
 }
@@ -175,7 +205,6 @@ fn seconds(ways: &BTreeMap<(&str, &str), u64>, scale: &Scale, survey: &Survey) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::NodeId;
 
     fn members(names: &[(&str, u32, &str)]) -> Vec<Member> {
         let member =

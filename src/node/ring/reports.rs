@@ -7,7 +7,7 @@ use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::LinkState;
 use crate::cluster::view::{PeerId, View};
-use crate::key;
+use crate::key::{self, Key, KeyBuffer};
 use crate::node::control::Cores;
 use crate::node::control::figures::Lines;
 use crate::node::options::Options;
@@ -169,7 +169,10 @@ pub fn whereabouts(view: &View, cores: &Cores, options: &Options, key: &[u8]) ->
 
 /// `stats where KEY`.
 pub fn stats_where(view: &View, cores: &Cores, options: &Options, key: &[u8]) -> Lines {
-    let place = whereabouts(view, cores, options, key);
+    // The asker is a memcached client: a prefix leads its key into a pinned database.
+    let (number, mut buffer) = (cores.shared.databases.pinned.number_of(key), KeyBuffer::new());
+    let stored = number.and_then(|number| Key::in_database(key, key::flocks::place_of(number), &mut buffer));
+    let place = whereabouts(view, cores, options, stored.map_or(key, |key| key.bytes));
     let mut lines: Lines = vec![
         ("hash".into(), format!("{:016x}", place.hash)),
         ("bucket".into(), place.bucket.to_string()),
@@ -179,6 +182,7 @@ pub fn stats_where(view: &View, cores: &Cores, options: &Options, key: &[u8]) ->
     let owners = place.owners.iter().enumerate();
     lines.extend(owners.map(|(rank, (id, state))| (format!("owner_{rank}"), format!("{id} ({state})"))));
     lines.push(("served_by".into(), place.served_by.unwrap_or_else(|| "nobody".into())));
+    lines.extend(number.map(|number| ("database".into(), number.to_string())));
     lines
 }
 

@@ -9,10 +9,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::members::Members;
+use super::pins::{self, PinNow};
+use super::preview;
 use super::survey::{Blocker, Survey, Transfer};
 use crate::membership::changes::{self, Change, Layouts};
 use crate::membership::driver::Reports;
 use crate::membership::gossip::Reach;
+use crate::membership::pins::PinRecord;
 use crate::membership::table::{Record, State, Table};
 use crate::node::control::figures::Lines;
 use crate::placement::{Member, NodeId};
@@ -61,12 +64,14 @@ pub(crate) struct Explained {
     /// The members whose upstreams differ from this node's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams_differ: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pins: Vec<PinNow>,
 }
 
 /// A change that was asked for.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ChangeNow {
-    /// `join`, `leave`, `weight`, `zone` or `redundancy`.
+    /// `join`, `leave`, `weight`, `zone`, `redundancy`, `pin` or `unpin`.
     pub kind: String,
     /// Whose; that of the whole ring has none.
     pub node: Option<String>,
@@ -134,8 +139,15 @@ pub(crate) fn of(members: &Members, survey: &Survey) -> Status {
             .as_ref()
             .is_none_or(|reports| reports.others.iter().all(|(_, report)| !report.is_there || report.shares_view));
     let is_changing = queue.iter().any(|change| change.node == *me && !is_of_ring(change));
+    // Weights do not tell the shares under pins.
+    let view = members.view().filter(|view| view.has_pins());
+    let pinned = view.map(|view| [&view.ring, view.target.as_ref().map_or(&view.ring, |next| &next.ring)].map(preview::shares));
     let node = |record: &Record| {
         let next = target.as_ref().map_or(&serving, |target| &target.members);
+        let [share, share_next] = match &pinned {
+            Some(shares) => shares.each_ref().map(|shares| shares.get(&record.id).copied().unwrap_or_default()),
+            None => [&serving, next].map(|members| share(members, &record.id)),
+        };
         NodeNow {
             address: record.address.clone(),
             state: record.state_name().into(),
@@ -144,8 +156,8 @@ pub(crate) fn of(members: &Members, survey: &Survey) -> Status {
             weight_next: if record.is_front { 0 } else { record.weight_next },
             zone: record.zone.clone(),
             zone_next: record.zone_next.clone(),
-            share: share(&serving, &record.id),
-            share_next: share(next, &record.id),
+            share,
+            share_next,
             ..figures_of(record.id.as_str(), survey)
         }
     };
@@ -161,7 +173,11 @@ pub(crate) fn of(members: &Members, survey: &Survey) -> Status {
         me: me.as_str().into(),
         ready: is_in && is_shared && survey.has_all && !is_changing && !leaving,
         settled: is_in && survey.is_settled && queue.is_empty(),
-        changes: queue.iter().enumerate().map(|(place, change)| change_now(place, change, survey)).collect(),
+        changes: changes::queue_with_pins(table)
+            .iter()
+            .enumerate()
+            .map(|(place, change)| change_now(place, change, survey))
+            .collect(),
         nodes: table.records().map(node).collect(),
     }
 }
@@ -187,7 +203,7 @@ pub(crate) fn is_of_ring(change: &Change) -> bool {
     change.kind == changes::ChangeKind::Redundancy
 }
 
-fn change_now(place: usize, change: &Change, survey: &Survey) -> ChangeNow {
+fn change_now(place: usize, (change, pin): &(Change, Option<&PinRecord>), survey: &Survey) -> ChangeNow {
     let step = match (place, change.is_moving) {
         (0, true) => "moving",
         (0, false) => "announced",
@@ -203,7 +219,7 @@ fn change_now(place: usize, change: &Change, survey: &Survey) -> ChangeNow {
     });
     let blocked_by = if place == 0 { survey.of(change.node.as_str()).map(|node| node.blocked_by.clone()) } else { None };
     ChangeNow {
-        kind: change.kind.name().into(),
+        kind: pin.map_or(change.kind.name(), pins::kind).into(),
         node: (!is_of_ring(change)).then(|| change.node.as_str().into()),
         step: step.into(),
         seconds: age_ms / 1000,

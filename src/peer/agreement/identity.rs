@@ -10,7 +10,7 @@
 //! Lives here: the identity, its bytes, and one sentence for each mismatch. Not here: abilities that may differ (`agreement`), the secret
 //! (`handshake`).
 
-use crate::limits::{CORES_MAX, PEER_CLOCK_SKEW_MS_MAX};
+use crate::limits::{CORES_MAX, DATABASES_MAX, PEER_CLOCK_SKEW_MS_MAX};
 use crate::peer::frame::{FrameError, Reader};
 use crate::peer::refusal::DOUBLE_ID;
 
@@ -29,7 +29,8 @@ pub struct Identity {
     pub buckets: u32,
     /// Copies of every item, where an explicit list of nodes says so; 0 where the member table does.
     pub redundancy: u8,
-    /// Databases whose keys lie together, a bit for each number: their keys have other names.
+    /// Databases whose keys lie together, a bit for each number: their keys have other names. Above them, 16 bits that stand for
+    /// the pinned databases and their prefixes: so every release refuses a node that differs in these.
     pub together: u128,
     /// Its cores.
     pub cores: u16,
@@ -66,6 +67,11 @@ pub(in crate::peer) fn check(local: &Identity, peer: &Identity) -> Result<(), St
     }
     if local.together != peer.together && local.buckets != 0 && peer.buckets != 0 {
         let differs = (local.together ^ peer.together).trailing_zeros();
+        if differs >= DATABASES_MAX.into() {
+            return Err(format!(
+                "{a} and {b} differ in pinned databases or their prefixes; give both the same --database options."
+            ));
+        }
         let (with, without) = if local.together >> differs & 1 == 1 { (a, b) } else { (b, a) };
         return Err(format!(
             "{with} has --database {differs}=together, {without} has not; give both the same --database options."

@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{redis, scripts, waiting};
+use super::{prefixes, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -42,6 +42,11 @@ pub(super) fn take_step(
     output: &mut Buffer,
 ) -> Outcome {
     match step {
+        Step::Command { command, framing, .. } if context.mesh.shared.databases.pinned.has_prefixes() => {
+            let databases = context.mesh.shared.databases;
+            let run = |command: &Command<'_>| execute(client, requester, command, framing, context, output);
+            prefixes::with_database(&databases.pinned, command, framing, run)
+        }
         Step::Command { command, framing, .. } => execute(client, requester, command, framing, context, output),
         Step::Reply { reply, framing, .. } => {
             redis::count(reply, framing, context);

@@ -24,6 +24,7 @@ pub(crate) mod monitor;
 mod node;
 mod parse;
 mod plain;
+mod prefixes;
 mod records;
 pub mod redis;
 mod routed;

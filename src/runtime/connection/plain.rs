@@ -63,6 +63,10 @@ pub(super) fn run_allowed(
         if let Some(forbidden) = batch.iter().position(|request| !is_allowed(request)) {
             batch.truncate(forbidden);
         }
+        let pinned = &context.mesh.shared.databases.pinned;
+        if pinned.has_prefixes() {
+            batch.truncate(super::prefixes::count_without(pinned, &batch));
+        }
         let taken = take_batch(client, requester, &batch, context, output, output_end);
         if taken < count {
             // Parsed again up to the request that must wait, so that no request needs a mark of its own.

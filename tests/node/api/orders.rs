@@ -91,6 +91,14 @@ fn a_plan_changes_nothing_and_an_order_reaches_its_node() {
         until(admin, "/api/v1/node", |answer| json(answer)["verdicts"][0]["level"] == "ok");
         assert_eq!(sample(&get(admin, "/metrics").body, "pbcache_peer_view_differs", ""), 0.0);
     }
+    expect_refusal(&post(port, "orders/pin", &json!({ "what": "key k", "to": "a --force" })), 400, "takes what");
+    order("pin", json!({ "what": "partition 0-4095", "to": "b", "only": true }));
+    let members = settled(port, &[1, 3]);
+    expect_as_described(&document, "/api/v1/members", &members);
+    let status = &members["status"];
+    assert_eq!((&status["pins"][0]["now"]["nodes"], &status["nodes"][1]["share"]), (&json!(["b"]), &json!(100.0)));
+    order("unpin", json!({ "what": "partition 0-4095" }));
+    settled(port, &[1, 3]);
     order("leave", json!({ "node": "b" }));
     assert_eq!(second.wait(Duration::from_secs(30)), Some(0));
 }

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::membership::table::{Record, Table};
+use crate::node::ring::pins;
 use crate::runtime::clock::unix_ms;
 
 /// Lines of the log of changes.
@@ -37,6 +38,13 @@ pub(super) fn append(log: &mut Vec<LogLine>, before: &Table, table: &Table) {
     if old.redundancy != ring.redundancy || old.redundancy_next != ring.redundancy_next {
         let next = if ring.redundancy == ring.redundancy_next { "" } else { &format!(", to be {}", ring.redundancy_next) };
         log.push(log_line("", format!("redundancy {} -> {}{next}", old.redundancy, ring.redundancy)));
+    }
+    for pin in table.pins().all() {
+        let rules = before.pins().get(&pin.scope).map_or((&None, &None), |old| (&old.now, &old.next));
+        if rules != (&pin.now, &pin.next) {
+            let verb = if pin.is_changing() { "is to be" } else { "is" };
+            log.push(log_line("", format!("{} {verb} {}", pin.scope, pins::place_text(pin.next.as_ref()))));
+        }
     }
     if old.pace != ring.pace {
         let pace = ring.pace.map_or("default".into(), |pace| pace.to_string());

@@ -327,6 +327,11 @@ impl Members {
         NodeFigures { blocked_by, ..survey::own(self.begin.me.as_str(), &self.cores, self.view.as_deref(), limits) }
     }
 
+    /// The view that counts; `None` for a node that is alone.
+    pub(crate) fn view(&self) -> Option<&View> {
+        self.view.as_deref()
+    }
+
     /// Stands for the view that counts; 0 for a node that is alone.
     pub(crate) fn view_id(&self) -> u64 {
         self.view.as_ref().map_or(0, |view| view.id().0)
@@ -562,9 +567,11 @@ impl Members {
     /// Writes the next step of the ring's own change, if it is time for one.
     fn go_on_ring(&mut self) {
         let reports = if self.view.is_some() { self.reports() } else { Some(Reports::alone()) };
-        let next = reports.and_then(|reports| driver::next_ring(&self.begin.table, &self.begin.me, &reports));
-        let before = self.begin.table.clone();
-        if next.is_some_and(|ring| self.begin.table.put_ring(&ring)) {
+        let Some(reports) = reports else { return };
+        let (before, MembersConfig { table, me, .. }) = (self.begin.table.clone(), &mut self.begin);
+        if driver::next_ring(&before, me, &reports).is_some_and(|ring| table.put_ring(&ring))
+            || driver::next_pin(&before, me, &reports).is_some_and(|pin| table.put_pin(&pin))
+        {
             self.changed(&before, Source::Here);
         }
     }

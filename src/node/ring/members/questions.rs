@@ -18,6 +18,7 @@ use crate::membership::table::Record;
 use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, Caller, PeerReply};
 use crate::node::ring::orders::{self, Need, Words};
+use crate::node::ring::pins::Holdings;
 use crate::node::ring::settling::{Scope, Standing};
 use crate::node::ring::status;
 use crate::node::ring::survey::{self, Survey};
@@ -120,12 +121,14 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
             .collect()
     };
     let is_heard = |record: &Record| members.heard(&record.id) != Reach::Down;
-    let others = if matches!(need, Need::RollCall) { those(&|record| !record.is_front) } else { those(&is_heard) };
+    let others =
+        if matches!(need, Need::RollCall | Need::Holdings) { those(&|record| !record.is_front) } else { those(&is_heard) };
     // In a settled ring every owner has just answered, though gossip may not have heard of its return.
     let (if_settled, own) = (those(&|record| !record.is_front || is_heard(record)), members.own_figures());
     // Front nodes load nothing.
     let is_front = members.begin.table.get(members.begin.me.as_str()).is_some_and(|own| own.is_front);
     let loaders = those(&|record| !record.is_front && !is_front);
+    let everyone = those(&|_| true);
     let (caller, cores, last) = (members.begin.caller.clone(), members.cores.clone(), members.last.clone());
     // Where there is no thread, whoever asks is told so.
     let asker = Arc::new(Mutex::new(Some(asker)));
@@ -136,6 +139,10 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
         let (mut nodes, mut standing) = match need {
             Need::Standing(scope) => (Vec::new(), find(scope)),
             Need::RollCall => (survey::ask_now(&caller, &others), Standing::default()),
+            Need::Holdings => {
+                let holdings = Holdings::ask(&cores, &caller, &everyone);
+                (survey::ask_now(&caller, &others), Standing { holdings, ..Standing::default() })
+            }
             _ => match find(Scope::Ring) {
                 standing if standing.settled => (last.ask_all(&caller, &if_settled), standing),
                 standing => (last.ask(&caller, &others), standing),

@@ -16,9 +16,8 @@ pub(super) fn publish(members: &mut Members) {
     if !services.is_embedded {
         preflight::allow_links(members.begin.options.cores, services.clients.most(), members.others().count());
     }
-    let plan = Plan::of_table(&members.begin.table, &members.begin.me);
-    let Some(view) = &members.view else { return begin_ring(members, &plan) };
-    let next = match view.next_planned(&plan) {
+    let Some(view) = &members.view else { return begin_ring(members) };
+    let next = match view.next_of_table(&members.begin.table) {
         Ok(next) => Arc::new(next),
         Err(error) => return log::error!("the member table is not a valid ring, so the old owners stay: {error}"),
     };
@@ -36,14 +35,15 @@ pub(super) fn publish(members: &mut Members) {
 }
 
 /// This node is not alone any more: each core gets its part of a ring.
-fn begin_ring(members: &mut Members, plan: &Plan) {
+fn begin_ring(members: &mut Members) {
     // A front node is in no view but its own, and its requests need the cores' part of a ring all the same.
     if members.others().next().is_none() {
         return;
     }
+    let plan = Plan::of_table(&members.begin.table, &members.begin.me);
     let own: Vec<Entry> = plan.entries.iter().filter(|entry| entry.id == members.begin.me).cloned().collect();
     let alone = View::new(&own, &members.begin.me, plan.buckets, plan.redundancy);
-    let (alone, view) = match alone.and_then(|alone| Ok((Arc::new(alone.next_planned(plan)?), alone))) {
+    let (alone, view) = match alone.and_then(|alone| Ok((Arc::new(alone.next_of_table(&members.begin.table)?), alone))) {
         Ok((view, alone)) => (Arc::new(alone), view),
         Err(error) => return log::error!("the member table is not a valid ring, so the old owners stay: {error}"),
     };

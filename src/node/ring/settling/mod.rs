@@ -52,6 +52,9 @@ pub(crate) struct Standing {
     /// The same for upstreams.
     #[serde(skip)]
     pub upstreams_differ: Vec<String>,
+    /// What the members hold, where a change that concerns pins has asked.
+    #[serde(skip)]
+    pub holdings: super::pins::Holdings,
 }
 
 /// Which nodes are asked.
@@ -70,14 +73,7 @@ impl Standing {
         let settled = waits_for.is_empty();
         let refusals = if settled { Vec::new() } else { published.check_refusals() };
         let ready = settled || (refusals.is_empty() && !is_ending(cores) && ring::has_share(cores));
-        Self {
-            ready,
-            settled,
-            waits_for,
-            view: Some(view_text(published.view().as_deref())),
-            users_differ: Vec::new(),
-            upstreams_differ: Vec::new(),
-        }
+        Self { ready, settled, waits_for, view: Some(view_text(published.view().as_deref())), ..Self::default() }
     }
 
     /// Adds a reason against `settled`.

@@ -37,6 +37,17 @@ impl Arguments {
         }
         let hint = row.map_or("see `pbcache ring --help`".into(), |row| format!("usage: pbcache ring {}", row.usage));
         let matches = command().try_get_matches_from(line).map_err(|error| usage::refusal(&error, &hint))?;
+        let is_only = matches.get_flag("only");
+        match (row.is_some_and(|row| row.name() == "pin"), matches.get_one::<String>("to")) {
+            (true, Some(to)) => {
+                order.extend(["--to", to.as_str()].into_iter().chain(is_only.then_some("--only")).map(String::from))
+            }
+            (true, None) => return Err(Refusal::Wrong(format!("pin needs --to with nodes or zone=NAME; {hint}"))),
+            (false, to) if to.is_some() || is_only => {
+                return Err(Refusal::Wrong(format!("only pin takes --to and --only; {hint}")));
+            }
+            (false, _) => {}
+        }
         // The node splits an order at white space.
         if let Some(word) = order.iter().find(|word| word.split_whitespace().count() != 1) {
             return Err(Refusal::Wrong(format!("'{word}' is empty or has spaces; {hint}")));
@@ -81,6 +92,7 @@ pub(in crate::node::tools) fn command() -> Command {
     let switches = [
         usage::switch("plan", "Show a change's transfers, duration and risks, and change nothing."),
         usage::switch("force", "Make a change in spite of its risks."),
+        usage::switch("only", "For pin: let no other node store the keys."),
         usage::switch("json", "Print JSON."),
     ];
     let detail = "Any node of the ring will do. `pbcache ring ORDER --help` describes an order.";
@@ -93,7 +105,7 @@ pub(in crate::node::tools) fn command() -> Command {
         .disable_help_subcommand(true)
 }
 
-fn options_with_values() -> [Arg; 4] {
+fn options_with_values() -> [Arg; 5] {
     let option =
         |name: &'static str, value: &'static str, hint: ValueHint| Arg::new(name).long(name).value_name(value).value_hint(hint);
     [
@@ -101,6 +113,7 @@ fn options_with_values() -> [Arg; 4] {
         option("cluster_name", "NAME", ValueHint::Other).default_value("pbcache").help("The node's --cluster_name."),
         option("cluster_secret_file", "FILE", ValueHint::FilePath).help("File with the ring's secret."),
         option("login_file", "FILE", ValueHint::FilePath).help("For copy: file with NAME:PASSWORD, for nodes that ask."),
+        option("to", "NODE,..|zone=NAME", ValueHint::Other).help("For pin: the nodes that hold the keys."),
     ]
 }
 
@@ -122,6 +135,7 @@ impl Order {
         let required_count = names().filter(|name| !name.starts_with('[')).count();
         let argument = |name: &'static str| match name {
             "settled|ready" => Arg::new(name).value_parser(["settled", "ready"]),
+            "KIND" => Arg::new(name).value_parser(["key", "partition", "database"]),
             "[SECONDS]" => Arg::new("SECONDS").value_parser(value_parser!(u64)),
             _ => Arg::new(name.trim_matches(['[', ']'])).value_hint(ValueHint::Other),
         };
@@ -171,6 +185,22 @@ const ORDERS: &[Order] = &[
         usage: "redundancy N",
         summary: "Set the number of nodes that hold each item.",
         detail: "New copies count only when all of them have been made.",
+    },
+    Order {
+        usage: "pin KIND WHICH",
+        summary: "Keep a key, partitions or a database on the nodes of --to.",
+        detail: "KIND WHICH is `key K`, `partition A-B` (0 to 4095) or `database N`. A key takes all keys of its hash tag along. Other nodes \
+                 hold further copies and stand in, unless --only is given. A database must be started as `pinned` or `together`.",
+    },
+    Order {
+        usage: "unpin KIND WHICH",
+        summary: "Return pinned keys to their usual nodes.",
+        detail: "KIND WHICH is as for `pin`.",
+    },
+    Order {
+        usage: "pins",
+        summary: "List the pins.",
+        detail: "Where two pins share a bucket, the one that is listed first counts.",
     },
     Order {
         usage: "pace N",

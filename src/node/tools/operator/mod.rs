@@ -27,6 +27,7 @@ use crate::node::control::units::grouped;
 use crate::node::options::{self, Refusal};
 use crate::node::ring::members::LogLine;
 use crate::node::ring::orders::Outcome;
+use crate::node::ring::pins::PinNow;
 use crate::node::ring::secret;
 use crate::node::ring::settling::{self, Standing};
 use crate::node::ring::status::{Explained, NodeNow, Status};
@@ -87,6 +88,7 @@ pub fn run(words: impl Iterator<Item = String>) -> Done {
         }
         ["status"] => told(&request, text::explained),
         ["log"] => told(&request, |log: &Vec<LogLine>| text::log(log)),
+        ["pins"] => told(&request, |pins: &Vec<PinNow>| text::pins(pins)),
         ["copy", _] if request.arguments.is_plan => Err(Trouble::Silent("copy has no --plan".into())),
         ["copy", source] => copied(&request, source),
         _ => told::<Outcome>(&request, text::outcome),
@@ -144,7 +146,8 @@ fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Trouble> {
 }
 
 fn ask(request: &Request, order: &str) -> Result<Value, Trouble> {
-    let is_question = request.arguments.order.first().is_some_and(|word| ["status", "log", "wait"].contains(&word.as_str()));
+    let is_question =
+        request.arguments.order.first().is_some_and(|word| ["status", "log", "pins", "wait"].contains(&word.as_str()));
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
     let ask = |caller: &Caller| {
         Caller { patience, ..caller.clone() }.try_ask(&request.arguments.node, MemberVerb::Order, order.as_bytes())
@@ -223,7 +226,8 @@ fn wait(request: &Request, what: &str, seconds: u64) -> Done {
                                 status,
                                 waits_for,
                                 users_differ: Vec::new(),
-                                upstreams_differ: Vec::new()
+                                upstreams_differ: Vec::new(),
+                                pins: Vec::new()
                             })
                         ),
                         1,

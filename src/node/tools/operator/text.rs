@@ -7,6 +7,7 @@ use std::fmt::Write;
 use crate::node::control::units::{bytes, duration, grouped};
 use crate::node::ring::members::LogLine;
 use crate::node::ring::orders::Outcome;
+use crate::node::ring::pins::{PinNow, RuleNow};
 use crate::node::ring::preview::Preview;
 use crate::node::ring::status::{ChangeNow, Explained, NodeNow, Status};
 use crate::node::ring::survey::Transfer;
@@ -16,6 +17,9 @@ use crate::runtime::clock::unix_ms;
 /// The ring on a screen, and the reasons why it is not settled.
 pub(super) fn explained(told: &Explained) -> String {
     let mut text = status(&told.status);
+    if !told.pins.is_empty() {
+        let _ = write!(text, "\n{}", pins(&told.pins));
+    }
     if !told.waits_for.is_empty() {
         let _ = writeln!(text, "\nnot settled because\n  {}", told.waits_for.join("\n  "));
     }
@@ -98,6 +102,7 @@ fn node(node: &NodeNow) -> Vec<String> {
 fn change_name(change: &ChangeNow) -> String {
     match &change.node {
         Some(node) => format!("the {} of {node}", change.kind),
+        None if change.kind.ends_with("pin") => "the change of a pin".into(),
         None => format!("the {} of the ring", change.kind),
     }
 }
@@ -156,6 +161,22 @@ pub fn log(lines: &[LogLine]) -> String {
     match lines {
         [] => "nothing has changed since this node was started\n".into(),
         lines => columns(&["when", "node", "change"], 3, &lines.iter().map(row).collect::<Vec<_>>()),
+    }
+}
+
+/// The pins, by precedence.
+pub(super) fn pins(pins: &[PinNow]) -> String {
+    let to = |rule: &Option<RuleNow>| {
+        rule.as_ref().map_or("-".into(), |rule| rule.to.clone() + if rule.only { " only" } else { "" })
+    };
+    let row = |pin: &PinNow| {
+        let to = if pin.now == pin.next { to(&pin.now) } else { format!("{} -> {}", to(&pin.now), to(&pin.next)) };
+        let nodes = pin.next.as_ref().map_or("-".into(), |rule| rule.nodes.len().to_string());
+        vec![pin.what.clone(), to, pin.step.clone(), nodes]
+    };
+    match pins {
+        [] => "nothing is pinned\n".into(),
+        pins => columns(&["pin", "to", "state", "nodes"], 3, &pins.iter().map(row).collect::<Vec<_>>()),
     }
 }
 

@@ -1,0 +1,54 @@
+//! The words `pinned` and `prefix=` of `--database`.
+//!
+//! Lives here: their checks. Not here: the other words of the option (`values`), their effect (`call::pinned`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Options;
+use super::mistakes::{Mistake, conflict};
+use super::values::Values;
+use crate::call::pinned::Pinned;
+use crate::key::flocks::NUMBER_MAX;
+
+/// Every key of a memcached or HTTP client is compared with all of them.
+const PREFIXES_MAX: usize = 32;
+
+/// Whether a word behind `N=` is one of these.
+pub(super) fn is_word(word: &str) -> bool {
+    word == "pinned" || word.starts_with("prefix=")
+}
+
+/// Reads the words, whose numbers `options` has passed already.
+pub(super) fn checked(values: &Values<'_>, options: &Options) -> Result<Pinned, Mistake> {
+    let refused = |why: String| conflict(&["database"], format!("option --database {why}."));
+    let (mut number, mut numbers, mut prefixes) = (0, BTreeSet::new(), BTreeMap::new());
+    for mut word in values.list("database") {
+        if let Some((Ok(given), rest)) = word.split_once('=').map(|(number, rest)| (number.parse::<u8>(), rest)) {
+            (number, word) = (given, rest);
+        }
+        let is_together = options.properties.iter().any(|(other, how)| *other == number && how.is_together);
+        match word.strip_prefix("prefix=") {
+            _ if !is_word(word) => {}
+            _ if !(1..=NUMBER_MAX).contains(&number) => {
+                return refused(format!("cannot pin database {number}; give a number from 1 to {NUMBER_MAX}"));
+            }
+            _ if is_together => {
+                return refused(format!("has {number}=together, which can be pinned as it is; leave {word} out"));
+            }
+            None => _ = numbers.insert(number),
+            Some(prefix) if prefix.is_empty() || !prefix.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                return refused(format!("has the prefix {prefix:?}; give printable ASCII without spaces"));
+            }
+            Some(prefix) => {
+                if prefixes.insert(prefix.to_string(), number).is_some_and(|other| other != number) {
+                    return refused(format!("gives the prefix {prefix} to two databases; choose one"));
+                }
+            }
+        }
+    }
+    match prefixes.values().find(|number| !numbers.contains(*number)) {
+        Some(number) => refused(format!("gives a prefix to database {number}, which is not pinned; add {number}=pinned")),
+        None if prefixes.len() > PREFIXES_MAX => refused(format!("has more than {PREFIXES_MAX} prefixes; give fewer")),
+        None => Ok(Pinned::new(numbers, prefixes)),
+    }
+}
