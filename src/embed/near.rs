@@ -23,7 +23,6 @@ use super::{Client, Codec, Item, Pending};
 use crate::cluster::near::{Forgets, Grant, Permit, Void};
 use crate::runtime::clock::Clock;
 use crate::runtime::near::Watch;
-use crate::time::Monotonic;
 
 /// A cache of decoded objects in this process, made by [`Client::near`]. Cheap to clone, and for any thread.
 ///
@@ -54,7 +53,7 @@ pub struct NearFigures {
     pub expired: u64,
     /// Misses because a lease had ended: after a flush, a change of the ring, a lost link or a pause.
     pub leases_ended: u64,
-    /// Misses whose result was not kept: the key lacks the prefix, or its first owner is away or runs an older release.
+    /// Misses whose result was not kept: the key lacks the prefix or comes from its upstream, or its first owner is away or of an older release.
     pub unkept: u64,
     /// Values that did not decode, and were taken for absent.
     pub undecodable: u64,
@@ -177,7 +176,7 @@ impl<T: Send + Sync + 'static> Near<T> {
             None => {}
         }
         shard.count(Count::Misses);
-        self.fetch(key, at)
+        self.fetch(key)
     }
 
     /// The counts so far, of this handle and its clones.
@@ -203,11 +202,11 @@ impl<T: Send + Sync + 'static> Near<T> {
     }
 
     #[cold]
-    fn fetch(&self, key: &[u8], at: Monotonic) -> Pending<Option<Arc<T>>> {
+    fn fetch(&self, key: &[u8]) -> Pending<Option<Arc<T>>> {
         let (objects, grant) = (self.0.clone(), Grant::default());
         let watch = key.starts_with(&objects.prefix).then(|| Watch::new(key, objects.forgets.clone(), grant.clone()));
         let (read, key) = (objects.client.get_watched(key, watch), Box::from(key));
-        read.map(move |item| Ok(objects.keep(key, item, grant.get().cloned(), at)))
+        read.map(move |item| Ok(objects.keep(key, item, grant.get().cloned())))
     }
 }
 
@@ -217,15 +216,11 @@ impl<T: 'static> Objects<T> {
         &self.shards[self.hasher.hash_one(key) as usize % SHARDS_COUNT]
     }
 
-    /// Decodes the result of a read that began at `at`, and keeps it if it has a permit.
-    fn keep(&self, key: Box<[u8]>, item: Option<Item>, permit: Option<Permit>, at: Monotonic) -> Option<Arc<T>> {
+    /// Decodes the result of a read, and keeps it if it has a permit.
+    fn keep(&self, key: Box<[u8]>, item: Option<Item>, permit: Option<Permit>) -> Option<Arc<T>> {
         let shard = self.shard_of(&key);
         let decode = |item: &Item| self.codec.decode(&item.value).inspect_err(|_| shard.count(Count::Undecodable)).ok();
         let object = item.as_ref().and_then(decode).map(Arc::new);
-        // Clients see a shorter life than the coordinator's where old values of an upstream are served. It is rounded up.
-        let life_ms =
-            item.as_ref().and_then(|item| item.ttl.as_secs()).map(|seconds| u64::from(seconds.saturating_sub(1)) * 1000);
-        let permit = permit.map(|permit| permit.until(at + life_ms.unwrap_or(u64::MAX)));
         let object_bytes = item.filter(|_| object.is_some()).map_or(0, |item| size_of::<T>() + 2 * item.value.len());
         let bytes = (ENTRY_BYTES + key.len() + object_bytes) as u64;
         if permit.is_none() {

@@ -212,8 +212,13 @@ impl Engine {
 impl Engine {
     /// Notes a reader of a plain key, present or not. Returns how long the key stays as it is by itself, in milliseconds.
     pub(crate) fn add_reader(&mut self, key: &Key<'_>, reader: ReaderId, now: Timestamp) -> u64 {
-        let item = self.copy_of(key, now).filter(|item| !item.tombstone);
-        let end_ms = item.and_then(|item| item.typing.deadline(item.expiry));
+        self.advance(now);
+        let found = self.locate(self.index.hash(key), key.bytes, now.seconds());
+        let end_ms = match found.map(|(_, location)| self.log.record(location)).filter(|record| !record.is_tombstone()) {
+            Some(record) => record.typing().deadline(record.life_end()),
+            // The next read may find it in its upstream, and nothing changes here before that.
+            None => self.has_upstream(key.bytes).then_some(0),
+        };
         let end_ms = end_ms.into_iter().chain(self.planned.map(|planned| planned.unix_ms)).min();
         let entry = Change { hash: key.hash, key_hash: key.whole_hash(), reader };
         let count_max = (self.share_bytes() / limits::READERS_PART / ENTRY_BYTES).clamp(1, ENTRIES_MAX);

@@ -7,13 +7,16 @@
 
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
-use pbcache::{Builder, Doors, Error, Near, Node, Ttl};
+use pbcache::upstream::{Failure, Loaded};
+use pbcache::{Builder, Doors, Error, Near, Node, Ttl, Upstream};
 
 use crate::ring::Client;
 
-/// Commands that change the key `@`, which is `1` before, or absent if they begin with `!`. The last line of each reply begins as told.
+/// Commands that change the key `@` with the tag `#`, which is `1` before, or absent if they begin with `!`. The last line of each reply begins as told.
 const CHANGES: &[(&str, &str)] = &[
     ("set @ 0 0 1\r\n2\r\n", "STORED"),
     ("set @ 0 0 5\r\n23456\r\n", "STORED"),
@@ -25,7 +28,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("delete @\r\n", "DELETED"),
     ("ms @ 1\r\n2\r\n", "HD"),
     ("md @ I\r\n", "HD"),
-    ("PUT /@ HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n2", "HTTP/1.1 20"),
+    ("PUT /n:%7B#%7D HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n2", "HTTP/1.1 20"),
     ("SET @ 2\r\n", "+OK"),
     ("!SETNX @ 2\r\n", ":1"),
     ("INCRBY @ 2\r\n", ":3"),
@@ -33,7 +36,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("SETBIT @ 6 1\r\n", ":0"),
     ("PEXPIRE @ 900000\r\n", ":1"),
     ("MSET other 1 @ 2 third 3\r\n", "+OK"),
-    ("MSET {@}a 1 @ 2\r\n", "+OK"),
+    ("MSET {#}a 1 @ 2\r\n", "+OK"),
     ("RENAME @ elsewhere\r\n", "+OK"),
     ("MOVE @ 1\r\n", ":1"),
     ("MULTI\r\nINCR @\r\nEXEC\r\n", ":2"),
@@ -41,6 +44,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("EVAL \"return redis.call('incrby', KEYS[1], 5)\" 1 @\r\n", ":6"),
     ("EVAL \"return redis.call('incrby', KEYS[2], 6)\" 2 other @\r\n", ":7"),
     ("!RPUSH @ x\r\n", ":1"),
+    ("RECORD DEL #\r\n", "+OK"),
     ("FLUSHDB\r\n", "+OK"),
     ("flush_all\r\n", "OK"),
     ("FLUSHDB\r\n", "+OK"),
@@ -94,13 +98,16 @@ fn every_change_is_seen(writers: &[&Node], readers: &[&Node]) {
     for (index, (command, last_line)) in CHANGES.iter().enumerate() {
         until(|| {
             tries += 1;
-            let (key, before) = (format!("n:{tries}"), (!command.starts_with('!')).then_some(1));
+            let (key, before) = (format!("n:{{{tries}}}"), (!command.starts_with('!')).then_some(1));
             if before.is_some() && cache.set(&key, "1", Ttl::FOREVER).wait().is_err() {
                 return false;
             }
             until(|| nears.iter().filter(|near| hit(near, &key).is_some()).count() == nears.len());
-            let is_changed =
-                change(writers[index % writers.len()], &command.trim_start_matches('!').replace('@', &key), last_line);
+            let is_changed = change(
+                writers[index % writers.len()],
+                &command.trim_start_matches('!').replace('@', &key).replace('#', &tries.to_string()),
+                last_line,
+            );
             for (reader, near) in nears.iter().enumerate().filter(|_| is_changed) {
                 assert_eq!(hit(near, &key), None, "reader {reader} after {command:?}");
             }
@@ -136,13 +143,12 @@ fn members_and_front_nodes_forget_whatever_changes_a_key() {
 fn readers_beside_a_writer_never_get_a_value_from_before_its_last_write() {
     let owner = builder().cores(2).start().unwrap();
     let front = join(builder().front(), &owner);
-    let acknowledged = std::sync::atomic::AtomicU64::new(0);
-    let order = std::sync::atomic::Ordering::SeqCst;
+    let acknowledged = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for node in [&owner, &front] {
             let (near, acknowledged) = (node.client().near::<u64>("").build(), &acknowledged);
             scope.spawn(move || {
-                while let least @ ..300 = acknowledged.load(order) {
+                while let least @ ..300 = acknowledged.load(SeqCst) {
                     if let Ok(value) = near.get("count").wait() {
                         assert!(value.as_deref().copied().unwrap_or(0) >= least, "{value:?} after {least}");
                     }
@@ -151,9 +157,9 @@ fn readers_beside_a_writer_never_get_a_value_from_before_its_last_write() {
             });
         }
         let cache = owner.client();
-        while acknowledged.load(order) < 300 {
+        while acknowledged.load(SeqCst) < 300 {
             if let Ok(count) = cache.incr("count", 1, Ttl::FOREVER).wait() {
-                acknowledged.store(count, order);
+                acknowledged.store(count, SeqCst);
             }
         }
     });
@@ -228,4 +234,37 @@ fn a_key_that_the_table_of_readers_drops_is_forgotten() {
     assert!((1..1100).contains(&some().filter(|key| hit(&near, key).is_none()).count()));
     some().for_each(|key| _ = cache.set(key, "1", Ttl::FOREVER).wait().unwrap());
     some().for_each(|key| assert_eq!(near.get(key).wait(), Ok(Some(Arc::new(1)))));
+}
+
+/// A source in which every key has one number; none while that is 0.
+struct Source(Arc<AtomicU64>);
+
+impl Upstream for Source {
+    fn load(&self, _: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
+        found(
+            0,
+            Some(self.0.load(SeqCst))
+                .filter(|number| *number > 0)
+                .map_or(Loaded::Absent, |number| Loaded::value(number.to_string())),
+        );
+        Ok(())
+    }
+}
+
+#[test]
+fn a_loaded_value_is_kept_for_its_life_and_an_absent_one_not_at_all() {
+    for has_front in [false, true] {
+        let number = Arc::new(AtomicU64::new(0));
+        let owner =
+            builder().upstream("n:/ttl=2/stale=3600/absent=3600/timeout_ms=4000", Source(number.clone())).start().unwrap();
+        let front = has_front.then(|| join(builder().front(), &owner));
+        let near = front.as_ref().unwrap_or(&owner).client().near::<u64>("n:").build();
+        (0..5).for_each(|_| assert_eq!(hit(&near, "n:7"), None));
+        // A program writes its database, and then deletes the key.
+        number.store(1, SeqCst);
+        owner.client().delete("n:7").wait().unwrap();
+        until(|| hit(&near, "n:7") == Some(Some(1)));
+        number.store(2, SeqCst);
+        until(|| hit(&near, "n:7") == Some(Some(2)));
+    }
 }
