@@ -20,7 +20,8 @@ fn a_record_is_served_and_deleted_at_any_node() {
         assert_eq!(client.ask(&format!("SELECT {database}; {commands}")), "OK; 1; OK; OK; OK; 0; {r}:b; 0 {r}:b");
     }
     let mut client = Redis::connect(&ring.id(0));
-    (0..400).for_each(|number| _ = client.ask(&format!("HSET long {number} {number:01000}")));
+    let items: String = (0..400).map(|number| format!(" {number} {number:01000}")).collect();
+    assert_eq!(client.ask(&format!("HSET long{items}")), "400");
     for node in 0..3 {
         let mut meta = ring.connect(node);
         assert_eq!([meta.line("ms r 1 Gf k\r\n1\r\n"), meta.set("{r}:a")], ["HD kr", "STORED"]);

@@ -11,6 +11,7 @@
 
 mod commands;
 mod node;
+mod records;
 mod stories;
 
 use pbcache::call::images::Images;

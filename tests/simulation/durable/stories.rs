@@ -40,7 +40,7 @@ fn with_queue() -> Setup {
 const QUEUE: u8 = 129;
 
 /// Saves a shard, with `between` behind each slice, and loads another one from the file.
-fn saved(shard: &mut Shard, mut saver: Saver, mut between: impl FnMut(&mut Shard)) -> Shard {
+pub(super) fn saved(shard: &mut Shard, mut saver: Saver, mut between: impl FnMut(&mut Shard)) -> Shard {
     let (setup, path, mut files) = (Setup::default(), Path::new("snapshot/0"), SimulatedDisk::new(1));
     let mut writer = SnapshotWriter::new(path, setup.origin, 1);
     while !saver.step(shard, START, 1, &mut |record| writer.append(&record)) {
