@@ -87,3 +87,21 @@ fn the_counter_counts() {
     drop(std::hint::black_box(Box::new(7)));
     assert_eq!(counting::allocations() - before, 1);
 }
+
+/// A running core also allocates for its clock and for the probe: far less than once in a hundred commands.
+#[test]
+fn the_core_allocates_nothing_for_the_commands_of_its_program() {
+    let node = pbcache::Node::builder().start().unwrap();
+    let cache = node.client();
+    let run = |rounds: u32| {
+        for _ in 0..rounds {
+            let set = cache.set("key", [7; 2000], pbcache::Ttl::FOREVER);
+            let items = cache.get_many(["key", "key", "key", "nothing"].repeat(4)).wait().unwrap();
+            assert!(set.wait().is_ok() && items.iter().flatten().count() == 12);
+        }
+        bare::on_core(&cache, counting::allocations)
+    };
+    let (before, after) = (run(100), run(2000));
+    println!("{} allocations", after - before);
+    assert!(after - before < 2000 * 17 / 100);
+}

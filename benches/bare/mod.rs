@@ -3,8 +3,9 @@
 //! Lives here: set-up. Not here: what is asked (one file each).
 #![allow(dead_code)] // each uses a part
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, mpsc};
+use std::task::{Context, Wake};
 
 use pbcache::arena::Arena;
 use pbcache::buffer::Buffer;
@@ -32,6 +33,20 @@ pub fn cpu_ns() -> u64 {
     // SAFETY: the pointer is to a live timespec; the clock exists on Linux.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &mut time) };
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
+/// What `read` gives on the core of an embedded node, where wakers run.
+pub fn on_core(cache: &pbcache::Client, read: fn() -> u64) -> u64 {
+    struct Reader(fn() -> u64, mpsc::Sender<u64>);
+    impl Wake for Reader {
+        fn wake(self: Arc<Self>) {
+            _ = self.1.send(self.0());
+        }
+    }
+    let ((sender, figure), pop) = (mpsc::channel(), std::pin::pin!(cache.call(["BLPOP", "probe", "0"])));
+    assert!(pop.poll(&mut Context::from_waker(&Arc::new(Reader(read, sender)).into())).is_pending());
+    cache.call(["RPUSH", "probe", "x"]).wait().expect("a push");
+    figure.recv().expect("the core's figure")
 }
 
 /// The cores of a node, without sockets.

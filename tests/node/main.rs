@@ -17,6 +17,7 @@ mod databases;
 mod descriptors;
 mod differential;
 mod durable;
+mod embedded;
 mod exporter;
 mod folder;
 mod formats;
