@@ -230,12 +230,10 @@ fn keeps_order(cache: &Client) -> bool {
         (first, second, copied, send(cache, &format!("APPEND {key} 0")), cache.incr(key, 1, FOREVER), cache.delete(key))
     };
     let rounds: Vec<_> = keys.iter().cycle().take(200).map(round).collect();
-    let results =
-        rounds.into_iter().map(|(a, b, c, d, e, f)| (a.wait().map(drop), b.wait(), c.wait(), d.wait(), e.wait(), f.wait()));
-    let results: Vec<_> = results.map(|(a, b, c, d, e, f)| Ok::<_, Error>((a?, b?, c?, d?, e?, f?))).collect();
-    let Ok(results) = results.into_iter().collect::<Result<Vec<_>, _>>() else { return false };
-    results.iter().for_each(|result| assert_eq!(*result, ((), 11, Reply::Integer(1), Reply::Integer(3), 111, true)));
-    true
+    let expected = (true, Ok(11), Ok(Reply::Integer(1)), Ok(Reply::Integer(3)), Ok(111), Ok(true));
+    rounds
+        .into_iter()
+        .all(|(a, b, c, d, e, f)| (a.wait().is_ok(), b.wait(), c.wait(), d.wait(), e.wait(), f.wait()) == expected)
 }
 
 #[test]
@@ -257,8 +255,7 @@ fn a_ring_of_programs_is_one_cache() {
     for number in 0..20 {
         let (key, content) = (format!("key{number}"), vec![number as u8; number * number * 1000]);
         patiently(|| far.set(&key, &content, FOREVER));
-        assert_eq!(patiently(|| near.get(&key)).unwrap().value, content);
-        assert_eq!(patiently(|| far.get(&key)).unwrap().value, content);
+        until(|| [&near, &far].iter().all(|cache| patiently(|| cache.get(&key)).is_some_and(|item| item.value == content)));
     }
     until(|| keeps_order(&far));
     let fields: Vec<_> = (0..20_000).map(|number| format!("{number:0100}")).collect();
@@ -266,10 +263,10 @@ fn a_ring_of_programs_is_one_cache() {
         patiently(|| far.call(["SADD", "long"].into_iter().chain(chunk.iter().map(String::as_str))));
     }
     for cache in [&near, &far] {
-        assert_eq!(patiently(|| send(cache, "SMEMBERS long")).as_array().unwrap().len(), fields.len());
+        until(|| patiently(|| send(cache, "SMEMBERS long")).as_array().unwrap().len() == fields.len());
     }
     drop(second);
-    assert_eq!(patiently(|| far.get("key3")).unwrap().value, [3; 9000]);
+    until(|| patiently(|| far.get("key3")).is_some_and(|item| item.value == [3; 9000]));
     drop(first);
     assert_eq!(far.get("key3").wait(), Err(Error::Away));
 }

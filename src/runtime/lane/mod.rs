@@ -207,7 +207,9 @@ impl Lane {
         let count = self.taken.len().min(limits::BATCH_COMMANDS_MAX);
         if count > 1 {
             let (engine, mut prefetch) = (&core.context.shard.engine, Prefetch::default());
-            for hash in self.taken.iter().take(count).filter_map(|request| request.command.key_hash) {
+            for request in self.taken.iter().take(count) {
+                request.prefetch();
+                let Some(hash) = request.command.key_hash else { continue };
                 // For a key with a hash tag this is another line, which does no harm.
                 engine.prefetch_line(&Key { bytes: b"", hash, encoding: Encoding::Plain, has_hash_tag: false }, &mut prefetch);
             }

@@ -17,9 +17,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::{Poll, Waker};
 
 use crate::buffer::Buffer;
-use crate::limits;
 use crate::runtime::mesh::Shared;
 use crate::runtime::near::Watch;
+use crate::{arena, limits};
 
 /// The requests of a program for one core.
 pub(crate) struct Queue {
@@ -211,6 +211,16 @@ impl Request {
         let mut content = lock(&slot.content);
         content.0 = Some(result.map(|()| answer));
         content.1.take()
+    }
+
+    /// Asks for the lines that the sender's CPU has just written, so that the core waits for those of a whole batch at once.
+    pub fn prefetch(&self) {
+        arena::prefetch(self.command.bytes.as_ptr());
+        arena::prefetch(self.answer.output.bytes.as_ptr());
+        if let Some(slot) = &self.slot {
+            let start = Arc::as_ptr(slot).cast::<u8>();
+            (0..size_of::<Slot>()).step_by(64).for_each(|offset| arena::prefetch(start.wrapping_add(offset)));
+        }
     }
 
     pub fn is_abandoned(&self) -> bool {
