@@ -35,3 +35,8 @@ pub use self::record::Record;
 pub use self::reply::Reply;
 pub use self::typed::{Codec, CodecError, Json, Typed};
 pub use crate::call::jobs::{Job, JobError, JobOptions, JobResult, JobValue};
+
+/// The code of the manual's page is compiled and run.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/embedding.md")]
+struct Manual;

@@ -1,0 +1,157 @@
+//! Three processes of the example are killed and restarted one by one under load, and no read shows an older user.
+//!
+//! A read is stale if it shows fewer visits than an answer had shown before the read began. `EMBEDDED_READS` (6,000) is the least
+//! number of reads; the kills go round until it is reached.
+//!
+//! Lives here: the processes, the load, the count. Not here: partitions and pauses (the simulator).
+#![allow(clippy::disallowed_methods)] // a test may wait, read and connect
+
+#[path = "../../../tests/ports/mod.rs"]
+#[allow(dead_code)]
+mod ports;
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+const PROCESSES_COUNT: u16 = 3;
+const USERS_COUNT: usize = 16;
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Dropping it is a crash.
+struct Process(Child);
+
+impl Process {
+    /// Returns when it serves. Process `index` has the ports `base + index` and `base + 3 + index`.
+    fn start(base: u16, index: u16, others: impl Iterator<Item = u16>) -> Self {
+        let nodes = [index].into_iter().chain(others).map(|index| base + PROCESSES_COUNT + index);
+        let addresses = [base + index].into_iter().chain(nodes).map(|port| format!("127.0.0.1:{port}"));
+        let mut process =
+            Self(Command::new(env!("CARGO_BIN_EXE_embedded")).args(addresses).stdout(Stdio::piped()).spawn().unwrap());
+        let mut line = String::new();
+        BufReader::new(process.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        assert!(line.starts_with("serving"), "process {index} has not started");
+        process
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        _ = self.0.kill();
+        _ = self.0.wait();
+    }
+}
+
+/// A client of one process, which connects again after a failure.
+struct Browser {
+    port: u16,
+    stream: Option<BufReader<TcpStream>>,
+}
+
+impl Browser {
+    /// The last number of the answer; 0 for an absent user, `None` after a failure.
+    fn ask(&mut self, request: &str) -> Option<u64> {
+        let answer = self.exchange(request);
+        if answer.is_none() {
+            self.stream = None;
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        answer
+    }
+
+    fn exchange(&mut self, request: &str) -> Option<u64> {
+        if self.stream.is_none() {
+            self.stream = Some(BufReader::new(TcpStream::connect(("127.0.0.1", self.port)).ok()?));
+        }
+        let stream = self.stream.as_mut()?;
+        stream.get_mut().write_all(format!("{request} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).ok()?;
+        let head: Vec<_> = stream.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let mut body = vec![0; head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())?];
+        stream.read_exact(&mut body).ok()?;
+        match head[0].split(' ').nth(1)? {
+            "200" => Some(str::from_utf8(&body).unwrap().rsplit(':').next()?.trim_end_matches('}').parse().unwrap()),
+            "404" => Some(0),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Tally {
+    /// The most visits that a write of each user has been answered with.
+    acknowledged: [AtomicU64; USERS_COUNT],
+    reads: AtomicU64,
+    stale_reads: AtomicU64,
+    writes: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Tally {
+    /// Reads from one process, and writes now and then.
+    fn browse(&self, port: u16) {
+        let mut browser = Browser { port, stream: None };
+        for number in (0..).take_while(|_| !self.is_over.load(SeqCst)) {
+            let user = number % USERS_COUNT;
+            if number % 101 == 0 {
+                let Some(visits) = browser.ask(&format!("POST /users/u{user}/visits")) else { continue };
+                self.acknowledged[user].fetch_max(visits, SeqCst);
+                self.writes.fetch_add(1, SeqCst);
+                continue;
+            }
+            let least = self.acknowledged[user].load(SeqCst);
+            let Some(visits) = browser.ask(&format!("GET /users/u{user}")) else { continue };
+            self.reads.fetch_add(1, SeqCst);
+            if visits < least && self.stale_reads.fetch_add(1, SeqCst) < 10 {
+                eprintln!("port {port} shows {visits} visits of u{user} after {least} were acknowledged");
+            }
+        }
+    }
+
+    fn await_reads(&self, count: u64) {
+        let (goal, start) = (self.reads.load(SeqCst) + count, Instant::now());
+        while self.reads.load(SeqCst) < goal {
+            assert!(start.elapsed() < PATIENCE, "the processes answer no reads");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+/// Ends the load, also when the test fails.
+struct Load<'a>(&'a Tally);
+
+impl Drop for Load<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, SeqCst);
+    }
+}
+
+#[test]
+fn no_read_is_stale_while_the_processes_are_killed_one_by_one() {
+    let reads_min: u64 = std::env::var("EMBEDDED_READS").map_or(6000, |count| count.parse().unwrap());
+    let (base, tally) = (ports::free_ports(2 * PROCESSES_COUNT), &Tally::default());
+    let (mut kills_count, mut hits_count, phase_reads) = (0, 0, (reads_min / 6).min(100_000));
+    std::thread::scope(|scope| {
+        let mut processes: Vec<_> = (0..PROCESSES_COUNT).map(|index| Some(Process::start(base, index, 0..index))).collect();
+        let _load = Load(tally);
+        (0..2 * PROCESSES_COUNT).for_each(|index| _ = scope.spawn(move || tally.browse(base + index % PROCESSES_COUNT)));
+        while kills_count < PROCESSES_COUNT || tally.reads.load(SeqCst) < reads_min {
+            let victim = kills_count % PROCESSES_COUNT;
+            tally.await_reads(phase_reads);
+            hits_count += Browser { port: base + victim, stream: None }.ask("GET /hits").unwrap();
+            processes[usize::from(victim)] = None;
+            tally.await_reads(phase_reads);
+            let others = (0..PROCESSES_COUNT).filter(|index| *index != victim);
+            processes[usize::from(victim)] = Some(Process::start(base, victim, others));
+            kills_count += 1;
+        }
+    });
+    let [reads, stale_reads, writes] = [&tally.reads, &tally.stale_reads, &tally.writes].map(|count| count.load(SeqCst));
+    println!(
+        "{reads} reads, at least {hits_count} of them near hits, {writes} writes, {kills_count} kills: {stale_reads} stale"
+    );
+    assert_eq!(stale_reads, 0);
+    assert!(hits_count > 0 && writes > 0, "the near caches were not put to the test");
+}
