@@ -50,7 +50,7 @@ impl Error {
         let line = ["SERVER_ERROR ", "CLIENT_ERROR "].iter().find_map(|code| line.strip_prefix(code)).unwrap_or(&line);
         let begins = |fronts: &[&str]| fronts.iter().any(|front| line.starts_with(front));
         match () {
-            () if line.contains("may have been executed") || line.contains("executed in part") => Self::Unknown(line.into()),
+            () if UNCERTAIN.iter().any(|words| line.contains(words)) => Self::Unknown(line.into()),
             () if begins(&["CLUSTERDOWN ", "no node for this key"]) => Self::Away,
             () if begins(&["OOM ", "out of memory"]) => Self::Full,
             () if begins(&["object too large", "ERR string exceeds maximum"]) => Self::TooLarge,
@@ -98,3 +98,6 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+/// The words by which an error line says that its command may have taken effect.
+const UNCERTAIN: [&str; 3] = ["may have been executed", "executed in part", "may or may not"];

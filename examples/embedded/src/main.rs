@@ -3,7 +3,8 @@
 //! ```text
 //!   embedded WEB_ADDRESS NODE_ADDRESS [NODE_TO_JOIN]...
 //!
-//!   POST /users/ada/visits    counts a visit      GET /users/ada    shows the user      GET /hits    counts the near cache's hits
+//!   POST /users/ada/visits    counts a visit        GET /hits      counts the near cache's hits
+//!   GET  /users/ada           shows the user        GET /health    asks this process's node
 //! ```
 //!
 //! Whichever process has counted a visit, no process shows the older user afterwards.
@@ -42,6 +43,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let routes = Router::new()
         .route("/users/{name}", get(show))
         .route("/users/{name}/visits", post(visit))
+        .route("/health", get(health))
         .route("/hits", get(async |State(app): State<App>| Json(app.near.figures().hits)));
     let (listener, mut terminate) = (tokio::net::TcpListener::bind(web_address).await?, signal(SignalKind::terminate())?);
     println!("serving http://{web_address}/");
@@ -77,6 +79,10 @@ async fn visit(State(app): State<App>, Path(name): Path<String>) -> Answer {
             Err(error) => return Err(failure(error)),
         }
     }
+}
+
+async fn health(State(app): State<App>) -> Result<(), (StatusCode, String)> {
+    app.users.client().call(["PING"]).await.map(drop).map_err(failure)
 }
 
 fn failure(error: Error) -> (StatusCode, String) {

@@ -33,7 +33,7 @@ pub(crate) struct Queue {
     open_bytes: AtomicUsize,
     /// Room that recent answers needed.
     pub(super) answer_bytes: AtomicUsize,
-    /// `None` once the core ends: the descriptor of its doorbell may be another file's by then.
+    /// `None` once the core ends: a client that outlives its node keeps nothing of it.
     bell: RwLock<Option<Arc<Shared>>>,
     core: usize,
 }
