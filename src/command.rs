@@ -328,6 +328,17 @@ pub struct Delete {
     pub drop_value: bool,
 }
 
+impl Delete {
+    /// Takes an item out of the cache, and leaves the key alone in its upstream. A plain delete ignores both fields, also in older releases.
+    pub(crate) const UNCACHE: Self =
+        Self { compare: None, cas_new: Some(u64::MAX), invalidate: false, touch: Some(Exptime::NEVER), drop_value: false };
+
+    /// Whether this is `UNCACHE`, with a condition or without.
+    pub(crate) fn uncaches(self) -> bool {
+        Self { compare: None, ..self } == Self::UNCACHE
+    }
+}
+
 /// Decimal arithmetic. Increment wraps at 2^64, decrement stops at 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arithmetic {

@@ -34,7 +34,23 @@ pub struct Images {
     changes: HashMap<Box<[u8]>, Vec<u8>, ahash::RandomState>,
     /// The jobs that may run on these keys.
     pub(crate) jobs: Option<Arc<Jobs>>,
+    /// The keys whose writes an upstream takes.
+    pub(crate) saved: HashMap<Box<[u8]>, Saved, ahash::RandomState>,
+    /// The keys go back to a ring whose upstreams take deletes: that of an absent key is a change, and an expiry is none.
+    pub(crate) saves_deletes: bool,
 }
+
+/// A key whose writes an upstream takes.
+#[derive(Clone, Copy)]
+pub(crate) struct Saved {
+    /// Why it may not be written now.
+    pub refusal: Option<&'static str>,
+    /// A command has given it a value or has deleted it, even if it was absent.
+    pub is_written: bool,
+}
+
+/// The answer to a write that no upstream could take.
+pub(crate) const ONLY_STRINGS: &str = "UPSTREAM takes the writes of this key, and only strings and deletes; use another prefix";
 
 /// One key.
 #[derive(Default)]
@@ -135,7 +151,22 @@ impl Images {
 
     /// Removes a key, and hands its value over without a copy.
     pub(crate) fn hand_over(&mut self, key: &[u8]) -> Option<Value> {
+        self.note_written(key);
         self.images.insert(key.into(), Image { value: None, is_changed: true })?.value
+    }
+
+    /// Whether a key may get a value of this kind. A structure that is refused may have been taken: it is only a loaded one, and goes.
+    pub(crate) fn admit(&mut self, key: &[u8], kind: Kind) -> Result<(), Fault> {
+        let Some(saved) = self.saved.get(key) else { return Ok(()) };
+        let Some(line) = saved.refusal.or((kind != Kind::STRING).then_some(ONLY_STRINGS)) else { return Ok(()) };
+        if self.there(key).is_some_and(|value| value.kind != Kind::STRING) {
+            self.images.insert(key.into(), Image { value: None, is_changed: true });
+        }
+        Err(Fault::Line(line))
+    }
+
+    fn note_written(&mut self, key: &[u8]) {
+        self.saved.get_mut(key).into_iter().for_each(|saved| saved.is_written = true);
     }
 
     /// Gives a key the value that another database has handed over.
@@ -154,7 +185,7 @@ impl Images {
         let now_ms = self.now_ms;
         let image = self.images.get_mut(key)?;
         if image.value.as_ref().is_some_and(|value| value.deadline.is_some_and(|deadline| deadline <= now_ms)) {
-            (image.value, image.is_changed) = (None, true);
+            (image.value, image.is_changed) = (None, image.is_changed || !self.saves_deletes);
         }
         image.value.as_mut()
     }
@@ -206,6 +237,7 @@ impl Keys for Images {
     }
 
     fn put(&mut self, key: &[u8], put: Put<'_>) -> Result<(), Fault> {
+        self.admit(key, put.kind)?;
         let (form, changes) = match put.value {
             New::Packed(bytes) => (Form::Packed(bytes.to_vec()), None),
             New::Large(large) => (Form::Large(large), None),
@@ -215,6 +247,7 @@ impl Keys for Images {
             bounds.charge(key, self.images.get(key).and_then(|image| image.value.as_ref()), &form)?;
         }
         self.note_changes(key, changes);
+        self.note_written(key);
         let Put { kind, deadline, client_flags, .. } = put;
         let version = self.next_version();
         let value = Some(Value { kind, form, deadline, client_flags, version });
@@ -241,7 +274,8 @@ impl Keys for Images {
 
     fn remove(&mut self, key: &[u8]) -> bool {
         let was_there = self.there(key).is_some();
-        if was_there {
+        self.note_written(key);
+        if was_there || self.saves_deletes {
             self.images.insert(key.into(), Image { value: None, is_changed: true });
         }
         was_there
@@ -260,18 +294,23 @@ impl Keys for Images {
 
     fn rename(&mut self, key: &[u8], target: &[u8]) -> Result<bool, Fault> {
         let (version, bounds) = (self.next_version(), self.bounds);
+        if let Some(kind) = self.there(key).map(|value| value.kind) {
+            self.admit(target, kind)?;
+        }
         let Some(value) = self.there(key) else { return Ok(false) };
         if let (Some(bounds), Form::Packed(bytes)) = (bounds, &value.form) {
             bounds.check_item(target, bytes)?;
         }
         value.version = version;
         self.note_changes(target, None);
+        [key, target].into_iter().for_each(|key| self.note_written(key));
         let gone = self.images.insert(key.into(), Image { value: None, is_changed: true });
         self.images.insert(target.into(), Image { is_changed: true, ..gone.unwrap_or_default() });
         Ok(true)
     }
 
     fn overwrite(&mut self, key: &[u8], at: usize, bytes: &[u8]) -> Result<bool, Fault> {
+        self.admit(key, Kind::STRING)?;
         let version = self.next_version();
         let Some(Value { kind: Kind::STRING, form: Form::Packed(text), version: stored, .. }) = self.there(key) else {
             return Ok(false);
@@ -279,6 +318,7 @@ impl Keys for Images {
         let Some(place) = text.get_mut(at..at + bytes.len()) else { return Ok(false) };
         place.copy_from_slice(bytes);
         *stored = version;
+        self.note_written(key);
         if let Some(image) = self.images.get_mut(key) {
             image.is_changed = true;
         }

@@ -156,6 +156,7 @@ fn dispatch(
         Purpose::Pending(sent) => return handoff::on_copied(turn, &sent, frame),
         Purpose::Repair => {}
         Purpose::Reader(number) => near::on_answer(turn, number, Some((frame, sent_at))),
+        Purpose::Unsaved(link, list) => super::saving::on_answer(turn, link, &list, frame),
         Purpose::Sync if waited_for_clock => retry(turn),
         Purpose::Sync => {}
         Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, Some(frame)),
@@ -221,7 +222,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
         Purpose::Copy(attempt, node) => replicate::on_copy_failed(turn, attempt, node),
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),
-        Purpose::Repair | Purpose::Sync | Purpose::Digests(..) => {}
+        Purpose::Repair | Purpose::Sync | Purpose::Digests(..) | Purpose::Unsaved(..) => {}
         Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, None),
         Purpose::Versions(..) => turn.cluster.repair.answered(),
         Purpose::Replay(sent) => handoff::on_replay_lost(turn, &sent),

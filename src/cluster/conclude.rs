@@ -65,6 +65,11 @@ pub(super) fn answer(turn: &mut Turn<'_>, id: OperationId) {
     readers::collect(turn, None);
     let Cluster { operations, outbox, readers, .. } = &mut *turn.cluster;
     let Some(op) = operations.get(id).filter(|op| !op.is_answered()) else { return };
+    if let Some(awaited) = op.write_state().awaited.take() {
+        let (to, mut reply) = ((op.origin, op.hash), std::mem::take(&mut op.write_state().reply));
+        operations.unchain(id);
+        return super::awaited::answer(turn, to, &mut reply, awaited);
+    }
     if !readers::hold(readers, op.hash, op.origin, &mut op.write_state().reply) {
         outbox.put(op.origin, &mut op.write_state().reply);
     }
@@ -83,6 +88,7 @@ pub(super) fn end(turn: &mut Turn<'_>, id: OperationId) {
     if turn.op(id).is_some_and(|op| op.write_state.is_some()) {
         commit::track(turn, id, Version::NONE);
         unpin(turn, id);
+        turn.op(id).into_iter().for_each(|op| op.write_state().awaited = None);
     }
     turn.cluster.operations.remove(id);
 }

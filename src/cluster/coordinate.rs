@@ -27,7 +27,9 @@ use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Pass
 use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, Turn, forward, groups, holds, loads, outsiders, readers, reads, refuse, replicate};
+use super::{
+    Cluster, Mistake, Origin, Turn, awaited, forward, groups, holds, loads, outsiders, readers, reads, refuse, replicate,
+};
 use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
 use crate::limits;
@@ -40,7 +42,7 @@ use crate::types::holding::claim::Claim;
 use crate::version::Version;
 
 /// Who goes on with a request.
-enum Direction {
+pub(super) enum Direction {
     Me,
     Node(LinkId),
     /// Something must become known first, or a lease must end.
@@ -85,6 +87,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     // What is written goes to those as well who own it next.
     let is_only_mine = owners_count == 1 && turn.cluster.view.target.is_none() && !Claim::is_in(&command.verb);
+    let is_only_mine = is_only_mine && !turn.engine.may_await(command);
     if (is_only_mine && Record::deleted_by(command).is_none() && !turn.engine.is_job_apart(command))
         || (is_plain_get(&command.verb) && reads::is_local(turn, command))
     {
@@ -238,7 +241,7 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
 }
 
 /// The first owner is this node, or cannot be reached.
-fn direct_by_ranking(turn: &mut Turn<'_>, hash: u64) -> Direction {
+pub(super) fn direct_by_ranking(turn: &mut Turn<'_>, hash: u64) -> Direction {
     let (bucket, buckets, at) = (turn.bucket_of(hash), turn.buckets(), turn.at);
     let awaits_leases = !turn.is_planted(Mistake::LeaseNotAwaited);
     let Cluster { cache, view, links, leases, drain, .. } = &mut *turn.cluster;
@@ -510,6 +513,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     turn.engine.poll_change();
     turn.engine.forget_changes();
     let before = turn.engine.glance_for(turn.observer, command, turn.now);
+    turn.engine.open_receipt();
     let mut reply = turn.engine.execute(command, turn.now);
     let Some(op) = turn.cluster.operations.get(id) else { return Outcome::Done };
     if let Reply::Busy = reply {
@@ -532,6 +536,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
         let client = Client { descriptor: op.origin.descriptor(), meta: framing.head.is_meta() };
         turn.observer.record(command, client, before, &reply, turn.now);
     }
+    awaited::note(turn, id, command, &framing);
     let version = match turn.engine.poll_change() {
         Some(version) => Some(version),
         // A node that is away may have what is to be deleted: its owner, or one that has stood in for it.

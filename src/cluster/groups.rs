@@ -38,6 +38,7 @@ struct Group {
     hash: u64,
     token: u64,
     reply: Buffer,
+    awaited: Option<Box<crate::engine::Awaited>>,
     /// See [`plan::takes_away`].
     takes_away: bool,
     /// Copies that were sent.
@@ -139,8 +140,9 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[
     let takes_away = replicate::takes_away(turn, id);
     let Some(op) = turn.op(id) else { return };
     let reply = std::mem::take(&mut op.write_state().reply);
+    let awaited = op.write_state().awaited.take();
     let mut group =
-        Group { origin: op.origin, hash: op.hash, token, reply, takes_away, sent: Vec::new(), postponed: Vec::new() };
+        Group { origin: op.origin, hash: op.hash, token, reply, awaited, takes_away, sent: Vec::new(), postponed: Vec::new() };
     conclude::end(turn, id);
     let mut slow_flow = None;
     for member in members {
@@ -178,7 +180,7 @@ fn written(turn: &mut Turn<'_>, member: &Member) -> Option<(Version, bool)> {
 }
 
 /// Makes a request that has written this version of a key, and that nobody waits for but its group.
-fn begin_copy(turn: &mut Turn<'_>, name: &KeyName, version: Version) -> Option<OperationId> {
+pub(super) fn begin_copy(turn: &mut Turn<'_>, name: &KeyName, version: Version) -> Option<OperationId> {
     let key = Key::named(&name.name, name.database)?;
     let verb = Verb::Call(Call { number: Call::EXEC, writes: true, ..Call::default() });
     let operations = &mut turn.cluster.operations;
@@ -213,7 +215,9 @@ pub(super) fn advance(turn: &mut Turn<'_>) -> bool {
     let mut group = groups.swap_remove(index);
     if group.postponed.is_empty() {
         readers::collect(turn, None);
-        if !readers::hold(&mut turn.cluster.readers, group.hash, group.origin, &mut group.reply) {
+        if let Some(awaited) = group.awaited {
+            super::awaited::answer(turn, (group.origin, group.hash), &mut group.reply, awaited);
+        } else if !readers::hold(&mut turn.cluster.readers, group.hash, group.origin, &mut group.reply) {
             turn.cluster.outbox.put(group.origin, &mut group.reply);
         }
         return true;
@@ -228,6 +232,6 @@ pub(super) fn advance(turn: &mut Turn<'_>) -> bool {
 }
 
 /// The control plane numbers its questions from 1, so this answer is dropped.
-const NOBODY: Origin = Origin::Control(0);
+pub(super) const NOBODY: Origin = Origin::Control(0);
 /// Keys of one group, so that its copies fit into the window of a link. More keys are written one by one.
 const KEYS_MAX: usize = limits::PEER_WINDOW as usize;

@@ -43,7 +43,7 @@ pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) ->
         let is_here = turn.engine.copy_of(&key, turn.now).is_some_and(|here| here.version >= version);
         return Ok(if is_here { Fetched::Here(version) } else { Fetched::Busy });
     }
-    let taken = merge_past(turn, &put.replica, false);
+    let taken = merge_marked(turn, &put.replica, false, frame::is_marked(frame.meta));
     if taken == Merge::Busy {
         return Ok(Fetched::Busy);
     }
@@ -74,6 +74,20 @@ pub(super) fn merge_past(turn: &mut Turn<'_>, incoming: &Replica<'_>, exempt: bo
         return merge_past(turn, &turn.engine.tombstone(incoming.key, incoming.version.previous(), turn.now), exempt);
     }
     newer_and_gone(turn, incoming).unwrap_or_else(|| turn.engine.merge_past(incoming, turn.now, exempt))
+}
+
+/// The same for a copy from another node, with what it means for an unsaved write of its key.
+pub(super) fn merge_marked(turn: &mut Turn<'_>, incoming: &Replica<'_>, exempt: bool, is_marked: bool) -> Merge {
+    if is_marked && !turn.engine.takes_marked() {
+        return Merge::Busy;
+    }
+    let merged = merge_past(turn, incoming, exempt);
+    match merged {
+        Merge::Taken | Merge::Kept { .. } if is_marked => turn.engine.adopt(incoming),
+        Merge::Taken => turn.engine.supersede(incoming.key.bytes, incoming.version),
+        Merge::Kept { .. } | Merge::Busy => {}
+    }
+    merged
 }
 
 /// Commands trust the packed form of their type. No command reads that of a type which this node lacks.

@@ -173,4 +173,10 @@ pub enum Mistake {
     /// A node that a pin shuts out stands in for the pin's nodes.
     #[cfg(feature = "planted_faults")]
     OutsiderStandsIn,
+    /// An unsaved write is forgotten when it is sent to its upstream.
+    #[cfg(feature = "planted_faults")]
+    SavedWhenSent,
+    /// Only the coordinator knows that a write is unsaved.
+    #[cfg(feature = "planted_faults")]
+    CopiesUnmarked,
 }

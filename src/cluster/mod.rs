@@ -23,6 +23,7 @@
 //!   splits         conflicts     keys that both sides wrote         reload        their deletes
 //!   the disk       ledger        hints that outlive a restart       notes         their bytes
 //!                  kept          versions that nobody sends again   confirmations responses that wait for a sync
+//!   upstreams      saving        who saves a write                  awaited       answers that wait for that
 //!   tables         operations    requests under way here            requests      those under way to other nodes
 //!                  links         nodes that can be reached          view          members and owners
 //!                  origin        the sender of a request            output        everything that leaves
@@ -71,6 +72,7 @@ use crate::routing::ShardId;
 use crate::time::Monotonic;
 
 mod answers;
+mod awaited;
 mod commit;
 mod conclude;
 mod confirmations;
@@ -109,6 +111,7 @@ mod reload;
 mod repair;
 mod replicate;
 mod requests;
+mod saving;
 mod send_copy;
 mod serve;
 mod sharing;
@@ -211,6 +214,7 @@ pub struct Cluster {
     restored: Restored,
     confirmations: Confirmations,
     splits: Splits,
+    waiting: awaited::Waiting,
     cache: OwnersCache,
     scratch: Buffer,
     /// Millisecond of the last request for which leases matter.
@@ -289,6 +293,7 @@ impl Cluster {
             restored: Restored::default(),
             confirmations: Confirmations::default(),
             splits: Splits::default(),
+            waiting: Default::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,
@@ -397,7 +402,7 @@ impl Cluster {
 
     /// Requests under way.
     pub fn operations(&self) -> usize {
-        self.operations.len() + self.flushes.len()
+        self.operations.len() + self.flushes.len() + self.waiting.len()
     }
 
     /// Sends a request to another node.

@@ -10,7 +10,7 @@
 
 use super::conflicts::{self, Way};
 use super::handoff::transfer;
-use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_past};
+use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked};
 use super::refuse::refuse;
 use super::{Mistake, PeerRequest, Turn, confirmations};
 use crate::buffer::Buffer;
@@ -63,7 +63,9 @@ pub(super) fn serve_put(
         return Ok(());
     }
     let waits = waits_for_sync(turn, frame, &put);
-    let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge_whole);
+    let merge =
+        |turn: &mut Turn<'_>, put: &Put<'_>| Some(merge_marked(turn, &put.replica, put.exempt, frame::is_marked(frame.meta)));
+    let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge);
     put_done(turn, from, done, is_full(turn, frame, refused_before), (!waits).then_some(output));
     Ok(())
 }
@@ -262,7 +264,7 @@ fn judge(turn: &mut Turn<'_>, from: PeerRequest, head: &frame::Head, put: &Put<'
 }
 
 fn merge_whole(turn: &mut Turn<'_>, put: &Put<'_>) -> Option<Merge> {
-    Some(merge_past(turn, &put.replica, put.exempt))
+    Some(merge_marked(turn, &put.replica, put.exempt, false))
 }
 
 /// Whether a copy was refused for good, by the engine or because its value could not be received.

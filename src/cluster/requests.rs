@@ -55,6 +55,8 @@ pub enum Purpose {
     Digests(PeerId, Box<[u32]>),
     /// Keys and versions: the value of a `Versions`.
     Versions(PeerId, Box<[u8]>),
+    /// A question about unsaved writes: the value of its `Versions`.
+    Unsaved(LinkId, Box<[u8]>),
     /// The announcement of dirty partitions.
     Begin(PeerId, u32),
     /// Keys that are missing on a node.

@@ -38,12 +38,14 @@ pub(super) struct Destination<'a> {
     has_base: bool,
     is_replayed: bool,
     uses: u8,
+    /// The key's upstream lacks the write.
+    is_marked: bool,
 }
 
 impl<'a> Destination<'a> {
     /// A node.
     pub(super) fn new(node: PeerId, link: LinkId, along: Along<'a>) -> Self {
-        Self { node, link, along, has_base: false, is_replayed: false, uses: 0 }
+        Self { node, link, along, has_base: false, is_replayed: false, uses: 0, is_marked: false }
     }
 
     /// One that has what was there before the last command, as far as is known, or not.
@@ -138,6 +140,8 @@ pub(super) fn send(
     purpose: impl FnOnce(Version) -> Purpose,
 ) -> Option<Version> {
     let moment = turn.moment();
+    let is_marked =
+        turn.engine.marks_copy(key.bytes, turn.now) && !super::mistakes::planted!(turn.cluster.options, CopiesUnmarked);
     let (replica, changes) = turn.engine.copy_with_changes(key, turn.now)?;
     let (version, purpose) = (replica.version, purpose(replica.version));
     if let Some(name) = name_if_misrouted(key.bytes)
@@ -152,7 +156,7 @@ pub(super) fn send(
     let large = match replica.value {
         Value::Large(large) if large.goes_in_parts() => large,
         value => match turn.cluster.links.fit(to.node, value.len()) {
-            Fit::Fits => return put(turn.cluster, &replica, &to, moment, purpose),
+            Fit::Fits => return put(turn.cluster, &replica, &Destination { is_marked, ..to }, moment, purpose),
             fit => {
                 withhold(turn, (key, version), &to, fit, vec![purpose]);
                 return Some(version);
@@ -205,7 +209,7 @@ fn put(
 ) -> Option<Version> {
     let request = Request::with_value(to.link, Kind::Put, replica.value, purpose);
     let request = request.with_flags(to.uses).replayed_if(to.is_replayed);
-    cluster.send(request, moment, |output| frame::write_replica(replica, to.along, output));
+    cluster.send(request, moment, |output| frame::write_marked(replica, to.along, to.is_marked, output));
     Some(replica.version)
 }
 

@@ -78,6 +78,7 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
         Kind::Begin => serve_begin(turn, from, frame, output),
         Kind::Purged => serve_purged(turn, from, frame, output),
         Kind::Digests => repair::serve_digests(turn, from, frame, output),
+        Kind::Versions if super::saving::is_question(frame) => super::saving::serve(turn, from, frame, output),
         Kind::Versions => repair::serve_versions(turn, from, frame, output),
         Kind::Missing => serve_missing(turn, from, frame, output),
         _ => Err(FrameError("an answer where a request was expected")),
@@ -296,6 +297,7 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
     let (flags, stamp) = (grant_lease(turn, from).bits() | reads::authority_flag(turn, &key).bits(), turn.stamp());
     let head = (Kind::Found, flags, 0, from.id);
     let lacks = from.node.and_then(|node| handoff::lacked_by(turn, node, &key));
+    let is_marked = turn.engine.marks_copy(key.bytes, turn.now);
     let copy = turn.engine.copy_of(&key, turn.now);
     let whole = from.node.zip(copy.as_ref().filter(|replica| !send_copy::is_apart(replica)));
     let fit = whole.map_or(Fit::Fits, |(node, replica)| turn.cluster.links.fit(node, replica.value.len()));
@@ -312,7 +314,9 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
             send_copy::send_to_asker(turn, from, &key);
         }
         Some(replica) => {
-            frame::write(output, head, stamp, replica.value, |meta| frame::write_replica(&replica, Along::default(), meta));
+            frame::write(output, head, stamp, replica.value, |meta| {
+                frame::write_marked(&replica, Along::default(), is_marked, meta)
+            });
         }
         // What that node lacks was here and has gone: it must not take what it has for the newest.
         None => match records::tombstone_for(turn, (from.node, lacks), &key, &mut KeyBuffer::new())

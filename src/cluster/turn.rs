@@ -343,6 +343,14 @@ impl Turn<'_> {
         ledger::tick(self);
     }
 
+    /// The batches that this core is to give to upstreams now. Once a turn, on a node with an upstream that takes writes.
+    #[doc(hidden)]
+    pub fn poll_saves(&mut self) -> Vec<crate::engine::Batch> {
+        let batches = super::saving::poll(self);
+        coordinate::advance_woken(self);
+        batches
+    }
+
     /// Notes in the journal the hints and marks that have changed. Before the end of every turn of the log.
     pub fn write_notes(&mut self) {
         ledger::write_changes(self);

@@ -291,8 +291,12 @@ impl Here<'_> {
                 _ => return Ok(false),
             },
         };
+        if self.engine.is_saved(key) {
+            self.engine.admit_write(key, self.engine.log.record(located.found.location).typing().kind)?;
+        }
         let is_changed = change(self.engine, key, &located, self.now)?;
         if is_changed {
+            self.engine.capture(key);
             self.engine.listeners.invalidate(key);
         }
         Ok(is_changed)
@@ -527,6 +531,9 @@ impl Keys for Here<'_> {
         }
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
+        if !self.is_returned {
+            self.engine.admit_write(key.bytes, put.kind).inspect_err(|_| self.engine.drop_collection(&key))?;
+        }
         self.engine.listeners.invalidate(key.bytes);
         let bytes = match put.value {
             New::Packed(bytes) => bytes,
@@ -542,7 +549,11 @@ impl Keys for Here<'_> {
         self.write(key, |write, _| {
             (write.expiry, write.typing, write.client_flags) = (expiry, typing, put.client_flags);
             write.set_value(bytes);
-        })
+        })?;
+        if !self.is_returned {
+            self.engine.capture(key.bytes);
+        }
+        Ok(())
     }
 
     fn take(&mut self, name: &[u8]) -> Option<Box<dyn Large>> {
@@ -573,15 +584,17 @@ impl Keys for Here<'_> {
     fn remove(&mut self, name: &[u8]) -> bool {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.key(name, &mut buffer) else { return false };
-        let Some((hash, found)) = self.find(&key) else {
-            if self.engine.has_upstream(key.bytes) {
-                self.engine.note_deleted(&key);
-            }
-            return false;
-        };
-        self.engine.listeners.invalidate(key.bytes);
-        self.engine.delete_found(key.bytes, hash, found, self.now);
-        true
+        let found = self.find(&key);
+        if let Some((hash, found)) = found {
+            self.engine.listeners.invalidate(key.bytes);
+            self.engine.delete_found(key.bytes, hash, found, self.now);
+        } else if self.engine.has_upstream(key.bytes) && !self.engine.is_saved(key.bytes) {
+            self.engine.note_deleted(&key);
+        }
+        if !self.is_returned {
+            self.engine.capture_delete(key.bytes, found.is_some());
+        }
+        found.is_some()
     }
 
     fn remove_record(&mut self, name: &[u8]) -> Result<(), Fault> {
@@ -601,6 +614,7 @@ impl Keys for Here<'_> {
             let location = self.engine.set_expiry(found, expiry, self.now.seconds());
             item::set_early(self.engine.log.record_mut(location), typing.early_ms);
             self.engine.renew(location, self.now);
+            self.engine.note_renewal(location);
             return Ok(true);
         }
         self.write(key, |write, engine| {
@@ -610,6 +624,7 @@ impl Keys for Here<'_> {
             (write.expiry, write.typing) = (expiry, typing);
             write.keep_value();
         })?;
+        self.engine.carry(key.bytes);
         Ok(true)
     }
 
@@ -620,6 +635,7 @@ impl Keys for Here<'_> {
             return Ok(false);
         };
         let (expiry, typing) = Typing::ending(kind, deadline);
+        self.engine.admit_write(target.bytes, kind)?;
         let Some(large) = self.take(name) else { return Ok(false) };
         self.engine.listeners.invalidate(target.bytes);
         // Both keys are charged with it until the first one is gone.

@@ -440,6 +440,7 @@ impl Engine {
     pub(super) fn bump_version(&mut self, location: Location, now: Timestamp) {
         if self.options.replication.is_some() || self.journal.is_on {
             self.renew(location, now);
+            self.note_renewal(location);
         } else {
             self.journal.changes_count += 1;
             self.tell_readers(location);
@@ -531,6 +532,7 @@ impl Engine {
 
     /// A record is about to go for want of memory or time: of a tombstone, a fence stays, if anything is left that it must keep away.
     pub(super) fn reap(&mut self, location: Location) {
+        self.note_unsaved_loss(location);
         let record = self.log.record(location);
         self.forgotten = self.forgotten.max(record.version());
         if record.is_tombstone() && record.version() > self.settled {

@@ -197,7 +197,8 @@ impl Engine {
         }
         let slot = self.index.slot(place);
         let queue = self.log.extent(id).queue;
-        if slot.frequency() < self.uses_needed(queue, self.log.extent_bytes(self.log.record(location))) {
+        let record = self.log.record(location);
+        if slot.frequency() < self.uses_needed(queue, self.log.extent_bytes(record)) && !self.is_unsaved(record.key()) {
             self.evict(place, hash, true);
             return true;
         }
@@ -369,7 +370,7 @@ impl Engine {
         let stays = match reason {
             Reason::Expired | Reason::Compaction => true,
             // The value has its own place in the queue.
-            _ if extended => true,
+            _ if extended || self.is_unsaved(record.key()) => true,
             Reason::Purge => false,
             Reason::Eviction if record.is_tombstone() && !self.has_many_tombstones() => true,
             Reason::Eviction => slot.frequency() >= self.uses_needed(queue, record.record_bytes()) + self.uses_more,

@@ -51,7 +51,12 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
-        if self.listeners.is_active() | !self.lent.is_empty() | self.journal.is_guarding | self.has_upstreams() {
+        if self.listeners.is_active()
+            | !self.lent.is_empty()
+            | self.journal.is_guarding
+            | self.has_upstreams()
+            | self.unsaved.is_some()
+        {
             return self.run_beside_loads(command, now);
         }
         self.run_plain(command, now)

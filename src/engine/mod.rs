@@ -26,7 +26,7 @@
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `covers`, `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`, `loads`. Not here: bytes of a protocol, other cores.
+//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`, `loads`, `unsaved`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -69,6 +69,7 @@ mod room;
 mod segment;
 mod splice;
 mod terms;
+mod unsaved;
 mod upkeep;
 mod versions;
 mod volatile;
@@ -88,6 +89,9 @@ pub use self::listeners::{Invalidated, Wanted};
 pub use self::loads::LoadMistake;
 pub(crate) use self::loads::{Admission, Asker, Ended, Fetched, LoadCounts, LoadId, Request, Storing, UPSTREAM_AWAY};
 pub(crate) use self::plain::NotPlain;
+#[doc(hidden)]
+pub use self::unsaved::{Account, Batch, Mode, Outcome, Policy, Update};
+pub(crate) use self::unsaved::{Awaited, Receipt, Recovery, Verdict};
 pub(crate) use self::volatile::Victims;
 use census::Counts;
 pub use census::{Census, KeyCount};
@@ -208,6 +212,8 @@ pub struct Engine {
     /// `None` where no key has an upstream.
     loads: Option<Box<loads::Loads>>,
     journal: journal::Journal,
+    /// `None` without an upstream that takes writes.
+    unsaved: Option<Box<unsaved::Unsaved>>,
     /// Keys that have ended are looked for.
     reaping: Option<Reaping>,
     /// A structure is longer than half of what one may be.
@@ -364,6 +370,7 @@ impl Engine {
             near: near::NearKeys::default(),
             loads: None,
             journal: journal::Journal::default(),
+            unsaved: None,
             reaping: None,
             has_long: false,
             refuses_streams: false,

@@ -42,6 +42,7 @@ impl Engine {
         let hash = self.begin_plain(key, now)?;
         if limits::item_total_bytes(key.bytes.len(), set.value.len()) > self.options.item_bytes_max as usize
             || self.may_write().is_err()
+            || self.is_saved(key.bytes)
         {
             return Err(NotPlain);
         }

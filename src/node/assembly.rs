@@ -53,6 +53,7 @@ use crate::{engine, limits, protocol};
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
     let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
+    let check_behind = check_behind(&config)?;
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
@@ -66,6 +67,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, &pinned, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
+    view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed), pinned);
     scripts.apply(&shared.services.scripts.runs);
     jobs.apply(&shared, &options);
@@ -116,6 +118,16 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
         }
         Err(error) => Err(error),
     }
+}
+
+/// Refuses `write=behind` without copies and without a log. Returns the same check for the redundancy that a node learns from its ring.
+fn check_behind(config: &Config) -> Result<impl Fn(usize) -> Result<(), StartError> + use<>, StartError> {
+    let (upstreams, has_log) = (config.upstreams.clone(), config.disk.durability.has_log());
+    let check = move |redundancy| upstreams.check_behind(has_log, redundancy).map_err(StartError);
+    if config.options.joins.is_empty() {
+        check(usize::from(config.options.redundancy))?;
+    }
+    Ok(check)
 }
 
 /// The parts of a node that start when its cores listen.
@@ -475,12 +487,14 @@ impl Starter<'_> {
         let (registry, numbers) = (self.registry, self.shared.databases);
         let Services { scripts, jobs, conflicts, .. } = &self.shared.services;
         let (scripts, jobs, conflicts) = (scripts.clone(), jobs.clone(), conflicts.clone());
+        let policies = crate::runtime::saving::policies(&self.shared.services.upstreams);
         let engine = move || {
             let mut engine = engine::Engine::new(engine_options, arena.clone());
             engine.serve(registry);
             engine.number(numbers);
             engine.share_scripts(scripts);
             engine.share_jobs(jobs);
+            engine.save_to(policies);
             (engine, arena)
         };
         move || {

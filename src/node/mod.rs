@@ -191,6 +191,8 @@ impl Node {
         }
         self.published.gossip().iter().for_each(|gossip| gossip.leave());
         ring::go_away(&self.cores);
+        // The writes of the last moments: the other owners may be stopping too.
+        control::saving::drain(&self.cores);
     }
 
     /// Drains every core and waits for them: what is in flight is answered, within a bounded time.
@@ -206,6 +208,7 @@ impl Node {
     /// The last snapshot, the last sync or a core has failed: one sentence. The node has stopped all the same.
     pub fn try_stop(mut self) -> Result<(), String> {
         self.leave();
+        control::saving::drain(&self.cores);
         self.hand_out();
         let Handover { keeper, drained, memory_file, sockets, _tls } = self.handover;
         let keeper = keeper.and_then(disk::Running::stop);

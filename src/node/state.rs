@@ -21,6 +21,7 @@ use crate::call::Fault;
 use crate::command::Reply;
 use crate::engine::{DISK_FAILED, Statistics};
 use crate::metrics::Counters;
+use crate::node::control::saving;
 use crate::runtime::context::ChannelRequest;
 use crate::time::{Exptime, Timestamp};
 
@@ -62,6 +63,8 @@ pub(crate) enum Refused {
     FlushIncomplete,
     /// The log cannot be written, so a restart would undo the flush. Nothing has changed.
     DiskFailed,
+    /// An upstream lacks writes. Nothing has changed.
+    Unsaved,
     /// The limit is below `LIMIT_MB_MIN`. Nothing has changed.
     LimitTooSmall,
     /// The limit leaves no room for items, or is above the machine's memory. Nothing has changed.
@@ -74,6 +77,7 @@ impl Refused {
         match self {
             Self::FlushIncomplete => "SERVER_ERROR not everything could be flushed; flush again",
             Self::DiskFailed => DISK_FAILED,
+            Self::Unsaved => saving::NO_FLUSH,
             Self::LimitTooSmall => "MEMLIMIT_TOO_SMALL cannot set maxbytes to less than 8m",
             Self::LimitOutOfBounds => "MEMLIMIT_ADJUST_FAILED out of bounds or unable to adjust",
         }
@@ -120,6 +124,9 @@ impl NodeState {
     pub fn flush(&mut self, delay: Exptime) -> Result<(), Refused> {
         if self.has_disk_failed() {
             return Err(Refused::DiskFailed);
+        }
+        if saving::pending_count(&self.cores) > 0 {
+            return Err(Refused::Unsaved);
         }
         self.flush_if_due();
         let now = self.cores.shared.clock.now();

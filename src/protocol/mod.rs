@@ -647,5 +647,5 @@ pub fn encode(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>, output: &mut
 /// that could not be loaded.
 /// Such lines are worded for Redis clients.
 fn is_outage(line: &str) -> bool {
-    line.starts_with("MISCONF ") || line.starts_with("BUSY ") || line.starts_with("UPSTREAMAWAY ")
+    line.starts_with("MISCONF ") || line.starts_with("BUSY ") || line.starts_with("UPSTREAM")
 }

@@ -226,6 +226,8 @@ pub struct Board {
     peers: usize,
     /// Of its log. Always current, unlike the words.
     pub(super) watermarks: Watermarks,
+    /// Of its unsaved writes.
+    pub(super) post: super::saving::Post,
 }
 
 impl Board {
@@ -234,7 +236,7 @@ impl Board {
         let mut count = 0;
         Snapshot::empty(peers).visit(&mut |_| count += 1);
         let words = (0..count).map(|_| AtomicU64::new(0)).collect();
-        Self { stamp: AtomicU64::new(0), words, peers, watermarks: Watermarks::default() }
+        Self { stamp: AtomicU64::new(0), words, peers, watermarks: Watermarks::default(), post: Default::default() }
     }
 
     /// A snapshot to be written here, or to be read into.

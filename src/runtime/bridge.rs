@@ -167,6 +167,7 @@ impl Core {
         !self.bridge.late.is_empty()
             || !self.bridge.collecting.is_empty()
             || self.context.shard.engine.has_load_deadlines()
+            || self.is_saving()
             || self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.is_busy(self.context.at))
     }
 

@@ -32,6 +32,7 @@ pub use super::mesh::record::Handover;
 use super::mesh::record::{Received, ReplyBytes, Request, Writer};
 use super::mesh::{CorePeer, Mesh, Shared};
 use super::peer_socket::{Peer, PeerSetup};
+use super::saving::{self, Saving};
 use super::tracking::{self, Tracking};
 use crate::arena::Arena;
 use crate::buffer::Buffer;
@@ -122,6 +123,7 @@ pub struct Core {
     /// `None` until the core first has a log or writes a snapshot.
     pub(super) disk_state: Option<Box<DiskState>>,
     pub(super) holding: Holding,
+    pub(super) saving: Saving,
     /// `None` unless the node lives in a program.
     pub(super) lane: Option<Box<Lane>>,
     /// `None` where no key has an upstream.
@@ -201,6 +203,7 @@ impl Core {
             draining: false,
             disk_state: None,
             holding: Holding::default(),
+            saving: Saving::default(),
             lane: None,
             loading,
             publisher,
@@ -454,6 +457,13 @@ impl Core {
         let number = context.number_of(&command.verb, &framing.head);
         let admission = super::loads::admit(context, (core, *ticket), command, framing);
         let mut reply = match admission {
+            Admission::Now if context.shard.engine.may_await(command) => {
+                let Some(reply) = saving::execute_for(context, (command, framing), core, *ticket) else {
+                    *starved_since = None;
+                    return true;
+                };
+                reply
+            }
             Admission::Now => context.shard.execute(command, client, context.now),
             Admission::Kept => return true,
             Admission::Later => return false,
@@ -665,6 +675,7 @@ impl Core {
             || self.has_news_of_disk()
             || self.has_lane_work()
             || self.has_news_of_loads()
+            || self.has_letters()
     }
 
     /// The least loaded core, if it has at least two connections fewer than this one: a new connection goes there.

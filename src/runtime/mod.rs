@@ -32,6 +32,7 @@ mod plain;
 pub mod pump;
 pub mod receiving;
 pub mod replies;
+pub(crate) mod saving;
 pub mod service;
 pub(crate) mod settings;
 pub mod streams;

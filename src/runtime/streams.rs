@@ -155,6 +155,7 @@ impl Streams {
         self.core.borrow().context.mesh.own_state().prepare_to_wait();
         let load_tick = self.core.borrow().context.shard.engine.has_load_deadlines().then_some(loads::TICK);
         let (has_inbound, tick) = (self.core.borrow().has_inbound(), self.disk_tick.get().or(load_tick));
+        let tick = tick.or(self.core.borrow().is_saving().then_some(disk::TICK));
         match tick {
             _ if has_inbound => {}
             Some(tick) => futures_lite::future::or(self.doorbell.wait(), sleep(tick)).await,
@@ -196,7 +197,12 @@ impl Streams {
         let adopted = {
             let mut core = self.core.borrow_mut();
             core.begin_turn();
-            let any = core.pull() | core.pull_inbox() | core.pull_disk() | core.attend_lane() | core.attend_loads();
+            let any = core.pull()
+                | core.pull_inbox()
+                | core.pull_disk()
+                | core.attend_lane()
+                | core.attend_loads()
+                | core.attend_saves();
             core.claim_seats();
             core.to_flush.drain(..).filter_map(|id| self.key_waiters.borrow_mut().remove(&id)).for_each(Waker::wake);
             let now = core.context.now;
@@ -541,6 +547,9 @@ impl Streams {
         core.context.shard.engine.tick(now, UPKEEP_BUDGET);
         core.context.tell_news();
         self.attend_disk(core);
+        if core.has_letters() || core.is_saving() {
+            self.doorbell.wake();
+        }
         core.context.end_turn();
         let counters = &mut core.context.shard.counters;
         counters.bytes_read += bytes.len() as u64;

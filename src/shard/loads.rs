@@ -79,6 +79,7 @@ fn replay(shard: &mut Shard, key: &[u8], (now, at): (Timestamp, Monotonic), deli
         let request = waiter.request();
         let Some(head) = Head::from_bytes(&request.asker.head) else { continue };
         let client = Client { descriptor: request.asker.ticket.descriptor, meta: head.is_meta() };
+        shard.engine.open_receipt();
         let reply = match admission {
             Admission::Now => shard.execute(&request.command, client, now),
             _ => Reply::Error(Error::Line(UPSTREAM_AWAY)),
@@ -89,7 +90,12 @@ fn replay(shard: &mut Shard, key: &[u8], (now, at): (Timestamp, Monotonic), deli
             reply => reply,
         };
         protocol::encode(&Framing { head, words: request.words }, request.command.key.bytes, &reply, &mut output);
-        deliver(request.asker, &mut output);
+        let encode = |reply: &Reply<'_>, output: &mut Buffer| {
+            protocol::encode(&Framing { head, words: request.words }, request.command.key.bytes, reply, output)
+        };
+        if !shard.engine.hold_answer((request.asker.core, request.asker.ticket), &mut output, encode) {
+            deliver(request.asker, &mut output);
+        }
     }
 }
 

@@ -38,6 +38,7 @@ mod strangers;
 mod streams;
 mod tls;
 mod tracking;
+mod upstream_writes;
 mod users;
 mod waiting;
 

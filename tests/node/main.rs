@@ -63,6 +63,7 @@ mod subcommands;
 mod tls;
 mod top;
 mod tracking;
+mod upstream_writes;
 mod users;
 mod warm;
 mod watch;

@@ -175,7 +175,18 @@ fn a_long_record_is_translated_while_the_client_reads() {
 fn a_record_with_keys_of_an_upstream_that_writes_is_not_deleted() {
     let source = MockUpstream::start();
     let rules = ["user:/write=through", "{cart:7}:x/write=behind", "page:"].map(|rule| source.option(rule));
-    let server = Server::start(&["--cores", "1", "--upstream", &rules[0], "--upstream", &rules[1], "--upstream", &rules[2]]);
+    let server = Server::start(&[
+        "--cores",
+        "1",
+        "--redundancy",
+        "2",
+        "--upstream",
+        &rules[0],
+        "--upstream",
+        &rules[1],
+        "--upstream",
+        &rules[2],
+    ]);
     for (record, status) in [("user:7", 400), ("cart:7", 400), ("cart:8", 204), ("page:7", 204)] {
         let answer = ask(server.port, "DELETE", &format!("/_/record/{record}"), "", "");
         assert_eq!((answer.status, answer.body.contains("one by one")), (status, status == 400), "{record}");

@@ -28,6 +28,7 @@ mod queues;
 mod records;
 mod releases;
 mod ring;
+mod saved;
 mod scripts;
 mod seeds;
 mod several;

@@ -72,9 +72,8 @@ impl Keys for Draft<'_> {
 
     fn remove(&mut self, key: &[u8]) -> bool {
         let was_there = self.peek(key).is_some();
-        if was_there {
-            self.copies.take_over(key, None);
-        }
+        // An upstream may have a key that is absent here.
+        self.copies.take_over(key, None);
         was_there
     }
 

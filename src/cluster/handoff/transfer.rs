@@ -215,6 +215,8 @@ fn estimate(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
 struct Shipment {
     frames: Vec<(LinkId, Copies, Vec<u32>, u64)>,
     long: Vec<(LinkId, Box<[u8]>, Label)>,
+    /// The keys of the small ones, while this core has unsaved writes: those need a copy with a mark in front.
+    small: Option<Vec<(LinkId, Box<[u8]>)>>,
 }
 
 /// The facts that go with an item.
@@ -239,6 +241,7 @@ impl Shipment {
                 let (_, copies, partitions, bytes) = &mut self.frames[open];
                 copies.push(replica, Along { exempt, ..Along::default() }, uses);
                 partitions.push(partition);
+                self.small.iter_mut().for_each(|small| small.push((link, replica.key.bytes.into())));
                 *bytes += (replica.key.bytes.len() + value.len()) as u64;
             }
             _ => self.long.push((link, replica.key.bytes.into(), label)),
@@ -248,6 +251,11 @@ impl Shipment {
     fn send(self, turn: &mut Turn<'_>, node: PeerId) {
         let moment = turn.moment();
         let generation = turn.cluster.handoffs[node].window.generation();
+        for (link, key) in self.small.into_iter().flatten() {
+            if turn.engine.is_unsaved(&key) {
+                send_copy::send(turn, &Key::new(&key), Destination::new(node, link, Along::default()), |_| Purpose::Repair);
+            }
+        }
         for (link, copies, partitions, bytes) in self.frames {
             let count = partitions.len() as u32;
             let purpose = Purpose::Stream(SentCopies { node, generation, partitions: partitions.into(), bytes });
@@ -272,7 +280,7 @@ impl Shipment {
 /// One step: of the walk, or behind it, of the items in use.
 fn step(turn: &mut Turn<'_>, node: PeerId) {
     let Some(mut transfer) = turn.cluster.handoffs[node].transfer.take() else { return };
-    let mut shipment = Shipment::default();
+    let mut shipment = Shipment { small: turn.engine.is_saving().then(Vec::new), ..Shipment::default() };
     match transfer.walk.take() {
         Some(walk) => transfer.walk = walk_on(turn, node, walk, &mut transfer, &mut shipment),
         None => send_hot(turn, node, &mut transfer, &mut shipment),

@@ -263,6 +263,8 @@ pub(in crate::cluster) struct WriteState {
     pub uncommitted_version: Version,
     /// The answer, once the command has been executed.
     pub reply: Buffer,
+    /// The writes that the answer waits for in their upstream.
+    pub awaited: Option<Box<crate::engine::Awaited>>,
     /// Nodes that failed to take a copy.
     pub failed: ArrayVec<PeerId, READ_PEERS_MAX>,
     /// One of them is full, and will stay so.

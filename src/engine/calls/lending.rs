@@ -136,7 +136,7 @@ impl Engine {
             }
             images::Image { is_changed: false, .. } => Ok(()),
             images::Image { value: None, .. } => {
-                here.remove(name);
+                Here { is_returned: true, ..here }.remove(name);
                 Ok(())
             }
             images::Image { value: Some(value), .. } => {

@@ -41,6 +41,10 @@ impl Host for Here<'_> {
         if step.spec.flags & flag::WRITE == 0 {
             return run(self.engine);
         }
+        // A delete cannot be refused later.
+        if let Some(line) = step.first_key().and_then(|name| self.engine.saved_as(name, database)?.refusal) {
+            return Err(Fault::Line(line));
+        }
         let grows = step.spec.flags & flag::DENYOOM != 0;
         let call = Call { number: step.number, database, ..Call::default() };
         if self.engine.has_long && would_be_too_long(self.engine, step, call, now) {

@@ -53,6 +53,7 @@ pub(super) enum What {
     PlannedFlush,
     PartitionFence(u32),
     Ring,
+    Unsaved,
 }
 
 /// A record of a structure whose bytes are in the entry.
@@ -96,6 +97,15 @@ impl Engine {
     /// Has the log keep bytes of the cluster, in order with the items. Does nothing without a log.
     pub fn journal_ring_note(&mut self, bytes: &[u8]) {
         self.journal.enter_keyless(What::Ring, Version::NONE, bytes);
+    }
+
+    /// The same for an unsaved write. `is_awaited`: the reply of the running command waits for it.
+    pub(in crate::engine) fn journal_unsaved_note(&mut self, bytes: &[u8], is_awaited: bool) {
+        let shown = self.journal.shown;
+        self.journal.enter_keyless(What::Unsaved, Version::NONE, bytes);
+        if !is_awaited {
+            self.journal.shown = shown;
+        }
     }
 
     /// A record was written.
@@ -215,6 +225,7 @@ impl Engine {
                 What::PlannedFlush => put(Noted::PlannedFlush(self.planned)),
                 What::PartitionFence(partition) => put(Noted::PartitionFence(partition, entry.version)),
                 What::Ring => put(Noted::Ring(value)),
+                What::Unsaved => put(Noted::Unsaved(value)),
             }
         }
         entries.clear();

@@ -111,6 +111,8 @@ pub(crate) enum Noted<'e> {
     PartitionFence(u32, Version),
     /// See `Engine::journal_ring_note`.
     Ring(&'e [u8]),
+    /// See `unsaved::notes`.
+    Unsaved(&'e [u8]),
 }
 
 /// The place of a part in a copy.

@@ -183,6 +183,10 @@ impl Engine {
     /// A write that builds on the value of a key without a fresh one.
     fn admit_change(&mut self, key: &Key<'_>, rule: usize, at: Monotonic) -> Admission {
         let (fence, may_load) = (self.load_fence(), self.may_load(key.bytes));
+        // A write through has timed out and is still under way: nobody knows the key's value.
+        if !may_load && self.change_of(key.bytes).is_none() {
+            return Admission::Refused;
+        }
         let Some(loads) = self.loads.as_deref_mut().filter(|_| may_load) else { return Admission::Now };
         if let Some(ending) = loads.table.ending(key.bytes, fence).filter(|ending| at < ending.writes_until) {
             return if ending.has_failed { Admission::Refused } else { Admission::Now };
@@ -217,8 +221,8 @@ impl Engine {
     }
 
     /// Whether the upstream has the newest value of a key.
-    pub(super) fn may_load(&self, _key: &[u8]) -> bool {
-        true
+    pub(super) fn may_load(&self, key: &[u8]) -> bool {
+        !self.is_unsaved(key)
     }
 
     /// A client that tracks its reads gets a value that may not be stored: it hears of the key when the load ends.

@@ -49,8 +49,8 @@ impl Engine {
     #[cold]
     pub(in crate::engine) fn run_beside_loads<'e>(&'e mut self, command: &Command<'_>, now: Timestamp) -> Reply<'e> {
         match if self.has_upstreams() { self.begin_command(command) } else { Ok(None) } {
-            Ok(None) => self.run_told(command, now),
-            Ok(Some(get)) => self.run_told(&Command { verb: Verb::Get(get), ..*command }, now),
+            Ok(None) => self.run_saving(command, now),
+            Ok(Some(get)) => self.run_saving(&Command { verb: Verb::Get(get), ..*command }, now),
             Err(reply) => reply,
         }
     }
@@ -85,7 +85,7 @@ impl Engine {
                 (Some((found, end)), verb) if !verb.effect().is_read() => self.end_grace(found, end),
                 _ => {}
             },
-            Verb::Delete(delete) if delete.compare.is_none() => self.note_deleted(key),
+            Verb::Delete(delete) if delete.compare.is_none() && !self.is_saved(key.bytes) => self.note_deleted(key),
             _ => {}
         }
         Ok(None)

@@ -19,6 +19,7 @@ use crate::node::options::Options;
 use crate::observe::Client;
 use crate::protocol::{self, Session, Step};
 use crate::runtime::core::Core;
+use crate::runtime::saving;
 use crate::time::Exptime;
 
 /// Pause before a busy core is asked again, and how often it is asked: as long as a client's store waits for memory.
@@ -77,7 +78,12 @@ fn submit(core: &mut Core, options: &Options, request: &Request, sender: Sender<
         }
         return is_taken;
     }
-    let reply = core.context.shard.execute(&command, Client { descriptor: 0, meta: true }, core.context.now);
+    let client = Client { descriptor: 0, meta: true };
+    if core.context.shard.engine.may_await(&command) {
+        let answer = move |_: &mut Core, reply: Buffer| _ = sender.send(reply.flatten());
+        return saving::execute(&mut core.context, (&command, &framing), client, answer).is_none();
+    }
+    let reply = core.context.shard.execute(&command, client, core.context.now);
     if matches!(reply, Reply::Busy) {
         return false;
     }

@@ -467,6 +467,7 @@ pub fn collect(facts: &Facts) -> Families {
     metrics::collect(facts, &snapshots, &mut families);
     tls::collect(&facts.shared.services.tls, &mut families);
     upstreams::collect(&facts.shared.services.upstreams, &mut families);
+    upstreams::collect_writes(&facts.shared, &mut families);
     if facts.options.admin.metrics_compat {
         exporter::collect(facts, &snapshots, &mut families);
     }

@@ -9,6 +9,7 @@ pub mod exchange;
 pub mod figures;
 pub(super) mod jobs;
 pub mod resolver;
+pub(in crate::node) mod saving;
 pub mod sockets;
 pub mod units;
 pub(super) mod upstreams;

@@ -17,7 +17,7 @@ use self::tuning::Crawl;
 use self::watch::{Refused, Watching};
 use crate::command::{Error, Reply};
 use crate::node::control::figures::{Lines, ProcessFigures, WatchTotals};
-use crate::node::control::{Cores, Response, reply_to, sockets, upstreams};
+use crate::node::control::{Cores, Response, reply_to, saving, sockets, upstreams};
 use crate::node::ring::members::RingState;
 use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
@@ -113,7 +113,10 @@ impl MemcachedState {
             "jobs" => Response::Stats(jobs::stats(&node.cores.shared.services.jobs)),
             "conflicts" => Response::Stats(jobs::conflicts(&node.cores.shared, node.options.dump_disabled)),
             "storage" => Response::Stats(storage::stats(&node.persistence.status())),
-            "upstream" => Response::Stats(upstreams::stats(&node.cores.shared.services.upstreams)),
+            "upstream" if words.next() == Some("refused") => Response::Stats(saving::refused_lines(&node.cores.shared)),
+            "upstream" => {
+                Response::Stats(saving::with_stats(upstreams::stats(&node.cores.shared.services.upstreams), &node.cores.shared))
+            }
             "items" => Response::Stats(stats::items(&node.figures())),
             "slabs" => Response::Stats(stats::slabs(&node.figures(), node.memory.arena.segment_bytes() as u64)),
             "shards" => Response::Stats(stats::shards(&node.figures(), &node.options)),

@@ -10,7 +10,7 @@ use super::Options;
 use super::mistakes::Mistake;
 use super::values::Values;
 use crate::runtime::upstreams::{Access, Address, Prepared, Source};
-use crate::upstream::Rule;
+use crate::upstream::{Rule, WriteMode};
 
 /// The options that only a [`Config`](super::Config) holds.
 pub(super) const NAMES: &[&str] = &["upstream", "upstream_ca", "upstream_credentials", "upstream_proxy"];
@@ -56,6 +56,18 @@ impl UpstreamOptions {
         }
         self.all.push((rule, source));
         Ok(())
+    }
+
+    /// Refuses `write=behind` where the death of one node would lose writes that were answered.
+    pub fn check_behind(&self, has_log: bool, redundancy: usize) -> Result<(), String> {
+        match self.all.iter().find(|(rule, _)| rule.write == WriteMode::Behind && !has_log && redundancy < 2) {
+            Some((rule, _)) => Err(format!(
+                "the upstream of '{}' has write=behind, and nothing would keep its writes if this node died; give --durability \
+                 everysec and --data_dir, or use a ring with --redundancy 2.",
+                rule.name()
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Reads the files of all sources. The error is one sentence.

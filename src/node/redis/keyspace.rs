@@ -34,6 +34,7 @@ use crate::engine::Cursor;
 use crate::key::{Key, bucket_of, database_of};
 use crate::limits;
 use crate::node::control::exchange::{self, Caller};
+use crate::node::control::saving;
 use crate::node::ring::members::RingState;
 use crate::peer::frame::MemberVerb;
 use crate::protocol::Head;
@@ -320,6 +321,9 @@ impl Keyspace {
         {
             return Err(SYNTAX.into());
         }
+        if database == 0 && saving::pending_count(&self.cores) > 0 {
+            return Err(saving::NO_FLUSH.into());
+        }
         if !self.has_others(database)? {
             let is_flushed = match self.is_alone() {
                 true => self.cores.tell_all(|core| {
@@ -345,7 +349,7 @@ impl Keyspace {
         let order = move |core: &mut Core| {
             let is_alone = core.context.shard.cluster.is_none();
             owned.iter().filter_map(|name| Key::named(name, database)).all(|key| {
-                let command = Command { key, verb: Verb::Delete(Delete::default()), value: Value::EMPTY };
+                let command = Command { key, verb: Verb::Delete(Delete::UNCACHE), value: Value::EMPTY };
                 if is_alone {
                     let now = core.context.now;
                     return core.context.shard.engine.delete_unheard(&command, now);

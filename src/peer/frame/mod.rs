@@ -478,6 +478,20 @@ pub fn write_replica(replica: &Replica<'_>, along: Along<'_>, output: &mut Vec<u
     along.missing.iter().chain(&committed_through).for_each(|number| output.extend_from_slice(&number.to_le_bytes()));
 }
 
+/// The same for a copy that may be marked: the key's upstream lacks this write. Older releases pass over the mark.
+#[inline]
+pub(crate) fn write_marked(replica: &Replica<'_>, along: Along<'_>, is_marked: bool, output: &mut Vec<u8>) {
+    let start = output.len();
+    write_replica(replica, along, output);
+    output[start] |= u8::from(is_marked) << 6;
+}
+
+/// Whether the meta of a `Put` or a `Found` has that mark.
+#[inline]
+pub(crate) fn is_marked(meta: &[u8]) -> bool {
+    meta.first().is_some_and(|bits| bits & 64 != 0)
+}
+
 /// Reads the meta of a `Put` or a `Found`.
 pub fn read_replica<'a>(meta: &'a [u8], value: Value<'a>, horizon: Horizon) -> Result<Put<'a>, FrameError> {
     let mut reader = Reader(meta);

@@ -24,6 +24,7 @@ use crate::routing::Place;
 use crate::runtime::context::{Context, ControlRequest, OwnedControl};
 use crate::runtime::loads;
 use crate::runtime::replies::Sent;
+use crate::runtime::saving;
 use crate::version::Version;
 
 /// What became of one command.
@@ -135,7 +136,13 @@ pub(super) fn execute_at(
             }
             let observed = Client { descriptor: requester.descriptor, meta: framing.head.is_meta() };
             let number = context.number_of(&command.verb, &framing.head);
-            let reply = context.shard.execute(command, observed, context.now);
+            let reply = match context.shard.engine.may_await(command) {
+                false => context.shard.execute(command, observed, context.now),
+                true => match execute_saved(client, requester, command, framing, context) {
+                    Some(reply) => reply,
+                    None => return Outcome::Done,
+                },
+            };
             let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
             if let Reply::Busy = reply {
                 if !client.input.starved_too_long(context.at) {
@@ -177,6 +184,23 @@ pub(super) fn execute_at(
             Outcome::Done
         }
     }
+}
+
+/// Executes a write whose answer may wait for an upstream, in a slot. Returns the reply where nothing was done.
+#[cold]
+fn execute_saved(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> Option<Reply<'static>> {
+    let undone = saving::execute_for(context, (command, framing), context.shard.id, client.next_ticket(requester));
+    if undone.is_none() {
+        client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+        client.input.starved_since = None;
+    }
+    undone
 }
 
 /// The core that may execute a command of a ring node at once. Any other command is handed to the cluster, or must wait.

@@ -267,6 +267,7 @@ impl Pump {
         let more_replies = self.retry_blocked();
         any |= more_replies;
         any |= self.core.attend_loads();
+        any |= self.core.attend_saves();
         self.attend_nodes();
         self.flush_connections();
         let more_pieces = self.attend_long_answers();

@@ -16,10 +16,10 @@ use std::fmt;
 use arrayvec::ArrayVec;
 
 use super::duplicates::Duplicates;
-use super::records::{BEGIN, COVER, NO_FLUSH, RING};
+use super::records::{BEGIN, COVER, NO_FLUSH, RING, UNSAVED};
 use crate::call::{Kind, Large, records};
 use crate::command::{Replica, Typing, Value};
-use crate::engine::{Engine, Entries, Overflow, Restored, is_planted};
+use crate::engine::{Engine, Entries, Overflow, Recovery, Restored, is_planted};
 use crate::key::{Key, KeyBuffer, database_of};
 use crate::limits;
 use crate::routing::{Place, Routes, ShardId};
@@ -43,6 +43,7 @@ pub struct Loader {
     /// Structures that are kept beyond their end, since a later change may move it.
     ended: HashMap<Box<[u8]>, Version>,
     duplicates: Duplicates,
+    unsaved: Recovery,
     version_limit: Version,
     is_damaged: bool,
     skipped: u64,
@@ -93,6 +94,8 @@ pub enum LoadError {
     NoRoom,
     /// A value is of a type that the registry lacks.
     UnknownType(Kind),
+    /// So many writes behind are unsaved, and no upstream of this start takes them.
+    Unsaved(usize),
 }
 
 /// Records whose keys are prefetched together.
@@ -160,6 +163,7 @@ impl Loader {
     pub fn finish(mut self, shard: &mut Shard, now: Timestamp) -> Result<Loaded, LoadError> {
         let engine = &mut shard.engine;
         self.ended.iter().for_each(|(key, version)| engine.end_structure(&Key::new(key), *version));
+        engine.restore_unsaved(std::mem::take(&mut self.unsaved)).map_err(LoadError::Unsaved)?;
         self.check_room(engine, 1, now)?;
         let entries = engine.finish_loading(|engine| {
             engine.raise_fence(self.fence.unwrap_or_default());
@@ -230,6 +234,9 @@ impl Loader {
                 if let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO) {
                     turn.restore_note(bytes);
                 }
+            }
+            Record::Note { topic: UNSAVED, bytes, .. } => {
+                _ = self.unsaved.take(bytes, |key| shard.route(key.hash) == Place::Here)
             }
             Record::Fence(version) if Engine::is_possible(version) => {
                 self.source.fence = self.source.fence.max(version);
@@ -367,6 +374,12 @@ impl fmt::Display for LoadError {
                 ("the saved items, which -M forbids to evict,", needed_bytes, room_bytes)
             }
             Self::NoRoom => return f.write_str("a saved item that may not be evicted does not fit: raise --memory_size"),
+            Self::Unsaved(count) => {
+                return write!(
+                    f,
+                    "the log has at least {count} writes that their upstream lacks: start with the same --upstream and write=behind"
+                );
+            }
             Self::UnknownType(Kind(number)) => {
                 return write!(
                     f,

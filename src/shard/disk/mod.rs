@@ -127,7 +127,7 @@ impl Disk {
         let position = shard.engine.journal_position();
         // Asked before the own work fills the buffers, so that clients get their share of a slow disk.
         let gate = self.gate();
-        self.log.set_live_bytes(shard.engine.live_bytes());
+        self.log.set_live_bytes(shard.engine.live_bytes() + shard.engine.unsaved_bytes() as u64);
         let has_passed = self.has_work() && self.work(shard, now, count);
         self.log.end_turn(shard.engine.clock(), at);
         if has_passed {
@@ -289,6 +289,7 @@ impl Disk {
                     Record::Note { topic: records::RING, bytes, .. } => {
                         shard.turn(now, *at).is_some_and(|turn| turn.needs_note(bytes))
                     }
+                    Record::Note { topic: records::UNSAVED, bytes, .. } => engine.needs_unsaved_note(bytes),
                     Record::Fence(version) => version == engine.fence(),
                     Record::FlushAt(at) => Some(at) == engine.planned_flush(),
                     Record::PartitionFence { partition, version } => version == engine.partition_fence(partition),

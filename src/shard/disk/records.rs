@@ -13,6 +13,8 @@ pub(super) const BEGIN: u8 = 0;
 pub(super) const COVER: u8 = 5;
 /// Bytes of the cluster.
 pub(super) const RING: u8 = 64;
+/// A write that its upstream lacks.
+pub(super) const UNSAVED: u8 = 65;
 /// The moment in a `Record::FlushAt` that cancels a planned flush.
 pub(super) const NO_FLUSH: Timestamp = Timestamp { unix_ms: 0 };
 
@@ -28,6 +30,7 @@ pub(super) fn record(noted: Noted<'_>) -> Record<'_> {
         Noted::Fence(version) => Record::Fence(version),
         Noted::PlannedFlush(at) => Record::FlushAt(at.unwrap_or(NO_FLUSH)),
         Noted::PartitionFence(partition, version) => Record::PartitionFence { partition, version },
+        Noted::Unsaved(bytes) => Record::Note { topic: UNSAVED, version: Version::NONE, bytes },
         Noted::Ring(bytes) => Record::Note { topic: RING, version: Version::NONE, bytes },
     }
 }

@@ -19,6 +19,8 @@ pub struct Saver {
     way: Option<Way>,
     copier: Copier,
     has_begun: bool,
+    /// Unsaved writes are still to be yielded. A snapshot has none: a start would write them over newer ones.
+    has_unsaved: bool,
 }
 
 enum Way {
@@ -44,7 +46,8 @@ impl Saver {
 
     fn new(shard: &mut Shard, way: Way, target: Target) -> Self {
         shard.engine.end_copy(target);
-        Self { way: Some(way), copier: Copier::new(target), has_begun: false }
+        let has_unsaved = matches!((&way, target), (Way::Pour(_), _) | (_, Target::Log));
+        Self { way: Some(way), copier: Copier::new(target), has_begun: false, has_unsaved }
     }
 
     /// Yields about `bytes` of records; none while the next structure is lent. True when these were the last ones.
@@ -54,6 +57,9 @@ impl Saver {
             && let Some(mut turn) = shard.turn(now, Monotonic::LONG_AGO)
         {
             turn.save_notes(&mut |bytes| put(Noted::Ring(bytes)));
+        }
+        if std::mem::take(&mut self.has_unsaved) {
+            shard.engine.save_unsaved(&mut |bytes| put(Noted::Unsaved(bytes)));
         }
         let (engine, copier, mut done_bytes) = (&mut shard.engine, &mut self.copier, 0);
         while done_bytes <= bytes {

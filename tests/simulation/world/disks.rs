@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use pbcache::cluster::Restored;
-use pbcache::shard::{Disk, Loader};
+use pbcache::shard::{Disk, Loader, Shard};
 use pbcache::storage::{Log, LogOptions, Origin, Reader, Syncing};
 
 use super::World;
@@ -77,8 +77,14 @@ impl World {
     }
 
     /// Starts a node from a folder, as `node::disk` does.
-    pub fn start_from(&mut self, node: usize, mut folder: Folder) {
+    pub fn start_from(&mut self, node: usize, folder: Folder) {
+        self.start_equipped(node, folder, |_| {});
+    }
+
+    /// The same, where the shards are told something before they load.
+    pub fn start_equipped(&mut self, node: usize, mut folder: Folder, equip: impl Fn(&mut Shard)) {
         self.restart(node);
+        self.nodes[node].cores.iter_mut().for_each(equip);
         let (now, restored, mut logs) = (self.clock(node), Restored::default(), Vec::new());
         let (generation, former_cores, cores) = (folder.generation, folder.cores, self.plan.cores[node]);
         let resumes = former_cores == cores;

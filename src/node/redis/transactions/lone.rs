@@ -168,13 +168,18 @@ pub(super) fn lend(
                 Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
             }
         };
-        (engine.lend(&key.name, key.database, now), bounds, engine.follows_changes())
+        (engine.lend(&key.name, key.database, now), bounds, engine.follows_changes(), engine.saved_as(&key.name, key.database))
     });
     let (mut images, mut room) = (HashMap::<u8, Images>::new(), Ok(()));
-    for (key, (value, bounds, follows_changes)) in keys.keys().zip(lent) {
+    for (key, (value, bounds, follows_changes, saved)) in keys.keys().zip(lent) {
         let images = images.entry(key.database).or_default();
         images.tells_changes |= follows_changes;
         images.bring(&key.name, value);
+        images.saved.extend(saved.map(|saved| (key.name.clone(), saved)));
+        // A delete cannot be refused later.
+        if let Some(line) = saved.and_then(|saved| saved.refusal).filter(|_| writes) {
+            room = Err(Fault::Line(line));
+        }
         match bounds {
             Some(Ok(bounds)) => {
                 // The databases share the spare memory, and any of them may get all that was admitted.
@@ -201,21 +206,26 @@ pub(super) fn give_back(
     let changes = keys.iter().map(|(key, core)| {
         let changes = images.get_mut(&key.database).and_then(|images| images.take_changes(&key.name));
         let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();
-        (*core, (key.clone(), image, changes, notes.awaited.contains(key), notes.tracked.contains(key)))
+        let saved = images.get_mut(&key.database).and_then(|images| images.saved.remove(&key.name));
+        (*core, (key.clone(), (image, changes, saved), notes.awaited.contains(key), notes.tracked.contains(key)))
     });
-    let taken = ask_engines(transactions, changes, move |engine, (key, image, changes, is_awaited, is_tracked), now| {
-        engine.set_writer(writer);
-        let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
-        engine.set_writer(-1);
-        if is_awaited {
-            engine.start_awaiting(key.hash());
-        }
-        if is_tracked {
-            engine.note_read(&key.name, key.database, reader);
-        }
-        is_taken
-    });
-    !taken.contains(&false)
+    let taken =
+        ask_engines(transactions, changes, move |engine, (key, (image, changes, saved), is_awaited, is_tracked), now| {
+            let has_value = image.value.is_some();
+            engine.set_writer(writer);
+            let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
+            engine.set_writer(-1);
+            if is_awaited {
+                engine.start_awaiting(key.hash());
+            }
+            if is_tracked {
+                engine.note_read(&key.name, key.database, reader);
+            }
+            (is_taken, saved.filter(|_| is_taken).and_then(|saved| engine.capture_returned(&key.name, saved, has_value)))
+        });
+    let receipts = keys.values().zip(&taken).filter_map(|(core, (_, receipt))| Some((*core, (*receipt)?)));
+    transactions.receipts.borrow_mut().extend(receipts);
+    taken.iter().all(|(is_taken, _)| *is_taken)
 }
 
 /// Asks the engine of each key about it, by name and database. The answers have the order of the keys.

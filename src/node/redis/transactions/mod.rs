@@ -91,6 +91,7 @@ pub(in crate::node) fn start_with(
         guesses: Default::default(),
         look_at: Instant::now(),
         asking: None,
+        receipts: Default::default(),
         paused: None,
     };
     start_thread("pbcache-together", move || transactions.run(&requests))?;
@@ -117,6 +118,8 @@ struct Transactions {
     look_at: Instant,
     /// Who asks for what is done now.
     asking: Option<Client>,
+    /// The writes that its answer waits for, each with its core.
+    receipts: std::cell::RefCell<Vec<(usize, crate::engine::Receipt)>>,
     /// `CLIENT PAUSE`, and its end.
     paused: Option<(Pause, Instant)>,
 }
@@ -171,6 +174,11 @@ impl Transactions {
         serving::needs_looks(self).then_some(self.look_at)
     }
 
+    /// See `Images::saves_deletes`.
+    fn saves_deletes(&self) -> bool {
+        crate::node::control::saving::takes_writes(&self.cores) && self.is_ring()
+    }
+
     fn is_ring(&self) -> bool {
         self.published.view().is_some()
     }
@@ -179,6 +187,7 @@ impl Transactions {
         let client = Client { core, ticket };
         let OwnedControl::Together(request) = control else { return };
         self.asking = Some(client);
+        self.receipts.get_mut().clear();
         let bytes = match request {
             OwnedTogether::Call { batch, may_wait: true } => return serving::begin(self, client, batch),
             OwnedTogether::Call { batch, .. } => {
@@ -219,8 +228,21 @@ impl Transactions {
         };
         self.tell_events(core);
         if ticket != Ticket::NOBODY {
-            self.cores.send(core.0.into(), ToCore::Answer { ticket, bytes, close: false });
+            self.answer_when_saved(client, bytes);
         }
+    }
+
+    /// This thread goes on while an answer waits for an upstream.
+    fn answer_when_saved(&mut self, Client { core, ticket }: Client, bytes: Vec<u8>) {
+        let answer = move |cores: &Cores, bytes| cores.send(core.0.into(), ToCore::Answer { ticket, bytes, close: false });
+        let receipts = self.receipts.take();
+        if receipts.is_empty() {
+            return answer(&self.cores, bytes);
+        }
+        let cores = self.cores.clone();
+        crate::node::control::saving::after_all(&self.cores, receipts, move |verdict| {
+            answer(&cores, verdict.map_or_else(|line| format!("-{line}\r\n").into_bytes(), |()| bytes));
+        });
     }
 
     /// Passes the events of the last commands on to their listeners, by way of a core.
@@ -306,6 +328,7 @@ impl Transactions {
             .iter_mut()
             .for_each(|(place, images)| (images.database, images.now_ms) = (databases.number_of(*place), now.unix_ms));
         images.values_mut().for_each(|images| images.jobs = Some(self.cores.shared.services.jobs.clone()));
+        images.values_mut().for_each(|images| images.saves_deletes = self.saves_deletes());
         let mut answer = Vec::new();
         let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };
         let calls = batch::calls(&batch.bytes);

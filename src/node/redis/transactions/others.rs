@@ -54,6 +54,7 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
         }
         Ok(false) => b":0\r\n".to_vec(),
         Err(Fault::TooLarge) => b"-ERR string exceeds maximum allowed size (max_item_size)\r\n".to_vec(),
+        Err(Fault::Line(line)) => format!("-{line}\r\n").into_bytes(),
         Err(_) => out_of_memory(),
     }
 }
@@ -68,7 +69,8 @@ fn carry_in(images: &mut HashMap<u8, Images>, carry: &Carry, registry: &Registry
     let Some(stored) = source.peek(&from.name) else { return Ok(false) };
     let (kind, deadline, client_flags) = (stored.kind, stored.deadline, stored.client_flags);
     if !copies && matches!(stored.value, Content::Large(_)) {
-        let value = source.hand_over(&from.name);
+        images.entry(to.database).or_default().admit(&to.name, kind)?;
+        let value = images.entry(from.database).or_default().hand_over(&from.name);
         images.entry(to.database).or_default().take_over(&to.name, value);
         return Ok(true);
     }

@@ -42,6 +42,9 @@ pub fn swap(transactions: &mut Transactions, one: u8, other: u8) -> Result<(), V
     if one == other {
         return Ok(());
     }
+    if (one == 0 || other == 0) && crate::node::control::saving::takes_writes(&transactions.cores) {
+        return Err(b"-UPSTREAM takes the writes of database 0, so it cannot be exchanged\r\n".to_vec());
+    }
     transactions.cores.tell_all(|core| core.pause(Pause::All));
     let is_still = (0..LOOKS_MAX).any(|look| {
         std::thread::sleep(Duration::from_millis(look.min(10)));

@@ -73,6 +73,7 @@ impl Copies {
             self.found.insert(key.clone(), value.is_some());
             own.tells_changes |= brought.tells_changes;
             own.bring(&key.name, value);
+            own.saved.extend(brought.saved.remove_entry(&key.name));
             if let Some(bounds) = brought.bounds {
                 own.bounds.get_or_insert(bounds).is_tight |= bounds.is_tight;
             }
@@ -84,6 +85,7 @@ impl Copies {
 struct Stage<S> {
     source: S,
     copies: Copies,
+    saves_deletes: bool,
     registry: &'static Registry,
     scripts: Arc<Scripts>,
     databases: &'static Databases,
@@ -100,7 +102,8 @@ impl<S: Source> Stage<S> {
         let Transactions { cores, registry, .. } = source.transactions();
         let (registry, scripts) = (*registry, cores.shared.services.scripts.clone());
         let (databases, now) = (cores.shared.databases, cores.shared.clock.now());
-        Self { source, copies, registry, scripts, databases, now, database: 0, missed: BTreeSet::new() }
+        let saves_deletes = source.transactions().saves_deletes();
+        Self { source, copies, saves_deletes, registry, scripts, databases, now, database: 0, missed: BTreeSet::new() }
     }
 
     /// Runs one command, or a transaction, whose answers are an array in this protocol.
@@ -138,6 +141,7 @@ impl<S: Source> Stage<S> {
 
     fn images(&mut self, database: u8) -> &mut Images {
         let images = self.copies.images.entry(database).or_default();
+        images.saves_deletes = self.saves_deletes;
         (images.database, images.now_ms) = (self.databases.number_of(database), self.now.unix_ms);
         images
     }

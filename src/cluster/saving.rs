@@ -1,0 +1,203 @@
+//! Unsaved writes in a ring: the coordinator saves, and every node with a copy remembers the write until then.
+//!
+//! ```text
+//!   coordinator  --PUT, marked as unsaved-->  owner, stand-in, next owner       wherever the item goes, the mark goes along
+//!                <--VERSIONS, UNSAVED------   "are you done with these?"        200 ms later, then less often
+//!                --DIFFER---------------->    a byte each: pending | done, overtaken: the entry ends | unknown: the copy is sent again
+//! ```
+//!
+//! A node that finds itself the coordinator of a watched key saves it: at least once. Versions stay in order because an entry ends when a
+//! newer copy arrives, and because a node saves only what it could answer a read with.
+//!
+//! Lives here: who saves, and these questions. Not here: the entries (`engine::unsaved`), answers that wait (`awaited`).
+
+use std::collections::BTreeMap;
+
+use super::coordinate::{self, Direction};
+use super::handoff::purge;
+use super::links::{Fit, LinkId};
+use super::mistakes::planted;
+use super::operations::Passage;
+use super::requests::{Purpose, Request};
+use super::{PeerRequest, Turn, awaited, groups, reads, replicate};
+use crate::buffer::Buffer;
+use crate::command::{Command, Value, Verb};
+use crate::engine::{Batch, Update};
+use crate::key::{Key, KeyName, database_of};
+use crate::limits;
+use crate::peer::agreement::Feature;
+use crate::peer::frame::{self, Along, Frame, FrameError, Kind};
+use crate::protocol::Head;
+
+/// Who saves the writes of a key.
+enum Saver {
+    Me,
+    Node(LinkId),
+    Unknown,
+}
+
+/// The batches that this core is to send now. Also asks about watched entries, and lets answers go.
+pub(super) fn poll(turn: &mut Turn<'_>) -> Vec<Batch> {
+    turn.engine.tend_unsaved(turn.now);
+    look_at_watched(turn);
+    tell_discarded(turn);
+    awaited::release(turn);
+    let mut batches = Vec::new();
+    for _ in 0..LOOKS_MAX {
+        let Some(mut keys) = turn.engine.unsaved().and_then(|unsaved| unsaved.due_keys()) else { break };
+        keys.retain(|key| may_save(turn, key));
+        batches.extend(turn.engine.unsaved().and_then(|unsaved| unsaved.begin_batch(&keys)));
+    }
+    if planted!(turn.cluster.options, SavedWhenSent) {
+        batches.iter().flat_map(|batch| &batch.changes).for_each(|change| turn.engine.release(&change.key, change.version));
+    }
+    batches
+}
+
+/// Whether no other node can have a newer write of a key. If one may, the entry gets a later turn.
+fn may_save(turn: &mut Turn<'_>, key: &[u8]) -> bool {
+    if turn.engine.unsaved().is_some_and(|unsaved| unsaved.is_fresh(key)) {
+        return true;
+    }
+    let hash = Key::new(key).hash;
+    match saver_of(turn, hash) {
+        Saver::Me if turn.cluster.leases.has_all(turn.at) && !turn.is_missing(hash) => return true,
+        Saver::Me => {
+            turn.engine.unsaved().into_iter().for_each(|unsaved| unsaved.queue(key, LOOK_AGAIN_MS));
+            read_others(turn, key);
+        }
+        Saver::Unknown => turn.engine.unsaved().into_iter().for_each(|unsaved| unsaved.queue(key, LOOK_AGAIN_MS)),
+        Saver::Node(_) => turn.engine.unsaved().into_iter().for_each(|unsaved| unsaved.watch(key)),
+    }
+    false
+}
+
+fn saver_of(turn: &mut Turn<'_>, hash: u64) -> Saver {
+    match coordinate::direct_by_ranking(turn, hash) {
+        Direction::Me if !reads::may_be_coordinated_elsewhere(turn, hash) => Saver::Me,
+        Direction::Node(link) => Saver::Node(link),
+        Direction::Me | Direction::Later => Saver::Unknown,
+    }
+}
+
+/// Reads a key as a client would: that brings a newer write here, or makes the entry fresh. A node that is being filled gets no leases.
+fn read_others(turn: &mut Turn<'_>, key: &[u8]) {
+    turn.cluster.active_now(turn.at);
+    if let Some(key) = Key::named(database_of(key).1, 0).filter(|_| turn.cluster.operations.len() < READS_MAX) {
+        let command = Command { key, verb: Verb::Inspect, value: Value::EMPTY };
+        coordinate::take(turn, groups::NOBODY, Passage::OWN, &command, Head::Text(Default::default()), b"");
+    }
+}
+
+/// Takes over the watched entries that this core coordinates now, and asks about the others.
+fn look_at_watched(turn: &mut Turn<'_>) {
+    let mut lists = BTreeMap::<u32, Vec<u8>>::new();
+    for key in turn.engine.unsaved().map(|unsaved| unsaved.due_watched()).unwrap_or_default() {
+        let Some(change) = turn.engine.change_of(&key) else { continue };
+        turn.engine.unsaved().into_iter().for_each(|unsaved| unsaved.watch(&key));
+        match saver_of(turn, Key::new(&key).hash) {
+            Saver::Me => turn.engine.take_over_entry(&key),
+            Saver::Node(link) if may_ask(turn, link) => {
+                let list = lists.entry(link.0).or_default();
+                frame::write_version_of(&key, change.version, list);
+                if list.len() > LIST_BYTES {
+                    ask(turn, link, std::mem::take(list));
+                }
+            }
+            Saver::Node(_) | Saver::Unknown => {}
+        }
+    }
+    lists.into_iter().filter(|(_, list)| !list.is_empty()).for_each(|(link, list)| ask(turn, LinkId(link), list));
+}
+
+fn may_ask(turn: &Turn<'_>, link: LinkId) -> bool {
+    let links = &turn.cluster.links;
+    let agreement = links.agreement(links.link(link).node);
+    agreement.is_some_and(|agreement| agreement.has(Feature::Unsaved)) && turn.cluster.requests.has_room(links, link)
+}
+
+fn ask(turn: &mut Turn<'_>, link: LinkId, list: Vec<u8>) {
+    let (moment, purpose) = (turn.moment(), Purpose::Unsaved(link, list.as_slice().into()));
+    let request = Request::with_value(link, Kind::Versions, Value::Bytes(&list), purpose).with_flags(ASKS);
+    turn.cluster.send(request, moment, |_| {});
+}
+
+/// Whether a `Versions` is a question of this file.
+pub(super) fn is_question(frame: &Frame<'_>) -> bool {
+    frame.head.flags & ASKS != 0
+}
+
+/// Another node asks about its watched entries.
+pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
+    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut states = Vec::new();
+    while let Some((key, version)) = frame::read_version_of(&mut list, turn.horizon())? {
+        let is_here = turn.routes.core_of(key.hash) == turn.core;
+        let saves = is_here && turn.engine.unsaved().is_some_and(|unsaved| unsaved.rule_of(key.bytes).is_some());
+        states.push(match turn.engine.change_of(key.bytes) {
+            Some(change) if change.version >= version => PENDING,
+            _ if !saves => PENDING,
+            _ if !turn.engine.is_done_with(&key, version) => UNKNOWN,
+            _ if turn.engine.is_done_with(&key, version.next()) || !turn.engine.contains(&key, turn.now) => OVERTAKEN,
+            _ => DONE,
+        });
+    }
+    frame::write(output, (Kind::Differ, 0, 0, from.id), turn.stamp(), Value::Bytes(&states), |_| {});
+    Ok(())
+}
+
+/// The coordinator has answered. What it does not say is asked again.
+pub(super) fn on_answer(turn: &mut Turn<'_>, link: LinkId, mut list: &[u8], frame: &Frame<'_>) {
+    let (Kind::Differ, Value::Bytes(states)) = (frame.head.kind, frame.value) else { return };
+    for &state in states {
+        let Ok(Some((key, version))) = frame::read_version_of(&mut list, turn.horizon()) else { return };
+        match (state, turn.engine.change_of(key.bytes)) {
+            (DONE | OVERTAKEN, Some(_)) => {
+                turn.engine.release(key.bytes, version);
+                // The entry may have put back an item that this node had let go, purged or been told to discard.
+                if state == OVERTAKEN && !turn.engine.is_unsaved(key.bytes) {
+                    turn.engine.invalidate_through(&key, version, turn.now);
+                }
+                if !turn.keeps(turn.me(), key.hash) {
+                    purge::release_unowned(turn, key.bytes);
+                }
+            }
+            (UNKNOWN, Some(change)) => send_again(turn, link, &change),
+            _ => {}
+        }
+    }
+}
+
+/// Sends a marked copy from the entry: the item may have gone from a node that does not own it.
+fn send_again(turn: &mut Turn<'_>, link: LinkId, change: &Update) {
+    let (replica, moment, node) = (change.replica(turn.now), turn.moment(), turn.cluster.links.link(link).node);
+    if turn.cluster.links.fit(node, replica.value.len()) == Fit::Fits && may_ask(turn, link) {
+        let request = Request::with_value(link, Kind::Put, replica.value, Purpose::Repair);
+        turn.cluster.send(request, moment, |output| frame::write_marked(&replica, Along::default(), true, output));
+    }
+}
+
+/// Copies the tombstones of items whose upstream lacks them to the other owners.
+fn tell_discarded(turn: &mut Turn<'_>) {
+    for change in turn.engine.unsaved().map(|unsaved| std::mem::take(&mut unsaved.discarded)).unwrap_or_default() {
+        let name = KeyName { database: 0, name: database_of(&change.key).1.into() };
+        groups::begin_copy(turn, &name, change.version).into_iter().for_each(|id| replicate::copy(turn, id));
+    }
+}
+
+/// The flag of a `Versions` that asks about unsaved writes.
+const ASKS: u8 = 0x80;
+/// What a coordinator says of a write: it has an entry, or saves no such key; it needs none; it has never heard of the write;
+/// it needs none, and has no item of that version.
+const PENDING: u8 = 0;
+const DONE: u8 = 1;
+const UNKNOWN: u8 = 2;
+const OVERTAKEN: u8 = 3;
+/// A list ends with the key that takes it beyond so many bytes.
+const LIST_BYTES: usize = limits::INLINE_VALUE_BYTES_MAX - limits::ITEM_KEY_BYTES_MAX - 16;
+/// Batches that one turn tries to make.
+const LOOKS_MAX: usize = 64;
+/// The pause of an entry whose coordinator is not certain, in milliseconds. Shorter than a lease, for which a read makes it fresh.
+const LOOK_AGAIN_MS: u64 = 50;
+/// Requests under way above which no key is read for its entry.
+const READS_MAX: usize = 256;

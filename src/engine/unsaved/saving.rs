@@ -1,0 +1,174 @@
+//! From entries to batches and back, and the entries of other nodes' writes.
+//!
+//! Lives here: what follows for items and for the log when an entry begins or ends. Not here: the order of entries (`table`).
+
+use std::sync::Arc;
+
+use super::table::{COPIES_EIGHTHS, End};
+use super::{Account, Batch, Outcome, Policy, Receipt, Unsaved, Update, Verdict};
+use crate::call::Kind;
+use crate::command::Replica;
+use crate::engine::Engine;
+use crate::key::Key;
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// What the runtime and the simulator call.
+impl Engine {
+    /// Keeps the writes of these upstreams from now on. Before there are items.
+    #[doc(hidden)]
+    pub fn save_to(&mut self, policies: Vec<Policy>) {
+        let saves = policies.iter().any(|policy| policy.mode.is_some());
+        self.unsaved = saves.then(|| Box::new(Unsaved::new(policies, self.arena.clone(), self.options.cores)));
+    }
+
+    /// Takes the outcome of each change of a batch.
+    #[doc(hidden)]
+    pub fn handle_batch(&mut self, batch: &Batch, outcomes: &[Outcome], now: Timestamp) {
+        self.advance(now);
+        self.change_entries(|unsaved| unsaved.end_batch(batch, outcomes));
+    }
+
+    /// The account of each policy; none without an upstream that takes writes.
+    #[doc(hidden)]
+    pub fn accounts(&self) -> impl Iterator<Item = Account> {
+        self.unsaved.iter().flat_map(|unsaved| unsaved.accounts())
+    }
+
+    /// Whether the upstream may lack the newest write of a stored key: a value that is loaded now may be old.
+    #[inline]
+    pub(crate) fn is_unsaved(&self, key: &[u8]) -> bool {
+        self.unsaved.as_ref().is_some_and(|unsaved| unsaved.has(key))
+    }
+
+    /// `None` without an upstream that takes writes.
+    #[inline]
+    pub(crate) fn unsaved(&mut self) -> Option<&mut Unsaved> {
+        self.unsaved.as_deref_mut()
+    }
+
+    /// Whether entries or answers wait for a time.
+    pub(crate) fn is_saving(&self) -> bool {
+        self.unsaved.as_ref().is_some_and(|unsaved| unsaved.is_busy())
+    }
+
+    /// Memory of the entries, which is about their length in the log.
+    pub(crate) fn unsaved_bytes(&self) -> usize {
+        self.unsaved.as_ref().map_or(0, |unsaved| unsaved.bytes())
+    }
+
+    /// Changes whenever a receipt gets its verdict.
+    pub(crate) fn verdicts_count(&self) -> u64 {
+        self.unsaved.as_ref().map_or(0, |unsaved| unsaved.receipts.verdicts_count)
+    }
+
+    /// `None` while the answer must wait.
+    pub(crate) fn take_verdict(&mut self, receipt: Receipt) -> Option<Verdict> {
+        self.unsaved.as_mut()?.receipts.take_verdict(receipt)
+    }
+
+    /// Ends the waits whose time is over, and puts lost items back.
+    pub(crate) fn tend_unsaved(&mut self, now: Timestamp) {
+        self.advance(now);
+        self.change_entries(Unsaved::end_overdue);
+        let lost = self.unsaved.as_mut().map(|unsaved| std::mem::take(&mut unsaved.lost));
+        lost.iter().flatten().for_each(|key| self.reinstate(key));
+    }
+
+    /// The batches that a lone node is to send now.
+    pub(crate) fn poll_saves(&mut self, now: Timestamp) -> Vec<Batch> {
+        self.tend_unsaved(now);
+        self.change_entries(|unsaved| unsaved.due_watched().iter().for_each(|key| unsaved.take_over(key, false)));
+        let Some(unsaved) = &mut self.unsaved else { return Vec::new() };
+        std::iter::from_fn(|| unsaved.due_keys().and_then(|keys| unsaved.begin_batch(&keys))).collect()
+    }
+
+    fn change_entries(&mut self, change: impl FnOnce(&mut Unsaved)) {
+        let Some(unsaved) = &mut self.unsaved else { return };
+        unsaved.advance(self.now);
+        change(unsaved);
+        for (change, is_discarded) in std::mem::take(&mut unsaved.ended) {
+            if is_discarded {
+                self.discard(&change);
+            }
+            self.log_end(&change);
+        }
+    }
+
+    /// Removes the item of a write that its upstream lacks. The tombstone has the item's version, so it cannot beat a later write.
+    fn discard(&mut self, change: &Arc<Update>) {
+        let (key, is_alone) = (Key::new(&change.key), self.options.replication.is_none());
+        if change.value.is_none()
+            || self.location_of(key.bytes).is_some_and(|at| self.log.record(at).version() > change.version)
+        {
+            return;
+        }
+        self.listeners.invalidate_for_all(key.bytes);
+        self.forget(&key, self.now);
+        if !is_alone {
+            self.delete_as_of(&key, change.version, self.now);
+            self.unsaved.iter_mut().for_each(|unsaved| unsaved.discarded.push(change.clone()));
+        }
+    }
+}
+
+/// What a ring calls.
+impl Engine {
+    /// Whether the copy of a key that is about to leave must be marked as unsaved.
+    #[inline]
+    pub(crate) fn marks_copy(&mut self, key: &[u8], now: Timestamp) -> bool {
+        let Some(change) = self.change_of(key) else { return false };
+        self.advance(now);
+        self.reinstate(key);
+        let record = self.location_of(key).map(|location| self.log.record(location));
+        record.is_some_and(|record| (record.version(), record.is_tombstone()) == (change.version, change.value.is_none()))
+    }
+
+    /// Whether there is memory for the entry of a marked copy.
+    pub(crate) fn takes_marked(&self) -> bool {
+        self.unsaved.as_ref().is_none_or(|unsaved| !unsaved.exceeds(COPIES_EIGHTHS))
+    }
+
+    /// A marked copy was merged.
+    pub(crate) fn adopt(&mut self, replica: &Replica<'_>) {
+        let (key, version) = (&replica.key, replica.version);
+        let Some((unsaved, (rule, _))) = self.unsaved.as_ref().and_then(|unsaved| Some((unsaved, unsaved.rule_of(key.bytes)?)))
+        else {
+            return;
+        };
+        let is_known = unsaved.change_of(key.bytes).is_some_and(|change| change.version >= version);
+        if is_known || self.is_done_with(key, version) || replica.typing.kind != Kind::STRING {
+            return;
+        }
+        let change = Arc::new(Update::of(replica));
+        self.log_change(&change);
+        self.change_entries(|unsaved| unsaved.enter_copy(rule, change, false));
+        self.reinstate(key.bytes);
+    }
+
+    /// Another node's copy was taken. If it is newer than the entry, it is saved or brings its own mark.
+    #[inline]
+    pub(crate) fn supersede(&mut self, key: &[u8], version: Version) {
+        if self.change_of(key).is_some_and(|change| change.version < version) {
+            self.change_entries(|unsaved| unsaved.end(key, End::Superseded));
+        }
+    }
+
+    /// Whether a write needs no saving any more: its entry has ended here, or the key has something newer.
+    pub(crate) fn is_done_with(&self, key: &Key<'_>, version: Version) -> bool {
+        let is_newer = self.location_of(key.bytes).is_some_and(|location| self.log.record(location).version() > version);
+        is_newer || self.unsaved.as_ref().is_some_and(|unsaved| unsaved.has_ended(key, version))
+    }
+
+    /// The coordinator is done with a key up to this version.
+    pub(crate) fn release(&mut self, key: &[u8], version: Version) {
+        if self.change_of(key).is_some_and(|change| change.version <= version) {
+            self.change_entries(|unsaved| unsaved.end(key, End::Released));
+        }
+    }
+
+    /// This node coordinates the key of a watched entry now.
+    pub(crate) fn take_over_entry(&mut self, key: &[u8]) {
+        self.change_entries(|unsaved| unsaved.take_over(key, true));
+    }
+}

@@ -1,0 +1,289 @@
+//! Between the unsaved writes of a core and the threads of their upstreams.
+//!
+//! ```text
+//!   end of a turn:  batches --> Upstreams::write --done, on its thread--> letter in the core's post --> the engine, and answers that wait
+//! ```
+//!
+//! Lives here: this traffic, the answers of a lone node that wait for an upstream, and what operators see of both. Not here: which writes are
+//! sent when (`engine::unsaved`, `cluster::saving`).
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::context::Context;
+use super::core::Core;
+use super::mesh::Shared;
+use super::mesh::record::ReplyBytes;
+use super::upstreams::Upstreams;
+use crate::buffer::Buffer;
+use crate::cluster::Origin;
+use crate::command::{Command, Reply};
+use crate::engine::{Account, Awaited, Batch, Mode, Outcome, Policy, Receipt, Update, Verdict};
+use crate::key::database_of;
+use crate::observe::Client;
+use crate::protocol::{self, Framing};
+use crate::routing::{ShardId, Ticket};
+use crate::time::Expiry;
+use crate::upstream::{Failure, OwnedChange, Rule, WriteMode, Written};
+
+/// What other threads bring to one core, and what it shows them.
+#[derive(Default)]
+pub(crate) struct Post {
+    letters: Mutex<Vec<Letter>>,
+    has_letters: AtomicBool,
+    accounts: Mutex<Vec<Account>>,
+    refused: Mutex<VecDeque<RefusedWrite>>,
+}
+
+type Letter = Box<dyn FnOnce(&mut Core) + Send>;
+type Then = Box<dyn FnOnce(&mut Core, Verdict)>;
+
+/// A write that its upstream will never take.
+#[derive(Clone)]
+pub(crate) struct RefusedWrite {
+    pub rule: usize,
+    pub version: u64,
+    /// Printable, and cut short.
+    pub key: String,
+    pub reason: String,
+}
+
+/// What waits on one core.
+#[derive(Default)]
+pub(crate) struct Saving {
+    waits: Vec<(Receipt, Then)>,
+    /// The engine's count of verdicts when they were last looked at.
+    verdicts_count: u64,
+    /// Answers for other cores whose queue was full.
+    late: VecDeque<(ShardId, Ticket, Buffer)>,
+    accounts: Vec<Account>,
+}
+
+/// What the engines must know of a node's upstreams.
+pub(crate) fn policies(upstreams: &Upstreams) -> Vec<Policy> {
+    let policy = |(index, rule): (usize, &Rule)| Policy {
+        prefix: rule.prefix.clone(),
+        mode: match rule.write {
+            WriteMode::No => None,
+            WriteMode::Through => Some(Mode::Through),
+            WriteMode::Behind => Some(Mode::Behind),
+        },
+        timeout_ms: rule.timeout_ms.into(),
+        batch_max: upstreams.batch_max(index).clamp(1, rule.queue as usize),
+        batches_max: rule.threads as usize,
+    };
+    upstreams.rules().iter().enumerate().map(policy).collect()
+}
+
+/// The writes of one upstream on all cores.
+pub(crate) fn account(shared: &Shared, rule: usize) -> Account {
+    let of_cores = shared.cores.iter().filter_map(|core| lock(&core.board.post.accounts).get(rule).copied());
+    of_cores.fold(Account::default(), Account::plus)
+}
+
+/// The last writes that one upstream has refused, oldest first.
+pub(crate) fn refused(shared: &Shared, rule: usize) -> Vec<RefusedWrite> {
+    let of_cores = shared.cores.iter().flat_map(|core| lock(&core.board.post.refused).clone());
+    let mut all: Vec<_> = of_cores.filter(|refused| refused.rule == rule).collect();
+    all.sort_by_key(|refused| refused.version);
+    all.split_off(all.len().saturating_sub(REFUSED_MAX))
+}
+
+/// Executes a command on a lone node. `answer` gets its reply at the end of this turn, or when the upstream has decided.
+/// Returns `Reply::Busy` or `Reply::Wait` where nothing was done.
+#[cold]
+pub(crate) fn execute(
+    context: &mut Context,
+    (command, framing): (&Command<'_>, &Framing<'_>),
+    client: Client,
+    answer: impl FnOnce(&mut Core, Buffer) + Send + 'static,
+) -> Option<Reply<'static>> {
+    let mut bytes = Buffer::default();
+    context.shard.engine.open_receipt();
+    let undone = match context.shard.execute(command, client, context.now) {
+        Reply::Busy => Some(Reply::Busy),
+        Reply::Wait(wait) => Some(Reply::Wait(wait)),
+        reply => {
+            protocol::encode(framing, command.key.bytes, &reply, &mut bytes);
+            None
+        }
+    };
+    let awaited = context.shard.engine.close_receipt().map(|receipt| awaited(receipt, command, framing));
+    if undone.is_none() {
+        context.mesh.own_state().board.post.put(Box::new(move |core| match awaited {
+            None => answer(core, bytes),
+            Some(awaited) => core.await_verdict(awaited.receipt, move |core, verdict| {
+                answer(core, std::mem::take(awaited.judge(verdict, &mut bytes)));
+            }),
+        }));
+    }
+    undone
+}
+
+/// The same for the client of a ticket on some core.
+pub(crate) fn execute_for(
+    context: &mut Context,
+    (command, framing): (&Command<'_>, &Framing<'_>),
+    asker: ShardId,
+    ticket: Ticket,
+) -> Option<Reply<'static>> {
+    let client = Client { descriptor: ticket.descriptor, meta: framing.head.is_meta() };
+    let undone =
+        execute(context, (command, framing), client, move |core, reply| core.saving.late.push_back((asker, ticket, reply)));
+    if undone.is_none() {
+        context.commands.count(context.number_of(&command.verb, &framing.head), false);
+    }
+    undone
+}
+
+fn awaited(receipt: Receipt, command: &Command<'_>, framing: &Framing<'_>) -> Awaited {
+    Awaited::new(receipt, |reply, output| protocol::encode(framing, command.key.bytes, reply, output))
+}
+
+impl Core {
+    /// Takes outcomes in, sends batches out, and lets answers go. Once a turn, before connections are flushed. Returns whether anything came.
+    #[inline]
+    pub(super) fn attend_saves(&mut self) -> bool {
+        self.context.shard.engine.unsaved().is_some() && self.attend_upstreams()
+    }
+
+    /// Whether `attend_saves` has something to do at once.
+    pub(super) fn has_letters(&self) -> bool {
+        self.context.mesh.own_state().board.post.has_letters.load(SeqCst)
+    }
+
+    /// Whether it must be called now and then.
+    pub(super) fn is_saving(&self) -> bool {
+        self.context.shard.engine.is_saving() || !self.saving.late.is_empty()
+    }
+
+    /// Runs `then` when the writes of a receipt have their verdict.
+    pub(crate) fn await_verdict(&mut self, receipt: Receipt, then: impl FnOnce(&mut Self, Verdict) + 'static) {
+        match self.context.shard.engine.take_verdict(receipt) {
+            Some(verdict) => then(self, verdict),
+            None => self.saving.waits.push((receipt, Box::new(then))),
+        }
+    }
+
+    #[inline(never)]
+    fn attend_upstreams(&mut self) -> bool {
+        let letters = if self.has_letters() { self.context.mesh.own_state().board.post.take() } else { Vec::new() };
+        let has_come = !letters.is_empty();
+        letters.into_iter().for_each(|letter| letter(self));
+        let held = self.context.shard.engine.unsaved().map(|unsaved| std::mem::take(&mut unsaved.held));
+        for ((asker, ticket), mut reply, awaited) in held.unwrap_or_default() {
+            self.await_verdict(awaited.receipt, move |core, verdict| {
+                core.saving.late.push_back((asker, ticket, std::mem::take(awaited.judge(verdict, &mut reply))));
+            });
+        }
+        let batches = match self.context.turn() {
+            Some(mut turn) => turn.poll_saves(),
+            None => self.context.shard.engine.poll_saves(self.context.now),
+        };
+        batches.into_iter().for_each(|batch| send(self.shared(), self.id(), batch));
+        if !self.context.shard.engine.accounts().eq(self.saving.accounts.iter().copied()) {
+            self.saving.accounts = self.context.shard.engine.accounts().collect();
+            lock(&self.context.mesh.own_state().board.post.accounts).clone_from(&self.saving.accounts);
+        }
+        let count = self.context.shard.engine.verdicts_count();
+        if std::mem::replace(&mut self.saving.verdicts_count, count) != count {
+            for (receipt, then) in std::mem::take(&mut self.saving.waits) {
+                match self.context.shard.engine.take_verdict(receipt) {
+                    Some(verdict) => then(self, verdict),
+                    None => self.saving.waits.push((receipt, then)),
+                }
+            }
+        }
+        has_come | self.deliver_late()
+    }
+
+    /// With `--durability always` these answers wait for all that this core has logged so far.
+    fn deliver_late(&mut self) -> bool {
+        let count = self.saving.late.len();
+        for (asker, ticket, mut reply) in std::mem::take(&mut self.saving.late) {
+            let (engine, is_here) = (&self.context.shard.engine, asker == self.id());
+            let position = if engine.holds_answers() { engine.journal_position() } else { 0 };
+            let is_unsynced = position > engine.durable_position();
+            if is_unsynced {
+                let origin = if is_here { Origin::Connection(ticket) } else { Origin::Core(asker, ticket) };
+                self.hold_for_ring(origin, position);
+            }
+            if is_here {
+                self.place(ticket, ReplyBytes::Carried(Box::new(reply)));
+            } else if !self.context.mesh.reply_marked(asker, ticket, &mut reply, is_unsynced) {
+                self.saving.late.push_back((asker, ticket, reply));
+            }
+        }
+        self.saving.late.len() < count
+    }
+}
+
+impl Post {
+    fn put(&self, letter: Letter) {
+        lock(&self.letters).push(letter);
+        self.has_letters.store(true, SeqCst);
+    }
+
+    fn take(&self) -> Vec<Letter> {
+        self.has_letters.store(false, SeqCst);
+        std::mem::take(&mut *lock(&self.letters))
+    }
+}
+
+/// Gives a batch to the threads of its upstream. It comes back as a letter, also where they take none.
+fn send(shared: &Arc<Shared>, core: ShardId, batch: Batch) {
+    let (batch, node) = (Arc::new(batch), Arc::downgrade(shared));
+    let changes = batch.changes.iter().map(|change| owned(change)).collect();
+    let sent = batch.clone();
+    let done =
+        move |results: Vec<_>| node.upgrade().into_iter().for_each(|shared| bring_back(&shared, core, sent.clone(), &results));
+    if shared.services.upstreams.write(batch.rule, changes, done).is_err() {
+        bring_back(shared, core, batch, &[]);
+    }
+}
+
+fn bring_back(shared: &Shared, core: ShardId, batch: Arc<Batch>, results: &[Result<Written, Failure>]) {
+    let state = &shared.cores[usize::from(core.0)];
+    let outcome = |(change, result): (&Arc<Update>, &Result<Written, Failure>)| {
+        let reason = match result {
+            Ok(Written::Done) => return Outcome::Done,
+            Err(Failure::Away(_) | Failure::Busy { .. } | Failure::Unusable(_)) => return Outcome::Failed,
+            Ok(Written::Refused(reason)) => reason.clone(),
+            Err(failure @ Failure::ReadOnly) => failure.to_string(),
+        };
+        let (key, reason) = (printable(database_of(&change.key).1), printable(reason.as_bytes()));
+        log::warn!("the upstream has refused a write of '{key}', which is dropped: {reason}");
+        let mut refused = lock(&state.board.post.refused);
+        if refused.len() == REFUSED_MAX {
+            refused.pop_front();
+        }
+        refused.push_back(RefusedWrite { rule: batch.rule, version: change.version.bits(), key, reason });
+        Outcome::Refused
+    };
+    let outcomes: Vec<Outcome> = batch.changes.iter().zip(results).map(outcome).collect();
+    state.board.post.put(Box::new(move |core| core.context.shard.engine.handle_batch(&batch, &outcomes, core.context.now)));
+    state.ring_doorbell();
+}
+
+fn owned(change: &Update) -> OwnedChange {
+    OwnedChange {
+        key: database_of(&change.key).1.into(),
+        value: change.value.as_deref().map(<[u8]>::to_vec),
+        client_flags: change.client_flags,
+        expires_unix_s: (change.expiry != Expiry::NEVER).then_some(change.expiry.0),
+        version: change.version.bits(),
+    }
+}
+
+fn printable(bytes: &[u8]) -> String {
+    bytes[..bytes.len().min(crate::limits::KEY_BYTES_MAX)].escape_ascii().to_string()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Refused writes that are listed.
+const REFUSED_MAX: usize = 1000;

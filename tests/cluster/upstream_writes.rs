@@ -1,0 +1,119 @@
+//! `write=through` and `write=behind` in rings of real nodes, in front of a mock web service.
+//!
+//! Lives here: commands across nodes, kills, a join and a leave. Not here: faults by the thousand (`simulation::saved`).
+
+use std::time::{Duration, Instant};
+
+use crate::changing::settled;
+use crate::mock_upstream::MockUpstream;
+use crate::ring::{Client, Ring, value_of};
+
+const KEYS_COUNT: usize = 60;
+
+#[track_caller]
+fn until(mut is_so: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !is_so() {
+        assert!(start.elapsed() < Duration::from_secs(60), "the condition did not come true");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Repeats a request that an overloaded ring has failed, and returns the first line of the answer.
+fn insist(ring: &Ring, node: usize, request: &str) -> String {
+    let mut line = String::new();
+    until(|| {
+        line = ring.connect(node).line(request);
+        !["went away", "could be reached", "did not confirm", "TRYAGAIN"].iter().any(|trouble| line.contains(trouble))
+    });
+    line
+}
+
+/// Writes keys, and deletes as many that only the source has.
+fn write_all(ring: &Ring, node: usize, source: &MockUpstream, round: &str) {
+    for number in 0..KEYS_COUNT {
+        let (key, old) = (format!("u:{round}{number}"), format!("u:old{round}{number}"));
+        source.put(&old, "not cached");
+        assert_eq!(insist(ring, node, &format!("set {key} 0 0 {}\r\n{}\r\n", value_of(&key).len(), value_of(&key))), "STORED");
+        assert_eq!(insist(ring, node, &format!("delete {old}\r\n")), "NOT_FOUND");
+    }
+}
+
+fn has_all(source: &MockUpstream, round: &str) -> bool {
+    (0..KEYS_COUNT).all(|number| {
+        let key = format!("u:{round}{number}");
+        source.value(&key) == Some(value_of(&key)) && source.value(&format!("u:old{round}{number}")).is_none()
+    })
+}
+
+fn pending(mut client: Client) -> String {
+    client.stat("upstream", "0:write_pending")
+}
+
+#[test]
+fn writes_through_are_in_the_source_whichever_node_takes_them() {
+    for redundancy in ["1", "2"] {
+        let source = MockUpstream::start();
+        let rule = source.option("u:/timeout_ms=4000/write=through");
+        let ring = Ring::start(3, &["--cores", "2", "--redundancy", redundancy, "--upstream", &rule]);
+        write_all(&ring, 0, &source, "a");
+        assert!(has_all(&source, "a"));
+        for number in 0..6 {
+            let [from, to, old, tagged] = ["from", "to", "old", "{tag}"].map(|name| format!("u:{name}{number}"));
+            [&old, &tagged].iter().for_each(|key| source.put(key, "not cached"));
+            let say = |command: String| insist(&ring, number % 3, &resp(&command));
+            assert_eq!(say(format!("MSET {from} 1 {to} 2")), "+OK");
+            say(format!("RENAME {from} {to}"));
+            say(format!("DEL {old} {from}"));
+            say(format!("EVAL redis.call('del',KEYS[2]);return(redis.call('set',KEYS[1],3)) 2 u:{{tag}} {tagged}"));
+            let values = [&from, &to, &old, &tagged, "u:{tag}"].map(|key| source.value(key));
+            assert_eq!(values, [None, Some("1".into()), None, None, Some("3".into())]);
+            source.put(&old, "not cached");
+            say(format!("EVAL return(redis.call('del',KEYS[1],KEYS[2])) 2 {from} {old}"));
+            assert_eq!(source.value(&old), None);
+            say(format!("RPUSH list{number} x"));
+            assert!(say(format!("RENAME list{number} {to}")).starts_with("-UPSTREAM takes the writes"));
+            assert_eq!(say(format!("EXISTS list{number}")), ":1");
+        }
+        source.fail_key("u:a1", Some(400));
+        assert!(insist(&ring, 1, "set u:a1 0 0 3\r\nbad\r\n").starts_with("SERVER_ERROR UPSTREAM refused"));
+        assert_eq!(insist(&ring, 2, &resp("EXISTS u:a1")), ":0");
+        until(|| (0..3).all(|node| pending(ring.connect(node)) == "0"));
+        // With a second database, FLUSHDB deletes key by key.
+        let mut client = ring.connect(0);
+        assert_eq!([client.line(&resp("SELECT 1")), client.line(&resp("SET other 1"))], ["+OK"; 2]);
+        until(|| ring.connect(0).line(&resp("FLUSHDB")) == "+OK");
+        assert!(has_all(&source, "a"));
+    }
+}
+
+fn resp(command: &str) -> String {
+    let words = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len()));
+    format!("*{}\r\n{}", command.split(' ').count(), words.collect::<String>())
+}
+
+#[test]
+fn writes_behind_outlive_a_join_a_leave_and_a_kill() {
+    let source = MockUpstream::start();
+    // Each failure of the source would else lengthen its pause, up to 30 s.
+    source.close_gate();
+    let rule = source.option("u:/threads=1/call_ms=600000/write=behind");
+    let mut ring = Ring::found(&["--cores", "1", "--redundancy", "2", "--upstream", &rule]);
+    ring.join(0, &[]);
+    settled(&ring, &[0, 1]);
+    write_all(&ring, 0, &source, "a");
+    for node in 2..4 {
+        ring.join(0, &["--cores", "2"]);
+        settled(&ring, &[0, 1, node]);
+    }
+    write_all(&ring, 2, &source, "b");
+    assert_eq!(ring.operate(1, &["leave", &ring.id(0), "--force"]).1, 0);
+    until(|| ring.member(1, 0)["state"] == "left");
+    ring.kill(0);
+    settled(&ring, &[1, 2, 3]);
+    ring.kill(1);
+    assert!(!has_all(&source, "a"));
+    source.open_gate();
+    until(|| has_all(&source, "a") && has_all(&source, "b"));
+    until(|| (2..4).all(|node| pending(ring.connect(node)) == "0"));
+}

@@ -1,0 +1,196 @@
+//! `write=through` and `write=behind` on a lone node, in front of a mock web service.
+//!
+//! Lives here: every way to change a key, failures, bounds, stops and crashes. Not here: rings (`cluster`, `simulation::saved`).
+
+use crate::folder::{ALWAYS, Run, Site, array, until};
+use crate::mock_upstream::MockUpstream;
+
+fn options(source: &MockUpstream, mode: &str) -> String {
+    format!("--upstream {}", source.option(&format!("u:/timeout_ms=4000/write={mode}")))
+}
+
+fn figure(run: &Run, name: &str) -> u64 {
+    run.server.connect().stat("upstream", &format!("0:write_{name}")).parse().unwrap()
+}
+
+/// Waits until nothing is unsaved, and checks the account.
+fn await_saved(run: &Run) {
+    until(|| figure(run, "pending") == 0);
+    let ended: u64 = ["saved", "superseded", "refused", "failed", "released"].iter().map(|name| figure(run, name)).sum();
+    assert_eq!(figure(run, "created"), ended);
+}
+
+/// Changes keys in every way. `settle` runs before the source is looked at.
+fn every_way(run: &mut Run, source: &MockUpstream, settle: impl Fn(&Run)) {
+    let has = |run: &Run, pairs: &[(&str, Option<&str>)]| {
+        settle(run);
+        pairs.iter().for_each(|(key, value)| assert_eq!(source.value(key).as_deref(), *value, "{key}"));
+    };
+    let mut client = run.server.connect();
+    (0..6).for_each(|number| source.put(&format!("u:old{number}"), "not cached"));
+    client.ask(
+        "set u:a 0 0 1\r\n4\r\nincr u:a 1\r\nappend u:a 0 0 1\r\n0\r\nms u:b 1\r\nb\r\n",
+        "STORED\r\n5\r\nSTORED\r\nHD\r\n",
+    );
+    client.ask("delete u:old0\r\nset other 0 0 1\r\nx\r\n", "NOT_FOUND\r\nSTORED\r\n");
+    has(run, &[("u:a", Some("50")), ("u:b", Some("b")), ("u:old0", None), ("other", None)]);
+    source.put("u:count", "41");
+    client.ask("incr u:count 1\r\n", "42\r\n");
+    run.server.connect().ask("PUT /u:http HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nh", "HTTP/1.1 201");
+    let binary_set = [&[0x80, 1, 0, 3, 8, 0, 0, 0, 0, 0, 0, 12][..], &[0; 20], b"u:yb"].concat();
+    run.server.connect().ask(binary_set, [0x81, 1, 0, 0, 0, 0, 0, 0]);
+    has(run, &[("u:count", Some("42")), ("u:http", Some("h")), ("u:y", Some("b"))]);
+    run.ok("MSET u:c 1 u:d 2 u:e 3 u:f 4");
+    assert_eq!([run.say("INCRBY u:c 9"), run.say("SETRANGE u:d 0 x"), run.say("APPEND u:e y")], [":10", ":1", ":2"]);
+    assert_eq!(run.say("DEL u:old1 u:old2 u:f"), ":1");
+    has(
+        run,
+        &[("u:c", Some("10")), ("u:d", Some("x")), ("u:e", Some("3y")), ("u:f", None), ("u:old1", None), ("u:old2", None)],
+    );
+    // Some of these pairs lie on one core, and some on two.
+    for number in 0..6 {
+        let [from, to, old] = ["from", "to", "old"].map(|name| format!("u:{name}{number}"));
+        source.put(&old, "not cached");
+        let commands = ["MULTI", &format!("SET {from} 1"), &format!("DEL {old}"), "EXEC"];
+        client = run.server.connect();
+        client.ask(commands.map(array).concat(), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0\r\n");
+        has(run, &[(&from, Some("1")), (&old, None)]);
+        run.ok(&format!("RENAME {from} {to}"));
+        has(run, &[(&from, None), (&to, Some("1"))]);
+        assert_eq!(run.say(&format!("EVAL redis.call('del',KEYS[2]);return(redis.call('incr',KEYS[1])) 2 {from} {to}")), ":1");
+        has(run, &[(&from, Some("1")), (&to, None)]);
+        assert_eq!(run.say(&format!("RPUSH list{number} x")), ":1");
+        for command in
+            [format!("RENAME list{number} {to}"), format!("LMOVE list{number} {to} LEFT LEFT"), format!("SADD {to} x")]
+        {
+            assert!(run.say(&command).starts_with("-UPSTREAM takes the writes"), "{command}");
+        }
+        assert_eq!([run.say(&format!("LLEN list{number}")), run.say(&format!("EXISTS {to}"))], [":1", ":0"]);
+    }
+    let calls_count = source.calls().len();
+    assert_eq!(run.say("EXPIRE u:c 100"), ":1");
+    assert!(run.say("SWAPDB 0 1").starts_with("-UPSTREAM"));
+    run.ok("SELECT 1");
+    run.ok("SET u:c elsewhere");
+    run.ok("SELECT 0");
+    run.ok("FLUSHDB");
+    has(run, &[("u:c", Some("10"))]);
+    assert_eq!(source.calls().len(), calls_count, "expiries, other databases and flushes are no writes");
+}
+
+#[test]
+fn every_write_through_is_in_the_source_when_it_is_answered() {
+    for io in ["auto", "streams"] {
+        let (site, source) = (Site::new(), MockUpstream::start());
+        let mut run = site.start(&format!("{} --io {io}", options(&source, "through")));
+        every_way(&mut run, &source, |_| {});
+        await_saved(&run);
+    }
+}
+
+#[test]
+fn every_write_behind_reaches_the_source() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    every_way(&mut site.start(&format!("{} --durability everysec", options(&source, "behind"))), &source, await_saved);
+}
+
+#[test]
+fn a_write_through_that_fails_is_an_error_and_leaves_no_value() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let mut run = site.start(&options(&source, "through"));
+    for (status, error) in [(500, "UPSTREAM did not confirm"), (400, "UPSTREAM refused")] {
+        run.ok("SET u:a good");
+        source.fail_key("u:a", Some(status));
+        run.server.connect().ask("set u:a 0 0 3\r\nbad\r\n", format!("SERVER_ERROR {error}"));
+        assert_eq!(run.say("EXISTS u:a"), ":0");
+        let commands = ["MULTI", "SET u:a bad", "SET x 1", "SET y 1", "SET z 1", "EXEC"].map(array).concat();
+        run.server.connect().ask(commands, format!("+OK\r\n{}-{error}", "+QUEUED\r\n".repeat(4)));
+        assert_eq!((run.say("EXISTS u:a").as_str(), source.value("u:a").as_deref()), (":0", Some("good")));
+        source.fail_key("u:a", None);
+    }
+    await_saved(&run);
+}
+
+#[test]
+fn a_source_that_hangs_holds_up_only_its_own_writers() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let mut run = site.start(&format!("--upstream {}", source.option("u:/timeout_ms=300/call_ms=600000/write=through")));
+    source.close_gate();
+    let mut writer = run.server.connect();
+    writer.send("set u:a 0 0 1\r\nx\r\n");
+    source.await_count("PUT", "u:a", 1);
+    run.fill("others");
+    writer.expect("SERVER_ERROR UPSTREAM did not confirm");
+    assert_eq!(run.say("EXISTS u:a"), ":0");
+    assert!(run.say("INCR u:a").starts_with("-UPSTREAM"), "nobody knows the value to build on");
+}
+
+#[test]
+fn unsaved_writes_outlast_evictions_expiries_and_a_crash() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let options = format!("{} {ALWAYS}", options(&source, "behind"));
+    let (mut run, long) = (site.start(&options), "x".repeat(300_000));
+    source.put("u:gone", "not cached");
+    source.fail(Some(503));
+    for command in ["SET u:a 1", "SET u:a 2", "SET u:short 3 PX 1", &format!("SET u:long {long}")] {
+        run.ok(command);
+    }
+    run.say("DEL u:gone");
+    (0..140).for_each(|number| run.ok(&format!("SET filler{number} {long}")));
+    assert_ne!(run.server.connect().stat("", "evictions"), "0");
+    assert_eq!([run.say("GET u:a"), run.say("STRLEN u:long"), run.say("GET u:gone")], ["2", ":300000", "$-1"]);
+    assert_eq!((figure(&run, "pending"), source.count("GET", "u:gone")), (4, 0));
+    for flush in ["FLUSHALL", "FLUSHDB"] {
+        assert!(run.say(flush).starts_with("-UPSTREAM lacks writes"), "{flush}");
+    }
+    run.say("BGREWRITEAOF");
+    drop(run);
+    site.is_refused(ALWAYS, "writes that their upstream lacks");
+    // Other cores begin a new log.
+    drop(site.start(&format!("{options} --cores 3")));
+    let run = site.start(&format!("{options} --cores 3"));
+    source.fail(None);
+    until(|| figure(&run, "saved") == 4);
+    let values = ["u:a", "u:short", "u:long", "u:gone"].map(|key| source.value(key));
+    assert!(values == [Some("2".into()), Some("3".into()), Some(long), None]);
+    assert_eq!(run.stop(), Some(0));
+    site.start(ALWAYS);
+}
+
+#[test]
+fn a_refused_write_is_listed_and_holds_up_nothing() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let mut run = site.start(&format!("{} {ALWAYS}", options(&source, "behind")));
+    source.fail_key("u:bad", Some(422));
+    run.ok("MSET u:bad 1 u:good 2");
+    await_saved(&run);
+    assert_eq!((figure(&run, "refused"), source.count("PUT", "u:bad"), source.value("u:good")), (1, 1, Some("2".into())));
+    assert_eq!(run.say("EXISTS u:bad"), ":0");
+    assert!(run.server.connect().stat("upstream refused", "0:u:bad").contains("422"));
+}
+
+#[test]
+fn writes_are_slowed_and_then_refused_while_the_source_is_away_and_a_stop_saves_the_rest() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let rule = source.option("u:/timeout_ms=1/call_ms=600000/threads=1/write=behind");
+    let (mut run, value) = (site.start(&format!("--upstream {rule} --durability everysec --cores 1")), "x".repeat(500_000));
+    source.close_gate();
+    let count = (0..40).take_while(|number| run.say(&format!("SET u:{number} {value}")) == "+OK").count();
+    assert!((8..16).contains(&count), "{count} values and their copies in three eighths of 32 MiB");
+    for command in ["SET u:x 1", "DEL u:x u:y", "INCR u:0"] {
+        assert!(run.say(command).starts_with("-UPSTREAM lacks too many"), "{command}");
+    }
+    run.ok("SET other 1");
+    run.server.signal(libc::SIGTERM);
+    source.open_gate();
+    assert_eq!(run.server.wait(crate::folder::PATIENCE), Some(0));
+    assert!((0..count).all(|number| source.value(&format!("u:{number}")).is_some()));
+}
+
+#[test]
+fn write_behind_needs_a_log_or_copies() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    site.is_refused(&format!("{} --durability snapshot", options(&source, "behind")), "nothing would keep its writes");
+    let mut run = site.start(&format!("{} --redundancy 2", options(&source, "behind")));
+    assert!(run.say("SET u:a 1").starts_with("-UPSTREAM with write=behind needs a log or a second node"));
+}

@@ -1,0 +1,305 @@
+//! The law `saved`: every acknowledged write reaches a source that fails at random, and the versions of a key reach it in order, while nodes
+//! die, join and leave.
+//!
+//! Each key has one client, which waits for its answer. So the source must end with the key's last acknowledged write, or with one whose
+//! outcome is unknown.
+//!
+//! Lives here: these clients, the source, the faults and the law. Not here: machinery (`world`).
+
+use std::collections::BTreeMap;
+
+use pbcache::cluster::{Ack, Mistake};
+use pbcache::engine::{Batch, Mode, Outcome, Policy};
+use pbcache::key::Key;
+use pbcache::shard::Shard;
+use pbcache::storage::Syncing;
+
+use super::world::World;
+use super::world::disks::Folder;
+use super::{plan, seeds};
+
+/// Seeds of a normal run, for each fault.
+const SEEDS_COUNT: usize = 24;
+const KEYS_COUNT: usize = 24;
+/// The source takes up to so long for a call, which is less than the policy's timeout.
+const CALL_MS_MAX: u64 = 300;
+const STEP_MS: u64 = 10;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    /// A node dies, and comes back empty. Then another one dies.
+    Deaths,
+    /// A node joins, and then another one goes.
+    Changes,
+    /// All nodes lose their power, and start from their logs one after the other.
+    Blackout,
+}
+
+/// The value of a key; `None` where it is deleted.
+type State = Option<Vec<u8>>;
+
+#[derive(Default)]
+struct Writer {
+    /// The request under way: its number, its node, its deadline, and the state that it leaves unless it is a touch.
+    asked: Option<(u32, usize, u64, Option<State>)>,
+    acknowledged: State,
+    unknown: Vec<State>,
+    /// The source's state and version.
+    source: (State, u64),
+}
+
+struct Call {
+    core: (usize, usize),
+    incarnation: u64,
+    batch: Batch,
+    ends_at: u64,
+}
+
+struct Run {
+    world: World,
+    mode: Mode,
+    writers: Vec<Writer>,
+    calls: Vec<Call>,
+    /// Of a hundred changes, so many fail.
+    failing_percent: u64,
+    is_writing: bool,
+    serial: u32,
+    acknowledged_count: usize,
+}
+
+fn equip(mode: Mode) -> impl Fn(&mut Shard) {
+    move |shard| {
+        shard.engine.save_to(vec![Policy {
+            prefix: b"u".into(),
+            mode: Some(mode),
+            timeout_ms: 1000,
+            batch_max: 4,
+            batches_max: 2,
+        }]);
+    }
+}
+
+impl Run {
+    fn pass(&mut self, ms: u64) {
+        for _ in 0..ms / STEP_MS {
+            let next = self.world.now + STEP_MS;
+            while self.world.step(next) {
+                for ((key, _), number, reply) in std::mem::take(&mut self.world.answers) {
+                    self.take_answer(key, number, &reply);
+                }
+            }
+            self.world.now = next;
+            (0..KEYS_COUNT).for_each(|key| self.write(key));
+            let ended: Vec<Call> = self.calls.extract_if(.., |call| call.ends_at <= next).collect();
+            ended.into_iter().for_each(|call| self.end_call(call));
+            self.cores().into_iter().for_each(|core| self.poll(core));
+        }
+    }
+
+    fn cores(&self) -> Vec<(usize, usize)> {
+        let alive = self.world.nodes.iter().enumerate().filter(|(_, node)| node.alive);
+        alive.flat_map(|(index, node)| (0..node.cores.len()).map(move |core| (index, core))).collect()
+    }
+
+    fn write(&mut self, key: usize) {
+        let (world, writer) = (&mut self.world, &mut self.writers[key]);
+        if let Some((.., state)) = writer.asked.take_if(|(_, node, until, _)| !world.nodes[*node].alive || *until <= world.now)
+        {
+            writer.unknown.extend(state);
+        }
+        let node = world.members[world.random.below(world.members.len() as u64) as usize];
+        // Some keys are written rarely, so that no later write hides a lost one.
+        if !self.is_writing || writer.asked.is_some() || !world.nodes[node].alive || world.random.below(4 << (key % 6)) != 0 {
+            return;
+        }
+        self.serial += 1;
+        let value = self.serial.to_string();
+        let (request, state) = match world.random.below(8) {
+            0 if key % 2 == 0 => (format!("delete u{key}\r\n"), Some(None)),
+            1 => (format!("touch u{key} 1\r\n"), None),
+            choice => (format!("set u{key} 0 {} {}\r\n{value}\r\n", choice % 2, value.len()), Some(Some(value.into_bytes()))),
+        };
+        writer.asked = Some((self.serial, node, world.now + 6000, state));
+        world.request(node, 0, (key, 0), self.serial, request.as_bytes());
+    }
+
+    fn take_answer(&mut self, key: usize, number: u32, reply: &[u8]) {
+        let writer = &mut self.writers[key];
+        let Some((.., Some(state))) = writer.asked.take_if(|asked| asked.0 == number) else { return };
+        if reply.starts_with(b"SERVER_ERROR") {
+            return writer.unknown.push(state);
+        }
+        if self.mode == Mode::Through && writer.source.0 != state {
+            self.world.broken.push(format!("saved: the write of u{key} was answered before the source had it"));
+        }
+        (writer.acknowledged, self.acknowledged_count) = (state, self.acknowledged_count + 1);
+    }
+
+    fn poll(&mut self, (node, core): (usize, usize)) {
+        for batch in self.world.with_turn(node, core, |turn| turn.poll_saves()) {
+            let ends_at = self.world.now + self.world.random.below(CALL_MS_MAX);
+            self.calls.push(Call { core: (node, core), incarnation: self.world.nodes[node].incarnation, batch, ends_at });
+        }
+        if let Some(account) = self.world.nodes[node].cores[core].engine.accounts().find(|account| !account.balances()) {
+            self.world.broken.push(format!("account: that of node {node} does not add up: {account:?}"));
+        }
+    }
+
+    /// The call of a dead node still takes effect, and so does one in four that fail.
+    fn end_call(&mut self, Call { core: (node, core), incarnation, batch, .. }: Call) {
+        let mut outcomes = Vec::new();
+        for change in &batch.changes {
+            let key: usize = String::from_utf8_lossy(&change.key[1..]).parse().unwrap();
+            let fails = self.world.random.below(100) < self.failing_percent;
+            outcomes.push(if fails { Outcome::Failed } else { Outcome::Done });
+            if fails && self.world.random.below(4) != 0 {
+                continue;
+            }
+            let source = &mut self.writers[key].source;
+            // Writes through that overlap have no order: the first one has no answer yet.
+            if change.version.bits() >= source.1 {
+                *source = (change.value.as_deref().map(<[u8]>::to_vec), change.version.bits());
+            } else if self.mode == Mode::Behind {
+                self.world.broken.push(format!("in-order: node {node} wrote an older version of u{key} at {}", self.world.now));
+            }
+        }
+        if self.world.nodes[node].alive && self.world.nodes[node].incarnation == incarnation {
+            self.world.with_turn(node, core, |turn| turn.engine.handle_batch(&batch, &outcomes, turn.now));
+        }
+    }
+
+    /// The source is away for a while, so that many writes are unsaved at the fault.
+    fn pile_up(&mut self) {
+        self.failing_percent = 30;
+        self.pass(1500);
+        self.failing_percent = [30, 100][self.world.random.below(2) as usize];
+        self.pass(1000);
+    }
+
+    fn deaths(&mut self) {
+        let first = self.world.random.below(self.world.nodes.len() as u64) as usize;
+        self.world.crash(first);
+        let absence_ms = self.world.random.below(3000);
+        self.pass(absence_ms);
+        self.world.restart(first);
+        self.world.nodes[first].cores.iter_mut().for_each(equip(self.mode));
+        self.pass(3000);
+        self.pile_up();
+        self.world.crash((first + 1) % self.world.nodes.len());
+    }
+
+    fn changes(&mut self) {
+        let (hearing, newcomer) = (self.cores(), self.world.add());
+        self.world.nodes[newcomer].cores.iter_mut().for_each(equip(self.mode));
+        hearing.into_iter().for_each(|(node, core)| self.world.switch(node, core));
+        self.pass(3000);
+        self.pile_up();
+        let gone = self.world.members.remove(0);
+        self.world.crash(gone);
+        self.cores().into_iter().for_each(|(node, core)| self.world.switch(node, core));
+    }
+
+    fn blackout(&mut self) {
+        let folders: Vec<Folder> = (0..self.world.nodes.len()).map(|node| self.world.cut_power(node)).collect();
+        self.is_writing = false;
+        for (node, folder) in folders.into_iter().enumerate() {
+            self.pass(500);
+            self.world.start_equipped(node, folder, equip(self.mode));
+        }
+    }
+
+    fn judge(&mut self) {
+        let mut cached = BTreeMap::new();
+        for (node, core) in self.cores() {
+            let now = self.world.clock(node);
+            let engine = &mut self.world.nodes[node].cores[core].engine;
+            for key in 0..KEYS_COUNT {
+                let name = format!("u{key}");
+                let copy = engine.copy_of(&Key::new(name.as_bytes()), now).filter(|copy| !copy.tombstone);
+                cached.extend(copy.map(|copy| ((key, node), copy.value.to_vec())));
+            }
+            if let Some(account) = engine.accounts().find(|account| account.pending > 0) {
+                self.world.broken.push(format!("drained: node {node} keeps writes for ever: {account:?}"));
+            }
+        }
+        for (key, Writer { acknowledged, unknown, source: (source, _), .. }) in self.writers.iter().enumerate() {
+            if source != acknowledged && !unknown.contains(source) {
+                self.world.broken.push(format!("saved: the source has {source:?} of u{key}, and not {acknowledged:?}"));
+            }
+        }
+        for ((key, node), _) in
+            cached.into_iter().filter(|((key, _), value)| self.writers[*key].source.0.as_ref() != Some(value))
+        {
+            self.world.broken.push(format!("same: node {node} has a value of u{key} that the source lacks"));
+        }
+    }
+}
+
+/// What is broken.
+fn run(seed: u64, mode: Mode, fault: Fault, mistake: Option<Mistake>) -> Vec<String> {
+    let (mut plan, _) = plan(seed);
+    (plan.nodes, plan.spare, plan.redundancy, plan.ack, plan.mistake) = (3, 1, 2, Ack::Live, mistake);
+    (plan.handoff_bytes, plan.handoff_rate, plan.window_ms) = (1 << 20, 0, 3_600_000);
+    plan.cores.push(2);
+    plan.skew_ms.push(0);
+    plan.weights.push(1);
+    let mut world = World::new(plan, seed);
+    for node in 0..world.nodes.len() {
+        match fault {
+            Fault::Blackout => world.start_equipped(node, Folder::new(Syncing::Always, seed), equip(mode)),
+            Fault::Deaths | Fault::Changes => world.nodes[node].cores.iter_mut().for_each(equip(mode)),
+        }
+    }
+    let writers = (0..KEYS_COUNT).map(|_| Writer::default()).collect();
+    let mut run =
+        Run { world, mode, writers, calls: Vec::new(), failing_percent: 0, is_writing: true, serial: 0, acknowledged_count: 0 };
+    run.pile_up();
+    match fault {
+        Fault::Deaths => run.deaths(),
+        Fault::Changes => run.changes(),
+        Fault::Blackout => run.blackout(),
+    }
+    run.failing_percent = 30;
+    run.pass(300);
+    run.is_writing = false;
+    run.pass(2000);
+    run.failing_percent = 0;
+    run.pass(8000);
+    run.judge();
+    assert!(run.acknowledged_count > KEYS_COUNT / 2, "seed {seed}: only {} writes were acknowledged", run.acknowledged_count);
+    run.world.broken
+}
+
+fn holds(mode: Mode) {
+    for seed in seeds::sample(SEEDS_COUNT) {
+        for fault in [Fault::Deaths, Fault::Changes, Fault::Blackout] {
+            assert_eq!(run(seed, mode, fault, None), [""; 0], "seed {seed}, {fault:?}");
+        }
+    }
+}
+
+fn is_caught(mistake: Mistake) {
+    let breaks =
+        |seed| run(seed, Mode::Behind, Fault::Deaths, Some(mistake)).iter().any(|sentence| sentence.starts_with("saved"));
+    seeds::first_that_breaks("saved", 0, breaks);
+}
+
+#[test]
+fn every_write_behind_reaches_the_source_in_order() {
+    holds(Mode::Behind);
+}
+
+#[test]
+fn a_write_through_is_answered_after_the_source_and_a_failed_one_leaves_no_value() {
+    holds(Mode::Through);
+}
+
+#[test]
+fn an_entry_that_ends_when_it_is_sent_is_caught() {
+    is_caught(Mistake::SavedWhenSent);
+}
+
+#[test]
+fn a_write_that_only_its_coordinator_remembers_is_caught() {
+    is_caught(Mistake::CopiesUnmarked);
+}
