@@ -518,6 +518,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     let Some(op) = turn.cluster.operations.get(id) else { return Outcome::Done };
     if let Reply::Busy = reply {
         if turn.at < op.started_at + limits::STARVED_MS_MAX * 4 / 5 {
+            turn.engine.close_receipt();
             return Outcome::Busy;
         }
         reply = Reply::Error(Error::OutOfMemory);

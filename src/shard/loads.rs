@@ -85,7 +85,10 @@ fn replay(shard: &mut Shard, key: &[u8], (now, at): (Timestamp, Monotonic), deli
             _ => Reply::Error(Error::Line(UPSTREAM_AWAY)),
         };
         let reply = match reply {
-            Reply::Busy if at - waiter.since < limits::PEER_OPERATION_MS_MAX => return shard.engine.requeue(key, waiter),
+            Reply::Busy if at - waiter.since < limits::PEER_OPERATION_MS_MAX => {
+                shard.engine.close_receipt();
+                return shard.engine.requeue(key, waiter);
+            }
             Reply::Busy => Reply::Error(Error::OutOfMemory),
             reply => reply,
         };
