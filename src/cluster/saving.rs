@@ -76,7 +76,7 @@ fn saver_of(turn: &mut Turn<'_>, hash: u64) -> Saver {
     match coordinate::direct_by_ranking(turn, hash) {
         Direction::Me if !reads::may_be_coordinated_elsewhere(turn, hash) => Saver::Me,
         Direction::Node(link) => Saver::Node(link),
-        Direction::Me | Direction::Later => Saver::Unknown,
+        Direction::Me | Direction::Later | Direction::Nobody => Saver::Unknown,
     }
 }
 
