@@ -45,6 +45,16 @@ impl Pinned {
         of(name).or_else(|| of(key::routing_part(name))).map(|(_, number)| *number)
     }
 
+    /// A prefix that takes some of the keys which begin with these bytes.
+    pub fn overlapping(&self, start: &[u8]) -> Option<&str> {
+        let tag = memchr::memchr(b'{', start).map(|open| &start[open + 1..]);
+        let overlaps = |prefix: &&str| {
+            let prefix = prefix.as_bytes();
+            [Some(start), tag].into_iter().flatten().any(|start| start.starts_with(prefix) || prefix.starts_with(start))
+        };
+        self.prefixes.iter().map(|(prefix, _)| prefix.as_str()).find(overlaps)
+    }
+
     /// The key that a memcached or HTTP client means, and its place; `None` if it has no prefix.
     pub fn redirect<'b>(&self, key: &Key<'b>, buffer: &'b mut KeyBuffer) -> Option<(Key<'b>, u8)> {
         let name = key::unescaped(key.decode(buffer)?.bytes);

@@ -58,7 +58,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
     let jobs = std::mem::take(&mut config.jobs);
-    let pinned = config.pinned.clone();
+    let pinned = crate::node::options::pinned::check_upstreams(&config).map(|()| config.pinned.clone()).map_err(StartError)?;
     let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;

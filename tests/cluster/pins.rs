@@ -169,4 +169,7 @@ fn a_pin_that_cannot_be_kept_is_refused_with_a_sentence() {
         let said = ring::start(&ring::addresses(1)[0], &options).expect_err("it starts");
         assert!(said.contains(why), "{database}: {said}");
     }
+    let upstream = format!("eu:user:=http://{a}/");
+    let options: Vec<String> = PINNED.into_iter().chain(["--upstream", &upstream]).map(String::from).collect();
+    assert!(ring::start(&ring::addresses(1)[0], &options).expect_err("it starts").contains("serves database 0 only"));
 }

@@ -15,7 +15,7 @@ mod file;
 pub(super) mod help;
 pub(crate) mod jobs;
 mod mistakes;
-mod pinned;
+pub(super) mod pinned;
 pub(crate) mod redis;
 pub(crate) mod scripts;
 mod settings;

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Options;
 use super::mistakes::{Mistake, conflict};
 use super::values::Values;
+use super::{Config, Options};
 use crate::call::pinned::Pinned;
 use crate::key::flocks::NUMBER_MAX;
 
@@ -16,6 +16,19 @@ const PREFIXES_MAX: usize = 32;
 /// Whether a word behind `N=` is one of these.
 pub(super) fn is_word(word: &str) -> bool {
     word == "pinned" || word.starts_with("prefix=")
+}
+
+/// Upstreams serve database 0 only: a write that a prefix leads elsewhere would be answered, and never reach its source.
+pub(in crate::node) fn check_upstreams(config: &Config) -> Result<(), String> {
+    for (rule, _) in &config.upstreams.all {
+        if let Some(prefix) = config.pinned.overlapping(&rule.prefix) {
+            return Err(format!(
+                "the prefix {prefix} of --database takes keys of the upstream '{}', which serves database 0 only; change one of them.",
+                rule.name()
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Reads the words, whose numbers `options` has passed already.
