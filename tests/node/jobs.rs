@@ -310,7 +310,7 @@ impl Upstream for Forty {
 fn an_absent_key_is_loaded_before_its_job_runs() {
     let start = |builder: Builder| {
         let builder = with_jobs(builder).job_with("long", JobOptions::new().apart(), add);
-        builder.upstream("n:/timeout=4000", Forty).start().unwrap()
+        builder.upstream("n:/timeout_ms=4000", Forty).start().unwrap()
     };
     let (lone, owner) = (start(Node::builder().cores(2)), start(listening()));
     let front = start(listening().front().join(owner.address()));

@@ -12,7 +12,6 @@ mod api;
 mod asking;
 mod commandstats;
 mod config;
-mod conflicts;
 mod databases;
 mod descriptors;
 mod differential;

@@ -56,7 +56,7 @@ struct Contact {
     /// The clock at the node's last frame.
     heard: Version,
     is_absent: bool,
-    /// The clock at its first frame since its last absence; `Version::MAX` until that comes.
+    /// The clock in its first request since a link between the two was lost or made; `Version::MAX` until that comes.
     met: Version,
 }
 
@@ -130,6 +130,21 @@ impl Splits {
     }
 }
 
+/// A node has made a connection. Its requests so far may have been on their way since the split began.
+pub(super) fn on_inbound(turn: &mut Turn<'_>, node: PeerId) {
+    turn.cluster.splits.contact(node).met = Version::MAX;
+}
+
+/// A request of a node has come with this clock.
+#[inline]
+pub(super) fn on_request(turn: &mut Turn<'_>, node: PeerId, clock: Version) {
+    let contact = turn.cluster.splits.contact(node);
+    if contact.met == Version::MAX {
+        contact.met = clock;
+    }
+    on_heard(turn, node);
+}
+
 /// A frame of a node has come, and its clock was observed.
 #[inline]
 pub(super) fn on_heard(turn: &mut Turn<'_>, node: PeerId) {
@@ -144,8 +159,6 @@ pub(super) fn on_heard(turn: &mut Turn<'_>, node: PeerId) {
 #[cold]
 fn end_absence(turn: &mut Turn<'_>, node: PeerId) {
     let Cluster { view, links, splits, .. } = &mut *turn.cluster;
-    let contact = splits.contact(node);
-    contact.met = contact.met.min(contact.heard);
     let is_down = |link| matches!(links.link(link).state, LinkState::Down(_) | LinkState::Probing(_));
     if view.has(node) && links.overlapping(node).any(is_down) {
         return;
