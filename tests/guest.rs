@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use pbcache::{Builder, Node, Reply, Ttl};
+use pbcache::{Builder, Node, Pending, Reply, Ttl};
 
 #[test]
 fn nodes_change_nothing_of_the_process_and_leave_nothing_behind() {
@@ -24,7 +24,8 @@ fn nodes_change_nothing_of_the_process_and_leave_nothing_behind() {
         nodes.iter().for_each(work);
         // A later node, with another secret, has not moved the elements of an earlier one's collections.
         nodes.iter().for_each(|node| assert_eq!(call(node, "HGET long field7"), Reply::Bytes(b"value".to_vec())));
-        assert_eq!(self::settings(), settings);
+        // A thread that ends while it is read shows no signals.
+        until(&settings, self::settings);
         assert!(largest_mapping_bytes() >= MEMORY_MB << 19, "the test sees the memory of a node");
 
         let clients: Vec<_> = nodes.iter().map(Node::client).collect();
@@ -63,7 +64,7 @@ fn start_nodes(folder: &Path) -> Vec<Node> {
 
 /// Commands that start threads of the control plane, or that change a limit of the process in the program `pbcache`.
 fn work(node: &Node) {
-    node.client().set("key", "value", Ttl::secs(300)).wait().unwrap();
+    answer("set", || node.client().set("key", "value", Ttl::secs(300)));
     let fields: String = (0..3000).map(|number| format!(" field{number} value")).collect();
     for command in [&format!("HSET long{fields}"), "MSET a 1 b 2 c 3", "DBSIZE", "INFO", "CONFIG SET maxclients 9000"] {
         call(node, command);
@@ -71,7 +72,19 @@ fn work(node: &Node) {
 }
 
 fn call(node: &Node, command: &str) -> Reply {
-    node.client().call(command.split(' ')).wait().unwrap_or_else(|error| panic!("{command:.20}: {error}"))
+    answer(command, || node.client().call(command.split(' ')))
+}
+
+/// Repeats a command while a link counts as down, which a core that stands still can bring about. No command here counts twice.
+fn answer<T>(command: &str, send: impl Fn() -> Pending<T>) -> T {
+    let end = Instant::now() + PATIENCE;
+    loop {
+        match send().wait() {
+            Ok(answer) => return answer,
+            Err(error) => assert!(error.may_have_been_executed() && Instant::now() < end, "{command:.20}: {error}"),
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 /// Below what `--conn_limit` asks for, so that a node would raise it.
@@ -119,13 +132,14 @@ fn largest_mapping_bytes() -> u64 {
 
 #[track_caller]
 fn until<T: PartialEq + std::fmt::Debug>(wanted: &T, look: impl Fn() -> T) {
-    let end = Instant::now() + Duration::from_secs(30);
+    let end = Instant::now() + PATIENCE;
     while look() != *wanted {
         assert!(Instant::now() < end, "{:?} instead of {wanted:?}", look());
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
+const PATIENCE: Duration = Duration::from_secs(30);
 /// Of all nodes of `start_nodes`.
 const CORES_COUNT: usize = 6;
 /// Far above every other mapping of this process.

@@ -4,6 +4,7 @@
 
 use crate::mock_upstream::MockUpstream;
 use crate::ring::{Client, Ring};
+use crate::waiting::stories::until;
 
 fn ring_of(mock: &MockUpstream) -> Ring {
     let upstream = mock.option("u:/timeout_ms=4000/call_ms=60000/stale=100");
@@ -51,7 +52,7 @@ fn a_load_does_not_show_after_a_delete_at_any_node() {
         reader.send(format!("mg {key} s\r\n").as_bytes());
         mock.await_count("GET", &key, 1);
         mock.put(&key, "newer");
-        while ring.connect(node).line(&format!("delete {key}\r\n")) != "NOT_FOUND" {}
+        until(|| ring.connect(node).line(&format!("delete {key}\r\n")) == "NOT_FOUND");
         mock.open_gate();
         reader.read_line();
         (0..3).for_each(|node| assert_eq!(ring.connect(node).get(&key).as_deref(), Some("newer")));

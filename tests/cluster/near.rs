@@ -143,12 +143,13 @@ fn members_and_front_nodes_forget_whatever_changes_a_key() {
 fn readers_beside_a_writer_never_get_a_value_from_before_its_last_write() {
     let owner = builder().cores(2).start().unwrap();
     let front = join(builder().front(), &owner);
-    let acknowledged = AtomicU64::new(0);
+    let (acknowledged, end) = (AtomicU64::new(0), Instant::now() + Duration::from_secs(240));
     std::thread::scope(|scope| {
         for node in [&owner, &front] {
             let (near, acknowledged) = (node.client().near::<u64>("").build(), &acknowledged);
             scope.spawn(move || {
                 while let least @ ..300 = acknowledged.load(SeqCst) {
+                    assert!(Instant::now() < end, "the writer has not come beyond {least}");
                     if let Ok(value) = near.get("count").wait() {
                         assert!(value.as_deref().copied().unwrap_or(0) >= least, "{value:?} after {least}");
                     }
@@ -157,7 +158,7 @@ fn readers_beside_a_writer_never_get_a_value_from_before_its_last_write() {
             });
         }
         let cache = owner.client();
-        while acknowledged.load(SeqCst) < 300 {
+        while acknowledged.load(SeqCst) < 300 && Instant::now() < end {
             if let Ok(count) = cache.incr("count", 1, Ttl::FOREVER).wait() {
                 acknowledged.store(count, SeqCst);
             }

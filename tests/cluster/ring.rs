@@ -9,6 +9,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+#[path = "../signals/mod.rs"]
+mod signals;
+
 /// Every node listens here, each on an address of its own.
 pub const PORT: u16 = 21411;
 
@@ -162,9 +165,7 @@ impl Ring {
     }
 
     pub fn signal(&self, node: usize, signal: i32) {
-        let pid = self.children[node].lock().unwrap().id() as i32;
-        // SAFETY: a signal to a process that this test started and has not waited for.
-        assert_eq!(unsafe { libc::kill(pid, signal) }, 0);
+        signals::send(&self.children[node].lock().unwrap(), signal);
     }
 
     /// Resident memory of a node, in MiB.

@@ -2,6 +2,7 @@
 //!
 //! Lives here: the slots as clients are told them. Not here: the forms of the answers (`node/slots.rs`).
 
+use crate::changing::settled;
 use crate::ring::{PORT, Ring};
 use crate::waiting::stories::{Redis, until};
 
@@ -35,6 +36,8 @@ fn slots_follow_joins_deaths_and_departures() {
     let front = ring.join(0, &["--front"]);
     expect_masters(&ring, &[0, 1, 2, front], &[0, 1, 2]);
     assert!(Redis::connect(&ring.id(front)).ask("CLUSTER NODES").ends_with(" myself,master - 0 0 4 connected\n"));
+    // Slots follow a join before it is over at every node.
+    settled(&ring, &[0, 1, 2]);
     assert_eq!(ring.operate(0, &["leave", &ring.id(1)]).1, 0);
     expect_masters(&ring, &[0, 2, front], &[0, 2]);
     ring.kill(2);

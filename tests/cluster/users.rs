@@ -6,6 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::ring::{Client, Ring};
+use crate::waiting::stories::until;
 
 fn logged_in(ring: &Ring, node: usize, credentials: &str) -> Client {
     let mut client = ring.connect(node);
@@ -41,7 +42,7 @@ fn a_change_reaches_all_nodes_and_a_node_that_missed_it_is_named() {
         assert_eq!(logged_in(&ring, 1, "admin sesame").line("ACL LOAD\r\n"), "+OK");
         assert_eq!(ann.read_to_end(), b"");
         let named = format!("the users of {} differ", ring.id(1));
-        assert!((0..20).any(|_| operate(&ring, &["status"]).0.contains(&named)));
+        until(|| operate(&ring, &["status"]).0.contains(&named));
         ring.kill(1);
         assert!(admin.line("ACL DELUSER ann\r\n").starts_with("-ERR the change holds on this node, but 1 of 1 others"));
     }

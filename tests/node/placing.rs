@@ -49,11 +49,8 @@ fn a_script_that_is_killed_gives_its_keys_back_and_holds_up_no_other_key() {
     let [mut endless, mut reader, mut other] = [(); 3].map(|()| connect(&server));
     assert_eq!(other.ask(&format!("RPUSH q:jobs{}", " job".repeat(5000))), "5000");
     endless.send_words(&["EVAL", ENDLESS, "0", "q:"]);
-    let is_running = |server: &Server, start| server.cpu_time() > start + std::time::Duration::from_millis(50);
-    let start = server.cpu_time();
-    while !is_running(&server, start) {
-        std::thread::sleep(std::time::Duration::from_millis(10));
-    }
+    let running = server.cpu_time() + std::time::Duration::from_millis(50);
+    until(|| server.cpu_time() > running);
     reader.send_words(&["EVAL", "return redis.call('llen', ARGV[1] .. 'jobs')", "0", "q:"]);
     assert_eq!(eval(&mut other, "return redis.call('incr', KEYS[1])", &["free"], &[]), "1");
     until(|| other.ask("SCRIPT KILL") == "OK");

@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 pub use crate::ports::free_port;
 
+#[path = "../signals/mod.rs"]
+mod signals;
+
 /// A running node.
 pub struct Server {
     pub child: Child,
@@ -90,8 +93,7 @@ impl Server {
     }
 
     pub fn signal(&self, signal: i32) {
-        // SAFETY: a signal to a process that this test started and has not waited for.
-        assert_eq!(unsafe { libc::kill(self.pid(), signal) }, 0);
+        signals::send(&self.child, signal);
     }
 
     /// Waits for the process to end by itself.

@@ -13,17 +13,29 @@ fn figure(run: &Run, name: &str) -> u64 {
     run.server.connect().stat("upstream", &format!("0:write_{name}")).parse().unwrap()
 }
 
-/// Waits until nothing is unsaved, and checks the account.
+/// Waits until nothing is unsaved, and checks the account of that moment. A core shows its account at the end of its turn, so a write that
+/// was just answered may be missing in it.
 fn await_saved(run: &Run) {
-    until(|| figure(run, "pending") == 0);
-    let ended: u64 = ["saved", "superseded", "refused", "failed", "released"].iter().map(|name| figure(run, name)).sum();
-    assert_eq!(figure(run, "created"), ended);
+    let mut client = run.server.connect();
+    until(|| {
+        client.send("stats upstream\r\n");
+        let lines = client.lines_until("END");
+        let figure = |name: &str| -> u64 {
+            lines.iter().find_map(|line| line.strip_prefix(&format!("STAT 0:write_{name} "))).unwrap().parse().unwrap()
+        };
+        let ended: u64 = ["saved", "superseded", "refused", "failed", "released"].map(figure).iter().sum();
+        assert!(figure("pending") > 0 || figure("created") == ended, "{lines:?}");
+        figure("pending") == 0
+    });
 }
 
-/// Changes keys in every way. `settle` runs before the source is looked at.
-fn every_way(run: &mut Run, source: &MockUpstream, settle: impl Fn(&Run)) {
+/// Changes keys in every way. Only writes behind get time to reach the source.
+fn every_way(run: &mut Run, source: &MockUpstream, is_behind: bool) {
     let has = |run: &Run, pairs: &[(&str, Option<&str>)]| {
-        settle(run);
+        if is_behind {
+            until(|| pairs.iter().all(|(key, value)| source.value(key).as_deref() == *value));
+            await_saved(run);
+        }
         pairs.iter().for_each(|(key, value)| assert_eq!(source.value(key).as_deref(), *value, "{key}"));
     };
     let mut client = run.server.connect();
@@ -83,7 +95,7 @@ fn every_write_through_is_in_the_source_when_it_is_answered() {
     for io in ["auto", "streams"] {
         let (site, source) = (Site::new(), MockUpstream::start());
         let mut run = site.start(&format!("{} --io {io}", options(&source, "through")));
-        every_way(&mut run, &source, |_| {});
+        every_way(&mut run, &source, false);
         await_saved(&run);
     }
 }
@@ -91,7 +103,7 @@ fn every_write_through_is_in_the_source_when_it_is_answered() {
 #[test]
 fn every_write_behind_reaches_the_source() {
     let (site, source) = (Site::new(), MockUpstream::start());
-    every_way(&mut site.start(&format!("{} --durability everysec", options(&source, "behind"))), &source, await_saved);
+    every_way(&mut site.start(&format!("{} --durability everysec", options(&source, "behind"))), &source, true);
 }
 
 #[test]
@@ -163,6 +175,7 @@ fn a_refused_write_is_listed_and_holds_up_nothing() {
     let mut run = site.start(&format!("{} {ALWAYS}", options(&source, "behind")));
     source.fail_key("u:bad", Some(422));
     run.ok("MSET u:bad 1 u:good 2");
+    until(|| figure(&run, "created") >= 2);
     await_saved(&run);
     assert_eq!((figure(&run, "refused"), source.count("PUT", "u:bad"), source.value("u:good")), (1, 1, Some("2".into())));
     assert_eq!(run.say("EXISTS u:bad"), ":0");

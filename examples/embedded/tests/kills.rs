@@ -14,7 +14,7 @@
 mod ports;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -32,6 +32,12 @@ struct Process(Child);
 impl Process {
     /// Returns when it serves. Process `index` has the ports `base + index` and `base + 3 + index`.
     fn start(base: u16, index: u16, others: impl Iterator<Item = u16>) -> Self {
+        // The kernel closes the sockets of a killed node some time after its end.
+        let start = Instant::now();
+        while TcpListener::bind(("127.0.0.1", base + PROCESSES_COUNT + index)).is_err() {
+            assert!(start.elapsed() < PATIENCE, "the port of node {index} stays in use");
+            std::thread::sleep(Duration::from_millis(10));
+        }
         let nodes = [index].into_iter().chain(others).map(|index| base + PROCESSES_COUNT + index);
         let addresses = [base + index].into_iter().chain(nodes).map(|port| format!("127.0.0.1:{port}"));
         let mut process =
