@@ -56,7 +56,7 @@ const TOOLS: &[(&str, &str)] = &[
     ("ruby-sidekiq", "ruby-sidekiq"),
 ];
 const STEPS: &[&str] =
-    &["format", "scripts", "lint", "test", "torture", "debugtime", "miri", "loom", "docs", "page", "clients"];
+    &["format", "scripts", "lint", "test", "torture", "debugtime", "miri", "loom", "docs", "semver", "page", "clients"];
 
 /// A machine in a folder of its own.
 struct Machine {
@@ -205,6 +205,7 @@ fn a_step_asks_for_its_own_tools_only() {
         ("format", &[][..]),
         ("lint", &[]),
         ("docs", &[]),
+        ("semver", &[]),
         ("debugtime", &[]),
         ("miri", &[]),
         ("loom", &[]),
