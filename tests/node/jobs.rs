@@ -276,6 +276,23 @@ fn a_long_job_leaves_its_core_free_and_never_overwrites_a_later_write() {
     assert_eq!(sums, [":1", ":2", ":3", ":4", ":5", ":6", ":7", ":8"]);
 }
 
+/// On a lone node without a log, memcached's `touch` gives the key no new version.
+#[test]
+fn a_long_job_does_not_undo_a_touch() {
+    let gate = Arc::<Gate>::default();
+    let node = with_long_jobs(listening(), &gate).start().unwrap();
+    let (cache, mut other) = (node.client(), connect(&node));
+    for (job, result) in [("long", Err(Error::Busy)), ("again", Ok(Reply::Integer(11)))] {
+        cache.set(job, "10", Ttl::secs(1000)).wait().unwrap();
+        let (closed, arrived) = (gate.lock.lock().unwrap(), gate.arrived.load(SeqCst));
+        let pending = cache.job(job, job, &[b"1"]);
+        until(|| gate.arrived.load(SeqCst) > arrived);
+        other.ask(format!("touch {job} 0\r\n"), "TOUCHED\r\n");
+        drop(closed);
+        assert_eq!((pending.wait(), cache.get(job).wait().unwrap().unwrap().ttl), (result, Ttl::FOREVER));
+    }
+}
+
 #[test]
 fn a_long_job_in_a_ring_outlasts_the_lease_of_its_request() {
     let gate = Arc::<Gate>::default();

@@ -19,7 +19,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use super::job::{Job, Outcome, Request};
 use super::{Entry, Jobs};
 use crate::call::images::{Images, Value};
-use crate::call::{Fault, Keys, Registry};
+use crate::call::{Deadline, Fault, Keys, Registry};
 use crate::time::Timestamp;
 
 /// The long jobs of a node that wait, run or have finished.
@@ -55,11 +55,14 @@ pub(crate) struct Task {
 
 /// What a thread has made of a task.
 pub(super) enum Finished {
-    /// On a copy with this version; 0 for an absent key.
-    Ran(u64, Result<Outcome, Fault>),
+    /// On a copy with this stamp.
+    Ran(Stamp, Result<Outcome, Fault>),
     /// There was no copy: the core runs the job.
     Left,
 }
+
+/// The version and the end of a key, unless it is absent. memcached's `touch` may change the end alone.
+type Stamp = Option<(u64, Deadline)>;
 
 /// A key as its core has it.
 pub(crate) struct Snapshot {
@@ -79,8 +82,8 @@ pub(crate) enum NoCopy {
 }
 
 impl Snapshot {
-    fn version(&self) -> u64 {
-        self.value.as_ref().map_or(0, |value| value.version)
+    fn stamp(&self) -> Stamp {
+        self.value.as_ref().map(|value| (value.version, value.deadline))
     }
 }
 
@@ -97,10 +100,10 @@ impl Task {
         if let Some(entry) = jobs.find(request.name) {
             for _ in 0..if entry.job.options.is_repeatable { TRIES_MAX } else { 1 } {
                 let Some(snapshot) = copy() else { break };
-                if matches!(finished, Finished::Ran(version, _) if version == snapshot.version()) {
+                if matches!(finished, Finished::Ran(stamp, _) if stamp == snapshot.stamp()) {
                     break;
                 }
-                finished = Finished::Ran(snapshot.version(), perform(entry, request, registry, snapshot));
+                finished = Finished::Ran(snapshot.stamp(), perform(entry, request, registry, snapshot));
             }
         }
         if let Some(run) = jobs.apart.lock().runs.get_mut(self.key()) {
@@ -147,9 +150,9 @@ impl Runs {
     pub(super) fn take(&self, entry: &Entry, words: &[&[u8]], keys: &mut dyn Keys) -> Option<Result<Outcome, Fault>> {
         let (key, mut state) = (words[KEY_AT], self.lock());
         state.runs.get(key).filter(|run| run.taker.is_some() && run.has_words(words))?;
-        let (Finished::Ran(version, result), _) = state.runs.remove(key)?.finished? else { return None };
+        let (Finished::Ran(stamp, result), _) = state.runs.remove(key)?.finished? else { return None };
         drop(state);
-        if keys.get(key).map_or(0, |stored| stored.version) == version {
+        if keys.get(key).map(|stored| (stored.version, stored.deadline)) == stamp {
             return Some(result);
         }
         entry.counts.overtaken.fetch_add(1, Relaxed);
