@@ -50,6 +50,8 @@ impl Error {
         let line = ["SERVER_ERROR ", "CLIENT_ERROR "].iter().find_map(|code| line.strip_prefix(code)).unwrap_or(&line);
         let begins = |fronts: &[&str]| fronts.iter().any(|front| line.starts_with(front));
         match () {
+            // The rest of this line is the text of the job's own error.
+            () if begins(&["JOBFAILED "]) => Self::Refused(line.into()),
             () if UNCERTAIN.iter().any(|words| line.contains(words)) => Self::Unknown(line.into()),
             () if begins(&["CLUSTERDOWN ", "no node for this key"]) => Self::Away,
             () if begins(&["OOM ", "out of memory"]) => Self::Full,

@@ -294,6 +294,12 @@ fn a_long_job_does_not_undo_a_touch() {
 }
 
 #[test]
+fn the_words_of_a_failed_job_do_not_make_its_end_unknown() {
+    let node = Node::builder().job("doubt", |_| Err("the payment may have been executed".into())).start().unwrap();
+    assert!(refusal(node.client().job("doubt", "k", &[]).wait()).starts_with("JOBFAILED "));
+}
+
+#[test]
 fn a_long_job_in_a_ring_outlasts_the_lease_of_its_request() {
     let gate = Arc::<Gate>::default();
     let owner = with_long_jobs(listening(), &gate).start().unwrap();
