@@ -108,14 +108,14 @@ impl Client {
         let (key, mode) = (key.as_ref(), if delta < 0 { " v MD D" } else { " v D" });
         let line = Line::new(b"ma", key, NUMBERS_BYTES)
             .map(|line| line.number(mode, delta.unsigned_abs()).number(" J", delta.max(0)).number(" N", ttl.exptime()).end());
-        self.send(key, line, Form::MetaWrite, meta::count)
+        self.send(key, line, Form::MetaChange, meta::count)
     }
 
     /// Gives an item a new life. The result tells whether there was one.
     pub fn touch(&self, key: impl AsRef<[u8]>, ttl: Ttl) -> Pending<bool> {
         let key = key.as_ref();
         let line = Line::new(b"mg", key, NUMBERS_BYTES).map(|line| line.number(" T", ttl.exptime()).end());
-        self.send(key, line, Form::MetaWrite, meta::is_done)
+        self.send(key, line, Form::MetaTouch, meta::is_done)
     }
 
     /// Executes a Redis command, such as `["HSET", "user:7", "name", "Ada"]`.
@@ -193,7 +193,7 @@ impl Client {
             };
             Ok(line.end_with(value))
         });
-        self.send(key, line, Form::MetaWrite, decode)
+        self.send(key, line, if let Condition::Any = condition { Form::MetaWrite } else { Form::MetaChange }, decode)
     }
 
     fn call_words(&self, words: &[&[u8]]) -> Pending<Reply> {

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
+use pbcache::upstream::{Failure, Loaded, Upstream};
 use pbcache::{Builder, Client, Doors, Error, Node, Pending, Reply, Ttl};
 
 use crate::folder::{PATIENCE, Site, until};
@@ -243,6 +244,37 @@ fn commands_on_one_key_keep_their_order() {
     assert!(keeps_order(&cache));
     (0..1000).for_each(|_| drop(cache.incr("dropped", 1, FOREVER)));
     assert_eq!(value(&cache, "dropped").unwrap(), b"1000");
+}
+
+/// Has 40 under every key, and answers while nobody has its lock.
+struct Gated(Arc<Mutex<()>>);
+
+impl Upstream for Gated {
+    fn load(&self, _: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
+        drop(self.0.lock());
+        found(0, Loaded::value("40"));
+        Ok(())
+    }
+}
+
+#[test]
+fn a_write_that_builds_on_a_value_stays_behind_a_read_that_loads_it() {
+    let gate = Arc::<Mutex<()>>::default();
+    let node = Node::builder().upstream("n:/timeout_ms=4000", Gated(gate.clone())).start().unwrap();
+    let (cache, mut tries) = (node.client(), 0);
+    // A process that stands still may let the loads time out.
+    until(|| {
+        tries += 1;
+        let [counted, added, touched, set] = ["a", "b", "c", "d"].map(|name| format!("n:{name}{tries}"));
+        let closed = gate.lock().unwrap();
+        let (reads, touch) = (cache.get_many([&counted, &added, &set]), cache.touch(&touched, FOREVER));
+        let (counts, add) = ([&counted, &touched].map(|key| cache.incr(key, 1, FOREVER)), cache.add(&added, "1", FOREVER));
+        cache.set(&set, "1", FOREVER).wait().unwrap();
+        drop(closed);
+        let is_loaded = reads.wait().is_ok() && touch.wait() == Ok(true);
+        assert!(!is_loaded || (counts.map(Pending::wait), add.wait()) == ([Ok(41), Ok(41)], Ok(false)));
+        is_loaded
+    });
 }
 
 #[test]

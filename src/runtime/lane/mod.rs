@@ -65,20 +65,24 @@ pub(crate) struct Lane {
 struct Line {
     ahead_count: usize,
     dispatched_count: usize,
+    loading_count: usize,
     waiting: VecDeque<Request>,
 }
 
 impl Line {
     /// A Redis command may go to the control plane, and overtake there: it waits for all answers before it.
+    /// The engine keeps a change behind a load only for one connection, and each seat is another one.
     fn admits(&self, request: &Request) -> bool {
         let dispatched_max = if request.command.form == Form::Resp { 1 } else { limits::LANE_SEATS_PER_KEY_MAX };
-        self.ahead_count == 0 && self.dispatched_count < dispatched_max
+        let follows_load = request.command.form == Form::MetaChange && self.loading_count > 0;
+        self.ahead_count == 0 && self.dispatched_count + self.loading_count < dispatched_max && !follows_load
     }
 
     fn count_of(&mut self, standing: Standing) -> Option<&mut usize> {
         match standing {
             Standing::Ahead => Some(&mut self.ahead_count),
             Standing::Dispatched => Some(&mut self.dispatched_count),
+            Standing::Loading => Some(&mut self.loading_count),
             Standing::Outside | Standing::Parked => None,
         }
     }
@@ -277,7 +281,7 @@ impl Lane {
     /// Removes a line that is empty. One that `has_moved` may let its next request go.
     fn review_line(&mut self, key_hash: u64, has_moved: bool) {
         let Some(line) = self.lines.get(&key_hash) else { return };
-        if line.waiting.is_empty() && line.ahead_count + line.dispatched_count == 0 {
+        if line.waiting.is_empty() && line.ahead_count + line.dispatched_count + line.loading_count == 0 {
             self.lines.remove(&key_hash);
         } else if has_moved && !line.waiting.is_empty() {
             self.movable.push_back(key_hash);

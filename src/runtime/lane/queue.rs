@@ -58,11 +58,16 @@ pub(crate) struct Command {
     pub watch: Option<Box<Watch>>,
 }
 
-/// The protocol of a command, and what `CLIENT PAUSE` must know of a meta command.
+/// The protocol of a command, and what `CLIENT PAUSE` and its key's line must know of a meta command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     MetaRead,
+    /// A write that loads an absent key, as a read does.
+    MetaTouch,
+    /// A write whose effect does not depend on what is there.
     MetaWrite,
+    /// One whose effect does.
+    MetaChange,
     Resp,
 }
 

@@ -36,6 +36,8 @@ pub(super) enum Standing {
     Ahead,
     /// It is executed, or on a way that keeps the order: meta commands may follow.
     Dispatched,
+    /// The same, but it may wait for an upstream: a write that builds on the value must not follow.
+    Loading,
     /// It waits for a push to its key, which may be one of them.
     Parked,
 }
@@ -105,9 +107,11 @@ impl Seat {
     pub fn find_standing(&self, id: u32, core: &Core) -> Standing {
         let (connection, command) = (&core.connections[id as usize], &self.request.command);
         let is_taken = self.fed_bytes == command.bytes.len() && !connection.is_blocked() && !connection.waits_for_control();
+        let may_load = matches!(command.form, Form::MetaRead | Form::MetaTouch) && core.context.shard.engine.has_upstreams();
         match () {
             () if connection.is_parked() || self.standing == Standing::Parked => Standing::Parked,
             () if command.key_hash.is_none() => Standing::Outside,
+            () if is_taken && may_load => Standing::Loading,
             () if is_taken && command.form != Form::Resp => Standing::Dispatched,
             () => Standing::Ahead,
         }
@@ -116,7 +120,11 @@ impl Seat {
 
 /// A connection pauses Redis commands by itself.
 fn is_paused(form: Form, pause: Pause) -> bool {
-    matches!((form, pause), (Form::MetaWrite, Pause::Writes | Pause::All) | (Form::MetaRead, Pause::All))
+    match form {
+        Form::MetaRead => pause == Pause::All,
+        Form::MetaTouch | Form::MetaWrite | Form::MetaChange => matches!(pause, Pause::Writes | Pause::All),
+        Form::Resp => false,
+    }
 }
 
 /// Writes the next piece of the answer's deferred bodies.
