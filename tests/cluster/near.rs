@@ -5,14 +5,15 @@
 //!
 //! Lives here: every way in which a key changes, and the figures. Not here: faults and exact times (`simulation::near`).
 
+use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use pbcache::upstream::{Failure, Loaded};
-use pbcache::{Builder, Doors, Error, Near, Node, Ttl, Upstream};
+use pbcache::upstream::{Change, Failure, Loaded, Written};
+use pbcache::{Builder, Doors, Error, Job, JobOptions, JobResult, Near, Node, Ttl, Upstream};
 
 use crate::ring::Client;
 
@@ -268,4 +269,100 @@ fn a_loaded_value_is_kept_for_its_life_and_an_absent_one_not_at_all() {
         number.store(2, SeqCst);
         until(|| hit(&near, "n:7") == Some(Some(2)));
     }
+}
+
+/// A source that takes writes, except those of the number 13. A key that was never written is 1.
+#[derive(Clone, Default)]
+struct Table(Arc<Mutex<BTreeMap<Vec<u8>, Loaded>>>);
+
+impl Upstream for Table {
+    fn load(&self, keys: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
+        found(0, self.0.lock().unwrap().get(keys[0]).cloned().unwrap_or(Loaded::value("1")));
+        Ok(())
+    }
+
+    fn write(&self, changes: &[Change<'_>], written: &mut dyn FnMut(usize, Written)) -> Result<(), Failure> {
+        let Change { key, value, .. } = changes[0];
+        if value == Some(b"13") {
+            written(0, Written::Refused("unlucky".into()));
+        } else {
+            self.0.lock().unwrap().insert(key.into(), value.map_or(Loaded::Absent, Loaded::value));
+            written(0, Written::Done);
+        }
+        Ok(())
+    }
+}
+
+/// Gives the last key of the request the argument as its value, or removes it.
+fn put(job: &mut Job<'_>) -> JobResult {
+    let key = job.keys()[job.keys().len() - 1];
+    match job.arguments() {
+        [value] => job.put(key, value)?,
+        _ => _ = job.remove(key)?,
+    }
+    Ok(())
+}
+
+fn with_jobs() -> Builder {
+    builder().cores(2).job("put", put).job_with("long", JobOptions::new().apart(), put)
+}
+
+/// Two members and a front node.
+fn ring_of(builder: impl Fn() -> Builder) -> Vec<Node> {
+    let first = builder().redundancy(2).start().unwrap();
+    let (second, front) = (join(builder().redundancy(2), &first), join(builder().redundancy(2).front(), &first));
+    vec![first, second, front]
+}
+
+/// Changes keys with a prefix by a program's commands and jobs, through one node after the other.
+fn changes_of_programs_are_seen(nodes: &[Node], prefix: &str) {
+    type Write = fn(&pbcache::Client, &str) -> bool;
+    let writes: [(Write, Option<u64>); 7] = [
+        (|cache, key| cache.set(key, "2", Ttl::FOREVER).wait().is_ok(), Some(2)),
+        (|cache, key| cache.incr(key, 2, Ttl::FOREVER).wait() == Ok(3), Some(3)),
+        (|cache, key| cache.job("put", key, &[b"4"]).wait().is_ok(), Some(4)),
+        (|cache, key| cache.job("long", key, &[b"5"]).wait().is_ok(), Some(5)),
+        (|cache, key| cache.job_on("put", [&format!("{key}:first"), key], &[b"6"]).wait().is_ok(), Some(6)),
+        (|cache, key| cache.job("put", key, &[]).wait().is_ok(), None),
+        (|cache, key| cache.delete(key).wait().is_ok(), None),
+    ];
+    let nears: Vec<Near<u64>> = nodes.iter().map(|node| node.client().near(prefix).build()).collect();
+    let mut tries = 0;
+    for (index, (write, after)) in writes.into_iter().enumerate() {
+        until(|| {
+            tries += 1;
+            let (key, cache) = (format!("{prefix}{{{tries}}}"), nodes[index % nodes.len()].client());
+            if cache.set(&key, "1", Ttl::FOREVER).wait().is_err() {
+                return false;
+            }
+            until(|| nears.iter().filter(|near| hit(near, &key).is_some()).count() == nears.len());
+            let is_changed = write(&cache, &key);
+            for (reader, near) in nears.iter().enumerate().filter(|_| is_changed) {
+                assert_eq!(hit(near, &key), None, "reader {reader} after write {index} of {key}");
+                until(|| near.get(&key).wait() == Ok(after.map(Arc::new)));
+            }
+            is_changed
+        });
+    }
+}
+
+#[test]
+fn jobs_and_writes_to_an_upstream_are_seen_and_a_refused_write_does_not_stay() {
+    let (table, folder) = (Table::default(), format!("{}/near{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()));
+    let saving = || {
+        let rule = |prefix: &str| format!("{prefix}:/timeout_ms=4000/write={prefix}");
+        with_jobs().upstream(rule("through"), table.clone()).upstream(rule("behind"), table.clone())
+    };
+    for is_lone in [true, false] {
+        let lone = || vec![saving().option("data_dir", &folder).option("durability", "always").start().unwrap()];
+        let nodes = if is_lone { lone() } else { ring_of(saving) };
+        ["plain:", "through:", "behind:"].iter().for_each(|prefix| changes_of_programs_are_seen(&nodes, prefix));
+        let near = nodes[nodes.len() - 1].client().near::<u64>("").build();
+        for key in ["through:refused", "behind:refused"] {
+            until(|| hit(&near, key) == Some(Some(1)));
+            until(|| matches!(nodes[0].client().set(key, "13", Ttl::FOREVER).wait(), Ok(_) | Err(Error::Refused(_))));
+            until(|| hit(&near, key) == Some(Some(1)));
+        }
+    }
+    std::fs::remove_dir_all(folder).unwrap();
 }
