@@ -36,7 +36,11 @@ pub use self::reply::Reply;
 pub use self::typed::{Codec, CodecError, Json, Typed};
 pub use crate::call::jobs::{Job, JobError, JobOptions, JobResult, JobValue};
 
-/// The code of the manual's page is compiled and run.
+/// The code of the manual's pages is compiled and run.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 struct Manual;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/near-cache.md")]
+struct NearManual;
