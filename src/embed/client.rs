@@ -15,8 +15,9 @@ use super::near::Nearby;
 use super::pending::Decode;
 use super::{Codec, Error, Home, Item, Json, NearBuilder, Pending, Record, Reply, Ttl, Typed, jobs, reply};
 use crate::call::batch::fits_arity;
+use crate::call::pinned::Pinned;
 use crate::call::{Registry, flag};
-use crate::key::Key;
+use crate::key::{Key, flocks};
 use crate::limits::item_total_bytes;
 use crate::routing::Routes;
 use crate::runtime::lane::queue::{Command, Form, Queue};
@@ -26,6 +27,7 @@ use crate::runtime::near::Watch;
 ///
 /// A method sends its command at once, and returns a [`Pending`] result. Commands on one key are executed in the order of these calls;
 /// those on different keys do not wait for each other. The keys are those of memcached and HTTP clients, and of Redis' database 0.
+/// The prefix of a pinned database applies to all methods but [`call`](Self::call).
 #[derive(Clone)]
 pub struct Client(Arc<Lanes>);
 
@@ -35,6 +37,7 @@ struct Lanes {
     routes: Routes,
     item_bytes_max: usize,
     registry: &'static Registry,
+    pinned: Pinned,
     nearby: Nearby,
 }
 
@@ -53,9 +56,10 @@ impl Client {
         routes: Routes,
         item_bytes_max: usize,
         registry: &'static Registry,
+        pinned: Pinned,
         nearby: Nearby,
     ) -> Self {
-        Self(Arc::new(Lanes { queues, routes, item_bytes_max, registry, nearby }))
+        Self(Arc::new(Lanes { queues, routes, item_bytes_max, registry, pinned, nearby }))
     }
 
     /// Reads an item; `None` if there is none.
@@ -124,7 +128,7 @@ impl Client {
     /// end with [`Error::Refused`].
     pub fn call(&self, words: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Pending<Reply> {
         let words: Vec<_> = words.into_iter().collect();
-        self.call_words(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>())
+        self.call_words(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>(), |_| 0)
     }
 
     /// The record of this name: its items, and the delete of all its keys at once.
@@ -139,12 +143,13 @@ impl Client {
 
     /// As [`job`](Self::job), on several keys of one record: `R` and those with the tag `{R}`.
     pub fn job_on(&self, name: &str, keys: impl IntoIterator<Item = impl AsRef<[u8]>>, arguments: &[&[u8]]) -> Pending<Reply> {
-        self.call(jobs::words(name, keys, arguments))
+        let words = jobs::words(name, keys, arguments);
+        self.call_by_prefix(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 
     /// The node that coordinates a key now.
     pub fn home(&self, key: impl AsRef<[u8]>) -> Pending<Home> {
-        self.call([b"JOB", &b"HOME"[..], key.as_ref()]).map(jobs::home)
+        self.call_by_prefix(&[b"JOB", b"HOME", key.as_ref()]).map(jobs::home)
     }
 
     /// The same cache with values of type `T`, stored as JSON.
@@ -176,6 +181,16 @@ impl Client {
         self.send_watched(key, line, Form::MetaRead, watch, meta::item)
     }
 
+    /// As `call`, in the database in which `get` finds the command's first key.
+    pub(super) fn call_by_prefix(&self, words: &[&[u8]]) -> Pending<Reply> {
+        self.call_words(words, |key| self.place_of(key))
+    }
+
+    fn place_of(&self, key: &[u8]) -> u8 {
+        let pinned = &self.0.pinned;
+        if pinned.has_prefixes() { pinned.number_of(key).map_or(0, flocks::place_of) } else { 0 }
+    }
+
     pub(super) fn queues(&self) -> &[Arc<Queue>] {
         &self.0.queues
     }
@@ -196,7 +211,7 @@ impl Client {
         self.send(key, line, if let Condition::Any = condition { Form::MetaWrite } else { Form::MetaChange }, decode)
     }
 
-    fn call_words(&self, words: &[&[u8]]) -> Pending<Reply> {
+    fn call_words(&self, words: &[&[u8]], place_of: impl Fn(&[u8]) -> u8) -> Pending<Reply> {
         if let Err(error) = reply::check(words) {
             return Pending::known(Err(error));
         }
@@ -217,9 +232,10 @@ impl Client {
         }
         let writes_several = keys_count > 1 && spec.is_some_and(|spec| spec.flags & flag::WRITE != 0);
         let (bytes, decode) = (reply::encode(words), if writes_several { reply::decode_of_several } else { reply::decode });
+        let command = Command { bytes, form: Form::Resp, place: first.map_or(0, place_of), key_hash: None, watch: None };
         match first {
-            Some(key) => self.send(key, Ok(bytes), Form::Resp, decode),
-            None => Pending::send(&self.0.queues[0], Command { bytes, form: Form::Resp, key_hash: None, watch: None }, decode),
+            Some(key) => self.route(key, command, decode),
+            None => Pending::send(&self.0.queues[0], command, decode),
         }
     }
 
@@ -235,13 +251,17 @@ impl Client {
         watch: Option<Box<Watch>>,
         decode: Decode<T>,
     ) -> Pending<T> {
-        let bytes = match bytes {
-            Ok(bytes) => bytes,
-            Err(error) => return Pending::known(Err(error)),
-        };
-        let key = Key::from_client(key);
+        match bytes {
+            Ok(bytes) => self.route(key, Command { bytes, form, place: self.place_of(key), key_hash: None, watch }, decode),
+            Err(error) => Pending::known(Err(error)),
+        }
+    }
+
+    /// Gives a command to the lane of its key. The core refuses a key that is too long.
+    fn route<T>(&self, key: &[u8], command: Command, decode: Decode<T>) -> Pending<T> {
+        let key = Key::named(key, command.place).unwrap_or_else(|| Key::from_client(key));
         let queue = &self.0.queues[usize::from(self.0.routes.core_of(key.hash).0)];
-        Pending::send(queue, Command { bytes, form, key_hash: Some(key.whole_hash()), watch }, decode)
+        Pending::send(queue, Command { key_hash: Some(key.whole_hash()), ..command }, decode)
     }
 }
 

@@ -43,7 +43,8 @@ impl Node {
             let lane = Lane::new(Arc::clone(queue));
             cores.ask_one(core, move |core| core.open_lane(lane));
         }
-        let client = Client::new(queues, routes, item_bytes_max as usize, registry, Nearby::new(&cores.shared.clock));
+        let (pinned, nearby) = (cores.shared.databases.pinned.clone(), Nearby::new(&cores.shared.clock));
+        let client = Client::new(queues, routes, item_bytes_max as usize, registry, pinned, nearby);
         Ok(Self { endings: running.endings(), running: Some(running), client })
     }
 

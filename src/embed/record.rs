@@ -23,7 +23,7 @@ impl Record {
 
     /// Reads all items at one moment, by name. Empty if there is no such hash.
     pub fn load(&self) -> Pending<BTreeMap<Vec<u8>, Vec<u8>>> {
-        self.client.call([b"HGETALL", &self.name[..]]).map(|reply| {
+        self.client.call_by_prefix(&[b"HGETALL", &self.name]).map(|reply| {
             let mut texts = texts_of(reply)?.into_iter();
             Ok(std::iter::from_fn(|| texts.next().zip(texts.next())).collect())
         })
@@ -31,12 +31,12 @@ impl Record {
 
     /// The names of all items, in no order.
     pub fn names(&self) -> Pending<Vec<Vec<u8>>> {
-        self.client.call([b"HKEYS", &self.name[..]]).map(texts_of)
+        self.client.call_by_prefix(&[b"HKEYS", &self.name]).map(texts_of)
     }
 
     /// Reads one item.
     pub fn get(&self, item: impl AsRef<[u8]>) -> Pending<Option<Vec<u8>>> {
-        self.client.call([b"HGET", &self.name[..], item.as_ref()]).map(|reply| match reply {
+        self.client.call_by_prefix(&[b"HGET", &self.name, item.as_ref()]).map(|reply| match reply {
             Reply::Null => Ok(None),
             reply => text_of(reply).map(Some),
         })
@@ -44,19 +44,19 @@ impl Record {
 
     /// Writes one item. The result tells whether it is new.
     pub fn set(&self, item: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Pending<bool> {
-        self.client.call([b"HSET", &self.name[..], item.as_ref(), value.as_ref()]).map(is_one)
+        self.client.call_by_prefix(&[b"HSET", &self.name, item.as_ref(), value.as_ref()]).map(is_one)
     }
 
     /// Removes one item. The result tells whether there was one.
     pub fn remove(&self, item: impl AsRef<[u8]>) -> Pending<bool> {
-        self.client.call([b"HDEL", &self.name[..], item.as_ref()]).map(is_one)
+        self.client.call_by_prefix(&[b"HDEL", &self.name, item.as_ref()]).map(is_one)
     }
 
     /// Removes the hash and all tagged keys on all copies, in constant time.
     ///
     /// Ends with [`Error::Refused`] for a name that is empty, longer than 250 bytes, or has braces.
     pub fn delete(&self) -> Pending<()> {
-        self.client.call([b"RECORD", &b"DEL"[..], &self.name]).map(|_| Ok(()))
+        self.client.call_by_prefix(&[b"RECORD", b"DEL", &self.name]).map(|_| Ok(()))
     }
 
     /// The tagged key `{R}:suffix`, for an item that needs an expiry or a version of its own.

@@ -8,7 +8,7 @@ use super::context::Context;
 use crate::cluster::near::{self, Forgets, Grant};
 use crate::key::{Key, KeyBuffer};
 
-/// The watch of one key of database 0.
+/// The watch of one key.
 pub(crate) struct Watch {
     name: Box<[u8]>,
     forgets: Arc<Forgets>,
@@ -20,11 +20,11 @@ impl Watch {
         Box::new(Self { name: name.into(), forgets, grant })
     }
 
-    /// Runs on the core that the key's hash belongs to.
+    /// Runs on the core that the key's hash belongs to. `place` is that of the database in which the read will look.
     #[cold]
-    pub(super) fn begin(&self, context: &mut Context) {
+    pub(super) fn begin(&self, place: u8, context: &mut Context) {
         let mut buffer = KeyBuffer::new();
-        let Some(key) = Key::in_database(&self.name, 0, &mut buffer) else { return };
+        let Some(key) = Key::in_database(&self.name, place, &mut buffer) else { return };
         context.shard.engine.share_forgets(&self.forgets);
         match context.turn() {
             Some(mut turn) => near::watch(&mut turn, &key, Some(self.grant.clone())),

@@ -366,3 +366,10 @@ fn jobs_and_writes_to_an_upstream_are_seen_and_a_refused_write_does_not_stay() {
     }
     std::fs::remove_dir_all(folder).unwrap();
 }
+
+#[test]
+fn keys_with_the_prefix_of_a_pinned_database_are_forgotten() {
+    let pinned = || with_jobs().option("database", "3=pinned,prefix=eu:");
+    changes_of_programs_are_seen(&[pinned().start().unwrap()], "eu:");
+    changes_of_programs_are_seen(&ring_of(pinned), "eu:");
+}

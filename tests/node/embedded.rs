@@ -278,6 +278,20 @@ fn a_write_that_builds_on_a_value_stays_behind_a_read_that_loads_it() {
 }
 
 #[test]
+fn records_and_jobs_follow_the_prefix_of_a_pinned_database_as_items_do() {
+    let builder = Node::builder().cores(2).option("database", "3=pinned,prefix=eu:");
+    let node = builder.job("read", |job| Ok(job.get(job.key()).map(|value| job.answer(value))?)).start().unwrap();
+    let (cache, record) = (node.client(), node.client().record("eu:7"));
+    cache.set(record.key("cart"), "apples", FOREVER).wait().unwrap();
+    assert_eq!(record.set("name", "Ada").wait(), Ok(true));
+    assert_eq!(cache.job("read", record.key("cart"), &[]).wait(), Ok(bytes("apples")));
+    assert_eq!(record.get("name").wait(), Ok(Some("Ada".into())));
+    assert_eq!(call(&cache, "EXISTS eu:7 {eu:7}:cart"), Reply::Integer(0));
+    record.delete().wait().unwrap();
+    assert_eq!((value(&cache, record.key("cart")), record.names().wait()), (None, Ok(Vec::new())));
+}
+
+#[test]
 fn a_ring_of_programs_is_one_cache() {
     let first = listening().cores(2).redundancy(2).start().unwrap();
     let joining = || listening().redundancy(2).join(first.address());

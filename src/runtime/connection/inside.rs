@@ -21,11 +21,14 @@ pub(in crate::runtime) fn is_inside(connection: &Connection) -> bool {
     connection.client().is_some_and(|client| client.gate.is_trusted)
 }
 
-/// Prepares it for a Redis command, if `is_resp`.
+/// Prepares it for a Redis command, if `is_resp`: in the pinned database at `place`, unless that is 0.
 #[inline]
-pub(in crate::runtime) fn speak(connection: &mut Connection, is_resp: bool, context: &Context) {
+pub(in crate::runtime) fn speak(connection: &mut Connection, is_resp: bool, place: u8, context: &Context) {
     if is_resp && let Some(client) = connection.client_mut() {
         client.session = session(Protocols::RespOnly, context);
+        if place != 0 {
+            client.session.swap_databases((context.protocol.numbers.place_of(0), place));
+        }
     }
 }
 

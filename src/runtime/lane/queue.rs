@@ -52,6 +52,8 @@ pub(super) struct Request {
 pub(crate) struct Command {
     pub bytes: Vec<u8>,
     pub form: Form,
+    /// Of the pinned database that its key belongs to by its prefix; else 0.
+    pub place: u8,
     /// `Key::whole_hash` of the key by which it keeps its order.
     pub key_hash: Option<u64>,
     /// Of a near cache that wants to keep the answer.
@@ -291,7 +293,7 @@ pub(crate) struct Signal(Request);
 impl Signal {
     pub fn new() -> (Self, Arc<Slot>) {
         let (slot, command) =
-            (Arc::<Slot>::default(), Command { bytes: Vec::new(), form: Form::Resp, key_hash: None, watch: None });
+            (Arc::<Slot>::default(), Command { bytes: Vec::new(), form: Form::Resp, place: 0, key_hash: None, watch: None });
         (
             Self(Request { command, answer: Answer::default(), is_started: false, weight_bytes: 0, slot: Some(slot.clone()) }),
             slot,

@@ -78,8 +78,8 @@ impl Seat {
         } else if is_paused(command.form, core.context.pause) {
             return Next::Unpause;
         } else {
-            command.watch.take().into_iter().for_each(|watch| watch.begin(&mut core.context));
-            inside::speak(&mut core.connections[id as usize], command.form == Form::Resp, &core.context);
+            command.watch.take().into_iter().for_each(|watch| watch.begin(command.place, &mut core.context));
+            inside::speak(&mut core.connections[id as usize], command.form == Form::Resp, command.place, &core.context);
             *is_started = true;
         }
         let connection = &core.connections[id as usize];
