@@ -4,12 +4,12 @@
 //!
 //! Lives here: these deletes. Not here: finding conflicts (`conflicts`).
 
+use super::groups::NOBODY;
 use super::operations::Passage;
-use super::{Origin, Turn, coordinate};
+use super::{Turn, coordinate};
 use crate::command::{Command, Delete, Value, Verb};
 use crate::key::Key;
 use crate::protocol::Head;
-use crate::time::Exptime;
 
 /// Submits some of the deletes that wait.
 pub(super) fn tick(turn: &mut Turn<'_>) {
@@ -18,7 +18,7 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
             break;
         }
         let Some((key, cas)) = turn.cluster.splits.next_reload() else { break };
-        let verb = Verb::Delete(Delete { compare: Some(cas), ..UNCACHE });
+        let verb = Verb::Delete(Delete { compare: Some(cas), ..Delete::UNCACHE });
         let command = Command { key: Key::new(&key), verb, value: Value::EMPTY };
         let is_sent = coordinate::take(turn, NOBODY, Passage::OWN, &command, Head::Text(Default::default()), b"");
         turn.cluster.splits.report.note_reload(is_sent);
@@ -26,10 +26,5 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     coordinate::advance_woken(turn);
 }
 
-/// These two fields keep a delete from the key's upstream.
-const UNCACHE: Delete =
-    Delete { compare: None, cas_new: Some(u64::MAX), invalidate: false, touch: Some(Exptime::NEVER), drop_value: false };
-/// The control plane numbers its questions from 1, so the answer is dropped.
-const NOBODY: Origin = Origin::Control(0);
 /// 25,600 a second: more than a replay brings by default.
 const DELETES_PER_TICK_MAX: usize = 256;

@@ -12,6 +12,7 @@ mod api;
 mod asking;
 mod commandstats;
 mod config;
+mod conflicts;
 mod databases;
 mod descriptors;
 mod differential;

@@ -165,7 +165,8 @@ fn end_absence(turn: &mut Turn<'_>, node: PeerId) {
     }
     splits.contact(node).is_absent = false;
     if let Some(absence) = splits.absences.iter_mut().rfind(|absence| absence.node == node) {
-        absence.until = turn.engine.clock();
+        // The clock is the greatest version seen, which is old after a standstill.
+        absence.until = turn.engine.clock().max(Version::first_at(turn.now).previous());
     }
 }
 
