@@ -154,13 +154,14 @@ impl Drop for Load<'_> {
 
 #[test]
 fn no_read_is_stale_while_the_processes_are_killed_one_by_one() {
-    for _ in 0..3 {
+    // A process that stands still while another one is dead is a second fault, which two copies do not outlast.
+    for _ in 0..5 {
         match run() {
             (0, _) => return,
             (stale_reads, standstills) => assert!(standstills > 0, "{stale_reads} stale reads"),
         }
     }
-    eprintln!("skipped: processes have stood still in every run, so the machine is too busy for this test");
+    panic!("every run had stale reads, and processes that stood still; try on a quieter machine");
 }
 
 /// Returns the numbers of stale reads and of standstills.

@@ -716,6 +716,27 @@ mod tests {
     }
 
     #[test]
+    fn the_mark_of_an_unsaved_write_is_bit_6_of_the_first_byte() {
+        let replica = Replica {
+            key: Key::new(b"k"),
+            value: Value::EMPTY,
+            client_flags: 0,
+            version: v(99),
+            cas_override: None,
+            expiry: Expiry(8),
+            stale: false,
+            token_sent: false,
+            tombstone: false,
+            typing: Typing { kind: ValueKind::STRING, early_ms: 0 },
+        };
+        let (mut plain, mut marked) = (Vec::new(), Vec::new());
+        write_replica(&replica, Along::default(), &mut plain);
+        write_marked(&replica, Along::default(), true, &mut marked);
+        assert_eq!((marked[0] ^ plain[0], &marked[1..]), (0x40, &plain[1..]));
+        assert!(is_marked(&marked) && !is_marked(&plain));
+    }
+
+    #[test]
     fn replicas_arrive_as_they_were_sent_and_cut_ones_are_refused() {
         let replica = Replica {
             key: Key::new(b"k"),
