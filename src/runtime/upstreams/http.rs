@@ -73,7 +73,8 @@ pub(super) fn open(
 impl<S: Service> Http<S> {
     pub fn new(service: S, is_tls: bool, rule: &Rule, access: &Access, item_bytes_max: usize) -> Result<Self, String> {
         let proxy = access.uses_proxy.then(ureq::Proxy::try_from_env).flatten();
-        let roots = if is_tls || proxy.is_some() { authorities(access)? } else { Vec::new() };
+        let has_tls_proxy = proxy.as_ref().is_some_and(|proxy| proxy.protocol() == ureq::ProxyProtocol::Https);
+        let roots = if is_tls || has_tls_proxy { authorities(access)? } else { Vec::new() };
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(roots)))
             .unversioned_rustls_crypto_provider(crate::runtime::tls::provider());
