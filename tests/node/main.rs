@@ -56,6 +56,7 @@ mod server;
 mod skip;
 mod slots;
 mod snapshots;
+mod sources;
 mod stats;
 mod steering;
 mod streams;
