@@ -22,6 +22,7 @@ fn write_apart(writer: &Server, other: &Server, own_key: &str) {
     set(writer, "both", 2);
 }
 
+/// Symptom: the founder of a ring named no conflict. Cause: its cores reported to nobody. Cure: they get the node's report with their ring.
 #[test]
 fn a_key_that_two_nodes_wrote_apart_is_named_and_deleted() {
     let options = ["--cores", "1", "--redundancy", "2", "--conflicts", "reload"];

@@ -55,7 +55,9 @@ fn begin_ring(members: &mut Members) {
         let shard = &mut core.context.shard;
         shard.engine.replicate(replication);
         // From the ring of one: what is here is for the others, too.
-        shard.cluster = Some(Box::new(Cluster::new(alone.clone(), ShardId(shard.id.0), options.clone())));
+        let mut cluster = Cluster::new(alone.clone(), ShardId(shard.id.0), options.clone());
+        cluster.share_conflicts(core.context.mesh.shared.services.conflicts.clone());
+        shard.cluster = Some(Box::new(cluster));
         if let Some(mut turn) = core.context.turn() {
             turn.handle_view(next.clone());
         }
