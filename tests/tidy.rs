@@ -85,7 +85,7 @@ const WITHOUT_CIRCLES: [(&str, &str); 2] = [("src/cluster/", "crate::cluster::")
 fn the_sources_are_tidy() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut complaints = Vec::new();
-    for folder in ["src", "loadgen/src", "tuning/src", "examples/bloom/src", "tests", "benches"] {
+    for folder in ["src", "loadgen/src", "tuning/src", "examples", "tests", "benches"] {
         for path in rust_files(&root.join(folder)) {
             let relative = path.strip_prefix(root).unwrap().to_string_lossy().into_owned();
             let source = Source { text: fs::read_to_string(&path).unwrap(), path: relative };

@@ -73,7 +73,8 @@ fn write(ring: &Ring, node: usize, keys: &[String]) {
 #[test]
 fn a_client_hears_of_what_it_has_read_and_of_nothing_else() {
     let (ring, mut round) = (Ring::start(3, &["--cores", "2", "--redundancy", "2"]), 0);
-    let reads: [&dyn Fn(&[String]) -> Vec<String>; 4] = [
+    type Commands = dyn Fn(&[String]) -> Vec<String>;
+    let reads: [&Commands; 4] = [
         &|keys| keys.iter().map(|key| format!("GET {key}")).collect(),
         &|keys| vec![format!("MGET {}", keys.join(" "))],
         &|keys| keys.iter().flat_map(|key| ["MULTI".into(), format!("PTTL {key}"), "EXEC".into()]).collect(),

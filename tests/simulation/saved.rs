@@ -115,7 +115,7 @@ impl Run {
         self.serial += 1;
         let value = self.serial.to_string();
         let (request, state) = match world.random.below(8) {
-            0 if key % 2 == 0 => (format!("delete u{key}\r\n"), Some(None)),
+            0 if key.is_multiple_of(2) => (format!("delete u{key}\r\n"), Some(None)),
             1 => (format!("touch u{key} 1\r\n"), None),
             choice => (format!("set u{key} 0 {} {}\r\n{value}\r\n", choice % 2, value.len()), Some(Some(value.into_bytes()))),
         };

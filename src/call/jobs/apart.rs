@@ -54,6 +54,7 @@ pub(crate) struct Task {
 }
 
 /// What a thread has made of a task.
+#[allow(clippy::large_enum_variant, reason = "nearly all are `Ran`")]
 pub(super) enum Finished {
     /// On a copy with this stamp.
     Ran(Stamp, Result<Outcome, Fault>),

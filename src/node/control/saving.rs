@@ -16,8 +16,11 @@ use crate::upstream::WriteMode;
 /// The answer to a flush while this node has unsaved writes.
 pub(in crate::node) const NO_FLUSH: &str = "UPSTREAM lacks writes, so nothing was flushed; stats upstream counts them";
 
-/// The figures of each upstream that takes writes, with its index: name, whether it only rises, meaning, and value.
-pub(in crate::node) fn figures(shared: &Shared) -> Vec<(usize, [(&'static str, bool, &'static str, u64); 9])> {
+/// A name, whether it only rises, its meaning, and its value.
+type Figure = (&'static str, bool, &'static str, u64);
+
+/// The figures of each upstream that takes writes, with its index.
+pub(in crate::node) fn figures(shared: &Shared) -> Vec<(usize, [Figure; 9])> {
     let of_rule = |rule| {
         let Account { created, saved, superseded, refused, failed, released, pending, pending_bytes, oldest } =
             account(shared, rule);

@@ -94,10 +94,12 @@ pub(crate) enum Loss {
     Unknown,
 }
 
+type Outcome = Result<Answer, Loss>;
+
 /// Where a future finds its answer.
 #[derive(Default)]
 pub(crate) struct Slot {
-    content: Mutex<(Option<Result<Answer, Loss>>, Option<Waker>)>,
+    content: Mutex<(Option<Outcome>, Option<Waker>)>,
     is_abandoned: AtomicBool,
 }
 

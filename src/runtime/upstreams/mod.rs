@@ -122,6 +122,7 @@ impl Upstreams {
     }
 
     /// Whether the upstream counts as away. Only a call of `load` or `write` can end that.
+    #[cfg(test)]
     pub fn is_away(&self, rule: usize) -> bool {
         self.pools()[rule].is_away()
     }
