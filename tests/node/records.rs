@@ -174,7 +174,7 @@ fn a_long_record_is_translated_while_the_client_reads() {
 #[test]
 fn a_record_with_keys_of_an_upstream_that_writes_is_not_deleted() {
     let source = MockUpstream::start();
-    let rules = ["user:/write=through", "{cart:7}:x/write=behind", "page:"].map(|rule| source.option(rule));
+    let rules = ["{user:/write=through", "x{cart:7}:x/write=behind", "page:"].map(|rule| source.option(rule));
     let server = Server::start(&[
         "--cores",
         "1",
@@ -191,6 +191,13 @@ fn a_record_with_keys_of_an_upstream_that_writes_is_not_deleted() {
         let answer = ask(server.port, "DELETE", &format!("/_/record/{record}"), "", "");
         assert_eq!((answer.status, answer.body.contains("one by one")), (status, status == 400), "{record}");
     }
+    // Any tag can follow this prefix.
+    let site = Site::new();
+    let mut run = site.start(&format!("--upstream {}", source.option("user:/timeout_ms=4000/write=through")));
+    run.ok("SET user:{7} Ann");
+    assert!(run.say("RECORD DEL 7").contains("one by one"));
+    run.ok("SELECT 1");
+    run.ok("RECORD DEL 7");
 }
 
 #[test]

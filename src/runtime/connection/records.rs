@@ -64,12 +64,18 @@ pub(super) fn delete(
 /// The record of the command, unless it is refused. An upstream takes deletes key by key, and nobody knows the keys of a record.
 fn admit<'a>(command: &Command<'a>, context: &Context) -> Result<Record<'a>, &'static str> {
     let record = Record::deleted_by(command).ok_or(NAME_REFUSED)?;
-    let (rules, tag) = (context.mesh.shared.services.upstreams.rules(), record.tag());
-    let is_written = |key: &[u8]| rules.find(key).is_some_and(|rule| rules[rule].write != WriteMode::No);
-    let mut within = rules.iter().map(|rule| &rule.prefix[..]).filter(|prefix| prefix.starts_with(&tag));
-    let has_writer = is_written(record.name) || is_written(&tag) || within.any(is_written);
+    let rules = context.mesh.shared.services.upstreams.rules();
+    let has_writer = rules.find(record.name).is_some_and(|rule| rules[rule].write != WriteMode::No)
+        || rules.iter().any(|rule| rule.write != WriteMode::No && may_have_tag(&rule.prefix, record.name));
     if has_writer && record.place == 0 { Err(WRITTEN_UPSTREAM) } else { Ok(record) }
 }
 
+/// Whether a key with this prefix can have this hash tag.
+fn may_have_tag(prefix: &[u8], tag: &[u8]) -> bool {
+    let Some(open) = memchr::memchr(b'{', prefix) else { return true };
+    let rest = &prefix[open + 1..];
+    memchr::memchr(b'}', rest).map_or(tag.starts_with(rest), |close| rest[..close] == *tag)
+}
+
 const WRITTEN_UPSTREAM: &str =
-    "ERR keys of this record are written to an upstream, which cannot delete a record; delete them one by one";
+    "ERR an upstream that takes writes may have keys of this record, and cannot delete a record; delete them one by one";
