@@ -46,8 +46,6 @@ pub enum Feature {
     HeldKeys = 1,
     /// A coordinator tells other nodes to forget the keys that they have read.
     Readers = 2,
-    /// A coordinator loads absent keys from an upstream.
-    Loads = 3,
     /// Owners remember the writes that an upstream lacks.
     Unsaved = 4,
     /// Tombstones of whole records, and calls that are answered in HTTP or the meta protocol.
@@ -58,8 +56,8 @@ pub enum Feature {
     Conflicts = 7,
 }
 
-/// The features of this release: all up to the last one.
-const FEATURES: u64 = (2 << Feature::Conflicts as u8) - 1;
+/// The features of this release: all up to the last one. Bit 3 is free.
+const FEATURES: u64 = ((2 << Feature::Conflicts as u8) - 1) & !(1 << 3);
 
 /// The part of its former life that a node has restored from disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
