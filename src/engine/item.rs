@@ -728,6 +728,26 @@ mod tests {
         }
     }
 
+    /// Copies, logs and snapshots carry these bits.
+    #[test]
+    fn the_mark_of_a_grace_never_changes_and_only_its_own_version_reads_it() {
+        let version = Version::from_bits(0x01a2_b3c4_d5e6_0007);
+        let read = |cas: u64, version: Version| {
+            let shape = Shape { key_bytes: 1, cas_override: Some(cas), ..Shape::default() };
+            let mut bytes = vec![0; shape.record_bytes()];
+            shape.write(&mut bytes, b"k", Stamp { version, expiry: Expiry(1000), ..Stamp::default() });
+            let record = Record::new(&bytes);
+            (record.grace_s(), record.life_end(), record.cas())
+        };
+        let mark = 0x81a2_bcc4_d5e6_0007;
+        assert_eq!((grace_mark(version, 60), grace_mark(version, GRACE_S_MAX)), (mark, 0xfe5d_4c04_d5e6_0007));
+        assert_eq!(read(mark, version), (60, Expiry(940), version.bits()));
+        assert_eq!(read(mark, version.next()), (0, Expiry(1000), mark));
+        for cas in [0, 1, 1 << 63, u64::MAX, version.bits(), mark & !(1 << 63), version.bits() | 1 << 63] {
+            assert_eq!(read(cas, version), (0, Expiry(1000), cas));
+        }
+    }
+
     #[test]
     fn a_record_with_room_is_as_long_as_before_while_its_value_grows() {
         let typing = Typing { kind: Kind(200), early_ms: 999 };
