@@ -87,7 +87,7 @@ pub use self::journal::{DISK_FAILED, DISK_SLOW};
 pub use self::listeners::{Invalidated, Wanted};
 #[cfg(feature = "planted_faults")]
 pub use self::loads::LoadMistake;
-pub(crate) use self::loads::{Admission, Asker, Ended, Fetched, LoadCounts, LoadId, Request, Storing, UPSTREAM_AWAY};
+pub(crate) use self::loads::{Admission, Asker, Ended, Fetched, LoadCounts, LoadId, Request, Storing, UPSTREAM_AWAY, is_wide};
 pub(crate) use self::plain::NotPlain;
 #[doc(hidden)]
 pub use self::unsaved::{Account, Batch, Mode, Outcome, Policy, Update};

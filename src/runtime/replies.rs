@@ -42,6 +42,8 @@ pub struct Replies {
     recent_bytes: usize,
     /// No request is taken until all slots have gone out.
     is_barred: bool,
+    /// Number of the slot behind those that `awaits_unmarked` passes over.
+    mark: u32,
 }
 
 /// A request that was sent elsewhere.
@@ -95,6 +97,16 @@ impl Replies {
     /// The replies under way are enough, until all of them have gone out.
     pub(crate) fn bar(&mut self) {
         self.is_barred = !self.is_empty();
+    }
+
+    /// Whether a request that came after the last `mark` is unanswered. O(slots since then).
+    pub(crate) fn awaits_unmarked(&self) -> bool {
+        let marked = Some(self.mark.wrapping_sub(self.first) as usize).filter(|&count| count <= self.slots.len());
+        self.slots.range(marked.unwrap_or(0)..).any(|slot| matches!(slot, Slot::Waiting(Some(_), _)))
+    }
+
+    pub(crate) fn mark(&mut self) {
+        self.mark = self.next_slot();
     }
 
     /// Number that the next slot will have.

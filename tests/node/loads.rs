@@ -118,6 +118,29 @@ fn a_connection_keeps_its_order_and_its_misses_load_together() {
 }
 
 #[test]
+fn a_transaction_behind_a_waiting_request_keeps_its_place_and_holds_up_nobody() {
+    in_each_way("/write=through", |server, mock| {
+        let mut others: Vec<Client> = (0..8).map(|_| redis(server)).collect();
+        let keys: Vec<String> = (0..8).map(|number| format!("u:{number}")).collect();
+        let transaction = |key| format!("MULTI\r\nAPPEND {key} 0\r\nEXEC\r\n");
+        let (mut writer, mut reader) = (redis(server), redis(server));
+        for key in &keys {
+            mock.put(key, "1");
+            mock.close_gate();
+            writer.send(format!("INCR {key}\r\n{}", transaction(key)));
+            mock.await_count("GET", key, 1);
+            others.iter_mut().for_each(|other| other.ask(format!("EXISTS {{{key}}}\r\n"), ":0\r\n"));
+            reader.send(format!("GET {key}\r\n{}", transaction(key).replace(" 0", " 7")));
+            mock.open_gate();
+            writer.expect(":2\r\n+OK\r\n+QUEUED\r\n*1\r\n");
+            let lines = [(); 6].map(|()| reader.line());
+            assert!(["2", "20"].contains(&lines[1].as_str()), "{lines:?}");
+            writer.line();
+        }
+    });
+}
+
+#[test]
 fn clients_see_the_true_life_and_their_own_expiry() {
     in_each_way("/ttl=1000/stale=50000", |server, mock| {
         let (mut text, mut resp) = (server.connect(), redis(server));

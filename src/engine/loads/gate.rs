@@ -90,7 +90,7 @@ impl Engine {
     /// As `admit_request`, on a lone node: a request that must wait for its turn is kept in the queue of its key.
     pub(crate) fn admit_alone(&mut self, request: &Request<'_>, now: Timestamp, at: Monotonic) -> Admission {
         let Some(table) = self.loads.as_ref().map(|loads| &loads.table) else { return Admission::Now };
-        if matches!(request.command.verb, Verb::Call(call) if is_wide(call)) {
+        if is_wide(&request.command.verb) {
             return if table.has_queued_write(request.asker.connection) { Admission::Later } else { Admission::Now };
         }
         let mut buffer = KeyBuffer::new();
@@ -248,7 +248,7 @@ impl Engine {
             Verb::Delete(delete) if delete.compare.is_none() => Need::Nothing,
             Verb::Store(_) | Verb::Arithmetic(_) | Verb::Delete(_) => change,
             Verb::Get(_) | Verb::Touch(_) | Verb::Inspect => Need::Order,
-            Verb::Call(call) => match self.registry.spec(call.number).filter(|_| !is_wide(call)) {
+            Verb::Call(call) => match self.registry.spec(call.number).filter(|_| !is_wide(&command.verb)) {
                 Some(spec) if spec.flags & flag::INTERNAL != 0 => Need::Nothing,
                 Some(spec) if ["set", "setex", "psetex"].contains(&spec.name) && !is_conditional(call, command.value) => {
                     Need::Nothing
@@ -265,9 +265,9 @@ impl Engine {
     }
 }
 
-/// Whether a call may name other keys than its own, or wait for one.
-fn is_wide(call: Call) -> bool {
-    call.has_more_keys || call.may_wait || call.number == Call::EXEC
+/// Whether a command may name other keys than its own, or wait for one.
+pub(crate) fn is_wide(verb: &Verb) -> bool {
+    matches!(verb, Verb::Call(call) if call.has_more_keys || call.may_wait || call.number == Call::EXEC)
 }
 
 /// Whether a `SET` has an option that depends on what is there.

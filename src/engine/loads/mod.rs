@@ -29,7 +29,7 @@ mod table;
 mod waiter;
 
 pub(crate) use self::fill::{Ended, Storing};
-pub(crate) use self::gate::Admission;
+pub(crate) use self::gate::{Admission, is_wide};
 use self::life::Sight;
 pub(crate) use self::table::LoadId;
 use self::table::Table;

@@ -16,7 +16,7 @@ use super::{prefixes, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
-use crate::engine::{Admission, UPSTREAM_AWAY};
+use crate::engine::{Admission, UPSTREAM_AWAY, is_wide};
 use crate::latency::Kind;
 use crate::observe::Client;
 use crate::protocol::{self, Framing, Head, Step};
@@ -105,6 +105,9 @@ pub(super) fn execute_routed(
     let place = match context.shard.cluster.is_some() {
         false if context.shard.engine.is_job_apart(command) && waits_for_job(client, requester, command, context) => {
             return Outcome::Blocked;
+        }
+        false if context.shard.engine.has_upstreams() && is_wide(&command.verb) && framing.head.part().is_none() => {
+            return execute_wide(client, requester, command, framing, context, output);
         }
         false => context.shard.route(command.key.hash),
         true => match place_in_ring(client, requester, command, framing, context) {
@@ -238,6 +241,25 @@ fn wait_for_load(
         Admission::Refused => client.answer(framing, command.key.bytes, &Reply::Error(Error::Line(UPSTREAM_AWAY)), output),
     }
     Some(Outcome::Done)
+}
+
+/// Executes a command on several keys of a lone node with upstreams. It stands in no key's queue, so it waits here for the requests before
+/// it, which may stand in one. At the other core it would hold up all clients of this one. Others of its kind need no such wait.
+#[cold]
+fn execute_wide(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    if client.replies.awaits_unmarked() {
+        return Outcome::Blocked;
+    }
+    let outcome = execute_at(context.shard.route(command.key.hash), client, requester, command, framing, context, output);
+    client.replies.mark();
+    outcome
 }
 
 /// Whether a long job of a lone node is still to run. Its copy of the key must have what this connection has written before.
