@@ -141,6 +141,18 @@ fn a_transaction_behind_a_waiting_request_keeps_its_place_and_holds_up_nobody() 
 }
 
 #[test]
+fn no_write_builds_on_less_than_the_source_has() {
+    in_each_way("/write=through", |server, mock| {
+        let (mut text, mut resp) = (server.connect(), redis(server));
+        mock.put("u:a", "41");
+        text.ask("mg u:a v N30\r\nappend u:a 0 0 1\r\nx\r\nmg u:new v N30\r\n", "VA 2\r\n41\r\nSTORED\r\nVA 0 W\r\n\r\n");
+        assert_eq!(mock.value("u:a").as_deref(), Some("41x"));
+        resp.ask("PFADD u:seen a b\r\n", ":1\r\n");
+        resp.ask("FLUSHALL\r\nPFADD u:seen c\r\nPFCOUNT u:seen\r\n", "+OK\r\n:1\r\n:3\r\n");
+    });
+}
+
+#[test]
 fn clients_see_the_true_life_and_their_own_expiry() {
     in_each_way("/ttl=1000/stale=50000", |server, mock| {
         let (mut text, mut resp) = (server.connect(), redis(server));

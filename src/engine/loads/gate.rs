@@ -242,19 +242,19 @@ impl Engine {
         let is_written = self.loads.as_ref().is_some_and(|loads| loads.rules[rule].write != WriteMode::No);
         let change = if is_written { Need::Change } else { Need::Order };
         match command.verb {
-            // With `vivify` the client wants to fill the key itself.
             Verb::Get(get) if get.vivify.is_none() => Need::Show,
             Verb::Store(store) if store.mode == StoreMode::Set && store.compare.is_none() => Need::Nothing,
             Verb::Delete(delete) if delete.compare.is_none() => Need::Nothing,
-            Verb::Store(_) | Verb::Arithmetic(_) | Verb::Delete(_) => change,
-            Verb::Get(_) | Verb::Touch(_) | Verb::Inspect => Need::Order,
+            // With `vivify` the client fills the key itself, but no write may build on an empty item in place of the upstream's value.
+            Verb::Get(_) | Verb::Store(_) | Verb::Arithmetic(_) | Verb::Delete(_) => change,
+            Verb::Touch(_) | Verb::Inspect => Need::Order,
             Verb::Call(call) => match self.registry.spec(call.number).filter(|_| !is_wide(&command.verb)) {
                 Some(spec) if spec.flags & flag::INTERNAL != 0 => Need::Nothing,
                 Some(spec) if ["set", "setex", "psetex"].contains(&spec.name) && !is_conditional(call, command.value) => {
                     Need::Nothing
                 }
                 Some(spec) if matches!(spec.name, "job|run" | "job|read") => Need::Change,
-                Some(spec) if VALUE_GROUPS.contains(&spec.group) && call.writes => change,
+                Some(spec) if (VALUE_GROUPS.contains(&spec.group) || spec.name == "pfadd") && call.writes => change,
                 Some(spec) if VALUE_GROUPS.contains(&spec.group) => Need::Show,
                 // A job runs on the value, whether or not its writes go to the upstream.
                 Some(spec) if spec.name.starts_with("job|") => Need::Change,
