@@ -52,12 +52,18 @@ pub enum Feature {
     Records = 5,
     /// Pins in the member table.
     Pins = 6,
-    /// Handoff tells since when an owner has lacked a key.
-    Conflicts = 7,
 }
 
-/// The features of this release: all up to the last one. Bit 3 is free.
-const FEATURES: u64 = ((2 << Feature::Conflicts as u8) - 1) & !(1 << 3);
+/// The features of this release. Bit 3 is free.
+const FEATURES: u64 = {
+    use Feature::{HeldKeys, Pins, PulledReplies, Readers, Records, Unsaved};
+    1 << PulledReplies as u8
+        | 1 << HeldKeys as u8
+        | 1 << Readers as u8
+        | 1 << Unsaved as u8
+        | 1 << Records as u8
+        | 1 << Pins as u8
+};
 
 /// The part of its former life that a node has restored from disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
