@@ -30,7 +30,8 @@ fn samples_of(protocol: u16) -> Samples {
     let mut registry = Registry::new();
     registry.add(Some(types::hash::TYPE), &[Spec { name: "hset", arity: -4, ..types::hash::SPECS[0] }]);
     let mut offer = Offer::new(Box::leak(Box::new(registry)), 1 << 20);
-    (offer.release, offer.protocols) = ("0.2.0", 6..=7);
+    // Features come without a new protocol: readers pass over the bits that they do not know.
+    (offer.release, offer.protocols, offer.features) = ("0.2.0", 6..=7, 0b11);
     let (offer, mut caller, mut samples) = (Arc::new(offer), Stream::silent(0), Samples::default());
     caller.call_with(local("caller"), offer.clone());
     samples.handshake([caller, Stream::called_with(local("called"), offer.clone())]);
@@ -63,6 +64,15 @@ fn released_bytes_are_written_as_they_were_recorded() {
             changed.join("\n")
         );
     }
+}
+
+#[test]
+fn features_keep_their_bits() {
+    assert_eq!(
+        [Feature::Readers, Feature::Unsaved, Feature::Records, Feature::Pins].map(|feature| feature as u8),
+        [2, 4, 5, 6]
+    );
+    assert_eq!(Offer::new(types::built_in(), 1 << 20).features, 0b111_0111);
 }
 
 #[test]
