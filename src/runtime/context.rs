@@ -427,7 +427,9 @@ impl Context {
         if self.unsampled >= limits::TOP_KEYS_SAMPLE || (has_paused && self.unsampled >= limits::TOP_KEYS_SAMPLE_MIN) {
             (self.unsampled, self.sampled_ns) = (0, self.ns);
             // Not always the first of a turn: a client that asks in a fixed order would show always the same key.
-            self.shard.observer.sample((took_ns % limits::TOP_KEYS_SKIP) as u8);
+            // The clock's low bits are mixed, because it may count in even steps.
+            let drawn = (self.ns + took_ns).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+            self.shard.observer.sample((drawn % limits::TOP_KEYS_SKIP) as u8);
         }
     }
 
