@@ -96,7 +96,8 @@ fn run(seed: u64) -> Vec<String> {
             tables.join(world);
         }
         if !is_calm {
-            let (place, moment) = (seed as usize / 2 + 7 * round as usize, world.now + world.random.below(600));
+            // An order dies with the one node that knows of it: it has 50 ms to reach the others.
+            let (place, moment) = (seed as usize / 2 + 7 * round as usize, world.now + world.random.below(600).max(50));
             tables.advance(world, &mut clients, moment);
             fault(world, &mut clients, &mut tables, (ROLES[place % 3], FAULTS[place / 3 % 5]), driver);
             // A node that has just left owns nothing, and is among `members` until the round ends.
