@@ -129,6 +129,7 @@ const CALLS: &[(&str, c_long)] = &[
     ("epoll_ctl", libc::SYS_epoll_ctl),
     ("epoll_pwait", libc::SYS_epoll_pwait),
     ("socket", libc::SYS_socket),
+    ("socketpair", libc::SYS_socketpair),
     ("bind", libc::SYS_bind),
     ("listen", libc::SYS_listen),
     ("accept", libc::SYS_accept),
