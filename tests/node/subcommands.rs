@@ -8,8 +8,22 @@ use pbcache::node::options::table::ROWS;
 
 use crate::server::Server;
 
-const ORDERS: [&str; 11] =
-    ["status", "log", "wait", "leave", "remove", "weight", "zone", "redundancy", "pace", "cancel", "copy"];
+const ORDERS: [&str; 14] = [
+    "status",
+    "log",
+    "wait",
+    "leave",
+    "remove",
+    "weight",
+    "zone",
+    "redundancy",
+    "pace",
+    "cancel",
+    "copy",
+    "pin",
+    "unpin",
+    "pins",
+];
 
 /// Standard output and standard error of a command line that ends with this code.
 #[track_caller]

@@ -188,7 +188,7 @@ const ORDERS: &[Order] = &[
     },
     Order {
         usage: "pin KIND WHICH",
-        summary: "Keep a key, partitions or a database on the nodes of --to.",
+        summary: "Keep keys on the nodes of --to.",
         detail: "KIND WHICH is `key K`, `partition A-B` (0 to 4095) or `database N`. A key takes all keys of its hash tag along. Other nodes \
                  hold further copies and stand in, unless --only is given. A database must be started as `pinned` or `together`.",
     },
