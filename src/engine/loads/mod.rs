@@ -140,7 +140,10 @@ impl Loads {
 
     /// A key is written or deleted.
     fn overtake(&mut self, key: &[u8]) {
-        if !planted!(self, WriteUnnoticed) && !planted!(self, VersionAtEnd) {
+        if planted!(self, WriteUnnoticed) {
+            return;
+        }
+        if !planted!(self, VersionAtEnd) {
             self.table.overtake(key);
         }
     }
