@@ -37,8 +37,11 @@ pub(crate) struct Waiter {
     pub asker: Asker,
     /// When it came.
     pub since: Monotonic,
-    /// The command without the bytes of its key and its value.
-    command: Command<'static>,
+    /// Without its bytes.
+    key: Key<'static>,
+    verb: Verb,
+    /// The length of a value that was too long to be received.
+    dropped_bytes: Option<usize>,
     /// Key, words and value.
     bytes: Vec<u8>,
     key_bytes: usize,
@@ -60,23 +63,22 @@ impl Waiter {
         bytes.extend_from_slice(key.bytes);
         bytes.extend_from_slice(words);
         value.each_slice(|slice| bytes.extend_from_slice(slice));
-        let value = if let Value::Dropped { bytes } = value { Value::Dropped { bytes } } else { Value::EMPTY };
+        let dropped_bytes = if let Value::Dropped { bytes } = value { Some(bytes) } else { None };
         let bare = Key { bytes: b"", hash: key.hash, encoding: key.encoding, has_hash_tag: key.has_hash_tag };
-        let command = Command { key: bare, verb, value };
-        Self { asker, since, command, bytes, key_bytes: key.bytes.len(), words_bytes: words.len() }
+        Self { asker, since, key: bare, verb, dropped_bytes, bytes, key_bytes: key.bytes.len(), words_bytes: words.len() }
     }
 
     /// The request again.
     pub(crate) fn request(&self) -> Request<'_> {
         let (bytes, rest) = self.bytes.split_at(self.key_bytes);
         let (words, value) = rest.split_at(self.words_bytes);
-        let value = if let Value::Dropped { .. } = self.command.value { self.command.value } else { Value::Bytes(value) };
-        let command = Command { key: Key { bytes, ..self.command.key }, verb: self.command.verb, value };
+        let value = self.dropped_bytes.map_or(Value::Bytes(value), |bytes| Value::Dropped { bytes });
+        let command = Command { key: Key { bytes, ..self.key }, verb: self.verb, value };
         Request { asker: self.asker, command, words }
     }
 
     pub(super) fn verb(&self) -> &Verb {
-        &self.command.verb
+        &self.verb
     }
 
     pub(super) fn kept_bytes(&self) -> usize {

@@ -22,6 +22,10 @@ pub(crate) struct UpstreamOptions {
     pub access: Access,
 }
 
+// As `Upstreams`, for `Config`.
+impl std::panic::UnwindSafe for UpstreamOptions {}
+impl std::panic::RefUnwindSafe for UpstreamOptions {}
+
 impl UpstreamOptions {
     pub(super) fn checked(values: &Values<'_>) -> Result<Self, Mistake> {
         let access = Access {

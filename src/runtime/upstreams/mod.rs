@@ -39,6 +39,10 @@ pub(crate) struct Upstreams {
     keeper: Mutex<Option<JoinHandle<()>>>,
 }
 
+// A source that has panicked is called again: its own state is its own concern. Released types that hold this one are unwind safe.
+impl std::panic::UnwindSafe for Upstreams {}
+impl std::panic::RefUnwindSafe for Upstreams {}
+
 struct Started {
     rules: Rules,
     /// One for each rule.
