@@ -39,7 +39,7 @@ fn each_order_has_its_own_help() {
     let overview = run("ring", 0);
     for order in ORDERS {
         let help = run(&format!("ring {order} --help"), 0);
-        assert!(help.starts_with(&format!("usage: pbcache ring {order} ")) && help.contains("--node"), "{help}");
+        assert!(help.split_whitespace().take(4).eq(["usage:", "pbcache", "ring", order]) && help.contains("--node"), "{help}");
         assert_eq!(run(&format!("ring help {order}"), 0), help);
         assert!(overview.contains(&format!("\n  {order} ")), "{overview}");
         assert_eq!(help.lines().chain(overview.lines()).find(|line| line.len() > 80), None);
