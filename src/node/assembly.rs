@@ -19,7 +19,7 @@ use super::control::{Action, ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
 use super::disk::{self, Keeper, MemoryFile, Stage};
 use super::options::redis::RedisOptions;
-use super::options::{Config, Options};
+use super::options::{Config, Options, pinned};
 use super::redis::keyspace::Keyspace;
 use super::redis::server::config;
 use super::redis::{RedisState, channels, transactions};
@@ -58,7 +58,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
     let jobs = std::mem::take(&mut config.jobs);
-    let pinned = crate::node::options::pinned::check_upstreams(&config).map(|()| config.pinned.clone()).map_err(StartError)?;
+    let pinned = config.pinned.clone();
     let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
@@ -221,6 +221,7 @@ fn start_control(
 fn check(config: &Config) -> Result<IoBackend, StartError> {
     let options = &config.options;
     config::check(config)?;
+    pinned::check_upstreams(config).map_err(StartError)?;
     match config.is_embedded {
         true => preflight::check_limits(options.cores).map_err(StartError)?,
         false => preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?,

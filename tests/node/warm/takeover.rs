@@ -186,6 +186,10 @@ fn a_successor_that_cannot_start_leaves_the_node_running() {
     site.refuses(&format!("--takeover socket --redis_port {}", other.port), "in use");
     site.refuses("--takeover socket -e no/such", "cannot be opened");
     site.refuses("--takeover socket -e pid", "no memory file");
+    site.refuses(
+        "--takeover socket --database 3=pinned,prefix=eu: --upstream eu:=http://127.0.0.1:1/",
+        "takes keys of the upstream",
+    );
     site.refuses("--takeover pid", "no socket");
     site.refuses("--takeover socket --unix_socket socket", "also the --unix_socket");
     UnixStream::connect(site.folder.join("socket")).unwrap().write_all(b"get a\r\n").unwrap();
