@@ -14,9 +14,9 @@ use super::peer_socket::PeerSetup;
 use super::replies::Sent;
 use super::tracking::Tracking;
 use crate::arena::Arena;
-use crate::call::Event;
 use crate::call::batch::Batch;
 use crate::call::words::{split_first, with_words};
+use crate::call::{Event, Random};
 use crate::cluster::Turn;
 use crate::command::{Call, ChannelKind, Command, Control, Error, Question, Together, Value, Verb};
 use crate::engine::{DISK_SLOW, Invalidated};
@@ -428,7 +428,7 @@ impl Context {
             (self.unsampled, self.sampled_ns) = (0, self.ns);
             // Not always the first of a turn: a client that asks in a fixed order would show always the same key.
             // The clock's low bits are mixed, because it may count in even steps.
-            let drawn = (self.ns + took_ns).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+            let drawn = Random(self.ns + took_ns).number();
             self.shard.observer.sample((drawn % limits::TOP_KEYS_SKIP) as u8);
         }
     }
