@@ -27,9 +27,10 @@
 //! | 1 strangers | [`protocol`], [`engine`], [`types`], [`peer`], [`membership`], [`storage`] | sans-io state machines: bytes to commands, commands to replies, words between nodes, who is in the ring, logs and snapshots |
 //! | 2 cluster | [`cluster`] | which nodes hold a key, and what to do while they do not; still pure |
 //! | 3 shard | [`shard`] | what one core owns: items, counters, its part of the cluster; still pure |
-//! | 4 runtime | [`runtime`] | glommio and io_uring: sockets, queues between the cores, clocks |
-//! | 5 node | [`node`] | the control plane: options, start and stop, statistics, the member table, the admin listener |
-//! | 6 embed | `embed` | a node inside a program: the items at this root |
+//! | 4 ordered | `ordered` | the keyspace in strict order: Raft groups with engines of their own; still pure |
+//! | 5 runtime | [`runtime`] | glommio and io_uring: sockets, queues between the cores, clocks |
+//! | 6 node | [`node`] | the control plane: options, start and stop, statistics, the member table, the admin listener |
+//! | 7 embed | `embed` | a node inside a program: the items at this root |
 //!
 //! # The way of a GET
 //!
@@ -105,6 +106,12 @@ pub mod metrics;
 pub mod node;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod observe;
+// Only the simulator sees it, so it may change with any release.
+#[cfg(feature = "planted_faults")]
+#[doc(hidden)]
+pub mod ordered;
+#[cfg(not(feature = "planted_faults"))]
+pub(crate) mod ordered;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod peer;
 pub mod placement;

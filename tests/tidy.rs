@@ -43,6 +43,7 @@ const FLOORS: &[&[&str]] = &[
     &["protocol", "engine", "types", "peer", "membership", "storage"],
     &["cluster"],
     &["shard"],
+    &["ordered"],
     &["runtime"],
     &["node"],
     &["embed"],
@@ -50,7 +51,7 @@ const FLOORS: &[&[&str]] = &[
 /// The floor whose modules are strangers to each other.
 const SIBLINGS: usize = 1;
 /// The highest floor without clocks, sockets and threads.
-const PURE_FLOOR_MAX: usize = 3;
+const PURE_FLOOR_MAX: usize = 4;
 
 /// A source file and where it lies below the root.
 struct Source {

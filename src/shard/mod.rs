@@ -21,6 +21,7 @@ use crate::time::{Monotonic, Timestamp};
 
 mod disk;
 pub(crate) mod loads;
+pub(crate) mod replay;
 #[cfg(feature = "planted_faults")]
 pub mod simulated_loads;
 

@@ -145,6 +145,22 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// Writes the record from its kind on, for a container that keeps lengths of its own.
+    pub(crate) fn to_bytes(self, scratch: &mut Blocks, output: &mut Vec<u8>) {
+        if scratch.capacity() < FIELDS_BYTES_MAX {
+            *scratch = Blocks::with_capacity(FIELDS_BYTES_MAX);
+        }
+        scratch.resize(0);
+        self.encode_fields(scratch);
+        output.extend_from_slice(&scratch[3..]);
+        self.value().each_slice(|slice| output.extend_from_slice(slice));
+    }
+
+    /// The way back from `to_bytes`.
+    pub(crate) fn from_bytes(bytes: &'a [u8]) -> Option<Self> {
+        bytes.split_first().and_then(|(kind, fields)| Self::decode(*kind, Fields(fields)))
+    }
+
     /// `None` for an unknown kind, and for fields that no writer gives.
     ///
     /// Inlined with all its parts, so that a record is built in place: 30 ns instead of 70.

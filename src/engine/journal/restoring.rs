@@ -52,6 +52,11 @@ impl Engine {
         entries
     }
 
+    /// Records are restored at this moment from now on.
+    pub(crate) fn set_time(&mut self, now: Timestamp) {
+        self.advance(now);
+    }
+
     /// Whether a clock can have given this version.
     pub(crate) fn is_possible(version: Version) -> bool {
         version < VERSION_END

@@ -419,7 +419,7 @@ fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'
 
 /// Whether an engine can have written this.
 #[inline]
-fn is_sound(replica: &Replica<'_>) -> bool {
+pub(in crate::shard) fn is_sound(replica: &Replica<'_>) -> bool {
     let is_bare = || replica.value.is_empty() && replica.typing == Typing::default();
     Engine::is_possible(replica.version) && replica.typing.early_ms < 1000 && (!replica.tombstone || is_bare())
 }

@@ -19,8 +19,8 @@ use crate::storage::{Ask, Fault, Log, Position, Record, Syncing, Trouble};
 use crate::time::{Monotonic, Timestamp};
 
 mod duplicates;
-mod loader;
-mod records;
+pub(super) mod loader;
+pub(super) mod records;
 mod saver;
 
 use duplicates::Duplicates;

@@ -8,9 +8,9 @@ use crate::time::Timestamp;
 use crate::version::Version;
 
 /// The parts of a structure follow. The note's bytes are the key, and its version names the copy.
-pub(super) const BEGIN: u8 = 0;
+pub(in crate::shard) const BEGIN: u8 = 0;
 /// A record was deleted with the note's version. Its bytes are the key of the record's tombstone.
-pub(super) const COVER: u8 = 5;
+pub(in crate::shard) const COVER: u8 = 5;
 /// Bytes of the cluster.
 pub(super) const RING: u8 = 64;
 /// A write that its upstream lacks.
@@ -19,7 +19,7 @@ pub(super) const UNSAVED: u8 = 65;
 pub(super) const NO_FLUSH: Timestamp = Timestamp { unix_ms: 0 };
 
 #[inline(always)]
-pub(super) fn record(noted: Noted<'_>) -> Record<'_> {
+pub(in crate::shard) fn record(noted: Noted<'_>) -> Record<'_> {
     match noted {
         Noted::Item(replica, uses) => Record::Item { replica, uses },
         Noted::Begin { key, copy } => Record::Note { topic: BEGIN, version: copy, bytes: key },

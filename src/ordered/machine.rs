@@ -1,0 +1,208 @@
+//! The state of one group: items, sessions and time. The leader executes and writes the results down; followers apply them.
+//!
+//! ```text
+//!   entry = | time 8 | version clock 8 | (kind 1 | sized) .. |             a snapshot is the entry that makes all from nothing
+//!
+//!   1 RECORD   a record of `storage`          3 FORGET   origin 8
+//!   2 RECEIPT  origin 8 | floor 8 | number 8 | answer         4 OPEN     the group has had all its voters
+//! ```
+//!
+//! A follower's engine knows only the time of the last entry, so it removes nothing by its own clock. When the leader's engine comes upon
+//! an item that has ended, an entry must carry the time before an answer shows that: else a later leader with a slower clock would bring
+//! the item back.
+//!
+//! Lives here: entries and their effect. Not here: what a request does (`request`), when an entry is proposed (`leading`).
+
+use super::codec::{Put, sized};
+use super::sessions::{Receipt, Session, Sessions};
+use super::wire::Request;
+use crate::engine::{Engine, Entries, Gate};
+use crate::peer::frame::{FrameError, Reader};
+use crate::shard::replay::{self, Replay};
+use crate::storage::{Blocks, Record};
+use crate::time::{Monotonic, Timestamp};
+use crate::version::Version;
+
+pub(super) struct Machine {
+    pub engine: Engine,
+    pub sessions: Sessions,
+    /// That of the last entry; on the leader, that of its last execution.
+    pub now: Timestamp,
+    /// The group takes requests.
+    pub is_open: bool,
+    /// The leader's next entry.
+    entry: Vec<u8>,
+    /// Items that had ended when the last entry was closed.
+    expired_count: u64,
+    /// The next entry is needed for its time.
+    needs_time: bool,
+    scratch: Blocks,
+}
+
+impl Machine {
+    pub fn new(engine: Engine) -> Self {
+        let (sessions, now, entry, scratch) = Default::default();
+        Self { engine, sessions, now, is_open: false, entry, expired_count: 0, needs_time: false, scratch }
+    }
+
+    /// Applies an entry at the time of the one before: no key that it changes has ended then.
+    ///
+    /// # Errors
+    /// It does not fit this state, which is useless now.
+    pub fn apply(&mut self, entry: &[u8]) -> Result<(), FrameError> {
+        if entry.is_empty() {
+            return Ok(());
+        }
+        let (reader, mut replay) = (&mut Reader(entry), Replay::default());
+        let (time, clock) = (Timestamp { unix_ms: reader.u64()? }, Version::from_bits(reader.u64()?));
+        if !Engine::is_possible(clock) || time.unix_ms / 1000 > u32::MAX.into() {
+            return Err(FrameError("a time that no clock shows"));
+        }
+        let now = if self.now == Timestamp::default() { time } else { self.now };
+        while !reader.0.is_empty() {
+            let (kind, part) = (reader.u8()?, &mut Reader(sized(reader)?));
+            match kind {
+                RECORD => {
+                    let record = Record::from_bytes(part.0).ok_or(FrameError("a record of a later release"))?;
+                    replay.take(&mut self.engine, &record, now).map_err(FrameError)?;
+                }
+                RECEIPT => {
+                    let session = self.sessions.entry(part.u64()?).or_default();
+                    let (floor, number) = (part.u64()?, part.u64()?);
+                    session.is_logged = true;
+                    session.insert(Receipt { number, answer: part.0.into(), unlogged: None });
+                    session.raise_floor(floor);
+                }
+                FORGET => _ = self.sessions.remove(&part.u64()?),
+                OPEN => self.is_open = true,
+                _ => return Err(FrameError("an entry of a later release")),
+            }
+        }
+        self.engine.observe(clock);
+        self.now = self.now.max(time);
+        Ok(())
+    }
+
+    pub fn snapshot(&mut self) -> Vec<u8> {
+        let mut output = Vec::with_capacity(self.engine.live_bytes() as usize);
+        output.put_u64s(&[self.now.unix_ms, self.engine.clock().bits()]);
+        replay::walk(&mut self.engine, self.now, |record| put_record(&record, &mut self.scratch, &mut output));
+        for (origin, session) in self.sessions.iter().filter(|(_, session)| session.is_logged) {
+            // Number 0 is below every floor: this one only tells the floor.
+            put_receipt((*origin, session.floor, 0), &[], &mut output);
+            session
+                .logged()
+                .for_each(|receipt| put_receipt((*origin, session.floor, receipt.number), &receipt.answer, &mut output));
+        }
+        if self.is_open {
+            put_part(OPEN, &mut output, |_| {});
+        }
+        output.shrink_to_fit();
+        output
+    }
+
+    /// Writes changes down from now on.
+    pub fn lead(&mut self, at: Monotonic) {
+        self.engine.open_journal(Entries::default());
+        self.engine.drain_journal(self.now, |_| {});
+        self.expired_count = self.engine.statistics().expired;
+        self.sessions.values_mut().for_each(|session| session.heard_at = at);
+    }
+
+    /// Follows again. All that it has executed must be committed.
+    pub fn follow(&mut self) {
+        self.engine.close_journal();
+        self.sessions.retain(|_, session| session.is_logged);
+        self.sessions.values_mut().for_each(Session::step_down);
+    }
+
+    /// The leader's time never goes back.
+    pub fn advance(&mut self, now: Timestamp) {
+        self.now = self.now.max(now);
+    }
+
+    /// An answer depends on the time in a way that the engine does not count, as that of a walk over keys.
+    pub fn note_time(&mut self) {
+        self.needs_time = true;
+    }
+
+    /// Moves the engine's changes into the next entry. Returns whether there were any.
+    pub fn note_changes(&mut self) -> bool {
+        let Self { engine, entry, scratch, now, .. } = self;
+        let count = replay::drain(engine, *now, |record| put_record(&record, scratch, entry));
+        engine.set_gate(Gate::Open);
+        count > 0
+    }
+
+    /// Keeps the answer to a request that was just executed. `is_shared`: followers keep it too.
+    pub fn keep(&mut self, &Request { origin, number, client, .. }: &Request<'_>, answer: Box<[u8]>, is_shared: bool) {
+        let session = self.sessions.entry(origin).or_default();
+        if is_shared {
+            let floor = session.floor;
+            session
+                .log_unlogged(client, |earlier| put_receipt((origin, floor, earlier.number), &earlier.answer, &mut self.entry));
+            put_receipt((origin, floor, number), &answer, &mut self.entry);
+            session.is_logged = true;
+        }
+        session.insert(Receipt { number, answer, unlogged: (!is_shared).then_some(client) });
+    }
+
+    /// Ends the sessions that were last used before this moment.
+    pub fn forget_sessions(&mut self, before: Monotonic) {
+        self.sessions.retain(|origin, session| {
+            if session.heard_at < before && session.is_logged {
+                put_part(FORGET, &mut self.entry, |output| output.put_u64s(&[*origin]));
+            }
+            session.heard_at >= before
+        });
+    }
+
+    pub fn open(&mut self) {
+        if !std::mem::replace(&mut self.is_open, true) {
+            put_part(OPEN, &mut self.entry, |_| {});
+        }
+    }
+
+    /// Length of the next entry so far.
+    pub fn unproposed_bytes(&self) -> usize {
+        self.entry.len()
+    }
+
+    /// Whether an answer may show that an item has ended, though no entry does.
+    pub fn has_unproposed_time(&self) -> bool {
+        self.needs_time || self.engine.statistics().expired != self.expired_count
+    }
+
+    /// Ends the next entry.
+    pub fn close_entry(&mut self) -> Vec<u8> {
+        (self.expired_count, self.needs_time) = (self.engine.statistics().expired, false);
+        let mut entry = Vec::with_capacity(16 + self.entry.len());
+        entry.put_u64s(&[self.now.unix_ms, self.engine.clock().bits()]);
+        entry.append(&mut self.entry);
+        self.entry.shrink_to(KEPT_BYTES_MAX);
+        entry
+    }
+}
+
+fn put_part(kind: u8, output: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    output.push(kind);
+    output.put_with_length(write);
+}
+
+fn put_record(record: &Record<'_>, scratch: &mut Blocks, output: &mut Vec<u8>) {
+    put_part(RECORD, output, |output| record.to_bytes(scratch, output));
+}
+
+fn put_receipt((origin, floor, number): (u64, u64, u64), answer: &[u8], output: &mut Vec<u8>) {
+    put_part(RECEIPT, output, |output| {
+        output.put_u64s(&[origin, floor, number]);
+        output.extend_from_slice(answer);
+    });
+}
+
+const RECORD: u8 = 1;
+const RECEIPT: u8 = 2;
+const FORGET: u8 = 3;
+const OPEN: u8 = 4;
+/// Memory that is kept for the next entry, in bytes.
+const KEPT_BYTES_MAX: usize = 32 << 10;

@@ -1,0 +1,52 @@
+//! The memory that the engines of all groups share.
+//!
+//! A follower must take whatever is committed, so the arena refuses nothing: its limit lies above the need while engines work, and below it
+//! while they tidy up. The bound is kept by leaders, which refuse to add data while a host of their group is full.
+//!
+//! Lives here: the arena, its two limits, and when a node is full. Not here: who refuses (`request`), how an engine compacts (`engine`).
+
+use std::sync::Arc;
+
+use super::GROUPS_COUNT;
+use crate::arena::Arena;
+use crate::limits;
+
+pub(super) struct Memory {
+    pub arena: Arc<Arena>,
+    /// `--ordered_memory`.
+    pub room_bytes: usize,
+    /// Of the items of all groups, at the last tick.
+    pub live_bytes: usize,
+}
+
+impl Memory {
+    pub fn new(room_bytes: usize) -> std::io::Result<Self> {
+        let arena = Arena::new(2 * room_bytes + OPEN_BYTES, 16 * (room_bytes + OPEN_BYTES), GROUPS_COUNT.into())?;
+        Ok(Self { arena, room_bytes, live_bytes: 0 })
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.live_bytes >= self.room_bytes / 5 * 4
+    }
+
+    /// Makes sure that so many bytes of requests or records find room, in whatever form they are kept.
+    pub fn reserve(&self, bytes: usize) {
+        let needed_bytes = self.arena.used_bytes() + GROWTH_FACTOR * bytes + OPEN_BYTES;
+        if needed_bytes > self.arena.limit_bytes() {
+            self.arena.set_limit(needed_bytes.min(self.arena.ceiling_bytes()));
+        }
+    }
+
+    /// Runs the upkeep of the engines under the lower limit. `tidy` returns their live bytes.
+    pub fn tidy(&mut self, tidy: impl FnOnce() -> usize) {
+        let tight_bytes = self.room_bytes.max(self.live_bytes / 4 * 5) + OPEN_BYTES;
+        self.arena.set_limit(tight_bytes);
+        self.live_bytes = tidy();
+        self.arena.set_limit(tight_bytes + self.room_bytes);
+    }
+}
+
+/// Three open segments for each engine.
+const OPEN_BYTES: usize = 3 * GROUPS_COUNT as usize * limits::SEGMENT_BYTES_MIN;
+/// A structure in memory is at most so many times as long as its records.
+const GROWTH_FACTOR: usize = 8;

@@ -1,0 +1,339 @@
+//! The keyspace in strict order: 64 Raft groups, each with an engine of its own. Pure: no I/O, no clock.
+//!
+//! ```text
+//!   client --submit--> outstanding --Request--> leader: execute --> entry --> disk ------+
+//!                           ^                                         '-----> followers -+--> a majority has it
+//!   client <--answers-------+------------------Answer------------------------------------'
+//! ```
+//!
+//! Only the leader executes. The log carries the results, so time, random numbers and a later release cannot make two copies differ.
+//!
+//! A turn of the owner: `set_time`; any of `submit`, `handle_*` and `tick`; `flush`; then it takes `outputs`, `poll_save` and `answers`.
+//!
+//! Lives here: this door. In reading order: `places`, `outstanding`, `request`, `leading`, `machine`, `sessions`, `group`, `store`, `voters`,
+//! `peers`, `host`, `wire`, `codec`, `bulk`, `saves`, `memory`, `status`. Not here: the thread, its sockets and its files (`runtime`).
+//! Raft is that of TiKV (raft-rs); Ongaro's dissertation describes it.
+
+mod bulk;
+mod codec;
+mod group;
+mod host;
+mod leading;
+mod machine;
+mod memory;
+mod mistakes;
+mod outstanding;
+mod peers;
+mod places;
+mod request;
+mod saves;
+mod sessions;
+mod status;
+mod store;
+mod voters;
+mod wire;
+
+pub use self::group::TICK_MS;
+use self::group::{Group, Lineage, Replica};
+use self::host::Host;
+pub use self::host::Options;
+pub use self::mistakes::Mistake;
+use self::outstanding::Outstanding;
+pub use self::outstanding::{Answers, Client, Wishes};
+use self::places::groups_in;
+pub use self::places::{GROUPS_COUNT, Node, Places, group_of};
+pub use self::request::write_command;
+pub use self::saves::{Restored, Save};
+pub use self::status::{CopyStatus, GroupStatus, Status};
+use self::wire::{Beacon, Message};
+use crate::peer::frame::FrameError;
+use crate::time::{Monotonic, Timestamp};
+
+/// One node's part of the keyspace.
+pub struct Keyspace {
+    host: Host,
+    groups: Vec<Group>,
+    outstanding: Outstanding,
+    /// Groups to which something has happened in this turn.
+    touched: u64,
+    /// Groups that this node leads, and that lie on their hosts.
+    settled: u64,
+    /// The last beacon, and when the next one is due.
+    beacon: (Beacon, Monotonic),
+    ticks_count: u64,
+    is_halted: bool,
+    /// The messages to this node that are being handled.
+    own_input: Vec<u8>,
+}
+
+impl Keyspace {
+    /// With the replicas that a start has read. It founds and moves nothing before `set_places`.
+    ///
+    /// # Errors
+    /// The memory cannot be mapped.
+    pub fn new(options: Options, Restored(mut restored): Restored, now: Timestamp, at: Monotonic) -> std::io::Result<Self> {
+        let (memory, (places, bulk, saves, scratch)) = (memory::Memory::new(options.memory_bytes)?, Default::default());
+        let mut host =
+            Host { options, now, at, places, peers: peers::Peers::new(), bulk, saves, memory, is_stopping: false, scratch };
+        host.saves.has_disk = host.options.has_disk;
+        host.peers.handle_link(host.options.node, true, at);
+        let count = host.options.groups_count;
+        Ok(Self {
+            groups: (0..count).map(|number| Group::new(number, restored.remove(&number).unwrap_or_default(), &host)).collect(),
+            outstanding: Outstanding::new(count),
+            host,
+            touched: u64::MAX,
+            settled: 0,
+            beacon: Default::default(),
+            ticks_count: 0,
+            is_halted: false,
+            own_input: Vec::new(),
+        })
+    }
+
+    /// A turn begins. `at` never goes back.
+    pub fn set_time(&mut self, now: Timestamp, at: Monotonic) {
+        (self.host.now, self.host.at) = (now, at);
+    }
+
+    /// The member table has changed.
+    pub fn set_places(&mut self, places: Places) {
+        (self.host.places, self.settled) = (places, 0);
+    }
+
+    /// Takes a request for a group, with a body of `write_command`. Exactly one answer follows, within 5 s.
+    pub fn submit(&mut self, client: Client, group: u8, body: &[u8], wishes: Wishes) {
+        let (host, replica) = (&mut self.host, &mut self.groups[usize::from(group)]);
+        if wishes.may_be_stale
+            && replica.machine.is_open
+            && replica.is_certain(host)
+            && !self.outstanding.has_from(group, client)
+            && request::may_be_stale(&mut replica.machine, body, host.now)
+        {
+            let answer = request::execute(&mut replica.machine, body, false, &mut host.scratch);
+            return self.outstanding.answers.push(client, &answer);
+        }
+        self.outstanding.push(group, client, body, wishes.is_hasty, host.at);
+    }
+
+    /// Bytes of the requests that have no answer yet.
+    pub fn outstanding_bytes(&self) -> usize {
+        self.outstanding.bytes
+    }
+
+    /// The link to another node was made or lost. Both nodes must hear of a new link before its first byte.
+    pub fn handle_link(&mut self, node: Node, is_up: bool) {
+        if node != self.host.options.node {
+            self.outstanding.rewind(self.host.peers.handle_link(node, is_up, self.host.at));
+            self.host.bulk.handle_link(node);
+            // The first message on a link tells which voter is behind it.
+            self.host.peers.send(node, 0, &Message::Beacon(self.beacon_now()));
+        }
+    }
+
+    /// Handles the whole messages at the front of a link's bytes, and returns their length.
+    ///
+    /// # Errors
+    /// A message cannot be read: the link must end.
+    pub fn handle_bytes(&mut self, node: Node, bytes: &[u8]) -> Result<usize, FrameError> {
+        let mut rest = bytes;
+        while let Some((length, behind)) = rest.split_first_chunk()
+            && let Some((message, behind)) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)
+        {
+            match Message::read(message)? {
+                Some((_, Message::Piece { is_last, bytes })) => {
+                    self.host.peers.send(node, 0, &Message::PieceTaken);
+                    if let Some(whole) = self.host.bulk.handle_piece(node, bytes, is_last)? {
+                        Message::read(&whole)?.into_iter().for_each(|(group, message)| self.handle(node, group, message));
+                    }
+                }
+                Some((group, message)) => self.handle(node, group, message),
+                None => {}
+            }
+            rest = behind;
+        }
+        Ok(bytes.len() - rest.len())
+    }
+
+    fn handle(&mut self, node: Node, number: u8, message: Message<'_>) {
+        let Self { host, groups, outstanding, .. } = self;
+        let Some(group) = groups.get_mut(usize::from(number)) else { return };
+        match message {
+            Message::Beacon(beacon) => return outstanding.rewind(host.peers.handle_beacon(node, beacon, host.at)),
+            Message::Answer { origin, number, answer } if origin == host.options.origin => {
+                return outstanding.handle_answer(group.number, number, answer, host.at);
+            }
+            Message::Again => return outstanding.handle_again(number),
+            _ if self.is_halted => return,
+            Message::Raft(lineage, message) => group.handle_raft(node, lineage, message, host),
+            Message::Request(request) => group.handle_request(node, &request, host),
+            Message::Done { origin, floor } if group.serves() => {
+                group.machine.sessions.get_mut(&origin).into_iter().for_each(|session| session.raise_floor(floor));
+            }
+            Message::Stray { voter } => group.handle_stray(node, voter, host),
+            Message::Evicted { lineage, term, index } => group.handle_evicted(lineage, (term, index), host),
+            // It is added again, and begins from nothing.
+            Message::Emptied { voter } if group.members.learners.contains(&voter) => {
+                group.change(raft::eraftpb::ConfChangeType::RemoveNode, voter);
+            }
+            Message::PieceTaken => host.bulk.handle_taken(node, &mut host.peers),
+            _ => {}
+        }
+        self.touched |= 1 << number;
+    }
+
+    /// All saves through this number are durable.
+    pub fn handle_saved(&mut self, number: u64) {
+        self.host.saves.handle_durable(number);
+        self.touched = u64::MAX;
+    }
+
+    /// Each `TICK_MS`. Ticks that a pause has swallowed are not made up for.
+    pub fn tick(&mut self) {
+        let Self { host, groups, .. } = self;
+        self.outstanding.tick(host);
+        if self.is_halted {
+            return;
+        }
+        (self.ticks_count, self.touched, self.settled) = (self.ticks_count + 1, u64::MAX, 0);
+        let mut budget = voters::Budget { moves: MOVES_MAX, transfers: usize::from(self.ticks_count % TRANSFER_TICKS == 0) };
+        for group in groups.iter_mut() {
+            group.tick(host);
+            voters::found_if_new(group, host);
+            self.settled |= u64::from(voters::steer(group, &mut budget, host)) << group.number;
+            host.peers.founded |= u64::from(group.machine.is_open || group.floor > 0) << group.number;
+        }
+        let (now, is_mistaken) = (host.now, host.has(Mistake::FollowerExpires));
+        host.memory.tidy(|| groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
+    }
+
+    /// Ends a turn.
+    pub fn flush(&mut self) {
+        loop {
+            self.outstanding.send(&mut self.host);
+            self.take_own_input();
+            for (group, voter, has_arrived) in std::mem::take(&mut self.host.bulk.ended) {
+                self.groups[usize::from(group)].handle_snapshot_end(voter, has_arrived);
+            }
+            let count = self.host.options.groups_count;
+            for group in groups_in(std::mem::take(&mut self.touched)).take_while(|group| *group < count) {
+                self.groups[usize::from(group)].flush(&mut self.host);
+                self.review_beacon_of(group);
+            }
+            if self.host.at >= self.beacon.1 {
+                self.beacon = (self.beacon_now(), self.host.at + BEACON_MS);
+                self.host.peers.send_to_all(&Message::Beacon(self.beacon.0));
+            }
+            if !self.take_own_input() {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether there was any.
+    fn take_own_input(&mut self) -> bool {
+        let (me, mut input) = (self.host.options.node, std::mem::take(&mut self.own_input));
+        self.host.peers.output(me).into_iter().for_each(|output| std::mem::swap(output, &mut input));
+        let has_any = self.handle_bytes(me, &input).is_ok_and(|length| length > 0);
+        input.clear();
+        input.shrink_to(OWN_INPUT_KEPT_BYTES_MAX);
+        self.own_input = input;
+        has_any
+    }
+
+    /// Origins hear at once when a group begins or ceases to serve here.
+    fn review_beacon_of(&mut self, group: u8) {
+        if self.groups[usize::from(group)].serves() != (self.beacon.0.served >> group & 1 != 0) {
+            self.beacon.1 = Monotonic::LONG_AGO;
+        }
+    }
+
+    fn beacon_now(&self) -> Beacon {
+        let mask = |has: fn(&Group) -> bool| self.groups.iter().map(|group| u64::from(has(group)) << group.number).sum::<u64>();
+        let (host, served) = (&self.host, mask(Group::serves));
+        Beacon {
+            voter: host.options.voter,
+            places: host.places.digest,
+            held: mask(Group::is_held),
+            founded: host.peers.founded,
+            served,
+            settled: self.settled & served,
+            is_full: host.memory.is_full(),
+            is_stopping: host.is_stopping,
+            is_halted: self.is_halted,
+        }
+    }
+
+    /// The bytes for each link. The owner takes them out.
+    pub fn outputs(&mut self) -> impl Iterator<Item = (Node, &mut Vec<u8>)> {
+        self.host.peers.outputs().filter(|(_, bytes)| !bytes.is_empty())
+    }
+
+    /// The answers for this node's clients.
+    pub fn answers(&mut self) -> &mut Answers {
+        &mut self.outstanding.answers
+    }
+
+    /// The next bytes for the disk. `handle_saved` follows.
+    pub fn poll_save(&mut self) -> Option<Save> {
+        self.host.saves.poll()
+    }
+
+    /// Puts all of a group into the next save, so that the disk may drop its earlier ones. Behind `flush`.
+    pub fn save_anew(&mut self, group: u8) {
+        self.groups.get(usize::from(group)).into_iter().for_each(|group| group.save_base(&mut self.host));
+    }
+
+    /// The disk has failed: this node hosts nothing any more, and still passes requests on.
+    pub fn halt(&mut self) {
+        (self.is_halted, self.host.saves, self.beacon.1) = (true, Default::default(), Monotonic::LONG_AGO);
+        self.groups.iter_mut().for_each(|group| *group = Group::new(group.number, Replica::default(), &self.host));
+    }
+
+    /// The node is about to stop: its leads go to others from now on.
+    pub fn hand_over(&mut self) {
+        (self.host.is_stopping, self.beacon.1) = (true, Monotonic::LONG_AGO);
+    }
+
+    /// Whether a stop now would interrupt nobody: no request waits, and no group is led here that has another voter.
+    pub fn has_handed_over(&self) -> bool {
+        self.outstanding.is_empty()
+            && self.groups.iter().all(|group| group.leading.is_none() || group.members.voters.len() == 1)
+    }
+
+    /// Begins a group anew from this node's copy, or from nothing, after it has lost its majority for good.
+    /// `recoveries` must exceed that of every copy. Confirmed writes that this copy lacks are lost.
+    pub fn recover(&mut self, group: u8, recoveries: u16) {
+        if let Some(group) = self.groups.get_mut(usize::from(group)).filter(|_| !self.is_halted) {
+            group.found(Lineage::new(recoveries, self.host.now, self.host.options.voter), &mut self.host);
+            self.touched |= 1 << group.number;
+        }
+    }
+
+    /// The figures now. O(groups).
+    pub fn status(&self) -> Status {
+        Status {
+            groups: self.groups.iter().map(|group| status::of_group(group, &self.host)).collect(),
+            live_bytes: self.host.memory.live_bytes,
+            room_bytes: self.host.memory.room_bytes,
+            failed_count: self.outstanding.failed_count,
+            is_halted: self.is_halted,
+        }
+    }
+
+    /// The engine of a group and its time, while it has exactly the entries that were applied.
+    #[cfg(feature = "planted_faults")]
+    pub fn certain_engine(&mut self, group: u8) -> Option<(&mut crate::engine::Engine, Timestamp)> {
+        let group = self.groups.get_mut(usize::from(group)).filter(|group| group.is_held() && group.is_certain(&self.host))?;
+        Some((&mut group.machine.engine, group.machine.now))
+    }
+}
+
+/// Time between two beacons, in milliseconds.
+const BEACON_MS: u64 = 100;
+/// Groups that one leader sends to new hosts at a time.
+const MOVES_MAX: usize = 2;
+/// Ticks between two groups that a node gives back to their first hosts.
+const TRANSFER_TICKS: u64 = 4;
+/// Memory that is kept for the messages to this node, in bytes.
+const OWN_INPUT_KEPT_BYTES_MAX: usize = 256 << 10;

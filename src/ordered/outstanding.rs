@@ -1,0 +1,215 @@
+//! The requests of this node's clients that have no answer yet: a queue for each group.
+//!
+//! ```text
+//!   floor --> | sent | sent | sent | not yet | not yet |        a new leader, or a new link, gets all of them again, from the first
+//! ```
+//!
+//! So the requests of one connection to one group keep their order, and none takes effect twice (`sessions`).
+//!
+//! Lives here: numbers, repetition and patience. Not here: bodies (`request`), who leads (`peers`).
+
+use std::collections::VecDeque;
+
+use super::host::Host;
+use super::places::groups_in;
+use super::request;
+use super::wire::{Message, Request};
+use crate::routing::{ShardId, Ticket};
+use crate::time::Monotonic;
+
+/// Where an answer goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Client {
+    /// The core of the connection.
+    pub core: ShardId,
+    /// The place of the answer there.
+    pub ticket: Ticket,
+}
+
+impl Client {
+    /// Equal for the requests of one connection.
+    fn tag(self) -> u32 {
+        u32::from(self.core.0) << 22 ^ self.ticket.connection
+    }
+}
+
+/// What a client is content with. The default is the strict order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Wishes {
+    /// A read may be answered from this node's copy, however old it is.
+    pub may_be_stale: bool,
+    /// A write is answered when the leader has executed it, before a majority has it.
+    pub is_hasty: bool,
+}
+
+/// Answers for clients, one behind the other.
+#[derive(Default)]
+pub struct Answers {
+    clients: Vec<(Client, usize)>,
+    bytes: Vec<u8>,
+}
+
+impl Answers {
+    pub(super) fn push(&mut self, client: Client, answer: &[u8]) {
+        self.clients.push((client, answer.len()));
+        self.bytes.extend_from_slice(answer);
+    }
+
+    /// Hands all of them over, in their order.
+    pub fn drain(&mut self, mut take: impl FnMut(Client, &[u8])) {
+        let mut rest = &self.bytes[..];
+        for (client, length) in self.clients.drain(..) {
+            take(client, rest.split_off(..length).unwrap_or_default());
+        }
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES_MAX);
+    }
+}
+
+pub(super) struct Outstanding {
+    queues: Vec<Queue>,
+    /// Groups whose queue may have something to send.
+    unsent: u64,
+    /// Of all bodies.
+    pub bytes: usize,
+    pub answers: Answers,
+    /// Requests that were given up since the start.
+    pub failed_count: u64,
+}
+
+#[derive(Default)]
+struct Queue {
+    asked: VecDeque<Asked>,
+    /// Requests that have left the queue: the first one has the next number.
+    done_count: u64,
+    /// The floor that the leader has heard.
+    told_floor: u64,
+    sent_count: usize,
+    sent_bytes: usize,
+    /// When all is sent again, unless an answer comes first.
+    repeat_at: Monotonic,
+}
+
+struct Asked {
+    client: Client,
+    body: Box<[u8]>,
+    is_hasty: bool,
+    deadline: Monotonic,
+    was_sent: bool,
+}
+
+impl Outstanding {
+    pub fn new(groups_count: u8) -> Self {
+        let queues = (0..groups_count).map(|_| Queue { told_floor: 1, ..Queue::default() }).collect();
+        Self { queues, unsent: 0, bytes: 0, answers: Answers::default(), failed_count: 0 }
+    }
+
+    pub fn push(&mut self, group: u8, client: Client, body: &[u8], is_hasty: bool, at: Monotonic) {
+        let asked = Asked { client, body: body.into(), is_hasty, deadline: at + PATIENCE_MS, was_sent: false };
+        self.queues[usize::from(group)].asked.push_back(asked);
+        self.bytes += body.len();
+        self.unsent |= 1 << group;
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// Whether a connection waits for an answer of this group.
+    pub fn has_from(&self, group: u8, client: Client) -> bool {
+        self.queues[usize::from(group)].asked.iter().any(|asked| asked.client.tag() == client.tag())
+    }
+
+    /// Takes the answer to the first request. Any other one has come twice, or comes again.
+    pub fn handle_answer(&mut self, group: u8, number: u64, answer: &[u8], at: Monotonic) {
+        let queue = &mut self.queues[usize::from(group)];
+        if number == queue.done_count + 1 {
+            queue.repeat_at = at + REPEAT_MS;
+            self.pop(group).into_iter().for_each(|asked| self.answers.push(asked.client, answer));
+        }
+    }
+
+    /// The leader has passed over requests.
+    pub fn handle_again(&mut self, group: u8) {
+        self.queues[usize::from(group)].repeat_at = Monotonic::LONG_AGO;
+    }
+
+    fn pop(&mut self, group: u8) -> Option<Asked> {
+        let queue = &mut self.queues[usize::from(group)];
+        let asked = queue.asked.pop_front()?;
+        queue.done_count += 1;
+        if queue.sent_count > 0 {
+            queue.sent_count -= 1;
+            queue.sent_bytes -= asked.body.len();
+        }
+        self.bytes -= asked.body.len();
+        self.unsent |= u64::from(queue.sent_count < queue.asked.len()) << group;
+        Some(asked)
+    }
+
+    /// These groups get all their requests again.
+    pub fn rewind(&mut self, groups: u64) {
+        for group in groups_in(groups) {
+            if let Some(queue) = self.queues.get_mut(usize::from(group)) {
+                (queue.sent_count, queue.sent_bytes) = (0, 0);
+                self.unsent |= 1 << group;
+            }
+        }
+    }
+
+    pub fn send(&mut self, host: &mut Host) {
+        for group in groups_in(std::mem::take(&mut self.unsent)) {
+            self.give_up_overdue(group, host);
+            let (queue, Some(leader)) = (&mut self.queues[usize::from(group)], host.peers.leader(group)) else { continue };
+            let (origin, floor) = (host.options.origin, queue.done_count + 1);
+            if queue.sent_count == 0 {
+                queue.repeat_at = host.at + REPEAT_MS;
+            }
+            while queue.sent_bytes < WINDOW_BYTES
+                && let Some(Asked { client, body, is_hasty, was_sent, .. }) = queue.asked.get_mut(queue.sent_count)
+            {
+                let number = floor + queue.sent_count as u64;
+                let request = Request { origin, number, floor, client: client.tag(), is_hasty: *is_hasty, body };
+                *was_sent |= host.peers.send(leader, group, &Message::Request(request));
+                (queue.sent_count, queue.sent_bytes, queue.told_floor) =
+                    (queue.sent_count + 1, queue.sent_bytes + body.len(), floor);
+            }
+        }
+    }
+
+    pub fn tick(&mut self, host: &mut Host) {
+        for group in 0..self.queues.len() as u8 {
+            self.give_up_overdue(group, host);
+            let queue = &mut self.queues[usize::from(group)];
+            let floor = queue.done_count + 1;
+            if queue.told_floor < floor
+                && let Some(leader) = host.peers.leader(group)
+            {
+                queue.told_floor = floor;
+                host.peers.send(leader, group, &Message::Done { origin: host.options.origin, floor });
+            }
+            if queue.sent_count > 0 && queue.repeat_at <= host.at {
+                self.rewind(1 << group);
+            }
+        }
+    }
+
+    /// Also before each sending: a process that has stood still must not repeat a request whose session has ended.
+    fn give_up_overdue(&mut self, group: u8, host: &mut Host) {
+        while self.queues[usize::from(group)].asked.front().is_some_and(|asked| asked.deadline <= host.at)
+            && let Some(Asked { client, body, was_sent, .. }) = self.pop(group)
+        {
+            self.failed_count += 1;
+            self.answers.push(client, &request::give_up(&body, was_sent, &mut host.scratch));
+        }
+    }
+}
+
+/// How long a request waits for a majority, in milliseconds.
+const PATIENCE_MS: u64 = 5000;
+/// Silence of a leader after which its requests are sent again, in milliseconds.
+const REPEAT_MS: u64 = 1000;
+/// Bodies that one group's leader gets before it answers, in bytes: heartbeats share the link with them.
+const WINDOW_BYTES: usize = 512 << 10;
+/// Memory that is kept for the next answers, in bytes.
+const KEPT_BYTES_MAX: usize = 256 << 10;

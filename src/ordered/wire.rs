@@ -1,0 +1,234 @@
+//! What the ordered keyspaces of two nodes say to each other. A link carries these messages in order, or breaks.
+//!
+//! ```text
+//!   message = | length 4 | kind 1 | group 1 | fields of the kind |
+//! ```
+//!
+//! A reader passes over kinds that it does not know, and over bytes behind the fields that it knows.
+//!
+//! Lives here: the messages and their bytes. Not here: entries and snapshots (`codec`), the body of a request (`request`), sockets (`runtime`).
+
+use bytes::Bytes;
+use raft::eraftpb::{self, MessageType};
+
+use super::codec::{self, Put, position, sized};
+use super::group::Lineage;
+use crate::peer::frame::{FrameError, Reader};
+
+/// One message. The number of its group travels beside it.
+pub(super) enum Message<'a> {
+    Beacon(Beacon),
+    Raft(Lineage, eraftpb::Message),
+    Request(Request<'a>),
+    Answer {
+        origin: u64,
+        number: u64,
+        answer: &'a [u8],
+    },
+    /// The leader has passed over requests: they are to be sent again.
+    Again,
+    /// The origin has the answers below `floor`.
+    Done {
+        origin: u64,
+        floor: u64,
+    },
+    /// This replica hears no leader, and asks whether it still belongs to the group.
+    Stray {
+        voter: u64,
+    },
+    /// It does not, as of this term and index.
+    Evicted {
+        lineage: Lineage,
+        term: u64,
+        index: u64,
+    },
+    /// This learner has dropped entries that it has confirmed.
+    Emptied {
+        voter: u64,
+    },
+    /// A part of a long message: see `bulk`.
+    Piece {
+        is_last: bool,
+        bytes: &'a [u8],
+    },
+    PieceTaken,
+}
+
+/// What a node tells all others ten times a second, and at every change. A mask has a bit for each group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Beacon {
+    pub voter: u64,
+    /// The digest of its `Places`.
+    pub places: u64,
+    pub held: u64,
+    /// Groups of which it knows that they have served.
+    pub founded: u64,
+    /// Groups that it leads, and for which it takes requests.
+    pub served: u64,
+    /// Those of them that lie on their hosts.
+    pub settled: u64,
+    /// It takes no more data.
+    pub is_full: bool,
+    /// It should not lead.
+    pub is_stopping: bool,
+    /// Its disk has failed: it hosts nothing.
+    pub is_halted: bool,
+}
+
+/// A request on its way to the leader.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    /// Names one life of the node that asks.
+    pub origin: u64,
+    /// Counts the origin's requests to this group, from 1.
+    pub number: u64,
+    /// The origin waits for no request below this one.
+    pub floor: u64,
+    /// Equal for the requests of one connection.
+    pub client: u32,
+    /// The answer need not wait for a majority.
+    pub is_hasty: bool,
+    pub body: &'a [u8],
+}
+
+impl<'a> Message<'a> {
+    pub fn write(&self, group: u8, output: &mut Vec<u8>) {
+        output.put_with_length(|output| {
+            let mut begin = |kind: u8, numbers: &[u64]| {
+                output.extend_from_slice(&[kind, group]);
+                output.put_u64s(numbers);
+            };
+            match *self {
+                Self::Beacon(Beacon { voter, places, held, founded, served, settled, is_full, is_stopping, is_halted }) => {
+                    begin(BEACON, &[voter, places, held, founded, served, settled]);
+                    output.extend_from_slice(&[is_full, is_stopping, is_halted].map(u8::from));
+                }
+                Self::Raft(lineage, ref message) => {
+                    begin(RAFT, &[lineage.0]);
+                    write_raft(message, output);
+                }
+                Self::Request(Request { origin, number, floor, client, is_hasty, body }) => {
+                    begin(REQUEST, &[origin, number, floor]);
+                    output.extend_from_slice(&client.to_le_bytes());
+                    output.push(is_hasty.into());
+                    output.put_sized(body);
+                }
+                Self::Answer { origin, number, answer } => {
+                    begin(ANSWER, &[origin, number]);
+                    output.put_sized(answer);
+                }
+                Self::Again => begin(AGAIN, &[]),
+                Self::Done { origin, floor } => begin(DONE, &[origin, floor]),
+                Self::Stray { voter } => begin(STRAY, &[voter]),
+                Self::Evicted { lineage, term, index } => begin(EVICTED, &[lineage.0, term, index]),
+                Self::Emptied { voter } => begin(EMPTIED, &[voter]),
+                Self::Piece { is_last, bytes } => {
+                    begin(PIECE, &[is_last.into()]);
+                    output.put_sized(bytes);
+                }
+                Self::PieceTaken => begin(PIECE_TAKEN, &[]),
+            }
+        });
+    }
+
+    /// The group and the message in the bytes behind a length. `None` for a kind of a later release.
+    pub fn read(bytes: &'a [u8]) -> Result<Option<(u8, Self)>, FrameError> {
+        let reader = &mut Reader(bytes);
+        let (kind, group) = (reader.u8()?, reader.u8()?);
+        let message = match kind {
+            BEACON => Self::Beacon(Beacon {
+                voter: reader.u64()?,
+                places: reader.u64()?,
+                held: reader.u64()?,
+                founded: reader.u64()?,
+                served: reader.u64()?,
+                settled: reader.u64()?,
+                is_full: reader.u8()? != 0,
+                is_stopping: reader.u8()? != 0,
+                is_halted: reader.u8()? != 0,
+            }),
+            RAFT => Self::Raft(Lineage(reader.u64()?), read_raft(reader)?),
+            REQUEST => Self::Request(Request {
+                origin: reader.u64()?,
+                number: position(reader)?,
+                floor: position(reader)?,
+                client: reader.u32()?,
+                is_hasty: reader.u8()? != 0,
+                body: sized(reader)?,
+            }),
+            ANSWER => Self::Answer { origin: reader.u64()?, number: reader.u64()?, answer: sized(reader)? },
+            AGAIN => Self::Again,
+            DONE => Self::Done { origin: reader.u64()?, floor: position(reader)? },
+            STRAY => Self::Stray { voter: reader.u64()? },
+            EVICTED => Self::Evicted { lineage: Lineage(reader.u64()?), term: position(reader)?, index: position(reader)? },
+            EMPTIED => Self::Emptied { voter: reader.u64()? },
+            PIECE => Self::Piece { is_last: reader.u64()? != 0, bytes: sized(reader)? },
+            PIECE_TAKEN => Self::PieceTaken,
+            _ => return Ok(None),
+        };
+        Ok(Some((group, message)))
+    }
+}
+
+fn write_raft(message: &eraftpb::Message, output: &mut Vec<u8>) {
+    let eraftpb::Message { from, to, term, log_term, index, commit, commit_term, reject_hint, request_snapshot, .. } = *message;
+    let kind = RAFT_KINDS.iter().position(|kind| *kind == message.msg_type).unwrap_or(RAFT_KINDS.len());
+    output.extend_from_slice(&[kind as u8, message.reject.into()]);
+    output.put_u64s(&[from, to, term, log_term, index, commit, commit_term, reject_hint, request_snapshot]);
+    output.put_sized(&message.context);
+    match message.msg_type {
+        MessageType::MsgAppend => codec::put_entries(message.entries.iter(), output),
+        MessageType::MsgSnapshot => codec::put_snapshot(message.get_snapshot(), output),
+        _ => {}
+    }
+}
+
+fn read_raft(reader: &mut Reader<'_>) -> Result<eraftpb::Message, FrameError> {
+    let mut message = eraftpb::Message {
+        msg_type: *RAFT_KINDS.get(usize::from(reader.u8()?)).ok_or(FrameError("a message that Raft does not send"))?,
+        reject: reader.u8()? != 0,
+        from: reader.u64()?,
+        to: reader.u64()?,
+        term: position(reader)?,
+        log_term: position(reader)?,
+        index: position(reader)?,
+        commit: position(reader)?,
+        commit_term: position(reader)?,
+        reject_hint: position(reader)?,
+        request_snapshot: position(reader)?,
+        context: Bytes::copy_from_slice(sized(reader)?),
+        ..eraftpb::Message::default()
+    };
+    match message.msg_type {
+        MessageType::MsgAppend => message.entries = codec::entries(reader, message.index)?.into(),
+        MessageType::MsgSnapshot => message.set_snapshot(codec::snapshot(reader)?),
+        _ => {}
+    }
+    Ok(message)
+}
+
+const BEACON: u8 = 1;
+const RAFT: u8 = 2;
+const REQUEST: u8 = 3;
+const ANSWER: u8 = 4;
+const AGAIN: u8 = 5;
+const DONE: u8 = 6;
+const STRAY: u8 = 7;
+const EVICTED: u8 = 8;
+const EMPTIED: u8 = 9;
+const PIECE: u8 = 10;
+const PIECE_TAKEN: u8 = 11;
+
+/// The place of each is its number on the wire.
+const RAFT_KINDS: [MessageType; 10] = [
+    MessageType::MsgAppend,
+    MessageType::MsgAppendResponse,
+    MessageType::MsgHeartbeat,
+    MessageType::MsgHeartbeatResponse,
+    MessageType::MsgRequestPreVote,
+    MessageType::MsgRequestPreVoteResponse,
+    MessageType::MsgRequestVote,
+    MessageType::MsgRequestVoteResponse,
+    MessageType::MsgSnapshot,
+    MessageType::MsgTimeoutNow,
+];
