@@ -13,6 +13,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
+use super::ordered::OrderedKeys;
 use super::pinned::Pinned;
 use crate::key::{TOGETHER, flocks};
 use crate::limits::DATABASES_MAX;
@@ -28,6 +29,7 @@ pub struct Databases {
     /// `--redis_cluster`.
     is_cluster: bool,
     pub(crate) pinned: Pinned,
+    pub(crate) ordered: OrderedKeys,
 }
 
 /// What a database is for, beside caching: `--database`.
@@ -60,7 +62,14 @@ impl Databases {
             places[number] = AtomicU8::new(number as u8);
             number += 1;
         }
-        Self { places, kept: [false; COUNT_MAX], count: super::DATABASES_USUAL, is_cluster: false, pinned: Pinned::NONE }
+        Self {
+            places,
+            kept: [false; COUNT_MAX],
+            count: super::DATABASES_USUAL,
+            is_cluster: false,
+            pinned: Pinned::NONE,
+            ordered: OrderedKeys::NONE,
+        }
     }
 
     /// The same, but these numbers stand for databases with properties. They are below `limits::DATABASES_MAX`, and 0 is not together.
@@ -82,6 +91,11 @@ impl Databases {
             self.places[usize::from(number)] = AtomicU8::new(flocks::place_of(number));
         }
         Self { pinned, ..self }
+    }
+
+    /// The same, with these databases in strict order.
+    pub(crate) fn with_ordered(self, ordered: OrderedKeys) -> Self {
+        Self { ordered, ..self }
     }
 
     /// Whether a number stands for a pinned database. It never stands for another one: pins and prefixes name it.

@@ -30,6 +30,7 @@ pub mod jobs;
 mod long_double;
 pub(crate) mod monitor;
 pub(crate) mod movable;
+pub(crate) mod ordered;
 pub(crate) mod pinned;
 pub(crate) mod query;
 pub(crate) mod records;

@@ -30,7 +30,7 @@ use super::start::budget::Budget;
 use super::start::host::{self, Finding};
 use super::start::listeners::Sockets;
 use super::start::{StartError, physical_memory_bytes, preflight, process, start_thread, tls};
-use super::{Handover, Node, users};
+use super::{Handover, Node, ordered, users};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
@@ -58,7 +58,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
     let jobs = std::mem::take(&mut config.jobs);
-    let pinned = config.pinned.clone();
+    let (pinned, ordered) = (config.pinned.clone(), config.ordered.clone());
     let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
@@ -68,7 +68,8 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
-    let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed), pinned);
+    let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed), (pinned, ordered.keys.clone()));
+    let ordered = ordered::prepare(ordered, &shared)?;
     scripts.apply(&shared.services.scripts.runs);
     jobs.apply(&shared, &options);
     users.install(&shared.services.users, view.is_some())?;
@@ -98,6 +99,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
         is_listed: !options.ringnodes.is_empty() && options.joins.is_empty(),
         cores,
         threads,
+        ordered: None,
         control: None,
         admin: None,
         address: options.addresses.first().copied(),
@@ -107,8 +109,20 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     };
     meet.iter().for_each(|meet| drop(meet.send(node.cores.clone())));
     let memory = Memory { arena, reserve_bytes };
-    let rest =
-        ControlPlane { options, settings, registry, io, plan, in_ring, memory, keeper, admin, requests, channels_sender };
+    let rest = ControlPlane {
+        options,
+        settings,
+        registry,
+        io,
+        plan,
+        in_ring,
+        memory,
+        keeper,
+        ordered,
+        admin,
+        requests,
+        channels_sender,
+    };
     match rest.start(&mut node) {
         Ok(()) => Ok(node),
         // The program goes on, and must get its ports and its memory back.
@@ -141,6 +155,7 @@ struct ControlPlane {
     in_ring: Budget,
     memory: Memory,
     keeper: Keeper,
+    ordered: Option<ordered::Prepared>,
     admin: Option<admin::Prepared>,
     requests: Requests,
     channels_sender: Sender<ControlRequest>,
@@ -148,10 +163,12 @@ struct ControlPlane {
 
 impl ControlPlane {
     fn start(self, node: &mut Node) -> Result<(), StartError> {
-        let Self { options, settings, registry, io, plan, in_ring, memory, keeper, admin, requests, channels_sender } = self;
+        let Self { options, settings, registry, io, plan, in_ring, memory, keeper, ordered, admin, requests, channels_sender } =
+            self;
         let (cores, published, persistence) = (&node.cores, &node.published, keeper.persistence());
         let caller = published.caller().cloned();
         node.handover.keeper = keeper.spawn(cores.clone())?;
+        node.ordered = ordered.map(|ordered| ordered.start(cores, &options, plan.as_ref(), registry)).transpose()?;
         node.job_threads.start(cores, &Routes::new(options.cores, options.buckets), registry)?;
         tls::start(&cores.shared, &cores.inboxes)?;
         claim_process(cores, &options, published);
@@ -303,7 +320,7 @@ fn shared(
     plan: Option<&RingPlan>,
     is_cluster: bool,
     (is_embedded, is_closed): (bool, bool),
-    pinned: Pinned,
+    (pinned, ordered): (Pinned, crate::call::ordered::OrderedKeys),
 ) -> Arc<Shared> {
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
     let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
@@ -318,7 +335,8 @@ fn shared(
             Databases::with(options.properties.iter().copied())
                 .limited_to(options.databases)
                 .in_cluster(is_cluster)
-                .with_pinned(pinned),
+                .with_pinned(pinned)
+                .with_ordered(ordered),
         )),
         listening: AtomicU32::new(options.cores.into()),
         leaving: AtomicBool::new(false),

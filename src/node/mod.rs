@@ -8,6 +8,7 @@
 //! | [`start`] | the process: checks of the machine, memory budget, ports, log, signals | a reason not to start |
 //! | [`control`] | tools of all rooms: questions to the cores and to other nodes, figures | |
 //! | [`ring`] | joining, the member table, gossip, an operator's orders | an order of `pbcache ring` |
+//! | `ordered` | the keyspace in strict order: its start, its figures, its recovery | |
 //! | `users` | the table of users: its files, `ACL`, other nodes | a subcommand of `ACL` |
 //! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | an order about the disk |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
@@ -29,6 +30,7 @@ pub mod control_thread;
 mod disk;
 pub mod memcached;
 pub mod options;
+mod ordered;
 pub mod redis;
 pub mod ring;
 pub mod start;
@@ -65,6 +67,7 @@ pub struct Node {
     pub(crate) cores: Cores,
     threads: Vec<JoinHandle<Result<(), String>>>,
     job_threads: control::jobs::JobThreads,
+    ordered: Option<ordered::Running>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
     handover: Handover,
@@ -225,6 +228,7 @@ impl Node {
                 result = result.and(Err(format!("a core ended with an error: {error}")));
             }
         }
+        self.ordered.take().into_iter().for_each(|ordered| ordered.stop(&self.cores.shared));
         self.job_threads.stop(&self.cores);
         self.cores.shared.services.upstreams.stop();
         drop(self.cores);

@@ -387,9 +387,14 @@ impl Context {
         self.at = self.mesh.shared.clock.at();
     }
 
-    /// Tells other threads what has happened to keys that somebody asked about.
+    /// Tells other threads what has happened to keys that somebody asked about, and passes the turn's ordered requests on.
     #[inline]
     pub fn tell_news(&mut self) {
+        if !self.mesh.ordered.is_empty()
+            && let Some(ordered) = self.mesh.shared.services.ordered.get()
+        {
+            self.mesh.ordered.post(ordered);
+        }
         if self.shard.engine.has_news() {
             self.tell_all_news();
         }

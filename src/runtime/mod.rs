@@ -26,6 +26,7 @@ pub mod listening;
 mod loads;
 pub mod mesh;
 pub(crate) mod near;
+pub(crate) mod ordered;
 pub mod park;
 pub mod peer_socket;
 mod plain;

@@ -127,6 +127,8 @@ pub struct Services {
     pub(crate) tls: Tls,
     /// The sources of keys that are loaded on a miss.
     pub(crate) upstreams: Upstreams,
+    /// The way to the keyspace in strict order, if there is one.
+    pub(crate) ordered: std::sync::OnceLock<super::ordered::Ordered>,
     /// As `Config::is_embedded`.
     pub(crate) is_embedded: bool,
     /// As `Config::is_closed_to_clients`.
@@ -161,6 +163,7 @@ impl Services {
             doorbells: Mutex::default(),
             tls: Tls::default(),
             upstreams: Upstreams::default(),
+            ordered: Default::default(),
             is_embedded: false,
             is_closed_to_clients: false,
         }

@@ -15,6 +15,7 @@ mod file;
 pub(super) mod help;
 pub(crate) mod jobs;
 mod mistakes;
+pub(super) mod ordered;
 pub(super) mod pinned;
 pub(crate) mod redis;
 pub(crate) mod scripts;
@@ -37,6 +38,7 @@ pub(crate) use self::disk::{DiskOptions, Durability};
 use self::file::ConfigFile;
 use self::jobs::JobSettings;
 use self::mistakes::{Mistake, conflict};
+use self::ordered::OrderedOptions;
 use self::redis::RedisOptions;
 use self::scripts::ScriptOptions;
 use self::tls::TlsOptions;
@@ -62,6 +64,7 @@ pub struct Config {
     pub options: Options,
     pub(crate) disk: DiskOptions,
     pub(crate) pinned: Pinned,
+    pub(in crate::node) ordered: OrderedOptions,
     pub(crate) redis: RedisOptions,
     pub(crate) scripts: ScriptOptions,
     pub(crate) jobs: JobSettings,
@@ -310,9 +313,11 @@ impl Config {
         if disk.durability == Durability::None {
             options.check_ring()?;
         }
+        let pinned = pinned::checked(values, &options)?;
         Ok(Self {
             disk,
-            pinned: pinned::checked(values, &options)?,
+            ordered: OrderedOptions::checked(values, &options, &pinned)?,
+            pinned,
             redis,
             jobs: JobSettings::checked(values, &options)?,
             scripts: ScriptOptions::checked(values, &mut options)?,
@@ -331,6 +336,7 @@ impl From<Options> for Config {
         Self {
             disk: DiskOptions::none(&options),
             pinned: Pinned::NONE,
+            ordered: OrderedOptions::default(),
             redis: RedisOptions::default(),
             jobs: JobSettings::default(),
             scripts: ScriptOptions::default(),
@@ -351,11 +357,24 @@ impl Options {
     /// [`Refusal`]: the first thing that is wrong, an option that only a [`Config`] holds, or text that was asked for.
     #[cfg(feature = "program")]
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
-        let refused =
-            [&disk::NAMES, jobs::NAMES, redis::NAMES, scripts::NAMES, tls::NAMES, upstreams::NAMES, users::NAMES].concat();
+        let refused = [
+            &disk::NAMES,
+            jobs::NAMES,
+            ordered::NAMES,
+            redis::NAMES,
+            scripts::NAMES,
+            tls::NAMES,
+            upstreams::NAMES,
+            users::NAMES,
+        ]
+        .concat();
         let config = Config::parse_without(&refused, words.into_iter().collect(), cpus)?;
-        let why = "a pinned --database is not part of `Options`; this program must use `Config::parse` and `Node::start_from`.";
-        if config.pinned == Pinned::NONE { Ok(config.options) } else { Err(Refusal::Wrong(why.into())) }
+        let why = "a pinned or ordered --database is not part of `Options`; this program must use `Config::parse` and `Node::start_from`.";
+        if config.pinned == Pinned::NONE && !config.ordered.keys.is_on() {
+            Ok(config.options)
+        } else {
+            Err(Refusal::Wrong(why.into()))
+        }
     }
 
     /// What HTTP is told: the names of the ring's nodes are names of this one, too.

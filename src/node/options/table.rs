@@ -77,6 +77,7 @@ const TLS: &str = "TLS";
 const RING: &str = "Ring";
 const DISK: &str = "Disk";
 const UPSTREAMS: &str = "Upstreams";
+const ORDERED: &str = "Ordered databases";
 const LIMITS: &str = "Limits";
 const PROTOCOL: &str = "Protocol";
 const USERS: &str = "Users";
@@ -392,6 +393,21 @@ pub const ROWS: &[Row] = &[
         .doc("Keys for S3 upstreams, in the format of AWS's credentials file. Without it, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are used."),
     row(UPSTREAMS, "upstream_proxy", Nothing, "")
         .doc("Reach upstreams through the proxy that ALL_PROXY, HTTPS_PROXY or HTTP_PROXY names, except for the hosts in NO_PROXY."),
+    row(ORDERED, "ordered_prefix", Many("PREFIX"), "")
+        .bounds(Form("the beginning of keys: lock:"))
+        .doc("Keys of database 0 with this prefix are those of the first ordered database, in all protocols."),
+    row(ORDERED, "ordered_memory", One("MB"), "64")
+        .bounds(Megabytes(4096))
+        .doc("Memory for the items of ordered databases, beside --memory_size. At 80 % of it, writes that add data are refused."),
+    row(ORDERED, "ordered_copies", One("COUNT"), "3")
+        .bounds(Words(&["1", "3", "5"]))
+        .doc("Nodes that keep each ordered key. More than half of them must answer."),
+    row(ORDERED, "ordered_reads", One("MODE"), "strict")
+        .bounds(Words(&["strict", "any"]))
+        .doc("With `any`, a node answers reads from its own copy, which may be stale."),
+    row(ORDERED, "ordered_ack", One("MODE"), "majority")
+        .bounds(Words(&["majority", "leader"]))
+        .doc("With `leader`, a write is answered before a majority has it, and is lost if its leader fails just then."),
     row(LIMITS, "max_item_size", One("BYTES"), "1m")
         .short('I')
         .bounds(Size(1 << 10, limits::ITEM_BYTES_MAX as u64))
@@ -435,8 +451,8 @@ pub const ROWS: &[Row] = &[
         .bounds(Number(1, limits::DATABASES_MAX as u64))
         .doc("Number of Redis databases. memcached and HTTP clients use database 0."),
     row(PROTOCOL, "database", Many("N=FLAGS"), "")
-        .bounds(Form("a number below --databases with together, keep, pinned or prefix=TEXT: 1=together,keep"))
-        .doc("Set up database N. `together` puts all its keys on one core; `keep` turns eviction off. `pinned` lets `pbcache ring pin` place database 1 to 10, and `prefix=TEXT` leads memcached and HTTP keys into it. Database 0 allows only `keep`."),
+        .bounds(Form("a number below --databases with together, keep, ordered, pinned or prefix=TEXT: 1=together,keep"))
+        .doc("Set up database N. `together` puts all its keys on one core; `keep` turns eviction off. `ordered` keeps it in strict order, by Raft. `pinned` lets `pbcache ring pin` place database 1 to 10, and `prefix=TEXT` leads memcached and HTTP keys into it. Database 0 allows only `keep`."),
     row(PROTOCOL, "redis_cluster", One("MODE"), "off")
         .bounds(Words(&["off", "even"]))
         .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots. Any node still answers for every key."),

@@ -189,7 +189,7 @@ impl<'a> Values<'a> {
                 }
                 "together" => properties.is_together = true,
                 "keep" => properties.is_kept = true,
-                _ if pinned::is_word(how) => {}
+                _ if pinned::is_word(how) || how == super::ordered::WORD => {}
                 _ => return Err(wrong("database", word)),
             }
             if u64::from(number) >= databases {

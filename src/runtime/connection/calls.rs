@@ -44,7 +44,7 @@ pub(super) fn run(
             client.last_command = context.now;
             let outcome = if output.total_bytes() >= output_end || client.replies.are_enough() {
                 Outcome::Blocked
-            } else if context.shard.cluster.is_some() {
+            } else if context.shard.cluster.is_some() || context.protocol.numbers.ordered.is_on() {
                 dispatch::execute(client, requester, command, &framing, context, output)
             } else {
                 dispatch::execute_at(*place, client, requester, command, &framing, context, output)

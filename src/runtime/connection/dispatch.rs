@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{prefixes, redis, scripts, waiting};
+use super::{ordered, prefixes, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -83,6 +83,11 @@ pub(super) fn execute(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
+    if context.protocol.numbers.ordered.is_on()
+        && let Some(outcome) = ordered::execute(client, requester, command, framing, context)
+    {
+        return outcome;
+    }
     if let Verb::Call(call) = command.verb
         && call.is_unusual()
         && let Some(outcome) = redis::execute(client, requester, call, command, framing, context, output)
@@ -349,7 +354,7 @@ pub(super) fn await_control(
 
 /// What is remembered of a command that is sent elsewhere in this turn.
 #[inline]
-fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
+pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
     let kind = Kind::of(framing.head.door(), &command.verb);
     Sent { kind, hash: (command.key.hash >> 32) as u32, ns: context.ns }
 }

@@ -67,6 +67,10 @@ pub(super) fn run_allowed(
         if pinned.has_prefixes() {
             batch.truncate(super::prefixes::count_without(pinned, &batch));
         }
+        let ordered = &context.protocol.numbers.ordered;
+        if ordered.is_on() {
+            batch.truncate(batch.iter().take_while(|request| ordered.place_of(0, request.name).is_none()).count());
+        }
         let taken = take_batch(client, requester, &batch, context, output, output_end);
         if taken < count {
             // Parsed again up to the request that must wait, so that no request needs a mark of its own.

@@ -121,6 +121,8 @@ pub struct Mesh {
     peers: Box<[Option<CorePeer>]>,
     /// The states of all cores.
     pub shared: Arc<Shared>,
+    /// This turn's requests for the ordered thread.
+    pub(super) ordered: super::ordered::mailbox::Requests,
 }
 
 /// The four ends that join this core to one other.
@@ -154,7 +156,15 @@ impl Mesh {
             peers[b][a] = Some(CorePeer::new(b_asks, b_replies, b_hears, b_gets));
         }
         let ids = (0..cores as u16).map(ShardId);
-        ids.zip(peers).map(|(id, peers)| Mesh { id, next_nudged: 0, peers: peers.into(), shared: shared.clone() }).collect()
+        ids.zip(peers)
+            .map(|(id, peers)| Mesh {
+                id,
+                next_nudged: 0,
+                peers: peers.into(),
+                shared: shared.clone(),
+                ordered: Default::default(),
+            })
+            .collect()
     }
 
     /// Other cores of this node, with this core's own place empty.

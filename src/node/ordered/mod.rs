@@ -1,0 +1,95 @@
+//! The ordered keyspace as a part of the node: its start and its stop.
+//!
+//! Lives here: these two. Not here: the thread's work (`runtime::ordered`), the options (`options`).
+
+use std::thread::JoinHandle;
+
+use super::control::Cores;
+use super::options::Options;
+use super::options::ordered::OrderedOptions;
+use super::ring::RingPlan;
+use super::start::StartError;
+use crate::call::Registry;
+use crate::engine::Engine;
+use crate::ordered::{self, Keyspace, Node, Places, Restored};
+use crate::placement::NodeId;
+use crate::runtime::mesh::Shared;
+use crate::runtime::ordered::thread::Thread;
+use crate::runtime::ordered::{Inbox, Ordered};
+
+/// A keyspace that takes requests already, and has no thread yet.
+pub(super) struct Prepared {
+    options: OrderedOptions,
+    inbox: Inbox,
+}
+
+/// Its thread.
+pub(super) struct Running(JoinHandle<()>);
+
+/// Before the cores listen. `None` without an ordered database.
+pub(super) fn prepare(options: OrderedOptions, shared: &Shared) -> Result<Option<Prepared>, StartError> {
+    if !options.keys.is_on() {
+        return Ok(None);
+    }
+    let (handle, inbox) = Ordered::new(options.wishes).map_err(StartError::no_thread)?;
+    _ = shared.services.ordered.set(handle);
+    Ok(Some(Prepared { options, inbox }))
+}
+
+impl Prepared {
+    pub fn start(
+        self,
+        cores: &Cores,
+        node: &Options,
+        plan: Option<&RingPlan>,
+        registry: &'static Registry,
+    ) -> Result<Running, StartError> {
+        let (Self { options, inbox }, Cores { inboxes, shared }) = (self, cores.clone());
+        let id =
+            NodeId::new(plan.map_or("alone", |plan| &plan.setup.identity.id)).map_err(|why| StartError(why.to_string()))?;
+        let view = plan.and_then(|plan| plan.view.as_deref());
+        let places = view.map_or_else(|| Places::alone(&id), |view| Places::of_view(view, options.keys.copies));
+        let (ids, item_bytes_max) = ((random()?, random()?), node.item_bytes_max);
+        let (ready, started) = crossbeam_channel::bounded(1);
+        let run = move || {
+            let (numbers, scripts) = (shared.databases, shared.services.scripts.clone());
+            let furnish = move |engine: &mut Engine| {
+                engine.serve(registry);
+                engine.number(numbers);
+                engine.share_scripts(scripts.clone());
+            };
+            let memory_bytes = options.memory_bytes;
+            let options =
+                ordered::Options { memory_bytes, item_bytes_max, ..ordered::Options::new(Node::of(&id), ids, furnish) };
+            let (now, at) = shared.clock.read();
+            match Keyspace::new(options, Restored::default(), now, at) {
+                Ok(mut keyspace) => {
+                    keyspace.set_places(places);
+                    _ = ready.send(Ok(()));
+                    Thread::new(keyspace, inbox, shared, inboxes).run();
+                }
+                Err(error) => {
+                    _ = ready.send(Err(StartError(format!("--ordered_memory cannot be mapped ({error}); lower it."))))
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name("pbcache-ordered".into()).spawn(run).map_err(StartError::no_thread)?;
+        started.recv().unwrap_or_else(|_| Err(StartError("the ordered keyspace did not start; the log tells why.".into())))?;
+        Ok(Running(thread))
+    }
+}
+
+impl Running {
+    /// When the cores have ended.
+    pub fn stop(self, shared: &Shared) {
+        shared.services.ordered.get().into_iter().for_each(|ordered| ordered.order(|thread| thread.is_ending = true));
+        _ = self.0.join();
+    }
+}
+
+/// An id that is not 0.
+fn random() -> Result<u64, StartError> {
+    getrandom::u64()
+        .map(|number| number.max(1))
+        .map_err(|error| StartError(format!("the system gives no random numbers: {error}.")))
+}
