@@ -41,12 +41,14 @@ pub struct Images {
 }
 
 /// A key whose writes an upstream takes.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Saved {
     /// Why it may not be written now.
     pub refusal: Option<&'static str>,
     /// A command has given it a value or has deleted it, even if it was absent.
     pub is_written: bool,
+    /// It was brought as absent, and its upstream may have it.
+    pub is_unknown: bool,
 }
 
 /// The answer to a write that no upstream could take.
@@ -199,6 +201,10 @@ impl Images {
 impl Keys for Images {
     fn jobs(&self) -> Option<&Arc<Jobs>> {
         self.jobs.as_ref()
+    }
+
+    fn is_unknown(&self, key: &[u8]) -> bool {
+        self.saved.get(key).is_some_and(|saved| saved.is_unknown && !saved.is_written)
     }
 
     fn databases_count(&self) -> u8 {

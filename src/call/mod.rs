@@ -38,6 +38,7 @@ mod registry;
 pub(crate) mod scripts;
 pub mod server;
 pub(crate) mod slots;
+pub(crate) mod unknown;
 pub mod words;
 
 pub use answer::{Answer, Protocol, parse_double, parse_integer, print_double, print_long_double};
@@ -353,6 +354,12 @@ pub trait Keys {
     #[doc(hidden)]
     fn jobs(&self) -> Option<&std::sync::Arc<jobs::Jobs>> {
         None
+    }
+
+    /// Whether a key is absent here although its upstream, which takes its writes, may have it.
+    #[doc(hidden)]
+    fn is_unknown(&self, _key: &[u8]) -> bool {
+        false
     }
 
     /// What a script needs beside keys; `None` where no script can run.

@@ -715,6 +715,10 @@ impl Keys for Here<'_> {
         self.engine.numbers.number_of(self.database)
     }
 
+    fn is_unknown(&self, name: &[u8]) -> bool {
+        self.engine.saved_as(name, self.database).is_some_and(|saved| saved.is_unknown)
+    }
+
     fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {
         Some(&self.engine.jobs)
     }

@@ -83,6 +83,11 @@ impl Replies {
         self.gathered.take(part, start, output);
     }
 
+    /// Drops the parts so far, which are to get no last one. Gives the first error among them.
+    pub(crate) fn take_gathered_error(&mut self) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.gathered).into_error()
+    }
+
     /// Whether the replies under way fill the output already: their number is bounded, and so is their expected length.
     #[inline]
     pub fn are_enough(&self) -> bool {

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::holding::claim::NOT_COPIED;
 use super::transfer;
-use crate::call::images::{Form, Image, Images, Value};
+use crate::call::images::{Form, Image, Images, Saved, Value};
 use crate::call::{Kind, Registry};
 use crate::command::Call;
 use crate::key::KeyName;
@@ -120,7 +120,11 @@ impl Several {
     /// [`Trouble::Away`].
     pub fn take(&mut self, answers: &[Vec<u8>]) -> Result<HashMap<u8, Images>, Trouble> {
         let mut images: HashMap<u8, Images> = HashMap::new();
-        for (key, version, value) in self.read(answers)? {
+        for ((key, version, value), answer) in self.read(answers)?.into_iter().zip(answers) {
+            if answer == transfer::UNKNOWN {
+                let saved = Saved { is_unknown: true, ..Saved::default() };
+                images.entry(key.database).or_default().saved.insert(key.name.clone(), saved);
+            }
             self.sizes.extend(
                 value.as_ref().filter(|value| value.kind != Kind::STRING).map(|value| (key.clone(), packed_bytes(value))),
             );
@@ -299,6 +303,13 @@ mod tests {
         for (between, ran, (a, b)) in expected {
             assert_eq!(told(between), (ran, a, b), "{between:?}");
         }
+    }
+
+    #[test]
+    fn the_bytes_of_an_unknown_key_stay_as_released() {
+        let mut several = Several::new(["a", "b"].map(|name| KeyName { database: 0, name: name.as_bytes().into() }));
+        let images = several.take(&[b"$-2\r\n".to_vec(), b"$-1\r\n".to_vec()]).unwrap();
+        assert_eq!([b"a", b"b"].map(|name| images[&0].is_unknown(name)), [true, false]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! What a key has, on its way to where a command on several keys is run, and back. No client can ask for these.
 //!
 //! ```text
-//!   pass|take key                      -> | version 8 | end 8 | client flags 4 | kind 1 | value |, or null
+//!   pass|take key                      -> | version 8 | end 8 | client flags 4 | kind 1 | value |, or null; `$-2` for an unknown key
 //!   pass|keep key VERSION HEAD value   -> 1: written; 0: somebody else has written the key since
 //!   pass|drop key VERSION              -> the same, for a key that is to go
 //! ```
@@ -33,6 +33,10 @@ fn none(_: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn take(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    if work.keys.is_unknown(words[2]) {
+        work.answer.raw(UNKNOWN);
+        return Ok(Done::Answered);
+    }
     // It travels in one piece.
     let bytes_max = work.keys.value_bytes_max();
     let Some(stored) = work.keys.get(words[2]) else {
@@ -119,6 +123,8 @@ pub fn write(value: &images::Value) -> (Vec<u8>, Vec<u8>) {
     (head.to_vec(), packed)
 }
 
+/// What `pass|take` shows of a key that only its upstream may have (`call::unknown`). Earlier releases read it as a null.
+pub(super) const UNKNOWN: &[u8] = b"$-2\r\n";
 /// Version, end, client flags, kind.
 const HEAD_BYTES: usize = 21;
 

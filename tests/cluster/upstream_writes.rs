@@ -87,6 +87,19 @@ fn writes_through_are_in_the_source_whichever_node_takes_them() {
     }
 }
 
+#[test]
+fn transactions_scripts_and_commands_on_several_keys_build_on_the_source() {
+    let source = MockUpstream::start();
+    let rule = source.option("u:/timeout_ms=4000/write=through");
+    let ring = Ring::start(3, &["--cores", "2", "--redundancy", "2", "--upstream", &rule]);
+    (0..3).for_each(|node| until(|| ring.connect(node).settled(1) == "yes"));
+    crate::mock_upstream::unknown::check(&source, &mut |commands| {
+        let mut client = ring.connect(0);
+        client.send((commands.iter().map(|command| resp(command)).collect::<String>() + &resp("ECHO end")).as_bytes());
+        std::iter::repeat_with(|| client.read_line()).take_while(|line| line != "end").collect::<Vec<_>>().join(" ")
+    });
+}
+
 fn resp(command: &str) -> String {
     let words = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len()));
     format!("*{}\r\n{}", command.split(' ').count(), words.collect::<String>())

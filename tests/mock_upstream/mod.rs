@@ -10,6 +10,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+pub mod unknown;
+
 /// Stops listening when it is dropped.
 pub struct MockUpstream {
     pub port: u16,

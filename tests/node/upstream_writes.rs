@@ -106,6 +106,36 @@ fn every_write_behind_reaches_the_source() {
     every_way(&mut site.start(&format!("{} --durability everysec", options(&source, "behind"))), &source, true);
 }
 
+/// Symptom: `INCR` in a transaction replaced the source's 41 with 1. Cause: only commands on one key loaded it. Cure: `connection::preload`.
+#[test]
+fn transactions_scripts_and_commands_on_several_keys_build_on_the_source() {
+    for more in ["through --cores 1", "through --cores 3", "behind --cores 3 --durability everysec"] {
+        let (mode, more) = more.split_once(' ').unwrap();
+        let (site, source) = (Site::new(), MockUpstream::start());
+        let run = site.start(&format!("{} {more}", options(&source, mode)));
+        crate::mock_upstream::unknown::check(&source, &mut |commands| {
+            let mut client = run.server.connect();
+            client.send(commands.iter().map(|command| array(command)).collect::<String>() + &array("ECHO end"));
+            client.lines_until("end").join(" ")
+        });
+    }
+}
+
+#[test]
+fn a_transaction_that_waits_for_many_loads_holds_up_nobody_and_keeps_its_place() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let mut run = site.start(&format!("{} --cores 2", options(&source, "through")));
+    (0..300).for_each(|number| source.put(&format!("u:{number}"), "1"));
+    source.close_gate();
+    let mut client = run.server.connect();
+    let reads: String = (0..300).map(|number| array(&format!("STRLEN u:{number}"))).collect();
+    client.send([array("MULTI"), reads, array("EXEC"), array("PING")].concat());
+    until(|| !source.calls().is_empty());
+    assert_eq!(run.say("MSETNX a 1 b 2 c 3 d 4"), ":1");
+    source.open_gate();
+    client.expect(format!("+OK\r\n{}*300\r\n{}+PONG\r\n", "+QUEUED\r\n".repeat(300), ":1\r\n".repeat(300)));
+}
+
 #[test]
 fn a_write_through_that_fails_is_an_error_and_leaves_no_value() {
     let (site, source) = (Site::new(), MockUpstream::start());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::Here;
 use crate::call::scripts::{Host, Scripts, Step};
-use crate::call::{Done, Fault, Keys, flag};
+use crate::call::{Done, Fault, Keys, flag, unknown};
 use crate::command::Call;
 use crate::engine::Engine;
 use crate::key::{Key, KeyBuffer};
@@ -37,6 +37,9 @@ impl Host for Here<'_> {
         let (now, named) = (self.now, self.named.filter(|_| database == self.database));
         self.shown = None;
         self.engine.note_step(step, database, now)?;
+        if self.engine.has_writing_upstreams() {
+            unknown::check(step.spec, step.words, &Here::new(self.engine, database, now))?;
+        }
         let mut run = |engine: &mut Engine| run(&mut Here { named, is_scripted: true, ..Here::new(engine, database, now) });
         if step.spec.flags & flag::WRITE == 0 {
             return run(self.engine);

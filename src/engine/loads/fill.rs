@@ -272,9 +272,19 @@ impl Engine {
         let reads_ms = if has_failed { 0 } else { u64::from(loads.rules[load.rule].absent_s) * 1000 };
         let writes_ms = reads_ms.max(if load.is_needed { NEEDED_MS } else { 0 });
         if writes_ms > 0 {
-            let ending = Ending { version: load.version, has_failed, reads_until: at + reads_ms, writes_until: at + writes_ms };
-            loads.table.note_ending(&load.key, ending, at);
+            let (reads_until, writes_until) = (at + reads_ms, at + writes_ms);
+            let known_until_ms = self.now.unix_ms + writes_ms + KNOWN_MS;
+            let ending = Ending { version: load.version, has_failed, reads_until, writes_until, known_until_ms };
+            loads.table.note_ending(&load.key, ending, self.now.unix_ms);
         }
+    }
+
+    /// A client has deleted a key whose writes an upstream takes. The next read asks the upstream, but the rest of a script need not.
+    pub(in crate::engine) fn note_absence(&mut self, key: &[u8], version: Version) {
+        let (reads_until, writes_until) = (Monotonic::LONG_AGO, Monotonic::LONG_AGO);
+        let ending =
+            Ending { version, has_failed: false, reads_until, writes_until, known_until_ms: self.now.unix_ms + KNOWN_MS };
+        self.loads.iter_mut().for_each(|loads| loads.table.note_ending(key, ending, self.now.unix_ms));
     }
 }
 
@@ -318,6 +328,8 @@ const TTL_S_MAX: u32 = 10 * 365 * 86_400;
 const NEEDED_S: u32 = 2;
 /// For so long the writes that have waited go by a load's absence or failure.
 const NEEDED_MS: u64 = 50;
+/// For so much longer a request goes by an absence: its other keys may take that long to load.
+const KNOWN_MS: u64 = limits::PEER_OPERATION_MS_MAX;
 /// For so long a value waits for memory.
 const STORE_MS_MAX: u64 = 200;
 /// Longest wait for two loads in a row.

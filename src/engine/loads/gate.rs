@@ -9,7 +9,8 @@
 //! ```
 //!
 //! Any other command on one key keeps its place behind a waiting read of its own connection: `GET k`, `TTL k`. A set or a delete need not,
-//! because that read is answered from the load and not from the items. Transactions, scripts and commands on several keys load nothing.
+//! because that read is answered from the load and not from the items. Transactions, scripts and commands on several keys load nothing
+//! here: see `call::unknown`.
 //!
 //! Lives here: this decision, and the queue in which a lone node keeps that order. Not here: the end of a load (`fill`).
 
@@ -254,7 +255,12 @@ impl Engine {
                     Need::Nothing
                 }
                 Some(spec) if matches!(spec.name, "job|run" | "job|read") => Need::Change,
-                Some(spec) if (VALUE_GROUPS.contains(&spec.group) || spec.name == "pfadd") && call.writes => change,
+                Some(spec)
+                    if (VALUE_GROUPS.contains(&spec.group) || matches!(spec.name, "pfadd" | "pfmerge" | "restore"))
+                        && call.writes =>
+                {
+                    change
+                }
                 Some(spec) if VALUE_GROUPS.contains(&spec.group) => Need::Show,
                 // A job runs on the value, whether or not its writes go to the upstream.
                 Some(spec) if spec.name.starts_with("job|") => Need::Change,
@@ -272,10 +278,8 @@ pub(crate) fn is_wide(verb: &Verb) -> bool {
 
 /// Whether a `SET` has an option that depends on what is there.
 fn is_conditional(call: Call, words: Value<'_>) -> bool {
-    let is_option = |word: &&[u8]| ["nx", "xx", "get", "keepttl"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-    let has_option = |words: &[&[u8]]| words[0].len() == "set".len() && words.iter().skip(3).any(is_option);
     let Value::Bytes(words) = words else { return true };
-    crate::call::words::with_words(words, call.is_line, |words| !words.is_empty() && has_option(words))
+    crate::call::words::with_words(words, call.is_line, crate::call::unknown::is_conditional_set)
 }
 
 /// The groups of the commands on the types that a load brings.

@@ -85,6 +85,7 @@ impl Engine {
                 (Some((found, end)), verb) if !verb.effect().is_read() => self.end_grace(found, end),
                 _ => {}
             },
+            Verb::Delete(delete) if delete.uncaches() && self.is_saved(key.bytes) => self.overtake_load(key.bytes),
             Verb::Delete(delete) if delete.compare.is_none() && !self.is_saved(key.bytes) => self.note_deleted(key),
             _ => {}
         }
@@ -100,10 +101,14 @@ impl Engine {
     #[cold]
     #[inline(never)]
     pub(in crate::engine) fn before_find(&mut self, hash: u64, key: &[u8]) {
+        let is_saved = self.is_saved(key);
         let Some(loads) = self.loads.as_deref_mut().filter(|loads| loads.sight != Sight::Old) else { return };
         let writes = loads.sight == Sight::Write;
-        if writes {
-            loads.overtake(key);
+        match writes {
+            // Every write of such a key is captured, so its absence holds until then.
+            true if is_saved => loads.table.overtake_current(key),
+            true => loads.overtake(key),
+            false => {}
         }
         let Some((found, end)) = self.graced(hash, key) else { return };
         if self.is_past(end) {
@@ -139,6 +144,19 @@ impl Engine {
             end if record.grace_s() > 0 && self.is_past(end) => State::Old { age_s: now.seconds().0 - end.0 },
             _ => State::Fresh,
         }
+    }
+
+    /// Whether an upstream takes the writes of a stored key, and may have a value that the cache lacks: see `call::unknown`.
+    pub(in crate::engine) fn is_unknown(&self, key: &[u8]) -> bool {
+        let Some(loads) = self.loads.as_deref().filter(|_| self.is_saved(key)) else { return false };
+        let hash = self.index.hash(&Key::new(key));
+        if self.readable(hash, key).is_some() {
+            return self.graced(hash, key).is_some_and(|(_, end)| self.is_past(end));
+        }
+        if self.is_unsaved(key) {
+            return self.change_of(key).is_none_or(|change| change.value.is_some());
+        }
+        loads.table.ending(key, self.fence).is_none_or(|ending| ending.has_failed || ending.known_until_ms <= self.now.unix_ms)
     }
 
     /// The item of a key, if it has not reached its stored expiry. Changes nothing.

@@ -56,6 +56,8 @@ pub(super) struct Ending {
     pub reads_until: Monotonic,
     /// Until then writes start none.
     pub writes_until: Monotonic,
+    /// Until then, in Unix milliseconds, a request that has begun goes by it: see `call::unknown`. The last of these times.
+    pub known_until_ms: u64,
 }
 
 /// The loads of one core.
@@ -150,11 +152,16 @@ impl Table {
 
     /// A key is written or deleted: what its load will find, or has found, is out of date.
     pub fn overtake(&mut self, key: &[u8]) {
-        if !self.current.is_empty() {
-            self.current.remove(key);
-        }
+        self.overtake_current(key);
         if !self.endings.is_empty() {
             self.endings.remove(&self.hashes_of(key));
+        }
+    }
+
+    /// The same for its load alone.
+    pub fn overtake_current(&mut self, key: &[u8]) {
+        if !self.current.is_empty() {
+            self.current.remove(key);
         }
     }
 
@@ -291,10 +298,10 @@ impl Table {
 /// Endings.
 impl Table {
     /// Remembers how a load has ended. The oldest ending makes room.
-    pub fn note_ending(&mut self, key: &[u8], ending: Ending, at: Monotonic) {
+    pub fn note_ending(&mut self, key: &[u8], ending: Ending, now_ms: u64) {
         while let Some(&(hash, version)) = self.endings_order.front() {
             let oldest = self.endings.get(&hash).filter(|oldest| oldest.version == version);
-            let is_in_use = oldest.is_some_and(|oldest| at < oldest.reads_until.max(oldest.writes_until));
+            let is_in_use = oldest.is_some_and(|oldest| now_ms < oldest.known_until_ms);
             if is_in_use && self.endings_order.len() < ENDINGS_MAX {
                 break;
             }

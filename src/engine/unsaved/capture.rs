@@ -16,18 +16,25 @@ use super::{Awaited, FULL, Mode, NO_LOG, NO_WAIT, NOT_SAVED, Receipt, Update};
 use crate::buffer::Buffer;
 use crate::call::images::{ONLY_STRINGS, Saved};
 use crate::call::scripts::is_script;
+use crate::call::unknown::{NOT_LOADED, each_needed};
 use crate::call::{Fault, Kind, batch};
 use crate::command::{Call, Command, Delete, Error, Get, Reply, Store, Value, Verb};
-use crate::engine::Engine;
 use crate::engine::execute::{Found, Refusal, TRIES_MAX};
 use crate::engine::segment::Location;
 use crate::engine::write::{Source, Write};
+use crate::engine::{Engine, is_wide};
 use crate::key::{Key, KeyBuffer};
 use crate::routing::{ShardId, Ticket};
 use crate::time::{Expiry, Timestamp};
 
 /// What the callers of a command ask.
 impl Engine {
+    /// Whether any upstream takes writes.
+    #[inline(always)]
+    pub(crate) fn has_writing_upstreams(&self) -> bool {
+        self.unsaved.is_some()
+    }
+
     /// Whether the answer to a command may have to wait for an upstream. Its caller then executes it between `open_receipt` and
     /// `close_receipt`; a write through without them is refused.
     #[inline]
@@ -74,8 +81,9 @@ impl Engine {
     /// How a key that is lent may be written. `None` if no upstream takes its writes.
     pub(crate) fn saved_as(&self, name: &[u8], database: u8) -> Option<Saved> {
         let (unsaved, mut buffer) = (self.unsaved.as_ref()?, KeyBuffer::new());
-        let (_, mode) = unsaved.rule_of(Key::in_database(name, database, &mut buffer)?.bytes)?;
-        Some(Saved { refusal: self.shortage(mode), is_written: false })
+        let key = Key::in_database(name, database, &mut buffer)?.bytes;
+        let (_, mode) = unsaved.rule_of(key)?;
+        Some(Saved { refusal: self.shortage(mode), is_written: false, is_unknown: self.is_unknown(key) })
     }
 
     /// A lent key of an upstream is back, with a value or without.
@@ -104,6 +112,9 @@ impl Engine {
             && let Some(line) = self.refusal_of_call(call, command.value)
         {
             return Reply::Error(Error::Line(line));
+        }
+        if self.needs_unknown(command, now) {
+            return Reply::Error(Error::Line(NOT_LOADED));
         }
         let key = command.key.bytes;
         let Some(unsaved) = self.unsaved.as_mut().filter(|unsaved| unsaved.rule_of(key).is_some()) else {
@@ -256,6 +267,10 @@ impl Engine {
 
     fn enter(&mut self, change: Update) {
         self.log_change(&change);
+        self.overtake_load(&change.key);
+        if change.value.is_none() {
+            self.note_absence(&change.key, change.version);
+        }
         if let Some(unsaved) = &mut self.unsaved
             && let Some((rule, _)) = unsaved.rule_of(&change.key)
         {
@@ -279,6 +294,26 @@ impl Engine {
             return Some(NO_LOG);
         }
         self.unsaved.as_ref()?.exceeds(FULL_EIGHTHS).then_some(FULL)
+    }
+
+    /// Whether a command that the gate of loads has passed over needs an unknown key.
+    fn needs_unknown(&mut self, command: &Command<'_>, now: Timestamp) -> bool {
+        let Verb::Call(call) = command.verb else { return false };
+        if self.unsaved.is_none() || !is_wide(&command.verb) {
+            return false;
+        }
+        self.advance(now);
+        let words = match command.value {
+            Value::Bytes(bytes) => bytes,
+            words => &words.to_vec(),
+        };
+        let mut has_unknown = false;
+        let note = |database, name: &[u8]| has_unknown |= self.saved_as(name, database).is_some_and(|saved| saved.is_unknown);
+        match call.number {
+            Call::EXEC => each_needed(self.registry, batch::calls(words), note),
+            _ => each_needed(self.registry, [(call, words)], note),
+        }
+        has_unknown
     }
 
     /// Why a command or a transaction may not write the keys that it names. A delete cannot be refused later.

@@ -98,6 +98,8 @@ impl Engine {
     /// Removes the item of a write that its upstream lacks. The tombstone has the item's version, so it cannot beat a later write.
     fn discard(&mut self, change: &Arc<Update>) {
         let (key, is_alone) = (Key::new(&change.key), self.options.replication.is_none());
+        // After a delete that has failed, the upstream may still have the key.
+        self.overtake_load(key.bytes);
         if change.value.is_none()
             || self.location_of(key.bytes).is_some_and(|at| self.log.record(at).version() > change.version)
         {

@@ -45,6 +45,10 @@ impl Gathered {
         }
     }
 
+    pub(crate) fn into_error(self) -> Option<Vec<u8>> {
+        self.error
+    }
+
     /// Writes the answer, if this part was the last.
     pub fn finish(&mut self, part: Part, output: &mut Buffer) {
         if !part.last {

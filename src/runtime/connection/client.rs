@@ -55,6 +55,8 @@ pub(super) struct ClientState {
     pub key_wait: Option<waiting::KeyWait>,
     /// The state of `MULTI` and `WATCH`.
     pub transaction: Option<Box<Transaction>>,
+    /// The loads that the next request waits for.
+    pub preload: Option<Box<super::preload::Preload>>,
     /// Its subscriptions.
     pub listening: Option<Box<Listening>>,
     /// Bytes of messages pushed to the client since it last took all its output.
@@ -91,6 +93,7 @@ impl ClientState {
             has_given_way: false,
             key_wait: None,
             transaction: None,
+            preload: None,
             listening: None,
             unread_bytes: 0,
             control_request: (Scope::Nothing, 0),

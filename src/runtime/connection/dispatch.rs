@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{ordered, prefixes, redis, scripts, waiting};
+use super::{ordered, prefixes, preload, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -42,6 +42,11 @@ pub(super) fn take_step(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
+    if context.shard.engine.has_writing_upstreams()
+        && let Some(outcome) = preload::advance(client, requester, step, context, output)
+    {
+        return outcome;
+    }
     match step {
         Step::Command { command, framing, .. } if context.mesh.shared.databases.pinned.has_prefixes() => {
             let databases = context.mesh.shared.databases;

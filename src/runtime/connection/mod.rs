@@ -26,6 +26,7 @@ mod ordered;
 mod parse;
 mod plain;
 mod prefixes;
+mod preload;
 mod records;
 pub mod redis;
 mod routed;

@@ -25,7 +25,8 @@ use self::waiters::{Client, Waiters};
 use self::watches::Watches;
 use crate::call::batch::{self, Batch, Runner, reach};
 use crate::call::images::Images;
-use crate::call::{Answer, Done, Event, OUT_OF_MEMORY, Protocol, Random, Registry};
+use crate::call::unknown::{NOT_LOADED, each_needed};
+use crate::call::{Answer, Done, Event, Keys as _, OUT_OF_MEMORY, Protocol, Random, Registry};
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::node::control::{Action, ControlHandle, Cores};
@@ -314,6 +315,14 @@ impl Transactions {
         }
     }
 
+    /// The answer if a command needs a key that is unknown to these copies.
+    fn refusal_of_unknown(&self, images: &HashMap<u8, Images>, batch: &Batch) -> Option<Vec<u8>> {
+        let (images, mut has_unknown) = (images.get(&0).filter(|images| !images.saved.is_empty())?, false);
+        let note = |database, name: &[u8]| has_unknown |= database == 0 && images.is_unknown(name);
+        each_needed(self.registry, batch::calls(&batch.bytes), note);
+        has_unknown.then(|| format!("-{NOT_LOADED}\r\n").into_bytes())
+    }
+
     /// Runs commands on copies of their keys.
     fn run_on(
         &mut self,
@@ -322,6 +331,9 @@ impl Transactions {
         watched: &[(KeyName, u64)],
         transaction: Option<Protocol>,
     ) -> Ran {
+        if let Some(refusal) = self.refusal_of_unknown(images, batch) {
+            return Ran::Answered(refusal);
+        }
         let now = self.cores.shared.clock.now();
         let databases = self.cores.shared.databases;
         images

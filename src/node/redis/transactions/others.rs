@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{Precedence, Transactions, lone, out_of_memory, ring};
 use crate::call::images::{Growth, Images};
+use crate::call::unknown::NOT_LOADED;
 use crate::call::{Content, Event, Fault, Keys as _, Put, Registry};
 use crate::key::KeyName;
 use crate::runtime::context::Carry;
@@ -64,6 +65,11 @@ fn carry_in(images: &mut HashMap<u8, Images>, carry: &Carry, registry: &Registry
     images.values_mut().for_each(|images| images.now_ms = now_ms);
     if !replaces && images.entry(to.database).or_default().peek(&to.name).is_some() {
         return Ok(false);
+    }
+    if images.entry(from.database).or_default().is_unknown(&from.name)
+        || (!replaces && images.entry(to.database).or_default().is_unknown(&to.name))
+    {
+        return Err(Fault::Line(NOT_LOADED));
     }
     let source = images.entry(from.database).or_default();
     let Some(stored) = source.peek(&from.name) else { return Ok(false) };

@@ -91,9 +91,10 @@ pub fn execute(
         Err(answer) => return answer,
     }
     let is_broken = watched.iter().any(|(name, version)| version_in(&copies.images, name) != *version);
+    let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
     let mut stage = Stage::new(Loans { transactions, keys, allowance: Allowance::new(), lesson: lesson.as_mut() }, copies);
-    let answer = if is_broken { aborted(transaction) } else { stage.run(batch, transaction, random, &mut events) };
+    let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     let Stage { source: Loans { keys, .. }, copies, .. } = stage;
     let mut notes = Notes::default();
     if is_tracked {

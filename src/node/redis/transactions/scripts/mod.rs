@@ -204,6 +204,9 @@ impl<S: Source> Host for Stage<S> {
     fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
         let database = self.database_of(step);
         let done = self.bring_keys_of(step, database).and_then(|()| {
+            if let Some(images) = self.copies.images.get(&database).filter(|images| !images.saved.is_empty()) {
+                crate::call::unknown::check(step.spec, step.words, images)?;
+            }
             if step.spec.flags & flag::WRITE != 0 {
                 self.source.admit(step, database, &mut self.copies)?;
             }

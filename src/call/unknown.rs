@@ -1,0 +1,71 @@
+//! Unknown keys: an upstream takes their writes, and the cache has neither their value nor a recent word that they are absent.
+//!
+//! ```text
+//!   MULTI  INCR user:7  EXEC      taken for absent, the key would become 1, and that would replace the upstream's 41
+//! ```
+//!
+//! A transaction, a script or a command on several keys cannot wait for a load once it has begun. So its connection loads the keys first, and
+//! wherever it runs, it is refused if a key that it needs is still unknown.
+//!
+//! Lives here: which keys a command needs, and the refusal. Not here: the loads (`runtime::connection::preload`), what the cache knows
+//! (`engine::loads`).
+
+use super::words::with_words;
+use super::{Fault, Keys, Registry, Spec, flag};
+use crate::command::Call;
+
+/// Visits the database and name of each key whose value, or absence, decides what one of these commands does.
+pub(crate) fn each_needed<'a>(
+    registry: &Registry,
+    calls: impl IntoIterator<Item = (Call, &'a [u8])>,
+    mut visit: impl FnMut(u8, &[u8]),
+) {
+    for (call, words) in calls {
+        let Some(spec) = registry.spec(call.number) else { continue };
+        with_words(words, call.is_line, |words| each_needed_by(spec, words, |name| visit(call.database, name)));
+    }
+}
+
+/// Refuses one command of a script if it needs an unknown key.
+#[cold]
+pub(crate) fn check(spec: &Spec, words: &[&[u8]], keys: &dyn Keys) -> Result<(), Fault> {
+    let mut has_unknown = false;
+    each_needed_by(spec, words, |name| has_unknown |= keys.is_unknown(name));
+    if has_unknown { Err(Fault::Line(NOT_LOADED)) } else { Ok(()) }
+}
+
+/// Whether these are the words of a `SET` with an option that depends on what is there.
+pub(crate) fn is_conditional_set(words: &[&[u8]]) -> bool {
+    let is_option = |word: &&[u8]| ["nx", "xx", "get", "keepttl"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+    words.first().is_some_and(|name| name.len() == "set".len()) && words.iter().skip(3).any(is_option)
+}
+
+fn each_needed_by(spec: &Spec, words: &[&[u8]], mut visit: impl FnMut(&[u8])) {
+    let mut count = match spec.name {
+        "set" | "setex" | "psetex" | "mset" => usize::from(is_conditional_set(words)),
+        "rename" => 1,
+        name if GROUPS.contains(&spec.group) || GENERIC.contains(&name) => usize::MAX,
+        _ => 0,
+    };
+    if count == 0 || spec.flags & flag::SERVER != 0 {
+        return;
+    }
+    let word = |at: usize| words.get(at).copied().unwrap_or(b"");
+    // A command whose keys cannot be told says so when it is run.
+    _ = spec.each_key(words.len(), word, |at| {
+        if count > 0 {
+            count -= 1;
+            visit(word(at));
+        }
+    });
+}
+
+/// The answer to a request that needs an unknown key.
+pub(crate) const NOT_LOADED: &str =
+    "UPSTREAM may have a key that is not cached, and this command cannot load it; GET the key first, or name it in KEYS";
+
+/// Scripts, jobs, and the commands on the types that a load brings. No other type can be written under such a prefix.
+const GROUPS: [&str; 5] = ["string", "bitmap", "hash", "hyperloglog", "scripting"];
+/// Commands on keys of any type. The others delete a key, or change only its expiry.
+const GENERIC: [&str; 10] =
+    ["exists", "type", "ttl", "pttl", "expiretime", "pexpiretime", "renamenx", "copy", "dump", "restore"];
