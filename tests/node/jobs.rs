@@ -276,6 +276,27 @@ fn a_long_job_leaves_its_core_free_and_never_overwrites_a_later_write() {
     assert_eq!(sums, [":1", ":2", ":3", ":4", ":5", ":6", ":7", ":8"]);
 }
 
+/// Symptom: the request hung for ever. Cause: the job and the command that it had sent waited for each other. Cure: a timeout.
+#[test]
+fn a_long_job_that_waits_for_its_own_key_ends_in_an_error() {
+    let cache = Arc::new(Mutex::new(None::<Client>));
+    let (inner, has_returned) = (cache.clone(), Arc::new(AtomicU32::new(0)));
+    let returns = has_returned.clone();
+    let circle = move |job: &mut Job<'_>| {
+        let cache = inner.lock().unwrap().clone().ok_or("no client")?;
+        let answer = cache.job("circle", job.key(), &[]).wait();
+        returns.fetch_add(answer.is_err().into(), SeqCst);
+        Ok(job.put(job.key(), "late")?)
+    };
+    let options = JobOptions::new().apart().timeout(Duration::from_millis(100));
+    let node = listening().job_with("circle", options, circle).start().unwrap();
+    *cache.lock().unwrap() = Some(node.client());
+    assert!(refusal(node.client().job("circle", "k", &[]).wait()).contains("outlasted its timeout"));
+    until(|| has_returned.load(SeqCst) == 1);
+    assert_eq!(call(&node.client(), "EXISTS k"), Reply::Integer(0));
+    cache.lock().unwrap().take();
+}
+
 /// On a lone node without a log, memcached's `touch` gives the key no new version.
 #[test]
 fn a_long_job_does_not_undo_a_touch() {

@@ -8,6 +8,8 @@
 //! The request itself takes the way of any command, only later: so its writes reach copies, log and readers as those of any job. A key has
 //! one run at a time. A run is known by the words of its request, because a node of a ring may send that request anew while it waits.
 //!
+//! A run that outlasts its timeout fails its own request and all others for its key, until it ends: it may be waiting for one of them.
+//!
 //! Lives here: these runs. Not here: the threads (`node::control::jobs`), where requests wait (`runtime::connection::dispatch`,
 //! `cluster::coordinate`).
 
@@ -44,6 +46,10 @@ struct Run {
     finished: Option<(Finished, u64)>,
     /// The connection whose request is on its way to take the result.
     taker: Option<u64>,
+    /// In microseconds.
+    deadline_us: u64,
+    /// A request was told that it has failed, so its result counts for none.
+    is_overdue: bool,
 }
 
 /// A run for a thread.
@@ -121,14 +127,18 @@ fn perform(entry: &Entry, request: Request<'_>, registry: &Registry, snapshot: S
 }
 
 impl Runs {
-    /// Whether the request of a long job may be executed now, because its result is there. Else it must come again; its run begins when its
-    /// key has no other.
-    pub(super) fn admit(&self, (place, words): (u8, &[&[u8]]), connection: u64, now_us: u64) -> bool {
+    /// Whether the request of a long job may be executed now, because its result is there or overdue. Else it must come again; its run
+    /// begins when its key has no other.
+    pub(super) fn admit(&self, (place, words): (u8, &[&[u8]]), connection: u64, now_us: u64, timeout_us: u64) -> bool {
         let mut state = self.lock();
         let age_us = |run: &Run| run.finished.as_ref().map_or(0, |(_, finished_us)| now_us.saturating_sub(*finished_us));
         if let Some(run) = state.runs.get_mut(words[KEY_AT]) {
             let is_own = run.place == place && run.has_words(words) && run.taker.is_none_or(|taker| taker == connection);
-            if is_own && run.finished.is_some() && age_us(run) < OWN_RESULT_US_MAX {
+            if run.finished.is_none() && now_us >= run.deadline_us {
+                run.is_overdue = true;
+                return true;
+            }
+            if is_own && !run.is_overdue && run.finished.is_some() && age_us(run) < OWN_RESULT_US_MAX {
                 run.taker = Some(connection);
                 return true;
             }
@@ -140,7 +150,9 @@ impl Runs {
         state.runs.retain(|_, run| age_us(run) < RESULT_US_MAX);
         if state.runs.len() < RUNS_MAX {
             let words: Vec<Box<[u8]>> = words.iter().map(|&word| word.into()).collect();
-            state.runs.insert(words[KEY_AT].clone(), Run { place, words: words.clone(), finished: None, taker: None });
+            let deadline_us = now_us.saturating_add(timeout_us);
+            let run = Run { place, words: words.clone(), finished: None, taker: None, deadline_us, is_overdue: false };
+            state.runs.insert(words[KEY_AT].clone(), run);
             state.queue.push_back(Task { place, words });
             self.has_queued.notify_one();
         }
@@ -150,6 +162,9 @@ impl Runs {
     /// The result for a request that was admitted. `None` if the core must run the job.
     pub(super) fn take(&self, entry: &Entry, words: &[&[u8]], keys: &mut dyn Keys) -> Option<Result<Outcome, Fault>> {
         let (key, mut state) = (words[KEY_AT], self.lock());
+        if state.runs.get(key)?.is_overdue {
+            return Some(Err(Fault::Line(OVERDUE)));
+        }
         state.runs.get(key).filter(|run| run.taker.is_some() && run.has_words(words))?;
         let (Finished::Ran(stamp, result), _) = state.runs.remove(key)?.finished? else { return None };
         drop(state);
@@ -190,6 +205,8 @@ impl fmt::Debug for Runs {
     }
 }
 
+const OVERDUE: &str =
+    "JOBFAILED a job on this key has outlasted its timeout, so this one wrote nothing; a job must not wait for its own key";
 /// `JOB RUN name key`.
 const KEY_AT: usize = 3;
 /// Runs of a repeatable job whose key is written meanwhile.

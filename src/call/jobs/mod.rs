@@ -18,6 +18,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use self::job::Outcome;
 use super::Fault;
@@ -36,6 +37,7 @@ pub use value::JobValue;
 pub struct JobOptions {
     is_repeatable: bool,
     is_apart: bool,
+    timeout: Option<Duration>,
 }
 
 impl JobOptions {
@@ -57,6 +59,14 @@ impl JobOptions {
     #[must_use]
     pub fn apart(mut self) -> Self {
         self.is_apart = true;
+        self
+    }
+
+    /// The longest wait for a job that runs apart, its wait for a thread included; 60 seconds otherwise. Its client then hears `JOBFAILED`,
+    /// and its writes are dropped. The function keeps its thread until it returns. A ring ends any request after 5 seconds.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
         self
     }
 }
@@ -180,7 +190,8 @@ impl Jobs {
 
     /// Whether such a request may be executed now, on a key of the database at this place: see `apart`.
     pub(crate) fn admit(&self, place: u8, words: &[&[u8]], connection: u64) -> bool {
-        self.apart.admit((place, words), connection, self.now_us())
+        let timeout = words.get(2).and_then(|name| self.find(name)?.job.options.timeout).unwrap_or(TIMEOUT);
+        self.apart.admit((place, words), connection, self.now_us(), u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX))
     }
 
     fn find(&self, name: &[u8]) -> Option<&Entry> {
@@ -240,5 +251,6 @@ fn text_of(panic: &(dyn Any + Send)) -> &str {
 
 /// A job that holds its core for longer is slow, in microseconds: some thousand other requests have waited by then.
 const SLOW_US: u64 = 1000;
+const TIMEOUT: Duration = Duration::from_secs(60);
 const NAME_BYTES_MAX: usize = 64;
 const REASON_CHARS_MAX: usize = 512;
