@@ -53,17 +53,18 @@ use crate::{engine, limits, protocol};
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
     let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
-    let check_behind = check_behind(&config)?;
+    let key = ring::key(&config.options)?;
+    let _tls = tls.require(key);
+    let check_behind = check_behind(&config, key)?;
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
-    let (options, scripts, is_embedded) = (config.options.clone(), config.scripts, config.is_embedded);
+    let modes = Modes { is_cluster, is_embedded: config.is_embedded, is_closed_to_clients: config.is_closed_to_clients };
+    let (options, scripts) = (config.options.clone(), config.scripts);
     let jobs = std::mem::take(&mut config.jobs);
     let (pinned, ordered) = (config.pinned.clone(), config.ordered.clone());
-    let (is_closed, mut keeper) = (config.is_closed_to_clients, Keeper::open(config)?);
+    let mut keeper = Keeper::open(config)?;
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
-    let key = ring::key(&options)?;
-    let _tls = tls.require(key);
     let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, &pinned, io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
@@ -135,11 +136,18 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
 }
 
 /// Refuses `write=behind` without copies and without a log. Returns the same check for the redundancy that a node learns from its ring.
-fn check_behind(config: &Config) -> Result<impl Fn(usize) -> Result<(), StartError> + use<>, StartError> {
+fn check_behind(
+    config: &Config,
+    key: Option<[u8; 32]>,
+) -> Result<impl Fn(usize) -> Result<(), StartError> + use<>, StartError> {
     let (upstreams, has_log) = (config.upstreams.clone(), config.disk.durability.has_log());
     let check = move |redundancy| upstreams.check_behind(has_log, redundancy).map_err(StartError);
     if config.options.joins.is_empty() {
         check(usize::from(config.options.redundancy))?;
+    }
+    // Later, a refusal would leave no node: the predecessor has stopped by then.
+    if config.takeover().is_some() && check(1).is_err() {
+        ring::joining::redundancy_ahead(&config.options, key)?.map(&check).transpose()?;
     }
     Ok(check)
 }

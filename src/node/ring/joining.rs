@@ -22,7 +22,7 @@ use crate::membership::codec;
 use crate::membership::driver::{self, Start};
 use crate::membership::file::Saved;
 use crate::membership::table::{Record, RingRecord, State, Table, Written};
-use crate::node::control::exchange::{AskError, Caller, PeerReply};
+use crate::node::control::exchange::{self, AskError, Caller, PeerReply};
 use crate::node::options::{self, Options};
 use crate::node::start::{StartError, signals};
 use crate::peer::frame::MemberVerb;
@@ -65,7 +65,7 @@ pub fn begin(
         check_file(options, me, saved)?;
     }
     let seeds: Vec<String> = options.joins.clone();
-    let is_lone = |table: &Table| table.records().all(|record| record.id == *me || record.state.is_terminal());
+    let is_lone = |table: &Table| is_lone(table, me);
     let (table, founds) = match &saved {
         // A ring of one that was told to join another one has nothing to lose.
         Some(saved) if seeds.is_empty() || !is_lone(&saved.table) => {
@@ -120,6 +120,28 @@ pub fn begin(
         })?;
     }
     Ok(JoinedTable { me: me.clone(), table, seeds })
+}
+
+/// The redundancy of the ring that [`begin`] will find, while a predecessor still runs under this node's id. `None` for a node that will be
+/// alone or has a fixed list, and where no seed answers.
+pub(in crate::node) fn redundancy_ahead(options: &Options, key: Option<[u8; 32]>) -> Result<Option<usize>, StartError> {
+    if options.joins.is_empty() && !options.ringnodes.is_empty() {
+        return Ok(None);
+    }
+    let saved = options.data_dir.as_deref().map(members::read_file).transpose()?.flatten();
+    let table = match saved.filter(|saved| !is_lone(&saved.table, &saved.id)) {
+        Some(saved) => Some(saved.table),
+        None => {
+            let visitor = exchange::visitor(options.cluster_name.clone(), None, exchange::PATIENCE);
+            let visitor = visitor.map_err(|why| StartError(format!("{why}.")))?;
+            ask_once(&options.joins, options, "", &Caller { key, source: exchange::source(options), ..visitor }).ok()
+        }
+    };
+    Ok(table.map(|table| table.ring().redundancy.into()))
+}
+
+fn is_lone(table: &Table, me: &NodeId) -> bool {
+    table.records().all(|record| record.id == *me || record.state.is_terminal())
 }
 
 /// A ring of its own.

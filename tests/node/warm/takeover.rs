@@ -206,6 +206,22 @@ fn a_successor_that_cannot_start_leaves_the_node_running() {
     site.start("--takeover socket");
 }
 
+/// Symptom: both nodes ended. Cause: the successor learned the ring's redundancy after it had taken the sockets. Cure: it asks before.
+#[test]
+fn a_successor_whose_ring_has_too_few_copies_for_writes_behind_leaves_the_node_running() {
+    let (site, seed) = (Site::new(), Server::start(&["--cores", "1"]));
+    let source = crate::mock_upstream::MockUpstream::start();
+    for more in ["", "--data_dir data"] {
+        let options = format!("--takeover socket --join {} {more}", seed.address());
+        let server = site.start(&options);
+        let behind = format!("{options} --redundancy 2 --upstream {}", source.option("u:/write=behind"));
+        site.refuses(&behind, "nothing would keep its writes");
+        assert_eq!(server.connect().stat("", "pid"), server.pid().to_string());
+        drop(server);
+        site.await_port();
+    }
+}
+
 #[test]
 fn a_stopping_node_keeps_its_sockets() {
     let (site, admin_port) = (Site::new(), free_port());
