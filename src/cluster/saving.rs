@@ -201,3 +201,17 @@ const LOOKS_MAX: usize = 64;
 const LOOK_AGAIN_MS: u64 = 50;
 /// Requests under way above which no key is read for its entry.
 const READS_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::version::Version;
+
+    #[test]
+    fn the_bytes_of_the_question_and_its_answers_stay_as_released() {
+        let mut list = Vec::new();
+        frame::write_version_of(b"u:a", Version::from_bits(0x0102), &mut list);
+        assert_eq!((Kind::Versions as u8, ASKS, &list[..]), (13, 0x80, &b"\x03\0u:a\x02\x01\0\0\0\0\0\0"[..]));
+        assert_eq!((Kind::Differ as u8, [PENDING, DONE, UNKNOWN, OVERTAKEN]), (0x89, [0, 1, 2, 3]));
+    }
+}

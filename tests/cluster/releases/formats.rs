@@ -8,11 +8,15 @@
 //! keys, which are private and recorded beside their code (`peer::relay`, `types::holding`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use pbcache::arena::Arena;
 use pbcache::call::{Registry, Spec};
 use pbcache::membership::file;
+use pbcache::node::control::exchange::{Caller, PeerReply};
 use pbcache::peer::agreement::{Feature, Kept, Offer, PROTOCOL, PROTOCOL_MIN, protocol_6};
-use pbcache::peer::frame::{self, HEAD_BYTES, Head, Horizon, Kind, PutDone};
+use pbcache::peer::frame::{self, HEAD_BYTES, Head, Horizon, Kind, MemberVerb, PutDone};
+use pbcache::peer::handshake::Identity;
 use pbcache::peer::stream::Stream;
 use pbcache::types;
 
@@ -96,4 +100,23 @@ fn released_member_files_and_values_open() {
     for bytes in recorded("packed") {
         assert!((types::built_in().type_of(pbcache::call::Kind(bytes[0])).unwrap().check)(&bytes[1..]));
     }
+}
+
+/// Nodes of all releases compare the digest, so no setting may enter it unless the question gets a new number.
+#[test]
+fn the_questions_for_a_note_and_for_upstreams_keep_their_bytes() {
+    // No key is asked for, so the folder is never read.
+    let rule = "u:/ttl=60/stale=5/stale_if_away=7/absent=3/away=error/write=through/cache_control=ignore=file:///tmp/";
+    let nodes = [&["--note", "http://app", "--upstream", rule][..], &[]].map(crate::ring::Ring::found);
+    let identity = Identity { view: 0, buckets: 0, redundancy: 0, together: 0, target_core: 0, ..local("operator-1").identity };
+    let arena = Arena::new(8 << 20, 8 << 20, 1).unwrap();
+    let caller = Caller { identity, key: None, source: None, arena, patience: Duration::from_secs(30) };
+    let answers = nodes.each_ref().map(|ring| {
+        ["note", "digest of upstreams 1"].map(|question| match caller.ask(&ring.id(0), MemberVerb::Keys, question.as_bytes()) {
+            Ok(PeerReply::Text(text)) => text,
+            _ => panic!("no answer to {question}"),
+        })
+    });
+    let digest = blake3::hash(b"u: file:///tmp/ 60 5 7 3 (1, 1, false)\n").to_string();
+    assert_eq!(answers, [["http://app", &digest], ["", ""]]);
 }
