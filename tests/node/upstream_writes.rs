@@ -231,6 +231,16 @@ fn writes_are_slowed_and_then_refused_while_the_source_is_away_and_a_stop_saves_
 }
 
 #[test]
+fn a_key_that_its_tag_leads_into_a_pinned_database_has_no_upstream() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let mut run = site.start(&format!("{} --database 3=pinned,prefix=eu:", options(&source, "through")));
+    run.server.connect().ask("get u:{eu:1}\r\nset u:{eu:1} 0 0 1\r\nx\r\n", "END\r\nSTORED\r\n");
+    assert!(source.calls().is_empty());
+    run.ok("SET u:{eu:1} of_database_0");
+    assert_eq!(source.value("u:{eu:1}").as_deref(), Some("of_database_0"));
+}
+
+#[test]
 fn write_behind_needs_a_log_or_copies() {
     let (site, source) = (Site::new(), MockUpstream::start());
     site.is_refused(&format!("{} --durability snapshot", options(&source, "behind")), "nothing would keep its writes");

@@ -9,6 +9,7 @@ use super::values::Values;
 use super::{Config, Options};
 use crate::call::pinned::Pinned;
 use crate::key::flocks::NUMBER_MAX;
+use crate::upstream::WriteMode;
 
 /// Every key of a memcached or HTTP client is compared with all of them.
 const PREFIXES_MAX: usize = 32;
@@ -26,6 +27,13 @@ pub(in crate::node) fn check_upstreams(config: &Config) -> Result<(), String> {
                 "the prefix {prefix} of --database takes keys of the upstream '{}', which serves database 0 only; change one of them.",
                 rule.name()
             ));
+        }
+        // Refusing this would forbid nearly every upstream beside a pinned prefix.
+        if config.pinned.has_prefixes() && rule.write != WriteMode::No && !rule.prefix.contains(&b'{') {
+            log::warn!(
+                "a key of the upstream '{}' whose hash tag begins with a prefix of --database lies in that database, and is not saved",
+                rule.name()
+            );
         }
     }
     Ok(())
