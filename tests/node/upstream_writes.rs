@@ -2,8 +2,11 @@
 //!
 //! Lives here: every way to change a key, failures, bounds, stops and crashes. Not here: rings (`cluster`, `simulation::saved`).
 
+use crate::api::{expect_as_described, json};
+use crate::asking::get;
 use crate::folder::{ALWAYS, Run, Site, array, until};
 use crate::mock_upstream::MockUpstream;
+use crate::server::free_port;
 
 fn options(source: &MockUpstream, mode: &str) -> String {
     format!("--upstream {}", source.option(&format!("u:/timeout_ms=4000/write={mode}")))
@@ -210,6 +213,21 @@ fn a_refused_write_is_listed_and_holds_up_nothing() {
     assert_eq!((figure(&run, "refused"), source.count("PUT", "u:bad"), source.value("u:good")), (1, 1, Some("2".into())));
     assert_eq!(run.say("EXISTS u:bad"), ":0");
     assert!(run.server.connect().stat("upstream refused", "0:u:bad").contains("422"));
+}
+
+#[test]
+fn the_admin_listener_lists_refused_writes_and_guards_their_keys() {
+    for (keys, is_shown) in [("", false), ("--admin_keys", true)] {
+        let (site, source, admin) = (Site::new(), MockUpstream::start(), free_port());
+        let mut run = site.start(&format!("{} --admin_port {admin} {keys}", options(&source, "through")));
+        source.fail_key("u:bad", Some(422));
+        assert!(run.say("SET u:bad 1").starts_with("-UPSTREAM"));
+        until(|| figure(&run, "refused") == 1);
+        let answer = get(admin, "/api/v1/upstreams");
+        expect_as_described(&json(&get(admin, "/api/v1/openapi.json")), "/api/v1/upstreams", &json(&answer));
+        assert_eq!(json(&answer)["upstreams"][0]["write_refused"], 1);
+        assert_eq!([answer.body.contains("u:bad"), answer.body.contains("422")], [is_shown; 2]);
+    }
 }
 
 #[test]

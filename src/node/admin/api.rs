@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{App, clients, events, history, items, orders, others, overview, problem, storage, typed};
+use super::{App, clients, events, history, items, orders, others, overview, problem, storage, typed, upstreams};
 use crate::key;
 use crate::limits;
 use crate::node::disk::Persistence;
@@ -42,6 +42,7 @@ pub fn routes() -> Router<Arc<App>> {
         .route("/api/v1/stats", get(async |State(app): State<Arc<App>>| json_of(&overview::stats(&app.facts))))
         .route("/api/v1/settings", get(settings))
         .route("/api/v1/storage", get(storage::storage))
+        .route("/api/v1/upstreams", get(upstreams::list))
         .route("/api/v1/where", get(where_is))
         .route("/api/v1/partitions", get(partitions))
         .route("/api/v1/key", get(items::key))

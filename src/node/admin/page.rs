@@ -31,6 +31,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("/picture.js", include_str!("page/picture.js")),
     ("/plots.js", include_str!("page/plots.js")),
     ("/state.js", include_str!("page/state.js")),
+    ("/upstreams.js", include_str!("page/upstreams.js")),
     ("/views.js", include_str!("page/views.js")),
 ];
 

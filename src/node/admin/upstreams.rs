@@ -1,12 +1,39 @@
-//! Upstreams in the metrics, with the label `prefix`.
+//! Upstreams as JSON, and in the metrics with the label `prefix`.
 //!
-//! Lives here: Prometheus' names and units. Not here: the figures (`control::upstreams`).
+//! Lives here: `/api/v1/upstreams`, Prometheus' names and units. Not here: the figures (`control::upstreams`).
 
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Response;
+use serde_json::json;
+
+use super::App;
+use super::api::json_of;
 use super::families::{Families, Kind};
 use crate::node::control::saving;
 use crate::node::control::upstreams::{FIGURES, shown_prefix};
 use crate::runtime::mesh::Shared;
-use crate::runtime::upstreams::Upstreams;
+use crate::runtime::saving::{RefusedWrite, account, refused};
+use crate::runtime::upstreams::{Report, Upstreams};
+
+/// `/api/v1/upstreams`. The reason of a refusal may quote its key, so it is shown only with the key.
+pub(super) async fn list(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
+    let (shared, shows_keys) = (&app.facts.shared, app.guard.may_see_keys(&headers));
+    let shown = |write: RefusedWrite| json!({ "key": write.key, "reason": write.reason });
+    let of_rule = |(rule, report): (usize, &Report)| {
+        let account = account(shared, rule);
+        json!({
+            "prefix": shown_prefix(report),
+            "away": report.away_for.is_some(),
+            "write_pending": account.pending,
+            "write_refused": account.refused,
+            "refused": shows_keys.then(|| refused(shared, rule).into_iter().rev().map(shown).collect::<Vec<_>>()),
+        })
+    };
+    json_of(&json!({ "upstreams": shared.services.upstreams.reports().iter().enumerate().map(of_rule).collect::<Vec<_>>() }))
+}
 
 pub(super) fn collect(upstreams: &Upstreams, families: &mut Families) {
     for report in upstreams.reports() {

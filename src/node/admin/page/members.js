@@ -1,4 +1,4 @@
-// The member table with its buttons, the changes under way, and the log of changes.
+// The member table with its buttons, the changes under way, pins, and the log of changes.
 
 import { get, load } from "./api.js";
 import { $, badge, bar, html, left, notice, prose, right, table, update } from "./dom.js";
@@ -44,6 +44,15 @@ const LOG_COLUMNS = [
   prose("Change", ({ change }) => change.replace("->", "→")),
 ];
 
+const holdersOf = (rule) => (rule ? `${rule.to}${rule.only ? " only" : ""}` : NONE);
+
+const PIN_COLUMNS = [
+  left("Keys", ({ what }) => what),
+  prose("Pinned to", ({ now, next }) => becoming(holdersOf(now), holdersOf(next))),
+  prose("Nodes", ({ now }) => now?.nodes.join(", ") || NONE),
+  left("State", ({ step }) => badge(step === "pinned" ? "ok" : "warn", step)),
+];
+
 function progressOf({ transfer, items_per_second, seconds_left }) {
   if (!transfer?.items) return [];
   const done = `${number(transfer.items_done)} of about ${number(transfer.items)} items (${bytes(transfer.bytes)})`;
@@ -81,6 +90,8 @@ export function loadMembers() {
   return load($("#changes"), get("members"), ({ fixed, status, log }) => {
     if (status) showStatus(status);
     else showFixed(fixed);
+    $("#pins").parentElement.hidden = !status?.pins;
+    table($("#pins"), PIN_COLUMNS, status?.pins ?? []);
     table($("#log"), LOG_COLUMNS, log.toReversed(), "The ring has not changed since this node started.");
   });
 }

@@ -9,6 +9,7 @@ import { loadSettings, showMachine } from "./machine.js";
 import { loadMembers } from "./members.js";
 import { showOverview } from "./overview.js";
 import { showPlots } from "./plots.js";
+import { loadUpstreams } from "./upstreams.js";
 import "./orders.js";
 
 const POLL_MS = 2000;
@@ -19,7 +20,7 @@ const VIEWS = new Map([
   ["#ring", { draw: [showHandoff], poll: [loadMembers, loadGrid] }],
   ["#clients", { poll: [loadClients] }],
   ["#keys", { poll: [loadOwners, loadTop], open: [loadMemory] }],
-  ["#node", { draw: [showMachine], poll: [loadDisk], open: [loadSettings] }],
+  ["#node", { draw: [showMachine], poll: [loadDisk, loadUpstreams], open: [loadSettings] }],
 ]);
 
 const chosen = () => (VIEWS.has(location.hash) ? location.hash : "#overview");
