@@ -34,6 +34,7 @@ use super::{Handover, Node, ordered, users};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
+use crate::call::ordered::OrderedKeys;
 use crate::call::pinned::Pinned;
 use crate::cluster::{Cluster, Restored};
 use crate::observe::Observer;
@@ -69,7 +70,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
-    let shared = shared(&options, plan.as_ref(), is_cluster, (is_embedded, is_closed), (pinned, ordered.keys.clone()));
+    let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
     let ordered = ordered::prepare(ordered, &shared)?;
     scripts.apply(&shared.services.scripts.runs);
     jobs.apply(&shared, &options);
@@ -127,7 +128,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     match rest.start(&mut node) {
         Ok(()) => Ok(node),
         // The program goes on, and must get its ports and its memory back.
-        Err(error) if is_embedded => {
+        Err(error) if modes.is_embedded => {
             node.stop();
             Err(error)
         }
@@ -322,17 +323,20 @@ fn map_memory(options: &Options, arena_bytes: usize) -> Result<Arc<Arena>, Start
         .map_err(|error| StartError(format!("--memory_size {} cannot be mapped ({error}); lower it.", options.memory_mb)))
 }
 
-/// What the cores share.
-fn shared(
-    options: &Options,
-    plan: Option<&RingPlan>,
+/// How a node meets its clients.
+#[derive(Clone, Copy)]
+struct Modes {
+    /// It speaks as a Redis cluster.
     is_cluster: bool,
-    (is_embedded, is_closed): (bool, bool),
-    (pinned, ordered): (Pinned, crate::call::ordered::OrderedKeys),
-) -> Arc<Shared> {
+    is_embedded: bool,
+    is_closed_to_clients: bool,
+}
+
+/// What the cores share.
+fn shared(options: &Options, plan: Option<&RingPlan>, modes: Modes, pinned: Pinned, ordered: OrderedKeys) -> Arc<Shared> {
     let (peers, is_ring) = plan.map_or((0, false), |plan| (limits::BOARD_PEERS_MAX, plan.view.is_some()));
     let mut services = Services::new(options.incoming.clone().into(), options.conn_limit, is_ring);
-    (services.is_embedded, services.is_closed_to_clients) = (is_embedded, is_closed);
+    (services.is_embedded, services.is_closed_to_clients) = (modes.is_embedded, modes.is_closed_to_clients);
     services.channels.monitors.are_disabled.store(options.watch_disabled, Ordering::Relaxed);
     Arc::new(Shared {
         clock: Clock::default(),
@@ -342,7 +346,7 @@ fn shared(
         databases: Box::leak(Box::new(
             Databases::with(options.properties.iter().copied())
                 .limited_to(options.databases)
-                .in_cluster(is_cluster)
+                .in_cluster(modes.is_cluster)
                 .with_pinned(pinned)
                 .with_ordered(ordered),
         )),

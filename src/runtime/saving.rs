@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::context::Context;
 use super::core::Core;
@@ -25,6 +25,7 @@ use crate::key::database_of;
 use crate::observe::Client;
 use crate::protocol::{self, Framing};
 use crate::routing::{ShardId, Ticket};
+use crate::sync::lock;
 use crate::time::Expiry;
 use crate::upstream::{Failure, OwnedChange, Rule, WriteMode, Written};
 
@@ -279,10 +280,6 @@ fn owned(change: &Update) -> OwnedChange {
 
 fn printable(bytes: &[u8]) -> String {
     bytes[..bytes.len().min(crate::limits::KEY_BYTES_MAX)].escape_ascii().to_string()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Refused writes that are listed.

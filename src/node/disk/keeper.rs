@@ -15,13 +15,14 @@ use super::folder::{Folder, unwritable};
 use super::logging::Logging;
 use super::snapshots::Saving;
 use super::state::{self, Layout, Membership, State};
-use super::status::{Published, lock};
+use super::status::Published;
 use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, logging, numbers, recovery, snapshots};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
 use crate::node::options::{Config, Durability};
 use crate::node::start::{StartError, supervisor};
 use crate::runtime::core::Core;
+use crate::sync::lock;
 
 /// The disk's part of the control plane.
 pub struct Keeper {

@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex};
 
 use super::loading::CoreLoad;
 use super::state::{LOG_FOLDER, Membership, State};
-use super::status::lock;
 use super::{Keeper, MemoryFile, Stage, folder, loading, logging, snapshots};
 use crate::call::databases::Databases;
 use crate::membership::table;
@@ -25,6 +24,7 @@ use crate::runtime::core::Core;
 use crate::runtime::disk::files::Files;
 use crate::shard::Disk;
 use crate::storage::{Log, Reader};
+use crate::sync::lock;
 
 /// The checks of the folder that can be made while another process holds it.
 pub fn check(config: &Config) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //! Lives here: settings, figures, their sums over the cores. Not here: their names in `INFO`, `stats` and metrics (those rooms).
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use crate::node::options::{Config, Durability};
 use crate::runtime::core::Core;
 use crate::shard::{Disk, Shard};
 use crate::storage::{self, Syncing, Trouble};
+use crate::sync::lock;
 
 /// The disk of a node at one moment.
 #[derive(Clone, Debug, Default)]
@@ -268,10 +269,6 @@ impl Fsync {
     pub(super) fn syncing(self) -> Syncing {
         if self == Self::Always { Syncing::Always } else { Syncing::EverySecond }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const REFRESH_WAIT: Duration = Duration::from_secs(1);

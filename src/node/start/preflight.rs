@@ -64,9 +64,7 @@ fn forbidden() -> String {
 /// # Errors
 /// One sentence, when the hard limit is too low.
 pub fn raise_limits(cores: u16, connections: u32) -> Result<(), String> {
-    // Where nothing is counted, glommio still looks at the limit.
-    let memlock = if may_lock_memory() { MEMLOCK_BYTES_MIN } else { memlock_bytes(cores) };
-    raise(libc::RLIMIT_MEMLOCK, memlock).map_err(|hard| too_little_locked_memory(cores, hard))?;
+    raise(libc::RLIMIT_MEMLOCK, memlock_limit(cores)).map_err(|hard| too_little_locked_memory(cores, hard))?;
     let files = files_count(cores, connections);
     if let Err(hard) = raise(libc::RLIMIT_NOFILE, files) {
         return Err(format!(
@@ -78,11 +76,15 @@ pub fn raise_limits(cores: u16, connections: u32) -> Result<(), String> {
 
 /// Looks at the limit on locked memory, and leaves all limits as the program has set them.
 pub(crate) fn check_limits(cores: u16) -> Result<(), String> {
-    let needed = if may_lock_memory() { MEMLOCK_BYTES_MIN } else { memlock_bytes(cores) };
     match limit_of(libc::RLIMIT_MEMLOCK) {
-        Some((soft, _)) if soft < needed => Err(too_little_locked_memory(cores, soft)),
+        Some((soft, _)) if soft < memlock_limit(cores) => Err(too_little_locked_memory(cores, soft)),
         _ => Ok(()),
     }
+}
+
+/// The least limit on locked memory, in bytes. Where nothing is counted, glommio still looks at the limit.
+fn memlock_limit(cores: u16) -> u64 {
+    if may_lock_memory() { MEMLOCK_BYTES_MIN } else { memlock_bytes(cores) }
 }
 
 /// Makes room for the links to `others_count` nodes beside all clients. A hard limit that is too low is a warning, once for each larger
