@@ -94,22 +94,8 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     };
     let (inboxes, threads, drained) = starter.start_cores(&mut keeper, &sockets)?;
     let cores = Cores { inboxes, shared };
-    let mut node = Node {
-        handover: Handover { keeper: None, drained, memory_file: keeper.memory_file.take(), sockets, _tls },
-        published: Arc::new(RingState::new(view).with_caller(plan.as_ref().map(|plan| plan.caller(&arena)), &cores)),
-        is_front: options.weight == Some(0),
-        is_listed: !options.ringnodes.is_empty() && options.joins.is_empty(),
-        cores,
-        threads,
-        ordered: None,
-        control: None,
-        admin: None,
-        address: options.addresses.first().copied(),
-        listening,
-        tuning_hint: None,
-        job_threads: Default::default(),
-    };
-    meet.iter().for_each(|meet| drop(meet.send(node.cores.clone())));
+    let handover = Handover { keeper: None, drained, memory_file: keeper.memory_file.take(), sockets, _tls };
+    meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
     let memory = Memory { arena, reserve_bytes };
     let rest = ControlPlane {
         options,
@@ -125,15 +111,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
         requests,
         channels_sender,
     };
-    match rest.start(&mut node) {
-        Ok(()) => Ok(node),
-        // The program goes on, and must get its ports and its memory back.
-        Err(error) if modes.is_embedded => {
-            node.stop();
-            Err(error)
-        }
-        Err(error) => Err(error),
-    }
+    rest.complete(cores, threads, handover, listening)
 }
 
 /// Refuses `write=behind` without copies and without a log. Returns the same check for the redundancy that a node learns from its ring.
@@ -171,6 +149,36 @@ struct ControlPlane {
 }
 
 impl ControlPlane {
+    /// Makes a node of cores that listen.
+    fn complete(self, cores: Cores, threads: CoreThreads, handover: Handover, listening: String) -> Result<Node, StartError> {
+        let (options, plan) = (&self.options, self.plan.as_ref());
+        let (view, caller) = (plan.and_then(|plan| plan.view.clone()), plan.map(|plan| plan.caller(&self.memory.arena)));
+        let mut node = Node {
+            handover,
+            published: Arc::new(RingState::new(view).with_caller(caller, &cores)),
+            is_front: options.weight == Some(0),
+            is_listed: !options.ringnodes.is_empty() && options.joins.is_empty(),
+            cores,
+            threads,
+            ordered: None,
+            control: None,
+            admin: None,
+            address: options.addresses.first().copied(),
+            listening,
+            tuning_hint: None,
+            job_threads: Default::default(),
+        };
+        match self.start(&mut node) {
+            Ok(()) => Ok(node),
+            // The program goes on, and must get its ports and its memory back.
+            Err(error) if node.cores.shared.services.is_embedded => {
+                node.stop();
+                Err(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     fn start(self, node: &mut Node) -> Result<(), StartError> {
         let Self { options, settings, registry, io, plan, in_ring, memory, keeper, ordered, admin, requests, channels_sender } =
             self;
@@ -423,7 +431,8 @@ fn hooks(loading: &mut Stage, listeners: Receiver<Vec<Listener>>, drained: &mut 
     }
 }
 
-type Started = (Vec<Sender<ToCore>>, Vec<JoinHandle<Result<(), String>>>, Stage);
+type CoreThreads = Vec<JoinHandle<Result<(), String>>>;
+type Started = (Vec<Sender<ToCore>>, CoreThreads, Stage);
 
 struct Starter<'a> {
     options: &'a Options,

@@ -52,7 +52,7 @@ impl<Head: Copy> Batch<Head> {
     }
 }
 
-impl Requests {
+impl Batch<(Client, u8, Wishes)> {
     /// Whether a further request must wait in its connection.
     pub fn is_full(&self, ordered: &Ordered) -> bool {
         self.bytes.len() > limits::HELD_BYTES_MAX || ordered.is_full()
@@ -74,7 +74,7 @@ impl Requests {
     }
 }
 
-impl Answers {
+impl Batch<Ticket> {
     /// Puts each into the slot that waits for it.
     pub(super) fn place(&self, core: &mut Core) {
         for (ticket, bytes) in self.iter() {
