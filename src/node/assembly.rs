@@ -256,6 +256,8 @@ fn check(config: &Config) -> Result<IoBackend, StartError> {
     let options = &config.options;
     config::check(config)?;
     pinned::check_upstreams(config).map_err(StartError)?;
+    let unwanted = options.data_dir.as_deref().filter(|_| !config.ordered.keys.is_on());
+    unwanted.map(ordered::check_unwanted).transpose().map_err(StartError)?;
     match config.is_embedded {
         true => preflight::check_limits(options.cores).map_err(StartError)?,
         false => preflight::raise_limits(options.cores, options.conn_limit).map_err(StartError)?,

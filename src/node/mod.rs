@@ -8,9 +8,9 @@
 //! | [`start`] | the process: checks of the machine, memory budget, ports, log, signals | a reason not to start |
 //! | [`control`] | tools of all rooms: questions to the cores and to other nodes, figures | |
 //! | [`ring`] | joining, the member table, gossip, an operator's orders | an order of `pbcache ring` |
-//! | `ordered` | the keyspace in strict order: its start, its figures, its recovery | |
 //! | `users` | the table of users: its files, `ACL`, other nodes | a subcommand of `ACL` |
 //! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | an order about the disk |
+//! | `ordered` | the keyspace in strict order: its start, its figures, its recovery | |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
 //! | [`memcached`] | `stats`, `watch`, `lru_crawler` and their relatives | a group of `stats` |
 //! | [`redis`] | INFO, CONFIG, SCAN, channels, transactions, waiting clients | a Redis command about the node |

@@ -61,6 +61,7 @@ pub struct Keyspace {
     /// The last beacon, and when the next one is due.
     beacon: (Beacon, Monotonic),
     ticks_count: u64,
+    is_disk_stalled: bool,
     is_halted: bool,
     /// The messages to this node that are being handled.
     own_input: Vec<u8>,
@@ -86,6 +87,7 @@ impl Keyspace {
             settled: 0,
             beacon: Default::default(),
             ticks_count: 0,
+            is_disk_stalled: false,
             is_halted: false,
             own_input: Vec::new(),
         })
@@ -259,7 +261,7 @@ impl Keyspace {
             served,
             settled: self.settled & served,
             is_full: host.memory.is_full(),
-            is_stopping: host.is_stopping,
+            is_stopping: host.is_stopping || self.is_disk_stalled,
             is_halted: self.is_halted,
         }
     }
@@ -282,6 +284,11 @@ impl Keyspace {
     /// Puts all of a group into the next save, so that the disk may drop its earlier ones. Behind `flush`.
     pub fn save_anew(&mut self, group: u8) {
         self.groups.get(usize::from(group)).into_iter().for_each(|group| group.save_base(&mut self.host));
+    }
+
+    /// While the disk takes nothing, as when it is full, no other node asks this one to lead.
+    pub fn set_disk_stalled(&mut self, is_stalled: bool) {
+        self.is_disk_stalled = is_stalled;
     }
 
     /// The disk has failed: this node hosts nothing any more, and still passes requests on.

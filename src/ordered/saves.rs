@@ -108,6 +108,14 @@ impl Saves {
 pub struct Restored(pub(super) std::collections::BTreeMap<u8, Replica>);
 
 impl Restored {
+    /// Whether the groups have no other voter, now or in any entry: as those of a lone node.
+    pub fn has_only_voter(&self, voter: u64) -> bool {
+        self.0.values().all(|Replica { store, .. }| {
+            let mut entries = store.behind(store.snapshot_index());
+            store.snapshot.get_metadata().get_conf_state().voters == [voter] && entries.all(|entry| entry.context.is_empty())
+        })
+    }
+
     /// Takes the bytes of the next save. Returns its `Save::bases`.
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 
 mod disks;
 mod kills;
+mod ordered;
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;

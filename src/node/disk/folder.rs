@@ -4,6 +4,7 @@
 //!   state          names the files that count      log/          the logs of all cores
 //!   members        the member table                snapshot-N/   a snapshot, and a data folder in its own right
 //!   control        the socket of `pbcache backup`  aside-N/      the items of a membership that has ended
+//!   ordered/       the log of ordered databases
 //! ```
 //!
 //! Lives here: the lock, folders that are refused, removal of files that no longer count. Not here: the bytes of `state` (`state`).
@@ -151,14 +152,14 @@ impl Folder {
 }
 
 /// Makes a folder and its parents durably, for the owner alone. The path is absolute.
-pub(super) fn make(path: &Path) -> io::Result<()> {
+pub(in crate::node) fn make(path: &Path) -> io::Result<()> {
     let missing_count = path.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     path.ancestors().skip(1).take(missing_count).try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 /// The sentence for a write that has failed.
-pub(super) fn unwritable(path: &Path, error: &io::Error) -> String {
+pub(in crate::node) fn unwritable(path: &Path, error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
         _ => "check the disk and the folder's owner",
@@ -166,7 +167,7 @@ pub(super) fn unwritable(path: &Path, error: &io::Error) -> String {
     format!("{} cannot be written to: {error}; {remedy}.", path.display())
 }
 
-fn lock(path: &Path) -> io::Result<File> {
+pub(in crate::node) fn lock(path: &Path) -> io::Result<File> {
     let folder = File::open(path)?;
     // SAFETY: the descriptor is open, and the call takes no pointer.
     let result = unsafe { libc::flock(folder.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
@@ -212,7 +213,10 @@ fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
     let is_foreign = |name: &&String| {
         let is_given = given.into_iter().flatten().any(|file| file.ends_with(name));
         let is_socket = fs::metadata(path.join(name)).is_ok_and(|file| file.file_type().is_socket());
-        !(is_given || is_socket || name.starts_with('.') || ["lost+found", "members.new"].contains(&name.as_str()))
+        !(is_given
+            || is_socket
+            || name.starts_with('.')
+            || ["lost+found", "members.new", state::ORDERED_FOLDER].contains(&name.as_str()))
     };
     match names.iter().find(is_foreign) {
         Some(name) => Err(format!("--data_dir {place} holds {name:?}, which is not a file of pbcache; give an empty folder.")),

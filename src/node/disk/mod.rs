@@ -10,7 +10,7 @@
 //! (`runtime::disk`).
 
 pub mod backup;
-mod folder;
+pub(super) mod folder;
 mod keeper;
 mod loading;
 mod logging;

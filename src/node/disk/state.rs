@@ -189,6 +189,8 @@ const MAGIC: &str = "pbcache data ";
 pub const FILE_NAME: &str = "state";
 pub const NEXT_NAME: &str = "state.new";
 pub const LOG_FOLDER: &str = "log";
+/// That of `node::ordered`.
+pub const ORDERED_FOLDER: &str = "ordered";
 pub const SNAPSHOT_PREFIX: &str = "snapshot-";
 pub const ITEMS_PREFIX: &str = "items-";
 

@@ -310,13 +310,14 @@ impl Config {
         options.check_shard_ports()?;
         options.check_redis_port()?;
         let disk = DiskOptions::checked(values, &options)?;
-        if disk.durability == Durability::None {
+        let pinned = pinned::checked(values, &options)?;
+        let ordered = OrderedOptions::checked(values, &options, &pinned)?;
+        if disk.durability == Durability::None && !ordered.keys.is_on() {
             options.check_ring()?;
         }
-        let pinned = pinned::checked(values, &options)?;
         Ok(Self {
             disk,
-            ordered: OrderedOptions::checked(values, &options, &pinned)?,
+            ordered,
             pinned,
             redis,
             jobs: JobSettings::checked(values, &options)?,

@@ -4,14 +4,19 @@
 
 use std::thread::JoinHandle;
 
+mod folder;
+
+use self::folder::Owner;
+pub(super) use self::folder::check_unwanted;
 use super::control::Cores;
+use super::disk::state::Membership;
 use super::options::Options;
 use super::options::ordered::OrderedOptions;
 use super::ring::RingPlan;
 use super::start::StartError;
 use crate::call::Registry;
 use crate::engine::Engine;
-use crate::ordered::{self, Keyspace, Node, Places, Restored};
+use crate::ordered::{self, Keyspace, Node, Places};
 use crate::placement::NodeId;
 use crate::runtime::mesh::Shared;
 use crate::runtime::ordered::thread::Thread;
@@ -49,7 +54,10 @@ impl Prepared {
             NodeId::new(plan.map_or("alone", |plan| &plan.setup.identity.id)).map_err(|why| StartError(why.to_string()))?;
         let view = plan.and_then(|plan| plan.view.as_deref());
         let places = view.map_or_else(|| Places::alone(&id), |view| Places::of_view(view, options.keys.copies));
-        let (ids, item_bytes_max) = ((random()?, random()?), node.item_bytes_max);
+        let (item_bytes_max, origin) = (node.item_bytes_max, random()?);
+        let own = Owner { voter: random()?, node: id.as_str().into(), membership: Membership::of(plan) };
+        let saved = folder::open(node.data_dir.as_deref(), own, view.is_none(), options.memory_bytes, &shared);
+        let folder::Opened { voter, restored, disk, lock } = saved.map_err(StartError)?;
         let (ready, started) = crossbeam_channel::bounded(1);
         let run = move || {
             let (numbers, scripts) = (shared.databases, shared.services.scripts.clone());
@@ -59,14 +67,21 @@ impl Prepared {
                 engine.share_scripts(scripts.clone());
             };
             let memory_bytes = options.memory_bytes;
-            let options =
-                ordered::Options { memory_bytes, item_bytes_max, ..ordered::Options::new(Node::of(&id), ids, furnish) };
+            let options = ordered::Options {
+                memory_bytes,
+                item_bytes_max,
+                has_disk: disk.is_some(),
+                ..ordered::Options::new(Node::of(&id), (voter, origin), furnish)
+            };
             let (now, at) = shared.clock.read();
-            match Keyspace::new(options, Restored::default(), now, at) {
+            match Keyspace::new(options, restored, now, at) {
                 Ok(mut keyspace) => {
                     keyspace.set_places(places);
                     _ = ready.send(Ok(()));
-                    Thread::new(keyspace, inbox, shared, inboxes).run();
+                    let mut thread = Thread::new(keyspace, inbox, shared, inboxes);
+                    thread.disk = disk;
+                    thread.run();
+                    drop(lock);
                 }
                 Err(error) => {
                     _ = ready.send(Err(StartError(format!("--ordered_memory cannot be mapped ({error}); lower it."))))

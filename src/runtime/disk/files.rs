@@ -41,13 +41,13 @@ struct Reading {
 
 impl Files {
     /// The job for an ask. One that closes its file takes it along, because closing may block.
-    pub(super) fn begin(&mut self, ask: Ask) -> Job {
+    pub(in crate::runtime) fn begin(&mut self, ask: Ask) -> Job {
         let slot = self.table_of(&ask).entry(ask.path.clone()).or_default();
         Job { file: if ends_file(&ask.action) { slot.take() } else { slot.clone() }, ask }
     }
 
     /// Keeps the file that a job has opened, unless its owner has gone meanwhile.
-    pub(super) fn end(&mut self, Job { ask, file }: Job) -> Ask {
+    pub(in crate::runtime) fn end(&mut self, Job { ask, file }: Job) -> Ask {
         let table = self.table_of(&ask);
         match table.get_mut(&ask.path) {
             Some(slot) if file.is_some() => *slot = file,
@@ -111,7 +111,7 @@ impl Drop for Reading {
 
 impl Job {
     /// Does the job and waits for the disk. Returns the bytes moved.
-    pub(super) fn run(&mut self) -> Result<usize, Fault> {
+    pub(in crate::runtime) fn run(&mut self) -> Result<usize, Fault> {
         let Self { ask, file } = self;
         if ends_file(&ask.action) {
             *file = None;

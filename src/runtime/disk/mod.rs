@@ -11,7 +11,7 @@
 pub(crate) mod files;
 pub(super) mod holding;
 #[cfg(feature = "planted_faults")]
-mod planted;
+pub(super) mod planted;
 mod snapshot;
 pub(super) mod watermarks;
 mod worker;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use crate::storage::{Ask, Fault};
 
-pub(super) struct Planted {
+pub(in crate::runtime) struct Planted {
     switches: Option<PathBuf>,
     asks: VecDeque<Ask>,
 }
@@ -33,6 +33,13 @@ impl Planted {
             _ = std::fs::write(switches.join("hanging"), "");
         }
         None
+    }
+
+    /// For a thread that obeys its asks itself: returns when the disk does not hang.
+    pub fn wait(&self) {
+        while self.switches.as_ref().is_some_and(|switches| switches.join("hang").exists()) {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
     }
 
     pub fn spoil(&self, result: Result<usize, Fault>) -> Result<usize, Fault> {

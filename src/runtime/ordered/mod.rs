@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
+pub(crate) mod disk;
 pub(crate) mod mailbox;
 pub(crate) mod thread;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
+use super::disk::Disk;
 use super::mailbox::Answers;
 use super::{Inbox, Order, Ordered};
 use crate::ordered::{Keyspace, TICK_MS};
@@ -19,6 +20,8 @@ use crate::time::Monotonic;
 pub(crate) struct Thread {
     pub keyspace: Keyspace,
     pub shared: Arc<Shared>,
+    /// `None` without `--data_dir`, and after the disk has failed.
+    pub disk: Option<Disk>,
     poll: mio::Poll,
     orders: Receiver<Order>,
     /// By core, its inbox and the answers of this turn.
@@ -32,7 +35,7 @@ impl Thread {
     /// `shared` has the handle that belongs to `inbox`.
     pub fn new(keyspace: Keyspace, Inbox { poll, orders }: Inbox, shared: Arc<Shared>, cores: Vec<Sender<ToCore>>) -> Self {
         let cores = cores.into_iter().map(|inbox| (inbox, Answers::default())).collect();
-        Self { keyspace, shared, poll, orders, cores, tick_at: Monotonic::LONG_AGO, is_ending: false }
+        Self { keyspace, shared, disk: None, poll, orders, cores, tick_at: Monotonic::LONG_AGO, is_ending: false }
     }
 
     pub(super) fn handle(&self) -> &Ordered {
@@ -53,9 +56,12 @@ impl Thread {
                 self.tick_at = if at < self.tick_at + TICK_MS { self.tick_at + TICK_MS } else { at + TICK_MS };
                 self.keyspace.tick();
             }
+            self.disk.iter_mut().for_each(|disk| disk.take_results(&mut self.keyspace, at));
             self.keyspace.flush();
+            self.disk.take_if(|disk| !disk.write(&mut self.keyspace, at));
             self.answer();
         }
+        self.disk.into_iter().for_each(|disk| disk.close(&self.shared.clock));
     }
 
     fn wait(&mut self, events: &mut mio::Events) {

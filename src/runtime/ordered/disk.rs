@@ -1,0 +1,230 @@
+//! The saves of the ordered keyspace in a log of `storage`: one write and one sync for all groups.
+//!
+//! ```text
+//!   save --> Note { topic 66, version: its serial } --> Log --asks--> two threads: one for syncs, one for spare files and cleaning
+//! ```
+//!
+//! A group needs the log from its last base on. When cleaning meets that base, the group is saved anew, one group a turn.
+//!
+//! Lives here: saves, their durability, cleaning. Not here: their bytes (`ordered::saves`), files and checksums (`storage`), the folder (`node`).
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use crate::ordered::{GROUPS_COUNT, Keyspace, Restored, Save};
+use crate::runtime::clock::Clock;
+use crate::runtime::disk::files::{Files, Job};
+use crate::runtime::mesh::Shared;
+use crate::storage::{Action, Fault, Log, LogOptions, Position, Reader, Record};
+use crate::time::Monotonic;
+use crate::version::Version;
+
+pub(crate) struct Disk {
+    log: Log,
+    files: Files,
+    /// The queues of the two threads, syncs first.
+    queues: [Sender<Job>; 2],
+    threads: Vec<JoinHandle<()>>,
+    finished: Receiver<(Job, Result<usize, Fault>)>,
+    serials: Serials,
+    /// Saves that are not durable, each with its place in the log.
+    pending: VecDeque<(Position, u64)>,
+    /// Groups whose base lies in a file that is being cleaned.
+    unmoved: u64,
+    /// When the log last heard how many bytes are live.
+    told_at: Monotonic,
+    has_trouble: bool,
+}
+
+/// Saves are counted over all lives of a log.
+pub(crate) struct Serials {
+    last: u64,
+    /// By group, that of its last base; `u64::MAX` for none.
+    bases: [u64; GROUPS_COUNT as usize],
+}
+
+impl Default for Serials {
+    fn default() -> Self {
+        Self { last: 0, bases: [u64::MAX; GROUPS_COUNT as usize] }
+    }
+}
+
+impl Serials {
+    fn note(&mut self, serial: u64, bases: u64) {
+        self.last = serial;
+        (0..).zip(&mut self.bases).filter(|(group, _)| bases >> group & 1 != 0).for_each(|(_, base)| *base = serial);
+    }
+
+    /// The groups that need this save, or an earlier one.
+    fn needing(&self, serial: u64) -> u64 {
+        (0..).zip(&self.bases).map(|(group, base)| u64::from(*base <= serial) << group).sum()
+    }
+}
+
+/// Reads a log to its end, and goes on with it.
+///
+/// # Errors
+/// Why it is not whole.
+pub(crate) fn read(options: LogOptions) -> Result<(Log, Serials, Restored), String> {
+    let (files, mut serials, mut restored) = (&mut Files::default(), Serials::default(), Restored::default());
+    let mut reader = Reader::log(files, &options.folder, options.origin.generation, 0).map_err(|error| error.to_string())?;
+    let mut result = Ok(());
+    while let Some(records) = reader.next(files).map_err(|error| error.to_string())? {
+        for (serial, save) in records.filter_map(save_in) {
+            result = result.and_then(|()| restored.take(save).map(|bases| serials.note(serial, bases)));
+        }
+    }
+    let recovered = reader.finish();
+    match result {
+        _ if recovered.damaged_frames_count > 0 => Err(format!("{} of its frames are damaged", recovered.damaged_frames_count)),
+        Err(why) => Err(format!("it has {}", why.0)),
+        Ok(()) => Ok((Log::resume(options, &recovered), serials, restored)),
+    }
+}
+
+#[cfg(not(feature = "planted_faults"))]
+fn obey(job: &mut Job) -> Result<usize, Fault> {
+    job.run()
+}
+
+#[cfg(feature = "planted_faults")]
+fn obey(job: &mut Job) -> Result<usize, Fault> {
+    let planted = crate::runtime::disk::planted::Planted::default();
+    planted.wait();
+    planted.spoil(job.run())
+}
+
+fn save_in(record: Record<'_>) -> Option<(u64, &[u8])> {
+    let Record::Note { topic: TOPIC, version, bytes } = record else { return None };
+    Some((version.bits(), bytes))
+}
+
+impl Disk {
+    /// Returns when the log has a file, and all that it holds is durable.
+    ///
+    /// # Errors
+    /// A sentence why that cannot be.
+    pub fn start(log: Log, serials: Serials, shared: &Arc<Shared>) -> Result<Self, String> {
+        let ((results, finished), mut threads) = (unbounded(), Vec::new());
+        let mut queue = || -> io::Result<Sender<Job>> {
+            let ((queue, jobs), results, shared) = (unbounded::<Job>(), results.clone(), shared.clone());
+            threads.push(std::thread::Builder::new().name("pbcache-votes".into()).spawn(move || {
+                for mut job in jobs {
+                    let result = obey(&mut job);
+                    _ = results.send((job, result));
+                    shared.services.ordered.get().into_iter().for_each(|ordered| ordered.order(|_| {}));
+                }
+            })?);
+            Ok(queue)
+        };
+        let queues = queue().and_then(|first| Ok([first, queue()?]));
+        let queues = queues.map_err(|error| format!("no thread can be started for the disk: {error}."))?;
+        let (files, pending, told_at) = Default::default();
+        let mut disk =
+            Self { log, files, queues, threads, finished, serials, pending, unmoved: 0, told_at, has_trouble: false };
+        disk.settle(&shared.clock).map(|()| disk)
+    }
+
+    /// Tells the keyspace what has become durable. Ahead of its `flush`.
+    pub fn take_results(&mut self, keyspace: &mut Keyspace, at: Monotonic) {
+        while let Ok((job, result)) = self.finished.try_recv() {
+            self.log.handle(self.files.end(job), result, at);
+        }
+        let (durable, _) = self.log.durable();
+        let count = self.pending.partition_point(|(position, _)| *position <= durable);
+        self.pending.drain(..count).next_back().into_iter().for_each(|(_, number)| keyspace.handle_saved(number));
+    }
+
+    /// Writes what the keyspace wants saved. Behind its `flush`. False when this disk will never work again.
+    pub fn write(&mut self, keyspace: &mut Keyspace, at: Monotonic) -> bool {
+        if self.unmoved != 0 && self.log.has_buffer() {
+            keyspace.save_anew(self.unmoved.trailing_zeros() as u8);
+        }
+        if let Some(Save { number, bytes, bases }) = keyspace.poll_save() {
+            self.serials.note(self.serials.last + 1, bases);
+            self.unmoved &= !bases;
+            let note = Record::Note { topic: TOPIC, version: Version::from_bits(self.serials.last), bytes: &bytes };
+            self.pending.push_back((self.log.append(&note), number));
+        }
+        self.clean(keyspace, at);
+        self.log.end_turn(Version::NONE, at);
+        self.ask(at);
+        self.review_trouble(keyspace)
+    }
+
+    fn clean(&mut self, keyspace: &Keyspace, at: Monotonic) {
+        if at >= self.told_at + TELL_MS {
+            self.told_at = at;
+            let copies = keyspace.status().groups.into_iter().filter_map(|group| group.copy);
+            self.log.set_live_bytes(copies.map(|copy| copy.log_bytes as u64).sum::<u64>().max(LIVE_BYTES_MIN));
+        }
+        self.log.hold_files(self.unmoved != 0);
+        if self.unmoved == 0 && self.log.wants_cleaning() {
+            self.log.clean(CLEANED_AT_ONCE, &mut |records, log| {
+                self.unmoved |= records.filter_map(save_in).last().map_or(0, |(serial, _)| self.serials.needing(serial));
+                log.hold_files(self.unmoved != 0);
+            });
+        }
+    }
+
+    fn ask(&mut self, at: Monotonic) {
+        while let Some(ask) = self.log.poll(at) {
+            let is_awaited = matches!(ask.action, Action::Write { sync: true, .. });
+            _ = self.queues[usize::from(!is_awaited)].send(self.files.begin(ask));
+        }
+    }
+
+    fn review_trouble(&mut self, keyspace: &mut Keyspace) -> bool {
+        let trouble = self.log.trouble();
+        if let Some(trouble) = trouble.filter(|trouble| trouble.is_final()) {
+            log::error!("this node keeps no ordered groups until it starts again: {trouble}");
+            keyspace.halt();
+            return false;
+        }
+        if std::mem::replace(&mut self.has_trouble, trouble.is_some()) != trouble.is_some() {
+            keyspace.set_disk_stalled(trouble.is_some());
+            trouble.inspect(|trouble| log::warn!("this node confirms no ordered writes for now: {trouble}"));
+        }
+        true
+    }
+
+    fn settle(&mut self, clock: &Clock) -> Result<(), String> {
+        let end = clock.at() + SETTLE_MS_MAX;
+        while clock.at() < end {
+            self.ask(clock.at());
+            if let Some(trouble) = self.log.trouble() {
+                return Err(trouble.to_string());
+            } else if self.log.is_settled() {
+                return Ok(());
+            } else if let Ok((job, result)) = self.finished.recv_timeout(Duration::from_millis(100)) {
+                self.log.handle(self.files.end(job), result, clock.at());
+            }
+        }
+        Err("the disk of --data_dir does not answer; check it.".into())
+    }
+
+    /// Marks the end of the log, so that the next start tells damage there from a crash.
+    pub fn close(mut self, clock: &Clock) {
+        self.log.seal();
+        if self.settle(clock).is_ok() {
+            drop(self.queues);
+            self.threads.into_iter().for_each(|thread| _ = thread.join());
+        }
+    }
+}
+
+/// Of the notes that hold saves. Those of the cores' logs end at 65.
+const TOPIC: u8 = 66;
+/// Saves that cleaning passes in one turn.
+const CLEANED_AT_ONCE: usize = 4096;
+/// Longest wait for the disk at the start and at the stop, in milliseconds.
+const SETTLE_MS_MAX: u64 = 30_000;
+/// How often the live bytes are counted, in milliseconds.
+const TELL_MS: u64 = 1000;
+/// Each sync takes a block of the log, however little it saves: a small log would be cleaned all the time.
+const LIVE_BYTES_MIN: u64 = 16 << 20;
