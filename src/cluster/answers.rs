@@ -27,7 +27,7 @@ use crate::version::Version;
 /// It is no response to anything, or cannot be read.
 pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
     turn.observe_head(&frame.head);
-    conflicts::on_heard(turn, turn.cluster.links.link(link).node);
+    conflicts::on_response(turn, link, frame.head.clock);
     if frame.head.kind == Kind::GoAway {
         drain::on_go_away(turn, link);
         retry(turn);
@@ -157,6 +157,7 @@ fn dispatch(
         Purpose::Repair => {}
         Purpose::Reader(number) => near::on_answer(turn, number, Some((frame, sent_at))),
         Purpose::Unsaved(link, list) => super::saving::on_answer(turn, link, &list, frame),
+        Purpose::Runs(link) => conflicts::on_runs_answer(turn, link, frame.head.kind == Kind::Differ),
         Purpose::Sync if waited_for_clock => retry(turn),
         Purpose::Sync => {}
         Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, Some(frame)),
@@ -223,6 +224,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),
         Purpose::Repair | Purpose::Sync | Purpose::Digests(..) | Purpose::Unsaved(..) => {}
+        Purpose::Runs(link) => conflicts::on_runs_answer(turn, link, false),
         Purpose::Probe(node, bytes) => mixed::on_probed(turn, node, bytes, None),
         Purpose::Versions(..) => turn.cluster.repair.answered(),
         Purpose::Replay(sent) => handoff::on_replay_lost(turn, &sent),

@@ -28,7 +28,8 @@ use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
 use super::{
-    Cluster, Mistake, Origin, Turn, awaited, forward, groups, holds, loads, outsiders, readers, reads, refuse, replicate,
+    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, readers, reads, refuse,
+    replicate,
 };
 use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
@@ -510,6 +511,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     if turn.engine.is_job_apart(command) && turn.engine.waits_for_job(command, 0) {
         return Outcome::Busy;
     }
+    let base = conflicts::may_stand_in(turn).then(|| with_plain_key(command, |key| conflicts::base_of(turn, key)));
     turn.engine.poll_change();
     turn.engine.forget_changes();
     let before = turn.engine.glance_for(turn.observer, command, turn.now);
@@ -553,6 +555,9 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
         return Outcome::Done;
     };
     turn.cluster.operations.note_repeated(id, version);
+    if let Some(base) = base.flatten() {
+        with_plain_key(command, |key| conflicts::on_written(turn, key, base));
+    }
     begin_copies(turn, id, version)
 }
 

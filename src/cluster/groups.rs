@@ -17,7 +17,7 @@ use super::conclude::{self, with_command};
 use super::holds::{self, Hold};
 use super::mistakes::planted;
 use super::operations::{NewOperation, OpState, OperationId, Passage};
-use super::{Origin, Turn, readers, replicate, send_copy};
+use super::{Origin, Turn, conflicts, readers, replicate, send_copy};
 use crate::buffer::Buffer;
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::engine::Touches;
@@ -156,6 +156,11 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[
             group.sent.extend(turn.cluster.operations.written(key_hash));
             continue;
         };
+        if conflicts::may_stand_in(turn)
+            && let Some(key) = Key::in_database(&member.name.name, member.name.database, &mut KeyBuffer::new())
+        {
+            conflicts::on_written(turn, &key, member.version.unwrap_or_default());
+        }
         let Some(copy) = begin_copy(turn, &member.name, version) else { continue };
         if slow_flow.is_some_and(|flow| flow < member.flow) {
             let until = turn.at + limits::PEER_OPERATION_MS_MAX;

@@ -9,7 +9,7 @@
 
 use super::Turn;
 use super::conclude::with_plain_key;
-use super::conflicts::{self, Way};
+use super::conflicts;
 use super::links::LinkId;
 use super::requests::{Purpose, Request};
 use super::view::PeerId;
@@ -37,7 +37,7 @@ pub(super) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &Frame<'_>) ->
     }
     let put = frame::read_replica(frame.meta, frame.value, turn.horizon())?;
     let (version, key, buckets) = (put.replica.version, put.replica.key, turn.buckets());
-    conflicts::judge(turn, node, Way::Fetched, &put.replica);
+    conflicts::on_copy(turn, node, &put.replica);
     if FoundFlags::APART.is_in(&frame.head) {
         // Asked again until it has come.
         let is_here = turn.engine.copy_of(&key, turn.now).is_some_and(|here| here.version >= version);

@@ -341,7 +341,7 @@ impl Cluster {
             || !self.parts.is_empty()
             || !self.arrivals.is_empty()
             || self.readers.is_on()
-            || self.splits.has_reloads()
+            || self.splits.is_busy()
     }
 
     /// Whether the ring changes, or has just changed: everybody says how far it is.

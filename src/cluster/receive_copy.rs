@@ -8,7 +8,7 @@
 //!
 //! Lives here: the four frames, and the consequences of a copy that is taken. Not here: the sending side (`send_copy`), the merge (`merge`).
 
-use super::conflicts::{self, Way};
+use super::conflicts;
 use super::handoff::transfer;
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked};
 use super::refuse::refuse;
@@ -163,7 +163,7 @@ fn take_copy(
     if let Value::Dropped { .. } = put.replica.value {
         return PutDone::Busy;
     }
-    judge(turn, from, head, &put);
+    note_copy(turn, from, &put);
     let done = match merge(turn, &put) {
         None => return PutDone::Lacks,
         Some(Merge::Taken) => PutDone::Taken,
@@ -227,7 +227,7 @@ fn take_part(
     let is_same = |other: &Arriving| other.connection == connection && *other.key == *replica.key.bytes;
     if flags.contains(PartFlags::FIRST) {
         turn.cluster.arrivals.0.retain(|other| !is_same(other));
-        judge(turn, from, &frame.head, put);
+        note_copy(turn, from, put);
         if let Some(here) = turn.engine.copy_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
             return Ok(Came::Answer(PutDone::Kept(here.version)));
         }
@@ -257,9 +257,9 @@ fn take_part(
 }
 
 #[inline]
-fn judge(turn: &mut Turn<'_>, from: PeerRequest, head: &frame::Head, put: &Put<'_>) {
+fn note_copy(turn: &mut Turn<'_>, from: PeerRequest, put: &Put<'_>) {
     if let Some(node) = from.node {
-        conflicts::judge(turn, node, if head.is_replayed() { Way::Replayed } else { Way::Written }, &put.replica);
+        conflicts::on_copy(turn, node, &put.replica);
     }
 }
 

@@ -57,6 +57,8 @@ pub enum Purpose {
     Versions(PeerId, Box<[u8]>),
     /// A question about unsaved writes: the value of its `Versions`.
     Unsaved(LinkId, Box<[u8]>),
+    /// Writes that this core has coordinated in the place of the core at the other end of this link.
+    Runs(LinkId),
     /// The announcement of dirty partitions.
     Begin(PeerId, u32),
     /// Keys that are missing on a node.

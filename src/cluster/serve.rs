@@ -19,7 +19,8 @@ use super::links::{Fit, Reach};
 use super::operations::Passage;
 use super::refuse::{follows_refused, refuse, refuse_key};
 use super::{
-    Cluster, Mistake, Origin, PeerRequest, Turn, coordinate, readers, reads, receive_copy, records, repair, send_copy,
+    Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, coordinate, readers, reads, receive_copy, records, repair,
+    send_copy,
 };
 use crate::buffer::Buffer;
 use crate::call::batch;
@@ -79,6 +80,7 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
         Kind::Purged => serve_purged(turn, from, frame, output),
         Kind::Digests => repair::serve_digests(turn, from, frame, output),
         Kind::Versions if super::saving::is_question(frame) => super::saving::serve(turn, from, frame, output),
+        Kind::Versions if conflicts::has_runs(frame) => conflicts::serve(turn, from, frame, output),
         Kind::Versions => repair::serve_versions(turn, from, frame, output),
         Kind::Missing => serve_missing(turn, from, frame, output),
         _ => Err(FrameError("an answer where a request was expected")),

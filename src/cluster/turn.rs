@@ -151,9 +151,6 @@ impl Turn<'_> {
             is_core.then(|| agreement.map(|agreement| agreement.persistence()).unwrap_or_default()),
         );
         self.on_contact(node);
-        if is_core {
-            conflicts::on_inbound(self, node);
-        }
         if let Some(agreement) = agreement.filter(|_| identity.target_core == self.core.0) {
             self.cluster.links.handle_agreement(node, identity, agreement);
         }
@@ -175,7 +172,6 @@ impl Turn<'_> {
         let from = PeerRequest { node: from.node.filter(|&node| self.cluster.view.has(node)), ..from };
         if let Some(node) = from.node {
             self.on_contact(node);
-            conflicts::on_request(self, node, frame.head.clock);
             if !self.shares_view(&frame.head) {
                 self.cluster.leases.end_of_node(node, &self.cluster.links);
             }

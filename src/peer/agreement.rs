@@ -46,6 +46,8 @@ pub enum Feature {
     HeldKeys = 1,
     /// A coordinator tells other nodes to forget the keys that they have read.
     Readers = 2,
+    /// A stand-in tells the node that it stood in for which keys it has written.
+    Runs = 3,
     /// Owners remember the writes that an upstream lacks.
     Unsaved = 4,
     /// Tombstones of whole records, and calls that are answered in HTTP or the meta protocol.
@@ -54,12 +56,13 @@ pub enum Feature {
     Pins = 6,
 }
 
-/// The features of this release. Bit 3 is free.
+/// The features of this release.
 const FEATURES: u64 = {
-    use Feature::{HeldKeys, Pins, PulledReplies, Readers, Records, Unsaved};
+    use Feature::{HeldKeys, Pins, PulledReplies, Readers, Records, Runs, Unsaved};
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
         | 1 << Readers as u8
+        | 1 << Runs as u8
         | 1 << Unsaved as u8
         | 1 << Records as u8
         | 1 << Pins as u8

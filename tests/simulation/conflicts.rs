@@ -1,4 +1,5 @@
-//! The law `conflict-seen`: every key that both sides of a split have written is named by some node, and a ring without splits names none.
+//! The law `conflict-seen`: every key that both sides of a split have written is named by some node, a key that one side has written
+//! is not, and a ring without splits names none.
 //!
 //! Lives here: runs by seed, their planted mistakes, and the story of `--conflicts reload`. Not here: machinery (`world`).
 
@@ -9,11 +10,11 @@ use pbcache::cluster::{Conflicts, Mistake};
 
 use super::stories::{Story, plan_of};
 use super::world::{Plan, World};
-use super::{Random, typed};
+use super::{Random, seeds, typed};
 
 const KEYS_COUNT: u64 = 30;
-/// The seeds are fixed, because the law is not exact: see the limits in `docs/conflicts.md`.
-const SEEDS_COUNT: u64 = 8;
+const ONE_SIDED_COUNT: u64 = 6;
+const SEEDS_COUNT: usize = 40;
 
 /// A ring in which keys are written at random nodes.
 struct Writers {
@@ -24,10 +25,10 @@ struct Writers {
 }
 
 impl Writers {
-    fn begin(seed: u64, mistake: Option<Mistake>, skew_ms_max: u64) -> Self {
+    fn begin(seed: u64, mistake: Option<Mistake>) -> Self {
         let mut random = Random(seed);
         let cores: Vec<u16> = (0..3 + random.below(3)).map(|_| 1 + random.below(2) as u16).collect();
-        let skew_ms = cores.iter().map(|_| random.below(skew_ms_max + 1) as i64).collect();
+        let skew_ms = cores.iter().map(|_| random.below(seed % 2 * 10_000 + 1) as i64).collect();
         let mut world = World::new(Plan { skew_ms, ..plan_of(cores, 1 + random.below(3) as usize, mistake) }, seed);
         let reports = (0..world.nodes.len()).map(|node| report_of(&mut world, node)).collect();
         let mut writers = Self { world, reports, asked: Vec::new() };
@@ -37,12 +38,17 @@ impl Writers {
 
     /// Writes for a while, with pauses of about `pause_ms`. Gives key and node of the writes that began and were acknowledged meanwhile.
     fn write(&mut self, ms: u64, pause_ms: u64) -> Vec<(u64, usize)> {
+        self.write_some(ms, pause_ms, |_, _| true)
+    }
+
+    /// The same with the keys that `may_write` allows at a node.
+    fn write_some(&mut self, ms: u64, pause_ms: u64, may_write: impl Fn(u64, usize) -> bool) -> Vec<(u64, usize)> {
         let (world, first, mut written) = (&mut self.world, self.asked.len(), Vec::new());
         let end = world.now + ms;
         while world.now < end {
             let (key, node) = (world.random.below(KEYS_COUNT), world.random.below(world.nodes.len() as u64) as usize);
             let words: &[&str] = if key % 3 == 0 { &["HSET", &name_of(key), "f", "v"] } else { &["SET", &name_of(key), "v"] };
-            if world.nodes[node].alive && world.nodes[node].paused_until <= world.now {
+            if may_write(key, node) && world.nodes[node].alive && world.nodes[node].paused_until <= world.now {
                 world.request(node, 0, (node, 0), self.asked.len() as u32, typed::words(words).as_bytes());
                 self.asked.push((key, node));
             }
@@ -77,25 +83,32 @@ fn cut(world: &mut World, is_left: impl Fn(usize) -> bool) {
     }
 }
 
-/// The keys that both sides have written and that no node names. Writes go on while the split heals.
-fn unseen(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
-    let mut writers = Writers::begin(seed, mistake, seed % 2 * 5000);
+/// The keys that both sides have written and that no node names, and those that one side has written and that are named. Writes go on while
+/// the split heals.
+fn misjudged(seed: u64, mistake: Option<Mistake>) -> (Vec<String>, Vec<String>) {
+    let mut writers = Writers::begin(seed, mistake);
     let left_count = 1 + writers.world.random.below(writers.world.nodes.len() as u64 - 1) as usize;
+    // The first keys belong to one side. They rest around the beginning and the end of the split, when either side may coordinate them.
+    let is_shared = |key: u64, _| key >= ONE_SIDED_COUNT;
+    writers.write_some(300, 10, is_shared);
     cut(&mut writers.world, |node| node < left_count);
-    let written = writers.write(4000, 30);
+    let mut written =
+        writers.write_some(3000, 30, |key, node| is_shared(key, node) || key.is_multiple_of(2) == (node < left_count));
+    written.extend(writers.write_some(1000, 30, is_shared));
     cut(&mut writers.world, |_| true);
-    writers.write(4000, 60);
+    writers.write_some(4000, 60, is_shared);
     let has = |key: u64, is_left: bool| written.iter().any(|&(other, node)| other == key && (node < left_count) == is_left);
-    let conflicts: Vec<String> = (0..KEYS_COUNT).filter(|&key| has(key, true) && has(key, false)).map(name_of).collect();
-    assert!(!conflicts.is_empty() && writers.world.broken.is_empty(), "seed {seed}: {:?}", writers.world.broken);
+    let conflicts: Vec<u64> = (0..KEYS_COUNT).filter(|&key| has(key, true) && has(key, false)).collect();
+    assert!(writers.world.broken.is_empty(), "seed {seed}: {:?}", writers.world.broken);
     let named = writers.named();
-    conflicts.into_iter().filter(|name| !named.contains(name)).collect()
+    let unseen = conflicts.into_iter().map(name_of).filter(|name| !named.contains(name));
+    (unseen.collect(), (0..ONE_SIDED_COUNT).map(name_of).filter(|name| named.contains(name)).collect())
 }
 
-/// The keys that are named though nodes have only stood still or died, one at a time. With `are_links_lost`, a node that goes on finds
-/// its links broken.
-fn false_alarms(seed: u64, mistake: Option<Mistake>, are_links_lost: bool) -> BTreeSet<String> {
-    let mut writers = Writers::begin(seed, mistake, 0);
+/// The keys that are named though nodes have only stood still or died, one at a time. In half of the runs, a node that goes on
+/// finds its links broken.
+fn false_alarms(seed: u64, mistake: Option<Mistake>) -> BTreeSet<String> {
+    let (mut writers, are_links_lost) = (Writers::begin(seed, mistake), seed % 4 >= 2);
     for round in 0..3 {
         let world = &mut writers.world;
         let (node, ms) = (world.random.below(world.nodes.len() as u64) as usize, 700 + world.random.below(1500));
@@ -114,27 +127,24 @@ fn false_alarms(seed: u64, mistake: Option<Mistake>, are_links_lost: bool) -> BT
     writers.named()
 }
 
-/// Even seeds have equal clocks. With clocks that differ by seconds, about one run in seven misses a key.
 #[test]
-fn every_key_that_both_sides_have_written_is_named() {
-    let runs = (0..2 * SEEDS_COUNT).step_by(2).map(|seed| (seed, unseen(seed, None)));
-    let failures: Vec<_> = runs.filter(|(_, unseen)| !unseen.is_empty()).collect();
-    assert!(failures.is_empty(), "conflict-seen: seeds and the keys that no node names: {failures:?}");
+fn a_key_is_named_if_both_sides_have_written_it_and_not_if_one_has() {
+    let runs = seeds::sample(SEEDS_COUNT).into_iter().map(|seed| (seed, misjudged(seed, None)));
+    let failures: Vec<_> = runs.filter(|(_, (unseen, unfounded))| !unseen.is_empty() || !unfounded.is_empty()).collect();
+    assert!(failures.is_empty(), "conflict-seen: seeds, the keys that no node names, and those named in error: {failures:?}");
 }
 
-/// About one run in thirty names one key all the same.
 #[test]
 fn a_ring_without_splits_names_no_key() {
-    let runs = (0..SEEDS_COUNT).map(|seed| (seed, false_alarms(seed, None, false)));
+    let runs = seeds::sample(SEEDS_COUNT).into_iter().map(|seed| (seed, false_alarms(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, named)| !named.is_empty()).collect();
     assert!(failures.is_empty(), "conflict-seen: seeds and the keys that are named: {failures:?}");
 }
 
 #[test]
 fn an_absence_that_begins_anew_and_a_standstill_that_is_taken_for_a_split_are_caught() {
-    assert!((0..40).any(|seed| !unseen(seed, Some(Mistake::AbsenceRenewed)).is_empty()));
-    let is_quiet = |seed, mistake| false_alarms(seed, mistake, true).is_empty();
-    assert!((0..40).any(|seed| !is_quiet(seed, Some(Mistake::StandstillIgnored)) && is_quiet(seed, None)));
+    seeds::first_that_breaks("conflict-seen", 0, |seed| !misjudged(seed, Some(Mistake::AbsenceRenewed)).0.is_empty());
+    seeds::first_that_breaks("conflict-seen", 0, |seed| !false_alarms(seed, Some(Mistake::StandstillIgnored)).is_empty());
 }
 
 #[test]

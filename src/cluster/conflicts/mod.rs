@@ -1,102 +1,76 @@
 //! Keys that were written on both sides of a split.
 //!
 //! ```text
-//!   this core:    last frame of N |------ absence of N ------| first frame of N
-//!                                      own version of k            N replays k, or is asked for it:
-//!   N's side:                       its version of k               both versions lie in the absence --> a conflict
+//!   N, ranks first:   |----- absence of S -----|          own version of k in this absence,     -->  a conflict
+//!                          writes k                   +-> and neither write built on the other
+//!   S, stands in:     |----- absence of N -----|      |
+//!                          writes k, notes a run -----+
 //! ```
 //!
-//! One node coordinates a key, so two versions conflict only if two nodes gave them while they could not reach each other. A version tells
-//! when it was given, and by its lowest bits whether this node gave it. So a core needs only the times of absences: no byte an item, and
-//! nothing new between nodes.
+//! One node coordinates a key, so two writes conflict only if one of them was made in the place of an absent node. The stand-in tells that
+//! node of its writes, whatever has become of their items, and that node judges. It notes nothing when it writes: a version tells by its
+//! lowest bits whether this node gave it, and is remembered only when a copy of its key comes. A core that stood still was not split from
+//! anybody.
 //!
-//! The node that ranks first judges every copy of the other side. The other node judges a copy only if it replaces its own version: an
-//! older one may be the last write of a node that has died. A core that stood still was not split from anybody.
-//!
-//! Lives here: absences, and the verdict on a copy. Not here: counts and names (`report`), the delete that may follow (`reload`), which
-//! version wins (`engine::copies`).
+//! Lives here: the verdict. Not here: times without a link (`absences`), a stand-in's writes (`runs`), counts and names (`report`), the
+//! delete that may follow (`reload`), which version wins (`engine::copies`).
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::links::{LinkId, LinkState};
+use self::absences::{Absence, Absences, Clocks};
+use self::runs::{Run, Runs, Written};
+use super::links::LinkId;
 use super::mistakes::planted;
 use super::view::PeerId;
-use super::{Cluster, Turn};
-use crate::command::Replica;
+use super::{Cluster, PeerRequest, Turn};
+use crate::buffer::Buffer;
+use crate::command::{Replica, Value};
+use crate::key::Key;
 use crate::limits;
+use crate::peer::frame::{self, Frame, FrameError, Kind};
 use crate::time::Monotonic;
 use crate::version::Version;
 
+mod absences;
 mod report;
+mod runs;
 
 pub(crate) use self::report::Conflict;
 pub use self::report::Conflicts;
+pub(super) use self::runs::on_runs_answer;
 
 /// What one core knows of splits.
 #[derive(Default)]
 pub(super) struct Splits {
     pub report: Arc<Conflicts>,
-    /// By `PeerId`.
-    contacts: Vec<Contact>,
-    /// The oldest first.
-    absences: VecDeque<Absence>,
+    absences: Absences,
+    runs: Runs,
     /// The clock when this core last went on after it had stood still.
     woke: Version,
     looked_at: Monotonic,
-    /// The copies of other nodes that were judged, by `mark_of`: a copy may come again when this node has written over it.
-    judged: HashSet<u64, ahash::RandomState>,
+    /// Writes of this core in an absence that a copy or a later write may have replaced, by the whole hash of the key.
+    own: HashMap<u64, OwnWrite, ahash::RandomState>,
+    /// The latest version of another node that this core has taken in an absence, by the whole hash of the key.
+    taken: HashMap<u64, Version, ahash::RandomState>,
     /// Keys to be deleted, each with the CAS of its winner.
     reloads: VecDeque<(Box<[u8]>, u64)>,
     reload_bytes: usize,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Contact {
-    /// The clock at the node's last frame.
-    heard: Version,
-    is_absent: bool,
-    /// The clock in its first request since a link between the two was lost or made; `Version::MAX` until that comes.
-    met: Version,
-}
-
-/// A time in which a node could not be reached, by this core's clock.
 #[derive(Clone, Copy)]
-struct Absence {
-    node: PeerId,
-    /// Its last frame.
-    since: Version,
-    /// The same, or the end of a later standstill of this core.
-    awake_since: Version,
-    /// `Version::MAX` while it lasts.
-    until: Version,
-}
-
-/// How a copy has come.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Way {
-    /// As the write of a coordinator.
-    Written,
-    Replayed,
-    Fetched,
-}
-
-impl Absence {
-    /// Whether the absent node may have given a version in this time.
-    fn spans(&self, version: Version) -> bool {
-        let ms = |version: Version| version.given_at().unix_ms;
-        (ms(self.since).saturating_sub(CLOCK_SLACK_MS)..=ms(self.until) + CLOCK_SLACK_MS).contains(&ms(version))
-    }
-
-    /// Whether this core has given a version in this time.
-    fn spans_own(&self, version: Version) -> bool {
-        self.awake_since < version && version <= self.until
-    }
+struct OwnWrite {
+    written: Written,
+    /// The version of another node that this write has built on, if that came in the absence.
+    base: Version,
+    /// The end of the run with which it was counted: a list comes again if its answer is lost.
+    counted: Version,
 }
 
 impl Splits {
-    pub fn has_reloads(&self) -> bool {
-        !self.reloads.is_empty()
+    /// Whether runs or deletes wait to be sent.
+    pub fn is_busy(&self) -> bool {
+        !self.reloads.is_empty() || !self.runs.is_empty()
     }
 
     /// The next key to be deleted, with the CAS that it must still have.
@@ -114,90 +88,65 @@ impl Splits {
         has_room
     }
 
-    #[inline]
-    fn contact(&mut self, node: PeerId) -> &mut Contact {
-        if self.contacts.len() <= node.index() {
-            self.contacts.resize(node.index() + 1, Contact::default());
+    /// Keeps a write, unless an earlier one conflicts with more: it knew less of other nodes, or more of them were absent. An absence that
+    /// has begun since outdates the earlier one.
+    fn remember(&mut self, key_hash: u64, write: OwnWrite) {
+        let has_only = |one: &OwnWrite, other: &OwnWrite| {
+            self.absences
+                .iter()
+                .any(|absence| absence.spans_own(one.written.version) && !absence.spans_own(other.written.version))
+        };
+        let is_superseded = |before: &OwnWrite| {
+            let says_as_much = before.base == write.base && !has_only(before, &write);
+            before.written != write.written && (says_as_much || has_only(&write, before))
+        };
+        match self.own.get(&key_hash).map(is_superseded) {
+            Some(false) => {}
+            None if self.own.len() >= KEYS_MAX => self.report.note_unchecked(),
+            _ => _ = self.own.insert(key_hash, write),
         }
-        &mut self.contacts[node.index()]
-    }
-
-    fn note_judged(&mut self, mark: u64) {
-        if self.judged.len() == JUDGED_MAX {
-            self.judged.clear();
-        }
-        self.judged.insert(mark);
     }
 }
 
-/// A node has made a connection. Its requests so far may have been on their way since the split began.
-pub(super) fn on_inbound(turn: &mut Turn<'_>, node: PeerId) {
-    turn.cluster.splits.contact(node).met = Version::MAX;
-}
-
-/// A request of a node has come with this clock.
+/// A response has come with this clock, which was observed.
 #[inline]
-pub(super) fn on_request(turn: &mut Turn<'_>, node: PeerId, clock: Version) {
-    let contact = turn.cluster.splits.contact(node);
-    if contact.met == Version::MAX {
-        contact.met = clock;
-    }
-    on_heard(turn, node);
-}
-
-/// A frame of a node has come, and its clock was observed.
-#[inline]
-pub(super) fn on_heard(turn: &mut Turn<'_>, node: PeerId) {
-    let contact = turn.cluster.splits.contact(node);
-    contact.heard = turn.engine.clock();
-    if contact.is_absent {
-        end_absence(turn, node);
-    }
-}
-
-/// This core coordinates without a node for as long as it lacks a link to a core that shares keys with it.
-#[cold]
-fn end_absence(turn: &mut Turn<'_>, node: PeerId) {
-    let Cluster { view, links, splits, .. } = &mut *turn.cluster;
-    let is_down = |link| matches!(links.link(link).state, LinkState::Down(_) | LinkState::Probing(_));
-    if view.has(node) && links.overlapping(node).any(is_down) {
-        return;
-    }
-    splits.contact(node).is_absent = false;
-    if let Some(absence) = splits.absences.iter_mut().rfind(|absence| absence.node == node) {
-        // The clock is the greatest version seen, which is old after a standstill.
-        absence.until = turn.engine.clock().max(Version::first_at(turn.now).previous());
-    }
+pub(super) fn on_response(turn: &mut Turn<'_>, link: LinkId, theirs: Version) {
+    turn.cluster.splits.absences.hear(link, Clocks { own: turn.engine.clock(), theirs }, turn.at);
 }
 
 /// A link is lost, or could not be made.
 pub(super) fn on_link_lost(turn: &mut Turn<'_>, link: LinkId) {
-    let node = turn.cluster.links.link(link).node;
-    if !turn.cluster.view.has(node) || turn.cluster.links.overlapping(node).all(|other| other != link) {
+    notice_standstill(turn);
+    let Cluster { view, links, splits, options, .. } = &mut *turn.cluster;
+    let node = links.link(link).node;
+    if !view.has(node) || links.overlapping(node).all(|other| other != link) {
         return;
     }
-    tick(turn);
-    let (clock, is_renewed) = (turn.engine.clock(), planted!(turn.cluster.options, AbsenceRenewed));
-    let splits = &mut turn.cluster.splits;
-    let Contact { heard, is_absent, .. } = *splits.contact(node);
-    *splits.contact(node) = Contact { heard, is_absent: true, met: Version::MAX };
-    if is_absent && !is_renewed {
-        return;
+    if planted!(options, AbsenceRenewed) && splits.absences.is_absent(link) {
+        splits.absences.forget(turn.at, |other| other != link);
+        splits.woke = turn.engine.clock();
     }
-    // One that lasts stays: there is at most one for each node.
-    if splits.absences.len() >= ABSENCES_MAX
-        && let Some(oldest) = splits.absences.iter().position(|absence| absence.until != Version::MAX)
-    {
-        splits.absences.remove(oldest);
-    }
-    let since = if heard.is_some() { heard } else { Version::first_at(turn.now) };
-    let awake_since = if is_renewed { clock } else { heard.max(splits.woke) };
-    splits.absences.retain(|absence| absence.node != node || absence.until != Version::MAX);
-    splits.absences.push_back(Absence { node, since, awake_since, until: Version::MAX });
+    splits.absences.begin(link, splits.woke);
 }
 
-/// Finds out whether this core has stood still.
+/// Sends runs, and forgets what is old.
 pub(super) fn tick(turn: &mut Turn<'_>) {
+    notice_standstill(turn);
+    runs::tick(turn);
+    let Cluster { view, links, splits, .. } = &mut *turn.cluster;
+    if splits.absences.is_empty() {
+        return;
+    }
+    splits.absences.forget(turn.at, |link| {
+        let node = links.link(link).node;
+        view.has(node) && links.overlapping(node).any(|other| other == link)
+    });
+    if splits.absences.is_empty() {
+        (splits.own, splits.taken) = Default::default();
+    }
+}
+
+fn notice_standstill(turn: &mut Turn<'_>) {
     let is_ignored = planted!(turn.cluster.options, StandstillIgnored);
     let splits = &mut turn.cluster.splits;
     if turn.at >= splits.looked_at + limits::PEER_LEASE_MS && !is_ignored {
@@ -206,77 +155,128 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     splits.looked_at = turn.at;
 }
 
-/// Looks at a copy before it is merged.
+/// Whether this core may be standing in for another one.
 #[inline]
-pub(super) fn judge(turn: &mut Turn<'_>, sender: PeerId, way: Way, incoming: &Replica<'_>) {
-    let splits = &mut turn.cluster.splits;
-    // A coordinator that has met this core again has read it before it wrote.
-    if way == Way::Written && incoming.version > splits.contact(sender).met {
-        return;
-    }
-    if splits.absences.iter().any(|absence| absence.spans(incoming.version)) {
-        judge_spanned(turn, sender, way, incoming);
+pub(super) fn may_stand_in(turn: &Turn<'_>) -> bool {
+    turn.cluster.splits.absences.has_lasting()
+}
+
+/// The version that a write of a key would replace; `None` if this core is its first owner, and so stands in for nobody.
+pub(super) fn base_of(turn: &mut Turn<'_>, key: &Key<'_>) -> Option<Version> {
+    let stands_in = turn.owners(turn.bucket_of(key.hash)).first() != Some(&turn.me());
+    stands_in.then(|| turn.engine.copy_of(key, turn.now).map_or(Version::NONE, |here| here.version))
+}
+
+/// This core has written a key over `base`: the absent nodes that rank before it are to hear of that.
+pub(super) fn on_written(turn: &mut Turn<'_>, key: &Key<'_>, base: Version) {
+    let Some(last) = turn.engine.copy_of(key, turn.now).map(|here| written(&here)) else { return };
+    let (bucket, buckets) = (turn.bucket_of(key.hash), turn.buckets());
+    let Cluster { cache, view, links, splits, options, .. } = &mut *turn.cluster;
+    for node in view.cached_ranking(cache, bucket).take_while(|&node| node != view.me) {
+        let link = links.link_of(node, key.hash, buckets);
+        if splits.absences.is_absent(link) && !splits.runs.add(link, key, (base, last), options.handoff_bytes_max / 4) {
+            splits.report.note_unchecked();
+        }
     }
 }
 
-fn judge_spanned(turn: &mut Turn<'_>, sender: PeerId, way: Way, incoming: &Replica<'_>) {
-    let (key, theirs, mark) = (&incoming.key, incoming.version, mark_of(incoming));
-    let here = turn.engine.copy_of(key, turn.now).map(|here| (here.version, here.tombstone, cas_of(&here)));
-    let Some((ours, is_deleted, own_cas)) = here else { return turn.cluster.splits.note_judged(mark) };
-    let is_judged = turn.cluster.splits.judged.contains(&mark);
-    if is_judged || ours == theirs || (is_deleted && incoming.tombstone) {
+/// A copy is about to be merged. After an absence, this core writes a key that others have written only when it has seen their copy. So
+/// its own write is remembered before anything replaces it.
+#[inline]
+pub(super) fn on_copy(turn: &mut Turn<'_>, sender: PeerId, incoming: &Replica<'_>) {
+    if !turn.cluster.splits.absences.is_empty() {
+        on_copy_after_absence(turn, sender, incoming);
+    }
+}
+
+fn on_copy_after_absence(turn: &mut Turn<'_>, sender: PeerId, incoming: &Replica<'_>) {
+    let key = &incoming.key;
+    // Most copies come from the first owner, for which nobody stands in while it is there.
+    if turn.owners(turn.bucket_of(key.hash)).first() == Some(&sender) {
         return;
     }
-    // A write of this core that is still under way has not lost: it is executed again on the newer version.
-    let is_redone = way == Way::Fetched && theirs > ours && !turn.cluster.operations.executed(key.whole_hash()).is_empty();
-    let is_conflict = !is_redone && turn.engine.may_have_given(ours) && are_apart(turn, (sender, way), key.hash, ours, theirs);
-    if is_conflict || theirs > ours {
-        turn.cluster.splits.note_judged(mark);
-    }
-    if !is_conflict {
-        return;
-    }
-    let (cas, is_gone) = if ours > theirs { (own_cas, is_deleted) } else { (cas_of(incoming), incoming.tombstone) };
-    let (place, name) = crate::key::database_of(key.bytes);
-    let (node, unix_ms) = (turn.cluster.view.id_of(sender).as_str().into(), turn.now.unix_ms);
+    let here = turn.engine.copy_of(key, turn.now).map(|here| written(&here));
+    let own = here.and_then(|here| own_write(turn, key, here));
     let splits = &mut turn.cluster.splits;
-    splits.report.note(Conflict { place, name: name.into(), node, unix_ms, has_won: ours > theirs });
-    if !is_gone && splits.report.reloads(place) && !splits.add_reload(key.bytes, cas) {
+    if let Some(own) = own {
+        splits.remember(key.whole_hash(), own);
+    }
+    if splits.absences.has_lasting() && here.is_none_or(|here| here.version < incoming.version) {
+        if splits.taken.len() >= KEYS_MAX {
+            splits.taken.clear();
+        }
+        splits.taken.insert(key.whole_hash(), incoming.version);
+    }
+}
+
+/// What is here of a key, if this core has written it in an absence.
+fn own_write(turn: &Turn<'_>, key: &Key<'_>, written: Written) -> Option<OwnWrite> {
+    let splits = &turn.cluster.splits;
+    if !turn.engine.may_have_given(written.version) || !splits.absences.iter().any(|absence| absence.spans_own(written.version))
+    {
+        return None;
+    }
+    // Two nodes may have the same bits.
+    let base = splits.taken.get(&key.whole_hash()).copied().unwrap_or_default();
+    (base != written.version).then_some(OwnWrite { written, base, counted: Version::NONE })
+}
+
+/// Whether a `Versions` has the runs of a stand-in.
+pub(super) fn has_runs(frame: &Frame<'_>) -> bool {
+    frame.head.flags & runs::RUNS != 0
+}
+
+/// Another node tells what it has written in the place of this one.
+pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
+    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    while let Some((key, run)) = Run::read(&mut list, turn.horizon())? {
+        if let Some(sender) = from.node.filter(|_| turn.routes.core_of(key.hash) == turn.core) {
+            judge(turn, sender, &key, run);
+        }
+    }
+    frame::write(output, (Kind::Differ, 0, 0, from.id), turn.stamp(), Value::EMPTY, |_| {});
+    Ok(())
+}
+
+/// Counts a key if this core has written it too, apart from the sender of a run.
+fn judge(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, run: Run) {
+    let here = turn.engine.copy_of(key, turn.now).map(|here| written(&here));
+    let current = here.and_then(|here| own_write(turn, key, here));
+    let (link, theirs) = (turn.cluster.links.link_of(sender, key.hash, turn.buckets()), run.last);
+    let splits = &mut turn.cluster.splits;
+    let remembered = splits.own.get(&key.whole_hash()).copied();
+    if remembered.is_some_and(|own| own.counted == theirs.version) {
+        return;
+    }
+    let conflicts = |own: &OwnWrite| {
+        let ours = own.written.version;
+        let has_both = |absence: &Absence| absence.spans_own(ours) && absence.meets_theirs(run.first, theirs.version);
+        let are_unordered = run.base < ours && own.base < run.first && ours != theirs.version;
+        are_unordered && splits.absences.iter().any(|absence| absence.link == link && has_both(absence))
+    };
+    let Some(own) = current.into_iter().chain(remembered).find(conflicts) else { return };
+    if own.written.is_deleted && theirs.is_deleted {
+        return;
+    }
+    if remembered.is_some() || splits.own.len() < KEYS_MAX {
+        splits.own.insert(key.whole_hash(), OwnWrite { counted: theirs.version, ..own });
+    }
+    let has_won = own.written.version > theirs.version;
+    let (winner, (place, name)) = (if has_won { own.written } else { theirs }, crate::key::database_of(key.bytes));
+    let (node, unix_ms) = (turn.cluster.view.id_of(sender).as_str().into(), turn.now.unix_ms);
+    splits.report.note(Conflict { place, name: name.into(), node, unix_ms, has_won });
+    if !winner.is_deleted && splits.report.reloads(place) && !splits.add_reload(key.bytes, winner.cas) {
         splits.report.note_reload(false);
     }
 }
 
-/// Whether this core and another node gave these versions while they could not reach each other.
-fn are_apart(turn: &Turn<'_>, (sender, way): (PeerId, Way), hash: u64, ours: Version, theirs: Version) -> bool {
-    let splits = &turn.cluster.splits;
-    let mut spanning = splits.absences.iter().filter(|absence| absence.spans_own(ours) && absence.spans(theirs));
-    let of_sender = spanning.clone().find(|absence| absence.node == sender);
-    if theirs > ours {
-        // A node of this side may pass the other side's version on before that side has replayed it.
-        let was_near = || splits.absences.iter().all(|absence| absence.node != sender || absence.until < ours);
-        return of_sender.is_some() || (way != Way::Written && ours > splits.woke && spanning.next().is_some() && was_near());
-    }
-    // The sender may hold an earlier write of this node. Two nodes may have the same bits, but nobody replays what it got from here.
-    let is_foreign = !turn.engine.may_have_given(theirs) || way == Way::Replayed;
-    let first = turn.cluster.view.ranking(turn.bucket_of(hash)).find(|node| [turn.me(), sender].contains(node));
-    of_sender.is_some() && is_foreign && first == Some(turn.me())
+fn written(replica: &Replica<'_>) -> Written {
+    let cas = replica.cas_override.unwrap_or(replica.version.bits());
+    Written { version: replica.version, cas, is_deleted: replica.tombstone }
 }
 
-/// Two cores may give one version to different keys.
-fn mark_of(replica: &Replica<'_>) -> u64 {
-    replica.key.whole_hash() ^ replica.version.bits()
-}
-
-fn cas_of(replica: &Replica<'_>) -> u64 {
-    replica.cas_override.unwrap_or(replica.version.bits())
-}
-
-/// How far the clocks of two cores that hear each other may differ, and by how much their links come back one after the other.
-const CLOCK_SLACK_MS: u64 = 2000;
-/// Absences that have ended and are remembered: a replay may take minutes, in which links come and go.
-const ABSENCES_MAX: usize = 64;
-/// Copies that are remembered as judged: 1 MiB. Beyond, a key may count twice.
-const JUDGED_MAX: usize = 100_000;
+/// Keys of which a write is remembered, and keys of which a copy is: 8 MiB together.
+const KEYS_MAX: usize = 100_000;
 /// Memory for keys that wait for their delete.
 const RELOAD_BYTES_MAX: usize = 4 << 20;
 const RELOAD_ENTRY_BYTES: usize = 40;

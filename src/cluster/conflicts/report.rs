@@ -17,6 +17,7 @@ pub struct Conflicts {
     found: AtomicU64,
     reloaded: AtomicU64,
     not_reloaded: AtomicU64,
+    unchecked: AtomicU64,
     latest: Mutex<Latest>,
 }
 
@@ -40,7 +41,7 @@ pub(crate) struct Conflict {
     /// Of its database.
     pub place: u8,
     pub name: Box<[u8]>,
-    /// The node that brought the other version.
+    /// The node that wrote the other version.
     pub node: String,
     pub unix_ms: u64,
     /// The version of this node is the later one.
@@ -59,11 +60,12 @@ impl Conflicts {
     }
 
     /// Names, meanings and values of the counts.
-    pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 3] {
+    pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 4] {
         [
             ("conflicts_found", "Keys that were written on both sides of a split", &self.found),
             ("conflicts_reloaded", "Deletes of such keys that were sent, with --conflicts reload", &self.reloaded),
             ("conflicts_not_reloaded", "Deletes of such keys that were left out because too many waited", &self.not_reloaded),
+            ("conflicts_unchecked", "Writes beside an absent node that there was no room to remember", &self.unchecked),
         ]
         .map(|(name, help, count)| (name, help, count.load(Relaxed)))
     }
@@ -79,6 +81,10 @@ impl Conflicts {
 
     pub(in crate::cluster) fn note_reload(&self, is_sent: bool) {
         (if is_sent { &self.reloaded } else { &self.not_reloaded }).fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn note_unchecked(&self) {
+        self.unchecked.fetch_add(1, Relaxed);
     }
 
     pub(super) fn note(&self, conflict: Conflict) {

@@ -73,10 +73,10 @@ fn released_bytes_are_written_as_they_were_recorded() {
 #[test]
 fn features_keep_their_bits() {
     assert_eq!(
-        [Feature::Readers, Feature::Unsaved, Feature::Records, Feature::Pins].map(|feature| feature as u8),
-        [2, 4, 5, 6]
+        [Feature::Readers, Feature::Runs, Feature::Unsaved, Feature::Records, Feature::Pins].map(|feature| feature as u8),
+        [2, 3, 4, 5, 6]
     );
-    assert_eq!(Offer::new(types::built_in(), 1 << 20).features, 0b111_0111);
+    assert_eq!(Offer::new(types::built_in(), 1 << 20).features, 0b111_1111);
 }
 
 #[test]
