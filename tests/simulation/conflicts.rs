@@ -15,6 +15,8 @@ use super::{Random, seeds, typed};
 const KEYS_COUNT: u64 = 30;
 const ONE_SIDED_COUNT: u64 = 6;
 const SEEDS_COUNT: usize = 40;
+/// Two nodes give versions with the same lowest bits, and one took the version of the other for its own write.
+const SAME_BITS_SEEDS: [u64; 2] = [1095, 1130];
 
 /// A ring in which keys are written at random nodes.
 struct Writers {
@@ -129,7 +131,7 @@ fn false_alarms(seed: u64, mistake: Option<Mistake>) -> BTreeSet<String> {
 
 #[test]
 fn a_key_is_named_if_both_sides_have_written_it_and_not_if_one_has() {
-    let runs = seeds::sample(SEEDS_COUNT).into_iter().map(|seed| (seed, misjudged(seed, None)));
+    let runs = seeds::sample(SEEDS_COUNT).into_iter().chain(SAME_BITS_SEEDS).map(|seed| (seed, misjudged(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, (unseen, unfounded))| !unseen.is_empty() || !unfounded.is_empty()).collect();
     assert!(failures.is_empty(), "conflict-seen: seeds, the keys that no node names, and those named in error: {failures:?}");
 }

@@ -51,7 +51,7 @@ pub(super) struct Splits {
     looked_at: Monotonic,
     /// Writes of this core in an absence that a copy or a later write may have replaced, by the whole hash of the key.
     own: HashMap<u64, OwnWrite, ahash::RandomState>,
-    /// The latest version of another node that this core has taken in an absence, by the whole hash of the key.
+    /// The latest version of another node that this core has taken, in an absence or with its own bits, by the whole hash of the key.
     taken: HashMap<u64, Version, ahash::RandomState>,
     /// Keys to be deleted, each with the CAS of its winner.
     reloads: VecDeque<(Box<[u8]>, u64)>,
@@ -201,7 +201,9 @@ fn on_copy_after_absence(turn: &mut Turn<'_>, sender: PeerId, incoming: &Replica
     if let Some(own) = own {
         splits.remember(key.whole_hash(), own);
     }
-    if splits.absences.has_lasting() && here.is_none_or(|here| here.version < incoming.version) {
+    // Two nodes may have the same bits, and the clock at the end of an absence has observed the other side's versions.
+    let matters = splits.absences.has_lasting() || turn.engine.may_have_given(incoming.version);
+    if matters && here.is_none_or(|here| here.version < incoming.version) {
         if splits.taken.len() >= KEYS_MAX {
             splits.taken.clear();
         }
@@ -216,7 +218,6 @@ fn own_write(turn: &Turn<'_>, key: &Key<'_>, written: Written) -> Option<OwnWrit
     {
         return None;
     }
-    // Two nodes may have the same bits.
     let base = splits.taken.get(&key.whole_hash()).copied().unwrap_or_default();
     (base != written.version).then_some(OwnWrite { written, base, counted: Version::NONE })
 }
