@@ -13,7 +13,7 @@ use super::links::LinkId;
 use super::mistakes::planted;
 use super::operations::{OpState, OperationId};
 use super::requests::Forward;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conclude, holds, leases, mixed, refuse, sharing};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conclude, holds, leases, mixed, outsiders, refuse, sharing};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
 use crate::command::{Call, Effect, Error, Value, Verb};
@@ -26,11 +26,13 @@ use crate::version::Version;
 pub(super) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
     let moment = turn.moment();
     let Some(op) = turn.cluster.operations.get(id) else { return };
+    let (hash, is_passed_on) = (op.hash, op.hops > 1);
     // A node that has left serves nothing. Who does not know that yet gets a command back, and not passed on to itself: it would wait there for
     // itself, and go round. At once: what is under way there may wait for just this command.
+    // The same holds for a node that a pin shuts out, which forwards beyond the last hop.
     let next = turn.cluster.links.link(link).node;
     let came_from_there = matches!(op.origin, Origin::Peer(PeerRequest { node: Some(node), .. }) if node == next);
-    if came_from_there && turn.cluster.view.me_index.is_none() {
+    if came_from_there && (turn.cluster.view.me_index.is_none() || (is_passed_on && outsiders::is_outside(turn, hash))) {
         return refuse::give_back(turn, id);
     }
     // Else woken when those that are under way have come back.
