@@ -49,8 +49,9 @@ fn is_in(world: &World, key: &str, (first, last): (u16, u16)) -> bool {
     (first.into()..=last.into()).contains(&partition_of_hash(routing_hash(key.as_bytes()), world.plan.buckets))
 }
 
-/// `pins-kept` for a pin whose change has ended and whose former owners have let go.
-fn check(world: &mut World, clients: &Clients, range: (u16, u16), set: &Set) -> Option<String> {
+/// `pins-kept` for a pin whose change has ended and whose former owners have let go. Only versions above `since` count: a late
+/// copy of an old write may reach a former owner, which keeps it until all owners can be reached.
+fn check(world: &mut World, clients: &Clients, range: (u16, u16), set: &Set, since: u64) -> Option<String> {
     let (nodes, is_only) = set.as_ref()?;
     let keys: BTreeSet<&String> = clients.history.iter().map(|record| &record.key).collect();
     let keys: Vec<&String> = keys.into_iter().filter(|key| is_in(world, key, range)).collect();
@@ -61,9 +62,9 @@ fn check(world: &mut World, clients: &Clients, range: (u16, u16), set: &Set) -> 
             return Some(format!("pins-kept: {key} is pinned to {nodes:?}, and owned by {owners:?}"));
         }
         let mut outsiders = (0..world.nodes.len()).filter(|node| *is_only && !nodes.contains(node));
-        if let Some(node) =
-            outsiders.find(|&node| world.nodes[node].alive && copy_at(world, node, key).is_some_and(|copy| !copy.tombstone))
-        {
+        if let Some(node) = outsiders.find(|&node| {
+            world.nodes[node].alive && copy_at(world, node, key).is_some_and(|copy| !copy.tombstone && copy.version > since)
+        }) {
             return Some(format!("pins-kept: {key} is only for {nodes:?}, and {node} has it"));
         }
     }
@@ -84,6 +85,8 @@ fn run(seed: u64) -> Vec<String> {
     let (mut sets, mut broken): ([Set; 2], _) = ([None, None], Vec::new());
     for round in 1..=4 {
         settle(world, &mut clients, &mut broken);
+        let cores = world.members.iter().flat_map(|&node| &world.nodes[node].cores);
+        let since = cores.map(|core| core.engine.clock().bits()).max().unwrap_or(0);
         let calm = is_calm.then_some(round);
         (clients.steady, clients.sound, clients.calm) = (is_calm, calm, calm);
         let (changed, kept) = (round as usize % 2, (round as usize + 1) % 2);
@@ -102,7 +105,7 @@ fn run(seed: u64) -> Vec<String> {
             fault(world, &mut clients, &mut tables, (ROLES[place % 3], FAULTS[place / 3 % 5]), driver);
             // A node that has just left owns nothing, and is among `members` until the round ends.
             if !changes.iter().any(|change| change.is_leave) {
-                broken.extend(check(world, &clients, RANGES[kept], &sets[kept]));
+                broken.extend(check(world, &clients, RANGES[kept], &sets[kept], since));
             }
         }
         broken.extend(end_changes(world, &mut clients, &mut tables, &changes));
@@ -116,7 +119,7 @@ fn run(seed: u64) -> Vec<String> {
         }
     }
     broken.extend(conclude(world, &mut clients, evicts));
-    broken.extend((0..2).filter_map(|pin| check(world, &clients, RANGES[pin], &sets[pin])));
+    broken.extend((0..2).filter_map(|pin| check(world, &clients, RANGES[pin], &sets[pin], 0)));
     broken
 }
 
