@@ -1,12 +1,19 @@
 //! Three processes of the example are killed and restarted one by one under load, and no read shows an older user.
 //!
-//! A read is stale if it shows fewer visits than an answer had shown before the read began. `EMBEDDED_READS` (6,000) is the least
-//! number of reads; the kills go round until it is reached.
+//! A read is stale if it shows fewer visits than the last write that was acknowledged before the read began. `EMBEDDED_READS` (6,000) is
+//! the least number of reads; the kills go round until it is reached.
 //!
 //! Two copies outlast one fault. A process that stands still while another one is dead is a second fault, which an overloaded machine
-//! adds by itself: a run with stale reads is repeated if, and only if, a process has stood still in it.
+//! adds by itself. So each stale read gets its own verdict, from the times at which the processes were out:
 //!
-//! Lives here: the processes, the load, the count. Not here: partitions and pauses (the simulator).
+//! ```text
+//!   process 0          |------ killed, until it is ready ------|
+//!   process 1                     |- stands still -|
+//!   one user       write ............... read          write ...... read
+//!                  two out in between: may be stale    must be fresh
+//! ```
+//!
+//! Lives here: the processes, the load, the verdict. Not here: partitions and pauses (the simulator).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 #[path = "../../../tests/ports/mod.rs"]
@@ -15,9 +22,11 @@ mod ports;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 const PROCESSES_COUNT: u16 = 3;
@@ -92,13 +101,43 @@ impl Browser {
 }
 
 #[derive(Default)]
+struct User {
+    /// One write at a time, so that the last one is known. The greatest count would not do: after two faults a count may begin anew.
+    writer: Mutex<()>,
+    /// The visits that the last write was answered with, and when it began.
+    acknowledged: Mutex<Option<(u64, Instant)>>,
+}
+
+struct StaleRead {
+    sentence: String,
+    /// From the beginning of the write that it has missed to its own end.
+    span: Range<Instant>,
+}
+
+/// A time in which a process was dead, not ready, or stood still.
+struct Outage {
+    port: u16,
+    span: Range<Instant>,
+}
+
+/// Whether two processes were out at the same moment of a span.
+fn has_two_faults(outages: &[Outage], span: &Range<Instant>) -> bool {
+    let are_two = |one: &Outage, other: &Outage| {
+        let start = span.start.max(one.span.start).max(other.span.start);
+        one.port != other.port && start < span.end.min(one.span.end).min(other.span.end)
+    };
+    outages.iter().any(|one| outages.iter().any(|other| are_two(one, other)))
+}
+
+#[derive(Default)]
 struct Tally {
-    /// The most visits that a write of each user has been answered with.
-    acknowledged: [AtomicU64; USERS_COUNT],
+    users: [User; USERS_COUNT],
+    /// The user that is being written, or was last.
+    hot_user: AtomicUsize,
     reads: AtomicU64,
-    stale_reads: AtomicU64,
     writes: AtomicU64,
-    standstills: AtomicU64,
+    stale_reads: Mutex<Vec<StaleRead>>,
+    outages: Mutex<Vec<Outage>>,
     is_over: AtomicBool,
 }
 
@@ -107,31 +146,50 @@ impl Tally {
     fn browse(&self, port: u16) {
         let mut browser = Browser { port, stream: None };
         for number in (0..).take_while(|_| !self.is_over.load(SeqCst)) {
-            let user = number % USERS_COUNT;
-            if number % 101 == 0 {
-                let Some(visits) = browser.ask(&format!("POST /users/u{user}/visits")) else { continue };
-                self.acknowledged[user].fetch_max(visits, SeqCst);
-                self.writes.fetch_add(1, SeqCst);
-                continue;
-            }
-            let least = self.acknowledged[user].load(SeqCst);
-            let Some(visits) = browser.ask(&format!("GET /users/u{user}")) else { continue };
-            self.reads.fetch_add(1, SeqCst);
-            if visits < least && self.stale_reads.fetch_add(1, SeqCst) < 10 {
-                eprintln!("port {port} shows {visits} visits of u{user} after {least} were acknowledged");
+            match number % 101 {
+                0 => self.write(&mut browser, number % USERS_COUNT),
+                // A late forget shows only in the first moments after a write.
+                turn if turn % 2 == 0 => self.read(&mut browser, self.hot_user.load(SeqCst)),
+                _ => self.read(&mut browser, number % USERS_COUNT),
             }
         }
     }
 
-    /// Counts the times that one process, or this one, stands still. A dead one refuses at once.
+    fn write(&self, browser: &mut Browser, user: usize) {
+        let (Ok(_writer), start) = (self.users[user].writer.try_lock(), Instant::now()) else { return };
+        self.hot_user.store(user, SeqCst);
+        let Some(visits) = browser.ask(&format!("POST /users/u{user}/visits")) else { return };
+        *self.users[user].acknowledged.lock().unwrap() = Some((visits, start));
+        self.writes.fetch_add(1, SeqCst);
+    }
+
+    fn read(&self, browser: &mut Browser, user: usize) {
+        let acknowledged = *self.users[user].acknowledged.lock().unwrap();
+        let Some(visits) = browser.ask(&format!("GET /users/u{user}")) else { return };
+        self.reads.fetch_add(1, SeqCst);
+        if let Some((least, start)) = acknowledged.filter(|&(least, _)| visits < least) {
+            let sentence = format!("port {} shows {visits} visits of u{user} after {least} were acknowledged", browser.port);
+            let span = start..Instant::now();
+            self.stale_reads.lock().unwrap().push(StaleRead { sentence, span });
+        }
+    }
+
+    /// Notes the times at which one process, or this one, stands still. A dead one refuses at once.
     fn watch(&self, port: u16) {
         let (mut browser, mut last) = (Browser { port, stream: None }, Instant::now());
         while !self.is_over.load(SeqCst) {
             browser.ask("GET /health");
             std::thread::sleep(Duration::from_millis(20));
-            let gap = std::mem::replace(&mut last, Instant::now()).elapsed();
-            self.standstills.fetch_add((gap > STANDSTILL).into(), SeqCst);
+            let start = std::mem::replace(&mut last, Instant::now());
+            if last - start > STANDSTILL {
+                self.note_outage(port, start);
+            }
         }
+    }
+
+    fn note_outage(&self, port: u16, start: Instant) {
+        let span = start..Instant::now();
+        self.outages.lock().unwrap().push(Outage { port, span });
     }
 
     fn await_reads(&self, count: u64) {
@@ -154,18 +212,6 @@ impl Drop for Load<'_> {
 
 #[test]
 fn no_read_is_stale_while_the_processes_are_killed_one_by_one() {
-    // A process that stands still while another one is dead is a second fault, which two copies do not outlast.
-    for _ in 0..5 {
-        match run() {
-            (0, _) => return,
-            (stale_reads, standstills) => assert!(standstills > 0, "{stale_reads} stale reads"),
-        }
-    }
-    panic!("every run had stale reads, and processes that stood still; try on a quieter machine");
-}
-
-/// Returns the numbers of stale reads and of standstills.
-fn run() -> (u64, u64) {
     let reads_min: u64 = std::env::var("EMBEDDED_READS").map_or(6000, |count| count.parse().unwrap());
     let (base, tally) = (ports::free_ports(2 * PROCESSES_COUNT), &Tally::default());
     let (mut kills_count, mut hits_count, phase_reads) = (0, 0, (reads_min / 6).min(100_000));
@@ -178,17 +224,32 @@ fn run() -> (u64, u64) {
             let victim = kills_count % PROCESSES_COUNT;
             tally.await_reads(phase_reads);
             hits_count += Browser { port: base + victim, stream: None }.ask("GET /hits").unwrap();
+            let killed_at = Instant::now();
             processes[usize::from(victim)] = None;
             tally.await_reads(phase_reads);
             let others = (0..PROCESSES_COUNT).filter(|index| *index != victim);
             processes[usize::from(victim)] = Some(Process::start(base, victim, others));
+            tally.note_outage(base + victim, killed_at);
             kills_count += 1;
         }
     });
-    let counts = [&tally.reads, &tally.stale_reads, &tally.writes, &tally.standstills];
-    let [reads, stale_reads, writes, standstills] = counts.map(|count| count.load(SeqCst));
-    println!("{reads} reads, at least {hits_count} of them near hits, {writes} writes: {stale_reads} stale");
-    println!("{kills_count} kills, {standstills} standstills");
+    let (reads, writes) = (tally.reads.load(SeqCst), tally.writes.load(SeqCst));
+    let (stale_reads, outages) = (tally.stale_reads.lock().unwrap(), tally.outages.lock().unwrap());
+    let wrong: Vec<_> = stale_reads.iter().filter(|read| !has_two_faults(&outages, &read.span)).collect();
+    println!("{reads} reads, at least {hits_count} of them near hits, {writes} writes");
+    println!("{kills_count} kills, {} standstills", outages.len() - usize::from(kills_count));
+    println!("{} stale reads, {} of them after two faults at once", stale_reads.len(), stale_reads.len() - wrong.len());
+    assert!(wrong.is_empty(), "stale with at most one process out; the first: {}", wrong[0].sentence);
     assert!(hits_count > 0 && writes > 0, "the near caches were not put to the test");
-    (stale_reads, standstills)
+}
+
+#[test]
+fn only_two_faults_at_once_between_write_and_read_excuse_a_stale_read() {
+    let zero = Instant::now();
+    let span = |start, end| zero + Duration::from_secs(start)..zero + Duration::from_secs(end);
+    let outages = [(0, 10, 20), (0, 11, 13), (1, 15, 17), (2, 20, 25)];
+    let outages = outages.map(|(port, start, end)| Outage { port, span: span(start, end) });
+    assert!(has_two_faults(&outages, &span(0, 16)) && has_two_faults(&outages, &span(16, 30)));
+    assert!(!has_two_faults(&outages, &span(0, 15)), "two outages of one process are one fault");
+    assert!(!has_two_faults(&outages, &span(17, 30)), "the second fault was before the write");
 }
