@@ -167,6 +167,7 @@ impl ControlPlane {
             listening,
             tuning_hint: None,
             job_threads: Default::default(),
+            groups_watch: None,
         };
         match self.start(&mut node) {
             Ok(()) => Ok(node),
@@ -186,6 +187,7 @@ impl ControlPlane {
         let caller = published.caller().cloned();
         node.handover.keeper = keeper.spawn(cores.clone())?;
         node.ordered = ordered.map(|ordered| ordered.start(cores, &options, plan.as_ref(), registry)).transpose()?;
+        node.groups_watch = ordered::watch::Watch::start(cores, published)?;
         node.job_threads.start(cores, &Routes::new(options.cores, options.buckets), registry)?;
         tls::start(&cores.shared, &cores.inboxes)?;
         claim_process(cores, &options, published);

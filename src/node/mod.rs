@@ -10,7 +10,7 @@
 //! | [`ring`] | joining, the member table, gossip, an operator's orders | an order of `pbcache ring` |
 //! | `users` | the table of users: its files, `ACL`, other nodes | a subcommand of `ACL` |
 //! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | an order about the disk |
-//! | `ordered` | the keyspace in strict order: its start, its figures, its recovery | |
+//! | `ordered` | the keyspace in strict order: its start, its folder, its figures, its log lines | |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
 //! | [`memcached`] | `stats`, `watch`, `lru_crawler` and their relatives | a group of `stats` |
 //! | [`redis`] | INFO, CONFIG, SCAN, channels, transactions, waiting clients | a Redis command about the node |
@@ -68,6 +68,7 @@ pub struct Node {
     threads: Vec<JoinHandle<Result<(), String>>>,
     job_threads: control::jobs::JobThreads,
     ordered: Option<ordered::Running>,
+    groups_watch: Option<ordered::watch::Watch>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
     handover: Handover,
@@ -119,8 +120,9 @@ impl Node {
         assembly::start(config, registry)
     }
 
-    /// Calls `ready` when this node has all that it is to own and no member refuses it: at once where it is alone, else from a thread. Until then
-    /// it calls `still` now and then. A node of an explicit list makes no links before it needs them, and does not wait for its share.
+    /// Calls `ready` when this node has all that it is to own, votes in its ordered groups, and no member refuses it: at once where it is
+    /// alone, else from a thread. Until then it calls `still` now and then. A node of an explicit list makes no links before it needs them,
+    /// and does not wait for its share.
     pub fn when_ready(&self, still: impl Fn() + Send + 'static, ready: impl FnOnce() + Send + 'static) {
         if self.published.view().is_none() {
             return ready();
@@ -134,8 +136,12 @@ impl Node {
                     return;
                 }
                 let is_whole = is_listed || ring::is_whole(&published, &cores, is_front);
-                let refusals = if is_whole { published.check_refusals() } else { Vec::new() };
-                if is_whole && refusals.is_empty() && !ends() {
+                let mut refusals = if is_whole { published.check_refusals() } else { Vec::new() };
+                let of_groups = published.groups_hindrances(&cores.shared);
+                // At the first look they are no news.
+                let is_in_groups = of_groups.is_empty();
+                refusals.extend(of_groups.into_iter().filter(|_| look > 0));
+                if is_whole && is_in_groups && refusals.is_empty() && !ends() {
                     return ready();
                 }
                 if look % (STILL_PAUSE.as_millis() / READY_LOOK.as_millis()) as u32 == 0 {
@@ -212,6 +218,7 @@ impl Node {
     pub fn try_stop(mut self) -> Result<(), String> {
         self.leave();
         control::saving::drain(&self.cores);
+        self.groups_watch.take().into_iter().for_each(ordered::watch::Watch::stop);
         self.hand_out();
         let Handover { keeper, drained, memory_file, sockets, _tls } = self.handover;
         let keeper = keeper.and_then(disk::Running::stop);

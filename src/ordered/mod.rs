@@ -320,11 +320,9 @@ impl Keyspace {
     /// The figures now. O(groups).
     pub fn status(&self) -> Status {
         Status {
-            groups: self.groups.iter().map(|group| status::of_group(group, &self.host)).collect(),
-            live_bytes: self.host.memory.live_bytes,
-            room_bytes: self.host.memory.room_bytes,
             failed_count: self.outstanding.failed_count,
             is_halted: self.is_halted,
+            ..status::of(&self.groups, &self.host)
         }
     }
 

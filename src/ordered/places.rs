@@ -19,7 +19,7 @@ use crate::placement::{Layout, Member, NodeId, Ring};
 pub const GROUPS_COUNT: u8 = 64;
 
 /// A node of the ring, by the hash of its id.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Node(pub u64);
 
 impl Node {
@@ -72,10 +72,11 @@ impl Places {
         Self { everyone, hosts, digest: xxh3_64(&bytes) }
     }
 
-    /// By the layout that a ring is on its way to.
+    /// By the layout that a ring is on its way to. A node hosts nothing before it has joined, because a join can end at any moment.
     pub fn of_view(view: &View, copies: u8) -> Self {
         let target = view.target.as_ref().map_or(&view.ring, |target| &target.ring);
-        Self::new(target.members(), view.ring.members(), copies)
+        let joined = target.members().iter().filter(|member| view.ring.index_of(member.id.as_str()).is_some());
+        Self::new(&joined.cloned().collect::<Vec<_>>(), view.ring.members(), copies)
     }
 
     /// Of a node without a ring.

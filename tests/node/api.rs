@@ -122,8 +122,7 @@ fn answers_are_as_described() {
     client.ask("get k\r\n", "VALUE k 7 5\r\nhello\r\nEND\r\n");
     let document = json(&get(port, "/api/v1/openapi.json"));
     until(port, "/api/v1/stats", |answer| json(answer)["totals"]["get_hits"] == 1);
-    let plain =
-        "node ring stats settings storage peers handoff nodes conns keys top slow memory history members clients upstreams";
+    let plain = "node ring stats settings storage peers handoff nodes conns keys top slow memory history members clients upstreams ordered";
     for path in plain.split(' ').map(|path| format!("/api/v1/{path}")) {
         expect_as_described(&document, &path, &json(&get(port, &path)));
     }

@@ -9,9 +9,10 @@ import { browser, check, counts, page } from "./browser.mjs";
 import { changing } from "./changing.mjs";
 import { keeping } from "./keeping.mjs";
 import { killAll } from "./nodes.mjs";
+import { ordering } from "./ordering.mjs";
 import { watching } from "./watching.mjs";
 
-for (const story of [watching, changing, keeping]) {
+for (const story of [watching, changing, keeping, ordering]) {
   await story().catch((error) => check(`the story "${story.name}" comes to its end`, false, error.stack));
   await page.goto("about:blank").finally(killAll);
 }

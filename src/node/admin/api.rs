@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{App, clients, events, history, items, orders, others, overview, problem, storage, typed, upstreams};
+use super::{App, clients, events, history, items, ordered, orders, others, overview, problem, storage, typed, upstreams};
 use crate::key;
 use crate::limits;
 use crate::node::disk::Persistence;
@@ -50,6 +50,7 @@ pub fn routes() -> Router<Arc<App>> {
         .route("/api/v1/top", get(items::top))
         .route("/api/v1/memory", get(items::memory))
         .route("/api/v1/members", get(orders::members))
+        .route("/api/v1/ordered", get(ordered::overview))
         .route("/api/v1/clients", get(clients::list))
         .route("/api/v1/conns", get(clients::conns))
         .route("/api/v1/slow", get(clients::slow))
@@ -79,6 +80,7 @@ async fn settings(State(app): State<Arc<App>>, persistence: Option<Extension<Per
     let verbosity = log::max_level() as u32;
     let lines = stats::settings(&facts.options, facts.memory.limit_bytes() as u64, verbosity.saturating_sub(2), wanting);
     let lines = crate::node::memcached::tls::with_settings(lines, facts.shared.services.tls.settings());
+    let lines = crate::node::ordered::figures::with_settings(lines, &facts.shared, &facts.published);
     json_of(&overview::object(with_settings(lines, &persistence.unwrap_or_default().settings())))
 }
 

@@ -117,6 +117,7 @@ impl Facts {
     pub fn hindrances(&self) -> Vec<String> {
         let mut reasons = self.passing_hindrances();
         reasons.append(&mut self.ailments());
+        reasons.append(&mut self.published.groups_hindrances(&self.shared));
         reasons
     }
 

@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`facts`] (what is known), [`permits`] and [`guard`] (who may ask), [`metrics`] and [`exporter`] (names), [`families`] (texts),
 //! [`overview`] and [`api`] (JSON), [`items`], [`clients`], [`others`] (what the boards do not tell), [`events`] (once a second), [`actions`]
-//! and `orders` (changes, each through `audit`), `page` (the files for browsers), `storage` and `loading` (the disk), `tls`.
+//! and `orders` (changes, each through `audit`), `page` (the files for browsers), `storage` and `loading` (the disk), `ordered`, `tls`.
 //!
 //! Lives here: the socket, limits on connections, bodies and time, the routes. Not here: the protocol on the data port (`protocol`).
 
@@ -29,6 +29,7 @@ mod history;
 pub mod items;
 mod loading;
 pub mod metrics;
+mod ordered;
 mod orders;
 pub mod others;
 pub mod overview;
@@ -467,6 +468,7 @@ pub fn collect(facts: &Facts) -> Families {
     metrics::collect(facts, &snapshots, &mut families);
     tls::collect(&facts.shared.services.tls, &mut families);
     upstreams::collect(&facts.shared.services.upstreams, &mut families);
+    ordered::collect(&facts.published, &mut families);
     upstreams::collect_writes(&facts.shared, &mut families);
     if facts.options.admin.metrics_compat {
         exporter::collect(facts, &snapshots, &mut families);

@@ -21,10 +21,12 @@ use super::api::json_of;
 use super::audit::{self, Refusal};
 use super::facts::Facts;
 use super::{App, Visitor, problem};
+use crate::node::ring::groups;
+use crate::node::ring::orders::Words;
 use crate::placement::NodeId;
 
 /// The orders, and the fields that each takes beside `plan` and `force`.
-const ORDERS: [(&str, &str); 7] = [
+const ORDERS: [(&str, &str); 8] = [
     ("leave", "node"),
     ("remove", "node"),
     ("weight", "node and weight"),
@@ -32,6 +34,7 @@ const ORDERS: [(&str, &str); 7] = [
     ("cancel", "node, or no field"),
     ("pin", "what, such as \"database 3\", to, and perhaps only"),
     ("unpin", "what, such as \"database 3\""),
+    ("recover", "no field"),
 ];
 /// Longer than the actor waits for a node to which it passes an order on.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -58,7 +61,7 @@ pub(super) async fn members(State(app): State<Arc<App>>) -> Response {
     if let Some(reason) = why_fixed(&app.facts) {
         return json_of(&json!({ "fixed": reason, "status": null, "log": [] }));
     }
-    match (ask(&app.facts, "status").await, ask(&app.facts, "log").await) {
+    match (ask(&app, "status").await, ask(&app, "log").await) {
         (Ok(status), Ok(log)) => json_of(&json!({ "fixed": null, "status": status, "log": log })),
         (Err((_, sentence)), _) | (_, Err((_, sentence))) => problem(StatusCode::SERVICE_UNAVAILABLE, &sentence),
     }
@@ -72,11 +75,14 @@ pub(super) async fn order(
     request: Request,
 ) -> Response {
     let Some(order) = ORDERS.into_iter().find(|(known, _)| *known == name) else {
-        return problem(StatusCode::NOT_FOUND, "there is no such order: use leave, remove, weight, pace, cancel, pin or unpin");
+        return problem(
+            StatusCode::NOT_FOUND,
+            "there is no such order: use leave, remove, weight, pace, cancel, pin, unpin or recover",
+        );
     };
     let words = audit::authorized(&app, request).await.and_then(|fields| words_of(order, fields));
     let action = format!("ring order={:?}", words.as_ref().unwrap_or(&name));
-    audit::logged(action, visitor, async move { ask(&app.facts, &words?).await }).await
+    audit::logged(action, visitor, async move { ask(&app, &words?).await }).await
 }
 
 /// The order as `pbcache ring` sends it.
@@ -104,6 +110,7 @@ fn words_of(
         ("pin" | "unpin", None, None, None) => pin.ok_or_else(misfit)?,
         ("leave" | "remove" | "cancel", Some(node), None, None) => format!("{name} {node}"),
         ("cancel", None, None, None) => name.into(),
+        ("recover", None, None, None) => "ordered recover".into(),
         ("weight", Some(node), Some(weight), None) => format!("weight {node} {weight}"),
         ("pace", None, None, Some(pace)) if pace.is_u64() => format!("pace {pace}"),
         ("pace", None, None, Some(pace)) if pace == "default" => "pace default".into(),
@@ -121,12 +128,15 @@ fn why_fixed(facts: &Facts) -> Option<&'static str> {
     }
 }
 
-async fn ask(facts: &Facts, words: &str) -> Result<Value, Refusal> {
-    if let Some(reason) = why_fixed(facts) {
-        return Err((StatusCode::CONFLICT, reason.into()));
+pub(super) async fn ask(App { facts, ways, .. }: &App, words: &str) -> Result<Value, Refusal> {
+    let ((sender, answer), order) = (oneshot::channel(), Words::parse(words));
+    let on_answer = move |result| drop(sender.send(result));
+    match why_fixed(facts) {
+        // A lone node and a fixed list have groups too.
+        _ if order.is_about_groups() => groups::obey_later(&ways.cores, &facts.published, order, on_answer),
+        Some(reason) => return Err((StatusCode::CONFLICT, reason.into())),
+        None => facts.published.order(words, Box::new(on_answer)),
     }
-    let (sender, answer) = oneshot::channel();
-    facts.published.order(words, Box::new(move |result| drop(sender.send(result))));
     let Ok(Ok(result)) = timeout(PATIENCE, answer).await else { return Err(audit::unanswered()) };
     let text = result.map_err(|reason| (StatusCode::CONFLICT, reason))?;
     serde_json::from_str(&text).map_err(|error| (StatusCode::BAD_GATEWAY, format!("the member's answer is not JSON: {error}")))

@@ -504,6 +504,9 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
             verdict_of_peer(&now, id, &mut say);
         }
     }
+    for finding in facts.published.groups_findings(&facts.shared) {
+        say(if finding.is_bad { Level::Bad } else { Level::Warn }, finding.text);
+    }
     facts.passing_hindrances().into_iter().for_each(|text| say(Level::Warn, text));
     let (connections, most) = (facts.clients_count(), facts.shared.services.clients.most());
     if u64::from(connections) * 5 > u64::from(most) * 4 {

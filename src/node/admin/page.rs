@@ -25,6 +25,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("/labels.js", include_str!("page/labels.js")),
     ("/machine.js", include_str!("page/machine.js")),
     ("/members.js", include_str!("page/members.js")),
+    ("/ordered.js", include_str!("page/ordered.js")),
     ("/orders.js", include_str!("page/orders.js")),
     ("/overview.js", include_str!("page/overview.js")),
     ("/page.js", include_str!("page/page.js")),

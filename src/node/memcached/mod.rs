@@ -18,6 +18,7 @@ use self::watch::{Refused, Watching};
 use crate::command::{Error, Reply};
 use crate::node::control::figures::{Lines, ProcessFigures, WatchTotals};
 use crate::node::control::{Cores, Response, reply_to, saving, sockets, upstreams};
+use crate::node::ordered;
 use crate::node::ring::members::RingState;
 use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
@@ -107,8 +108,12 @@ impl MemcachedState {
                 let lines = users::figures::with_settings(lines, node.users().users());
                 let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);
                 let lines = upstreams::with_settings(lines, &node.cores.shared.services.upstreams);
+                let lines = ordered::figures::with_settings(lines, &node.cores.shared, &node.ring);
                 let lines = jobs::with_settings(lines, &node.cores.shared);
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
+            }
+            "ordered" if node.cores.shared.services.ordered.get().is_some() => {
+                Response::Stats(ordered::figures::stats(&node.ring))
             }
             "jobs" => Response::Stats(jobs::stats(&node.cores.shared.services.jobs)),
             "conflicts" => Response::Stats(jobs::conflicts(&node.cores.shared, node.options.dump_disabled)),

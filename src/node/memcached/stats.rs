@@ -670,6 +670,8 @@ mod tests {
         expected.extend(["redis_cluster", "redis_config"]);
         // Shown by `jobs::with_settings`, which needs a running node.
         expected.extend(["conflicts", "note"]);
+        // The same for `ordered::figures::with_settings`.
+        expected.extend(["ordered_prefix", "ordered_memory", "ordered_copies", "ordered_reads", "ordered_ack"]);
         let mut hidden: Vec<&str> = hidden.collect();
         expected.sort_unstable();
         hidden.sort_unstable();

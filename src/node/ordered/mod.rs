@@ -1,6 +1,10 @@
 //! The ordered keyspace as a part of the node: its start and its stop.
 //!
-//! Lives here: these two. Not here: the thread's work (`runtime::ordered`), the options (`options`).
+//! Lives here: these two. Not here: its figures (`figures`), who looks at them (`watch`), orders (`ring::groups`),
+//! the thread's work (`runtime::ordered`), the options (`options`).
+
+pub(super) mod figures;
+pub(super) mod watch;
 
 use std::thread::JoinHandle;
 

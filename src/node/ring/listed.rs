@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crossbeam_channel::Receiver;
 use serde_json::{Value, json};
 
+use super::groups::{self, overview::Overview, roll::Roll};
 use super::members::{RingState, SURVEYS_MAX, reply};
 use super::orders::Words;
 use super::settling::{Scope, Standing};
@@ -42,6 +43,15 @@ impl Listed {
     pub fn run(self, requests: &Receiver<MembersRequest>) {
         let listed = Arc::new(self);
         for request in requests.iter().map(Arc::new) {
+            let order = Words::parse(&String::from_utf8_lossy(&request.value));
+            if matches!(MemberVerb::of(request.verb), Some(MemberVerb::Order)) && order.is_about_groups() {
+                let cores = listed.cores.clone();
+                groups::obey_later(&listed.cores, &listed.published, order, move |answer| match answer {
+                    Ok(text) => reply(&cores, &request, ToldCode::Text, text.into_bytes()),
+                    Err(why) => reply(&cores, &request, ToldCode::Refused, why.into_bytes()),
+                });
+                continue;
+            }
             // Each thread holds one reference.
             let has_room = Arc::strong_count(&listed) <= SURVEYS_MAX;
             let (answering, asked) = (listed.clone(), request.clone());
@@ -94,7 +104,15 @@ impl Listed {
             nodes: view.nodes.iter().map(|node| self.node_now(node, &survey)).collect(),
             ..Status::default()
         };
-        json!(status::Explained { status, waits_for: standing.waits_for, users_differ, upstreams_differ, pins: Vec::new() })
+        let ordered = Roll::call_those(cores, &self.published, |id| survey.of(id).is_some()).as_ref().map(Overview::of);
+        json!(status::Explained {
+            status,
+            waits_for: standing.waits_for,
+            users_differ,
+            upstreams_differ,
+            pins: Vec::new(),
+            ordered
+        })
     }
 
     fn node_now(&self, &Node { ref entry, peer, .. }: &Node, survey: &Survey) -> NodeNow {

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!   start      plan --> joining (the first member table) --> members (keeps and spreads it, with gossip) --> a View for every core
-//!   operator   orders --> survey (figures of all nodes) --> status, preview, settling, pins
+//!   operator   orders --> survey (figures of all nodes) --> status, preview, settling, pins, groups
 //! ```
 //!
 //! Lives here: steps that all cores take together: flush, readiness, the hand-over before a stop. Not here: requests and copies (`cluster`), the
 //! rules of the member table (`membership`).
 
 pub mod gossip;
+pub(crate) mod groups;
 pub mod joining;
 pub(super) mod listed;
 pub mod members;

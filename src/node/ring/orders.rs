@@ -5,6 +5,7 @@
 //!   leave, cancel, weight N, zone NAME     a node's own change: with the id of another one behind the verb, that one is asked
 //!   redundancy N, pace N, remove ID        of the ring: any node will do
 //!   pin .., unpin .., pins, holds          the same: see `pins`
+//!   ordered, ordered recover               the same: see `groups`
 //!   --plan  what would move    --force  in spite of what speaks against it    --here  do not ask another one    tell  figures, for other nodes
 //! ```
 //!
@@ -15,8 +16,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::groups::overview::Overview;
+use super::groups::{self, risks};
 use super::members::{Members, Source};
-use super::pins::{self, Asked, Holdings};
+use super::pins::{self, Asked};
 use super::preview::{self, Preview};
 use super::settling::{Scope, Standing};
 use super::status::{self, Explained, Status};
@@ -36,8 +39,8 @@ const FULL_PERCENT_MAX: f64 = 85.0;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Words {
     words: Vec<String>,
-    is_forced: bool,
-    is_plan: bool,
+    pub is_forced: bool,
+    pub is_plan: bool,
     is_here: bool,
 }
 
@@ -108,6 +111,11 @@ impl Words {
         if self.is_here { Scope::Node } else { Scope::Ring }
     }
 
+    /// Whether it is for `groups`.
+    pub(crate) fn is_about_groups(&self) -> bool {
+        self.words.first().is_some_and(|word| word == groups::WORD)
+    }
+
     /// The words without the options.
     pub(crate) fn words(&self) -> Vec<&str> {
         self.words.iter().map(String::as_str).collect()
@@ -160,8 +168,9 @@ pub(crate) fn obey(members: &mut Members, order: &Words, survey: &Survey, standi
     let told = match order.words()[..] {
         ["status"] => {
             let status = status::of(members, survey);
-            let Standing { waits_for, users_differ, upstreams_differ, .. } = with_table(standing, &status);
-            json!(Explained { status, waits_for, users_differ, upstreams_differ, pins: pins::list(&members.begin.table) })
+            let Standing { waits_for, users_differ, upstreams_differ, roll, .. } = with_table(standing, &status);
+            let (pins, ordered) = (pins::list(&members.begin.table), roll.as_ref().map(Overview::of));
+            json!(Explained { status, waits_for, users_differ, upstreams_differ, pins, ordered })
         }
         ["is"] => json!(with_table(standing, &status::of(members, survey))),
         ["tell"] => json!(members.own_figures()),
@@ -172,7 +181,7 @@ pub(crate) fn obey(members: &mut Members, order: &Words, survey: &Survey, standi
         ["cancel"] | ["cancel", _] => json!(Outcome { done: Some(cancel(members)?), ..Outcome::default() }),
         ["pace", text] if order.is_plan => json!(planned(plan_of_pace(text, survey)?)),
         ["pace", text] => json!(Outcome { done: Some(set_pace(members, text)?), ..Outcome::default() }),
-        _ => json!(change(members, order, survey, &standing.holdings)?),
+        _ => json!(change(members, order, survey, &standing)?),
     };
     Ok(told.to_string())
 }
@@ -201,7 +210,12 @@ pub(super) fn named<'t>(table: &'t Table, name: &str) -> Result<&'t Record, Stri
 }
 
 /// Begins a change of the layout, or tells what it would mean.
-fn change(members: &mut Members, order: &Words, survey: &Survey, holdings: &Holdings) -> Result<Outcome, String> {
+fn change(
+    members: &mut Members,
+    order: &Words,
+    survey: &Survey,
+    Standing { holdings, roll, .. }: &Standing,
+) -> Result<Outcome, String> {
     let mut intent = match order.words()[..] {
         ["leave"] | ["leave", _] => leave(members, survey)?,
         ["weight", number] | ["weight", _, number] => {
@@ -224,7 +238,7 @@ fn change(members: &mut Members, order: &Words, survey: &Survey, holdings: &Hold
         ["pin", ref words @ ..] => pin(members, survey, pins::pin(members, words, holdings)?)?,
         ["unpin", ref words @ ..] => pin(members, survey, pins::unpin(&members.begin.table, words)?)?,
         _ => {
-            return Err("orders are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N, remove ID, pin, unpin and pins"
+            return Err("orders are status, log, leave [ID], cancel [ID], weight [ID] N, zone [ID] NAME, redundancy N, pace N, remove ID, pin, unpin, pins and ordered"
                 .into());
         }
     };
@@ -233,9 +247,16 @@ fn change(members: &mut Members, order: &Words, survey: &Survey, holdings: &Hold
     let moves = preview::of_tables([now, &intent.then], gone, survey, lumps).ok();
     // First: it names the keys that are at stake.
     intent.against = [pins::too_few(now, &intent.then), intent.against].concat();
+    let risks::Risks { against, warnings } = match (roll, gone, intent.then.serving().count()) {
+        (Some(roll), Some(id), count) => risks::of_removal(roll, id, count),
+        (Some(roll), None, count) if order.words()[0] == "leave" => risks::of_leave(roll, count),
+        _ => risks::Risks::default(),
+    };
+    intent.against.splice(..0, against);
     intent.against.extend(moves.iter().flat_map(too_full));
     if order.is_plan {
         let would = matches!(intent.write, Write::Pin(PinScope::Key(_), Some(_))).then(|| bucket_mates(now, survey));
+        let would = would.or((!warnings.is_empty()).then(|| warnings.join("\n")));
         return Ok(Outcome { would, moves, against: intent.against, ..Outcome::default() });
     }
     if let Some(why) = intent.against.first().filter(|_| !order.is_forced) {
@@ -250,7 +271,7 @@ fn change(members: &mut Members, order: &Words, survey: &Survey, holdings: &Hold
         }
         Write::Pin(scope, rule) => ask_pin(members, scope, rule)?,
     }
-    Ok(Outcome { done: Some(intent.done), would: None, moves, against: intent.against })
+    Ok(Outcome { done: Some([vec![intent.done], warnings].concat().join("\n")), would: None, moves, against: intent.against })
 }
 
 /// Pins a scope, or unpins it.

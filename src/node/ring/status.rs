@@ -66,6 +66,8 @@ pub(crate) struct Explained {
     pub upstreams_differ: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pins: Vec<PinNow>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ordered: Option<super::groups::overview::Overview>,
 }
 
 /// A change that was asked for.

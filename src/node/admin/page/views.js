@@ -7,6 +7,7 @@ import { loadGrid, showHandoff } from "./handoff.js";
 import { loadMemory, loadOwners, loadTop } from "./keys.js";
 import { loadSettings, showMachine } from "./machine.js";
 import { loadMembers } from "./members.js";
+import { loadOrdered } from "./ordered.js";
 import { showOverview } from "./overview.js";
 import { showPlots } from "./plots.js";
 import { loadUpstreams } from "./upstreams.js";
@@ -17,7 +18,7 @@ const POLL_MS = 2000;
 /** `draw` runs at each event, `poll` every POLL_MS, `open` once when the view is chosen. */
 const VIEWS = new Map([
   ["#overview", { draw: [showOverview, showPlots] }],
-  ["#ring", { draw: [showHandoff], poll: [loadMembers, loadGrid] }],
+  ["#ring", { draw: [showHandoff], poll: [loadMembers, loadOrdered, loadGrid] }],
   ["#clients", { poll: [loadClients] }],
   ["#keys", { poll: [loadOwners, loadTop], open: [loadMemory] }],
   ["#node", { draw: [showMachine], poll: [loadDisk, loadUpstreams], open: [loadSettings] }],

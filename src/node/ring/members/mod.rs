@@ -40,6 +40,7 @@ use self::questions::{Asker, Surveyed};
 pub(crate) use self::questions::{SURVEYS_MAX, reply};
 pub use self::state::{OnStatus, RingState};
 use super::gossip::{self, Handle, Notice};
+use super::groups;
 use super::survey::{self, Blocker, Last, NodeFigures};
 use crate::arena::Arena;
 use crate::cluster::ClusterOptions;
@@ -323,7 +324,10 @@ impl Members {
         let limits = (self.begin.arena.0.limit_bytes(), self.pace());
         let reports = self.reports().unwrap_or_default();
         let blocker = |(node, block): (NodeId, Block)| Blocker { node: node.to_string(), why: block.sentence().into() };
-        let blocked_by = driver::blockers(&self.begin.table, &self.begin.me, &reports).into_iter().map(blocker).collect();
+        let mut blocked_by: Vec<_> =
+            driver::blockers(&self.begin.table, &self.begin.me, &reports).into_iter().map(blocker).collect();
+        let is_leaving = self.begin.table.get(self.begin.me.as_str()).is_some_and(|own| own.state == State::Leaving);
+        blocked_by.extend(groups::blocker(&self.published).filter(|_| is_leaving));
         NodeFigures { blocked_by, ..survey::own(self.begin.me.as_str(), &self.cores, self.view.as_deref(), limits) }
     }
 
@@ -559,7 +563,9 @@ impl Members {
 
     /// Writes the next record of this node, if it is time for one.
     fn go_on(&mut self, reports: &Reports) {
-        if let Some(record) = driver::next_record(&self.begin.table, &self.begin.me, reports, unix_ms()) {
+        if let Some(record) = driver::next_record(&self.begin.table, &self.begin.me, reports, unix_ms())
+            && (record.state != State::Left || !groups::holds_any(&self.cores, &self.published))
+        {
             self.write_or_say(record);
         }
     }

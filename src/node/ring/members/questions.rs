@@ -17,6 +17,7 @@ use crate::membership::gossip::Reach;
 use crate::membership::table::Record;
 use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, Caller, PeerReply};
+use crate::node::ring::groups::{self, roll::Roll};
 use crate::node::ring::orders::{self, Need, Words};
 use crate::node::ring::pins::Holdings;
 use crate::node::ring::settling::{Scope, Standing};
@@ -75,6 +76,9 @@ pub(super) fn answer(members: &mut Members, request: MembersRequest) {
 /// Answers at once, or first finds out what the answer needs.
 pub(super) fn hear(members: &mut Members, asker: Asker) {
     let Asker::Operator(words, on_answer) = asker else { return survey(members, asker, Need::Survey) };
+    if words.is_about_groups() {
+        return groups::obey_later(&members.cores, &members.published, words, on_answer);
+    }
     match words.need(members) {
         Ok(Need::Nothing) => on_answer(orders::obey(members, &words, &Survey::default(), Standing::default())),
         Ok(Need::Elsewhere(address, words)) => pass_on(members, address, words, on_answer),
@@ -151,6 +155,9 @@ fn survey(members: &mut Members, asker: Asker, need: Need) {
         if matches!(need, Need::Survey) {
             standing.users_differ = user_tables::differing(&cores, &caller, &if_settled, &nodes);
             standing.upstreams_differ = upstream_rules::differing(&cores, &caller, &loaders, &nodes);
+        }
+        if !matches!(need, Need::Standing(_)) {
+            standing.roll = Roll::call_those(&cores, &published, |id| nodes.iter().any(|node| node.id == id));
         }
         nodes.push(own);
         let survey = Survey { nodes, has_all: standing.ready, is_settled: standing.settled };

@@ -5,6 +5,7 @@
 use super::{Members, Source};
 use crate::membership::driver;
 use crate::node::ring::gossip::Handle;
+use crate::node::ring::groups;
 use crate::placement::NodeId;
 use crate::runtime::clock::unix_ms;
 use crate::time::Monotonic;
@@ -35,7 +36,9 @@ pub(super) fn look_for_gone(members: &mut Members, at: Monotonic) {
     members.away_since = away.map(|id| (id.clone(), before.get(&id).copied().unwrap_or(at))).collect();
     let gone_ms = |id: &NodeId| Some(gossip.gone_ms(id)?.min(at - *members.away_since.get(id)?));
     let (table, me, after_ms) = (&members.begin.table, &members.begin.me, members.begin.removal_after_ms);
-    if let Some(record) = driver::write_off(table, me, &reports, gone_ms, after_ms, unix_ms()) {
+    if let Some(record) = driver::write_off(table, me, &reports, gone_ms, after_ms, unix_ms())
+        && groups::all_serve(&members.published)
+    {
         log::warn!("{} is removed: it has been unreachable for {} s", record.id, after_ms / 1000);
         members.write_or_say(record);
     }

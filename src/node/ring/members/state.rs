@@ -2,7 +2,7 @@
 //!
 //! Lives here: the present view, and the ways to the actor, to other nodes and to the host program. Not here: who changes the view (`members`).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender};
 
@@ -11,10 +11,12 @@ use crate::cluster::view::View;
 use crate::node::control::Cores;
 use crate::node::control::exchange::Caller;
 use crate::node::ring::gossip::Handle;
+use crate::node::ring::groups::health::{Finding, Health};
 use crate::node::ring::orders::Words;
 use crate::node::ring::refusals::Refusals;
 use crate::node::ring::status::Status;
 use crate::node::start::ending::{Ending, Endings};
+use crate::runtime::mesh::Shared;
 
 /// What of the ring counts now, for whoever answers questions about it.
 #[derive(Default)]
@@ -28,6 +30,9 @@ pub struct RingState {
     /// `None` where the node can have no ring.
     refusals: Option<Arc<Refusals>>,
     endings: Endings,
+    health: Mutex<Health>,
+    /// Each thread that obeys an order about the ordered groups holds one reference.
+    pub(in crate::node::ring) groups_orders: Arc<()>,
 }
 
 /// Told the status when it is known; `None` if it cannot be told now.
@@ -97,6 +102,21 @@ impl RingState {
     /// The same as far as it is known, without blocking.
     pub(in crate::node) fn known_refusals(&self) -> Vec<String> {
         self.view().zip(self.refusals.as_ref()).map_or_else(Vec::new, |(view, refusals)| refusals.known(&view))
+    }
+
+    /// What is known of the ordered groups. Nobody holds it while waiting.
+    pub(in crate::node) fn health(&self) -> MutexGuard<'_, Health> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What is wrong with them; nothing without an ordered database.
+    pub(in crate::node) fn groups_findings(&self, shared: &Shared) -> Vec<Finding> {
+        shared.services.ordered.get().map_or_else(Vec::new, |_| self.health().findings())
+    }
+
+    /// Why this node is not ready for their sake, a sentence each.
+    pub(in crate::node) fn groups_hindrances(&self, shared: &Shared) -> Vec<String> {
+        self.groups_findings(shared).into_iter().filter(|finding| finding.hinders).map(|finding| finding.text).collect()
     }
 
     /// Asks the host program to stop this node.

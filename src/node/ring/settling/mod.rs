@@ -1,4 +1,5 @@
-//! Whether a ring is settled: every member is there, and no member lacks anything. Only then may the next node be stopped.
+//! Whether a ring is settled: every member is there, no member lacks anything, and ordered groups lie on their hosts. Only then may the
+//! next node be stopped.
 //!
 //! ```text
 //!   this node's cores: links, leases, hints --> nothing to wait for? --> every other member is asked the same, now --> settled
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::groups::{self, roll::Roll};
 use super::members::RingState;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::cluster::{Cluster, Turn};
@@ -55,6 +57,9 @@ pub(crate) struct Standing {
     /// What the members hold, where a change that concerns pins has asked.
     #[serde(skip)]
     pub holdings: super::pins::Holdings,
+    /// What they know of the ordered groups, where a status or a change has asked.
+    #[serde(skip)]
+    pub roll: Option<Roll>,
 }
 
 /// Which nodes are asked.
@@ -73,6 +78,7 @@ impl Standing {
         let settled = waits_for.is_empty();
         let refusals = if settled { Vec::new() } else { published.check_refusals() };
         let ready = settled || (refusals.is_empty() && !is_ending(cores) && ring::has_share(cores));
+        let ready = ready && published.groups_hindrances(&cores.shared).is_empty();
         Self { ready, settled, waits_for, view: Some(view_text(published.view().as_deref())), ..Self::default() }
     }
 
@@ -93,6 +99,7 @@ pub(crate) fn waits_for(cores: &Cores, published: &RingState, scope: Scope) -> V
         std::thread::sleep(LOOK_PAUSE);
         reasons = of_cores(cores);
     }
+    reasons.extend(groups::waits_for(cores, published, if reasons.is_empty() { LOOKS } else { 1 }));
     let (Scope::Ring, true, Some(view), Some(caller)) = (scope, reasons.is_empty(), published.view(), published.caller())
     else {
         return reasons;

@@ -136,6 +136,7 @@ impl Order {
         let argument = |name: &'static str| match name {
             "settled|ready" => Arg::new(name).value_parser(["settled", "ready"]),
             "KIND" => Arg::new(name).value_parser(["key", "partition", "database"]),
+            "[recover]" => Arg::new("recover").value_parser(["recover"]),
             "[SECONDS]" => Arg::new("SECONDS").value_parser(value_parser!(u64)),
             _ => Arg::new(name.trim_matches(['[', ']'])).value_hint(ValueHint::Other),
         };
@@ -201,6 +202,12 @@ const ORDERS: &[Order] = &[
         usage: "pins",
         summary: "List the pins.",
         detail: "Where two pins share a bucket, the one that is listed first counts.",
+    },
+    Order {
+        usage: "ordered [recover]",
+        summary: "List the ordered groups, or recover lost ones.",
+        detail: "`recover` begins each group that has lost its majority anew, from the copy that has come furthest. Confirmed writes may be \
+                 missing then, and a lock may have two owners. It needs --force while a member does not answer. See --plan first.",
     },
     Order {
         usage: "pace N",

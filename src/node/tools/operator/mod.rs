@@ -10,6 +10,7 @@
 
 mod arguments;
 mod copy;
+mod groups;
 mod text;
 
 use std::io::IsTerminal;
@@ -89,6 +90,8 @@ pub fn run(words: impl Iterator<Item = String>) -> Done {
         ["status"] => told(&request, text::explained),
         ["log"] => told(&request, |log: &Vec<LogLine>| text::log(log)),
         ["pins"] => told(&request, |pins: &Vec<PinNow>| text::pins(pins)),
+        ["ordered"] => told(&request, groups::overview),
+        ["ordered", _] => told(&request, groups::recovery),
         ["copy", _] if request.arguments.is_plan => Err(Trouble::Silent("copy has no --plan".into())),
         ["copy", source] => copied(&request, source),
         _ => told::<Outcome>(&request, text::outcome),
@@ -148,11 +151,13 @@ fn read<T: DeserializeOwned>(answer: Value) -> Result<T, Trouble> {
 fn ask(request: &Request, order: &str) -> Result<Value, Trouble> {
     let is_question =
         request.arguments.order.first().is_some_and(|word| ["status", "log", "pins", "wait"].contains(&word.as_str()));
+    let is_about_groups = request.arguments.order.first().is_some_and(|word| word == "ordered");
     let patience = if is_question { PATIENCE } else { ORDER_PATIENCE };
     let ask = |caller: &Caller| {
         Caller { patience, ..caller.clone() }.try_ask(&request.arguments.node, MemberVerb::Order, order.as_bytes())
     };
-    match ask(&request.caller).or_else(|why| second_caller(request, &why, is_question).map_or(Err(why), |caller| ask(&caller)))
+    match ask(&request.caller)
+        .or_else(|why| second_caller(request, &why, is_question || is_about_groups).map_or(Err(why), |caller| ask(&caller)))
     {
         Ok(PeerReply::Text(text)) => serde_json::from_str(&text)
             .map_err(|_| Trouble::Silent("the node runs another version; use the pbcache program of that version".into())),
@@ -227,7 +232,8 @@ fn wait(request: &Request, what: &str, seconds: u64) -> Done {
                                 waits_for,
                                 users_differ: Vec::new(),
                                 upstreams_differ: Vec::new(),
-                                pins: Vec::new()
+                                pins: Vec::new(),
+                                ordered: None
                             })
                         ),
                         1,

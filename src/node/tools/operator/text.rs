@@ -20,6 +20,9 @@ pub(super) fn explained(told: &Explained) -> String {
     if !told.pins.is_empty() {
         let _ = write!(text, "\n{}", pins(&told.pins));
     }
+    if let Some(ordered) = &told.ordered {
+        let _ = write!(text, "\n{}", super::groups::overview(ordered));
+    }
     if !told.waits_for.is_empty() {
         let _ = writeln!(text, "\nnot settled because\n  {}", told.waits_for.join("\n  "));
     }
@@ -223,7 +226,7 @@ fn plan(moves: &Preview) -> String {
 }
 
 /// Rows under their heads: the first `left` columns and the zones begin at the left, numbers end at the right.
-fn columns(heads: &[&str], left: usize, rows: &[Vec<String>]) -> String {
+pub(super) fn columns(heads: &[&str], left: usize, rows: &[Vec<String>]) -> String {
     let rows = [&[heads.iter().map(|head| head.to_string()).collect()], rows].concat();
     align(&rows, |column| column < left || heads[column] == "zone").join("\n") + "\n"
 }
