@@ -29,6 +29,8 @@ impl Ttl {
     pub const FOREVER: Self = Self(None);
 
     /// So many seconds, also beyond memcached's 30 days. With 0 the item expires at once.
+    ///
+    /// A life of more than 30 days ends on 19 January 2038 at the latest, as memcached's 31 bits of Unix time do.
     pub const fn secs(seconds: u32) -> Self {
         Self(Some(seconds))
     }
