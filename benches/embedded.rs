@@ -1,8 +1,8 @@
 //! What does a get of an embedding program cost the core, and how long does the program wait?
 //!
-//! Unit: nanoseconds a get; the core's CPU time includes its sleeps and wake-ups. Workload: one thread with 1, 16 or 256 gets in flight,
-//! `GETS` (3,000,000) hits of `KEYS` (100,000) values of 100 bytes on a lone node of one core. The thread sleeps for each answer, or polls
-//! without sleeping, as a runtime does that has other work.
+//! Unit: nanoseconds a get; the core's CPU time includes its spins, sleeps and wake-ups. Workload: one thread with 1, 16 or 256 gets in flight,
+//! `GETS` (3,000,000) hits of `KEYS` (100,000) values of 100 bytes on a lone node of one core. The thread calls `wait` for each answer, or
+//! polls, as a runtime does that has other work.
 //!
 //! Would change our mind: more than 300 ns of the core at 16 in flight.
 #![allow(clippy::disallowed_methods)] // a bench looks at the clock
@@ -36,7 +36,7 @@ fn main() {
         bytes += open.into_iter().map(|get| length(get, polls)).sum::<usize>();
         let (wall_ns, own_ns) = (start.elapsed().as_nanos() as u64, cpu_ns() - own_before);
         let [core, own, wall] = [on_core(&cache, cpu_ns) - core_before, own_ns, wall_ns].map(|ns| ns / count);
-        let name = format!("{in_flight} in flight, {}", if polls { "polling" } else { "sleeping" });
+        let name = format!("{in_flight} in flight, {}", if polls { "polling" } else { "waiting" });
         println!("{name:<28} {core:>8} {own:>8} {wall:>8}   {bytes} bytes");
     }
 }

@@ -36,6 +36,7 @@ mod tail;
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
 pub use lines::{Line, Lines};
 use pool::Pool;
+pub(crate) use system::prefetch_for_write;
 pub use system::{prefetch, prefetch_far};
 use tail::Tail;
 

@@ -72,6 +72,19 @@ pub(super) fn prefer_huge_pages(_start: NonNull<u8>, _bytes: usize, _wanted: boo
 #[cfg(miri)]
 pub(super) unsafe fn discard(_start: NonNull<u8>, _bytes: usize) {}
 
+/// Asks for the line at an address as its only owner, so that a write need not ask another CPU again. Any address is allowed.
+#[inline]
+pub(crate) fn prefetch_for_write(address: usize) {
+    // `_mm_prefetch` gives this instruction only with a target feature. A processor that lacks it does nothing.
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    // SAFETY: a prefetch is a hint that never faults, whatever the address.
+    unsafe {
+        std::arch::asm!("prefetchw [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = address;
+}
+
 /// Asks the cache for the line at an address. Any address is allowed.
 #[inline]
 pub fn prefetch(address: *const u8) {

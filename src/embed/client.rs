@@ -20,7 +20,8 @@ use crate::call::{Registry, flag};
 use crate::key::{Key, flocks};
 use crate::limits::item_total_bytes;
 use crate::routing::Routes;
-use crate::runtime::lane::queue::{Command, Form, Queue};
+use crate::runtime::lane::queue::Queue;
+use crate::runtime::lane::slot::{Command, Form};
 use crate::runtime::near::Watch;
 
 /// Sends commands to a [`Node`](super::Node) of this process, and through it to its ring. Cheap to clone, and for any thread.
@@ -177,8 +178,16 @@ impl Client {
     }
 
     pub(super) fn get_watched(&self, key: &[u8], watch: Option<Box<Watch>>) -> Pending<Option<Item>> {
-        let line = Line::new(b"mg", key, meta::ITEM_FLAGS.len()).map(|line| line.words(meta::ITEM_FLAGS).end());
-        self.send_watched(key, line, Form::MetaRead, watch, meta::item)
+        let line = match Line::new(b"mg", key, meta::ITEM_FLAGS.len()) {
+            Ok(line) => line,
+            Err(error) => return Pending::known(Err(error)),
+        };
+        let (plain_key, bytes) = (line.plain_key(), line.words(meta::ITEM_FLAGS).end());
+        self.route(
+            key,
+            Command { place: self.place_of(key), watch, plain_key, ..Command::new(bytes, Form::MetaRead) },
+            meta::item,
+        )
     }
 
     /// As `call`, in the database in which `get` finds the command's first key.
@@ -232,7 +241,7 @@ impl Client {
         }
         let writes_several = keys_count > 1 && spec.is_some_and(|spec| spec.flags & flag::WRITE != 0);
         let (bytes, decode) = (reply::encode(words), if writes_several { reply::decode_of_several } else { reply::decode });
-        let command = Command { bytes, form: Form::Resp, place: first.map_or(0, place_of), key_hash: None, watch: None };
+        let command = Command { place: first.map_or(0, place_of), ..Command::new(bytes, Form::Resp) };
         match first {
             Some(key) => self.route(key, command, decode),
             None => Pending::send(&self.0.queues[0], command, decode),
@@ -240,24 +249,14 @@ impl Client {
     }
 
     fn send<T>(&self, key: &[u8], bytes: Result<Vec<u8>, Error>, form: Form, decode: Decode<T>) -> Pending<T> {
-        self.send_watched(key, bytes, form, None, decode)
-    }
-
-    fn send_watched<T>(
-        &self,
-        key: &[u8],
-        bytes: Result<Vec<u8>, Error>,
-        form: Form,
-        watch: Option<Box<Watch>>,
-        decode: Decode<T>,
-    ) -> Pending<T> {
         match bytes {
-            Ok(bytes) => self.route(key, Command { bytes, form, place: self.place_of(key), key_hash: None, watch }, decode),
+            Ok(bytes) => self.route(key, Command { place: self.place_of(key), ..Command::new(bytes, form) }, decode),
             Err(error) => Pending::known(Err(error)),
         }
     }
 
     /// Gives a command to the lane of its key. The core refuses a key that is too long.
+    #[inline]
     fn route<T>(&self, key: &[u8], command: Command, decode: Decode<T>) -> Pending<T> {
         let key = Key::named(key, command.place).unwrap_or_else(|| Key::from_client(key));
         let queue = &self.0.queues[usize::from(self.0.routes.core_of(key.hash).0)];

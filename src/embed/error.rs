@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::runtime::lane::queue::Loss;
+use crate::runtime::lane::slot::Loss;
 
 /// Why a command has failed, or a node did not start.
 ///

@@ -14,7 +14,8 @@ use crate::call::Registry;
 use crate::node::options::Config;
 use crate::node::{self, Ending};
 use crate::routing::Routes;
-use crate::runtime::lane::queue::{Queue, Signal};
+use crate::runtime::lane::queue::Queue;
+use crate::runtime::lane::slot::Signal;
 use crate::runtime::lane::{Lane, is_core_thread};
 
 /// A cache node on threads of this process, alone or in a ring.

@@ -2,14 +2,18 @@
 //!
 //! Lives here: polling and blocking. Not here: where the answer comes from (`runtime::lane`), what it means (`meta`, `reply`).
 
+use std::cell::Cell;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use super::Error;
 use crate::runtime::lane::is_core_thread;
-use crate::runtime::lane::queue::{Command, Form, Queue, Slot};
+use crate::runtime::lane::queue::Queue;
+use crate::runtime::lane::slot::{Answer, Command, Form, NOBODY, Slot};
+use crate::runtime::lane::spin::Spin;
 
 /// The result of a command that is under way: `.await` it on any runtime, or [`wait`](Self::wait) for it.
 ///
@@ -29,26 +33,49 @@ enum State<T> {
     Composed(Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>),
 }
 
-/// From the bytes of an answer to its meaning.
-pub(super) type Decode<T> = fn(Vec<u8>) -> Result<T, Error>;
+/// From an answer to its meaning.
+pub(super) type Decode<T> = fn(Answer) -> Result<T, Error>;
 
 impl<T> Pending<T> {
     /// Blocks this thread until the result is there. In async code, use `.await`.
+    ///
+    /// The thread spins for up to 50 µs before it sleeps, unless its recent spins have been in vain.
     ///
     /// # Errors
     /// The command's.
     ///
     /// # Panics
     /// On a data core of a node, as in a waker: the core would wait for itself.
-    pub fn wait(self) -> Result<T, Error> {
+    #[inline]
+    pub fn wait(mut self) -> Result<T, Error> {
         assert!(
             !is_core_thread(),
             "`wait` was called on a data core, which would wait for itself; call it on a thread of your own"
         );
-        futures_lite::future::block_on(self)
+        if let State::Known(result) = &mut self.0
+            && let Some(result) = result.take()
+        {
+            return result;
+        }
+        self.block()
+    }
+
+    fn block(mut self) -> Result<T, Error> {
+        let mut look = || match Pin::new(&mut self).poll(&mut Context::from_waker(NOBODY)) {
+            Poll::Ready(result) => Some(result),
+            Poll::Pending => None,
+        };
+        let early = look().or_else(|| {
+            let mut spin = SPIN.get();
+            let result = spin.until(SPIN_MAX, look);
+            SPIN.set(spin);
+            result
+        });
+        early.unwrap_or_else(|| futures_lite::future::block_on(self))
     }
 
     /// A result that needs no core.
+    #[inline]
     pub(super) fn known(result: Result<T, Error>) -> Self {
         Self(State::Known(Some(result)))
     }
@@ -85,9 +112,7 @@ impl<T> Future for Pending<T> {
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
         let result = match &mut self.0 {
             State::Known(result) => result.take().expect("a `Pending` was polled after its end"),
-            State::Sent { slot, decode, .. } => {
-                ready!(slot.poll(task.waker())).map_err(Error::from).and_then(|answer| decode(answer.into_bytes()))
-            }
+            State::Sent { slot, decode, .. } => ready!(slot.poll(task.waker())).map_err(Error::from).and_then(*decode),
             State::Composed(future) => ready!(future.as_mut().poll(task)),
         };
         self.0 = State::Known(None);
@@ -108,3 +133,10 @@ impl<T> fmt::Debug for Pending<T> {
         f.debug_struct("Pending").finish_non_exhaustive()
     }
 }
+
+thread_local! {
+    static SPIN: Cell<Spin> = const { Cell::new(Spin::EAGER) };
+}
+
+/// Longest spin of `wait`. It must outlast the wake-up of a core, or the two threads would take turns in sleeping for ever.
+const SPIN_MAX: Duration = Duration::from_micros(50);

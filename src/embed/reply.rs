@@ -3,6 +3,7 @@
 //! Lives here: these bytes from the client's side, and the commands that need a connection. Not here: the node's side (`protocol::resp`).
 
 use super::Error;
+use crate::runtime::lane::slot::Answer;
 
 /// The answer to [`Client::call`](super::Client::call), as a Redis client gets it with RESP2.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,15 +67,15 @@ pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The tree of an answer.
-pub(super) fn decode(answer: Vec<u8>) -> Result<Reply, Error> {
-    match parse(&mut &answer[..], DEPTH_MAX).ok_or_else(Error::garbled)? {
+pub(super) fn decode(answer: Answer) -> Result<Reply, Error> {
+    match parse(&mut &answer.into_bytes()[..], DEPTH_MAX).ok_or_else(Error::garbled)? {
         Reply::Error(error) => Err(error),
         reply => Ok(reply),
     }
 }
 
 /// The same for a write to several keys, which may have failed for some of them only.
-pub(super) fn decode_of_several(answer: Vec<u8>) -> Result<Reply, Error> {
+pub(super) fn decode_of_several(answer: Answer) -> Result<Reply, Error> {
     decode(answer).map_err(|error| match error {
         Error::Full | Error::TooLarge | Error::Busy => {
             Error::Unknown(format!("{error}; some of the keys may have been written"))

@@ -1,33 +1,41 @@
 //! The lane: how the threads of an embedding program reach a core without a socket.
 //!
 //! ```text
-//!   queue --once a turn--> line of the key --> a free seat --+-- answered at once: the seat is free again
-//!                                                            +-- waits for a node, the disk, a key: the next request takes another seat
+//!   queue --once a turn--+--> a plain get, and its key has no line: answered in its slot
+//!                        +--> line of the key --> a free seat --+-- answered at once: the seat is free again
+//!                                                               +-- waits for a node, the disk, a key: the next request takes another seat
 //! ```
 //!
 //! A seat is a client's connection, so the ring, the disk, counters and limits treat a program as they treat any client. One connection
 //! would answer in order, and a slow key would hold up all others; so each open request has its own, and only requests of one key keep
 //! their order, in its line.
 //!
-//! Lives here: which request runs when. Not here: the queue (`queue`), one request's progress (`seat`), futures (`embed`).
+//! Lives here: which request runs when. Not here: the queue (`queue`), one request's progress (`plain`, `seat`), futures (`embed`).
 
+mod plain;
 pub(crate) mod queue;
 mod seat;
+pub(crate) mod slot;
+pub(crate) mod spin;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
+use std::time::Duration;
 
 use ahash::AHashMap;
 use slab::Slab;
 
-use self::queue::{ANSWER_BYTES_MIN, Form, Loss, Queue, Request};
+use self::queue::{ANSWER_BYTES_MIN, Queue};
 use self::seat::{Next, Seat, Standing};
+use self::slot::{Command, Entry, Footprint, Form, Loss, Request};
+use self::spin::Spin;
 use super::connection::{Connection, inside};
 use super::context::Pause;
 use super::core::Core;
+use crate::buffer::Buffer;
 use crate::engine::Prefetch;
 use crate::key::{Encoding, Key};
 use crate::limits;
@@ -36,7 +44,7 @@ use crate::limits;
 pub(crate) struct Lane {
     queue: Arc<Queue>,
     /// Taken from the queue, and not begun.
-    taken: VecDeque<Request>,
+    taken: VecDeque<Entry>,
     /// The open requests, by the index of their connections.
     seats: Vec<Option<Seat>>,
     /// Seats that count against `limits::LANE_SEATS_MAX`: all but the parked ones.
@@ -58,6 +66,9 @@ pub(crate) struct Lane {
     released_bytes: usize,
     /// Length of the longest recent answer.
     answer_bytes: usize,
+    /// The last turn has answered a request, so the next one may be about to come.
+    has_answered: bool,
+    spin: Spin,
 }
 
 /// The open requests of one key.
@@ -107,6 +118,8 @@ impl Lane {
             wakers: Vec::with_capacity(TURN_REQUESTS_MAX),
             released_bytes: 0,
             answer_bytes: 0,
+            has_answered: false,
+            spin: Spin::EAGER,
         })
     }
 
@@ -194,8 +207,9 @@ impl Lane {
             if foreseen_count == 0 {
                 foreseen_count = self.foresee(core);
             }
-            let Some(request) = self.taken.pop_front() else { return };
+            let Some(entry) = self.taken.pop_front() else { return };
             foreseen_count -= 1;
+            let Some(request) = self.open(entry, core) else { continue };
             match request.command.key_hash.and_then(|key_hash| self.lines.get_mut(&key_hash)) {
                 Some(line) if !line.waiting.is_empty() || !line.admits(&request) => {
                     line.waiting.push_back(request);
@@ -206,18 +220,37 @@ impl Lane {
         }
     }
 
+    /// Answers a plain get that follows no open request of its key. Any other request is returned.
+    #[inline]
+    fn open(&mut self, entry: Entry, core: &mut Core) -> Option<Request> {
+        let (is_first, weight_bytes, mut value_bytes) = (!self.lines.contains_key(&entry.key_hash), entry.weight_bytes(), 0);
+        let read = |command: &Command, output: &mut Buffer| {
+            is_first.then(|| plain::get(command, core, output))?.inspect(|_| value_bytes = output.bytes.len())
+        };
+        match entry.open(self.taken.front().and_then(Entry::footprint), read) {
+            Ok(waker) => {
+                self.budget = self.budget.saturating_sub(1 + value_bytes / BYTES_PER_REQUEST);
+                // With room for the text around it, should the next get need a seat.
+                self.note_answer(value_bytes + ANSWER_BYTES_MIN - 1, weight_bytes, waker);
+                None
+            }
+            Err(request) => Some(request),
+        }
+    }
+
     /// Lets the engine fetch what the next requests will need. Returns how many they are.
     fn foresee(&self, core: &Core) -> usize {
         let count = self.taken.len().min(limits::BATCH_COMMANDS_MAX);
-        if count > 1 {
+        if count > 0 {
             let (engine, mut prefetch) = (&core.context.shard.engine, Prefetch::default());
-            for request in self.taken.iter().take(count) {
-                request.prefetch();
-                let Some(hash) = request.command.key_hash else { continue };
+            for entry in self.taken.iter().take(count) {
+                entry.prefetch_slot();
                 // For a key with a hash tag this is another line, which does no harm.
-                engine.prefetch_line(&Key { bytes: b"", hash, encoding: Encoding::Plain, has_hash_tag: false }, &mut prefetch);
+                let key = Key { bytes: b"", hash: entry.key_hash, encoding: Encoding::Plain, has_hash_tag: false };
+                engine.prefetch_line(&key, &mut prefetch);
             }
             engine.prefetch_items(&mut prefetch);
+            self.taken.iter().take(count).filter_map(Entry::footprint).for_each(Footprint::prefetch_bytes);
         }
         count
     }
@@ -298,15 +331,22 @@ impl Lane {
         } else {
             core.close(id);
         }
-        let length = seat.request.answer.output.bytes.len().min(limits::INPUT_SHORT_BYTES);
+        let (length, weight_bytes) = (seat.request.answer.output.bytes.len(), seat.request.weight_bytes);
+        self.note_answer(length, weight_bytes, seat.request.finish(result));
+    }
+
+    #[inline]
+    fn note_answer(&mut self, length: usize, weight_bytes: usize, waker: Option<Waker>) {
+        let length = length.min(limits::INPUT_SHORT_BYTES);
         self.answer_bytes = length.max(self.answer_bytes - self.answer_bytes / ANSWERS_REMEMBERED);
-        self.released_bytes += seat.request.weight_bytes;
-        self.wakers.extend(seat.request.finish(result));
+        self.released_bytes += weight_bytes;
+        self.wakers.extend(waker);
     }
 
     /// Wakes the futures only now, so that a thread with many of them sleeps once a batch.
     fn end_turn(&mut self) {
-        if self.released_bytes == 0 {
+        self.has_answered = self.released_bytes > 0;
+        if !self.has_answered {
             return;
         }
         let room_bytes = (self.answer_bytes + 1).next_multiple_of(ANSWER_BYTES_MIN);
@@ -314,7 +354,7 @@ impl Lane {
             self.queue.answer_bytes.store(room_bytes, Relaxed);
         }
         self.queue.release(std::mem::take(&mut self.released_bytes));
-        self.wakers.drain(..).for_each(queue::wake);
+        self.wakers.drain(..).for_each(slot::wake);
     }
 }
 
@@ -353,13 +393,31 @@ impl Core {
         self.lane.as_ref().is_some_and(|lane| lane.has_work() || self.to_flush.iter().any(|&id| lane.is_seat(id)))
     }
 
-    /// Whether it needs one shortly, though nobody will ring.
+    /// Whether the last turn has answered the program.
+    #[inline]
+    pub(super) fn has_answered_lane(&self) -> bool {
+        self.lane.as_ref().is_some_and(|lane| lane.has_answered)
+    }
+
+    /// Spins for the program's next request. Returns whether there is work, of any kind.
+    pub(super) fn await_lane(&mut self) -> bool {
+        if self.has_inbound() {
+            return true;
+        }
+        let Some(mut spin) = self.lane.as_ref().map(|lane| lane.spin) else { return false };
+        let has_work = spin.until(SPIN_MAX, || self.has_inbound().then_some(())).is_some();
+        self.lane.iter_mut().for_each(|lane| lane.spin = spin);
+        has_work
+    }
+
+    /// Whether the lane needs a turn shortly, though nobody will ring.
     pub(super) fn has_lane_retries(&self) -> bool {
         self.lane.as_ref().is_some_and(|lane| !lane.retries.is_empty())
     }
 }
 
 /// Whether this thread is a core with a lane. It must not wait for an answer: it may be the one to give it.
+#[inline]
 pub(crate) fn is_core_thread() -> bool {
     IS_CORE.get()
 }
@@ -370,7 +428,9 @@ thread_local! {
 
 /// Requests that begin in one turn: about 50 us, for which sockets wait.
 const TURN_REQUESTS_MAX: usize = 256;
-/// Bytes of a command that count as one more request.
+/// Longest spin of a core, for which sockets wait. A sleep and its wake-up cost it about 20 us on a virtual machine.
+const SPIN_MAX: Duration = Duration::from_micros(10);
+/// Bytes of a command or a value that count as one more request.
 const BYTES_PER_REQUEST: usize = 2048;
 /// The room for answers shrinks by one part in so many with each shorter answer.
 const ANSWERS_REMEMBERED: usize = 256;

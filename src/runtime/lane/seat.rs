@@ -8,7 +8,7 @@
 //!
 //! Lives here: one request's progress. Not here: which request runs when (`lane`).
 
-use super::queue::{Answer, Form, Loss, Request};
+use super::slot::{Answer, Form, Loss, Request};
 use crate::arena::deferred::{Deferred, Progress};
 use crate::runtime::connection::{Flow, inside};
 use crate::runtime::context::Pause;

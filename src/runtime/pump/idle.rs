@@ -40,7 +40,7 @@ impl Pump {
             self.uring.enter(0, None)?;
         } else if !self.blocked.is_empty() || self.core.is_mesh_blocked_by_disk() || self.core.has_lane_retries() {
             self.uring.enter(1, Some(WAIT_BLOCKED))?;
-        } else {
+        } else if !(self.core.has_answered_lane() && self.await_program()?) {
             // Sending takes long enough for others to answer: a core that sends is not asleep, and need not be woken.
             if self.core.has_peers() && !self.senders.is_empty() {
                 self.uring.enter(0, None)?;
@@ -62,6 +62,12 @@ impl Pump {
         }
         self.collect();
         Ok(())
+    }
+
+    /// Submits, and spins for the next request of the program that the node lives in. Returns whether there is work.
+    fn await_program(&mut self) -> io::Result<bool> {
+        self.uring.enter(0, None)?;
+        Ok(self.uring.has_completions() || self.core.await_lane())
     }
 
     /// Sleeps in glommio until a completion or the doorbell, or the tick of a second.
