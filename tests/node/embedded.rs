@@ -246,6 +246,36 @@ fn commands_on_one_key_keep_their_order() {
     assert_eq!(value(&cache, "dropped").unwrap(), b"1000");
 }
 
+/// A get of a plain item needs no seat, unless its key has a space.
+#[test]
+fn a_get_tells_and_counts_the_same_with_and_without_a_seat() {
+    let node = listening().doors(Doors::All).start().unwrap();
+    let (cache, mut client) = (node.client(), connect(&node));
+    for (key, written) in [("a_b", "a_b"), ("a b", "YSBi")] {
+        for length in [0, 100, 5000, 3] {
+            let flag = if key == written { "" } else { " b" };
+            client.send(format!("ms {written} {length} F7 T1000 c{flag}\r\n{}\r\n", "v".repeat(length)));
+            let (answer, item) = (client.line(), cache.get(key).wait().unwrap().unwrap());
+            assert_eq!(answer.trim_end(), format!("HD c{}", item.version));
+            assert_eq!((item.value, item.client_flags), (vec![b'v'; length], 7));
+            assert!((800..=1000).contains(&item.ttl.as_secs().unwrap()));
+        }
+        assert_eq!(value(&cache, format!("{key}?")), None);
+    }
+    assert_eq!(["cmd_get", "get_hits", "get_misses"].map(|name| client.stat("", name)), ["10", "8", "2"]);
+}
+
+#[test]
+fn a_get_stays_behind_a_write_of_its_key_that_waits() {
+    let node = Node::builder().start().unwrap();
+    let cache = node.client();
+    cache.set("k", "old", FOREVER).wait().unwrap();
+    call(&cache, "CLIENT PAUSE 3600000 WRITE");
+    let (set, get) = (cache.set("k", "new", FOREVER), cache.get("k"));
+    call(&cache, "CLIENT UNPAUSE");
+    assert_eq!(get.wait().unwrap().map(|item| (item.value, item.version)), Some((b"new".into(), set.wait().unwrap())));
+}
+
 /// Has 40 under every key, and answers while nobody has its lock.
 struct Gated(Arc<Mutex<()>>);
 
