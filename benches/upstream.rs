@@ -2,6 +2,7 @@
 //!
 //! Unit: microseconds for one `get` over loopback, one at a time; median and 99th percentile of `KEYS` (20,000) keys with 100 bytes.
 //! A miss adds its own time, less that of a hit, less that of the source: nothing for a function, one GET on an open connection for HTTP.
+//! That GET comes from a bare socket, and has the headers that the node sends.
 //!
 //! Would change our mind: more than 100 us added. Then the two wake-ups of a miss, or ureq, want another design.
 #![allow(clippy::disallowed_methods)] // a bench looks at the clock
@@ -44,7 +45,9 @@ fn main() {
     println!("{:<24} {:>8} {:>8}", "us", "median", "99 %");
     let get = |name, prefix: &str| measure(name, port, keys, |key| format!("get {prefix}{key}\r\n"), b"END\r\n");
     let (function, hit, web) = (get("miss, a function", "function"), get("hit", "function"), get("miss, HTTP", "web"));
-    let own = measure("the HTTP source alone", mock.port, keys, |key| format!("GET /web{key} HTTP/1.1\r\n\r\n"), &VALUE);
+    let headers: String = mock.calls()[0].headers.iter().flat_map(|(name, value)| [name, ": ", value, "\r\n"]).collect();
+    let own =
+        measure("the HTTP source alone", mock.port, keys, |key| format!("GET /web{key} HTTP/1.1\r\n{headers}\r\n"), &VALUE);
     println!("a miss adds {:.1} us with a function, {:.1} us with HTTP", function - hit, web - hit - own);
     node.stop();
 }
