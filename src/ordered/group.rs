@@ -255,7 +255,9 @@ impl Group {
     /// Whether a member answers this leader and lacks only the entries that are under way.
     pub fn keeps_up(&self, voter: u64, host: &Host) -> bool {
         let answers = host.peers.node_of(voter).and_then(|node| host.peers.voter_of(node, host.at)) == Some(voter);
-        let progress = self.raft.raft.prs().get(voter).filter(|progress| progress.state == ProgressState::Replicate);
+        // Behind a snapshot, the library goes on probing until there is a further entry.
+        let flows = |progress: &&raft::Progress| progress.state == ProgressState::Replicate || progress.matched >= self.applied;
+        let progress = self.raft.raft.prs().get(voter).filter(flows);
         answers && progress.is_some_and(|progress| progress.matched + LAG_ENTRIES_MAX >= self.applied)
     }
 
