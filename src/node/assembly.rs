@@ -66,7 +66,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let mut keeper = Keeper::open(config)?;
     let mut admin = admin::prepare(&options)?.map(|admin| admin.with_tls(tls.of_admin()));
     admin.as_mut().map(|admin| admin.show_loading(&options, keeper.persistence())).transpose()?;
-    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, &pinned, io)?;
+    let (plan, Budget { arena_bytes, reserve_bytes, .. }, in_ring) = plan_ring(&options, key, (&pinned, &ordered.keys), io)?;
     let arena = map_memory(&options, arena_bytes)?;
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
@@ -257,6 +257,7 @@ fn start_control(
 fn check(config: &Config) -> Result<IoBackend, StartError> {
     let options = &config.options;
     config::check(config)?;
+    ordered::ring::check(config)?;
     pinned::check_upstreams(config).map_err(StartError)?;
     let unwanted = options.data_dir.as_deref().filter(|_| !config.ordered.keys.is_on());
     unwanted.map(ordered::check_unwanted).transpose().map_err(StartError)?;
@@ -291,10 +292,10 @@ fn reported(mut options: Options, has_admin: bool) -> Options {
 fn plan_ring(
     options: &Options,
     key: Option<[u8; 32]>,
-    pinned: &Pinned,
+    (pinned, ordered): (&Pinned, &OrderedKeys),
     io: IoBackend,
 ) -> Result<(Option<RingPlan>, Budget, Budget), StartError> {
-    let plan = ring::plan_with(options, key, pinned)?;
+    let plan = ring::plan_with(options, key, ordered::ring::digest(pinned, ordered))?;
     seed_collections(options, plan.as_ref());
     let is_ring = plan.as_ref().is_some_and(|plan| plan.view.is_some());
     if is_ring && io == IoBackend::Streams {

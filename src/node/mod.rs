@@ -217,6 +217,7 @@ impl Node {
     /// The last snapshot, the last sync or a core has failed: one sentence. The node has stopped all the same.
     pub fn try_stop(mut self) -> Result<(), String> {
         self.leave();
+        ordered::ring::hand_over(&self.cores.shared);
         control::saving::drain(&self.cores);
         self.groups_watch.take().into_iter().for_each(ordered::watch::Watch::stop);
         self.hand_out();

@@ -54,9 +54,11 @@ pub enum Feature {
     Records = 5,
     /// Pins in the member table.
     Pins = 6,
+    /// Links between the threads of ordered databases. Only a node that has such a database offers it.
+    Ordered = 7,
 }
 
-/// The features of this release.
+/// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{HeldKeys, Pins, PulledReplies, Readers, Records, Runs, Unsaved};
     1 << PulledReplies as u8
@@ -156,6 +158,11 @@ impl Offer {
     /// Of a node whose ring has pins, or has none.
     pub(crate) fn with_pins(self, has_pins: bool) -> Self {
         Self { has_pins, ..self }
+    }
+
+    /// Of a node that has ordered databases, or has none.
+    pub(crate) fn with_ordered(self, has_ordered: bool) -> Self {
+        Self { features: self.features | u64::from(has_ordered) << Feature::Ordered as u8, ..self }
     }
 
     /// Refuses a link to a node that would compute other owners. Questions to a control plane name no core, and pass.

@@ -118,6 +118,11 @@ impl Stream {
         *is_given_up
     }
 
+    /// What has come behind the handshake, for a connection that carries no frames.
+    pub(crate) fn take_pending(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.decoder.pending)
+    }
+
     /// Keeps bytes for later.
     pub fn keep(&mut self, fresh: &[u8]) {
         self.decoder.pending.extend_from_slice(fresh);

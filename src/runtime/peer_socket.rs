@@ -12,12 +12,15 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crossbeam_channel::Sender;
+use socket2::{Domain, Protocol, Socket, Type};
 
 use super::connection::Flow;
 use super::context::{Context, MembersRequest};
+use super::sys;
 use super::tls::nodes::Upgrade;
 use super::tls::records::Records;
 use crate::arena::Arena;
@@ -34,6 +37,9 @@ use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::relay::{self, Relay};
 use crate::peer::stream::Stream;
 use crate::routing::ShardId;
+
+/// The core that a caller names to reach the thread of the ordered databases. No core has this number.
+pub(super) const ORDERED_CORE: u16 = u16::MAX - 1;
 
 /// What a core must know to speak with other nodes.
 #[derive(Clone, Debug)]
@@ -90,13 +96,29 @@ impl KnownAddresses {
 }
 
 impl PeerSetup {
+    /// A socket for a call. It has the address that this node listens on: the others know the node by that.
+    pub(super) fn socket_to(&self, target: SocketAddr) -> std::io::Result<Socket> {
+        let socket = Socket::new(Domain::for_address(target), Type::STREAM, Some(Protocol::TCP))?;
+        socket.set_tcp_nodelay(true)?;
+        let fits = |source: &IpAddr| {
+            source.is_ipv4() == target.is_ipv4() && source.is_loopback() == target.ip().to_canonical().is_loopback()
+        };
+        if let Some(source) = self.source.filter(fits) {
+            // A port is chosen when the socket connects, from those that are free for this target.
+            sys::choose_port_late(socket.as_raw_fd());
+            socket.bind(&SocketAddr::new(source, 0).into())?;
+        }
+        Ok(socket)
+    }
+
     /// Copies may be as long as any `--max_item_size` that this memory allows, so that the option can change one node at a time.
     fn offer(&self, context: &Context) -> Arc<Offer> {
         let by_memory = (context.arena.limit_bytes() / 2 + frame::VALUE_BYTES_SLACK).min(frame::VALUE_BYTES_MAX);
         let offer = Offer::new(context.protocol.registry, self.value_bytes_max.max(by_memory));
         let kept = context.shard.cluster.as_ref().and_then(|cluster| cluster.kept());
         let has_pins = context.shard.cluster.as_ref().is_some_and(|cluster| cluster.view.has_pins());
-        Arc::new(offer.with_disk(kept, context.shard.engine.has_journal()).with_pins(has_pins))
+        let has_ordered = context.mesh.shared.services.ordered.get().is_some();
+        Arc::new(offer.with_disk(kept, context.shard.engine.has_journal()).with_pins(has_pins).with_ordered(has_ordered))
     }
 
     fn local(&self, context: &Context, target_core: u16, is_known: bool) -> Result<Local, String> {
@@ -212,6 +234,12 @@ impl Peer {
         }
     }
 
+    /// Who has called, and what has come behind the handshake.
+    pub(super) fn into_caller(mut self) -> Option<(Identity, Vec<u8>)> {
+        let Side::Inbound { identity, .. } = self.side else { return None };
+        Some((*identity, self.stream.take_pending()))
+    }
+
     /// Whether something has come that is not handled yet.
     pub fn has_pending(&self) -> bool {
         self.stream.has_pending()
@@ -282,6 +310,10 @@ impl Peer {
                 }
                 turn.handle_link_up(link, &identity);
             }
+            return Ok(());
+        }
+        if identity.target_core == ORDERED_CORE {
+            self.side = Side::Inbound { identity: Box::new(identity), node: None, elsewhere: Some(ShardId(ORDERED_CORE)) };
             return Ok(());
         }
         let node = context.turn().and_then(|mut turn| turn.handle_inbound_agreed(&identity, self.stream.agreement()));

@@ -21,6 +21,7 @@ mod mock_upstream;
 mod moves;
 mod near;
 mod operator;
+mod ordered;
 mod partition;
 mod pins;
 #[path = "../random/mod.rs"]

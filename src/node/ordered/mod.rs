@@ -4,6 +4,7 @@
 //! the thread's work (`runtime::ordered`), the options (`options`).
 
 pub(super) mod figures;
+pub(super) mod ring;
 pub(super) mod watch;
 
 use std::thread::JoinHandle;
@@ -20,7 +21,7 @@ use super::ring::RingPlan;
 use super::start::StartError;
 use crate::call::Registry;
 use crate::engine::Engine;
-use crate::ordered::{self, Keyspace, Node, Places};
+use crate::ordered::{self, Keyspace, Node};
 use crate::placement::NodeId;
 use crate::runtime::mesh::Shared;
 use crate::runtime::ordered::thread::Thread;
@@ -56,8 +57,8 @@ impl Prepared {
         let (Self { options, inbox }, Cores { inboxes, shared }) = (self, cores.clone());
         let id =
             NodeId::new(plan.map_or("alone", |plan| &plan.setup.identity.id)).map_err(|why| StartError(why.to_string()))?;
+        shared.services.ordered.get().inspect(|ordered| ring::enter(ordered, &id, plan, registry, options.memory_bytes));
         let view = plan.and_then(|plan| plan.view.as_deref());
-        let places = view.map_or_else(|| Places::alone(&id), |view| Places::of_view(view, options.keys.copies));
         let (item_bytes_max, origin) = (node.item_bytes_max, random()?);
         let own = Owner { voter: random()?, node: id.as_str().into(), membership: Membership::of(plan) };
         let saved = folder::open(node.data_dir.as_deref(), own, view.is_none(), options.memory_bytes, &shared);
@@ -79,8 +80,7 @@ impl Prepared {
             };
             let (now, at) = shared.clock.read();
             match Keyspace::new(options, restored, now, at) {
-                Ok(mut keyspace) => {
-                    keyspace.set_places(places);
+                Ok(keyspace) => {
                     _ = ready.send(Ok(()));
                     let mut thread = Thread::new(keyspace, inbox, shared, inboxes);
                     thread.disk = disk;

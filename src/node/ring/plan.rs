@@ -13,7 +13,6 @@ use std::sync::Arc;
 use super::joining::{self, JoinedTable};
 use super::{members, secret};
 use crate::arena::Arena;
-use crate::call::pinned::Pinned;
 use crate::cluster::ClusterOptions;
 use crate::cluster::view::{self, Entry, View};
 use crate::engine::Replication;
@@ -92,7 +91,7 @@ impl RingPlan {
 /// # Errors
 /// It cannot be told which of the nodes this is, the nodes contradict each other, or the secret cannot be read.
 pub fn plan(options: &Options) -> Result<Option<RingPlan>, StartError> {
-    plan_with(options, key(options)?, &Pinned::NONE)
+    plan_with(options, key(options)?, 0)
 }
 
 /// The key of the ring's secret. Its file may be a pipe: call this once.
@@ -100,18 +99,18 @@ pub(in crate::node) fn key(options: &Options) -> Result<Option<[u8; 32]>, StartE
     Ok(secret::of_ring(options)?.map(|secret| key_of(&secret)))
 }
 
-/// As [`plan`], with the result of [`key`], for a node that may have pinned databases.
+/// As [`plan`], with the result of [`key`], and the digest of the pinned and ordered databases.
 pub(in crate::node) fn plan_with(
     options: &Options,
     key: Option<[u8; 32]>,
-    pinned: &Pinned,
+    databases: u16,
 ) -> Result<Option<RingPlan>, StartError> {
     // With a seed, the list is what the table begins with.
     if options.ringnodes.is_empty() || !options.joins.is_empty() {
         return if options.addresses.is_empty() && options.joins.is_empty() {
             Ok(None)
         } else {
-            changing(options, pinned, key).map(Some)
+            changing(options, databases, key).map(Some)
         };
     }
     if key.is_none() {
@@ -127,7 +126,7 @@ pub(in crate::node) fn plan_with(
     }
     let view = View::new(&entries, &me, options.buckets, usize::from(options.redundancy))
         .map_err(|error| StartError(format!("the ring cannot be formed: {error}.")))?;
-    let identity = identity((options, pinned), &me, view.id().0, options.redundancy)?;
+    let identity = identity((options, databases), &me, view.id().0, options.redundancy)?;
     let setup = PeerSetup {
         identity,
         key,
@@ -141,9 +140,9 @@ pub(in crate::node) fn plan_with(
 }
 
 /// The plan of a node whose ring may change: by its member table.
-fn changing(options: &Options, pinned: &Pinned, key: Option<[u8; 32]>) -> Result<RingPlan, StartError> {
+fn changing(options: &Options, databases: u16, key: Option<[u8; 32]>) -> Result<RingPlan, StartError> {
     let (listed, me, address) = own_of(options)?;
-    let identity = identity((options, pinned), &me, 0, 0)?;
+    let identity = identity((options, databases), &me, 0, 0)?;
     let arena = Arena::new(CALLER_BYTES, CALLER_BYTES, 1)
         .map_err(|error| StartError(format!("memory for the member table cannot be had: {error}.")))?;
     let caller = Caller { identity: identity.clone(), key, source: source(options), arena, patience: exchange::PATIENCE };
@@ -197,10 +196,10 @@ pub(in crate::node) fn own_id(options: &Options) -> Result<String, StartError> {
 const CALLER_BYTES: usize = 4 * limits::MEMBER_TABLE_BYTES_MAX;
 
 /// As what this node calls itself to others.
-fn identity((options, pinned): (&Options, &Pinned), me: &NodeId, view: u64, redundancy: u8) -> Result<Identity, StartError> {
+fn identity((options, databases): (&Options, u16), me: &NodeId, view: u64, redundancy: u8) -> Result<Identity, StartError> {
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(|error| StartError(format!("the system gives no random numbers: {error}.")))?;
-    let of_pinned = u128::from(pinned.digest()) << limits::DATABASES_MAX;
+    let digest = u128::from(databases) << limits::DATABASES_MAX;
     Ok(Identity {
         cluster: options.cluster_name.clone(),
         id: me.as_str().into(),
@@ -212,7 +211,7 @@ fn identity((options, pinned): (&Options, &Pinned), me: &NodeId, view: u64, redu
             .properties
             .iter()
             .filter(|(_, how)| how.is_together)
-            .fold(of_pinned, |all, (number, _)| all | 1 << number),
+            .fold(digest, |all, (number, _)| all | 1 << number),
         cores: options.cores,
         unix_ms: 0,
         target_core: 0,

@@ -30,7 +30,7 @@ pub struct Identity {
     /// Copies of every item, where an explicit list of nodes says so; 0 where the member table does.
     pub redundancy: u8,
     /// Databases whose keys lie together, a bit for each number: their keys have other names. Above them, 16 bits that stand for
-    /// the pinned databases and their prefixes: so every release refuses a node that differs in these.
+    /// the pinned and ordered databases, their prefixes and `--ordered_copies`: so every release refuses a node that differs in these.
     pub together: u128,
     /// Its cores.
     pub cores: u16,
@@ -69,7 +69,8 @@ pub(in crate::peer) fn check(local: &Identity, peer: &Identity) -> Result<(), St
         let differs = (local.together ^ peer.together).trailing_zeros();
         if differs >= DATABASES_MAX.into() {
             return Err(format!(
-                "{a} and {b} differ in pinned databases or their prefixes; give both the same --database options."
+                "{a} and {b} differ in pinned databases or their prefixes, or in ordered ones; give both the same --database, \
+                 --ordered_prefix and --ordered_copies."
             ));
         }
         let (with, without) = if local.together >> differs & 1 == 1 { (a, b) } else { (b, a) };

@@ -7,21 +7,28 @@
 //!
 //! A node without an ordered database has none of this.
 //!
-//! Lives here: the handle. In reading order: `mailbox`, `thread`. Not here: Raft and the commands (`ordered`), which commands come here
-//! (`connection::ordered`).
+//! Lives here: the handle. In reading order: `mailbox`, `thread`, `links`, `calls`, `socket`. Not here: Raft and the commands (`ordered`),
+//! which commands come here (`connection::ordered`).
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
+mod calls;
 pub(crate) mod disk;
+mod links;
 pub(crate) mod mailbox;
+mod socket;
 pub(crate) mod thread;
 
+pub(crate) use self::calls::Caller;
+pub(super) use self::links::Accepted;
 use self::thread::Thread;
+use crate::cluster::view::View;
 use crate::ordered::Wishes;
 
 /// Work for the thread, between two of its turns.
@@ -75,12 +82,23 @@ impl Ordered {
         answer.recv_timeout(patience).ok()
     }
 
+    /// The ring has changed: the thread calls its owners, and moves groups to them.
+    pub fn set_view(&self, view: Arc<View>) {
+        self.order(move |thread| thread.set_view(&view));
+    }
+
+    /// Takes the connection of another node's thread.
+    pub(super) fn adopt(&self, accepted: Accepted) {
+        self.order(|thread| thread.adopt(accepted));
+    }
+
     /// Whether further requests must wait in their connections.
     pub fn is_full(&self) -> bool {
         self.posted_bytes.load(Relaxed) + self.outstanding_bytes.load(Relaxed) > REQUESTS_BYTES_MAX
     }
 }
 
+/// The token of a socket is its node.
 const WAKER: mio::Token = mio::Token(usize::MAX);
 /// Requests without an answer that a node keeps, in bytes.
 const REQUESTS_BYTES_MAX: usize = 64 << 20;

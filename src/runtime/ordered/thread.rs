@@ -1,6 +1,7 @@
 //! The turn of the ordered thread: wait, take what has come, let the keyspace work, send what comes of it.
 //!
-//! Lives here: this loop. Not here: the batches of the cores (`mailbox`), the start (`node::ordered`).
+//! Lives here: this loop, and when a lone node founds its groups. Not here: the batches of the cores (`mailbox`), sockets (`links`), the
+//! start (`node::ordered`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -8,13 +9,16 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
+use super::calls::{self, Caller};
 use super::disk::Disk;
+use super::links::{Accepted, Links};
 use super::mailbox::Answers;
 use super::{Inbox, Order, Ordered};
-use crate::ordered::{Keyspace, TICK_MS};
+use crate::cluster::view::View;
+use crate::ordered::{Keyspace, Node, Places, TICK_MS};
 use crate::runtime::core::ToCore;
 use crate::runtime::mesh::Shared;
-use crate::time::Monotonic;
+use crate::time::{Monotonic, Timestamp};
 
 /// All that the thread owns.
 pub(crate) struct Thread {
@@ -26,20 +30,68 @@ pub(crate) struct Thread {
     orders: Receiver<Order>,
     /// By core, its inbox and the answers of this turn.
     cores: Vec<(Sender<ToCore>, Answers)>,
+    /// `None` on a node that can have no ring.
+    links: Option<Links>,
+    founding: Option<Founding>,
     tick_at: Monotonic,
     /// The loop ends with this turn.
     pub is_ending: bool,
+}
+
+/// A lone node's wait before it founds its groups.
+///
+/// The founder of a ring that is started again without `--join` is alone until the others call. It must not answer from empty groups then.
+struct Founding {
+    places: Places,
+    since: Monotonic,
+    wait_ms: u64,
 }
 
 impl Thread {
     /// `shared` has the handle that belongs to `inbox`.
     pub fn new(keyspace: Keyspace, Inbox { poll, orders }: Inbox, shared: Arc<Shared>, cores: Vec<Sender<ToCore>>) -> Self {
         let cores = cores.into_iter().map(|inbox| (inbox, Answers::default())).collect();
-        Self { keyspace, shared, disk: None, poll, orders, cores, tick_at: Monotonic::LONG_AGO, is_ending: false }
+        Self {
+            keyspace,
+            shared,
+            disk: None,
+            poll,
+            orders,
+            cores,
+            links: None,
+            founding: None,
+            tick_at: Monotonic::LONG_AGO,
+            is_ending: false,
+        }
     }
 
     pub(super) fn handle(&self) -> &Ordered {
         self.shared.services.ordered.get().expect("the handle is set before its thread starts")
+    }
+
+    /// From now on other nodes may call. `memory_bytes` is `--ordered_memory`.
+    pub fn open_links(&mut self, me: Node, caller: Caller, memory_bytes: usize) {
+        self.links = Some(Links::new(me, caller, memory_bytes));
+    }
+
+    /// Takes the places of a lone node, unless a ring calls first.
+    pub fn found_alone(&mut self, places: Places) {
+        self.founding = Some(Founding { places, since: self.shared.clock.at(), wait_ms: FOUNDING_MS });
+    }
+
+    pub(super) fn set_view(&mut self, view: &View) {
+        self.founding = None;
+        self.keyspace.set_places(Places::of_view(view, self.shared.databases.ordered.copies));
+        self.links.iter_mut().for_each(|links| links.set_view(view));
+    }
+
+    pub(super) fn adopt(&mut self, accepted: Accepted) {
+        let Some(links) = &mut self.links else { return };
+        if links.is_of_ring(&accepted.identity) {
+            links.adopt(accepted, self.poll.registry(), &mut self.keyspace, self.shared.clock.at());
+        } else if let Some(founding) = &mut self.founding {
+            founding.wait_ms = CALLED_FOUNDING_MS;
+        }
     }
 
     pub fn run(mut self) {
@@ -48,25 +100,39 @@ impl Thread {
             self.wait(&mut events);
             let (now, at) = self.shared.clock.read();
             self.keyspace.set_time(now, at);
+            if let Some(links) = &mut self.links {
+                events.iter().for_each(|event| links.handle_event(event));
+                links.receive(&mut self.keyspace, at);
+            }
             for _ in 0..self.orders.len() {
                 self.orders.try_recv().into_iter().for_each(|order| order(&mut self));
             }
             if at >= self.tick_at {
-                // On the beat, unless a pause has swallowed ticks.
-                self.tick_at = if at < self.tick_at + TICK_MS { self.tick_at + TICK_MS } else { at + TICK_MS };
-                self.keyspace.tick();
+                self.tick(now, at);
             }
             self.disk.iter_mut().for_each(|disk| disk.take_results(&mut self.keyspace, at));
             self.keyspace.flush();
             self.disk.take_if(|disk| !disk.write(&mut self.keyspace, at));
+            self.links.iter_mut().for_each(|links| links.send(&mut self.keyspace, at));
             self.answer();
         }
         self.disk.into_iter().for_each(|disk| disk.close(&self.shared.clock));
     }
 
+    fn tick(&mut self, now: Timestamp, at: Monotonic) {
+        // On the beat, unless a pause has swallowed ticks.
+        self.tick_at = if at < self.tick_at + TICK_MS { self.tick_at + TICK_MS } else { at + TICK_MS };
+        if let Some(founding) = self.founding.take_if(|founding| at >= founding.since + founding.wait_ms) {
+            self.keyspace.set_places(founding.places);
+        }
+        self.links.iter_mut().for_each(|links| links.tick(self.poll.registry(), now, at));
+        self.keyspace.tick();
+    }
+
     fn wait(&mut self, events: &mut mio::Events) {
         self.handle().is_asleep.store(true, SeqCst);
-        let left_ms = if self.orders.is_empty() { self.tick_at.ms().saturating_sub(self.shared.clock.at().ms()) } else { 0 };
+        let is_idle = self.orders.is_empty() && !self.links.as_ref().is_some_and(Links::has_input);
+        let left_ms = if is_idle { self.tick_at.ms().saturating_sub(self.shared.clock.at().ms()) } else { 0 };
         // A signal ends the wait early, which does no harm.
         _ = self.poll.poll(events, Some(Duration::from_millis(left_ms)));
         self.handle().is_asleep.store(false, Relaxed);
@@ -84,3 +150,8 @@ impl Thread {
         }
     }
 }
+
+/// A lone node's wait for the calls of a former ring, in milliseconds.
+const FOUNDING_MS: u64 = 2 * calls::PAUSE_MS + 100;
+/// The same once such a call has come: the node hears of that ring's table meanwhile, and starts anew to join it.
+const CALLED_FOUNDING_MS: u64 = 10_000;

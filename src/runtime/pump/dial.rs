@@ -8,16 +8,15 @@
 //! Unsafe lives here: a submission points to an address that is kept until its completion.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
 use io_uring::{opcode, types};
-use socket2::{Domain, Protocol, SockAddr, Type};
+use socket2::SockAddr;
 
 use super::{Pump, Socket};
 use crate::cluster::links::LinkId;
 use crate::observe::events::CloseReason;
-use crate::runtime::sys;
 use crate::runtime::uring::{Kind, Mark};
 
 impl Pump {
@@ -39,9 +38,8 @@ impl Pump {
 
     /// Begins to connect a link.
     fn dial(&mut self, link: LinkId, address: SocketAddr) -> io::Result<()> {
-        let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_tcp_nodelay(true)?;
-        self.bind_source(&socket, address)?;
+        let Some(setup) = &self.core.context.peer_setup else { return Ok(()) };
+        let socket = setup.socket_to(address)?;
         let Some(id) = self.core.open_link(link) else { return Ok(()) };
         let generation = self.core.connections[id as usize].generation;
         let socket = Socket { outgoing: true, ..Socket::new(socket.into(), generation, self.core.context.second()) };
@@ -55,18 +53,6 @@ impl Pump {
         unsafe { self.uring.push(&entry) };
         self.connecting.push((mark, address));
         Ok(())
-    }
-
-    /// Calls from the address that this node listens on: the others know it by that.
-    fn bind_source(&self, socket: &socket2::Socket, target: SocketAddr) -> io::Result<()> {
-        let source = self.core.context.peer_setup.as_ref().and_then(|setup| setup.source);
-        let fits = |source: &IpAddr| {
-            source.is_ipv4() == target.is_ipv4() && source.is_loopback() == target.ip().to_canonical().is_loopback()
-        };
-        let Some(source) = source.filter(fits) else { return Ok(()) };
-        // A port is chosen when the socket connects, from those that are free for this target.
-        sys::choose_port_late(socket.as_raw_fd());
-        socket.bind(&SockAddr::from(SocketAddr::new(source, 0)))
     }
 
     pub(super) fn handle_connect(&mut self, mark: Mark, result: i32) {

@@ -11,9 +11,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Pump, Socket};
 use crate::limits;
+use crate::observe::events::{CloseReason, What};
 use crate::routing::ShardId;
 use crate::runtime::mesh::record::Handover;
+use crate::runtime::ordered::Accepted;
+use crate::runtime::peer_socket::ORDERED_CORE;
 use crate::runtime::service::ServiceId;
+use crate::runtime::tls::Layer;
 use crate::runtime::uring::{Kind, Mark};
 
 impl Pump {
@@ -31,6 +35,9 @@ impl Pump {
     }
 
     pub(super) fn move_to(&mut self, id: u32, core: ShardId) {
+        if core.0 == ORDERED_CORE {
+            return self.move_to_ordered(id);
+        }
         let Some(mut socket) = self.sockets[id as usize].take() else { return };
         if let Some(layer) = self.remove_layer(&mut socket) {
             self.core.shared().services.tls.check_in(socket.fd.as_raw_fd(), layer);
@@ -44,6 +51,26 @@ impl Pump {
         self.core.context.shard.counters.connections_moved += 1;
         let Socket { fd, address, service, .. } = socket;
         self.send_handover(core, Handover { fd, session, input, peer, identity, address, service });
+    }
+
+    /// Gives the connection of another node's ordered thread to that of this node. It counts as closed here, so no drain waits for it.
+    #[cold]
+    fn move_to_ordered(&mut self, id: u32) {
+        let Some(mut socket) = self.sockets[id as usize].take() else { return };
+        let records = match self.remove_layer(&mut socket) {
+            Some(Layer::Sealed(records)) => Some(records),
+            _ => None,
+        };
+        let Some((_, later, peer)) = self.core.close(id).map(|connection| connection.into_parts()) else { return };
+        self.core.note_connection(What::Closed(socket.address, CloseReason::Normal), socket.fd.as_raw_fd());
+        let shared = self.core.shared();
+        shared.cores[self.core.id().0 as usize].connections.fetch_sub(1, Relaxed);
+        shared.services.leave(socket.service);
+        if let (Some((identity, first)), Some(ordered)) =
+            (peer.and_then(|peer| peer.into_caller()), shared.services.ordered.get())
+        {
+            ordered.adopt(Accepted { fd: socket.fd, identity, records, input: [first, later].concat() });
+        }
     }
 
     /// Sends a connection to another core, or keeps it if that link is full.

@@ -30,7 +30,7 @@ pub(super) fn publish(members: &mut Members) {
             turn.handle_view(installed.clone());
         }
     });
-    members.published.set(&next);
+    set(members, &next);
     members.view = Some(next);
 }
 
@@ -63,9 +63,15 @@ fn begin_ring(members: &mut Members) {
         }
     });
     members.cores.shared.services.open_to_nodes();
-    members.published.set(&view);
+    set(members, &view);
     (members.view, members.wants_gossip) = (Some(view), true);
     members.tell_gossip();
+}
+
+/// Tells the threads beside the cores.
+fn set(members: &Members, view: &Arc<View>) {
+    members.published.set(view);
+    members.cores.shared.services.ordered.get().inspect(|ordered| ordered.set_view(view.clone()));
 }
 
 /// Whether two views name the same nodes at the same places.
