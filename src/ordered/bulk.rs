@@ -31,6 +31,9 @@ struct Sending {
 impl Bulk {
     pub fn send(&mut self, node: Node, (group, lineage): (u8, Lineage), message: eraftpb::Message, peers: &mut Peers) {
         let queue = &mut self.sending.entry(node).or_default().queue;
+        // A leader of an earlier term has left this one here.
+        let older = queue.iter().skip(1).position(|(waiting, ..)| *waiting == group);
+        older.and_then(|place| queue.remove(place + 1));
         queue.push_back((group, lineage, message));
         if queue.len() == 1 {
             self.send_piece(node, peers);

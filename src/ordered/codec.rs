@@ -3,6 +3,7 @@
 //! ```text
 //!   sized    = | length 4 | bytes |
 //!   entries  = | count 4 | (term 8 | changes the voters 1 | sized) .. |         their indexes follow each other
+//!   change   = | 0 voter, 1 gone, 2 learner | id 8 |                            in the place of an entry's results
 //!   snapshot = | index 8 | term 8 | voters | learners | sized |                 ids = | count 1 | 8 each |
 //! ```
 //!
@@ -13,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raft::eraftpb::{ConfState, Entry, EntryType, Snapshot};
+use raft::eraftpb::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, Snapshot};
 
 use crate::peer::frame::{FrameError, Reader};
 
@@ -56,7 +57,7 @@ pub(super) fn position(reader: &mut Reader<'_>) -> Result<u64, FrameError> {
 pub(super) fn put_entries<'e>(entries: impl ExactSizeIterator<Item = &'e Entry>, output: &mut Vec<u8>) {
     output.extend_from_slice(&(entries.len() as u32).to_le_bytes());
     for entry in entries {
-        let is_change = entry.entry_type != EntryType::EntryNormal;
+        let is_change = !is_normal(entry);
         output.put_u64s(&[entry.term]);
         output.push(is_change.into());
         output.put_sized(if is_change { &entry.context } else { &entry.data });
@@ -68,12 +69,29 @@ pub(super) fn entries(reader: &mut Reader<'_>, before: u64) -> Result<Vec<Entry>
     let count = u64::from(reader.u32()?);
     let mut entry = |index| {
         let (term, is_change, bytes) = (position(reader)?, reader.u8()? != 0, Bytes::copy_from_slice(sized(reader)?));
-        Ok(match is_change {
-            true => Entry { entry_type: EntryType::EntryConfChange, term, index, context: bytes, ..Entry::default() },
-            false => Entry { term, index, data: bytes, ..Entry::default() },
-        })
+        match is_change {
+            _ if term == 0 => Err(FrameError("an entry of no term")),
+            true => Ok(Entry { entry_type: EntryType::EntryConfChange, term, index, context: bytes, ..Entry::default() }),
+            false => Ok(Entry { term, index, data: bytes, ..Entry::default() }),
+        }
     };
     (before + 1..=before + count).map(&mut entry).collect()
+}
+
+/// Whether an entry has results, and no change of the members.
+pub(super) fn is_normal(entry: &Entry) -> bool {
+    entry.entry_type == EntryType::EntryNormal
+}
+
+pub(super) fn bytes_of_change(change: &ConfChange) -> Vec<u8> {
+    let kind = CHANGES.iter().position(|kind| *kind == change.change_type).unwrap_or_default() as u8;
+    [&[kind][..], &change.node_id.to_le_bytes()].concat()
+}
+
+pub(super) fn change_in(entry: &Entry) -> Option<ConfChange> {
+    let (kind, voter) = entry.context.split_first().filter(|_| !is_normal(entry))?;
+    let (change_type, node_id) = (*CHANGES.get(usize::from(*kind))?, u64::from_le_bytes(voter.try_into().ok()?));
+    Some(ConfChange { change_type, node_id, ..ConfChange::default() })
 }
 
 pub(super) fn snapshot_of((index, term): (u64, u64), members: ConfState, data: Bytes) -> Snapshot {
@@ -104,3 +122,6 @@ pub(super) fn snapshot(reader: &mut Reader<'_>) -> Result<Snapshot, FrameError> 
     }
     Ok(snapshot_of((index, term), (voters, learners).into(), Bytes::copy_from_slice(sized(reader)?)))
 }
+
+/// The place of each is its number in an entry.
+const CHANGES: [ConfChangeType; 3] = [ConfChangeType::AddNode, ConfChangeType::RemoveNode, ConfChangeType::AddLearnerNode];

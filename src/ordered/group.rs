@@ -7,22 +7,24 @@
 //!
 //! An empty replica keeps its term and its vote, and never votes: it cannot tell whether it has confirmed entries that a candidate lacks.
 //!
-//! Lives here: the drive of the library's state machine. Not here: a leader's answers (`leading`), who should vote (`voters`).
+//! Lives here: the drive of the library's state machine. Not here: a leader's answers (`leading`), who should vote (`voters`),
+//! its timers (`elections`).
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raft::eraftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, EntryType, MessageType, Snapshot};
+use raft::eraftpb::{self, ConfChange, ConfChangeType, ConfState, Entry, MessageType, Snapshot};
 use raft::{ProgressState, RawNode, SnapshotStatus, StateRole};
 
-use super::codec::snapshot_of;
+use super::codec::{bytes_of_change, change_in, is_normal, snapshot_of};
+use super::elections;
 use super::host::Host;
 use super::leading::Leading;
 use super::machine::Machine;
 use super::mistakes::Mistake;
 use super::places::Node;
 use super::store::Store;
-use super::wire::{Message, Request};
+use super::wire::{Message, Reign, Request};
 use crate::time::{Monotonic, Timestamp};
 
 /// Tells two foundings of a group apart, whose logs have nothing in common. The greater one replaces the other.
@@ -69,6 +71,8 @@ pub(super) struct Group {
     unsaved: VecDeque<Unsaved>,
     /// When a leader was last heard, or was asked whether this replica is still wanted.
     heard_at: Monotonic,
+    /// A damaged replica asks for no snapshot before this moment.
+    mend_at: Monotonic,
 }
 
 /// Messages that may leave when a save is durable.
@@ -76,31 +80,16 @@ struct Unsaved {
     save: u64,
     ready: u64,
     messages: Vec<eraftpb::Message>,
-    since: Monotonic,
 }
 
 impl Group {
     pub fn new(number: u8, Replica { lineage, floor, store }: Replica, host: &Host) -> Self {
         let (applied, members) = (store.snapshot_index(), store.snapshot.get_metadata().get_conf_state().clone());
-        let config = raft::Config {
-            applied,
-            heartbeat_tick: HEARTBEAT_TICKS,
-            election_tick: LEASE_TICKS,
-            max_election_tick: usize::MAX,
-            pre_vote: true,
-            check_quorum: true,
-            // The next entry or heartbeat tells followers what is committed.
-            skip_bcast_commit: true,
-            max_size_per_msg: 512 << 10,
-            max_inflight_msgs: 16,
-            ..raft::Config::new(host.options.voter)
-        };
-        let raft = RawNode::new(&config, store, &slog::Logger::root(slog::Discard, slog::o!()));
         let mut group = Self {
             number,
             lineage,
             floor,
-            raft: raft.expect("the settings are constants, and snapshots are checked when they are read"),
+            raft: elections::start(store, host),
             machine: host.new_machine(number),
             applied,
             members,
@@ -109,6 +98,7 @@ impl Group {
             tentative: None,
             unsaved: VecDeque::new(),
             heard_at: host.at,
+            mend_at: Monotonic::LONG_AGO,
         };
         group.load(applied, host);
         group
@@ -175,6 +165,10 @@ impl Group {
         if message.msg_type == MsgHeartbeat && message.commit > 0 && !self.is_held() && self.raft.snap().is_none() {
             host.peers.send(node, self.number, &Message::Emptied { voter: message.to });
         }
+        if message.msg_type == MessageType::MsgTimeoutNow {
+            // An heir stands for election only when it has applied all changes of the members.
+            self.flush(host);
+        }
         if self.takes(&message, host) {
             if is_from_leader && message.term >= self.raft.raft.term {
                 self.heard_at = host.at;
@@ -184,18 +178,22 @@ impl Group {
         }
     }
 
-    /// The library panics at messages that contradict its log.
+    /// The library panics at messages that contradict its log, and takes a snapshot that it has asked for even if that is too old.
     fn takes(&self, message: &eraftpb::Message, host: &Host) -> bool {
         let (raft, last_index) = (&self.raft.raft, self.raft.raft.raft_log.last_index());
         match message.msg_type {
+            _ if self.unsaved.len() >= UNSAVED_TURNS_MAX && self.leading.is_none() => false,
             _ if message.term < raft.term => true,
             MessageType::MsgHeartbeat => message.commit <= last_index,
             MessageType::MsgAppendResponse => message.term > raft.term || message.index.max(message.reject_hint) <= last_index,
             MessageType::MsgAppend => {
                 let mut terms = std::iter::once(message.log_term).chain(message.entries.iter().map(|entry| entry.term));
-                terms.all(|term| term > 0) && host.saves.pending_bytes() < UNSAVED_BYTES_MAX
+                terms.all(|term| (1..=message.term).contains(&term)) && host.saves.pending_bytes() < UNSAVED_BYTES_MAX
             }
-            MessageType::MsgSnapshot => message.get_snapshot().get_metadata().index >= self.floor,
+            MessageType::MsgSnapshot => {
+                let metadata = message.get_snapshot().get_metadata();
+                metadata.index >= self.floor.max(raft.pending_request_snapshot) && metadata.term <= message.term
+            }
             MessageType::MsgTimeoutNow => self.may_campaign(),
             _ => true,
         }
@@ -217,12 +215,35 @@ impl Group {
         self.replace(Replica { lineage, ..Replica::default() }, host);
     }
 
-    /// Tells a replica that hears no leader if it is no member.
+    /// Tells a replica that hears no leader if it is no member. Voters that do not know of its removal may still need its vote.
     pub fn handle_stray(&mut self, node: Node, voter: u64, host: &mut Host) {
-        let raft = &self.raft.raft;
-        if self.serves() && !raft.has_pending_conf() && raft.prs().get(voter).is_none() {
-            let evicted = Message::Evicted { lineage: self.lineage, term: raft.term, index: raft.raft_log.last_index() };
-            host.peers.send(node, self.number, &evicted);
+        let (raft, voters) = (&self.raft.raft, &self.members.voters);
+        let knows = |voter: &&u64| {
+            raft.prs().get(**voter).is_some_and(|progress| progress.committed_index >= raft.store().changed_index)
+        };
+        let is_known = 2 * voters.iter().filter(knows).count() > voters.len();
+        if self.serves() && !raft.has_pending_conf() && raft.prs().get(voter).is_none() && is_known {
+            host.peers.send(
+                node,
+                self.number,
+                &Message::Evicted { lineage: self.lineage, term: raft.term, index: self.applied },
+            );
+        }
+    }
+
+    /// A member has nothing of what it has confirmed: the word of its eviction came after it was added again.
+    pub fn handle_emptied(&mut self, voter: u64) {
+        if voter != self.raft.raft.id
+            && let Some(progress) = self.raft.raft.mut_prs().get_mut(voter).filter(|progress| progress.matched > 0)
+        {
+            progress.matched = 0;
+            progress.become_probe();
+        }
+    }
+
+    pub fn handle_lost_link(&mut self, node: Node, host: &Host) {
+        if host.peers.node_of(self.raft.raft.leader_id) == Some(node) {
+            elections::end_lease(&mut self.raft);
         }
     }
 
@@ -246,19 +267,19 @@ impl Group {
     /// Proposes to add, promote, demote or remove a member, unless a change is under way.
     pub fn change(&mut self, change_type: ConfChangeType, voter: u64) {
         if self.leading.is_some() && !self.raft.raft.has_pending_conf() {
-            let kind = CHANGES.iter().position(|kind| *kind == change_type).unwrap_or_default() as u8;
-            let context = [&[kind][..], &voter.to_le_bytes()].concat();
-            _ = self.raft.propose_conf_change(context, ConfChange { change_type, node_id: voter, ..ConfChange::default() });
+            let change = ConfChange { change_type, node_id: voter, ..ConfChange::default() };
+            _ = self.raft.propose_conf_change(bytes_of_change(&change), change);
         }
     }
 
-    /// Whether a member answers this leader and lacks only the entries that are under way.
+    /// Whether a member answers this leader and lacks only the entries that are under way. It has the last change of the members, so no
+    /// earlier word can evict it.
     pub fn keeps_up(&self, voter: u64, host: &Host) -> bool {
         let answers = host.peers.node_of(voter).and_then(|node| host.peers.voter_of(node, host.at)) == Some(voter);
         // Behind a snapshot, the library goes on probing until there is a further entry.
-        let flows = |progress: &&raft::Progress| progress.state == ProgressState::Replicate || progress.matched >= self.applied;
-        let progress = self.raft.raft.prs().get(voter).filter(flows);
-        answers && progress.is_some_and(|progress| progress.matched + LAG_ENTRIES_MAX >= self.applied)
+        let progress = self.raft.raft.prs().get(voter).filter(|progress| progress.state != ProgressState::Snapshot);
+        let index_min = self.applied.saturating_sub(LAG_ENTRIES_MAX).max(self.raft.store().changed_index);
+        answers && progress.is_some_and(|progress| progress.matched >= index_min)
     }
 
     /// Each `TICK_MS`.
@@ -272,16 +293,13 @@ impl Group {
                 host.peers.send(leader, self.number, &Message::Stray { voter: host.options.voter });
             }
         }
-        if self.leading.is_some() && self.unsaved.front().is_some_and(|unsaved| host.at > unsaved.since + DISK_PATIENCE_MS) {
+        let last_index = self.raft.raft.raft_log.last_index();
+        if self.leading.as_mut().is_some_and(|leading| leading.is_stuck(self.applied, last_index)) {
             self.resign();
         } else if self.leading.is_some() || self.may_campaign() {
-            let timeout = self.election_ticks(host);
-            self.raft.raft.set_randomized_election_timeout(timeout);
-            self.raft.tick();
+            elections::tick(&mut self.raft, self.number, &self.members.voters, host);
         } else if self.is_damaged {
-            // Its vote for another leader must not wait for a lease that never ends.
-            self.raft.raft.election_elapsed += 1;
-            _ = self.raft.request_snapshot();
+            self.ask_for_copy(host.at);
         }
         self.review_role(host);
         if self.serves() {
@@ -289,22 +307,23 @@ impl Group {
         }
     }
 
-    /// Voters stand for election one after the other, so that they do not split the vote. A lone voter need not wait.
-    fn election_ticks(&self, host: &Host) -> usize {
-        let (voters, me) = (&self.members.voters, host.options.voter);
-        if voters.len() == 1 {
-            return LEASE_TICKS;
+    /// Asks for a snapshot now and then: a new one may be as useless as the last.
+    fn ask_for_copy(&mut self, at: Monotonic) {
+        // Its vote for another leader must not wait for a lease that never ends.
+        self.raft.raft.election_elapsed += 1;
+        if self.raft.raft.raft_log.last_term() != self.raft.raft.term {
+            // It takes no entries while it waits, and this leader may never have the index that it has asked for.
+            self.raft.raft.pending_request_snapshot = raft::INVALID_INDEX;
+        } else if at >= self.mend_at && self.raft.request_snapshot().is_ok() {
+            self.mend_at = at + MEND_MS;
         }
-        let rank = (voters.iter().filter(|voter| **voter < me).count() + usize::from(self.number)) % voters.len().max(1);
-        let jitter = crate::call::Random(me ^ self.raft.raft.term).number() as usize % 3;
-        LEASE_TICKS + HEARTBEAT_TICKS + RANK_TICKS * rank + jitter + usize::from(host.is_stopping) * 2 * LEASE_TICKS
     }
 
     /// Lets the engine free memory. Returns its live bytes.
-    pub fn tidy(&mut self, now: Timestamp, follows_own_clock: bool) -> usize {
+    pub fn tidy(&mut self, (now, at): (Timestamp, Monotonic), follows_own_clock: bool) -> usize {
         let (serves, machine) = (self.serves(), &mut self.machine);
         if serves || follows_own_clock {
-            machine.advance(now);
+            machine.advance(now, at);
         }
         // A leader that hands over could not propose what comes of it.
         if serves || self.leading.is_none() {
@@ -323,13 +342,13 @@ impl Group {
     /// Begins or ends a term of leadership as Raft has decided.
     fn review_role(&mut self, host: &mut Host) {
         let (leads, term) = (self.raft.raft.state == StateRole::Leader, self.raft.raft.term);
-        if self.leading.as_ref().is_some_and(|leading| !leads || leading.term != term) {
+        if self.leading.as_ref().is_some_and(|leading| !leads || leading.reign.term != term) {
             let is_certain = self.is_certain(host) || host.has(Mistake::EngineKept);
             (self.leading, self.tentative, self.heard_at) = (None, None, host.at);
             if is_certain { self.machine.follow() } else { self.load(self.applied, host) }
         }
         if leads && self.leading.is_none() {
-            self.leading = Some(Leading::new(term, self.raft.raft.raft_log.last_index()));
+            self.leading = Some(Leading::new(Reign { lineage: self.lineage, term }, self.raft.raft.raft_log.last_index()));
         }
         if let Some(leading) = &mut self.leading
             && (self.applied >= leading.first_index || host.has(Mistake::ExecuteEarly))
@@ -393,7 +412,7 @@ impl Group {
             (leading.heir, leading.is_transferring) = (None, false);
         } else if !leading.is_transferring && !leading.has_waiting() && !leading.is_ahead(self.applied, &self.machine, host) {
             leading.is_transferring = true;
-            // The heir stands for election only when it has applied all changes of voters.
+            // Tells the heir what is committed.
             self.raft.ping();
             self.raft.transfer_leader(heir);
         }
@@ -407,21 +426,23 @@ impl Group {
             self.install(ready.snapshot().clone(), host);
         }
         let (store, entries) = (self.raft.mut_store(), ready.take_entries());
+        // A voter that forgets a change of the members may wait for votes that never come.
+        let must_sync = ready.must_sync() || ready.hs().is_some_and(|hard| store.commits_change(hard.commit));
         ready.hs().into_iter().for_each(|hard| store.hard = hard.clone());
-        if ready.must_sync() && !has_snapshot {
+        if must_sync && !has_snapshot {
             host.saves.put_more(self.number, &store.hard, &entries);
         }
         assert!(store.append(entries), "Raft continues its own log");
         if has_snapshot {
             self.save_base(host);
         }
-        let save = if ready.must_sync() { host.saves.latest() } else { 0 };
-        self.unsaved.push_back(Unsaved {
-            save,
-            ready: ready.number(),
-            messages: ready.take_persisted_messages(),
-            since: host.at,
-        });
+        let (save, mut messages) = (if must_sync { host.saves.latest() } else { 0 }, ready.take_persisted_messages());
+        if !host.saves.is_durable(save) || !self.unsaved.is_empty() {
+            // A slow disk must not look like a dead node. Without `commit`, these promise nothing that the disk must keep.
+            let pulses = messages.extract_if(.., |message| message.msg_type == MessageType::MsgHeartbeatResponse);
+            host.send((self.number, self.lineage), pulses.map(|pulse| eraftpb::Message { commit: 0, ..pulse }).collect());
+        }
+        self.unsaved.push_back(Unsaved { save, ready: ready.number(), messages });
         if let Some(leading) = &mut self.leading {
             ready.read_states().iter().for_each(|state| leading.confirm(&state.request_ctx));
         }
@@ -482,32 +503,14 @@ impl Group {
     }
 }
 
-fn is_normal(entry: &Entry) -> bool {
-    entry.entry_type == EntryType::EntryNormal
-}
-
-fn change_in(entry: &Entry) -> Option<ConfChange> {
-    let (kind, voter) = entry.context.split_first().filter(|_| !is_normal(entry))?;
-    let (change_type, node_id) = (*CHANGES.get(usize::from(*kind))?, u64::from_le_bytes(voter.try_into().ok()?));
-    Some(ConfChange { change_type, node_id, ..ConfChange::default() })
-}
-
-/// The place of each is its number in an entry.
-const CHANGES: [ConfChangeType; 3] = [ConfChangeType::AddNode, ConfChangeType::RemoveNode, ConfChangeType::AddLearnerNode];
-
-/// Time between two ticks, in milliseconds.
-pub const TICK_MS: u64 = 25;
-const HEARTBEAT_TICKS: usize = 4;
-/// A follower that has heard its leader within so many ticks votes for no other, and a leader that has heard no majority resigns.
-const LEASE_TICKS: usize = 20;
-/// Between the candidacies of two voters.
-const RANK_TICKS: usize = 6;
 /// Entries that a member may lack and still count as up to date.
 const LAG_ENTRIES_MAX: u64 = 8;
 /// Silence of its leader after which a replica asks whether it is still a member, in milliseconds.
 const STRAY_MS: u64 = 300;
-/// A leader resigns when a save takes longer, in milliseconds.
-const DISK_PATIENCE_MS: u64 = 3000;
+/// Time between two snapshots that a damaged replica asks for, in milliseconds.
+const MEND_MS: u64 = 5000;
+/// A follower takes no messages while so many of its turns wait for its disk.
+const UNSAVED_TURNS_MAX: usize = 4096;
 /// A follower takes no entries while so many bytes wait for its disk.
 const UNSAVED_BYTES_MAX: usize = 64 << 20;
 /// A session ends after so long without a request, in milliseconds: far longer than its origin repeats one.

@@ -14,17 +14,18 @@ use std::collections::VecDeque;
 
 use raft::RawNode;
 
+use super::elections::TICK_MS;
 use super::host::Host;
 use super::machine::Machine;
 use super::mistakes::Mistake;
 use super::places::Node;
 use super::request;
 use super::store::Store;
-use super::wire::{Message, Request};
+use super::wire::{Message, Reign, Request};
 
 #[derive(Default)]
 pub(super) struct Leading {
-    pub term: u64,
+    pub reign: Reign,
     /// Index of the term's first entry. The leader executes nothing before it has applied that.
     pub first_index: u64,
     /// It has, and the machine writes changes down.
@@ -44,6 +45,8 @@ pub(super) struct Leading {
     /// Numbers of the last heartbeat that was asked for, and of the last that a majority has seen.
     asked: u64,
     confirmed: u64,
+    /// The last entry that was applied, and the ticks since then at which a later one was waiting.
+    stuck: (u64, u64),
 }
 
 /// Answers that leave together.
@@ -55,8 +58,8 @@ struct Round {
 }
 
 impl Leading {
-    pub fn new(term: u64, first_index: u64) -> Self {
-        Self { term, first_index, ..Self::default() }
+    pub fn new(reign: Reign, first_index: u64) -> Self {
+        Self { reign, first_index, ..Self::default() }
     }
 
     /// Executes a request, unless it has an answer already.
@@ -75,14 +78,16 @@ impl Leading {
         }
         session.next = session.next.max(number + 1);
         if is_new {
-            machine.advance(host.now);
+            machine.advance(host.now, host.at);
             host.memory.reserve(request.body.len());
             let answer = request::execute(machine, request.body, self.is_full, &mut host.scratch);
             let has_changed = machine.note_changes();
             if has_changed && (request.is_hasty || host.has(Mistake::AnswerBeforeCommit)) {
-                host.peers.send(node, group, &Message::Answer { origin, number, answer: &answer });
+                host.peers.send(node, group, &Message::Answer { reign: self.reign, origin, number, answer: &answer });
             }
-            machine.keep(request, answer, has_changed && !host.has(Mistake::NoReceipts));
+            // A write that has changed nothing here might do so where a second copy of its request arrives.
+            let is_write = has_changed || !(request::is_read(request.body) || host.has(Mistake::RefusalUnlogged));
+            machine.keep(request, answer, is_write && !host.has(Mistake::NoReceipts));
         }
         self.waiting.push_back((node, origin, number));
         self.fresh_count += 1;
@@ -97,6 +102,12 @@ impl Leading {
     /// Whether the machine is ahead of the entry `applied`.
     pub fn is_ahead(&self, applied: u64, machine: &Machine, host: &Host) -> bool {
         self.proposed_index > applied || self.has_unproposed(machine, host)
+    }
+
+    /// Each tick: whether its own disk, or those of a majority, have kept an entry waiting for too long. The term must end then.
+    pub fn is_stuck(&mut self, applied: u64, last_index: u64) -> bool {
+        self.stuck = (applied, if applied == self.stuck.0 && applied < last_index { self.stuck.1 + 1 } else { 0 });
+        self.stuck.1 > PATIENCE_MS / TICK_MS
     }
 
     pub fn has_waiting(&self) -> bool {
@@ -142,13 +153,15 @@ impl Leading {
             self.rounds.pop_front();
             for (node, origin, number) in self.waiting.drain(..count) {
                 if let Some(answer) = machine.sessions.get(&origin).and_then(|session| session.answer(number)) {
-                    host.peers.send(node, group, &Message::Answer { origin, number, answer });
+                    host.peers.send(node, group, &Message::Answer { reign: self.reign, origin, number, answer });
                 }
             }
         }
     }
 }
 
+/// How long a leader waits for the commit of an entry, in milliseconds.
+const PATIENCE_MS: u64 = 3000;
 /// An entry of this length does not wait for the one before it, in bytes.
 const ENTRY_BYTES: usize = 256 << 10;
 /// Answers that are kept for one origin, in bytes: beyond that its requests wait until it has taken some.

@@ -28,6 +28,10 @@ pub(super) struct Machine {
     pub sessions: Sessions,
     /// That of the last entry; on the leader, that of its last execution.
     pub now: Timestamp,
+    /// That of the last entry, on the leader too.
+    pub logged: Timestamp,
+    /// The leader's time at a moment at which its clock was not behind, or at which it began.
+    anchor: (Timestamp, Monotonic),
     /// The group takes requests.
     pub is_open: bool,
     /// The leader's next entry.
@@ -41,8 +45,8 @@ pub(super) struct Machine {
 
 impl Machine {
     pub fn new(engine: Engine) -> Self {
-        let (sessions, now, entry, scratch) = Default::default();
-        Self { engine, sessions, now, is_open: false, entry, expired_count: 0, needs_time: false, scratch }
+        let (sessions, now, logged, anchor, entry, scratch) = Default::default();
+        Self { engine, sessions, now, logged, anchor, is_open: false, entry, expired_count: 0, needs_time: false, scratch }
     }
 
     /// Applies an entry at the time of the one before: no key that it changes has ended then.
@@ -79,14 +83,20 @@ impl Machine {
             }
         }
         self.engine.observe(clock);
-        self.now = self.now.max(time);
+        (self.now, self.logged) = (self.now.max(time), self.logged.max(time));
         Ok(())
     }
 
+    /// At the time of the last entry: a later leader may change what has ended since.
     pub fn snapshot(&mut self) -> Vec<u8> {
         let mut output = Vec::with_capacity(self.engine.live_bytes() as usize);
-        output.put_u64s(&[self.now.unix_ms, self.engine.clock().bits()]);
-        replay::walk(&mut self.engine, self.now, |record| put_record(&record, &mut self.scratch, &mut output));
+        output.put_u64s(&[self.logged.unix_ms, self.engine.clock().bits()]);
+        replay::walk(&mut self.engine, self.logged, |record| match &record {
+            // The walk goes by whole seconds, and no engine takes a structure that has ended.
+            Record::Item { replica, .. } | Record::Part { replica, .. }
+                if replica.typing.deadline(replica.expiry).is_some_and(|deadline| deadline <= self.logged.unix_ms) => {}
+            _ => put_record(&record, &mut self.scratch, &mut output),
+        });
         for (origin, session) in self.sessions.iter().filter(|(_, session)| session.is_logged) {
             // Number 0 is below every floor: this one only tells the floor.
             put_receipt((*origin, session.floor, 0), &[], &mut output);
@@ -105,20 +115,25 @@ impl Machine {
     pub fn lead(&mut self, at: Monotonic) {
         self.engine.open_journal(Entries::default());
         self.engine.drain_journal(self.now, |_| {});
-        self.expired_count = self.engine.statistics().expired;
+        (self.expired_count, self.anchor) = (self.engine.statistics().expired, (self.now, at));
         self.sessions.values_mut().for_each(|session| session.heard_at = at);
     }
 
     /// Follows again. All that it has executed must be committed.
     pub fn follow(&mut self) {
         self.engine.close_journal();
+        self.now = self.logged;
         self.sessions.retain(|_, session| session.is_logged);
         self.sessions.values_mut().for_each(Session::step_down);
     }
 
-    /// The leader's time never goes back.
-    pub fn advance(&mut self, now: Timestamp) {
-        self.now = self.now.max(now);
+    /// The leader's time never goes back. While its clock is behind, time runs a sixteenth slower: if it stood still, no lock would end.
+    pub fn advance(&mut self, now: Timestamp, at: Monotonic) {
+        let paced = self.anchor.0.plus_ms((at - self.anchor.1) * 15 / 16);
+        if now >= paced {
+            self.anchor = (now, at);
+        }
+        self.now = self.now.max(now).max(paced);
     }
 
     /// An answer depends on the time in a way that the engine does not count, as that of a walk over keys.
@@ -175,7 +190,7 @@ impl Machine {
 
     /// Ends the next entry.
     pub fn close_entry(&mut self) -> Vec<u8> {
-        (self.expired_count, self.needs_time) = (self.engine.statistics().expired, false);
+        (self.expired_count, self.needs_time, self.logged) = (self.engine.statistics().expired, false, self.now);
         let mut entry = Vec::with_capacity(16 + self.entry.len());
         entry.put_u64s(&[self.now.unix_ms, self.engine.clock().bits()]);
         entry.append(&mut self.entry);

@@ -26,4 +26,8 @@ pub enum Mistake {
     TimeUnlogged,
     /// Followers do not keep the answers to writes.
     NoReceipts,
+    /// Followers do not keep the answer to a write that has changed nothing.
+    RefusalUnlogged,
+    /// An origin takes an answer of a former leader behind one of its successor.
+    LateAnswerTaken,
 }

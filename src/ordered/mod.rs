@@ -10,12 +10,13 @@
 //!
 //! A turn of the owner: `set_time`; any of `submit`, `handle_*` and `tick`; `flush`; then it takes `outputs`, `poll_save` and `answers`.
 //!
-//! Lives here: this door. In reading order: `places`, `outstanding`, `request`, `leading`, `machine`, `sessions`, `group`, `store`, `voters`,
-//! `peers`, `host`, `wire`, `codec`, `bulk`, `saves`, `memory`, `status`. Not here: the thread, its sockets and its files (`runtime`).
+//! Lives here: this door. In reading order: `places`, `outstanding`, `request`, `leading`, `machine`, `sessions`, `group`, `elections`, `store`,
+//! `voters`, `peers`, `host`, `wire`, `codec`, `bulk`, `saves`, `memory`, `status`. Not here: the thread, its sockets and its files (`runtime`).
 //! Raft is that of TiKV (raft-rs); Ongaro's dissertation describes it.
 
 mod bulk;
 mod codec;
+mod elections;
 mod group;
 mod host;
 mod leading;
@@ -33,7 +34,7 @@ mod store;
 mod voters;
 mod wire;
 
-pub use self::group::TICK_MS;
+pub use self::elections::TICK_MS;
 use self::group::{Group, Lineage, Replica};
 use self::host::Host;
 pub use self::host::Options;
@@ -128,6 +129,7 @@ impl Keyspace {
         if node != self.host.options.node {
             self.outstanding.rewind(self.host.peers.handle_link(node, is_up, self.host.at));
             self.host.bulk.handle_link(node);
+            self.groups.iter_mut().filter(|_| !is_up).for_each(|group| group.handle_lost_link(node, &self.host));
             // The first message on a link tells which voter is behind it.
             self.host.peers.send(node, 0, &Message::Beacon(self.beacon_now()));
         }
@@ -162,8 +164,11 @@ impl Keyspace {
         let Some(group) = groups.get_mut(usize::from(number)) else { return };
         match message {
             Message::Beacon(beacon) => return outstanding.rewind(host.peers.handle_beacon(node, beacon, host.at)),
-            Message::Answer { origin, number, answer } if origin == host.options.origin => {
-                return outstanding.handle_answer(group.number, number, answer, host.at);
+            Message::Answer { reign, origin, number, answer } if origin == host.options.origin => {
+                if host.peers.takes_answer(group.number, reign) || host.has(Mistake::LateAnswerTaken) {
+                    outstanding.handle_answer(group.number, number, answer, host.at);
+                }
+                return;
             }
             Message::Again => return outstanding.handle_again(number),
             _ if self.is_halted => return,
@@ -174,10 +179,7 @@ impl Keyspace {
             }
             Message::Stray { voter } => group.handle_stray(node, voter, host),
             Message::Evicted { lineage, term, index } => group.handle_evicted(lineage, (term, index), host),
-            // It is added again, and begins from nothing.
-            Message::Emptied { voter } if group.members.learners.contains(&voter) => {
-                group.change(raft::eraftpb::ConfChangeType::RemoveNode, voter);
-            }
+            Message::Emptied { voter } => group.handle_emptied(voter),
             Message::PieceTaken => host.bulk.handle_taken(node, &mut host.peers),
             _ => {}
         }
@@ -205,7 +207,7 @@ impl Keyspace {
             self.settled |= u64::from(voters::steer(group, &mut budget, host)) << group.number;
             host.peers.founded |= u64::from(group.machine.is_open || group.floor > 0) << group.number;
         }
-        let (now, is_mistaken) = (host.now, host.has(Mistake::FollowerExpires));
+        let (now, is_mistaken) = ((host.now, host.at), host.has(Mistake::FollowerExpires));
         host.memory.tidy(|| groups.iter_mut().map(|group| group.tidy(now, is_mistaken)).sum());
     }
 
@@ -330,7 +332,7 @@ impl Keyspace {
     #[cfg(feature = "planted_faults")]
     pub fn certain_engine(&mut self, group: u8) -> Option<(&mut crate::engine::Engine, Timestamp)> {
         let group = self.groups.get_mut(usize::from(group)).filter(|group| group.is_held() && group.is_certain(&self.host))?;
-        Some((&mut group.machine.engine, group.machine.now))
+        Some((&mut group.machine.engine, group.machine.logged))
     }
 }
 

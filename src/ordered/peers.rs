@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::places::{GROUPS_COUNT, Node, groups_in};
-use super::wire::{Beacon, Message};
+use super::wire::{Beacon, Message, Reign};
 use crate::time::Monotonic;
 
 pub(super) struct Peers {
@@ -15,6 +15,8 @@ pub(super) struct Peers {
     voters: BTreeMap<u64, (Node, Monotonic)>,
     /// By group, the node that has begun to serve it last.
     leaders: [Option<Node>; GROUPS_COUNT as usize],
+    /// By group, the last leader whose answer was taken.
+    reigns: [Reign; GROUPS_COUNT as usize],
     /// Groups that have served, as far as any node has known.
     pub founded: u64,
 }
@@ -29,7 +31,8 @@ struct Peer {
 
 impl Peers {
     pub fn new() -> Self {
-        Self { linked: BTreeMap::new(), voters: BTreeMap::new(), leaders: [None; GROUPS_COUNT as usize], founded: 0 }
+        let (leaders, reigns) = ([None; GROUPS_COUNT as usize], [Reign::default(); GROUPS_COUNT as usize]);
+        Self { linked: BTreeMap::new(), voters: BTreeMap::new(), leaders, reigns, founded: 0 }
     }
 
     /// A link was made or lost. Returns the groups whose leader has changed.
@@ -52,7 +55,10 @@ impl Peers {
             let oldest = self.voters.iter().min_by_key(|(_, (_, at))| *at).map(|(voter, _)| *voter);
             oldest.and_then(|voter| self.voters.remove(&voter));
         }
-        let begun = beacon.served & !before;
+        // A former leader may have spoken last, and then fallen silent.
+        let has_no_voice = |group: &u8| self.leader(*group).is_none_or(|leader| self.beacon(leader, at).is_none());
+        let begun =
+            groups_in(beacon.served & before).filter(has_no_voice).fold(beacon.served & !before, |all, group| all | 1 << group);
         groups_in(begun).for_each(|group| self.leaders[usize::from(group)] = Some(node));
         begun | self.replace_leader(node, before & !beacon.served)
     }
@@ -68,6 +74,14 @@ impl Peers {
             }
         }
         changed
+    }
+
+    /// False behind an answer of a later leader: the second of two reads of a connection must not show the older value.
+    pub fn takes_answer(&mut self, group: u8, reign: Reign) -> bool {
+        let last = &mut self.reigns[usize::from(group)];
+        let is_late = reign.lineage == last.lineage && reign.term < last.term;
+        *last = if is_late { *last } else { reign };
+        !is_late
     }
 
     pub fn leader(&self, group: u8) -> Option<Node> {

@@ -59,6 +59,11 @@ pub(super) fn may_be_stale(machine: &mut Machine, body: &[u8], now: Timestamp) -
     deadline.is_none_or(|deadline| deadline > now.unix_ms)
 }
 
+/// Whether a request changes nothing, whatever its group has.
+pub(super) fn is_read(body: &[u8]) -> bool {
+    read_command(body).is_some_and(|(command, _)| is_pure(&command))
+}
+
 /// The answer to a request that no majority has confirmed in time. `was_sent`: a leader may have executed it.
 pub(super) fn give_up(body: &[u8], was_sent: bool, scratch: &mut Buffer) -> Box<[u8]> {
     let Some((command, framing)) = read_command(body) else { return Box::default() };

@@ -143,6 +143,9 @@ impl Restored {
             if !store.append(codec::entries(reader, before)?) || commit > store.last() {
                 return Err(FrameError("entries that do not continue the log"));
             }
+            if store.term_of(store.last()) > Some(term) || (store.snapshot.is_empty() && store.last() > 0) {
+                return Err(FrameError("entries that no leader has sent"));
+            }
             store.hard = HardState { term, vote, commit: commit.max(store.snapshot_index()), ..HardState::default() };
         }
         Ok(bases)

@@ -1,6 +1,7 @@
 //! Answers that a group keeps until their origin has them, so that a request may be sent again and takes effect once.
 //!
-//! The answer to a write travels in the write's entry: any later leader has it. The answer to a read stays with the leader, unless a
+//! The answer to a write travels in an entry, also if nothing has changed: any later leader has it.
+//! The answer to a read stays with the leader, unless a
 //! write of the same connection follows. A read that was repeated then would see that later write.
 //!
 //! Lives here: the table. Not here: its bytes in entries (`machine`), when requests are sent again (`outstanding`).

@@ -13,6 +13,8 @@ use std::collections::VecDeque;
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, StorageError};
 
+use super::codec::is_normal;
+
 #[derive(Default)]
 pub(super) struct Store {
     pub hard: HardState,
@@ -22,7 +24,7 @@ pub(super) struct Store {
     /// The index and the term in front of the first entry.
     before: (u64, u64),
     entries_bytes: usize,
-    /// Index of the last change of voters that was applied. An older snapshot may lack its receiver.
+    /// The members are the same since this index. An older snapshot may lack its receiver.
     pub changed_index: u64,
     /// Raft has asked for a snapshot that is newer than ours.
     wants_snapshot: Cell<bool>,
@@ -51,6 +53,11 @@ impl Store {
         self.entries.range(((index - self.before.0) as usize).min(self.entries.len())..)
     }
 
+    /// Whether a change of the members lies between `hard.commit` and this index.
+    pub fn commits_change(&self, commit: u64) -> bool {
+        self.behind(self.hard.commit).take_while(|entry| entry.index <= commit).any(|entry| !is_normal(entry))
+    }
+
     /// Memory of the snapshot and the entries.
     pub fn bytes(&self) -> usize {
         self.snapshot.data.len() + self.entries_bytes
@@ -73,7 +80,7 @@ impl Store {
     pub fn install(&mut self, snapshot: Snapshot) {
         let before = (snapshot.get_metadata().index, snapshot.get_metadata().term);
         let hard = HardState { commit: before.0, ..self.hard.clone() };
-        *self = Self { hard, snapshot, before, ..Self::default() };
+        *self = Self { hard, snapshot, before, changed_index: before.0, ..Self::default() };
     }
 
     /// Whether Raft waits for a snapshot, or the log has outgrown the last one.

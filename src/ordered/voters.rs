@@ -52,7 +52,7 @@ pub(super) fn steer(group: &mut Group, budget: &mut Budget, host: &Host) -> bool
     // A new group waits for all its voters, or its first writes would have one copy. A recovered one cannot wait for the dead.
     let is_whole = group.lineage.recoveries() > 0 || group.members.voters.len() >= voters.len();
     if is_whole && answering.all(|voter| group.members.voters.contains(&voter)) {
-        group.machine.advance(host.now);
+        group.machine.advance(host.now, host.at);
         group.machine.open();
     }
     if group.raft.raft.has_pending_conf() {
@@ -145,7 +145,9 @@ fn hand_over(group: &mut Group, host: &Host) -> bool {
 
 fn may_lead(group: &Group, voter: u64, host: &Host) -> bool {
     let beacon = host.peers.node_of(voter).and_then(|node| host.peers.beacon(node, host.at));
-    group.keeps_up(voter, host) && beacon.is_some_and(|beacon| !beacon.is_stopping)
+    // Its beacons do not show that it hears this node.
+    let answers = group.raft.raft.prs().get(voter).is_some_and(|progress| progress.recent_active);
+    answers && group.keeps_up(voter, host) && beacon.is_some_and(|beacon| !beacon.is_stopping)
 }
 
 /// A node gets its leads back when its link has lasted so long, in milliseconds.

@@ -21,6 +21,7 @@ pub(super) enum Message<'a> {
     Raft(Lineage, eraftpb::Message),
     Request(Request<'a>),
     Answer {
+        reign: Reign,
         origin: u64,
         number: u64,
         answer: &'a [u8],
@@ -42,7 +43,7 @@ pub(super) enum Message<'a> {
         term: u64,
         index: u64,
     },
-    /// This learner has dropped entries that it has confirmed.
+    /// This member has dropped entries that it has confirmed.
     Emptied {
         voter: u64,
     },
@@ -73,6 +74,13 @@ pub(super) struct Beacon {
     pub is_stopping: bool,
     /// Its disk has failed: it hosts nothing.
     pub is_halted: bool,
+}
+
+/// One term of one leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Reign {
+    pub lineage: Lineage,
+    pub term: u64,
 }
 
 /// A request on its way to the leader.
@@ -113,8 +121,8 @@ impl<'a> Message<'a> {
                     output.push(is_hasty.into());
                     output.put_sized(body);
                 }
-                Self::Answer { origin, number, answer } => {
-                    begin(ANSWER, &[origin, number]);
+                Self::Answer { reign, origin, number, answer } => {
+                    begin(ANSWER, &[reign.lineage.0, reign.term, origin, number]);
                     output.put_sized(answer);
                 }
                 Self::Again => begin(AGAIN, &[]),
@@ -156,7 +164,12 @@ impl<'a> Message<'a> {
                 is_hasty: reader.u8()? != 0,
                 body: sized(reader)?,
             }),
-            ANSWER => Self::Answer { origin: reader.u64()?, number: reader.u64()?, answer: sized(reader)? },
+            ANSWER => Self::Answer {
+                reign: Reign { lineage: Lineage(reader.u64()?), term: reader.u64()? },
+                origin: reader.u64()?,
+                number: reader.u64()?,
+                answer: sized(reader)?,
+            },
             AGAIN => Self::Again,
             DONE => Self::Done { origin: reader.u64()?, floor: position(reader)? },
             STRAY => Self::Stray { voter: reader.u64()? },
