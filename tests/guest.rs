@@ -42,12 +42,17 @@ fn nodes_change_nothing_of_the_process_and_leave_nothing_behind() {
     fs::remove_dir_all(folder).unwrap();
 }
 
-/// A lone node with a disk, a ring of two with a front node, and a node of another ring that speaks TLS.
+/// A lone node with a disk, a ring of two with a front node, and a node of another ring that speaks TLS. The rings have an ordered database.
 fn start_nodes(folder: &Path) -> Vec<Node> {
     fs::create_dir_all(folder).unwrap();
     let with_secret = |name: &str| -> Builder {
         fs::write(folder.join(name), name.repeat(16)).unwrap();
-        Node::builder().memory_mb(MEMORY_MB).listen("127.0.0.1:0").secret_file(folder.join(name)).redundancy(2)
+        Node::builder()
+            .memory_mb(MEMORY_MB)
+            .listen("127.0.0.1:0")
+            .secret_file(folder.join(name))
+            .redundancy(2)
+            .option("database", "2=ordered")
     };
     let lone = Node::builder().cores(2).option("data_dir", folder.join("data").display()).option("durability", "everysec");
     let mut nodes = vec![lone.start().unwrap(), with_secret("first").start().unwrap()];

@@ -51,6 +51,8 @@ pub(super) struct Call {
     pub socket: Socket,
     stream: Stream,
     upgrade: Box<Upgrade>,
+    /// One side has refused the handshake.
+    is_refused: bool,
 }
 
 impl Member {
@@ -101,7 +103,8 @@ impl Member {
         if self.trouble != why {
             log::warn!("no ordered link to {}: {why}", self.entry.id);
         }
-        (self.call, self.due_at, self.trouble) = (None, at + PAUSE_MS, why.into());
+        let is_refused = self.call.take().is_some_and(|call| call.is_refused);
+        (self.due_at, self.trouble) = (at + if is_refused { REFUSED_PAUSE_MS } else { PAUSE_MS }, why.into());
         let count = self.addresses.len().min(1);
         self.addresses.rotate_left(count);
     }
@@ -146,15 +149,15 @@ impl Call {
         let mut stream = Stream::silent(0);
         let upgrade =
             Upgrade::call(Local { identity, key: setup.key, nonce, is_known: true }, Some(offer.clone()), &mut stream)?;
-        Ok(Self { socket, stream, upgrade })
+        Ok(Self { socket, stream, upgrade, is_refused: false })
     }
 
     /// A socket that is still connecting takes and gives no bytes, so it needs no stage of its own.
     fn advance(&mut self, scratch: &mut [u8], at: Monotonic) -> Result<Option<Identity>, String> {
-        let (Self { socket, stream, upgrade }, mut identity) = (self, None);
+        let (Self { socket, stream, upgrade, is_refused }, mut identity) = (self, None);
         if socket.is_readable {
             socket.receive(scratch, at, |bytes| {
-                identity = upgrade.handshake(stream, bytes)?;
+                identity = upgrade.handshake(stream, bytes).inspect_err(|_| *is_refused = true)?;
                 Ok(bytes.len())
             })?;
         }
@@ -182,6 +185,8 @@ fn connect(address: SocketAddr, setup: &PeerSetup) -> io::Result<TcpStream> {
 
 /// Time between two calls to one member, in milliseconds. A node that starts calls at once, and waits for nobody's pause.
 pub(super) const PAUSE_MS: u64 = 150;
+/// The same behind a refusal, which the other side may log each time.
+const REFUSED_PAUSE_MS: u64 = 1000;
 /// Longest wait for each step of a handshake, in milliseconds.
 const ANSWER_MS: u64 = 1000;
 /// Least time between two questions for one name, in milliseconds.

@@ -23,6 +23,7 @@ use crate::cluster::view::View;
 use crate::ordered::{Keyspace, Node};
 use crate::peer::handshake::Identity;
 use crate::placement::NodeId;
+use crate::runtime::clock::Clock;
 use crate::runtime::tls::records::Records;
 use crate::time::{Monotonic, Timestamp};
 
@@ -114,7 +115,7 @@ impl Links {
     }
 
     /// Goes on with the calls, and reads once from each link that has something.
-    pub fn receive(&mut self, keyspace: &mut Keyspace, at: Monotonic) {
+    pub fn receive(&mut self, keyspace: &mut Keyspace, clock: &Clock, at: Monotonic) {
         let scratch = &mut self.scratch;
         let answered = self.members.iter_mut().filter_map(|(node, member)| Some((*node, member.advance(scratch, at)?)));
         for (node, (socket, identity)) in answered.collect::<Vec<_>>() {
@@ -122,15 +123,25 @@ impl Links {
         }
         let (scratch, bytes_max) = (&mut self.scratch, self.held_bytes_max);
         keep_if(&mut self.open, keyspace, |node, socket, keyspace| {
-            // Before the read: if this process has stood still, the socket may hold requests whose sessions have ended.
-            if at >= socket.heard_at + SILENCE_MS {
-                return Err("it is silent".into());
-            }
-            let take = |bytes: &[u8]| match keyspace.handle_bytes(node, bytes) {
-                Ok(used) if bytes.len() - used > bytes_max => Err("a message is longer than any entry".into()),
-                result => result.map_err(|garbled| format!("a message cannot be read: {}", garbled.0)),
+            let silent_at = socket.heard_at + SILENCE_MS;
+            let take = |bytes: &[u8]| {
+                // Behind the read, since this thread may have stood still. A request must not run with a time from before it was sent,
+                // nor so late that its session has ended.
+                let (now, at) = clock.read();
+                keyspace.set_time(now, at);
+                if at >= silent_at {
+                    return Err(SILENT.into());
+                }
+                match keyspace.handle_bytes(node, bytes) {
+                    Ok(used) if bytes.len() - used > bytes_max => Err("a message is longer than any entry".into()),
+                    result => result.map_err(|garbled| format!("a message cannot be read: {}", garbled.0)),
+                }
             };
-            if socket.is_readable { socket.receive(scratch, at, take) } else { Ok(()) }
+            match socket.is_readable {
+                true => socket.receive(scratch, at, take),
+                false if at >= silent_at => Err(SILENT.into()),
+                false => Ok(()),
+            }
         });
     }
 
@@ -177,6 +188,7 @@ fn keep_if(
     });
 }
 
+const SILENT: &str = "it is silent";
 /// A link ends that brings no byte, or takes none, for so long, in milliseconds: twenty beacons.
 const SILENCE_MS: u64 = 2000;
 /// Most of one read, in bytes. The other links and the cores have their turn before the next one.

@@ -98,13 +98,12 @@ impl Thread {
         let mut events = mio::Events::with_capacity(256);
         while !self.is_ending {
             self.wait(&mut events);
+            self.receive(&events);
+            // Counted before the clock is read: a lock that runs with a time from before it was asked for would end too early.
+            let orders_count = self.orders.len();
             let (now, at) = self.shared.clock.read();
             self.keyspace.set_time(now, at);
-            if let Some(links) = &mut self.links {
-                events.iter().for_each(|event| links.handle_event(event));
-                links.receive(&mut self.keyspace, at);
-            }
-            for _ in 0..self.orders.len() {
+            for _ in 0..orders_count {
                 self.orders.try_recv().into_iter().for_each(|order| order(&mut self));
             }
             if at >= self.tick_at {
@@ -117,6 +116,14 @@ impl Thread {
             self.answer();
         }
         self.disk.into_iter().for_each(|disk| disk.close(&self.shared.clock));
+    }
+
+    fn receive(&mut self, events: &mio::Events) {
+        let Some(links) = &mut self.links else { return };
+        let (now, at) = self.shared.clock.read();
+        self.keyspace.set_time(now, at);
+        events.iter().for_each(|event| links.handle_event(event));
+        links.receive(&mut self.keyspace, &self.shared.clock, at);
     }
 
     fn tick(&mut self, now: Timestamp, at: Monotonic) {

@@ -3,7 +3,7 @@
 //! Lives here: these stories, and the bytes of the handshake. Not here: the order of histories (`simulation`).
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -13,7 +13,7 @@ use pbcache::peer::agreement::{Feature, Offer};
 use pbcache::peer::handshake::{Identity, Local, NONCE_BYTES};
 use pbcache::peer::stream::Stream;
 
-use super::{ORDERED, call, connect, joined, keys_of_all_groups, listed, reply, serves, until};
+use super::{ORDERED, call, connect, joined, keys_of_all_groups, listed, reply, until};
 use crate::collections::request;
 use crate::ring::{self, Client, PORT, Ring};
 
@@ -54,6 +54,8 @@ fn counts_while(ring: &mut Ring, node: usize, stem: &str, change: impl FnOnce(&m
             let expected = (rounds.load(Relaxed) + 1).to_string();
             keys.iter().for_each(|key| assert_eq!(reply(&mut client), expected, "{key}"));
             rounds.fetch_add(1, Relaxed);
+            // Leaves CPU time to the tests beside this one.
+            std::thread::sleep(Duration::from_millis(10));
         }
     });
     let goes_on = || {
@@ -140,6 +142,8 @@ fn words(line: &str) -> Vec<String> {
     line.split_whitespace().map(String::from).collect()
 }
 
+const ORDERED_CORE: u16 = 0xfffe;
+
 /// A real node, and the test as the only other member of its list.
 struct Mock {
     node: std::process::Child,
@@ -157,42 +161,62 @@ impl Mock {
         Self { node: ring::start(&addresses[0], &words(&options)).unwrap(), listener, ids }
     }
 
-    /// Takes the node's next call to the ordered thread. Returns behind the handshake.
-    fn answer(&self) -> TcpStream {
+    /// The mock's side of a handshake, as a node of a ring with this id.
+    fn side(&self, ring_id: u64) -> (Local, Arc<Offer>) {
         let mut offer = Offer::new(pbcache::types::built_in(), 1 << 20);
         offer.features |= 1 << 7;
         let identity = Identity {
             cluster: "pbcache".into(),
             id: self.ids[1].clone(),
             incarnation: 1,
-            view: 0,
+            view: ring_id,
             buckets: 0,
             redundancy: 1,
             together: 0,
             cores: 1,
             unix_ms: std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64,
-            target_core: 0,
+            target_core: ORDERED_CORE,
         };
-        let local = Local { identity, key: None, nonce: [1; NONCE_BYTES], is_known: true };
-        for socket in self.listener.incoming().take(100) {
-            let (mut socket, mut stream) = (socket.unwrap(), Stream::called_with(local.clone(), Arc::new(offer.clone())));
-            socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-            let mut bytes = [0; 16 << 10];
-            while let Ok(count @ 1..) = socket.read(&mut bytes) {
-                let caller = stream.handshake(&bytes[..count]).unwrap();
-                _ = socket.write_all(&std::mem::take(&mut stream.output.bytes));
-                match caller {
-                    Some(Identity { target_core: 0xfffe, view, together, .. }) => {
-                        assert_eq!((view, together), (0, 0xcc38 << 112), "released bytes");
-                        assert!(stream.agreement().unwrap().has(Feature::Ordered));
-                        return socket;
-                    }
-                    Some(_) => break,
-                    None => {}
-                }
+        (Local { identity, key: None, nonce: [1; NONCE_BYTES], is_known: true }, Arc::new(offer))
+    }
+
+    /// Takes the node's next call to the ordered thread. Returns behind the handshake.
+    fn answer(&self) -> TcpStream {
+        for mut socket in self.listener.incoming().take(100).map(Result::unwrap) {
+            let (local, offer) = self.side(0);
+            let mut stream = Stream::called_with(local, offer);
+            if let Some(Identity { target_core: ORDERED_CORE, view, together, .. }) = shake(&mut socket, &mut stream) {
+                assert_eq!((view, together), (0, 0xcc38 << 112), "released bytes");
+                assert!(stream.agreement().unwrap().has(Feature::Ordered));
+                return socket;
             }
         }
         panic!("the ordered thread does not call");
+    }
+
+    /// Calls the node's ordered thread. Returns whether that says anything behind the handshake.
+    fn is_linked_as(&self, ring_id: u64) -> bool {
+        let [target, source] = self.ids.each_ref().map(|id| id.parse::<SocketAddr>().unwrap());
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::new(source.ip(), 0).into()).and_then(|()| socket.connect(&target.into())).unwrap();
+        let (mut socket, mut stream, (local, offer)) = (TcpStream::from(socket), Stream::silent(0), self.side(ring_id));
+        stream.call_with(local, offer);
+        shake(&mut socket, &mut stream).expect("the handshake succeeds");
+        stream.has_pending() || matches!(socket.read(&mut [0; 64]), Ok(1..))
+    }
+}
+
+/// The other side of a handshake; `None` if that has given up.
+fn shake(socket: &mut TcpStream, stream: &mut Stream) -> Option<Identity> {
+    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    let (mut bytes, mut other) = ([0; 16 << 10], None);
+    loop {
+        socket.write_all(&std::mem::take(&mut stream.output.bytes)).ok()?;
+        if other.is_some() {
+            return other;
+        }
+        let count = socket.read(&mut bytes).ok().filter(|count| *count > 0)?;
+        other = stream.handshake(&bytes[..count]).unwrap();
     }
 }
 
@@ -215,15 +239,25 @@ fn a_link_that_is_garbled_or_silent_is_made_again() {
     assert_eq!(Client::new(TcpStream::connect(&mock.ids[0]).unwrap()).line("*1\r\n$4\r\nPING\r\n"), "+PONG");
 }
 
+/// The founder of a ring that is started again without `--join` has its old id and address, and empty groups.
+#[test]
+fn a_node_of_another_ring_gets_no_link() {
+    let mock = Mock::start();
+    assert!(!mock.is_linked_as(7));
+    until(|| mock.is_linked_as(0));
+}
+
 #[test]
 fn a_rolling_restart_gives_no_error() {
     let mut ring = listed(3, &[]);
     is_shared(&ring, 0, &[], "early");
-    counts_while(&mut ring, 0, "count", |ring| {
-        ring.signal(1, libc::SIGTERM);
-        assert!(ring.has_ended(1, Duration::from_secs(30)));
-        ring.restart(1);
-        serves(ring, 1);
-    });
-    has_all(&ring, 1, "early");
+    for node in 0..3 {
+        counts_while(&mut ring, (node + 1) % 3, &format!("count{node}-"), |ring| {
+            ring.signal(node, libc::SIGTERM);
+            assert!(ring.has_ended(node, Duration::from_secs(30)));
+            ring.restart(node);
+            crate::changing::settled(ring, &[node]);
+        });
+    }
+    has_all(&ring, 2, "early");
 }
