@@ -16,6 +16,7 @@ use crate::call::definition::Definition;
 use crate::call::{Registry, Type, acl, server};
 
 pub mod bits;
+pub(crate) mod blocking;
 pub mod channel;
 pub mod collection;
 pub mod counts;

@@ -37,8 +37,8 @@ use crate::node::start::{StartError, start_thread};
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
+use crate::types::blocking;
 
-mod blocking;
 mod lone;
 mod mixed;
 mod others;

@@ -6,7 +6,7 @@
 //!
 //! A waiter takes only from the key that has arrived: its other keys may have earlier waiters, or values of another type.
 //!
-//! Lives here: the words of these commands. Not here: their effect (`types`), when they are tried (`serving`).
+//! Lives here: the words of these commands. Not here: their effect (`list`, `zset`, `stream`), when they are tried (`node`, `ordered`).
 
 use crate::call::batch::{self, Batch};
 use crate::call::words::{split_first, with_words};
@@ -17,7 +17,7 @@ use crate::types::stream::{Id, Request, Start};
 
 /// One command that may wait.
 #[derive(Clone)]
-pub(super) struct Blocking {
+pub(crate) struct Blocking {
     pub batch: Batch,
     registry: &'static Registry,
     shape: Shape,
@@ -25,7 +25,7 @@ pub(super) struct Blocking {
 
 /// The entries of a stream that a client waits for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Want {
+pub(crate) enum Want {
     Behind(Id),
     /// Those that this group has not read.
     Group(Box<[u8]>),
@@ -173,13 +173,13 @@ impl Blocking {
 }
 
 /// Words, each behind its length.
-pub(super) fn framed(words: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn framed(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = Vec::new();
     words.iter().for_each(|word| Answer::new(&mut bytes, Protocol::Resp2).bulk(word));
     bytes
 }
 
-pub(super) fn batch_of(call: Call, words: &[&[u8]]) -> Batch {
+pub(crate) fn batch_of(call: Call, words: &[&[u8]]) -> Batch {
     let mut batch = Batch::default();
     batch.push(Call { is_line: false, ..call }, &framed(words));
     batch
