@@ -25,6 +25,7 @@ pub mod batch;
 pub mod databases;
 pub(crate) mod definition;
 pub(crate) mod glob;
+pub(crate) mod homes;
 pub mod images;
 pub mod jobs;
 mod long_double;
@@ -348,6 +349,12 @@ pub trait Keys {
     #[doc(hidden)]
     fn remove_record(&mut self, _name: &[u8]) -> Result<(), Fault> {
         Err(Fault::Line(server::NOT_AMONG_OTHERS))
+    }
+
+    /// Length of the longest answer, in bytes. Asked by commands whose answer can be far longer than their keys' values together.
+    #[doc(hidden)]
+    fn answer_bytes_max(&self) -> usize {
+        usize::MAX
     }
 
     /// The jobs of the node; `None` where no job can run.

@@ -68,8 +68,16 @@ impl Movable {
 
 /// Whether these words of `SORT` have a `BY` or `GET` pattern, by which it reads keys that it has not named.
 pub(crate) fn reads_patterns(words: &[&[u8]]) -> bool {
+    let mut has_any = false;
+    each_pattern(words, |_| has_any = true);
+    has_any
+}
+
+/// Visits these patterns.
+pub(crate) fn each_pattern(words: &[&[u8]], mut visit: impl FnMut(&[u8])) {
     options(2..words.len(), SORT_OPTIONS, &mut |at| words[at])
-        .any(|(name, at)| matches!(name, "by" | "get") && words[at].contains(&b'*'))
+        .filter(|(name, at)| matches!(*name, "by" | "get") && words[*at].contains(&b'*'))
+        .for_each(|(_, at)| visit(words[at]));
 }
 
 /// Each complete option with the place of its first argument. `known` counts the arguments, which may look like options themselves.

@@ -47,12 +47,7 @@ impl Pinned {
 
     /// A prefix that takes some of the keys which begin with these bytes.
     pub fn overlapping(&self, start: &[u8]) -> Option<&str> {
-        let tag = memchr::memchr(b'{', start).map(|open| &start[open + 1..]);
-        let overlaps = |prefix: &&str| {
-            let prefix = prefix.as_bytes();
-            [Some(start), tag].into_iter().flatten().any(|start| start.starts_with(prefix) || prefix.starts_with(start))
-        };
-        self.prefixes.iter().map(|(prefix, _)| prefix.as_str()).find(overlaps)
+        self.prefixes.iter().map(|(prefix, _)| prefix.as_str()).find(|prefix| overlaps(prefix.as_bytes(), start))
     }
 
     /// The key that a memcached or HTTP client means, and its place; `None` if it has no prefix.
@@ -77,6 +72,12 @@ impl Pinned {
             words => (xxh3_64(words.as_bytes()) as u16).max(1),
         }
     }
+}
+
+/// Whether a prefix takes some of the keys which begin with these bytes.
+pub(super) fn overlaps(prefix: &[u8], start: &[u8]) -> bool {
+    let tag = memchr::memchr(b'{', start).map(|open| &start[open + 1..]);
+    [Some(start), tag].into_iter().flatten().any(|start| start.starts_with(prefix) || prefix.starts_with(start))
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use crate::time::{Expiry, Timestamp};
 
 mod admission;
 mod arrivals;
+pub(super) mod confined;
 mod jobs;
 mod lending;
 mod located;
@@ -717,6 +718,10 @@ impl Keys for Here<'_> {
 
     fn is_unknown(&self, name: &[u8]) -> bool {
         self.engine.saved_as(name, self.database).is_some_and(|saved| saved.is_unknown)
+    }
+
+    fn answer_bytes_max(&self) -> usize {
+        self.engine.confinement.map_or(usize::MAX, |_| confined::Confinement::ANSWER_BYTES_MAX)
     }
 
     fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {

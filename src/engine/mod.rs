@@ -76,6 +76,7 @@ mod volatile;
 mod watch;
 mod write;
 
+pub(crate) use self::calls::confined::{Confinement, Room};
 pub(crate) use self::calls::touches::Touches;
 #[cfg(feature = "planted_faults")]
 pub(crate) use self::covers::CoverMistake;
@@ -192,6 +193,8 @@ pub struct Engine {
     scripts: Arc<crate::call::scripts::Scripts>,
     jobs: Arc<crate::call::jobs::Jobs>,
     has_jobs_apart: bool,
+    /// While a request in strict order runs.
+    confinement: Option<Confinement>,
     /// Some databases are never evicted; what the other cores know of the bytes that they take here.
     keeps: bool,
     kept_bytes_noted: usize,
@@ -357,6 +360,7 @@ impl Engine {
             scripts: Arc::default(),
             jobs: Arc::default(),
             has_jobs_apart: false,
+            confinement: None,
             keeps: false,
             kept_bytes_noted: 0,
             answer: Vec::new(),

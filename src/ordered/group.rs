@@ -144,8 +144,21 @@ impl Group {
         if self.serves()
             && let Some(leading) = &mut self.leading
         {
+            leading.voters_count = self.members.voters.len();
             leading.handle_request((node, self.number), request, &mut self.machine, host);
         }
+        if std::mem::take(&mut self.machine.notes.is_spoiled) {
+            self.roll_back(host);
+        }
+    }
+
+    /// Takes back the writes of a request that was broken off: the log has all others, but for those of the next entry. O(group).
+    #[cold]
+    fn roll_back(&mut self, host: &Host) {
+        let spoiled = std::mem::replace(&mut self.machine, host.new_machine(self.number));
+        self.load(self.raft.store().last(), host);
+        let logged = std::mem::replace(&mut self.machine, spoiled);
+        self.machine.take_engine_of(logged, host.at).unwrap_or_else(|why| self.note_damage(why.0));
     }
 
     pub fn handle_raft(&mut self, node: Node, lineage: Lineage, message: eraftpb::Message, host: &mut Host) {

@@ -72,6 +72,8 @@ pub(super) struct Host {
     pub is_stopping: bool,
     /// For answers.
     pub scratch: Buffer,
+    /// When the scripts so far will have had half of the thread's time.
+    pub scripts_until: Monotonic,
 }
 
 impl Host {

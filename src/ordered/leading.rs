@@ -38,6 +38,8 @@ pub(super) struct Leading {
     pub is_transferring: bool,
     /// A host of the group takes no more data.
     pub is_full: bool,
+    /// Of the group, for `WAIT`.
+    pub voters_count: usize,
     /// Answers by their node, origin and number. The last `fresh_count` have no round yet.
     waiting: VecDeque<(Node, u64, u64)>,
     fresh_count: usize,
@@ -65,6 +67,7 @@ impl Leading {
     /// Executes a request, unless it has an answer already.
     pub fn handle_request(&mut self, (node, group): (Node, u8), request: &Request<'_>, machine: &mut Machine, host: &mut Host) {
         let Request { origin, number, .. } = *request;
+        let must_wait = request::must_wait(machine, request.body, host);
         let session = machine.sessions.entry(origin).or_default();
         session.raise_floor(request.floor);
         session.heard_at = host.at;
@@ -72,7 +75,7 @@ impl Leading {
         let is_new = session.answer(number).is_none();
         if number < session.floor {
             return;
-        } else if has_gap || (is_new && number > session.floor && session.bytes > SESSION_BYTES_MAX) {
+        } else if has_gap || (is_new && (must_wait || (number > session.floor && session.bytes > SESSION_BYTES_MAX))) {
             host.peers.send(node, group, &Message::Again);
             return;
         }
@@ -80,7 +83,9 @@ impl Leading {
         if is_new {
             machine.advance(host.now, host.at);
             host.memory.reserve(request.body.len());
-            let answer = request::execute(machine, request.body, self.is_full, &mut host.scratch);
+            let Self { reign, is_full, voters_count, .. } = *self;
+            let setting = request::Setting { group, reign, origin: (node, origin), is_full, voters_count };
+            let answer = request::execute(machine, request.body, setting, host);
             let has_changed = machine.note_changes();
             if has_changed && (request.is_hasty || host.has(Mistake::AnswerBeforeCommit)) {
                 host.peers.send(node, group, &Message::Answer { reign: self.reign, origin, number, answer: &answer });

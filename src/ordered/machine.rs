@@ -34,6 +34,7 @@ pub(super) struct Machine {
     anchor: (Timestamp, Monotonic),
     /// The group takes requests.
     pub is_open: bool,
+    pub notes: super::request::Notes,
     /// The leader's next entry.
     entry: Vec<u8>,
     /// Items that had ended when the last entry was closed.
@@ -45,8 +46,20 @@ pub(super) struct Machine {
 
 impl Machine {
     pub fn new(engine: Engine) -> Self {
-        let (sessions, now, logged, anchor, entry, scratch) = Default::default();
-        Self { engine, sessions, now, logged, anchor, is_open: false, entry, expired_count: 0, needs_time: false, scratch }
+        let (sessions, now, logged, anchor, notes, entry, scratch) = Default::default();
+        Self {
+            engine,
+            sessions,
+            now,
+            logged,
+            anchor,
+            is_open: false,
+            notes,
+            entry,
+            expired_count: 0,
+            needs_time: false,
+            scratch,
+        }
     }
 
     /// Applies an entry at the time of the one before: no key that it changes has ended then.
@@ -117,6 +130,17 @@ impl Machine {
         self.engine.drain_journal(self.now, |_| {});
         (self.expired_count, self.anchor) = (self.engine.statistics().expired, (self.now, at));
         self.sessions.values_mut().for_each(|session| session.heard_at = at);
+    }
+
+    /// Leads on with the engine of a machine that has applied all proposed entries.
+    pub fn take_engine_of(&mut self, mut logged: Self, at: Monotonic) -> Result<(), FrameError> {
+        let mut next = Vec::new();
+        next.put_u64s(&[self.now.unix_ms, self.engine.clock().bits()]);
+        next.extend_from_slice(&self.entry);
+        logged.apply(&next)?;
+        (self.engine, self.needs_time) = (logged.engine, true);
+        self.lead(at);
+        Ok(())
     }
 
     /// Follows again. All that it has executed must be committed.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::GROUPS_COUNT;
 use crate::arena::Arena;
+use crate::engine::Room;
 use crate::limits;
 
 pub(super) struct Memory {
@@ -27,6 +28,15 @@ impl Memory {
 
     pub fn is_full(&self) -> bool {
         self.live_bytes >= self.room_bytes / 5 * 4
+    }
+
+    /// What a leader has left. `is_full`: some host of its group is.
+    pub fn room(&self, is_full: bool) -> Room {
+        match () {
+            () if self.live_bytes >= self.room_bytes => Room::Gone,
+            () if is_full || self.is_full() => Room::Scarce,
+            () => Room::Enough,
+        }
     }
 
     /// Makes sure that so many bytes of requests or records find room, in whatever form they are kept.

@@ -41,9 +41,11 @@ pub use self::host::Options;
 pub use self::mistakes::Mistake;
 use self::outstanding::Outstanding;
 pub use self::outstanding::{Answers, Client, Wishes};
+pub(crate) use self::outstanding::{Confirmation, Notice, Task, Walk};
 use self::places::groups_in;
 pub use self::places::{GROUPS_COUNT, Node, Places, group_of};
 pub use self::request::write_command;
+pub(crate) use self::request::write_home;
 pub use self::saves::{Restored, Save};
 pub use self::status::{CopyStatus, GroupStatus, Status};
 use self::wire::{Beacon, Message};
@@ -75,8 +77,9 @@ impl Keyspace {
     /// The memory cannot be mapped.
     pub fn new(options: Options, Restored(mut restored): Restored, now: Timestamp, at: Monotonic) -> std::io::Result<Self> {
         let (memory, (places, bulk, saves, scratch)) = (memory::Memory::new(options.memory_bytes)?, Default::default());
+        let peers = peers::Peers::new();
         let mut host =
-            Host { options, now, at, places, peers: peers::Peers::new(), bulk, saves, memory, is_stopping: false, scratch };
+            Host { options, now, at, places, peers, bulk, saves, memory, is_stopping: false, scratch, scripts_until: at };
         host.saves.has_disk = host.options.has_disk;
         host.peers.handle_link(host.options.node, true, at);
         let count = host.options.groups_count;
@@ -111,12 +114,16 @@ impl Keyspace {
             && replica.machine.is_open
             && replica.is_certain(host)
             && !self.outstanding.has_from(group, client)
-            && request::may_be_stale(&mut replica.machine, body, host.now)
+            && let Some(answer) = request::read_stale(&mut replica.machine, body, host)
         {
-            let answer = request::execute(&mut replica.machine, body, false, &mut host.scratch);
             return self.outstanding.answers.push(client, &answer);
         }
         self.outstanding.push(group, client, body, wishes.is_hasty, host.at);
+    }
+
+    /// Takes what needs more than one request. Notices follow, beside the answers.
+    pub(crate) fn begin(&mut self, client: Client, task: Task) {
+        self.outstanding.begin(client, task, &self.host);
     }
 
     /// Bytes of the requests that have no answer yet.
@@ -228,7 +235,7 @@ impl Keyspace {
                 self.beacon = (self.beacon_now(), self.host.at + BEACON_MS);
                 self.host.peers.send_to_all(&Message::Beacon(self.beacon.0));
             }
-            if !self.take_own_input() {
+            if !self.take_own_input() && !self.outstanding.has_unsent() {
                 return;
             }
         }

@@ -6,13 +6,22 @@
 //!
 //! So the requests of one connection to one group keep their order, and none takes effect twice (`sessions`).
 //!
-//! Lives here: numbers, repetition and patience. Not here: bodies (`request`), who leads (`peers`).
+//! Lives here: numbers, repetition and patience. In reading order: `tasks`, `walks`, `waiters`. Not here: bodies (`request`), who leads
+//! (`peers`).
+
+mod tasks;
+mod waiters;
+mod walks;
 
 use std::collections::VecDeque;
 
+pub(crate) use self::tasks::{Confirmation, Notice, Task};
+use self::tasks::{Outbox, Purpose, Tasks};
+use self::waiters::Waiters;
+pub(crate) use self::walks::Walk;
 use super::host::Host;
 use super::places::groups_in;
-use super::request;
+use super::request::{self, Outcome};
 use super::wire::{Message, Request};
 use crate::routing::{ShardId, Ticket};
 use crate::time::Monotonic;
@@ -47,12 +56,23 @@ pub struct Wishes {
 pub struct Answers {
     clients: Vec<(Client, usize)>,
     bytes: Vec<u8>,
+    outbox: Outbox,
 }
 
 impl Answers {
-    pub(super) fn push(&mut self, client: Client, answer: &[u8]) {
-        self.clients.push((client, answer.len()));
-        self.bytes.extend_from_slice(answer);
+    /// Adds the outcome of a client's command.
+    pub(super) fn push(&mut self, client: Client, outcome: &[u8]) {
+        let outcome = Outcome::read(outcome);
+        self.clients.push((client, outcome.text().len()));
+        self.bytes.extend_from_slice(outcome.text());
+        if let Outcome::Published(events, _) = outcome {
+            self.outbox.tell(client, Notice::Published(events));
+        }
+    }
+
+    /// What the cores are to hear ahead of the answers.
+    pub(crate) fn take_notices(&mut self) -> Vec<(Client, Notice)> {
+        std::mem::take(&mut self.outbox.notices)
     }
 
     /// Hands all of them over, in their order.
@@ -75,6 +95,8 @@ pub(super) struct Outstanding {
     pub answers: Answers,
     /// Requests that were given up since the start.
     pub failed_count: u64,
+    tasks: Tasks,
+    waiters: Waiters,
 }
 
 #[derive(Default)]
@@ -88,10 +110,13 @@ struct Queue {
     sent_bytes: usize,
     /// When all is sent again, unless an answer comes first.
     repeat_at: Monotonic,
+    /// When its leader, or the link to it, has last changed.
+    changed_at: Monotonic,
 }
 
 struct Asked {
     client: Client,
+    purpose: Purpose,
     body: Box<[u8]>,
     is_hasty: bool,
     deadline: Monotonic,
@@ -101,14 +126,36 @@ struct Asked {
 impl Outstanding {
     pub fn new(groups_count: u8) -> Self {
         let queues = (0..groups_count).map(|_| Queue { told_floor: 1, ..Queue::default() }).collect();
-        Self { queues, unsent: 0, bytes: 0, answers: Answers::default(), failed_count: 0 }
+        let (answers, tasks, waiters) = Default::default();
+        Self { queues, unsent: 0, bytes: 0, answers, failed_count: 0, tasks, waiters }
     }
 
     pub fn push(&mut self, group: u8, client: Client, body: &[u8], is_hasty: bool, at: Monotonic) {
-        let asked = Asked { client, body: body.into(), is_hasty, deadline: at + PATIENCE_MS, was_sent: false };
+        let (purpose, deadline) = (Purpose::Client, at + PATIENCE_MS);
+        self.enqueue(group, Asked { client, purpose, body: body.into(), is_hasty, deadline, was_sent: false });
+    }
+
+    fn enqueue(&mut self, group: u8, asked: Asked) {
+        self.bytes += asked.body.len();
         self.queues[usize::from(group)].asked.push_back(asked);
-        self.bytes += body.len();
         self.unsent |= 1 << group;
+    }
+
+    pub fn begin(&mut self, client: Client, task: Task, host: &Host) {
+        let outbox = &mut self.answers.outbox;
+        match task {
+            Task::Wait(home, command) => self.waiters.begin(client, home, command, (host.now, host.at), outbox),
+            Task::Unblock { waiter, is_error } => self.waiters.unblock(waiter, (client, is_error), outbox),
+            Task::PutBack(home, command) => waiters::put_back(client, home, &command, outbox),
+            Task::Watch(home, names) => self.tasks.watch(client, home, names, outbox),
+            Task::Walk(walk) => self.tasks.walk(client, walk, outbox),
+            Task::Confirm(confirmation) => self.tasks.confirm(client, confirmation, outbox),
+        }
+    }
+
+    /// Whether `send` has something to do.
+    pub fn has_unsent(&self) -> bool {
+        self.unsent != 0 || self.waiters.has_due() || !self.answers.outbox.requests.is_empty()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -120,12 +167,28 @@ impl Outstanding {
         self.queues[usize::from(group)].asked.iter().any(|asked| asked.client.tag() == client.tag())
     }
 
-    /// Takes the answer to the first request. Any other one has come twice, or comes again.
+    /// Takes the answer to the first request. Any other one has come twice, or comes again. Number 0 tells of an awaited key.
     pub fn handle_answer(&mut self, group: u8, number: u64, answer: &[u8], at: Monotonic) {
         let queue = &mut self.queues[usize::from(group)];
         if number == queue.done_count + 1 {
-            queue.repeat_at = at + REPEAT_MS;
-            self.pop(group).into_iter().for_each(|asked| self.answers.push(asked.client, answer));
+            // The answers to earlier requests come behind an `Again`.
+            if queue.repeat_at != Monotonic::LONG_AGO {
+                queue.repeat_at = at + REPEAT_MS;
+            }
+            self.pop(group).into_iter().for_each(|asked| self.conclude(group, asked, answer));
+        } else if let (0, Ok(hash)) = (number, answer.try_into().map(u64::from_le_bytes)) {
+            self.waiters.wake(group, hash..=hash);
+        }
+    }
+
+    fn conclude(&mut self, group: u8, Asked { client, purpose, body, .. }: Asked, outcome: &[u8]) {
+        let (outbox, changed_at) = (&mut self.answers.outbox, self.queues[usize::from(group)].changed_at);
+        match purpose {
+            Purpose::Client => self.answers.push(client, outcome),
+            Purpose::Task(id) => self.tasks.handle(id, (group, changed_at), &Outcome::read(outcome), outbox),
+            Purpose::Try(turn) => self.waiters.handle_try(turn, &Outcome::read(outcome), outbox),
+            Purpose::Look(line) => self.waiters.handle_look(&line, &Outcome::read(outcome), outbox),
+            Purpose::PutBack(tries) => waiters::handle_put_back((client, group, body), tries, &Outcome::read(outcome), outbox),
         }
     }
 
@@ -147,19 +210,36 @@ impl Outstanding {
         Some(asked)
     }
 
-    /// These groups get all their requests again.
+    /// These groups have another leader, or another link to it. It gets all requests again, and knows no awaited key.
     pub fn rewind(&mut self, groups: u64) {
         for group in groups_in(groups) {
             if let Some(queue) = self.queues.get_mut(usize::from(group)) {
-                (queue.sent_count, queue.sent_bytes) = (0, 0);
-                self.unsent |= 1 << group;
+                // `send` knows the time.
+                queue.changed_at = Monotonic::NEVER;
+                self.repeat(group);
+                self.waiters.wake(group, 0..=u64::MAX);
             }
         }
     }
 
+    fn repeat(&mut self, group: u8) {
+        let queue = &mut self.queues[usize::from(group)];
+        (queue.sent_count, queue.sent_bytes) = (0, 0);
+        self.unsent |= 1 << group;
+    }
+
     pub fn send(&mut self, host: &mut Host) {
+        self.waiters.start_tries(&mut self.answers.outbox);
+        for (client, group, purpose, body) in std::mem::take(&mut self.answers.outbox.requests) {
+            self.enqueue(
+                group,
+                Asked { client, purpose, body, is_hasty: false, deadline: host.at + PATIENCE_MS, was_sent: false },
+            );
+        }
         for group in groups_in(std::mem::take(&mut self.unsent)) {
             self.give_up_overdue(group, host);
+            let changed_at = &mut self.queues[usize::from(group)].changed_at;
+            *changed_at = host.at.min(*changed_at);
             let (queue, Some(leader)) = (&mut self.queues[usize::from(group)], host.peers.leader(group)) else { continue };
             let (origin, floor) = (host.options.origin, queue.done_count + 1);
             if queue.sent_count == 0 {
@@ -178,6 +258,8 @@ impl Outstanding {
     }
 
     pub fn tick(&mut self, host: &mut Host) {
+        self.waiters.tick(host.at, &mut self.answers.outbox);
+        self.tasks.tick(host.at, &mut self.answers.outbox);
         for group in 0..self.queues.len() as u8 {
             self.give_up_overdue(group, host);
             let queue = &mut self.queues[usize::from(group)];
@@ -189,7 +271,7 @@ impl Outstanding {
                 host.peers.send(leader, group, &Message::Done { origin: host.options.origin, floor });
             }
             if queue.sent_count > 0 && queue.repeat_at <= host.at {
-                self.rewind(1 << group);
+                self.repeat(group);
             }
         }
     }
@@ -197,10 +279,11 @@ impl Outstanding {
     /// Also before each sending: a process that has stood still must not repeat a request whose session has ended.
     fn give_up_overdue(&mut self, group: u8, host: &mut Host) {
         while self.queues[usize::from(group)].asked.front().is_some_and(|asked| asked.deadline <= host.at)
-            && let Some(Asked { client, body, was_sent, .. }) = self.pop(group)
+            && let Some(asked) = self.pop(group)
         {
-            self.failed_count += 1;
-            self.answers.push(client, &request::give_up(&body, was_sent, &mut host.scratch));
+            self.failed_count += u64::from(!matches!(asked.purpose, Purpose::Look(_)));
+            let outcome = request::give_up(&asked.body, asked.was_sent, &mut host.scratch);
+            self.conclude(group, asked, &outcome);
         }
     }
 }

@@ -1,20 +1,40 @@
 //! The body of a request, and what it does to a group.
 //!
 //! ```text
-//!   body = | 1 EXECUTE | sized: the meta of `peer::frame::Execute` | value |          answer: the bytes that the client gets
+//!   1 EXECUTE   | sized: the meta of `peer::frame::Execute` | value |
+//!   2 PLACED    | place 1 | is prefixed 1 | hash 8 | role 1 | sized: (sized name | version 8) .. | an EXECUTE body |
+//!   3 VERSIONS  | place 1 | sized name .. |          for WATCH
+//!   4 PIECE     see `walk`                           5 CONFIRM     for WAIT: answered when all before it is committed
 //! ```
 //!
-//! Lives here: writing a body, executing it, refusing it. Not here: its way to the leader (`outstanding`), when its answer may leave (`leading`).
+//! Lives here: writing a body, executing it, refusing it. In reading order: `outcome`, `awaited`, `walk`. Not here: its way to the leader
+//! (`outstanding`), when its answer may leave (`leading`).
 
+mod awaited;
+mod outcome;
+pub(super) mod walk;
+
+use std::borrow::Cow;
+
+use self::awaited::Awaited;
+pub(super) use self::outcome::Outcome;
 use super::codec::{Put, sized};
+use super::host::Host;
 use super::machine::Machine;
+use super::places::Node;
+use super::wire::Reign;
 use crate::buffer::Buffer;
+use crate::call::batch::reach;
+use crate::call::homes::Home;
 use crate::call::images::Growth;
+use crate::call::records::Record;
+use crate::call::scripts::is_script;
 use crate::call::{Registry, batch};
-use crate::command::{Call, Command, Error, Get, Reply, Value, Verb};
-use crate::key::KeyBuffer;
-use crate::peer::frame::{Reader, read_execute, write_execute};
-use crate::protocol::{self, Framing, Head};
+use crate::command::{Call, Command, Delete, Error, Get, Reply, Value, Verb, Wait};
+use crate::engine::{Confinement, Engine, Room};
+use crate::key::{Key, KeyBuffer, database_of};
+use crate::peer::frame::{FrameError, Reader, read_execute, write_execute};
+use crate::protocol::{self, Framing, Head, resp};
 use crate::time::Timestamp;
 
 /// Writes the body of a command whose keys lie in one group.
@@ -24,86 +44,322 @@ pub fn write_command(command: &Command<'_>, framing: &Framing<'_>, output: &mut 
     command.value.each_slice(|slice| output.extend_from_slice(slice));
 }
 
-fn read_command(body: &[u8]) -> Option<(Command<'_>, Framing<'_>)> {
-    let mut reader = Reader(body.strip_prefix(&[EXECUTE])?);
-    let execute = read_execute(sized(&mut reader).ok()?, Value::Bytes(reader.0)).ok()?;
-    Some((execute.command, Framing { head: Head::from_bytes(&execute.framing)?, words: execute.words }))
-}
-
-/// Executes a request at the machine's time, and returns its answer. `is_full`: a host of the group takes no more data.
-pub(super) fn execute(machine: &mut Machine, body: &[u8], is_full: bool, scratch: &mut Buffer) -> Box<[u8]> {
-    let Some((mut command, framing)) = read_command(body) else {
-        return format!("-{}\r\n", batch::NOT_SHARED).into_bytes().into();
-    };
-    let (registry, renumbered) = (machine.engine.registry(), renumber(machine.engine.registry(), &mut command));
-    let reply = match renumbered {
-        Err(line) => Reply::Error(Error::Line(line)),
-        Ok(words) => {
-            let command = Command { value: words.as_deref().map_or(command.value, Value::Bytes), ..command };
-            match is_full && may_grow(registry, &command) {
-                true => Reply::Error(Error::OutOfMemory),
-                false => machine.engine.execute(&command, machine.now),
-            }
+/// Writes what stands in front of the command of a client. It takes effect only if the `watched` keys still have their versions.
+pub(crate) fn write_home<'n>(home: Home, watched: impl Iterator<Item = (&'n [u8], u64)>, output: &mut Vec<u8>) {
+    write_role(home, Role::Plain, output);
+    output.put_with_length(|output| {
+        for (name, version) in watched {
+            output.put_sized(name);
+            output.put_u64s(&[version]);
         }
+    });
+}
+
+fn write_role(home: Home, role: Role, output: &mut Vec<u8>) {
+    output.extend_from_slice(&[PLACED, home.place, home.is_prefixed.into()]);
+    output.put_u64s(&[home.hash]);
+    output.push(role as u8);
+}
+
+/// The body of the only command of a batch, which its origin sends for a waiting client.
+pub(super) fn of_batch(home: Home, role: Role, batch: &batch::Batch) -> Vec<u8> {
+    let mut body = Vec::new();
+    write_role(Home { is_prefixed: false, ..home }, role, &mut body);
+    body.put_sized(&[]);
+    write_command(&command_of(batch), &raw(), &mut body);
+    body
+}
+
+/// The only command of a batch. Its words name its keys.
+fn command_of(batch: &batch::Batch) -> Command<'_> {
+    let (call, words) = batch::calls(&batch.bytes).next().unwrap_or_default();
+    Command { key: Key::new(b"-"), verb: Verb::Call(call), value: Value::Bytes(words) }
+}
+
+fn raw() -> Framing<'static> {
+    Framing { head: Head::Resp(resp::Head::raw()), words: b"" }
+}
+
+/// The body that asks for the versions of keys.
+pub(super) fn of_versions(place: u8, names: &[Box<[u8]>]) -> Vec<u8> {
+    let mut body = vec![VERSIONS, place];
+    names.iter().for_each(|name| body.put_sized(name));
+    body
+}
+
+/// The body that asks how many nodes beside the leader have all earlier writes.
+pub(super) fn of_confirmation() -> Vec<u8> {
+    vec![CONFIRM]
+}
+
+/// Why a command is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Plain,
+    /// Its client waits if it finds nothing, and the origin is woken when a key is written.
+    FirstTry,
+    LaterTry,
+    /// It only reads, and the origin is woken likewise.
+    Look,
+    /// It returns elements that no client got, even to a full node.
+    PutBack,
+}
+
+const ROLES: [Role; 5] = [Role::Plain, Role::FirstTry, Role::LaterTry, Role::Look, Role::PutBack];
+
+/// A body with a command.
+struct Body<'a> {
+    home: Option<Home>,
+    role: Role,
+    watched: &'a [u8],
+    command: Command<'a>,
+    framing: Framing<'a>,
+}
+
+impl<'a> Body<'a> {
+    fn read(body: &'a [u8]) -> Option<Self> {
+        let (mut reader, mut home, mut role, mut watched) = (Reader(body), None, Role::Plain, &[][..]);
+        if let Some(([PLACED, place, is_prefixed], rest)) = body.split_first_chunk() {
+            reader = Reader(rest);
+            home = Some(Home { place: *place, hash: reader.u64().ok()?, is_prefixed: *is_prefixed != 0 });
+            (role, watched) = (*ROLES.get(usize::from(reader.u8().ok()?))?, sized(&mut reader).ok()?);
+        }
+        let mut reader = Reader(reader.0.strip_prefix(&[EXECUTE])?);
+        let execute = read_execute(sized(&mut reader).ok()?, Value::Bytes(reader.0)).ok()?;
+        let framing = Framing { head: Head::from_bytes(&execute.framing)?, words: execute.words };
+        Some(Self { home, role, watched, command: execute.command, framing })
+    }
+
+    /// Shows the command as this node's engines take it: with their numbers, and with the key that a prefix leads to.
+    fn with_own<T>(&self, registry: &Registry, with: impl FnOnce(&Command<'_>) -> T) -> Result<T, &'static str> {
+        let (mut command, mut buffer) = (self.command, KeyBuffer::new());
+        if let Some(Home { place, is_prefixed: true, .. }) = self.home {
+            let (_, name) = database_of(self.command.key.decode(&mut buffer).map_or(&[][..], |key| key.bytes));
+            command.key = Key::named(name, place).ok_or(batch::NOT_SHARED)?;
+        }
+        let (Verb::Call(call), Value::Bytes(words)) = (command.verb, command.value) else { return Ok(with(&command)) };
+        let (number, words) = match call.number {
+            Call::EXEC => (Call::EXEC, batch::by_name(registry, words)?),
+            _ => (batch::number_by_name(registry, call, words).ok_or(batch::NOT_SHARED)?, Cow::Borrowed(words)),
+        };
+        Ok(with(&Command { verb: Verb::Call(Call { number, ..call }), value: Value::Bytes(&words), ..command }))
+    }
+
+    /// An outcome with the bytes that the client gets. A reply repeats the key as the client has written it.
+    fn encode(&self, kind: u8, reply: &Reply<'_>, scratch: &mut Buffer) -> Box<[u8]> {
+        scratch.put(&[kind]);
+        protocol::encode(&self.framing, self.command.key.bytes, reply, scratch);
+        let answer = if scratch.bodies.is_empty() { scratch.bytes[..].into() } else { scratch.flatten().into() };
+        scratch.clear();
+        scratch.bytes.shrink_to(SCRATCH_KEPT_BYTES_MAX);
+        answer
+    }
+
+    fn refuse(&self, error: Error, scratch: &mut Buffer) -> Box<[u8]> {
+        self.encode(outcome::ANSWERED, &Reply::Error(error), scratch)
+    }
+}
+
+/// What a request finds at the leader, beside the machine.
+#[derive(Clone, Copy)]
+pub(super) struct Setting {
+    pub group: u8,
+    pub reign: Reign,
+    /// The node that asks, and its life.
+    pub origin: (Node, u64),
+    /// A host of the group takes no more data.
+    pub is_full: bool,
+    pub voters_count: usize,
+}
+
+/// What a leader keeps of requests beside the log. It is lost with the engine.
+#[derive(Default)]
+pub(super) struct Notes {
+    awaited: Awaited,
+    /// Tells the cursors of this engine from those of another; 0 before the first walk.
+    engine_id: u64,
+    /// The engine has writes of a request that was broken off, and no entry has them. It must be made anew.
+    pub is_spoiled: bool,
+}
+
+/// Executes a request at the machine's time, and returns its [`Outcome`].
+pub(super) fn execute(machine: &mut Machine, body: &[u8], setting: Setting, host: &mut Host) -> Box<[u8]> {
+    let answer = match body {
+        [VERSIONS, place, names @ ..] => versions(machine, *place, names).ok().map(|data| outcome::data(&data)),
+        [PIECE, search @ ..] => walk::execute(machine, search, host).map(|data| outcome::data(&data)),
+        [CONFIRM, ..] => Some(outcome::data(&[(setting.voters_count / 2) as u8])),
+        _ => Body::read(body).map(|body| {
+            let answer = body.with_own(machine.engine.registry(), |command| lead(machine, (&body, command), setting, host));
+            answer.unwrap_or_else(|line| body.refuse(Error::Line(line), &mut host.scratch))
+        }),
     };
-    let reply = if let Reply::Busy = reply { Reply::Error(Error::OutOfMemory) } else { reply };
-    encode(&command, &framing, &reply, scratch)
+    awaited::wake(machine, setting, host);
+    answer.unwrap_or_else(|| [&[outcome::ANSWERED, b'-'], batch::NOT_SHARED.as_bytes(), b"\r\n"].concat().into())
 }
 
-/// Whether a replica that lags may answer: the request changes nothing, and its key does not end between the replica's time and `now`.
-pub(super) fn may_be_stale(machine: &mut Machine, body: &[u8], now: Timestamp) -> bool {
-    let mut buffer = KeyBuffer::new();
-    let Some((command, _)) = read_command(body).filter(|(command, _)| is_pure(command)) else { return false };
-    let Some(key) = command.key.decode(&mut buffer) else { return true };
-    let deadline = machine.engine.copy_of(&key, machine.now).and_then(|item| item.typing.deadline(item.expiry));
-    deadline.is_none_or(|deadline| deadline > now.unix_ms)
+fn versions(machine: &mut Machine, place: u8, names: &[u8]) -> Result<Vec<u8>, FrameError> {
+    let (mut reader, mut versions) = (Reader(names), Vec::new());
+    while !reader.0.is_empty() {
+        versions.put_u64s(&[machine.engine.version_of_name(sized(&mut reader)?, place, machine.now)]);
+    }
+    Ok(versions)
 }
 
-/// Whether a request changes nothing, whatever its group has.
-pub(super) fn is_read(body: &[u8]) -> bool {
-    read_command(body).is_some_and(|(command, _)| is_pure(&command))
-}
-
-/// The answer to a request that no majority has confirmed in time. `was_sent`: a leader may have executed it.
-pub(super) fn give_up(body: &[u8], was_sent: bool, scratch: &mut Buffer) -> Box<[u8]> {
-    let Some((command, framing)) = read_command(body) else { return Box::default() };
-    let error = if was_sent && !is_pure(&command) { Error::Interrupted } else { Error::Unreachable };
-    encode(&command, &framing, &Reply::Error(error), scratch)
-}
-
-fn encode(command: &Command<'_>, framing: &Framing<'_>, reply: &Reply<'_>, scratch: &mut Buffer) -> Box<[u8]> {
-    protocol::encode(framing, command.key.bytes, reply, scratch);
-    let answer = if scratch.bodies.is_empty() { scratch.bytes[..].into() } else { scratch.flatten().into() };
-    scratch.clear();
+fn lead(machine: &mut Machine, (body, command): (&Body<'_>, &Command<'_>), setting: Setting, host: &mut Host) -> Box<[u8]> {
+    let (room, position, now) = (host.memory.room(setting.is_full), machine.engine.journal_position(), machine.now);
+    if has_changed(machine, body).unwrap_or(true) {
+        return body.encode(outcome::ANSWERED, &Reply::Wait(Wait { patience_ms: None, null_array: true }), &mut host.scratch);
+    } else if room != Room::Enough && body.role != Role::PutBack && may_grow(machine.engine.registry(), command) {
+        return body.refuse(Error::OutOfMemory, &mut host.scratch);
+    }
+    machine.engine.confine(body.home.map(|home| Confinement { home, room, spent_ms: 0, is_broken: false }));
+    let (answer, miss) = run(&mut machine.engine, (body, command), now, &mut host.scratch);
+    let (spent_ms, is_broken) = machine.engine.confine(None).map_or((0, false), |done| (done.spent_ms, done.is_broken));
+    host.scripts_until = host.scripts_until.max(host.at) + 2 * spent_ms;
+    let is_too_long = answer.len() > Confinement::ANSWER_BYTES_MAX;
+    if is_broken || is_too_long {
+        if machine.engine.journal_position() != position {
+            machine.engine.drain_journal(now, |_| {});
+            (machine.notes.is_spoiled, machine.notes.engine_id) = (true, 0);
+        }
+        let is_transaction = matches!(command.verb, Verb::Call(Call { number: Call::EXEC, .. }));
+        return match (is_too_long, is_transaction) {
+            (true, _) => body.refuse(Error::Line(TOO_LONG), &mut host.scratch),
+            (false, true) => body.refuse(Error::Line(BROKEN_OFF), &mut host.scratch),
+            (false, false) => outcome::without_messages(answer),
+        };
+    }
+    if body.role != Role::Plain
+        && let Some(waits) = awaited::note(machine, (command, body.role), miss, (setting.origin, host.at))
+    {
+        return waits;
+    }
+    // The engine takes the key `R` with its record only where both have one hash.
+    if let Some(record) = Record::deleted_by(command).filter(|_| miss.is_none())
+        && let Some(key) = Key::named(record.name, record.place)
+    {
+        machine.engine.execute(&Command { key, verb: Verb::Delete(Delete::default()), value: Value::EMPTY }, now);
+    }
     answer
 }
 
-/// Gives a call the number that it has on this node. Returns the words of a transaction if theirs have changed.
-fn renumber(registry: &Registry, command: &mut Command<'_>) -> Result<Option<Vec<u8>>, &'static str> {
-    let (Verb::Call(call), Value::Bytes(words)) = (&mut command.verb, command.value) else { return Ok(None) };
-    if call.number != Call::EXEC {
-        call.number = batch::number_by_name(registry, *call, words).ok_or(batch::NOT_SHARED)?;
-        return Ok(None);
-    }
-    Ok(match batch::by_name(registry, words)? {
-        std::borrow::Cow::Borrowed(_) => None,
-        std::borrow::Cow::Owned(words) => Some(words),
-    })
+/// Why a command has done nothing.
+#[derive(Clone, Copy)]
+enum Miss {
+    Waits(Wait),
+    Failed(Error),
 }
 
-fn is_pure(command: &Command<'_>) -> bool {
-    command.verb.effect() == crate::command::Effect::Pure
+fn run(
+    engine: &mut Engine,
+    (body, command): (&Body<'_>, &Command<'_>),
+    now: Timestamp,
+    scratch: &mut Buffer,
+) -> (Box<[u8]>, Option<Miss>) {
+    let reply = match engine.execute(command, now) {
+        Reply::Busy => Reply::Error(Error::OutOfMemory),
+        reply => reply,
+    };
+    let miss = match reply {
+        Reply::Wait(wait) => Some(Miss::Waits(wait)),
+        Reply::Error(error) => Some(Miss::Failed(error)),
+        _ => None,
+    };
+    let answer = body.encode(outcome::ANSWERED, &reply, scratch);
+    (outcome::with_messages(answer, engine.take_events().unwrap_or_default()), miss)
+}
+
+/// Whether a watched key has another version now.
+fn has_changed(machine: &mut Machine, body: &Body<'_>) -> Result<bool, FrameError> {
+    let (mut reader, place) = (Reader(body.watched), body.home.map_or(0, |home| home.place));
+    while !reader.0.is_empty() {
+        if machine.engine.version_of_name(sized(&mut reader)?, place, machine.now) != reader.u64()? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a request has a script, and scripts have had their half of the thread for now. Else a pipeline of them would stop all heartbeats.
+pub(super) fn must_wait(machine: &Machine, body: &[u8], host: &Host) -> bool {
+    let registry = machine.engine.registry();
+    let has_script =
+        |command: &Command<'_>| calls_of(command).any(|(call, _)| registry.spec(call.number).is_some_and(is_script));
+    host.scripts_until > host.at + SCRIPTS_AHEAD_MS
+        && Body::read(body).is_some_and(|body| body.with_own(registry, has_script) == Ok(true))
+}
+
+/// The outcome of a read on a replica that may lag. `None` if only the leader can answer: a replica's time stands still, so it would show a
+/// key for ever that has ended by `host.now`.
+pub(super) fn read_stale(machine: &mut Machine, body: &[u8], host: &mut Host) -> Option<Box<[u8]>> {
+    let (body, registry, now) = (Body::read(body).filter(|body| body.watched.is_empty())?, machine.engine.registry(), host.now);
+    let read = |command: &Command<'_>| {
+        let mut is_readable = |key: Option<Key<'_>>| {
+            let item = key.and_then(|key| machine.engine.copy_of(&key, machine.now));
+            // The first reader of an item that is marked as stale is told to fill it.
+            item.is_none_or(|item| !item.stale && item.typing.deadline(item.expiry).is_none_or(|end| end > now.unix_ms))
+        };
+        let mut may_read = command.verb.effect().is_read() && is_readable(command.key.decode(&mut KeyBuffer::new()));
+        // Other commands may make room for a value in another form, and remove items by this node's clock then.
+        let mut takes_own_time = true;
+        for (call, words) in calls_of(command) {
+            let spec = registry.spec(call.number)?;
+            takes_own_time &= matches!(spec.name, "ttl" | "pttl");
+            may_read &= !call.writes && !reach::may_reach(spec) && spec.name != "pfcount";
+            let check = |place, name: &[u8]| may_read &= is_readable(Key::in_database(name, place, &mut KeyBuffer::new()));
+            batch::each_key(registry, call, words, check).ok()?;
+        }
+        let (engine, now) = (&mut machine.engine, if takes_own_time { machine.now.max(now) } else { machine.now });
+        may_read.then(|| {
+            engine.confine(body.home.map(|home| Confinement { home, room: Room::Gone, spent_ms: 0, is_broken: false }));
+            let (answer, _) = run(engine, (&body, command), now, &mut host.scratch);
+            engine.set_time(machine.now);
+            engine.confine(None).is_none_or(|done| !done.is_broken).then_some(answer)
+        })?
+    };
+    body.with_own(registry, read).ok()?
+}
+
+/// Whether a request can change nothing, whatever the state.
+pub(super) fn is_read(body: &[u8]) -> bool {
+    match body {
+        [VERSIONS | CONFIRM, ..] => true,
+        [PIECE, search @ ..] => walk::is_read(search),
+        _ => Body::read(body).is_some_and(|body| body.command.verb.effect() == crate::command::Effect::Pure),
+    }
+}
+
+/// The outcome of a request that no majority has confirmed in time. `was_sent`: a leader may have executed it.
+pub(super) fn give_up(body: &[u8], was_sent: bool, scratch: &mut Buffer) -> Box<[u8]> {
+    let error = if was_sent && !is_read(body) { Error::Interrupted } else { Error::Unreachable };
+    let command = Command { key: Key::new(b"-"), verb: Verb::Inspect, value: Value::EMPTY };
+    let other = || Body { home: None, role: Role::Plain, watched: &[], command, framing: raw() };
+    Body::read(body).unwrap_or_else(other).encode(outcome::GIVEN_UP, &Reply::Error(error), scratch)
+}
+
+/// The commands of Redis in a command: itself, those of a transaction, or none.
+fn calls_of<'a>(command: &Command<'a>) -> impl Iterator<Item = (Call, &'a [u8])> + use<'a> {
+    let (own, queued) = match (command.verb, command.value) {
+        (Verb::Call(Call { number: Call::EXEC, .. }), Value::Bytes(words)) => (None, words),
+        (Verb::Call(call), Value::Bytes(words)) => (Some((call, words)), &[][..]),
+        _ => (None, &[][..]),
+    };
+    own.into_iter().chain(batch::calls(queued))
 }
 
 fn may_grow(registry: &Registry, command: &Command<'_>) -> bool {
-    match (command.verb, command.value) {
-        (Verb::Call(call), Value::Bytes(words)) if call.number == Call::EXEC => {
-            batch::calls(words).any(|(call, _)| Growth::is_possible(registry, call))
-        }
-        (Verb::Call(call), _) => Growth::is_possible(registry, call),
-        (Verb::Store(_) | Verb::Arithmetic(_) | Verb::Get(Get { vivify: Some(_), .. }), _) => true,
-        _ => false,
-    }
+    matches!(command.verb, Verb::Store(_) | Verb::Arithmetic(_) | Verb::Get(Get { vivify: Some(_), .. }))
+        || calls_of(command).any(|(call, _)| Growth::is_possible(registry, call))
 }
 
 const EXECUTE: u8 = 1;
+const PLACED: u8 = 2;
+const VERSIONS: u8 = 3;
+const PIECE: u8 = 4;
+const CONFIRM: u8 = 5;
+/// How far `Host::scripts_until` may lie ahead, in milliseconds.
+const SCRIPTS_AHEAD_MS: u64 = 50;
+/// Memory that is kept for encoding the next answer, in bytes.
+const SCRATCH_KEPT_BYTES_MAX: usize = 256 << 10;
+const TOO_LONG: &str = "ERR an answer in strict order may have 64 MiB, so this request has changed nothing; ask for less";
+const BROKEN_OFF: &str = "EXECABORT Transaction discarded because a script was broken off; its scripts have 100 ms together, and --script_memory each";

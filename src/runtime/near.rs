@@ -23,6 +23,10 @@ impl Watch {
     /// Runs on the core that the key's hash belongs to. `place` is that of the database in which the read will look.
     #[cold]
     pub(super) fn begin(&self, place: u8, context: &mut Context) {
+        // No leader tells of changes. Without a permit the object is read each time.
+        if context.protocol.numbers.ordered.place_of(place, &self.name).is_some() {
+            return;
+        }
         let mut buffer = KeyBuffer::new();
         let Some(key) = Key::in_database(&self.name, place, &mut buffer) else { return };
         context.shard.engine.share_forgets(&self.forgets);

@@ -8,11 +8,13 @@
 //!
 //! Lives here: the words of these commands. Not here: their effect (`list`, `zset`, `stream`), when they are tried (`node`, `ordered`).
 
-use crate::call::batch::{self, Batch};
+use crate::call::batch::{self, Batch, Runner};
+use crate::call::images::Images;
 use crate::call::words::{split_first, with_words};
-use crate::call::{Answer, Kind, Protocol, Registry};
-use crate::command::Call;
+use crate::call::{Answer, Done, Kind, Protocol, Random, Registry};
+use crate::command::{Call, Wait};
 use crate::key::KeyName;
+use crate::time::Timestamp;
 use crate::types::stream::{Id, Request, Start};
 
 /// One command that may wait.
@@ -137,6 +139,22 @@ impl Blocking {
         })
     }
 
+    /// How it waits where its keys are absent. `None` if its words are wrong, or it does not wait then.
+    pub fn wait(&self, now: Timestamp) -> Option<Wait> {
+        let ((call, words), random) = (self.call(), &mut Random(0));
+        let mut runner = Runner { registry: self.registry, now, random, events: None };
+        match runner.run(call, words, &mut Images::default(), &mut Vec::new()) {
+            Ok(Done::Wait { patience_ms, null_array }) => Some(Wait { patience_ms, null_array }),
+            _ => None,
+        }
+    }
+
+    /// A command that only reads, in the same database.
+    pub fn reading(&self, name: &str, arguments: &[&[u8]]) -> Batch {
+        let (number, database) = (self.registry.find(name).unwrap_or_default(), self.call().0.database);
+        batch_of(Call { number, database, ..Call::default() }, &[&[name.as_bytes()], arguments].concat())
+    }
+
     /// The command that puts the elements of an answer back in their places. `None` if the answer is not their only copy.
     pub fn undo(&self, answer: &[u8]) -> Option<Batch> {
         let (Shape::Pop(kind) | Shape::PopMany(kind)) = self.shape else { return None };
@@ -167,7 +185,7 @@ impl Blocking {
         words.get(3 + self.awaited_keys().len()..).unwrap_or_default()
     }
 
-    fn call(&self) -> (Call, &[u8]) {
+    pub fn call(&self) -> (Call, &[u8]) {
         batch::calls(&self.batch.bytes).next().unwrap_or_default()
     }
 }

@@ -44,8 +44,16 @@ pub trait Host {
     /// # Errors
     /// The command cannot be asked from here.
     fn ask(&mut self, step: &Step<'_>, _answer: &mut Answer<'_>) -> Result<(), Fault> {
-        Err(Fault::Text(format!("ERR a script can call '{}' only by its literal name", step.spec.name)))
+        Err(step.refusal_as_computed())
     }
+
+    /// The time that the script has, in milliseconds, if the host takes back the writes of a script that is broken off.
+    fn patience_ms(&self) -> Option<u64> {
+        None
+    }
+
+    /// The script is over, after so much of that time.
+    fn note_end(&mut self, _spent_ms: u64, _is_broken_off: bool) {}
 
     /// Refuses a script that declares that it may add data, where memory is full.
     ///
@@ -80,6 +88,11 @@ impl<'a> Step<'a> {
         let mut first = None;
         self.each_key(|name| first = first.or(Some(name)));
         first
+    }
+
+    /// The error of a command of the node that the look at the script's text has missed.
+    pub(crate) fn refusal_as_computed(&self) -> Fault {
+        Fault::Text(format!("ERR a script can call '{}' only by its literal name", self.spec.name))
     }
 
     /// Whether it reads keys that it does not name.

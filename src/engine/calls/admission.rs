@@ -62,6 +62,9 @@ impl Engine {
             if call.is_tracked {
                 self.note_reads(call, words);
             }
+            if self.is_broken_off(answer.len()) {
+                break;
+            }
         }
         self.random = random;
         Ok(Done::Answered)

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use super::Here;
 use crate::call::scripts::{Host, Scripts, Step};
-use crate::call::{Done, Fault, Keys, flag, unknown};
+use crate::call::{Answer, Done, Fault, Keys, flag, homes, unknown};
 use crate::command::Call;
-use crate::engine::Engine;
+use crate::engine::{Confinement, Engine, Room};
 use crate::key::{Key, KeyBuffer};
 use crate::time::Timestamp;
 
@@ -29,13 +29,26 @@ impl Host for Here<'_> {
     }
 
     fn core(&self) -> Option<u16> {
-        Some(self.engine.options.core)
+        self.engine.confinement.is_none().then_some(self.engine.options.core)
+    }
+
+    fn patience_ms(&self) -> Option<u64> {
+        self.engine.confinement.map(|confinement| Confinement::SCRIPTS_MS_MAX.saturating_sub(confinement.spent_ms))
+    }
+
+    fn note_end(&mut self, spent_ms: u64, is_broken_off: bool) {
+        if let Some(confinement) = &mut self.engine.confinement {
+            (confinement.spent_ms, confinement.is_broken) = (confinement.spent_ms + spent_ms, is_broken_off);
+        }
     }
 
     fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
         let database = step.selected.map_or(self.database, |number| self.engine.numbers.place_of(number));
         let (now, named) = (self.now, self.named.filter(|_| database == self.database));
         self.shown = None;
+        if self.engine.numbers.ordered.is_on() {
+            self.engine.check_step(step, database)?;
+        }
         self.engine.note_step(step, database, now)?;
         if self.engine.has_writing_upstreams() {
             unknown::check(step.spec, step.words, &Here::new(self.engine, database, now))?;
@@ -63,8 +76,13 @@ impl Host for Here<'_> {
         done.map_err(|fault| if fault == Fault::Busy { Fault::Full } else { fault })
     }
 
+    fn ask(&mut self, step: &Step<'_>, _: &mut Answer<'_>) -> Result<(), Fault> {
+        Err(if self.engine.confinement.is_some() { Fault::Line(homes::NOT_ALONE) } else { step.refusal_as_computed() })
+    }
+
     fn admit(&mut self) -> Result<(), Fault> {
-        match self.engine.may_refuse && self.engine.ensure_room(0, self.database, self.now) == Err(Fault::Full) {
+        let is_full = self.engine.may_refuse && self.engine.ensure_room(0, self.database, self.now) == Err(Fault::Full);
+        match is_full || self.engine.room() != Room::Enough {
             true => Err(Fault::Full),
             false => Ok(()),
         }

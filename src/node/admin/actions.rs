@@ -155,6 +155,8 @@ async fn perform(app: &Arc<App>, name: &'static str, words: Words) -> Result<(),
 async fn set(app: &Arc<App>, key: String, value: String, ttl_s: u32) -> Result<(), Refusal> {
     if !(1..=limits::KEY_BYTES_MAX).contains(&key.len()) {
         return Err((StatusCode::BAD_REQUEST, "a key has 1 to 250 bytes".into()));
+    } else if let Some(sentence) = commands::refusal(app, key.as_bytes()) {
+        return Err((StatusCode::BAD_REQUEST, sentence.into()));
     }
     let asking = app.clone();
     match asked(move || commands::set(&asking, key.into(), value.into(), ttl_s)).await.flatten() {

@@ -26,6 +26,13 @@ use crate::time::Exptime;
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 const TRIES_MAX: u32 = 500;
 
+/// Why a stored key is none for this way, if it is not.
+pub(super) fn refusal(app: &App, key: &[u8]) -> Option<&'static str> {
+    let (place, name) = crate::key::database_of(key);
+    let sentence = "this key is ordered, and the admin listener reaches only the cache; use a client";
+    app.facts.shared.databases.ordered.place_of(place, name).map(|_| sentence)
+}
+
 /// The reply to `mg KEY v s f c t l`; `None` if the core does not answer. Blocks.
 pub(super) fn get(app: &App, key: &[u8]) -> Option<Vec<u8>> {
     ask(app, &Request { line: b"mg k v s f c t l\r\n", key: key.into(), value: Vec::new(), exptime: Exptime::NEVER })

@@ -236,6 +236,9 @@ pub async fn key(State(app): State<Arc<App>>, RawQuery(query): RawQuery, headers
         Ok(key) => key,
         Err(sentence) => return problem(StatusCode::BAD_REQUEST, sentence),
     };
+    if let Some(sentence) = commands::refusal(&app, &key) {
+        return problem(StatusCode::BAD_REQUEST, sentence);
+    }
     let asking = app.clone();
     // The copies first: the question of a client may repair them.
     let found = asked(move || Some((others::copies(&asking, &key), read_item(&commands::get(&asking, &key)?[..]))));

@@ -27,6 +27,8 @@ pub(in crate::node) fn check_upstreams(config: &Config) -> Result<(), String> {
                 "the prefix {prefix} of --database takes keys of the upstream '{}', which serves database 0 only; change one of them.",
                 rule.name()
             ));
+        } else if let Some(prefix) = crate::call::homes::prefix_overlapping(&config.ordered.keys, &rule.prefix) {
+            return Err(format!("--ordered_prefix {prefix} takes keys of the upstream '{}'; change one of them.", rule.name()));
         }
         // Refusing this would forbid nearly every upstream beside a pinned prefix.
         if config.pinned.has_prefixes() && rule.write != WriteMode::No && !rule.prefix.contains(&b'{') {

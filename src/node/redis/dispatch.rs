@@ -64,6 +64,11 @@ pub(in crate::node) fn answer(
             }
             Err(refusal) => refused(&refusal),
         },
+        Some(Query::JobHome)
+            if node.cores.shared.databases.ordered.place_of(question.database, &question.words[2]).is_some() =>
+        {
+            refused(crate::runtime::connection::ordered::NO_JOBS)
+        }
         Some(Query::JobHome) => {
             let homes = jobs::Homes::of(&node.options, redis);
             on_worker(redis, question, request, move |place, words, answer| homes.answer(place, words[2], answer))
@@ -133,6 +138,9 @@ fn execute(
         Query::Keyspace(query) => {
             allow(node, query)?;
             redis.keyspace.execute(query, question.database, None, &words[1..], answer)?;
+        }
+        Query::FlushAll if node.cores.shared.databases.ordered.has(question.database) => {
+            return Err(crate::runtime::connection::ordered::NO_FLUSH_ALL.into());
         }
         Query::FlushAll => {
             allow(node, Keyspace::FlushDb)?;

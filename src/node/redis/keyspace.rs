@@ -139,6 +139,9 @@ impl Keyspace {
         words: &[&[u8]],
         answer: &mut Answer<'_>,
     ) -> Done {
+        if self.cores.shared.databases.ordered.has(database) {
+            return Err(crate::call::homes::NOT_ALONE.into());
+        }
         let slots = slots.unwrap_or(0..SLOTS_COUNT);
         let look = Look { names_of: Some(database), slots: some_of(slots.clone()), ..Look::default() };
         match query {

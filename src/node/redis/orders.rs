@@ -37,6 +37,7 @@ pub(super) fn hand_over(
         Order::Unblock => clients::unblock(node, &words[2..]),
     };
     let order = match order {
+        Ok(Some(order)) if has_ordered(node, &order) => return refused(ORDERED),
         Ok(Some(order)) => ControlRequest { control: OwnedControl::Together(order), ..*request },
         Ok(None) => return Response::line(":0"),
         Err(refusal) => return refused(&refusal),
@@ -47,6 +48,18 @@ pub(super) fn hand_over(
     };
     node.cores.send(request.core.0.into(), ToCore::Run(Box::new(pass_on)));
     Response::Later
+}
+
+/// Whether an order would take keys into an ordered database, or out of one.
+fn has_ordered(node: &NodeState, order: &OwnedTogether) -> bool {
+    let keys = &node.cores.shared.databases.ordered;
+    match order {
+        OwnedTogether::Carry(Carry { from, to, .. }) => {
+            [from, to].iter().any(|key| keys.place_of(key.database, &key.name).is_some())
+        }
+        OwnedTogether::Swap(one, other) => one != other && (keys.has(*one) || keys.has(*other)),
+        _ => false,
+    }
 }
 
 /// `MOVE key database`.
@@ -113,4 +126,5 @@ fn swap(node: &NodeState, redis: &RedisState, words: &[&[u8]]) -> Result<OwnedTo
     Ok(OwnedTogether::Swap(one, other))
 }
 
+const ORDERED: &str = "ERR MOVE, COPY with DB and SWAPDB are not possible with ordered keys; use DUMP and RESTORE";
 const OUT_OF_RANGE: &str = "ERR DB index is out of range";

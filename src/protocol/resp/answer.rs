@@ -199,7 +199,7 @@ impl Head {
         self.bits & RESP3 != 0
     }
 
-    fn is_quiet(self) -> bool {
+    pub(crate) fn is_quiet(self) -> bool {
         self.bits & QUIET != 0
     }
 

@@ -12,10 +12,11 @@
 use arrayvec::ArrayVec;
 
 use super::answer::Form;
-use super::table::Row;
+use super::table::{Fan, Row};
 use super::wire::{self, Bulk, Fault};
 use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
 use crate::call::batch::reach::may_reach;
+use crate::call::homes::{self, Homes};
 use crate::call::movable::Movable;
 use crate::call::scripts::is_script;
 use crate::call::server::{NOT_AMONG_OTHERS, may_be_queued};
@@ -51,6 +52,33 @@ pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, name: 
         None if super::table::find(name).is_some() => answer(session, conversation, front, Error::Line(NOT_AMONG_OTHERS)),
         None => unknown(session, conversation, front),
     }
+}
+
+/// The step of `MSET`, `MGET`, `DEL` or a relative as one command, which takes effect at one moment: if its keys are ordered and have one
+/// hash tag. `MSET` is refused if they have several. `None` for a command that is taken key by key.
+#[inline]
+pub(super) fn whole_if_ordered<'a>(
+    session: &mut Session,
+    conversation: Conversation,
+    (row, name): (&Row, &[u8]),
+    front: &Front<'a>,
+) -> Option<Step<'a>> {
+    let (keys, is_mset) = (&session.options.numbers.ordered, row.fan == Fan::AllOk);
+    if !keys.is_on() || !homes::may_be_ordered(keys, conversation.database) || front.count < if is_mset { 4 } else { 2 } {
+        return None;
+    }
+    match front.next() {
+        Ok((first, _)) => keys.place_of(conversation.database, first)?,
+        Err(stop) => return Some(broken(conversation, stop)),
+    };
+    let step = step(session, conversation, name, Front { ..*front });
+    let Step::Command { command: Command { value: Value::Bytes(words), .. }, .. } = step else { return Some(step) };
+    let mut homes = Homes::new(keys);
+    with_words(words, front.line_end > 0, |words| {
+        words.iter().skip(1).for_each(|key| homes.add_key(conversation.database, key))
+    });
+    // Else the caller begins anew with `conversation`.
+    (is_mset || homes.finish().is_ok()).then_some(step)
 }
 
 /// The step of a command that has subcommands.

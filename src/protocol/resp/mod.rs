@@ -349,6 +349,11 @@ fn request<'a>(session: &mut Session, conversation: Conversation, input: &'a [u8
     let Some(row) = table::find(name).filter(is_taken) else {
         return calls::step(session, conversation, name, front);
     };
+    if row.fan != Fan::One
+        && let Some(step) = calls::whole_if_ordered(session, conversation, (row, name), &front)
+    {
+        return step;
+    }
     if !row.is_container() || front.count == 0 {
         return call(session, conversation, row, front);
     }

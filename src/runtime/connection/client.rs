@@ -57,6 +57,8 @@ pub(super) struct ClientState {
     pub transaction: Option<Box<Transaction>>,
     /// The loads that the next request waits for.
     pub preload: Option<Box<super::preload::Preload>>,
+    /// What a Redis client has done with ordered keys.
+    pub ordered: Option<Box<super::ordered::Memory>>,
     /// Its subscriptions.
     pub listening: Option<Box<Listening>>,
     /// Bytes of messages pushed to the client since it last took all its output.
@@ -94,6 +96,7 @@ impl ClientState {
             key_wait: None,
             transaction: None,
             preload: None,
+            ordered: None,
             listening: None,
             unread_bytes: 0,
             control_request: (Scope::Nothing, 0),
@@ -142,7 +145,7 @@ impl ClientState {
             && self.receiving.is_none()
             && !self.input.blocked
             && !self.input.closing;
-        let is_known = identity.is_target || identity.tracking.is_some();
+        let is_known = identity.is_target || identity.tracking.is_some() || self.ordered.is_some();
         let movable = movable && self.transaction.is_none() && self.listening.is_none() && !is_known;
         (settled && movable).then_some(core)
     }

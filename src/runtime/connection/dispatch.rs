@@ -42,6 +42,12 @@ pub(super) fn take_step(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
+    if let Step::Control { control, framing, .. } = step
+        && context.protocol.numbers.ordered.is_on()
+        && let Some(outcome) = ordered::control(client, requester, control, framing, context, output)
+    {
+        return outcome;
+    }
     if context.shard.engine.has_writing_upstreams()
         && let Some(outcome) = preload::advance(client, requester, step, context, output)
     {
@@ -89,7 +95,7 @@ pub(super) fn execute(
     output: &mut Buffer,
 ) -> Outcome {
     if context.protocol.numbers.ordered.is_on()
-        && let Some(outcome) = ordered::execute(client, requester, command, framing, context)
+        && let Some(outcome) = ordered::execute(client, requester, command, framing, context, output)
     {
         return outcome;
     }

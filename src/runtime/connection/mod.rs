@@ -22,7 +22,7 @@ mod input;
 pub(super) mod inside;
 pub(crate) mod monitor;
 mod node;
-mod ordered;
+pub(crate) mod ordered;
 mod parse;
 mod plain;
 mod prefixes;

@@ -1,16 +1,58 @@
-//! Commands on keys in strict order, on their way to the ordered thread. A node without ordered databases never comes here.
+//! Requests on keys in strict order, on their way to the ordered thread. A node without ordered databases never comes here.
 //!
-//! Lives here: which commands these are, and their group. Not here: the rules (`call::ordered`), the batch (`runtime::ordered`).
+//! ```text
+//!   a command, a transaction --one body in the turn's batch--> thread --its answer--> a slot in `Replies`
+//!   WATCH, BLPOP, SCAN, WAIT --a task; the connection waits--> thread --a notice--> `tasks::hear`
+//! ```
+//!
+//! Every request of a client passes here first. One with an ordered key is sent on or refused, and never reaches the engines of the cache.
+//!
+//! Lives here: which requests these are, and single commands. In reading order: `transactions`, `tasks`. Not here: the rules
+//! (`call::ordered`, `call::homes`), the batch (`runtime::ordered`).
 
+mod tasks;
+mod transactions;
+
+pub(crate) use self::tasks::{hear, unblock};
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use crate::command::{Command, Verb};
-use crate::key::{Key, KeyBuffer, database_of};
-use crate::ordered::{self, Client};
-use crate::protocol::Framing;
+use super::redis;
+use crate::buffer::Buffer;
+use crate::call::batch::reach;
+use crate::call::homes::{self, Home, Homes};
+use crate::call::scripts::is_script;
+use crate::call::words::with_words;
+use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
+use crate::key::{KeyBuffer, database_of};
+use crate::ordered::{self, Client, Wishes};
+use crate::protocol::{Framing, routed};
+use crate::runtime::client::RESET;
 use crate::runtime::context::Context;
+use crate::time::Monotonic;
 
-/// Sends a command to its group. `None` if its key is not ordered.
+/// What a connection remembers. It keeps the connection on its core.
+#[derive(Default)]
+pub(super) struct Memory {
+    /// `READONLY` or `READWRITE`.
+    may_be_stale: Option<bool>,
+    /// For `WAIT`: a bit for each group that it has written, and when the first write was sent that no `WAIT` has covered.
+    written: u64,
+    written_at: Option<Monotonic>,
+    watched: Option<transactions::Watched>,
+    /// The answer to the running task is not wanted.
+    is_quiet: bool,
+}
+
+/// One request, with all that is needed to answer it.
+struct Request<'r, 'c> {
+    client: &'r mut ClientState,
+    requester: &'r Requester<'c>,
+    framing: &'r Framing<'r>,
+    context: &'r mut Context,
+    output: &'r mut Buffer,
+}
+
+/// Sends a command to its group, or refuses it. `None` if no key of it is ordered.
 #[inline(never)]
 pub(super) fn execute(
     client: &mut ClientState,
@@ -18,26 +60,155 @@ pub(super) fn execute(
     command: &Command<'_>,
     framing: &Framing<'_>,
     context: &mut Context,
+    output: &mut Buffer,
 ) -> Option<Outcome> {
-    let (mut command, mut buffer) = (*command, KeyBuffer::new());
+    let (keys, mut buffer) = (&context.protocol.numbers.ordered, KeyBuffer::new());
+    let mut request = Request { client, requester, framing, context, output };
+    if let (Verb::Call(call), Value::Bytes(words)) = (command.verb, command.value) {
+        // These come again, as a whole transaction or with their words.
+        let is_early = call.is_queued || routed::is_unspelled(command, framing);
+        return (!is_early && homes::may_be_ordered(keys, call.database)).then(|| request.call(command, call, words))?;
+    } else if routed::is_unspelled(command, framing) {
+        return None;
+    }
     let (place, name) = database_of(command.key.decode(&mut buffer)?.bytes);
-    let place = context.protocol.numbers.ordered.place_of(place, name)?;
-    command.key = Key::named(name, place)?;
-    if let Verb::Call(call) = &mut command.verb {
-        if call.is_queued || call.is_message {
-            return None;
-        }
-        call.database = place;
-    }
-    let (mesh, asker) = (&mut context.mesh, Client { core: context.shard.id, ticket: client.next_ticket(requester) });
-    let handle = mesh.shared.services.ordered.get()?;
-    if mesh.ordered.is_full(handle) {
-        return Some(Outcome::Blocked);
-    }
-    let head = (asker, ordered::group_of(command.key.hash), handle.wishes);
-    mesh.ordered.push(head, |body| ordered::write_command(&command, framing, body));
-    client.replies.push_waiting(Some(dispatch::sent(&command, framing, context)), framing.head.part());
-    let number = context.number_of(&command.verb, &framing.head);
-    context.commands.count(number, false);
-    Some(Outcome::Done)
+    let home = Home::of(keys, place, name)?;
+    Some(match framing.head.part() {
+        // A pair of an `MSET` that began with a key of the cache.
+        Some(part) if !part.sums => request.refuse(command.key.bytes, homes::MIXED),
+        _ => request.send(home, None, command),
+    })
 }
+
+/// Takes a request that is about no single key. `None` if ordered keys have no part in it.
+#[inline(never)]
+pub(super) fn control(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    control: &Control<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Option<Outcome> {
+    let is_selected = client.session.told().is_some_and(|told| context.protocol.numbers.ordered.has(told.database));
+    let request = &mut Request { client, requester, framing, context, output };
+    match *control {
+        Control::Together(Together::Exec { count, is_resp3, .. }) => return transactions::execute(request, count, is_resp3),
+        Control::Together(Together::Watch { database, words, is_line }) => {
+            return with_words(words, is_line, |words| transactions::watch(request, database, &words[1..]));
+        }
+        Control::Together(Together::Unwatch) => request.client.ordered.iter_mut().for_each(|memory| memory.watched = None),
+        Control::FlushAll { .. } if is_selected => return Some(request.refuse(b"", NO_FLUSH_ALL)),
+        Control::Server(question) if question.name == RESET => request.client.ordered = None,
+        Control::Server(question) => {
+            return with_words(question.words, question.is_line, |words| tasks::ask(request, &question, &words[1..]));
+        }
+        _ => {}
+    }
+    None
+}
+
+impl Request<'_, '_> {
+    fn call(&mut self, command: &Command<'_>, call: Call, words: &[u8]) -> Option<Outcome> {
+        let mut homes = Homes::new(&self.context.protocol.numbers.ordered);
+        self.add_keys(&mut homes, call, words);
+        let home = match homes.finish().transpose()?.and_then(|home| self.check(call, words).map(|()| home)) {
+            Ok(home) => home,
+            Err(line) => return Some(self.refuse(command.key.bytes, line)),
+        };
+        let call = Call { database: home.place, is_tracked: false, ..call };
+        if call.may_wait {
+            return Some(tasks::wait(self, home, call, words));
+        }
+        let spelled = self.with_text(call, words);
+        let (call, words) = spelled.as_ref().map_or((call, words), |(call, words)| (*call, words));
+        Some(self.send(home, None, &Command { verb: Verb::Call(call), value: Value::Bytes(words), ..*command }))
+    }
+
+    fn add_keys(&self, homes: &mut Homes<'_>, call: Call, words: &[u8]) {
+        if let Some(spec) = self.context.protocol.registry.spec(call.number) {
+            with_words(words, call.is_line, |words| homes.add_command(spec, call.database, words));
+        }
+    }
+
+    /// Refuses what ordered keys cannot do.
+    fn check(&self, call: Call, words: &[u8]) -> Result<(), &'static str> {
+        let registry = self.context.protocol.registry;
+        let name = registry.spec(call.number).map_or("", |spec| spec.name);
+        let mut is_tracked = call.is_tracked;
+        if self.requester.identity.tracking.is_some() {
+            _ = crate::call::batch::each_key(registry, call, words, |_, name| is_tracked |= self.is_broadcast(name));
+        }
+        match () {
+            () if registry.is_question(call.number) => Err(homes::NOT_ALONE),
+            () if name.starts_with("job|") => Err(NO_JOBS),
+            () if is_tracked && !call.writes => Err(NO_TRACKING),
+            () if call.is_long => Err("ERR this count is too large for an ordered key; ask for fewer elements at a time"),
+            () => Ok(()),
+        }
+    }
+
+    /// Whether the client expects to hear of every change of a key.
+    fn is_broadcast(&self, name: &[u8]) -> bool {
+        let tracking = self.requester.identity.tracking.as_deref().filter(|tracking| tracking.is_broadcast);
+        tracking.is_some_and(|tracking| {
+            tracking.prefixes.is_empty() || tracking.prefixes.iter().any(|prefix| name.starts_with(prefix))
+        })
+    }
+
+    /// `EVALSHA` as `EVAL`, because the leader of the moment may not know the script. `None` for any other command. This node knows the
+    /// text of an `EVAL` from now on.
+    fn with_text(&self, call: Call, words: &[u8]) -> Option<(Call, Vec<u8>)> {
+        let (registry, scripts) = (self.context.protocol.registry, &self.context.mesh.shared.services.scripts);
+        registry.spec(call.number).filter(|spec| is_script(spec))?;
+        reach::of_call(registry, scripts, call, words);
+        scripts.with_text(registry, call, words)
+    }
+
+    /// Puts a command into the batch of this turn.
+    fn send(&mut self, home: Home, watched: Option<&transactions::Watched>, command: &Command<'_>) -> Outcome {
+        let is_read = command.verb.effect().is_read();
+        if is_read && !matches!(command.verb, Verb::Call(_)) && self.is_broadcast(command.key.bytes) {
+            return self.refuse(command.key.bytes, NO_TRACKING);
+        }
+        let (asker, Self { client, framing, context, .. }) = (self.asker(), &mut *self);
+        let mesh = &mut context.mesh;
+        let Some(handle) = mesh.shared.services.ordered.get().filter(|handle| !mesh.ordered.is_full(handle)) else {
+            return Outcome::Blocked;
+        };
+        let may_be_stale = client.ordered.as_ref().and_then(|memory| memory.may_be_stale).unwrap_or(handle.wishes.may_be_stale);
+        mesh.ordered.push((asker, ordered::group_of(home.hash), Wishes { may_be_stale, ..handle.wishes }), |body| {
+            ordered::write_home(home, watched.into_iter().flat_map(transactions::Watched::versions), body);
+            ordered::write_command(command, framing, body);
+        });
+        client.replies.push_waiting(Some(dispatch::sent(command, framing, context)), framing.head.part());
+        let number = context.number_of(&command.verb, &framing.head);
+        context.commands.count(number, false);
+        if !is_read && client.session.is_resp() {
+            self.note_write(home);
+        }
+        Outcome::Done
+    }
+
+    fn note_write(&mut self, home: Home) {
+        let memory = self.client.ordered.get_or_insert_default();
+        memory.written |= 1 << ordered::group_of(home.hash);
+        memory.written_at.get_or_insert(self.context.at);
+    }
+
+    fn asker(&self) -> Client {
+        Client { core: self.context.shard.id, ticket: self.client.next_ticket(self.requester) }
+    }
+
+    fn refuse(&mut self, key: &[u8], line: &'static str) -> Outcome {
+        let reply = Reply::Error(Error::Line(line));
+        redis::count_error(&reply, self.framing, &mut self.context.commands);
+        self.client.answer(self.framing, key, &reply, self.output);
+        Outcome::Done
+    }
+}
+
+pub(crate) const NO_JOBS: &str = "ERR jobs do not run on ordered keys; use a script or a transaction";
+pub(crate) const NO_FLUSH_ALL: &str =
+    "ERR FLUSHALL leaves ordered databases as they are; send FLUSHDB to empty this one, or SELECT 0 to flush the cache";
+const NO_TRACKING: &str = "ERR CLIENT TRACKING does not tell of changes of ordered keys; read them without tracking";

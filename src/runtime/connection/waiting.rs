@@ -35,7 +35,7 @@ pub(super) struct KeyWait {
     pub number: u16,
     /// The first try found nothing, and the client has its place among the waiters.
     pub is_parked: bool,
-    ticket: Ticket,
+    pub ticket: Ticket,
 }
 
 impl KeyWait {
@@ -117,8 +117,10 @@ pub(super) fn abandon(client: &mut ClientState) {
 /// Gives up the client's place among the waiters, if it has one.
 pub(super) fn withdraw(client: &mut ClientState, context: &Context) {
     if let Some(KeyWait { ticket, .. }) = client.key_wait.take() {
+        let ordered = context.mesh.shared.services.ordered.get().filter(|_| client.ordered.is_some());
         let client = (context.shard.id, ticket.connection, ticket.generation);
         context.tell_together(Ticket::NOBODY, OwnedTogether::Unblock { client, is_error: false });
+        ordered.into_iter().for_each(|ordered| super::ordered::unblock(ordered, (client.0, Ticket::NOBODY), client, false));
     }
 }
 

@@ -19,7 +19,8 @@ use crate::shard::Shard;
 pub(super) fn get(command: &Command, core: &mut Core, output: &mut Buffer) -> Option<Found> {
     let name = &command.bytes[command.plain_key.start.into()..command.plain_key.end.into()];
     let context = &mut core.context;
-    let is_special = name.is_empty() || command.place != 0 || command.watch.is_some();
+    let is_ordered = context.protocol.numbers.ordered.place_of(0, name).is_some();
+    let is_special = name.is_empty() || command.place != 0 || command.watch.is_some() || is_ordered;
     if is_special || core.holding.is_on || context.pause == Pause::All || context.shard.observer.is_on() {
         return None;
     }

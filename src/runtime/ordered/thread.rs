@@ -147,6 +147,11 @@ impl Thread {
 
     fn answer(&mut self) {
         self.handle().outstanding_bytes.store(self.keyspace.outstanding_bytes(), Relaxed);
+        for (client, notice) in self.keyspace.answers().take_notices() {
+            let hear = move |core: &mut _| crate::runtime::connection::ordered::hear(core, client, notice);
+            _ = self.cores[usize::from(client.core.0)].0.send(ToCore::Run(Box::new(hear)));
+            self.shared.cores[usize::from(client.core.0)].ring_doorbell();
+        }
         self.keyspace.answers().drain(|client, answer| {
             self.cores[usize::from(client.core.0)].1.push(client.ticket, |bytes| bytes.extend_from_slice(answer));
         });

@@ -98,7 +98,8 @@ fn run(
     let Work { keys, answer, now, random, events, registry } = work;
     let (database, databases_count, word_bytes_max) = (keys.database(), keys.databases_count(), keys.value_bytes_max());
     let host = keys.host().ok_or(NO_HOST)?;
-    let watch = Watch::new(&interpreter.scripts.runs, host.core());
+    let mut watch = Watch::new(&interpreter.scripts.runs, host.core());
+    watch.patience_ms = host.patience_ms();
     let function = watch.during(|| interpreter.function(registry, request.source))?;
     let flags = function.flags;
     if flags.is_declared && !flags.is_read_only {
@@ -132,6 +133,10 @@ fn run(
     if !matches!(watch.stop(), Some(Stop::ByHost)) {
         caller.report(&interpreter.scripts);
     }
+    if watch.patience_ms.is_some() {
+        let is_out_of_memory = result.as_ref().is_err_and(|failure| failure.is_out_of_memory);
+        caller.host.note_end(watch.spent_ms(), watch.stop().is_some() || is_out_of_memory);
+    }
     interpreter.reply.set(caller.reply);
     if result.is_err() || watch.stop().is_some() {
         answer.output().truncate(start);
@@ -150,13 +155,17 @@ fn fail(watch: &Watch<'_>, sha: &Sha, failure: Failure, answer: &mut Answer<'_>)
     };
     let mut message = failure.message;
     if let Some(ending) = ending {
-        watch.runs.note_ended(ending, sha, watch.has_written());
+        let has_written = watch.has_written() && watch.patience_ms.is_none();
+        watch.runs.note_ended(ending, sha, has_written);
         let why = match ending {
             Ending::Killed => "Script killed by user with SCRIPT KILL...",
+            Ending::OutOfTime if watch.patience_ms.is_some() => {
+                "Script ran longer than the 100 ms that ordered keys allow, and has changed nothing. Divide its work."
+            }
             Ending::OutOfTime => "Script ran longer than --script_seconds allows.",
             Ending::OutOfMemory => "Script needs more memory than --script_memory allows.",
         };
-        let part = if watch.has_written() { " It was executed in part: its writes so far stay." } else { "" };
+        let part = if has_written { " It was executed in part: its writes so far stay." } else { "" };
         message = format!("ERR {why}{part}").into_bytes();
     }
     let place = failure.line.map_or_else(String::new, |line| format!(", on @user_script:{line}"));

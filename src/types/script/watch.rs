@@ -23,6 +23,10 @@ pub(super) struct Watch<'r> {
     core: Option<u16>,
     /// The time of the first look.
     started_ms: Cell<Option<u64>>,
+    /// See `Host::patience_ms`.
+    pub patience_ms: Option<u64>,
+    /// The time of the last look, and the part of the patience that has gone.
+    spent: Cell<(Option<u64>, u64)>,
     /// Work until the next look.
     credit: Cell<usize>,
     has_written: Cell<bool>,
@@ -40,8 +44,8 @@ pub(super) enum Stop {
 
 impl<'r> Watch<'r> {
     pub fn new(runs: &'r Runs, core: Option<u16>) -> Self {
-        let (started_ms, has_written, stop, run) = Default::default();
-        Self { runs, core, started_ms, credit: Cell::new(CREDIT), has_written, stop, run }
+        let (started_ms, patience_ms, spent, has_written, stop, run) = Default::default();
+        Self { runs, core, started_ms, patience_ms, spent, credit: Cell::new(CREDIT), has_written, stop, run }
     }
 
     /// Watches the Lua code that `work` runs. `work` must catch Lua's errors.
@@ -66,6 +70,10 @@ impl<'r> Watch<'r> {
         self.has_written.get()
     }
 
+    pub fn spent_ms(&self) -> u64 {
+        self.spent.get().1
+    }
+
     /// Notes that the script writes. False if it was killed first.
     #[inline]
     pub fn begin_writing(&self) -> bool {
@@ -84,6 +92,13 @@ impl<'r> Watch<'r> {
         self.started_ms.set(Some(started_ms));
         if let Some(ending) = self.runs.look(&mut self.run.borrow_mut(), self.core, self.has_written(), now_ms - started_ms) {
             self.end(Stop::Ended(ending));
+        }
+        if let Some(patience_ms) = self.patience_ms {
+            let (looked_ms, spent_ms) = self.spent.get();
+            self.spent.set((Some(now_ms), spent_ms + (now_ms - looked_ms.unwrap_or(now_ms)).min(GAP_MS_MAX)));
+            if self.spent_ms() > patience_ms {
+                self.end(Stop::Ended(Ending::OutOfTime));
+            }
         }
     }
 }
@@ -137,6 +152,8 @@ pub(super) unsafe fn set_hook(state: *mut ffi::lua_State, instructions: c_int) {
 
 thread_local!(static CURRENT: Cell<*const Watch<'static>> = const { Cell::new(std::ptr::null()) });
 
+/// Most time between two looks that counts against a host's patience, in milliseconds: a process that stands still ends no script.
+const GAP_MS_MAX: u64 = 25;
 /// Steps between two looks.
 const CREDIT: usize = 4096;
 /// What a command counts: it may take a millisecond.

@@ -215,7 +215,13 @@ impl Transactions {
             }
             OwnedTogether::Carry(carry) => others::carry(self, &carry),
             OwnedTogether::Unblock { client, is_error } => {
-                if serving::unblock(self, client, is_error) { b":1\r\n" } else { b":0\r\n" }.to_vec()
+                let is_found = serving::unblock(self, client, is_error);
+                if let Some(ordered) =
+                    self.cores.shared.services.ordered.get().filter(|_| !is_found && ticket != Ticket::NOBODY)
+                {
+                    return crate::runtime::connection::ordered::unblock(ordered, (core, ticket), client, is_error);
+                }
+                if is_found { b":1\r\n" } else { b":0\r\n" }.to_vec()
             }
             OwnedTogether::Pause { pause, patience_ms } => {
                 pause::begin(self, pause, Duration::from_millis(patience_ms));

@@ -194,6 +194,9 @@ impl<S: Source> Host for Stage<S> {
         if is_too_long {
             return Err(Fault::Line(NAME_REFUSED));
         }
+        if self.databases.ordered.is_on() {
+            crate::call::homes::check_step(&self.databases.ordered, None, self.database_of(step), step).map_err(Fault::Line)?;
+        }
         if step.reads_patterns() {
             return Ok(false);
         }
