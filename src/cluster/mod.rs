@@ -24,6 +24,7 @@
 //!   the disk       ledger        hints that outlive a restart       notes         their bytes
 //!                  kept          versions that nobody sends again   confirmations responses that wait for a sync
 //!   upstreams      saving        who saves a write                  awaited       answers that wait for that
+//!                  departures    batches that wait for their copies
 //!   tables         operations    requests under way here            requests      those under way to other nodes
 //!                  links         nodes that can be reached          view          members and owners
 //!                  origin        the sender of a request            output        everything that leaves
@@ -78,6 +79,7 @@ mod conclude;
 mod confirmations;
 mod conflicts;
 mod coordinate;
+mod departures;
 mod drain;
 mod flush;
 mod forward;
@@ -215,6 +217,7 @@ pub struct Cluster {
     confirmations: Confirmations,
     splits: Splits,
     waiting: awaited::Waiting,
+    departures: departures::Departures,
     cache: OwnersCache,
     scratch: Buffer,
     /// Millisecond of the last request for which leases matter.
@@ -294,6 +297,7 @@ impl Cluster {
             confirmations: Confirmations::default(),
             splits: Splits::default(),
             waiting: Default::default(),
+            departures: Default::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,

@@ -346,6 +346,7 @@ impl Turn<'_> {
     #[doc(hidden)]
     pub fn poll_saves(&mut self) -> Vec<crate::engine::Batch> {
         let batches = super::saving::poll(self);
+        let batches = super::departures::exchange(self, batches);
         coordinate::advance_woken(self);
         batches
     }

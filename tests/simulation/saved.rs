@@ -14,12 +14,15 @@ use pbcache::key::Key;
 use pbcache::shard::Shard;
 use pbcache::storage::Syncing;
 
+use super::stories::Story;
 use super::world::World;
 use super::world::disks::Folder;
 use super::{plan, seeds};
 
 /// Seeds of a normal run, for each fault.
 const SEEDS_COUNT: usize = 24;
+/// Symptom: an older version followed a newer one. Cause: a node saved a write and died before its copy arrived. Cure: a batch waits for its copies.
+const UNCOPIED_SEEDS: [u64; 3] = [5_080_001, 5_090_000, 5_100_005];
 const KEYS_COUNT: usize = 24;
 /// The source takes up to so long for a call, which is less than the policy's timeout.
 const CALL_MS_MAX: u64 = 300;
@@ -271,7 +274,7 @@ fn run(seed: u64, mode: Mode, fault: Fault, mistake: Option<Mistake>) -> Vec<Str
 }
 
 fn holds(mode: Mode) {
-    for seed in seeds::sample(SEEDS_COUNT) {
+    for seed in seeds::sample(SEEDS_COUNT).into_iter().chain(UNCOPIED_SEEDS) {
         for fault in [Fault::Deaths, Fault::Changes, Fault::Blackout] {
             assert_eq!(run(seed, mode, fault, None), [""; 0], "seed {seed}, {fault:?}");
         }
@@ -302,4 +305,27 @@ fn an_entry_that_ends_when_it_is_sent_is_caught() {
 #[test]
 fn a_write_that_only_its_coordinator_remembers_is_caught() {
     is_caught(Mistake::CopiesUnmarked);
+}
+
+#[test]
+fn a_write_goes_to_its_upstream_only_when_the_other_owner_has_it() {
+    for is_cut in [false, true] {
+        let mut story = Story::of_nodes(2, 2, None);
+        story.world.nodes.iter_mut().flat_map(|node| &mut node.cores).for_each(equip(Mode::Behind));
+        let node = story.world.owners_of("u1")[0];
+        let batches_count = |story: &mut Story| -> usize {
+            let cores = 0..story.world.nodes[node].cores.len();
+            cores.map(|core| story.world.with_turn(node, core, |turn| turn.poll_saves()).len()).sum()
+        };
+        assert_eq!(story.value_at(node, "u1"), None);
+        story.world.stir();
+        story.pause(50);
+        story.world.cut[node][1 - node] = is_cut;
+        story.world.request(node, 0, (0, 0), 1, b"set u1 0 0 1\r\nv\r\n");
+        story.pause(150);
+        assert_eq!(batches_count(&mut story), usize::from(!is_cut));
+        story.world.cut[node][1 - node] = false;
+        story.pause(100);
+        assert_eq!(batches_count(&mut story), usize::from(is_cut));
+    }
 }
