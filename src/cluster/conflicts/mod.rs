@@ -117,12 +117,13 @@ pub(super) fn on_response(turn: &mut Turn<'_>, link: LinkId, theirs: Version) {
 /// A link is lost, or could not be made.
 pub(super) fn on_link_lost(turn: &mut Turn<'_>, link: LinkId) {
     notice_standstill(turn);
-    let Cluster { view, links, splits, options, .. } = &mut *turn.cluster;
+    let is_renewed = planted!(turn.cluster.options, AbsenceRenewed);
+    let Cluster { view, links, splits, .. } = &mut *turn.cluster;
     let node = links.link(link).node;
     if !view.has(node) || links.overlapping(node).all(|other| other != link) {
         return;
     }
-    if planted!(options, AbsenceRenewed) && splits.absences.is_absent(link) {
+    if is_renewed && splits.absences.is_absent(link) {
         splits.absences.forget(turn.at, |other| other != link);
         splits.woke = turn.engine.clock();
     }
