@@ -16,7 +16,7 @@
 //! The same seed does the same things in the same order; what the machine makes of it differs, so a fault may need a few tries.
 //! Everything about an episode in which something was found is below `target/tmp/torture/SEED/`.
 //!
-//! Lives here: which episodes are played, and reports. Not here: one episode (`episode`), made-up faults by the thousand (`simulation`).
+//! Lives here: which episodes are played, and reports. Not here: one episode (`episode`), ordered databases (`ordered`), made-up faults by the thousand (`simulation`).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
 mod clients;
@@ -24,6 +24,7 @@ mod episode;
 mod history;
 mod judge;
 mod nodes;
+mod ordered;
 mod plan;
 #[path = "../random/mod.rs"]
 mod random;

@@ -51,6 +51,17 @@ pub fn addresses(count: usize) -> Vec<SocketAddr> {
 impl Nodes {
     /// Starts all nodes; each reaches the others by the ways. `folder` takes their logs.
     pub fn start(shape: &Shape, addresses: Vec<SocketAddr>, ways: &Ways, folder: &Path) -> Self {
+        Self::start_with(shape, addresses, ways, folder, |_| Vec::new())
+    }
+
+    /// The same, with more options for each node.
+    pub fn start_with(
+        shape: &Shape,
+        addresses: Vec<SocketAddr>,
+        ways: &Ways,
+        folder: &Path,
+        more: impl Fn(usize) -> Vec<String>,
+    ) -> Self {
         let count = addresses.len();
         let secret = shape.secret.then(|| folder.join("secret"));
         secret
@@ -58,7 +69,7 @@ impl Nodes {
             .for_each(|path| std::fs::write(path, "what only the nodes of this ring know").expect("a file for the secret"));
         let arguments = |node| {
             let secret = secret.iter().map(|path| format!("--cluster_secret_file={}", path.display()));
-            arguments(shape, &addresses, ways, node).into_iter().chain(secret).collect()
+            arguments(shape, &addresses, ways, node).into_iter().chain(secret).chain(more(node)).collect()
         };
         let arguments = (0..count).map(arguments).collect();
         let children = (0..count).map(|_| None).collect();
