@@ -6,7 +6,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from packages import WORK, source
+from packages import NODE_PATH, WORK, source
 from programs import lines, node, pytest, python, run
 from servers import PORT, Server
 
@@ -89,3 +89,7 @@ def http(client):
 
 
 SUITES.update((client, http(client)) for client in ALONE)
+
+# It starts a ring of its own.
+ALONE["locks"] = 3
+SUITES["locks"] = lambda command: python("locks.py", command.split()[0], extra={"NODE_PATH": str(NODE_PATH)})
