@@ -26,6 +26,7 @@ mod misses;
 mod options;
 mod presets;
 mod pump;
+mod puts;
 mod report;
 mod run;
 mod server;
@@ -81,6 +82,7 @@ fn act(action: &Action) -> Result<u8, String> {
                 doors::raw::Raw { request_bytes: options.request_bytes.max(1), reply_bytes: options.reply_bytes.max(1) };
             echo::serve(&format!("127.0.0.1:{}", options.port), exchange).map(|()| 0)
         }
+        Action::Puts(options) => puts::puts(options),
         Action::Explain(options) => {
             print!("{}", topics::text(options.topic.as_deref()));
             Ok(0)

@@ -63,6 +63,9 @@ pub enum Action {
     /// Serve as the floor: a bare io_uring server that answers bytes with bytes
     #[command(hide = true)]
     Echo(Echo),
+    /// Write to an ordered database, to Redis with WAIT or to etcd, for benches/ordered.py
+    #[command(hide = true)]
+    Puts(crate::puts::Puts),
 }
 
 /// Which topic to explain.
@@ -511,7 +514,7 @@ impl Action {
             Action::Sweep(SweepOptions { run, .. }) | Action::Search(Search { run, .. }) => &run.output,
             Action::Compare(options) => &options.output,
             Action::Misses(options) => &options.output,
-            Action::Table(_) | Action::Explain(_) | Action::Echo(_) => return Ok(Vec::new()),
+            Action::Table(_) | Action::Explain(_) | Action::Echo(_) | Action::Puts(_) => return Ok(Vec::new()),
         };
         if output.hgrm.is_some() && !matches!(self, Action::Run(_) | Action::Replay(_)) {
             return Err("--hgrm holds one measurement: it belongs to run and replay".into());
