@@ -66,6 +66,8 @@ pub(super) struct Group {
     pub leading: Option<Leading>,
     /// The machine could not take an entry. Only a snapshot mends it.
     pub is_damaged: bool,
+    /// As of the last tick: see `voters::is_stillborn`.
+    pub is_stillborn: bool,
     /// A leader's snapshot that counts once its index is applied.
     tentative: Option<(u64, Bytes)>,
     unsaved: VecDeque<Unsaved>,
@@ -95,6 +97,7 @@ impl Group {
             members,
             leading: None,
             is_damaged: false,
+            is_stillborn: false,
             tentative: None,
             unsaved: VecDeque::new(),
             heard_at: host.at,
@@ -127,6 +130,11 @@ impl Group {
 
     pub fn is_held(&self) -> bool {
         !self.raft.store().snapshot.is_empty()
+    }
+
+    /// Whether it has a copy that a new founding must not replace.
+    pub fn is_founded(&self) -> bool {
+        self.is_held() && !self.is_stillborn
     }
 
     /// Whether it leads and takes requests.
@@ -166,11 +174,11 @@ impl Group {
         let is_from_leader = matches!(message.msg_type, MsgAppend | MsgHeartbeat | MsgSnapshot);
         if message.to != host.options.voter || [0, message.to].contains(&message.from) || message.term == 0 {
             return;
-        } else if lineage < self.lineage && self.is_held() {
+        } else if is_from_leader && (lineage > self.lineage || (lineage < self.lineage && self.is_orphan(host.at))) {
+            self.give_way(lineage, host);
+        } else if lineage < self.lineage && self.is_founded() {
             host.peers.send(node, self.number, &Message::Evicted { lineage: self.lineage, term: 0, index: 0 });
             return;
-        } else if lineage > self.lineage && is_from_leader {
-            self.give_way(lineage, host);
         }
         if lineage != self.lineage || !(is_from_leader || self.is_held()) {
             return;
@@ -217,7 +225,13 @@ impl Group {
         !self.is_damaged && log.persisted == log.last_index() && log.applied == self.applied
     }
 
-    /// Drops this lineage for a greater one.
+    /// Whether its founding has failed, so that a younger one may take its place.
+    fn is_orphan(&self, at: Monotonic) -> bool {
+        let has_had_nothing = !self.is_held() && self.floor == 0 && self.lineage.recoveries() == 0;
+        self.is_stillborn || (has_had_nothing && at >= self.heard_at + ORPHAN_MS)
+    }
+
+    /// Drops this lineage for another one.
     fn give_way(&mut self, lineage: Lineage, host: &mut Host) {
         if self.is_held() && self.machine.is_open {
             log::warn!(
@@ -262,7 +276,7 @@ impl Group {
 
     pub fn handle_evicted(&mut self, lineage: Lineage, (term, index): (u64, u64), host: &mut Host) {
         let log = &self.raft.raft.raft_log;
-        if lineage > self.lineage {
+        if lineage > self.lineage || (lineage < self.lineage && self.is_stillborn) {
             self.give_way(lineage, host);
         } else if lineage == self.lineage && self.is_held() && (log.last_term(), log.last_index()) <= (term, index) {
             let mut store = Store::default();
@@ -520,6 +534,8 @@ impl Group {
 const LAG_ENTRIES_MAX: u64 = 8;
 /// Silence of its leader after which a replica asks whether it is still a member, in milliseconds.
 const STRAY_MS: u64 = 300;
+/// Silence of a founder after which a replica that has got nothing from it follows another, in milliseconds.
+const ORPHAN_MS: u64 = 500;
 /// Time between two snapshots that a damaged replica asks for, in milliseconds.
 const MEND_MS: u64 = 5000;
 /// A follower takes no messages while so many of its turns wait for its disk.

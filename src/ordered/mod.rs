@@ -265,7 +265,7 @@ impl Keyspace {
         Beacon {
             voter: host.options.voter,
             places: host.places.digest,
-            held: mask(Group::is_held),
+            held: mask(Group::is_founded),
             founded: host.peers.founded,
             served,
             settled: self.settled & served,

@@ -8,6 +8,7 @@
 
 use raft::eraftpb::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
 
+use super::codec::is_normal;
 use super::group::{Group, Lineage};
 use super::host::Host;
 use super::places::Node;
@@ -15,7 +16,8 @@ use super::places::Node;
 /// Founds a group if this node is its first host, and all nodes have the same table and have never heard of the group.
 pub(super) fn found_if_new(group: &mut Group, host: &mut Host) {
     let (places, bit) = (&host.places, 1 << group.number);
-    if group.is_held() || host.peers.founded & bit != 0 || places.hosts(group.number).first() != Some(&host.options.node) {
+    group.is_stillborn = is_stillborn(group, host);
+    if group.is_founded() || host.peers.founded & bit != 0 || places.hosts(group.number).first() != Some(&host.options.node) {
         return;
     }
     let lacks_it = |node: &Node| {
@@ -25,6 +27,18 @@ pub(super) fn found_if_new(group: &mut Group, host: &mut Host) {
     if places.everyone.iter().all(lacks_it) {
         group.found(Lineage::new(0, host.now, host.options.voter), host);
     }
+}
+
+/// Whether a copy belongs to a founding that has lost its majority for good before the group took a request.
+fn is_stillborn(group: &Group, host: &Host) -> bool {
+    let (store, voters) = (group.raft.store(), &group.members.voters);
+    if !group.is_held() || group.machine.is_open || group.is_damaged || group.lineage.recoveries() > 0 {
+        return false;
+    }
+    let everyone: Vec<Node> = host.places.everyone.iter().copied().collect();
+    everyone.contains(&host.options.node)
+        && 2 * voters.iter().filter(|voter| is_none_of(**voter, &everyone, host)).count() >= voters.len()
+        && store.behind(store.snapshot_index()).all(|entry| !is_normal(entry) || entry.data.is_empty())
 }
 
 /// What one node's leaders may still begin in this tick.
