@@ -245,3 +245,84 @@ const RAFT_KINDS: [MessageType; 10] = [
     MessageType::MsgSnapshot,
     MessageType::MsgTimeoutNow,
 ];
+
+#[cfg(test)]
+mod tests {
+    use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
+
+    use super::*;
+
+    /// A number is 1 byte, or 4 behind `d`, or 8 behind `q`; a word stands for itself.
+    fn bytes_of(fields: &str) -> Vec<u8> {
+        let field = |field: &str| match (field.parse::<u8>(), field.split_at(1), field[1..].parse::<u64>()) {
+            (Ok(byte), ..) => vec![byte],
+            (_, ("d", _), Ok(number)) => number.to_le_bytes()[..4].to_vec(),
+            (_, ("q", _), Ok(number)) => number.to_le_bytes().to_vec(),
+            _ => field.into(),
+        };
+        fields.split(' ').flat_map(field).collect()
+    }
+
+    /// The message has these bytes, is read from them, also with more behind them, and from no part of them.
+    fn check(message: &Message<'_>, fields: &str) {
+        let (bytes, mut framed) = (bytes_of(fields), Vec::new());
+        framed.put_sized(&bytes);
+        let longer = [&bytes[..], b"later"].concat();
+        let (group, read) = Message::read(&longer).unwrap().unwrap();
+        for (group, message) in [(63, message), (group, &read)] {
+            let mut written = Vec::new();
+            message.write(group, &mut written);
+            assert_eq!(written, framed, "{fields}");
+        }
+        assert!((0..bytes.len()).all(|length| Message::read(&bytes[..length]).is_err()), "{fields}");
+    }
+
+    #[test]
+    fn messages_have_the_bytes_of_format_1() {
+        let beacon = Beacon { voter: 1, places: 2, held: 3, founded: 4, served: 5, settled: 6, ..Beacon::default() };
+        check(&Message::Beacon(Beacon { is_full: true, ..beacon }), "1 63 q1 q2 q3 q4 q5 q6 1 0 0");
+        check(&Message::Beacon(Beacon { is_halted: true, ..beacon }), "1 63 q1 q2 q3 q4 q5 q6 0 0 1");
+        let request = Request { origin: 1, number: 2, floor: 3, client: 4, is_hasty: true, body: b"body" };
+        check(&Message::Request(request), "3 63 q1 q2 q3 d4 1 d4 body");
+        let reign = Reign { lineage: Lineage(1), term: 2 };
+        check(&Message::Answer { reign, origin: 3, number: 4, answer: b"OK" }, "4 63 q1 q2 q3 q4 d2 OK");
+        check(&Message::Again, "5 63");
+        check(&Message::Done { origin: 1, floor: 2 }, "6 63 q1 q2");
+        check(&Message::Stray { voter: 1 }, "7 63 q1");
+        check(&Message::Evicted { lineage: Lineage(1), term: 2, index: 3 }, "8 63 q1 q2 q3");
+        check(&Message::Emptied { voter: 1 }, "9 63 q1");
+        check(&Message::Piece { is_last: true, bytes: b"piece" }, "10 63 q1 d5 piece");
+        check(&Message::PieceTaken, "11 63");
+        assert!(Message::read(&bytes_of("200 63 later")).unwrap().is_none());
+    }
+
+    #[test]
+    fn messages_of_raft_have_the_bytes_of_format_1() {
+        use MessageType::*;
+        let mut message = eraftpb::Message { from: 2, to: 3, term: 4, log_term: 5, index: 6, commit: 7, ..Default::default() };
+        (message.commit_term, message.reject_hint, message.request_snapshot, message.reject) = (8, 9, 10, true);
+        message.context = Bytes::from_static(b"context");
+        message.entries.push(Entry { term: 11, data: Bytes::from_static(b"results"), ..Entry::default() });
+        for change_type in [ConfChangeType::AddNode, ConfChangeType::RemoveNode, ConfChangeType::AddLearnerNode] {
+            let context = codec::bytes_of_change(&ConfChange { change_type, node_id: 13, ..ConfChange::default() }).into();
+            message.entries.push(Entry { entry_type: EntryType::EntryConfChange, term: 12, context, ..Entry::default() });
+        }
+        message.set_snapshot(codec::snapshot_of((11, 12), (vec![13, 14], vec![15]).into(), Bytes::from_static(b"items")));
+        let kinds = [
+            (MsgAppend, " d4 q11 0 d7 results q12 1 d9 0 q13 q12 1 d9 1 q13 q12 1 d9 2 q13"),
+            (MsgAppendResponse, ""),
+            (MsgHeartbeat, ""),
+            (MsgHeartbeatResponse, ""),
+            (MsgRequestPreVote, ""),
+            (MsgRequestPreVoteResponse, ""),
+            (MsgRequestVote, ""),
+            (MsgRequestVoteResponse, ""),
+            (MsgSnapshot, " q11 q12 2 q13 q14 1 q15 d5 items"),
+            (MsgTimeoutNow, ""),
+        ];
+        for (number, (msg_type, rest)) in kinds.into_iter().enumerate() {
+            let fields = format!("2 63 q1 {number} 1 q2 q3 q4 q5 q6 q7 q8 q9 q10 d7 context{rest}");
+            check(&Message::Raft(Lineage(1), eraftpb::Message { msg_type, ..message.clone() }), &fields);
+        }
+    }
+}

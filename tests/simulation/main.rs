@@ -24,6 +24,7 @@ mod loads;
 mod moved;
 mod moves;
 mod near;
+mod ordered;
 mod queues;
 mod records;
 mod releases;
