@@ -30,14 +30,16 @@ use crate::time::{Monotonic, Timestamp};
 /// Tells two foundings of a group apart, whose logs have nothing in common. The greater one replaces the other.
 ///
 /// ```text
-///   | recoveries 12 | seconds since 1970, inverted 32 | bits of the founder 20 |        so a later recovery wins, else the older group
+///   | recoveries 12 | seconds since 1970, inverted 32 | by chance 20 |        so a later recovery wins, else the older group
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lineage(pub u64);
 
 impl Lineage {
     pub fn new(recoveries: u16, now: Timestamp, founder: u64) -> Self {
-        Self(u64::from(recoveries.min(0xfff)) << 52 | u64::from(!now.seconds().0) << 20 | founder & 0xf_ffff)
+        // One founder may begin twice within a second.
+        let chance = founder.wrapping_add(now.unix_ms) & 0xf_ffff;
+        Self(u64::from(recoveries.min(0xfff)) << 52 | u64::from(!now.seconds().0) << 20 | chance)
     }
 
     pub fn recoveries(self) -> u16 {
@@ -71,6 +73,8 @@ pub(super) struct Group {
     /// A leader's snapshot that counts once its index is applied.
     tentative: Option<(u64, Bytes)>,
     unsaved: VecDeque<Unsaved>,
+    /// The save that has the commit of the last change of the members.
+    change_save: u64,
     /// When a leader was last heard, or was asked whether this replica is still wanted.
     heard_at: Monotonic,
     /// A damaged replica asks for no snapshot before this moment.
@@ -100,6 +104,7 @@ impl Group {
             is_stillborn: false,
             tentative: None,
             unsaved: VecDeque::new(),
+            change_save: 0,
             heard_at: host.at,
             mend_at: Monotonic::LONG_AGO,
         };
@@ -248,7 +253,7 @@ impl Group {
         let knows = |voter: &&u64| {
             raft.prs().get(**voter).is_some_and(|progress| progress.committed_index >= raft.store().changed_index)
         };
-        let is_known = 2 * voters.iter().filter(knows).count() > voters.len();
+        let is_known = 2 * voters.iter().filter(knows).count() > voters.len() && host.saves.is_durable(self.change_save);
         if self.serves() && !raft.has_pending_conf() && raft.prs().get(voter).is_none() && is_known {
             host.peers.send(
                 node,
@@ -495,6 +500,7 @@ impl Group {
             && let Ok(members) = self.raft.apply_conf_change(&change)
         {
             (self.members, self.raft.mut_store().changed_index) = (members, entry.index);
+            self.change_save = host.saves.latest();
             if self.leading.is_some() && !self.members.voters.contains(&host.options.voter) {
                 self.resign();
                 self.review_role(host);

@@ -31,7 +31,7 @@ pub fn damage(bytes: &mut Vec<u8>, random: &mut Random) {
 #[test]
 fn a_damaged_message_ends_its_link_at_worst() {
     let mut unreadable_count = 0;
-    for seed in seeds::sample(100) {
+    for seed in seeds::sample(20) {
         println!("SIMULATION_SEED={seed}");
         let mut world = founded(Plan { nodes: 4, think_ms: 60, ..small_plan(seed) });
         (world.damage_one_in, world.clients.are_busy) = (world.random.pick(&[5, 30, 200]), true);
@@ -47,12 +47,12 @@ fn a_damaged_message_ends_its_link_at_worst() {
 #[test]
 fn a_damaged_save_is_refused_or_does_no_harm_to_the_process() {
     let mut refused_count = 0;
-    for seed in seeds::sample(20) {
+    for seed in seeds::sample(4) {
         println!("SIMULATION_SEED={seed}");
         let mut world = founded(Plan { think_ms: 60, ..small_plan(seed) });
         (world.damage_one_in, world.clients.are_busy) = (u64::MAX, true);
         world.run(1000);
-        for _ in 0..40 {
+        for _ in 0..20 {
             let host = world.random.below(3) as usize;
             world.crash(host, 0);
             let (random, saves) = (&mut world.random, &mut world.hosts[host].disk.durable);

@@ -152,7 +152,8 @@ pub fn complain(world: &mut World, sentence: String) {
             let (leader, standing) = (status.leader.map(|node| world.index_of(node)), world.hosts[host].standing);
             let copy = status.copy.as_ref().map(|copy| {
                 let voters: Vec<_> = copy.voters.iter().map(|node| node.map(|node| world.index_of(node))).collect();
-                format!("term {}, last {:?}, applied {}, voters {voters:?}", copy.term, copy.last, copy.applied)
+                let (lineage, term, last, applied) = (status.lineage, copy.term, copy.last, copy.applied);
+                format!("lineage {lineage:x}, term {term}, last {last:?}, applied {applied}, voters {voters:?}")
             });
             lines.push(format!("group {group} on host {host} ({standing:?}): leader {leader:?}, {}", copy.unwrap_or_default()));
         }

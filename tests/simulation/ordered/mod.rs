@@ -116,10 +116,16 @@ fn run(plan: Plan) -> Vec<String> {
     world.broken
 }
 
+/// | seed | symptom | cause |
+/// |---|---|---|
+/// | 1002 | two copies had other members at one index | two foundings of one node within a second had one lineage |
+/// | 1127 | no majority behind a crash | a voter was evicted before the leader had saved the commit of its removal |
+const FAILED_ONCE: &[u64] = &[1002, 1127];
+
 #[test]
 fn all_laws_hold_under_faults() {
     let broken = |seed: u64| std::panic::catch_unwind(|| run(plan(seed))).unwrap_or_else(|_| vec!["a panic".into()]);
-    let seeds = seeds::sample(400);
+    let seeds = [seeds::sample(400), FAILED_ONCE.to_vec()].concat();
     let count_failures = |seeds: &[u64]| {
         let failures = seeds.iter().map(|seed| (seed, broken(*seed))).filter(|(_, broken)| !broken.is_empty());
         failures
