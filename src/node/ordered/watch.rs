@@ -89,7 +89,7 @@ impl Logged {
         }
         if leaderless_count > 0 {
             if self.leaderless_looks.is_multiple_of(LOOKS_A_LINE) {
-                log::error!("{}", health::leaderless_text(leaderless_count));
+                log::error!("{}", health::leaderless_text(status.count(|group| !group.serves())));
             }
             self.leaderless_looks += 1;
         } else if status.groups.iter().all(GroupStatus::serves) && std::mem::take(&mut self.leaderless_looks) > 0 {

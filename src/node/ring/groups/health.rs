@@ -166,6 +166,17 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_disk_and_a_stuck_thread_end_readiness() {
+        let mut health = Health::default();
+        assert!(is_ready_after(&mut health, [&settled(), &settled()], 1) && health.findings().is_empty());
+        health.missed_count = MISSED_MAX;
+        assert!(health.findings()[0].hinders);
+        let halted = Status { is_halted: true, groups: vec![settled()], ..Status::default() };
+        health.handle_status(Arc::new(halted), Monotonic::default());
+        assert!(matches!(&health.findings()[..], [only] if only.hinders && only.text.contains("disk has failed")));
+    }
+
+    #[test]
     fn no_start_waits_for_an_absent_host_for_ever() {
         let short = GroupStatus { is_settled: false, lacks_host: true, ..settled() };
         let empty = GroupStatus { leader: None, is_awaited: true, ..short.clone() };

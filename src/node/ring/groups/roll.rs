@@ -146,8 +146,11 @@ mod tests {
     use super::*;
     use crate::ordered::GroupStatus;
 
-    /// Nodes with their voter ids, lineages and last entries. The voters of their one group are 1, 2 and 3.
-    fn roll(nodes: &[(&str, u64, u64, Option<(u64, u64)>)]) -> Roll {
+    /// A node's id, its voter id, its lineage, and the last entry of its copy.
+    type Told = (&'static str, u64, u64, Option<(u64, u64)>);
+
+    /// The voters of the one group are 1, 2 and 3.
+    fn roll(nodes: &[Told]) -> Roll {
         let answers = nodes.iter().map(|&(id, voter, lineage, last)| {
             let copy = last.map(|last| CopyStatus { last, voter_ids: vec![1, 2, 3], ..CopyStatus::default() });
             let status =
