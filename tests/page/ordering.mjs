@@ -17,5 +17,6 @@ export async function ordering() {
   await sees("the dead nodes are named", "#ordered-nodes", `${ids[2]}no answer`);
   await sees("the trouble stands at the top", "#verdict .bad", "no leader for 64 ordered groups");
   await looks("ordered");
-  checkConsole();
+  // The story before this one kills its node while the page is open.
+  checkConsole(/net::ERR_/);
 }

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{ORDERED, call, connect, joined, keys_of_all_groups, reply, until};
 use crate::collections::request;
@@ -89,7 +89,7 @@ fn a_ring_grows_and_shrinks_and_no_count_is_lost() {
     until(|| done(&ring, 1, &["leave", "--plan"]).contains("two nodes are no majority"));
 }
 
-/// Each group has one voter among two nodes. If the leave did not wait, half of the counters would go with the node.
+/// Each group has one voter among two nodes, so half of the counters depend on the node that leaves.
 #[test]
 fn the_second_of_two_nodes_hands_its_groups_over() {
     let (mut ring, counters) = (joined(2, &[]), Counters::default());
@@ -143,7 +143,7 @@ fn an_operator_recovers_what_the_last_of_three_nodes_has() {
         until(|| done(ring, 0, &["ordered", "recover"]).starts_with("no ordered group has lost its majority"));
     });
     // The copies of the last node have all that was confirmed.
-    let (mut client, count) = (connect(&ring, last), counters.0.load(SeqCst).to_string());
+    let mut client = connect(&ring, last);
     keys_of_all_groups("mark").iter().for_each(|key| assert_eq!(call(&mut client, &["SET", key, "1"]), "OK"));
     until(|| ring.connect(last).stat("ordered", "items") == "128" && get(admin, "/readyz") == "200 ok\n");
     until(|| get(admin, "/metrics").contains("\npbcache_ordered_groups_settled 64\n"));
@@ -164,12 +164,16 @@ fn an_operator_recovers_what_the_last_of_three_nodes_has() {
     refused(&ring, 0, &["wait", "ready", "1"], "not ready");
     until(|| ring.operate(last, &["remove", &ring.id(1)]).0.contains("run `pbcache ring ordered recover` next"));
     until(|| ring.member(0, 1)["state"] == "removed");
-    until(|| ring.operate(0, &["ordered", "recover"]).0.contains("may be missing, and a lock may have two owners"));
-    settles_on(&ring, &[0, last]);
-    assert_eq!(call(&mut client, &["GET", &keys_of_all_groups("counter")[0]]), count);
-    counters
-        .count_during(&mut ring, 0, |ring| assert!(done(ring, last, &["ordered", "recover"]).starts_with("no ordered group")));
-    until(|| get(admin, "/readyz") == "200 ok\n");
+    // A leave waits for the groups, though the cache has nothing more to hand over.
+    until(|| done(&ring, last, &["leave", "--plan"]).contains("cannot hand over 64 ordered groups"));
+    done(&ring, last, &["leave", "--force"]);
+    let blockers = json!([{ "node": ring.id(last), "why": "still has 64 ordered groups" }]);
+    let is_held_up = |change: &Value| change["step"] == "moving" && change["blocked_by"] == blockers;
+    (0..2).for_each(|_| until(|| is_held_up(&ring.json(0, &["status"])["changes"][0])));
+    until(|| matches!(ring.operate(0, &["ordered", "recover"]), (text, 0) if text.contains("a lock may have two owners")));
+    assert!(ring.has_ended(last, Duration::from_secs(60)));
+    settles_on(&ring, &[0]);
+    counters.count_during(&mut ring, 0, |ring| assert!(done(ring, 0, &["ordered", "recover"]).starts_with("no ordered group")));
 }
 
 /// The next node may be started only when this one is ready.

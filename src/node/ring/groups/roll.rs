@@ -5,8 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{LOOK_PATIENCE, look};
+use super::look;
 use crate::cluster::view::PeerId;
 use crate::node::control::Cores;
 use crate::node::control::exchange::{BUSY, PeerReply, at_once};
@@ -83,7 +84,7 @@ impl Roll {
             };
             serde_json::from_str(&text).ok().filter(|status: &Status| status.node == Node::of(&entry.id))
         });
-        let own = look(cores, published, LOOK_PATIENCE)?;
+        let own = look(cores, published, OWN_PATIENCE)?;
         let (names, count) = (Names::new(published, &own), own.groups.len());
         let mut roll =
             Self { answers: vec![Answer { id: own_id(published), address: None, status: own }], silent: Vec::new(), names };
@@ -140,6 +141,9 @@ impl Roll {
         !self.has_leader(group) && !self.has_majority(group, None)
     }
 }
+
+/// Longest wait for this node's keyspace: without it there is nothing to tell.
+const OWN_PATIENCE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
