@@ -359,6 +359,10 @@ impl Group {
         }
         // A leader that hands over could not propose what comes of it.
         if serves || self.leading.is_none() {
+            // Else keys that have ended among living ones would keep a full node full. Asking for the counts starts a crawl.
+            if at.ms() / super::TICK_MS % u64::from(super::GROUPS_COUNT) == u64::from(self.number) {
+                machine.engine.census(machine.now);
+            }
             _ = (0..TIDY_STEPS_MAX).all(|_| machine.engine.tick(machine.now, 256));
             machine.note_changes();
         }

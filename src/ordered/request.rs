@@ -363,3 +363,26 @@ const SCRIPTS_AHEAD_MS: u64 = 50;
 const SCRATCH_KEPT_BYTES_MAX: usize = 256 << 10;
 const TOO_LONG: &str = "ERR an answer in strict order may have 64 MiB, so this request has changed nothing; ask for less";
 const BROKEN_OFF: &str = "EXECABORT Transaction discarded because a script was broken off; its scripts have 100 ms together, and --script_memory each";
+
+#[cfg(test)]
+mod tests {
+    use super::walk::{Goal, Search};
+    use super::*;
+    use crate::call::Event;
+
+    /// Bodies travel between the nodes of two releases, and outcomes lie in the log.
+    #[test]
+    fn the_bytes_are_the_released_ones() {
+        let (home, mut front) = (Home { place: 2, hash: 7, is_prefixed: true }, Vec::new());
+        write_home(home, [(&b"w"[..], 9)].into_iter(), &mut front);
+        assert_eq!(front, b"\x02\x02\x01\x07\0\0\0\0\0\0\0\0\x0d\0\0\0\x01\0\0\0w\x09\0\0\0\0\0\0\0");
+        assert_eq!(ROLES.map(|role| role as u8), [0, 1, 2, 3, 4]);
+        assert_eq!((of_versions(2, &[b"w"[..].into()]), of_confirmation()), (b"\x03\x02\x01\0\0\0w".to_vec(), vec![5]));
+        let search = Search { goal: Goal::Remove, place: 2, budget: 10, pattern: b"*".into(), kind: None };
+        assert_eq!(search.body(1), b"\x04\x03\x02\x01\0\0\0\0\0\0\0\x0a\0\0\0\x01\0\0\0*\0\0\0\0\0");
+        let published = outcome::with_messages(b"\0+OK"[..].into(), vec![Event::message(b"c", b"m", false)]);
+        assert_eq!(&*published, b"\x01\x0b\0\0\0\0\x01\0\0\0c\x01\0\0\0m+OK");
+        assert_eq!(&*outcome::waits(Wait { patience_ms: Some(5), null_array: true }, b"w"), b"\x02\x05\0\0\0\0\0\0\0\x01w");
+        assert_eq!(&*outcome::data(b"d"), b"\x03d");
+    }
+}

@@ -218,7 +218,12 @@ impl Waiters {
     pub fn tick(&mut self, at: Monotonic, outbox: &mut Outbox) {
         while let Some(&(deadline, turn)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= at) {
             self.deadlines.remove(&(deadline, turn));
-            self.end(turn, outbox);
+            let is_served = |id: &LineId| self.lines.get(id).is_some_and(|line| line.is_stirred || line.trying_count > 0);
+            // Its last try would overtake those in front of it.
+            match self.waiters.get(&turn).is_some_and(|waiter| !waiter.has_missed && waiter.lines.iter().any(is_served)) {
+                true => _ = self.deadlines.insert((at + 1, turn)),
+                false => self.end(turn, outbox),
+            }
         }
         self.looked_at = (self.looked_at + 1) % GROUPS_COUNT;
         for (id, line) in self.lines.range_mut(ids_of(self.looked_at, 0..=u64::MAX)) {

@@ -35,6 +35,11 @@ pub(super) fn ask(request: &mut Request<'_, '_>, question: &Question<'_>, words:
             Outcome::Done
         }
         "wait" if is_selected || has_written => confirm(request, is_selected, words)?,
+        // Libraries ask so whether there is such a command.
+        "waitaof" if (is_selected || has_written) && words.starts_with(&[b"0", b"0"]) => {
+            request.client.answer(request.framing, b"", &Reply::Encoded(b"*2\r\n:0\r\n:0\r\n"), request.output);
+            Outcome::Done
+        }
         "waitaof" if is_selected || has_written => request.refuse(b"", NO_WAITAOF),
         name if is_selected => {
             let protocol = if question.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };

@@ -110,7 +110,7 @@ pub(super) fn execute(request: &mut Request<'_, '_>, count: u32, is_resp3: bool)
             client.transaction = Some(transaction);
             client.ordered.iter_mut().zip(watched).for_each(|(memory, watched)| memory.watched = Some(watched));
         }
-        (_, Some(Ok((_, queued)))) if !queued.bytes.is_empty() => {
+        (_, Some(Ok(_))) => {
             transaction.calls().for_each(|(call, _)| context.commands.count(call.number.into(), false));
             if crate::call::monitor::is_on() {
                 monitor::show_queued(&transaction, requester, context);
