@@ -32,6 +32,7 @@ mod memory;
 #[path = "../mock_upstream/mod.rs"]
 mod mock_upstream;
 mod monitor;
+mod ordered;
 #[path = "../original/mod.rs"]
 mod original;
 mod others;
