@@ -9,7 +9,8 @@ locks of its own. Their holders (`lock_holders.py`, `node/lock-holders.js`) prin
     asked ...... granted |======= tenure =======| about to release, or the end of the lease, counted from `asked`
 
 Tenures of one lock must not overlap. An error is no failure, unless it refuses a command; after the faults each library must work again.
-A long run has a new ring every five minutes, in turn with and without disks. With `--options='--ordered_ack leader'` it must fail.
+A long run has a new ring every five minutes, with and without disks in turn.
+With `--options='--ordered_ack leader'` it finds two owners.
 """
 
 import argparse

@@ -20,6 +20,8 @@ use crate::random::Random;
 /// How long a client waits for a reply. A node answers within 5 s, if only with an error.
 const PATIENT: Duration = Duration::from_secs(8);
 const IMPATIENT: Duration = Duration::from_millis(300);
+/// Unknown outcomes that a client may have, and one more every other second.
+const UNKNOWN_AT_ONCE: u64 = 8;
 /// Increments never lead from one written value to another.
 const VALUES_DISTANCE: i64 = 100_000;
 const NOTHING_SEEN: Seen = Seen { value: -1, token: 1 };
@@ -88,8 +90,18 @@ impl Clients {
         for (node, address) in addresses.iter().copied().enumerate() {
             for (sorts, writes, patience) in ROLES {
                 let (number, random) = (clients.threads.len() as u64 + 1, Random(random.next() | 1));
-                let client =
-                    Client { number, node, address, sorts, writes, patience, random, written_count: 0, seen: BTreeMap::new() };
+                let client = Client {
+                    number,
+                    node,
+                    address,
+                    sorts,
+                    writes,
+                    patience,
+                    random,
+                    written_count: 0,
+                    unknown_count: 0,
+                    seen: BTreeMap::new(),
+                };
                 let (history, is_over) = (clients.history.clone(), clients.is_over.clone());
                 clients.threads.push(std::thread::spawn(move || client.run(&history, &is_over, begun)));
             }
@@ -130,6 +142,7 @@ struct Client {
     patience: Duration,
     random: Random,
     written_count: i64,
+    unknown_count: u64,
     seen: BTreeMap<Key, Seen>,
 }
 
@@ -145,7 +158,9 @@ impl Client {
                 let keys: Vec<Key> = self.sorts.iter().flat_map(|sort| sort.keys()).collect();
                 key = self.random.pick(&keys);
             }
-            let requests: Vec<Request> = (0..self.random.pick(&[1, 1, 2, 3])).map(|_| self.request(key)).collect();
+            // Unknown outcomes make the search dear: a client with too many of them reads for a while.
+            let writes = self.writes && self.unknown_count < UNKNOWN_AT_ONCE + begun.elapsed().as_secs() / 2;
+            let requests: Vec<Request> = (0..self.random.pick(&[1, 1, 2, 3])).map(|_| self.request(key, writes)).collect();
             let outcomes = open.ask(&requests, begun);
             is_stuck = outcomes.iter().any(|(.., replies)| replies.is_err());
             if is_stuck {
@@ -156,8 +171,8 @@ impl Client {
         }
     }
 
-    fn request(&mut self, key: Key) -> Request {
-        let verb = if self.writes { self.random.pick(key.0.verbs()) } else { Verb::Get };
+    fn request(&mut self, key: Key, writes: bool) -> Request {
+        let verb = if writes { self.random.pick(key.0.verbs()) } else { Verb::Get };
         self.written_count += 1;
         let value = (self.written_count * 100 + self.number as i64) * VALUES_DISTANCE;
         Request { key, verb, value, seen: self.seen.get(&key).copied().unwrap_or(NOTHING_SEEN) }
@@ -174,7 +189,10 @@ impl Client {
             }
             // A read without an answer says nothing.
             Err(_) if verb == Verb::Get => return,
-            Err(why) => *history.errors.entry(why).or_default() += 1,
+            Err(why) => {
+                self.unknown_count += 1;
+                *history.errors.entry(why).or_default() += 1;
+            }
         }
         history.records.push(Record { key, node: self.node, call: Call { connection: Some(self.number), ..call } });
     }
@@ -203,10 +221,10 @@ impl Connection {
     fn ask(&mut self, requests: &[Request], begun: Instant) -> Vec<Outcome> {
         let now = || begun.elapsed().as_micros() as u64;
         let (text, begin) = (requests.iter().flat_map(Request::commands).map(|line| line + "\r\n").collect::<String>(), now());
-        let mut state = self.0.get_mut().write_all(text.as_bytes()).map_err(|error| error.kind().to_string());
+        let mut state = self.0.get_mut().write_all(text.as_bytes()).map_err(reason);
         let outcome = |request: &Request| {
             let read = |()| request.commands().iter().map(|_| Reply::read(&mut self.0)).collect::<io::Result<Vec<Reply>>>();
-            let replies = state.clone().map(read).and_then(|replies| replies.map_err(|error| error.kind().to_string()));
+            let replies = state.clone().map(read).and_then(|replies| replies.map_err(reason));
             state = replies.as_ref().map(|_| ()).map_err(String::clone);
             let replies = replies.and_then(|replies| match replies.iter().find_map(Reply::error) {
                 Some(error) => Err(error.to_string()),
@@ -220,4 +238,8 @@ impl Connection {
         };
         requests.iter().map(outcome).collect()
     }
+}
+
+fn reason(error: io::Error) -> String {
+    if error.kind() == io::ErrorKind::WouldBlock { "timed out".into() } else { error.kind().to_string() }
 }

@@ -10,7 +10,7 @@
 //!
 //! - `TORTURE_ORDERED_SECONDS=1800`: long episodes, for so long
 //! - `TORTURE_SEED=17`: the first seed; else `SIMULATION_FIRST`, which `tests/run` makes from the commit
-//! - `TORTURE_ORDERED_OPTIONS='--ordered_reads any'`: more options for the nodes. With this one, or `--ordered_ack leader`, it must fail
+//! - `TORTURE_ORDERED_OPTIONS='--ordered_reads any'`: more options for the nodes. With this one the test must fail
 //! - `TORTURE_NODE=path`: another build of the program
 //!
 //! The logs and the history of an episode that fails stay below `target/tmp/ordered/SEED/`.
@@ -78,8 +78,11 @@ fn play(seed: u64, length: Duration) -> Vec<Duration> {
     let mut history = clients.stop();
     ring.wait("all nodes have shown all keys", |ring| history.read_all(&ring.nodes.addresses, ring.begun));
     // A history without an order is the greater news.
+    let read = ring.begun.elapsed();
     judge(&history, &folder);
+    let judged = ring.begun.elapsed();
     ring.wait_until_whole();
+    println!("    all keys read at {read:.1?}, judged at {judged:.1?}, all groups settled at {:.1?}", ring.begun.elapsed());
     let standstills = std::mem::take(&mut ring.standstills);
     drop(ring);
     let _ = fs::remove_dir_all(&folder);
