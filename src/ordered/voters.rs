@@ -123,13 +123,17 @@ fn remove(group: &mut Group, host: &Host) -> bool {
         return true;
     }
     let members = &group.members.voters;
+    // A node that has just died seems to keep up for a moment, but the table may know better.
+    let lives = |voter: u64| {
+        group.keeps_up(voter, host) && host.peers.node_of(voter).is_some_and(|node| host.places.everyone.contains(&node))
+    };
     let leaves_majority = |voter: &u64| {
-        let others = members.iter().filter(|other| *other != voter && group.keeps_up(**other, host));
+        let others = members.iter().filter(|other| *other != voter && lives(**other));
         2 * others.count() >= members.len()
     };
     let superfluous = members.iter().copied().filter(|voter| is_none_of(*voter, voters, host)).filter(leaves_majority);
     // The dead first, and the leader last.
-    let next = superfluous.min_by_key(|voter| (group.keeps_up(*voter, host), *voter == me, *voter));
+    let next = superfluous.min_by_key(|voter| (lives(*voter), *voter == me, *voter));
     match next.filter(|_| members.len() > voters.len()) {
         Some(voter) if voter == me => return hand_over(group, host),
         Some(voter) => group.change(if is_none_of(voter, hosts, host) { RemoveNode } else { AddLearnerNode }, voter),

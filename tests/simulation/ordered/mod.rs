@@ -119,7 +119,7 @@ fn run(plan: Plan) -> Vec<String> {
 /// | seed | symptom | cause |
 /// |---|---|---|
 /// | 1002 | two copies had other members at one index | two foundings of one node within a second had one lineage |
-/// | 1127 | no majority behind a crash | a voter was evicted before the leader had saved the commit of its removal |
+/// | 1127 | no majority in a ring that shrank to two | a living voter went before one that had just died and was removed |
 const FAILED_ONCE: &[u64] = &[1002, 1127];
 
 #[test]
