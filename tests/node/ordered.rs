@@ -155,7 +155,9 @@ fn a_full_node_refuses_what_adds_and_takes_what_frees() {
     let (server, node) = start(&["--ordered_memory", "16"]);
     let (mut client, value) = (connect(&node), "v".repeat(4000));
     assert_eq!(client.ask("RPUSH q a b; HSET lock me 1"), "2; 1");
-    let sets = |round| (0..50).map(|number| format!("SET {{{round}}}{number} {value}")).collect::<Vec<_>>().join("; ");
+    // With an expiry, so that a nearer one leaves the item where it lies.
+    let sets =
+        |round| (0..50).map(|number| format!("SET {{{round}}}{number} {value} PX 99999999")).collect::<Vec<_>>().join("; ");
     let rounds = (0..200).take_while(|round| !client.ask(&sets(*round)).contains("OOM")).count();
     assert!((55..200).contains(&rounds), "{rounds}");
     for command in ["RPUSH q c", "INCR n", "MULTI; DEL {n}; SET n 1; EXEC", "EVAL return(redis.call('set',KEYS[1],1)) 1 n"] {
@@ -168,5 +170,5 @@ fn a_full_node_refuses_what_adds_and_takes_what_frees() {
     for round in 0..rounds {
         client.ask(&(0..50).step_by(2).map(|number| format!("PEXPIRE {{{round}}}{number} 50")).collect::<Vec<_>>().join("; "));
     }
-    until(|| !client.ask(&sets(rounds + 1)).contains("OOM") && !client.ask(&sets(rounds + 2)).contains("OOM"));
+    until(|| (rounds + 1..=rounds + 10).all(|round| !client.ask(&sets(round)).contains("OOM")));
 }
