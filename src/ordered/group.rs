@@ -142,6 +142,10 @@ impl Group {
         self.is_held() && !self.is_stillborn
     }
 
+    pub fn waits_for_disk(&self) -> bool {
+        !self.unsaved.is_empty()
+    }
+
     /// Whether it leads and takes requests.
     pub fn serves(&self) -> bool {
         self.machine.is_open && self.leading.as_ref().is_some_and(|leading| leading.has_begun && leading.heir.is_none())

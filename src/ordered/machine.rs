@@ -13,10 +13,14 @@
 //!
 //! Lives here: entries and their effect. Not here: what a request does (`request`), when an entry is proposed (`leading`).
 
+use arrayvec::ArrayVec;
+
 use super::codec::{Put, sized};
-use super::sessions::{Receipt, Session, Sessions};
+use super::sessions::{Answer, Receipt, Session, Sessions};
 use super::wire::Request;
 use crate::engine::{Engine, Entries, Gate};
+use crate::key::Key;
+use crate::limits::BATCH_COMMANDS_MAX;
 use crate::peer::frame::{FrameError, Reader};
 use crate::shard::replay::{self, Replay};
 use crate::storage::{Blocks, Record};
@@ -76,7 +80,11 @@ impl Machine {
             return Err(FrameError("a time that no clock shows"));
         }
         let now = if self.now == Timestamp::default() { time } else { self.now };
+        let mut prepared = reader.0;
         while !reader.0.is_empty() {
+            if prepared.len() == reader.0.len() {
+                prepared = self.prepare(prepared);
+            }
             let (kind, part) = (reader.u8()?, &mut Reader(sized(reader)?));
             match kind {
                 RECORD => {
@@ -87,7 +95,7 @@ impl Machine {
                     let session = self.sessions.entry(part.u64()?).or_default();
                     let (floor, number) = (part.u64()?, part.u64()?);
                     session.is_logged = true;
-                    session.insert(Receipt { number, answer: part.0.into(), unlogged: None });
+                    session.insert(Receipt { number, answer: Answer::new(part.0), unlogged: None });
                     session.raise_floor(floor);
                 }
                 FORGET => _ = self.sessions.remove(&part.u64()?),
@@ -101,6 +109,18 @@ impl Machine {
     }
 
     /// At the time of the last entry: a later leader may change what has ended since.
+    /// Lets the engine fetch what the next few records will need. Returns the parts behind them.
+    fn prepare<'a>(&mut self, parts: &'a [u8]) -> &'a [u8] {
+        let (mut reader, mut keys) = (Reader(parts), ArrayVec::<Key<'_>, BATCH_COMMANDS_MAX>::new());
+        while !keys.is_full()
+            && let (Ok(kind), Ok(part)) = (reader.u8(), sized(&mut reader))
+        {
+            keys.extend((kind == RECORD).then(|| Record::from_bytes(part)?.key()).flatten());
+        }
+        self.engine.prepare(keys.iter());
+        reader.0
+    }
+
     pub fn snapshot(&mut self) -> Vec<u8> {
         let mut output = Vec::with_capacity(self.engine.live_bytes() as usize);
         output.put_u64s(&[self.logged.unix_ms, self.engine.clock().bits()]);
@@ -183,7 +203,7 @@ impl Machine {
             put_receipt((origin, floor, number), &answer, &mut self.entry);
             session.is_logged = true;
         }
-        session.insert(Receipt { number, answer, unlogged: (!is_shared).then_some(client) });
+        session.insert(Receipt { number, answer: Answer::new(answer), unlogged: (!is_shared).then_some(client) });
     }
 
     /// Ends the sessions that were last used before this moment.

@@ -59,6 +59,8 @@ pub struct Keyspace {
     outstanding: Outstanding,
     /// Groups to which something has happened in this turn.
     touched: u64,
+    /// Groups that wait for a save.
+    saving: u64,
     /// Groups that this node leads, and that lie on their hosts.
     settled: u64,
     /// The last beacon, and when the next one is due.
@@ -88,6 +90,7 @@ impl Keyspace {
             outstanding: Outstanding::new(count),
             host,
             touched: u64::MAX,
+            saving: 0,
             settled: 0,
             beacon: Default::default(),
             ticks_count: 0,
@@ -196,7 +199,7 @@ impl Keyspace {
     /// All saves through this number are durable.
     pub fn handle_saved(&mut self, number: u64) {
         self.host.saves.handle_durable(number);
-        self.touched = u64::MAX;
+        self.touched |= std::mem::take(&mut self.saving);
     }
 
     /// Each `TICK_MS`. Ticks that a pause has swallowed are not made up for.
@@ -229,6 +232,7 @@ impl Keyspace {
             let count = self.host.options.groups_count;
             for group in groups_in(std::mem::take(&mut self.touched)).take_while(|group| *group < count) {
                 self.groups[usize::from(group)].flush(&mut self.host);
+                self.saving |= u64::from(self.groups[usize::from(group)].waits_for_disk()) << group;
                 self.review_beacon_of(group);
             }
             if self.host.at >= self.beacon.1 {

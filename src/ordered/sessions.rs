@@ -9,6 +9,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use arrayvec::ArrayVec;
+
 use crate::time::Monotonic;
 
 /// By origin.
@@ -32,9 +34,32 @@ pub(super) struct Session {
 
 pub(super) struct Receipt {
     pub number: u64,
-    pub answer: Box<[u8]>,
+    pub answer: Answer,
     /// The connection that has asked, while only the leader has the answer.
     pub unlogged: Option<u32>,
+}
+
+/// Most answers to writes are a word or a number. They need no allocation.
+pub(super) enum Answer {
+    Short(ArrayVec<u8, 20>),
+    Long(Box<[u8]>),
+}
+
+impl Answer {
+    pub fn new(bytes: impl AsRef<[u8]> + Into<Box<[u8]>>) -> Self {
+        ArrayVec::try_from(bytes.as_ref()).map_or_else(|_| Self::Long(bytes.into()), Self::Short)
+    }
+}
+
+impl std::ops::Deref for Answer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Short(bytes) => bytes,
+            Self::Long(bytes) => bytes,
+        }
+    }
 }
 
 impl Session {
