@@ -92,6 +92,7 @@ pub struct CopyStatus {
 
 impl Status {
     /// Whether all groups serve on their hosts.
+    #[cfg(feature = "planted_faults")]
     pub fn is_settled(&self) -> bool {
         self.groups.iter().all(|group| group.is_settled)
     }
