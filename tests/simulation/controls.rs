@@ -85,12 +85,6 @@ fn doubt_that_is_not_felt_is_caught() {
 }
 
 #[test]
-fn copies_that_nobody_settles_are_caught() {
-    let base = |plan: &mut Plan| (plan.redundancy, plan.keys) = (3, 5000);
-    is_caught("owners-agree", 1685, base, |plan| plan.mistake = Some(Mistake::AllCommitted));
-}
-
-#[test]
 fn lists_that_are_not_heeded_are_caught() {
     law_sees("versions-rise", 178, Mistake::MissingIgnored);
 }

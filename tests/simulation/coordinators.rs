@@ -104,6 +104,26 @@ fn who_stands_in_for_a_node_waits_until_its_lease_has_ended() {
     assert!(tell(Some(Mistake::LeaseNotAwaited)).contains("old"));
 }
 
+/// `owners-agree`: a coordinator dies when one of two other owners has its copy. Among random seeds, fewer than one in a thousand has that.
+#[test]
+fn an_owner_passes_on_a_copy_that_nobody_has_settled() {
+    let tell = |mistake| {
+        let mut story = Story::begin(3, mistake);
+        let [first, second, third] = story.world.owners_of("k")[..] else { panic!("three owners") };
+        story.ask(first, "set k 0 0 3\r\nold\r\n");
+        (0..3).for_each(|node| _ = story.ask(node, "get k\r\n"));
+        story.pause(2000);
+        story.world.delay_all(Way::Questions((first, 0), third), 60_000);
+        story.send(first, 1, "set k 0 0 3\r\nnew\r\n");
+        story.pause(100);
+        assert_eq!([second, third].map(|node| story.value_at(node, "k").unwrap()), ["new", "old"]);
+        story.world.crash(first);
+        story.pause(5000);
+        story.value_at(third, "k").unwrap()
+    };
+    assert_eq!([tell(None), tell(Some(Mistake::AllCommitted))], ["new", "old"]);
+}
+
 /// A node is killed and starts again at once, while its links are still broken. It owns its keys as soon as it has asked the others: they must
 /// not go on answering for it because their last try to reach its former life has failed.
 #[test]
