@@ -210,7 +210,8 @@ impl Keyspace {
             return;
         }
         (self.ticks_count, self.touched, self.settled) = (self.ticks_count + 1, u64::MAX, 0);
-        let mut budget = voters::Budget { moves: MOVES_MAX, transfers: usize::from(self.ticks_count % TRANSFER_TICKS == 0) };
+        let mut budget =
+            voters::Budget { moves: MOVES_MAX, transfers: usize::from(self.ticks_count.is_multiple_of(TRANSFER_TICKS)) };
         for group in groups.iter_mut() {
             group.tick(host);
             voters::found_if_new(group, host);

@@ -46,7 +46,7 @@ fn copies_that_are_not_sent_are_caught_where_nobody_waits_for_them() {
 
 #[test]
 fn hints_that_are_not_kept_are_caught() {
-    law_sees("owners-agree", 3, Mistake::NoHints);
+    law_sees("owners-agree", 10, Mistake::NoHints);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_replay_to_somebody_else_is_caught() {
 
 #[test]
 fn a_fence_that_is_not_heard_is_caught() {
-    law_sees("flush-stays", 9, Mistake::FenceSkipped);
+    law_sees("flush-stays", 18, Mistake::FenceSkipped);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_flush_that_waits_for_nobody_is_caught() {
 
 #[test]
 fn a_tombstone_that_goes_early_is_caught() {
-    is_caught("nothing-lost", 29, |_| {}, |plan| plan.reap_early = true);
+    is_caught("nothing-lost", 43, |_| {}, |plan| plan.reap_early = true);
 }
 
 #[test]
@@ -86,12 +86,12 @@ fn doubt_that_is_not_felt_is_caught() {
 
 #[test]
 fn lists_that_are_not_heeded_are_caught() {
-    law_sees("versions-rise", 178, Mistake::MissingIgnored);
+    law_sees("versions-rise", 352, Mistake::MissingIgnored);
 }
 
 #[test]
 fn sureness_without_everybodys_word_is_caught() {
-    law_sees("versions-rise", 132, Mistake::AlwaysAuthoritative);
+    law_sees("versions-rise", 308, Mistake::AlwaysAuthoritative);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn views_that_differ_by_a_rounding_are_caught() {
 
 #[test]
 fn requests_that_overtake_each_other_are_caught() {
-    law_sees("connection-order", 2, Mistake::OrderIgnored);
+    law_sees("connection-order", 4, Mistake::OrderIgnored);
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_read_that_is_repeated_behind_later_writes_is_caught() {
 
 #[test]
 fn a_command_that_follows_a_refused_one_is_caught() {
-    law_sees("connection-order", 544, Mistake::RefusalForgotten);
+    law_sees("connection-order", 596, Mistake::RefusalForgotten);
 }
 
 #[test]

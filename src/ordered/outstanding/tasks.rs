@@ -48,6 +48,9 @@ pub(crate) struct Confirmation {
     pub deadline: Monotonic,
 }
 
+/// A name, and the version that it had.
+type WatchedKey = (Box<[u8]>, u64);
+
 /// What a core hears beside the answers to plain requests.
 pub(crate) enum Notice {
     /// The task is over.
@@ -55,7 +58,7 @@ pub(crate) enum Notice {
     /// The same, and no earlier write needs a `Confirmation` any more.
     Confirmed(Vec<u8>),
     /// The names with their versions, or the error.
-    Watched(Result<Vec<(Box<[u8]>, u64)>, Vec<u8>>),
+    Watched(Result<Vec<WatchedKey>, Vec<u8>>),
     /// The client has its place among the waiters.
     Parked,
     /// Its wait is over. The command knows how to put the answer back.
