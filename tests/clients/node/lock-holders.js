@@ -53,7 +53,12 @@ async function holdOnce() {
   try {
     await sleep(plan < 0.15 ? LEASE_MS / 2 : 20);
     const asked = now();
-    if (plan < 0.05 && (await lock.extend()) && now() < leaseEnd) {
+    // redlock releases a lock that it could not extend at once, and says so only after its retries.
+    const giveUp = (error) => {
+      leaseEnd = asked < leaseEnd ? asked : leaseEnd;
+      throw error;
+    };
+    if (plan < 0.05 && (await lock.extend().catch(giveUp)) && now() < leaseEnd) {
       leaseEnd = asked + LEASE_NS;
       say("extended");
       await sleep(LEASE_MS * 0.75);
