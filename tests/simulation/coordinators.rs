@@ -111,8 +111,11 @@ fn an_owner_passes_on_a_copy_that_nobody_has_settled() {
         let mut story = Story::begin(3, mistake);
         let [first, second, third] = story.world.owners_of("k")[..] else { panic!("three owners") };
         story.ask(first, "set k 0 0 3\r\nold\r\n");
-        (0..3).for_each(|node| _ = story.ask(node, "get k\r\n"));
-        story.pause(2000);
+        // Reads bring leases, without which the coordinator would first ask the third owner.
+        for _ in 0..20 {
+            story.pause(50);
+            (0..3).for_each(|node| _ = story.ask(node, "get k\r\n"));
+        }
         story.world.delay_all(Way::Questions((first, 0), third), 60_000);
         story.send(first, 1, "set k 0 0 3\r\nnew\r\n");
         story.pause(100);
