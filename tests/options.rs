@@ -185,7 +185,7 @@ fn databases_are_told_what_they_are_for() {
         (options.databases, options.properties) = (112, vec![(111, how(true, false))]);
     });
     for word in ["keep", "1", "1=", "=keep", "x=keep", "256=keep", "1=kept"] {
-        let allowed = "a number below --databases with together, keep, pinned or prefix=TEXT: 1=together,keep";
+        let allowed = "a number below --databases with together, keep, ordered, pinned or prefix=TEXT: 1=together,keep";
         refused(&format!("--database {word}"), &format!("option --database has the value '{word}'; expected {allowed}."));
     }
     refused(
