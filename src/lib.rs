@@ -70,10 +70,12 @@
 #![cfg_attr(not(feature = "program"), allow(dead_code, unused_imports))]
 
 /// Gives a module the names that it had in earlier releases: see `compat`.
+///
+/// `internals` shows them, because the API check skips hidden paths and would take every move for a removal.
 macro_rules! old_paths {
     ($($module:ident)::*) => {
-        #[cfg(all(feature = "program", not(test)))]
-        #[doc(hidden)]
+        #[cfg(not(test))]
+        #[cfg_attr(not(feature = "internals"), doc(hidden))]
         pub use crate::compat$(::$module)*::*;
     };
 }
@@ -87,7 +89,7 @@ pub mod call;
 pub mod cluster;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod command;
-#[cfg(all(feature = "program", not(test)))]
+#[cfg(not(test))]
 mod compat;
 mod embed;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]

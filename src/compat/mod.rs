@@ -1,7 +1,8 @@
 //! Paths that earlier releases made public, and the items that they lead to today.
 //!
 //! The modules below mirror the old tree. A module of today takes its share with `old_paths!(its::path)`; a real submodule wins over a mirrored
-//! one of the same name. Old paths are left out of the documentation, and out of the build for unit tests, so the library cannot use them.
+//! one of the same name. Old paths are documented only with the feature `internals`. The build for unit tests leaves them out, so the library
+//! cannot use them. An old path needs the same cargo features as its item, and no others.
 //!
 //! Lives here: re-exports. Not here: the list of promised paths (`tests/released`).
 
@@ -54,6 +55,7 @@ pub mod limits {
     };
 }
 pub mod node {
+    #[cfg(feature = "admin")]
     pub mod admin {
         pub mod actions {
             pub use crate::node::control::ControlHandle as Ways;
@@ -86,6 +88,7 @@ pub mod node {
     pub mod joining {
         pub use crate::node::ring::joining::{JoinedTable as Begun, begin, own_address};
     }
+    #[cfg(feature = "program")]
     pub mod log_lines {
         pub use crate::node::start::log_lines::{LogLines, flush, start};
     }
@@ -100,6 +103,7 @@ pub mod node {
     pub mod names {
         pub use crate::node::control::resolver::start;
     }
+    #[cfg(feature = "program")]
     pub mod operator {
         pub use crate::node::tools::operator::{Done, run};
     }
@@ -178,6 +182,7 @@ pub mod node {
     pub mod survey {
         pub use crate::node::ring::survey::{Blocker, Last, NodeFigures, Owed, PATIENCE, Survey, Transfer, own};
     }
+    #[cfg(feature = "admin")]
     pub mod telling {
         pub use crate::node::admin::peer_questions::start;
     }
@@ -187,6 +192,7 @@ pub mod node {
             pub use crate::node::redis::transactions::ring::{CrossNode, REFUSED, have_one_owner, keep, send, take};
         }
     }
+    #[cfg(feature = "program")]
     pub mod top {
         pub use crate::node::tools::top::run;
     }
