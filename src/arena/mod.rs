@@ -19,6 +19,7 @@
 //! grow in place), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
 //! Unsafe lives here: the mappings are shared raw memory; each unit is owned by exactly one value.
 
+use std::ops::Deref;
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -46,19 +47,33 @@ pub struct Arena {
     segments_tail: Tail,
     chunks: Pool,
     pages: Pool,
-    charged_bytes: AtomicUsize,
-    used_bytes: AtomicUsize,
+    charged_bytes: Padded,
+    used_bytes: Padded,
     limit_bytes: AtomicUsize,
     first_limit_bytes: usize,
     ceded_bytes: AtomicUsize,
     wanted_bytes: AtomicUsize,
     claimed_bytes: AtomicUsize,
-    kept_bytes: AtomicUsize,
+    kept_bytes: Padded,
     answers_bytes: AtomicUsize,
     leaving_bytes: AtomicUsize,
     credit_bytes: AtomicUsize,
     /// By core, the second from which it may have dead memory to give back.
     dead_from_s: Box<[AtomicU32]>,
+}
+
+/// A counter that requests change, on cache lines of its own: every turn of every core reads `wanted_bytes` and the limit, and would miss
+/// after each change. Two lines, because processors fetch them in pairs.
+#[derive(Default)]
+#[repr(align(128))]
+struct Padded(AtomicUsize);
+
+impl Deref for Padded {
+    type Target = AtomicUsize;
+
+    fn deref(&self) -> &AtomicUsize {
+        &self.0
+    }
 }
 
 // SAFETY: the mappings are plain memory; a unit's bytes are reached only through the one value that owns it, or shared and
@@ -91,14 +106,14 @@ impl Arena {
             chunks: Pool::new(body::CHUNK_BYTES, ceiling_bytes, true)?,
             // Small pages: a huge one would be resident as a whole when the first of its pages is used.
             pages: Pool::new(PAGE_BYTES, ceiling_bytes, false)?,
-            charged_bytes: AtomicUsize::new(0),
-            used_bytes: AtomicUsize::new(0),
+            charged_bytes: Padded::default(),
+            used_bytes: Padded::default(),
             limit_bytes: AtomicUsize::new(limit_bytes),
             first_limit_bytes: limit_bytes,
             ceded_bytes: AtomicUsize::new(0),
             wanted_bytes: AtomicUsize::new(0),
             claimed_bytes: AtomicUsize::new(0),
-            kept_bytes: AtomicUsize::new(0),
+            kept_bytes: Padded::default(),
             answers_bytes: AtomicUsize::new(0),
             leaving_bytes: AtomicUsize::new(0),
             credit_bytes: AtomicUsize::new(0),
@@ -153,6 +168,24 @@ impl Arena {
         };
         self.segments_tail.advance(self.base(), self.segments.bytes(), (index as usize + 1) * self.segment_bytes(), self);
         Some(Segment { arena: self.clone(), index })
+    }
+
+    /// Makes the next fresh huge page of segments or chunks resident, so that no store waits while the kernel clears its 2 MiB.
+    ///
+    /// Call it between requests, from any core. It costs four loads unless a pool has grown to within half a huge page of a fresh one; then one
+    /// caller takes the fault. The page counts as resident, and is touched only if it fits below the limit. Small and nearly empty nodes
+    /// touch nothing: they would notice the memory.
+    #[inline]
+    pub(crate) fn touch_ahead(&self) {
+        for pool in [&self.segments, &self.chunks] {
+            if let Some(offset) = pool.claim_next_huge_page()
+                && offset >= TOUCH_OFFSET_MIN
+                && self.limit_bytes() >= TOUCH_LIMIT_BYTES_MIN
+                && self.resident_bytes() + TOUCH_ROOM_BYTES_MIN <= self.limit_bytes()
+            {
+                pool.touch_huge_page(offset);
+            }
+        }
     }
 
     /// Takes pages until `pages` has `count` of them. False when the limit is reached, and then nothing changed.
@@ -244,12 +277,17 @@ impl Arena {
     fn trim(&self) {
         let most_bytes = self.limit_bytes() + (self.limit_bytes() / SLACK_PART).min(SLACK_BYTES_MAX);
         let pools = [&self.segments, &self.chunks, &self.pages];
-        let resident_bytes = || pools.iter().map(|pool| pool.resident_bytes()).sum::<usize>();
-        while resident_bytes() + self.charged_bytes.load(Ordering::Relaxed) > most_bytes {
+        while self.resident_bytes() > most_bytes {
             if !pools.iter().any(|pool| pool.cool()) {
                 return;
             }
         }
+    }
+
+    /// Bytes of units with resident pages, and charged bytes.
+    fn resident_bytes(&self) -> usize {
+        let pools = [&self.segments, &self.chunks, &self.pages];
+        pools.iter().map(|pool| pool.resident_bytes()).sum::<usize>() + self.charged_bytes.load(Ordering::Relaxed)
     }
 
     /// Hands the pages of all free units back to the system.
@@ -393,6 +431,13 @@ pub(crate) const SEGMENTS_BYTES_MAX: usize = 256 << 30;
 /// What free units may keep resident beyond the limit: one part in so many of it, and at most so many bytes.
 const SLACK_PART: usize = 32;
 const SLACK_BYTES_MAX: usize = 4 << 20;
+/// Least limit at which pages are touched ahead, in bytes: from here on the slack is whole.
+const TOUCH_LIMIT_BYTES_MIN: usize = SLACK_BYTES_MAX * SLACK_PART;
+/// A pool touches ahead only when it has grown to so many bytes.
+const TOUCH_OFFSET_MIN: usize = 16 << 20;
+/// Room below the limit that a touch needs, in bytes: the page, the rest of the page before it, and as much for the other pool, which another
+/// core may touch at the same time.
+const TOUCH_ROOM_BYTES_MIN: usize = 3 * system::HUGE_PAGE_BYTES;
 
 /// One leased segment. Dropping it gives it back.
 pub struct Segment {
@@ -502,6 +547,51 @@ mod tests {
         let arena = Arena::new(1 << 20, 1 << 20, 1).unwrap();
         assert!(Body::lease(&arena, (1 << 20) + 1).is_none());
         assert_eq!(arena.used_bytes(), 0);
+    }
+
+    /// Leases segments of so many bytes, with a touch behind each.
+    #[cfg(not(miri))]
+    fn grow(arena: &Arc<Arena>, bytes: usize) -> Vec<Segment> {
+        let lease = |_| arena.lease().inspect(|_| arena.touch_ahead()).unwrap();
+        (0..bytes / arena.segment_bytes()).map(lease).collect()
+    }
+
+    #[test]
+    #[cfg(not(miri))]
+    fn a_growing_node_finds_its_next_huge_page_resident() {
+        let arena = Arena::new(128 << 20, 128 << 20, 1).unwrap();
+        let is_resident = |offset: usize| {
+            let mut state = 0u8;
+            // SAFETY: the call writes one byte for one page, and does not touch the page.
+            assert_eq!(unsafe { libc::mincore(arena.base().as_ptr().wrapping_add(offset).cast(), 1, &raw mut state) }, 0);
+            state & 1 == 1
+        };
+        let _held = grow(&arena, 20 << 20);
+        assert!(!is_resident(14 << 20), "a nearly empty node touches nothing");
+        assert!(is_resident(20 << 20));
+        assert!(!is_resident(22 << 20));
+        assert_eq!(arena.resident_bytes(), 22 << 20);
+        assert_eq!(arena.used_bytes(), 20 << 20);
+        arena.release_free();
+        assert!(!is_resident(20 << 20));
+        assert_eq!(arena.resident_bytes(), 20 << 20);
+    }
+
+    #[test]
+    #[cfg(not(miri))]
+    fn touched_pages_keep_to_the_limit_and_cost_no_segment() {
+        let small = Arena::new(127 << 20, 256 << 20, 1).unwrap();
+        let _held = grow(&small, 20 << 20);
+        assert_eq!(small.resident_bytes(), 20 << 20);
+
+        let arena = Arena::new(128 << 20, 256 << 20, 1).unwrap();
+        let mut held = grow(&arena, 20 << 20);
+        assert!(arena.set_limit(20 << 20));
+        assert!(arena.resident_bytes() <= (20 << 20) + (20 << 20) / SLACK_PART);
+        assert!(arena.set_limit(128 << 20));
+        held.extend(grow(&arena, 108 << 20));
+        assert_eq!(arena.resident_bytes(), 128 << 20);
+        assert_eq!(held.iter().map(Segment::index).max(), Some(held.len() as u32 - 1));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!   | unit 0 | unit 1 | ...            | unit n-1 |     one anonymous mapping, 2 MiB aligned
 //!      free -> free -> free                             given back, pages still resident: taken first
 //!      cold -> cold                                     given back, and their pages to the system
-//!                            ^ fresh                    never taken: untouched memory stays untouched
+//!                            ^ fresh                    never taken: untouched, but for one huge page ahead
 //! ```
 //!
 //! Lives here: the mapping, the stacks of free units, what is resident. Not here: how many may be taken (`Arena`), what is in them.
@@ -32,6 +32,10 @@ pub(super) struct Pool {
     resident: AtomicUsize,
     /// Units from here on were never taken.
     fresh: AtomicU32,
+    /// Offset of the last huge page that `claim_next_huge_page` has given out.
+    claimed_offset: AtomicUsize,
+    /// Fresh units below this offset count as resident.
+    touched_end: AtomicUsize,
 }
 
 impl Pool {
@@ -54,6 +58,8 @@ impl Pool {
             next: untouched(count as usize),
             resident: AtomicUsize::new(0),
             fresh: AtomicU32::new(0),
+            claimed_offset: AtomicUsize::new(0),
+            touched_end: AtomicUsize::new(0),
         })
     }
 
@@ -73,7 +79,32 @@ impl Pool {
 
     /// Bytes with resident pages.
     pub fn resident_bytes(&self) -> usize {
-        self.resident.load(Ordering::Relaxed) * self.unit_bytes
+        let ahead_bytes = self.touched_end.load(Ordering::Relaxed).saturating_sub(self.fresh_offset());
+        self.resident.load(Ordering::Relaxed) * self.unit_bytes + ahead_bytes
+    }
+
+    /// Offset of the first fresh unit.
+    #[inline]
+    fn fresh_offset(&self) -> usize {
+        self.fresh.load(Ordering::Relaxed) as usize * self.unit_bytes
+    }
+
+    /// The offset of the first wholly fresh huge page, if at most half a huge page of fresh units lies before it. One caller gets each.
+    #[inline]
+    pub fn claim_next_huge_page(&self) -> Option<usize> {
+        let fresh_offset = self.fresh_offset();
+        let offset = fresh_offset.next_multiple_of(HUGE_PAGE_BYTES);
+        // The load keeps the line shared between the cores while there is nothing to claim.
+        let is_due = offset - fresh_offset <= HUGE_PAGE_BYTES / 2 && self.claimed_offset.load(Ordering::Relaxed) < offset;
+        let is_claimed = is_due && self.claimed_offset.fetch_max(offset, Ordering::Relaxed) < offset;
+        (is_claimed && offset + HUGE_PAGE_BYTES <= self.bytes()).then_some(offset)
+    }
+
+    /// Makes a huge page of `claim_next_huge_page` resident. Another thread may take and write its units meanwhile.
+    #[cold]
+    pub fn touch_huge_page(&self, offset: usize) {
+        self.touched_end.fetch_max(offset + HUGE_PAGE_BYTES, Ordering::Relaxed);
+        system::populate(self.pointer((offset / self.unit_bytes) as u32));
     }
 
     /// First byte of unit 0. Aligned to 2 MiB.
@@ -109,14 +140,23 @@ impl Pool {
         self.free.push(&self.next, index);
     }
 
-    /// Hands the pages of one free unit back to the system. False when no free unit has any.
+    /// Hands the pages of one free unit back to the system, or else of one that was touched ahead. False when no such unit has any.
     pub fn cool(&self) -> bool {
-        let Some(index) = self.free.pop(&self.next) else { return false };
+        let Some(index) = self.free.pop(&self.next).or_else(|| self.take_touched()) else { return false };
         // SAFETY: a unit of this mapping; nobody else can reach a free one once it is off the stack.
         unsafe { system::discard(self.pointer(index), self.unit_bytes) };
         self.resident.fetch_sub(1, Ordering::Relaxed);
         self.cold.push(&self.next, index);
         true
+    }
+
+    /// Takes a fresh unit that was touched ahead.
+    fn take_touched(&self) -> Option<u32> {
+        let end = (self.touched_end.load(Ordering::Relaxed) / self.unit_bytes) as u32;
+        let index =
+            self.fresh.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |next| (next < end).then_some(next + 1)).ok()?;
+        self.resident.fetch_add(1, Ordering::Relaxed);
+        Some(index)
     }
 
     fn take_fresh(&self) -> Option<u32> {

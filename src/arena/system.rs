@@ -36,6 +36,14 @@ pub(super) fn prefer_huge_pages(start: NonNull<u8>, bytes: usize, wanted: bool) 
     unsafe { libc::madvise(start.as_ptr().cast(), bytes, advice) };
 }
 
+/// Makes the page at `start` resident as a write would, but changes no content. Where the system gives a huge page, that is all of it;
+/// elsewhere only a small one. Kernels before 5.14 refuse, and the first write takes the fault.
+#[cfg(not(miri))]
+pub(super) fn populate(start: NonNull<u8>) {
+    // SAFETY: this advice changes no content, and is refused for a range that is not mapped.
+    unsafe { libc::madvise(start.as_ptr().cast(), 1, libc::MADV_POPULATE_WRITE) };
+}
+
 /// Hands the pages of a range back to the system. They read as zeroes from then on.
 ///
 /// # Safety
@@ -68,6 +76,9 @@ pub(super) unsafe fn unmap(base: NonNull<u8>, bytes: usize) {
 
 #[cfg(miri)]
 pub(super) fn prefer_huge_pages(_start: NonNull<u8>, _bytes: usize, _wanted: bool) {}
+
+#[cfg(miri)]
+pub(super) fn populate(_start: NonNull<u8>) {}
 
 #[cfg(miri)]
 pub(super) unsafe fn discard(_start: NonNull<u8>, _bytes: usize) {}
