@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Flags: SINGLE_ISSUER and DEFER_TASKRUN (completions are produced when this thread enters, never by interrupting it),
-//! COOP_TASKRUN, TASKRUN_FLAG, SUBMIT_ALL. Needs Linux 6.1.
+//! COOP_TASKRUN, TASKRUN_FLAG, SUBMIT_ALL. Needs Linux 6.1. Where `net.core.busy_poll` is set, a wait first polls the network card (Linux 6.9).
 //!
 //! Lives here: the io_uring, its buffers, the marks of completions. Not here: what a completion means (`pump`).
 //! Unsafe lives here: submission entries carry raw pointers, and the kernel writes into the buffers.
@@ -19,7 +19,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use io_uring::types::{BufRingEntry, CancelBuilder, SubmitArgs, Timespec};
+use io_uring::types::{BufRingEntry, CancelBuilder, Napi, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, squeue};
 
 use crate::limits::{RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_BYTES, RECEIVE_BUFFERS_COUNT};
@@ -34,6 +34,8 @@ const SUBMIT_TRIES_MAX: u32 = 10_000;
 const CANCEL_TIME_MAX: Duration = Duration::from_secs(1);
 /// Completion entries: above the number of events of one turn; beyond it the kernel keeps a list.
 const COMPLETIONS_COUNT: u32 = 8192;
+/// The system's time for busy polling, in microseconds; 0 for none.
+const BUSY_POLL_PATH: &str = "/proc/sys/net/core/busy_poll";
 
 /// What a completion belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +154,17 @@ impl Uring {
         let mut uring = Self::build(&builder)?;
         uring.add_buffers(count);
         uring.publish_buffers();
+        if let Some(time_us) = std::fs::read_to_string(BUSY_POLL_PATH).ok().and_then(|text| busy_poll_us(&text)) {
+            // Kernels that refuse work without.
+            let _ = uring.poll_network(time_us);
+        }
         Ok(uring)
+    }
+
+    /// Has each wait poll the receive queues of this io_uring's sockets for so long before it sleeps. The system's setting alone reaches only
+    /// `poll` and `epoll`.
+    fn poll_network(&self, time_us: u32) -> io::Result<()> {
+        self.io_uring.submitter().register_napi(&mut Napi::new().set_busy_poll_timeout(time_us))
     }
 
     fn builder() -> io_uring::Builder<squeue::Entry, cqueue::Entry> {
@@ -318,6 +330,11 @@ impl Drop for Uring {
     }
 }
 
+/// The time in the text of [`BUSY_POLL_PATH`], if it asks for polling.
+fn busy_poll_us(text: &str) -> Option<u32> {
+    text.trim().parse().ok().filter(|&time_us| time_us > 0)
+}
+
 const PAGE_BYTES: usize = 4096;
 
 /// The ring of provided buffers and their memory.
@@ -409,6 +426,20 @@ mod tests {
             assert_eq!(uring.queued(), 0);
             assert_eq!(uring.completions(|_, _| {}), 4, "round {round}");
         }
+    }
+
+    /// Symptom: `pbtune`'s `busy_poll` changed nothing. Cause: an io_uring polls only after it was told to. Cure: it is told.
+    #[test]
+    fn the_kernel_takes_the_time_for_busy_polling() {
+        assert_eq!(["50\n", "0\n", ""].map(busy_poll_us), [Some(50), None, None]);
+        let Ok(uring) = Uring::new() else { return };
+        if let Err(error) = uring.poll_network(50) {
+            // Before Linux 6.9, or built without busy polling.
+            return assert!(matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)), "{error}");
+        }
+        let mut registered = Napi::new();
+        uring.io_uring.submitter().unregister_napi(&mut registered).unwrap();
+        assert_eq!(registered.busy_poll_timeout(), 50);
     }
 
     /// An io_uring that was set up disabled refuses every `enter`.
