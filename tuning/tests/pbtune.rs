@@ -196,6 +196,26 @@ fn a_plan_keeps_to_the_cpus_and_limits_are_those_of_the_node() {
 }
 
 #[test]
+fn interrupts_and_queues_follow_the_cores_to_the_physical_cores_beside_the_card() {
+    let made = Made::new("sockets", SERVER);
+    // Two memory nodes, each with two physical cores of two siblings.
+    for cpu in 0..8 {
+        let folder = made.root.join(format!("sys/devices/system/cpu/cpu{cpu}"));
+        fs::create_dir_all(folder.join(format!("node{}", cpu / 4))).unwrap();
+        fs::create_dir_all(folder.join("topology")).unwrap();
+        fs::write(folder.join("topology/thread_siblings_list"), format!("{}-{}\n", cpu & !1, cpu | 1)).unwrap();
+    }
+    for (card_node, cpus) in [("1\n", [4, 6]), ("-1\n", [0, 2])] {
+        fs::write(made.root.join("sys/class/net/eth0/device/numa_node"), card_node).unwrap();
+        assert_eq!(made.run("apply --only irq,xps").0, 0);
+        for (queue, cpu) in cpus.into_iter().enumerate() {
+            assert_eq!(made.read(&format!("proc/irq/4{queue}/smp_affinity_list")), cpu.to_string());
+            assert_eq!(made.read(&format!("sys/class/net/eth0/queues/tx-{queue}/xps_cpus")), format!("{:x}", 1 << cpu));
+        }
+    }
+}
+
+#[test]
 fn apply_writes_the_plan_and_revert_undoes_it() {
     let made = Made::new("apply", SERVER);
     let before = made.everything();

@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::host::{Machine, Topology};
 use crate::runtime::IoBackend;
 use crate::runtime::uring::Uring;
 
@@ -174,8 +175,10 @@ fn raise(resource: libc::__rlimit_resource_t, needed: u64) -> Result<(), u64> {
     Err(hard)
 }
 
-/// The CPU of each core. None is pinned when there are more cores than CPUs that this process may use, or under a quota: the nodes of all
-/// containers on a machine would choose the same first CPUs.
+/// The CPU of each core: whole physical cores before SMT siblings, and on one memory node where they fit, the network card's if possible.
+///
+/// None is pinned when there are more cores than CPUs that this process may use, or under a quota: the nodes of all containers on a machine
+/// would choose the same CPUs.
 pub fn assign_cpus(cores: u16) -> Vec<Option<usize>> {
     let (cpus, allowed) = (core_affinity::get_core_ids().unwrap_or_default(), cpus_count());
     if cores as usize > allowed {
@@ -184,7 +187,8 @@ pub fn assign_cpus(cores: u16) -> Vec<Option<usize>> {
     if cores as usize > allowed || allowed != cpus.len() {
         return vec![None; cores as usize];
     }
-    cpus.iter().take(cores as usize).map(|cpu| Some(cpu.id)).collect()
+    let topology = Topology::read(&Machine::default(), cpus.iter().map(|cpu| cpu.id));
+    topology.choose(cores.into()).into_iter().map(Some).collect()
 }
 
 /// CPUs that this process may use: those of its affinity mask, or the whole CPUs of its cgroup's quota if they are fewer.

@@ -5,7 +5,7 @@
 //!
 //! Lives here: the list. Not here: reading files (`Machine`), what is done about it (`pbtune`).
 
-use super::{Finding, Machine, Needs, State, Write};
+use super::{Finding, Machine, Needs, State, Topology, Write};
 use crate::node::start::preflight;
 
 /// One row.
@@ -167,13 +167,13 @@ fn interrupts(machine: &Machine, interface: &str) -> Vec<String> {
 }
 
 fn irq(machine: &Machine, needs: Needs) -> Seen {
-    let cores = needs.cores.clamp(1, cpus_count(machine));
+    let cores = cpus_of_cores(machine, needs);
     let (mut wrong, mut writes, mut count) = (Vec::new(), Vec::new(), 0);
     for interface in interfaces(machine) {
         for (number, interrupt) in interrupts(machine, &interface).iter().enumerate() {
             let path = format!("/proc/irq/{interrupt}/smp_affinity_list");
             let Some(found) = machine.read(&path) else { continue };
-            let core = (number % usize::from(cores)).to_string();
+            let core = cores[number % cores.len()].to_string();
             count += 1;
             if found != core {
                 wrong.push(format!("{interface} {interrupt}: {found}"));
@@ -198,8 +198,10 @@ fn shown(wrong: &[String], count: usize) -> String {
 
 /// Receive or transmit queues: each its own core where there are enough, all cores for each where they are few.
 fn steering(machine: &Machine, needs: Needs, prefix: &str, file: &str) -> Seen {
-    let cpus = cpus_count(machine);
-    let cores = needs.cores.min(cpus);
+    let cores = cpus_of_cores(machine, needs);
+    // Queues beyond those of the cores go to the other CPUs.
+    let others = cpu_ids(machine, needs).into_iter().filter(|cpu| !cores.contains(cpu));
+    let cpus: Vec<usize> = cores.iter().copied().chain(others).collect();
     let (mut wrong, mut writes, mut count) = (Vec::new(), Vec::new(), 0);
     for interface in interfaces(machine) {
         let folder = format!("/sys/class/net/{interface}/queues");
@@ -208,11 +210,10 @@ fn steering(machine: &Machine, needs: Needs, prefix: &str, file: &str) -> Seen {
             let path = format!("{folder}/{queue}/{file}");
             // A card with one transmit queue has the file and refuses to read it.
             let Some(found) = machine.read(&path) else { continue };
-            let (enough, cpu) = (queues.len() >= usize::from(cores), number as u16 % cpus);
-            let wanted = match (enough, prefix) {
-                (true, "rx-") => mask(0..0),
-                (true, _) => mask(cpu..cpu + 1),
-                (false, _) => mask(0..cores),
+            let wanted = match (queues.len() >= cores.len(), prefix) {
+                (true, "rx-") => mask(&[]),
+                (true, _) => mask(&[cpus[number % cpus.len()]]),
+                (false, _) => mask(&cores),
             };
             count += 1;
             if digits(&found) != digits(&wanted) {
@@ -228,10 +229,9 @@ fn steering(machine: &Machine, needs: Needs, prefix: &str, file: &str) -> Seen {
 }
 
 /// CPUs as the kernel writes them: words of 32 bits in hexadecimal, commas between, the highest first.
-fn mask(cpus: std::ops::Range<u16>) -> String {
-    let words = usize::from(cpus.end.max(1)).div_ceil(32);
-    let bit = |cpu: u16| 1u32 << (cpu % 32);
-    let word = |index: usize| cpus.clone().filter(|cpu| usize::from(cpu / 32) == index).map(bit).fold(0, |all, one| all | one);
+fn mask(cpus: &[usize]) -> String {
+    let words = cpus.iter().max().map_or(1, |highest| highest / 32 + 1);
+    let word = |index: usize| cpus.iter().filter(|&cpu| cpu / 32 == index).fold(0u32, |all, cpu| all | 1 << (cpu % 32));
     (0..words).rev().map(|index| format!("{:x}", word(index))).collect::<Vec<_>>().join(",")
 }
 
@@ -257,9 +257,17 @@ fn cpus(machine: &Machine) -> Vec<String> {
     machine.names("/sys/devices/system/cpu").into_iter().filter(is_cpu).collect()
 }
 
-/// CPUs that a plan may name: any, where the machine lists none.
-fn cpus_count(machine: &Machine) -> u16 {
-    u16::try_from(cpus(machine).len()).ok().filter(|&count| count > 0).unwrap_or(u16::MAX)
+/// CPUs that a plan may name: those that are online, or one for each core where the machine lists none. Never empty.
+fn cpu_ids(machine: &Machine, needs: Needs) -> Vec<usize> {
+    let is_online = |cpu: &String| machine.number(&format!("/sys/devices/system/cpu/{cpu}/online")) != Some(0);
+    let online = cpus(machine).into_iter().filter(is_online);
+    let ids: Vec<usize> = online.filter_map(|cpu| cpu.strip_prefix("cpu")?.parse().ok()).collect();
+    if ids.is_empty() { (0..needs.cores.max(1).into()).collect() } else { ids }
+}
+
+/// The CPU of each core, as a node chooses them that may use the whole machine. Never empty.
+fn cpus_of_cores(machine: &Machine, needs: Needs) -> Vec<usize> {
+    Topology::read(machine, cpu_ids(machine, needs)).choose(needs.cores.max(1).into())
 }
 
 fn governor(machine: &Machine, _: Needs) -> Seen {
@@ -363,11 +371,12 @@ mod tests {
 
     #[test]
     fn masks_are_those_of_the_kernel() {
-        assert_eq!(mask(0..0), "0");
-        assert_eq!(mask(0..4), "f");
-        assert_eq!(mask(3..4), "8");
-        assert_eq!(mask(0..40), "ff,ffffffff");
-        assert_eq!(mask(33..34), "2,0");
+        assert_eq!(mask(&[]), "0");
+        assert_eq!(mask(&[0, 1, 2, 3]), "f");
+        assert_eq!(mask(&[3]), "8");
+        assert_eq!(mask(&Vec::from_iter(0..40)), "ff,ffffffff");
+        assert_eq!(mask(&[33]), "2,0");
+        assert_eq!(mask(&[0, 2, 64]), "1,0,5");
         assert_eq!(digits("00000000,0000000f"), digits("f"));
         assert_ne!(digits("1,00000000"), digits("1"));
     }

@@ -7,11 +7,15 @@
 //! A knob that does not exist here (a virtual machine has no governor, most have one queue) is not applicable, never wrong. Checks
 //! only read; `writes` says what would put it right, for others to do.
 //!
-//! Lives here: the list (`knobs`), findings, the machine. Not here: writing, the record of old values, words for people (`pbtune`).
+//! Lives here: the list (`knobs`), findings, the machine and its CPUs (`topology`). Not here: writing, the record of old values, words for
+//! people (`pbtune`).
 
 mod knobs;
+mod topology;
 
 use std::path::{Path, PathBuf};
+
+pub(super) use self::topology::Topology;
 
 /// What a node needs of its machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +111,7 @@ impl Machine {
     }
 }
 
-/// Looks at every knob. Reads about a hundred small files: under a millisecond.
+/// Looks at every knob. Reads about a hundred small files, and a few more for each CPU.
 pub fn check(machine: &Machine, needs: Needs) -> Vec<Finding> {
     knobs::KNOBS.iter().map(|knob| knob.look(machine, needs)).collect()
 }
