@@ -58,7 +58,7 @@ counters! {
     rejected_connections "rejected_connections" "Connections refused because --conn_limit was reached.";
     strangers_refused "" "Connections closed because their address is not in --incoming_ip.";
     accept_errors "" "Accepts that failed, most often for want of file descriptors.";
-    connections_moved "" "Connections that moved to the core of their keys.";
+    connections_moved "" "Connections that moved to the core of their keys, or away from a core with too many.";
     requests_crossed "" "Commands sent to another core, whose keys they are.";
     idle_kicks "idle_kicks" "Connections closed by --idle_timeout, and HTTP clients that were silent or took no answers.";
     http_refused "" "HTTP requests that were refused, and their connections closed.";

@@ -459,6 +459,7 @@ impl Starter<'_> {
             true => vec![None; self.options.cores.into()],
             false => preflight::assign_cpus(self.options.cores),
         };
+        _ = self.shared.services.cpus.set(cpus.clone());
         let (ready_sender, ready) = bounded(cpus.len());
         let (mut inboxes, mut threads, mut gates) = (Vec::new(), Vec::new(), Vec::new());
         let (mut loading, mut drained, restored) = (Stage::default(), Stage::default(), Restored::default());

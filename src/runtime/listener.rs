@@ -13,7 +13,7 @@
 //! A connection that waits in a listener when it is shut down is reset, and its client has been told that it is connected. A listener that
 //! is only closed lives on in the accept that the kernel has not taken back yet, beyond the end of the process.
 //!
-//! Lives here: binding, admission, the end of a listener. Not here: who is admitted (`service`), accepting (`pump`, `streams`), which core a connection goes to (`core`).
+//! Lives here: binding, admission, the end of a listener. Not here: who is admitted (`service`), accepting (`pump`, `streams`), which core a connection goes to (`steering`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -157,6 +157,11 @@ pub fn check(fd: &OwnedFd, services: &Services, is_redis: bool) -> Admission {
     }
     let _ = socket.send_with_flags(if is_redis { FULL_OF_REDIS } else { FULL }, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
     Admission::Full
+}
+
+/// The address of this end of a TCP socket; `None` for a unix socket.
+pub(super) fn local_address(fd: &OwnedFd) -> Option<SocketAddr> {
+    SockRef::from(fd).local_addr().ok()?.as_socket()
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ pub mod replies;
 pub(crate) mod saving;
 pub mod service;
 pub(crate) mod settings;
+mod steering;
 pub mod streams;
 pub mod sys;
 pub(crate) mod tls;

@@ -129,6 +129,8 @@ pub struct Services {
     pub(crate) upstreams: Upstreams,
     /// The way to the keyspace in strict order, if there is one.
     pub(crate) ordered: std::sync::OnceLock<super::ordered::Ordered>,
+    /// The CPU to which each core is pinned.
+    pub(crate) cpus: std::sync::OnceLock<Vec<Option<usize>>>,
     /// As `Config::is_embedded`.
     pub(crate) is_embedded: bool,
     /// As `Config::is_closed_to_clients`.
@@ -164,6 +166,7 @@ impl Services {
             tls: Tls::default(),
             upstreams: Upstreams::default(),
             ordered: Default::default(),
+            cpus: Default::default(),
             is_embedded: false,
             is_closed_to_clients: false,
         }

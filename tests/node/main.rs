@@ -10,6 +10,7 @@ mod admin;
 mod admin_abuse;
 mod api;
 mod asking;
+mod balance;
 mod commandstats;
 mod config;
 mod conflicts;

@@ -139,15 +139,18 @@ impl ClientState {
     /// with nothing pending.
     pub fn belongs_to(&self, identity: &Identity) -> Option<ShardId> {
         let (core, streak) = self.steering;
-        let settled = streak >= limits::STEERING_STREAK_MIN;
+        (streak >= limits::STEERING_STREAK_MIN && self.is_movable(identity)).then_some(core)
+    }
+
+    /// Whether the conversation is at a request boundary, with no state that ties it to this core.
+    pub fn is_movable(&self, identity: &Identity) -> bool {
         let movable = self.is_drained()
             && !self.replies.are_gathering()
             && self.receiving.is_none()
             && !self.input.blocked
             && !self.input.closing;
         let is_known = identity.is_target || identity.tracking.is_some() || self.ordered.is_some();
-        let movable = movable && self.transaction.is_none() && self.listening.is_none() && !is_known;
-        (settled && movable).then_some(core)
+        movable && self.transaction.is_none() && self.listening.is_none() && !is_known
     }
 
     /// Key of the request that `fresh` begins with, if it begins one that is all there. Changes nothing.

@@ -271,6 +271,12 @@ impl Connection {
         }
     }
 
+    /// Whether this is a client between two requests, which any core could serve from now on.
+    pub(super) fn is_movable(&self) -> bool {
+        let Conversation::Client(client) = &self.conversation else { return false };
+        client.is_movable(&self.identity) && self.held.is_none() && !client.http.midway && self.state() == State::Reading
+    }
+
     /// The parts that move to another core.
     pub fn into_parts(self) -> (Session, Vec<u8>, Option<Box<Peer>>) {
         match self.conversation {

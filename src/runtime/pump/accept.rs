@@ -1,11 +1,12 @@
 //! New connections: from a listener to their first core.
 //!
 //! ```text
-//!   multishot accept --> admitted? --> place_connection --+-- this core          --> take_over
-//!                                                         +-- a less loaded core --> mesh --> take_over there
+//!   multishot accept --> admitted? --> choose_core --+-- this core                                     --> take_over
+//!                                                    +-- the core of its packets, or a less loaded one --> mesh --> take_over there
 //! ```
 //!
-//! Lives here: accepts, and the choice of a core. Not here: the rules of admission (`listener`), the way between cores (`moves`).
+//! Lives here: accepts, and the choice of a core. Not here: the rules of admission (`listener`), the way between cores (`moves`),
+//! the bound on a core's connections (`steering`).
 //! Unsafe lives here: an accept is submitted, and its completion brings a raw descriptor.
 
 use std::net::SocketAddr;
@@ -13,15 +14,15 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::atomic::Ordering::Relaxed;
 
 use io_uring::{opcode, types};
+use socket2::SockRef;
 
 use super::Pump;
 use super::drain::Drain;
 use crate::observe::events::What;
-use crate::protocol::Session;
 use crate::routing::ShardId;
-use crate::runtime::listener;
+use crate::runtime::listener::{self, Listener};
 use crate::runtime::mesh::record::Handover;
-use crate::runtime::service::ServiceId;
+use crate::runtime::steering::{self, Ends};
 use crate::runtime::uring::{Completion, Kind, Mark};
 
 impl Pump {
@@ -59,28 +60,33 @@ impl Pump {
             listener::Admission::Full => counters.rejected_connections += 1,
             listener::Admission::Admitted(address, service) => {
                 counters.total_connections += 1;
-                let home = if listener.balanced && !self.core.draining { self.core.better_home() } else { None };
                 let session = listener.session(self.core.context.protocol);
                 self.core.shared().services.tls.accepted(fd.as_raw_fd(), listener);
-                self.place_connection((fd, session), (address, service), home);
+                let core = self.choose_core(&fd, address, listener);
+                self.core.note_connection(What::Opened(address), fd.as_raw_fd());
+                let handover = Handover { fd, session, input: Vec::new(), peer: None, identity: None, address, service };
+                if core == self.core.id() { self.take_over(handover) } else { self.send_handover(core, handover) }
             }
         }
     }
 
-    /// Gives an accepted connection to its core.
-    fn place_connection(
-        &mut self,
-        (fd, session): (OwnedFd, Session),
-        (address, service): (Option<SocketAddr>, ServiceId),
-        home: Option<ShardId>,
-    ) {
-        self.core.note_connection(What::Opened(address), fd.as_raw_fd());
-        let target = home.unwrap_or(self.core.id());
-        self.core.shared().cores[target.0 as usize].connections.fetch_add(1, Relaxed);
-        let handover = Handover { fd, session, input: Vec::new(), peer: None, identity: None, address, service };
-        match home {
-            Some(core) => self.send_handover(core, handover),
-            None => self.take_over(handover),
+    /// Chooses the first core of an accepted connection, and counts it there.
+    fn choose_core(&self, fd: &OwnedFd, address: Option<SocketAddr>, listener: &Listener) -> ShardId {
+        let own = self.core.id();
+        let shared = self.core.shared();
+        if !listener.balanced || self.core.draining {
+            shared.cores[own.0 as usize].connections.fetch_add(1, Relaxed);
+            return own;
         }
+        let by_packets = address.and_then(|peer| self.core_of_packets(fd, peer));
+        let by_count = self.core.better_home().unwrap_or(own);
+        steering::place(shared, by_packets.into_iter().chain([by_count]))
+    }
+
+    /// The core on whose CPU the kernel handles the packets of a connection (`SO_INCOMING_CPU`): there they are in the cache already.
+    fn core_of_packets(&self, fd: &OwnedFd, peer: SocketAddr) -> Option<ShardId> {
+        let cpus = self.core.shared().services.cpus.get().filter(|cpus| cpus.len() > 1 && cpus[0].is_some())?;
+        let incoming_cpu = SockRef::from(fd).cpu_affinity().ok()?;
+        steering::core_of_packets(cpus, incoming_cpu, Ends { local: listener::local_address(fd)?, peer })
     }
 }

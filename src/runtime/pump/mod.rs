@@ -43,6 +43,7 @@ use crate::runtime::core::Core;
 use crate::runtime::listener::Listener;
 use crate::runtime::park::Doorbell;
 use crate::runtime::service::ServiceId;
+use crate::runtime::steering::Steering;
 use crate::runtime::tls::Layer;
 use crate::runtime::tls::records::Records;
 use crate::runtime::uring::{Completion, Kind, Mark, Uring};
@@ -73,6 +74,8 @@ struct Socket {
     /// Its output has ended; what still comes is dropped.
     lingering: Option<Lingering>,
     moving_to: Option<ShardId>,
+    /// The client has chosen a core by its shard port, so a surplus does not move it.
+    has_chosen_core: bool,
     /// Made by this core: a link to another node, which is no client.
     outgoing: bool,
     /// What it counts as, unless this core has made it.
@@ -100,6 +103,7 @@ impl Socket {
             closing: false,
             lingering: None,
             moving_to: None,
+            has_chosen_core: false,
             outgoing: false,
             service: ServiceId::Clients,
             output: None,
@@ -168,6 +172,7 @@ pub struct Pump {
     drain: Option<Drain>,
     swept_s: u32,
     transfers: Transfers,
+    steering: Steering,
 }
 
 impl Pump {
@@ -213,6 +218,7 @@ impl Pump {
             drain: None,
             swept_s: 0,
             transfers: Transfers::default(),
+            steering: Steering::default(),
         };
         (0..pump.listeners.len()).for_each(|index| pump.arm_accept(index));
         pump.arm_doorbell();

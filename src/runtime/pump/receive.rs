@@ -206,15 +206,10 @@ impl Pump {
         if socket.receiving || socket.closing {
             return;
         }
-        let connection = &self.core.connections[id as usize];
-        if let Some(core) = socket.moving_to.take()
-            && connection.belongs_to() == Some(core)
-            && socket.backlog.is_none()
-            && socket.output.is_none()
-        {
-            self.move_to(id, core);
+        if socket.moving_to.take().is_some_and(|core| self.finish_move(id, core)) {
             return;
         }
+        let connection = &self.core.connections[id as usize];
         if !connection.is_blocked() || connection.takes_input() {
             self.arm_receive(id);
         }
