@@ -72,8 +72,9 @@ pub fn compare(options: &Compare) -> Result<u8, String> {
     print!("{}", report::text::compare_head(&options.commands));
     let work = &options.work;
     let ratio = if is_of_resp(options) { "each command alone".into() } else { work.ratio.to_string() };
+    let crossing = options.load.crossing.map_or(String::new(), |crossing| format!(", crossing {crossing}"));
     println!(
-        "{} keys, {} bytes per value, {}, {} keys; {} rounds of {} s; servers on CPU {server_cpus:?}, client on {client_cpus:?}",
+        "{} keys, {} bytes per value, {}, {} keys{crossing}; {} rounds of {} s; servers on CPU {server_cpus:?}, client on {client_cpus:?}",
         work.keys, work.value_size, ratio, work.distribution, options.rounds, options.load.duration
     );
     let mut faults = Tally::default();
@@ -159,9 +160,11 @@ fn open(row: &Row, work: &Arc<Work>, contestant: &mut Contestant, place: Place<'
         cpus: place.client_cpus.to_vec(),
         ..base
     };
-    if row.load.shard_aware && !contestant.echo {
-        // A server that does not tell its cores is asked like any other.
-        let _ = client.use_shard_ports();
+    if row.load.picks_by_core()
+        && !contestant.echo
+        && let Err(words) = client.use_shard_ports()
+    {
+        eprintln!("loadgen: {} gets any key on its one port: {words}", contestant.name);
     }
     if row.stored.is_some() {
         contestant.ledger = Arc::new(Ledger::new(row.work.keys, writer_name(), row.load.shared));

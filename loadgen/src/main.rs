@@ -16,6 +16,7 @@
 mod access;
 mod arrivals;
 mod compare;
+mod crossing;
 mod doors;
 mod echo;
 mod interrupt;

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::access::Access;
 use crate::arrivals::Arrival;
+use crate::crossing::Crossing;
 use crate::doors::Protocol;
 use crate::session::{Client, Pace};
 use crate::target::Target;
@@ -146,6 +147,9 @@ pub struct LoadOptions {
     /// Send each key to the port of its core (asks `stats shards`)
     #[arg(long = "shard_aware")]
     pub shard_aware: bool,
+    /// Send this share to another core's port: 7/8, or get:0,set:7/8
+    #[arg(long = "crossing", value_name = "SHARES")]
+    pub crossing: Option<Crossing>,
     /// text, meta, binary, resp or http
     #[arg(long = "protocol", value_name = "NAME", value_enum, default_value_t = Protocol::Text, hide_possible_values = true)]
     pub protocol: Protocol,
@@ -577,7 +581,13 @@ impl LoadOptions {
             churn: self.churn,
             spin: self.spin,
             shards: None,
+            crossing: self.crossing,
         })
+    }
+
+    /// Whether the client uses the ports of the server's cores.
+    pub fn picks_by_core(&self) -> bool {
+        self.shard_aware || self.crossing.is_some()
     }
 
     /// The pace that these options describe.

@@ -62,7 +62,7 @@ fn measure_work(
     let mut client = options.load.client(options.target.clone())?;
     let asker = client.clone();
     let before = server_stats(&asker);
-    if options.load.shard_aware {
+    if options.load.picks_by_core() {
         client.use_shard_ports()?;
     }
     let session = Session::open(&client, &work, ledger)?;

@@ -19,6 +19,7 @@ pub struct Server {
 
 impl Server {
     /// Starts a command, with `{port}` replaced by a free port, on the given CPUs (empty: all), and waits until it accepts.
+    /// `{shard_ports}` is replaced by the first of `CORES_MAX` free ports in a row.
     pub fn start(command: &str, cpus: &[usize]) -> Result<Self, String> {
         Self::start_on(command, free_ports(1)?[0], cpus, Stdio::inherit())
     }
@@ -26,7 +27,11 @@ impl Server {
     /// The same on a given port, with the server's standard error going to `log`.
     pub fn start_on(command: &str, port: u16, cpus: &[usize], log: Stdio) -> Result<Self, String> {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let words = words(&command.replace("{port}", &port.to_string()))?;
+        let mut line = command.replace("{port}", &port.to_string());
+        if line.contains("{shard_ports}") {
+            line = line.replace("{shard_ports}", &free_range(port)?.to_string());
+        }
+        let words = words(&line)?;
         let Some((program, arguments)) = words.split_first() else { return Err("the command is empty".into()) };
         if !command.contains("{port}") {
             return Err(format!("`{command}` lacks the placeholder {{port}}"));
@@ -136,6 +141,13 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     ports.map_err(|error| format!("no free port: {error}"))
 }
 
+/// The first of `CORES_MAX` ports in a row that are free now, without `taken`.
+fn free_range(taken: u16) -> Result<u16, String> {
+    let is_free = |port: u16| port != taken && TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let mut firsts = std::iter::repeat_with(|| fastrand::u16(RANGE_FIRSTS)).take(RANGE_TRIES_MAX);
+    firsts.find(|first| (*first..first + CORES_MAX).all(is_free)).ok_or(format!("no {CORES_MAX} free ports in a row"))
+}
+
 /// Text as one word of a command line, for `Server::start` and for a shell.
 pub fn quoted(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|character| character.is_alphanumeric() || "/._-".contains(character));
@@ -163,6 +175,11 @@ fn words(line: &str) -> Result<Vec<String>, String> {
     if quote.is_some() { Err(format!("a quote is not closed in `{line}`")) } else { Ok(words) }
 }
 
+/// Cores of a server for which `{shard_ports}` has room.
+pub const CORES_MAX: u16 = 128;
+/// Below the ports that Linux gives to outgoing connections, one of which could take a port before the server does.
+const RANGE_FIRSTS: std::ops::Range<u16> = 12_000..32_000;
+const RANGE_TRIES_MAX: usize = 100;
 /// How long a server may take until it listens.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const PAGE_BYTES: u64 = 4096;

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::access::{Access, Link};
 use crate::arrivals::Arrival;
+use crate::crossing::{Crossing, Owners};
 use crate::doors::{Door, Protocol, raw::Raw};
 use crate::lane::Setup;
 use crate::shards::{self, ShardMap};
@@ -49,6 +50,8 @@ pub struct Client {
     pub spin: bool,
     /// Which core of the server owns a key; then `targets` are the cores' ports, in order.
     pub shards: Option<ShardMap>,
+    /// With `shards`: the shares of the keys that are sent to another core than their own. Without it, none is.
+    pub crossing: Option<Crossing>,
 }
 
 /// How long and how hard to measure.
@@ -93,6 +96,9 @@ impl Client {
     /// Replaces the one target by the ports of the server's cores. An error changes nothing.
     pub fn use_shard_ports(&mut self) -> Result<(), String> {
         let (map, targets) = shards::discover(&self.targets, |target| self.stats(target, "shards"))?;
+        if map.cores == 1 && self.crossing.is_some_and(|crossing| crossing != Crossing::default()) {
+            return Err(format!("{} has one core, so no key can cross: start it with more --cores", self.targets[0]));
+        }
         (self.shards, self.targets) = (Some(map), targets);
         Ok(())
     }
@@ -101,12 +107,16 @@ impl Client {
 impl Session {
     /// Connects and starts the threads.
     pub fn open(client: &Client, work: &Arc<Work>, ledger: &Arc<Ledger>) -> Result<Self, String> {
+        if client.crossing.is_some() {
+            Crossing::check(work)?;
+        }
+        let owners = client.shards.map(|map| Owners::new(map, work));
         let (told, messages) = channel();
         let threads_count = client.threads.clamp(1, client.connections.max(1));
         let mut threads = Vec::new();
         for thread in 0..threads_count {
             let share = client.connections / threads_count + usize::from(thread < client.connections % threads_count);
-            let first = threads.len();
+            let first = thread * (client.connections / threads_count) + thread.min(client.connections % threads_count);
             let targets = client.targets.clone();
             let sockets = connect(client, first, share)?;
             let door = Door::new(client.protocol, client.raw);
@@ -123,7 +133,8 @@ impl Session {
                 verify: client.verify,
                 churn: client.churn,
                 spin: client.spin,
-                shards: client.shards,
+                owners: owners.clone(),
+                crossing: client.crossing.unwrap_or_default(),
                 first_target: first % client.targets.len(),
             };
             let (order, orders) = channel();

@@ -34,7 +34,7 @@ impl ShardMap {
 
 /// Asks the one server for its map, and for the ports of its cores in their order.
 pub fn discover(servers: &[Target], ask: impl Fn(&Target) -> Option<Stats>) -> Result<(ShardMap, Vec<Target>), String> {
-    let [Target::Tcp(address)] = servers[..] else { return Err("--shard_aware wants one TCP target".into()) };
+    let [Target::Tcp(address)] = servers[..] else { return Err("--shard_aware and --crossing want one TCP target".into()) };
     let stats = ask(&servers[0]).ok_or(format!("{address} does not answer `stats shards`"))?;
     let number = |name: &str| stats.get(name).and_then(|value| value.parse::<u32>().ok()).filter(|number| *number > 0);
     let missing = || format!("`stats shards` of {address} lacks cores, buckets or ports");

@@ -87,6 +87,8 @@ const TOPICS: [(&str, &[Line]); 9] = [
             ("--arrival constant", "the requests of an open loop are due at equal distances; poisson: at random"),
             ("--spin", "polls before a request is due: sends on time, takes a CPU per thread"),
             ("--shard_aware", "asks a pbcache node for the map of its cores, and each core for its own keys"),
+            ("--crossing 7/8", "the same, but 7 of 8 keys of a connection belong to other cores"),
+            ("--crossing get:0,set:7/8", "only sets cross; `set` stands for every command but get"),
         ],
     ),
     (
@@ -102,6 +104,7 @@ const TOPICS: [(&str, &[Line]); 9] = [
             ),
             ("", "protocol and a colon in front, as in 'resp:valkey-server --port {port}', let compare speak that one to it."),
             ("", "tls: in front of both lets it speak TLS to this server alone."),
+            ("", "{shard_ports} is the first of 128 free ports in a row: 'pbcache --port {port} --shard_ports {shard_ports}'."),
         ],
     ),
 ];

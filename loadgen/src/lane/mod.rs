@@ -18,9 +18,9 @@ use std::time::{Duration, Instant, SystemTime};
 use fastrand::Rng;
 
 use crate::access::{Access, Tls};
+use crate::crossing::{Crossing, Debt, Owners, Side};
 use crate::doors::{Door, Protocol};
 use crate::pump::Token;
-use crate::shards::ShardMap;
 use crate::tally::{Interval, Tally};
 use crate::target::Target;
 use crate::verify::{Expectation, Ledger};
@@ -55,8 +55,10 @@ pub struct Setup {
     pub churn: u64,
     /// Open loop: poll shortly before a request is due.
     pub spin: bool,
-    /// Which core owns a key: connections to target i are for the keys of core i.
-    pub shards: Option<ShardMap>,
+    /// Which core owns a key: connections to target i arrive at core i.
+    pub owners: Option<Owners>,
+    /// With `owners`: the shares of the keys that belong to another core.
+    pub crossing: Crossing,
     /// Target of the first connection; the next ones follow in turn.
     pub first_target: usize,
 }
@@ -81,6 +83,7 @@ pub struct Connection {
     pub wanted: VecDeque<Wanted>,
     /// Requests since it was opened.
     pub requests: u64,
+    debt: Debt,
     inbox: Vec<u8>,
     queued: bool,
     /// Sent what is not an answer: what still comes is not looked at.
@@ -186,6 +189,8 @@ pub struct Lane {
     /// Open loop: the intended times that count.
     window: Option<(u64, u64)>,
     next_connection: usize,
+    /// The side of the key that was picked last.
+    side: Side,
     follow_ups: Vec<FollowUp>,
 }
 
@@ -202,6 +207,7 @@ impl Connection {
             flights: VecDeque::new(),
             wanted: VecDeque::new(),
             requests: 0,
+            debt: Debt::default(),
             inbox: Vec::new(),
             queued: false,
             broken: false,
@@ -258,6 +264,7 @@ impl Lane {
             requests_left: u64::MAX,
             window: None,
             next_connection: 0,
+            side: Side::Own,
             follow_ups: Vec::new(),
             setup,
         }

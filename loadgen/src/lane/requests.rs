@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::{Flight, FollowUp, Lane, Times, Wanted};
 use crate::arrivals::Arrivals;
+use crate::crossing::Side;
 use crate::doors::collections::{self, Call};
 use crate::doors::{Get, Store, queues, resp};
 use crate::verify::Expectation;
@@ -71,7 +72,7 @@ impl Lane {
         }
         self.requests_left -= 1;
         let kind = self.setup.work.mix.pick(&mut self.rng);
-        let index = self.pick(number);
+        let index = self.pick(number, kind);
         let sent = match kind {
             Kind::Get | Kind::Gets | Kind::CounterSet | Kind::Prepare => false,
             Kind::Set => self.store_any(number, index, |index| index, times),
@@ -83,6 +84,8 @@ impl Lane {
             _ => self.count_or_call(number, kind, index, times),
         };
         if !sent {
+            // A get in place of a write must keep to the share of the gets.
+            let index = if kind != Kind::Get && self.setup.owners.is_some() { self.pick(number, Kind::Get) } else { index };
             self.get(number, index, self.setup.work.multi_get, times);
         }
         true
@@ -117,18 +120,25 @@ impl Lane {
         }
     }
 
-    /// The next key for a connection: where the client knows the cores of the server, one of the connection's core.
+    /// The next key for a connection: where the client knows the cores of the server, one of the side whose turn it is.
     #[inline]
-    fn pick(&mut self, number: usize) -> u32 {
-        let Some(shards) = self.setup.shards else { return self.picker.pick(&mut self.rng) };
-        let core = self.connections[number].target as u32;
+    fn pick(&mut self, number: usize, kind: Kind) -> u32 {
+        if self.setup.owners.is_some() {
+            self.side = self.setup.crossing.next_side(kind, &mut self.connections[number].debt);
+        }
+        self.pick_again(number)
+    }
+
+    /// A key in place of the last one, of the same side.
+    #[inline]
+    fn pick_again(&mut self, number: usize) -> u32 {
+        let Some(owners) = &self.setup.owners else { return self.picker.pick(&mut self.rng) };
+        let core = self.connections[number].target;
         let mut index = 0;
-        // Few keys may leave a core without any: then the key goes to a wrong core, which knows what to do.
+        // Few keys may leave a side without any: then the key goes to a wrong core, which knows what to do.
         for _ in 0..PICKS_MAX {
             index = self.picker.pick(&mut self.rng);
-            self.key.clear();
-            self.setup.work.write_key(index, &mut self.key);
-            if shards.core_of(&self.key) == core {
+            if (owners.core_of(index, &self.setup.work, &mut self.key) == core) == (self.side == Side::Own) {
                 break;
             }
         }
@@ -175,7 +185,7 @@ impl Lane {
         let get = Get { single: keys == 1, cas: false };
         self.setup.door.get_begin(get, keys as usize, &mut self.connections[number].outbox);
         for at in 0..keys {
-            let index = if at == 0 { first } else { self.pick(number) };
+            let index = if at == 0 { first } else { self.pick(number, Kind::Get) };
             self.key.clear();
             self.setup.work.write_key(index, &mut self.key);
             let connection = &mut self.connections[number];
@@ -231,7 +241,7 @@ impl Lane {
     fn store_any(&mut self, number: usize, first: u32, place: impl Fn(u32) -> u32, times: Times) -> bool {
         let tries = if self.setup.work.distribution == Distribution::Uniform { STORE_TRIES_MAX } else { 1 };
         (0..tries).any(|tried| {
-            let index = if tried == 0 { first } else { self.pick(number) };
+            let index = if tried == 0 { first } else { self.pick_again(number) };
             self.store(number, place(index), times)
         })
     }
@@ -263,7 +273,7 @@ impl Lane {
             if count == MSET_KEYS {
                 break;
             }
-            index = self.pick(number);
+            index = self.pick(number, Kind::Mset);
         }
         if count == 0 {
             return false;
@@ -334,7 +344,7 @@ impl Lane {
             if sent {
                 return true;
             }
-            index = self.pick(number);
+            index = self.pick_again(number);
         }
         false
     }

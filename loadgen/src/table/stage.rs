@@ -108,6 +108,7 @@ impl<'a> Stage<'a> {
             churn: 0,
             spin: false,
             shards: None,
+            crossing: None,
         };
         let index = self.running.iter().position(|running| running.setup == *setup).unwrap_or(self.running.len());
         if index == self.running.len() {
