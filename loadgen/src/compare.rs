@@ -24,6 +24,7 @@ use crate::server::{Server, quoted};
 use crate::session::{Client, Pace, Session};
 use crate::tally::{INVALID_SHARE, Tally};
 use crate::target::Target;
+use crate::usage::{Spent, Usage};
 use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
 use crate::work::keys::Distribution;
@@ -194,29 +195,29 @@ pub fn round(session: &Session, pace: Pace, servers: &mut [Server]) -> Result<(S
         if session.stock.is_some() {
             stocking.merge(session.load(|_| {})?);
         }
-        let before: u64 = servers.iter().map(Server::cpu_ns).sum();
+        let before = Usage::of(servers.iter().map(Server::id));
         let outcome = session.measure(Pace { warm_up: Duration::ZERO, duration, requests_max: session.stock, ..pace }, |_| {});
-        let after: u64 = servers.iter().map(Server::cpu_ns).sum();
+        let spent = Usage::of(servers.iter().map(Server::id)).since(&before);
         if interrupt::CAUGHT.load(Ordering::Relaxed) {
             return Err("interrupted".to_owned());
         }
-        // A thread that ended meanwhile took its time along.
-        let cpu_ns = if after > before { (after - before) as f64 } else { f64::NAN };
-        servers.iter_mut().find_map(Server::ended).or(outcome.failure).map_or(Ok((outcome.tally, cpu_ns)), Err)
+        servers.iter_mut().find_map(Server::ended).or(outcome.failure).map_or(Ok((outcome.tally, spent)), Err)
     };
     let (warm_up, _) = work_for(pace.warm_up)?;
-    let (mut tally, cpu_ns) = work_for(pace.duration)?;
-    let sample = sample(&tally, cpu_ns, servers.iter().map(Server::resident_bytes).sum());
+    let (mut tally, spent) = work_for(pace.duration)?;
+    let sample = sample(&tally, &spent, servers.iter().map(Server::resident_bytes).sum());
     tally.merge(warm_up.into_counts());
     tally.merge(stocking.into_counts());
     Ok((sample, tally))
 }
 
-fn sample(tally: &Tally, cpu_ns: f64, resident_bytes: u64) -> Sample {
+fn sample(tally: &Tally, spent: &Spent, resident_bytes: u64) -> Sample {
     let requests = tally.requests().max(1) as f64;
     let latency = tally.latency();
     let elapsed = tally.elapsed_ns.max(1) as f64;
-    let server_cpu_us = cpu_ns / 1e3 / (tally.answers - tally.refusals).max(1) as f64;
+    let served = (tally.answers - tally.refusals).max(1) as f64;
+    let cpu_ns = if spent.cpu_ns > 0 { spent.cpu_ns as f64 } else { f64::NAN };
+    let server_cpu_us = cpu_ns / 1e3 / served;
     Sample {
         rate: tally.rate(),
         server_cpu_us,
@@ -231,6 +232,10 @@ fn sample(tally: &Tally, cpu_ns: f64, resident_bytes: u64) -> Sample {
         bytes_per_item: None,
         refused: tally.share(tally.refusals),
         unanswered: tally.share(tally.unanswered),
+        sleeps: spent.sleeps as f64 / served,
+        submissions: spent.submissions.map(|count| count as f64 / served),
+        busiest_share: spent.busiest_ns as f64 / cpu_ns,
+        late_p99_us: tally.lag.as_ref().map(|lag| lag.quantile_us(0.99)),
     }
 }
 

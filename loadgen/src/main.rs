@@ -6,7 +6,7 @@
 //!                           worker -> pump                 bytes in and out by io_uring
 //!                           lane   -> doors, verify, tally protocols, truth, counts
 //!           -> report                                      what is read
-//!   compare: starts servers itself (server), several sessions in alternating rounds
+//!   compare: starts servers itself (server, usage), several sessions in alternating rounds
 //!   table: the rounds of compare for every row of pbcache's performance page
 //!   misses: as compare, with one plain client (lookaside), for miss ratios of recorded traces
 //! ```
@@ -39,6 +39,7 @@ mod table;
 mod tally;
 mod target;
 mod topics;
+mod usage;
 mod verify;
 mod work;
 mod worker;

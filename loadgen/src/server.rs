@@ -64,9 +64,9 @@ impl Server {
         }
     }
 
-    /// CPU time of all its threads so far, and of the processes that it has started and that still run, in nanoseconds.
-    pub fn cpu_ns(&self) -> u64 {
-        process_cpu_ns(self.child.id())
+    /// The id of its process.
+    pub fn id(&self) -> u32 {
+        self.child.id()
     }
 
     /// Resident memory, in bytes.
@@ -97,19 +97,6 @@ impl Drop for Server {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// CPU time of a process and its children. Some servers are a process that watches over another one.
-fn process_cpu_ns(process: u32) -> u64 {
-    let tasks = std::fs::read_dir(format!("/proc/{process}/task"));
-    let times = tasks.into_iter().flatten().flatten().map(|task| {
-        let read = |name: &str| std::fs::read_to_string(task.path().join(name)).unwrap_or_default();
-        let own = read("schedstat").split(' ').next().and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
-        let children =
-            read("children").split_whitespace().filter_map(|child| child.parse().ok()).map(process_cpu_ns).sum::<u64>();
-        own + children
-    });
-    times.sum()
 }
 
 /// Lets the kernel end the server if this process is killed.
@@ -187,6 +174,7 @@ const PAGE_BYTES: u64 = 4096;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::usage::Usage;
 
     #[test]
     fn quotes_keep_words_together() {
@@ -201,7 +189,8 @@ mod tests {
         let server = Server::start("timeout 30 python3 -m http.server --bind 127.0.0.1 {port}", &[]);
         let Ok(server) = server else { panic!("python3 listens") };
         // Its start alone takes tens of milliseconds; that of `timeout`, one or two.
-        assert!(server.cpu_ns() > 20_000_000, "{}", server.cpu_ns());
+        let spent = Usage::of([server.id()]).since(&Usage::default());
+        assert!(spent.cpu_ns > 20_000_000, "{spent:?}");
     }
 
     #[test]

@@ -75,6 +75,14 @@ pub struct Sample {
     pub refused: f64,
     /// Share of the requests that got no answer.
     pub unanswered: f64,
+    /// Times that a thread of the server gave up its CPU to wait, per request.
+    pub sleeps: f64,
+    /// Entries that the server submitted to its io_urings, per request; `None` if it has no io_uring.
+    pub submissions: Option<f64>,
+    /// The busiest thread's share of the server's CPU time.
+    pub busiest_share: f64,
+    /// Open loop: 99th percentile of the time by which the client sent late, in microseconds. It is a part of the latency.
+    pub late_p99_us: Option<f64>,
 }
 
 impl Column {

@@ -152,7 +152,8 @@ pub fn compare_row(row: &ComparisonRow) -> String {
         let _ = write!(text, "\n{name:<28}");
         for column in columns {
             let (low, median, high) = column.spread(figure);
-            let _ = write!(text, "{:>34}", format!("{median:.digits$} [{low:.digits$} - {high:.digits$}]"));
+            let spread = format!("{median:.digits$} [{low:.digits$} - {high:.digits$}]");
+            let _ = write!(text, "{:>34}", if median.is_nan() { "-" } else { &spread });
         }
         for column in columns.iter().skip(1) {
             let ratio = columns[0].ratio(column, figure);
@@ -204,7 +205,7 @@ fn server_busy(sample: &Sample) -> f64 {
 }
 
 /// What a comparison shows of each sample: name, value, digits.
-pub const FIGURES: [(&str, Figure, usize); 14] = [
+pub const FIGURES: [(&str, Figure, usize); 17] = [
     ("requests per CPU second", |sample| 1e6 / sample.server_cpu_us, 0),
     ("server CPU per request, us", |sample| sample.server_cpu_us, 3),
     ("requests per second", |sample| sample.rate, 0),
@@ -219,6 +220,9 @@ pub const FIGURES: [(&str, Figure, usize); 14] = [
     ("resident bytes per item", |sample| sample.bytes_per_item.unwrap_or(f64::NAN), 1),
     ("refused, %", |sample| sample.refused * 100.0, 2),
     ("unanswered, %", |sample| sample.unanswered * 100.0, 2),
+    ("sleeps per request", |sample| sample.sleeps, 4),
+    ("submissions per request", |sample| sample.submissions.unwrap_or(f64::NAN), 4),
+    ("busiest thread, %", |sample| sample.busiest_share * 100.0, 1),
 ];
 
 /// All miss ratios.
