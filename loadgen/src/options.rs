@@ -14,6 +14,7 @@ use crate::access::Access;
 use crate::arrivals::Arrival;
 use crate::crossing::Crossing;
 use crate::doors::Protocol;
+use crate::server::CORES_MAX;
 use crate::session::{Client, Pace};
 use crate::target::Target;
 use crate::topics;
@@ -144,10 +145,10 @@ pub struct LoadOptions {
     /// Poll shortly before a request is due: takes a CPU per thread
     #[arg(long = "spin")]
     pub spin: bool,
-    /// Send each key to the port of its core (asks `stats shards`)
-    #[arg(long = "shard_aware")]
+    /// Send each key to the port of its core. The line of `--crossing` tells of it.
+    #[arg(long = "shard_aware", hide = true)]
     pub shard_aware: bool,
-    /// Send this share to another core's port: 7/8, or get:0,set:7/8
+    /// Share of keys sent to another core's port: 7/8; --shard_aware is 0
     #[arg(long = "crossing", value_name = "SHARES")]
     pub crossing: Option<Crossing>,
     /// text, meta, binary, resp or http
@@ -270,7 +271,8 @@ const COMPARE_EXAMPLES: &str =
   loadgen compare --table redis -- 'pbcache --port {port}' 'redis-server --port {port}'
   loadgen compare --over depth=1,16 --svg out.svg -- 'pbcache --port {port}' 'memcached -p {port}'";
 const TABLE_EXAMPLES: &str = "  loadgen table --pbcache target/release/pbcache --memcached memcached --valkey valkey-server
-  loadgen table --pbcache ./new --earlier ./old --sections small,ring --out figures";
+  loadgen table --pbcache ./new --earlier ./old --sections small,ring --out figures
+  loadgen table --pbcache ./new --memcached memcached --sections threads,skew --cores 8,32";
 const MISSES_EXAMPLES: &str = "  loadgen misses --trace orm-busy.trace.xz --svg . --html misses.html -- \\
     'pbcache --cores 1 --memory_size {mib} --ip 127.0.0.1 --port {port}' \\
     'memcached -t 1 -m {mib} -l 127.0.0.1 -U 0 -p {port}'";
@@ -409,7 +411,8 @@ pub struct TableOptions {
     #[arg(long = "earlier_name", value_name = "NAME", default_value = "earlier", help_heading = "Servers")]
     pub earlier_name: String,
     /// Only these: small, protocols, commands, large, keys, connections,
-    /// cores, ring, memory, scripts, tls, rights
+    /// cores, ring, memory, scripts, tls, rights; and for --cores:
+    /// threads, io_threads, latency, skew, long_gets, crossing
     #[arg(
         long = "sections",
         value_name = "LIST",
@@ -420,6 +423,9 @@ pub struct TableOptions {
         help_heading = "Rounds"
     )]
     pub sections: Vec<SectionName>,
+    /// Threads of the servers in those six sections [default: 2,8]
+    #[arg(long = "cores", value_name = "LIST", value_delimiter = ',', default_values_t = TableOptions::CORES, hide_default_value = true, value_parser = clap::value_parser!(u16).range(1..=i64::from(CORES_MAX)), help_heading = "Rounds")]
+    pub cores: Vec<u16>,
     /// Rounds of a row: each server measures once per round
     #[arg(long = "rounds", value_name = "COUNT", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Rounds")]
     pub rounds: u32,
@@ -440,6 +446,11 @@ pub struct TableOptions {
     help: Option<bool>,
 }
 
+impl TableOptions {
+    /// The default of `--cores`.
+    pub const CORES: [u16; 2] = [2, 8];
+}
+
 /// The sections of `table`, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
@@ -456,6 +467,14 @@ pub enum SectionName {
     Scripts,
     Tls,
     Rights,
+    Threads,
+    #[value(name = "io_threads", alias = "io-threads")]
+    IoThreads,
+    Latency,
+    Skew,
+    #[value(name = "long_gets", alias = "long-gets")]
+    LongGets,
+    Crossing,
 }
 
 #[derive(Args, Clone, Debug, Serialize)]

@@ -1,11 +1,13 @@
 //! The whole performance page in one run: pbcache beside its peers, row by row, in the alternating rounds of `compare`.
 //!
 //! ```text
-//!   programs (who is there) -> plan (sections, rows, cells) -> stage (servers and rounds) -> page (Markdown), plots (SVG)
+//!   programs (who is there) -> plan (sections, rows, cells), layout (CPUs) -> stage (servers and rounds)
+//!                           -> page (Markdown), plots (SVG)
 //! ```
 //!
 //! Lives here: the order of the work, progress, files and the exit code.
 
+mod layout;
 mod page;
 mod plan;
 mod plots;

@@ -9,6 +9,7 @@ use super::rows::{Cell, Row, Section};
 use super::{plan, plots};
 use crate::machine::Machine;
 use crate::options::{SectionName, TableOptions};
+use crate::report::comparison::Figure;
 use crate::report::plot::grouped;
 use crate::server::quoted;
 
@@ -32,7 +33,7 @@ pub fn head(options: &TableOptions, programs: &Programs, machine: &Machine) -> S
         "# Performance\n\n{trial}## Method\n\n\
          The first figure of a row is a cost: **the server's CPU time per request**, or its memory. The other columns are multiples of it,\n\
          so 2.00 under a peer's name means that the peer costs twice as much as pbcache.\n\n\
-         loadgen starts each server with one core on the first CPU, runs on the second, and checks every answer.\n\
+         loadgen checks every answer. Unless a section says otherwise, each server has one core on the first CPU, and loadgen runs on the second.\n\
          The servers of a row take turns for {rounds} rounds of {duration} s, and a ratio is the median of the rounds' ratios.\n\
          {load} \"In flight\" is the number of requests that each connection has pipelined.\n\n\
          - Machine: {cpu}, {cpus} CPUs, {memory_gib} GiB, Linux {kernel}, TCP with {congestion_control}; load average {load_average} at the start.\n\
@@ -47,6 +48,9 @@ fn command(options: &TableOptions, programs: &Programs) -> String {
     if !options.sections.is_empty() {
         let names = options.sections.iter().filter_map(|name| Some(name.to_possible_value()?.get_name().to_owned()));
         let _ = write!(line, " --sections {}", names.collect::<Vec<_>>().join(","));
+    }
+    if options.cores != TableOptions::CORES {
+        let _ = write!(line, " --cores {}", options.cores.iter().map(u16::to_string).collect::<Vec<_>>().join(","));
     }
     if options.shrink > 1 {
         let _ = write!(line, " --shrink {}", options.shrink);
@@ -65,20 +69,8 @@ fn command(options: &TableOptions, programs: &Programs) -> String {
 /// One section; nothing if it has no rows.
 pub fn section(section: &Section) -> String {
     let Some(first) = section.rows.first() else { return String::new() };
-    let mut text = format!("\n## {}\n\n{}\n\n| load | in flight |", section.title, section.text);
-    text.extend(first.cells.iter().map(|cell| format!(" {} |", plain(heading(cell)))));
-    let _ = writeln!(text, "\n|---|---|{}", "---|".repeat(first.cells.len()));
-    for line in section.rows.chunk_by(|one, next| one.name == next.name) {
-        let joined = |part: &dyn Fn(&Row) -> String| line.iter().map(part).collect::<Vec<_>>().join(" / ");
-        let (name, depths) = (plain(&line[0].name), joined(&|row| row.depth.to_string()));
-        let _ = write!(text, "| {name} | {depths} | {} {} |", joined(&cost), line[0].cost.unit());
-        for (index, cell) in first.cells.iter().enumerate().skip(1) {
-            let figure =
-                if section.name == SectionName::Large && cell.role == Role::Memcached { ratio_with_range } else { ratio };
-            let _ = write!(text, " {} |", joined(&|row| figure(row, &row.cells[index])));
-        }
-        text.push('\n');
-    }
+    let text = format!("\n## {}\n\n{}\n\n{}", section.title, section.text, costs(section));
+    let details = if first.cells[0].setup.layout.is_some() { details(section) } else { String::new() };
     let mut notes = String::new();
     for row in &section.rows {
         for (name, reason) in row.cells.iter().filter_map(|cell| Some((&cell.name, cell.invalid.as_ref()?))) {
@@ -90,7 +82,101 @@ pub fn section(section: &Section) -> String {
         }
     }
     let pictures = plots::pictures(section).into_iter().map(|picture| format!("![{}]({})\n", picture.title, picture.file));
-    [text, notes, pictures.collect()].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+    [text, details, notes, pictures.collect()].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// The cost of each row's first cell, and the ratios of the others.
+fn costs(section: &Section) -> String {
+    let mut columns: Vec<Column<'_>> = Vec::new();
+    for row in &section.rows {
+        for (index, cell) in row.cells.iter().enumerate() {
+            let namesakes_count = row.cells[..index].iter().filter(|other| other.name == cell.name).count();
+            if !columns.iter().any(|column| column.first.name == cell.name && column.namesakes_count == namesakes_count) {
+                columns.push(Column { first: cell, namesakes_count });
+            }
+        }
+    }
+    let mut text = String::from("| load | in flight |");
+    text.extend(columns.iter().map(|column| format!(" {} |", plain(heading(column.first)))));
+    let _ = writeln!(text, "\n|---|---|{}", "---|".repeat(columns.len()));
+    for line in lines(section) {
+        let _ = write!(text, "{} {} {} |", load(line), joined(line, cost), line[0].cost.unit());
+        for column in &columns[1..] {
+            let figure = if section.name == SectionName::Large && column.first.role == Role::Memcached {
+                ratio_with_range
+            } else {
+                ratio
+            };
+            let _ = write!(text, " {} |", joined(line, |row| column.cell(row).map_or(ABSENT.into(), |cell| figure(row, cell))));
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// A column of `costs`.
+struct Column<'a> {
+    first: &'a Cell,
+    /// Columns of the same name to its left: `--earlier_name` may be that of another program.
+    namesakes_count: usize,
+}
+
+impl Column<'_> {
+    fn cell<'a>(&self, row: &'a Row) -> Option<&'a Cell> {
+        row.cells.iter().filter(|cell| cell.name == self.first.name).nth(self.namesakes_count)
+    }
+}
+
+/// Rates, latencies and counts: a line for each load and server.
+fn details(section: &Section) -> String {
+    let is_open = section.rows.iter().any(|row| row.load_share.is_some());
+    let shown: Vec<&Detail> = DETAILS.iter().chain(is_open.then_some(&LATENESS)).collect();
+    let mut text = String::from(
+        "Medians of the rounds. Sleeps and io_uring submissions are per request.\n\n| load | in flight | server |",
+    );
+    text.extend(shown.iter().map(|detail| format!(" {} |", detail.heading)));
+    let _ = writeln!(text, "\n|---|---|---|{}", "---|".repeat(shown.len()));
+    for line in lines(section) {
+        for (index, cell) in line[0].cells.iter().enumerate() {
+            let _ = write!(text, "{} {} |", load(line), plain(&cell.name));
+            text.extend(shown.iter().map(|detail| format!(" {} |", joined(line, |row| detail.of(&row.cells[index])))));
+            text.push('\n');
+        }
+    }
+    text
+}
+
+/// A column of `details`.
+struct Detail {
+    heading: &'static str,
+    figure: Figure,
+    /// Behind the point.
+    digits: usize,
+}
+
+impl Detail {
+    fn of(&self, cell: &Cell) -> String {
+        match cell.median(self.figure) {
+            _ if cell.invalid.is_some() => INVALID.into(),
+            median if !median.is_finite() => ABSENT.into(),
+            median if self.digits == 0 => grouped(median.round()),
+            median => format!("{median:.*}", self.digits),
+        }
+    }
+}
+
+/// The rows that share a line of the page.
+fn lines(section: &Section) -> impl Iterator<Item = &[Row]> {
+    section.rows.chunk_by(|one, next| one.name == next.name)
+}
+
+/// The first two columns of a line.
+fn load(line: &[Row]) -> String {
+    format!("| {} | {} |", plain(&line[0].name), joined(line, |row| row.depth.to_string()))
+}
+
+fn joined(line: &[Row], part: impl Fn(&Row) -> String) -> String {
+    line.iter().map(part).collect::<Vec<_>>().join(" / ")
 }
 
 /// A row as one line for the terminal.
@@ -146,3 +232,14 @@ fn plain(text: &str) -> String {
 }
 
 const INVALID: &str = "invalid";
+const ABSENT: &str = "–";
+const DETAILS: [Detail; 6] = [
+    Detail { heading: "requests/s", figure: |sample| sample.rate, digits: 0 },
+    Detail { heading: "p50, µs", figure: |sample| sample.p50_us, digits: 0 },
+    Detail { heading: "p99, µs", figure: |sample| sample.p99_us, digits: 0 },
+    Detail { heading: "sleeps", figure: |sample| sample.sleeps, digits: 3 },
+    Detail { heading: "submissions", figure: |sample| sample.submissions.unwrap_or(f64::NAN), digits: 3 },
+    Detail { heading: "busiest thread, %", figure: |sample| sample.busiest_share * 100.0, digits: 0 },
+];
+const LATENESS: Detail =
+    Detail { heading: "client late, p99, µs", figure: |sample| sample.late_p99_us.unwrap_or(f64::NAN), digits: 0 };

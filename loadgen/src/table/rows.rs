@@ -4,13 +4,16 @@
 
 use serde::Serialize;
 
+use super::layout::Layout;
 use super::programs::{Guard, Role};
+use crate::crossing::Crossing;
 use crate::doors::Protocol;
 use crate::options::SectionName;
-use crate::report::comparison::{Sample, spread};
+use crate::report::comparison::{Figure, Sample, spread};
+use crate::work::keys::Distribution;
 use crate::work::mix::{Kind, Mix};
 
-/// Rows with the same columns.
+/// Rows that share a table. A row need not have a cell in every column.
 #[derive(Serialize)]
 pub struct Section {
     pub name: SectionName,
@@ -30,6 +33,9 @@ pub struct Row {
     #[serde(skip)]
     pub mix: Mix,
     pub multi_get: u16,
+    pub distribution: Distribution,
+    /// Open loop: the rate of all cells, as a share of the first cell's rate in a closed loop.
+    pub load_share: Option<f64>,
     pub cost: Cost,
     pub cells: Vec<Cell>,
 }
@@ -58,6 +64,8 @@ pub struct Cell {
     pub is_floor: bool,
     pub setup: Setup,
     pub protocol: Protocol,
+    /// The client uses the ports of the cores, and picks keys by core.
+    pub crossing: Option<Crossing>,
     /// One per round.
     pub samples: Vec<Sample>,
     /// Why the cell has no figure.
@@ -70,6 +78,8 @@ pub struct Setup {
     pub command: String,
     pub guard: Guard,
     pub cores: usize,
+    /// Without one, the client has one thread on the second CPU, and the servers take the other CPUs first.
+    pub layout: Option<Layout>,
     /// More than one form a ring.
     pub nodes: usize,
     pub keys: u32,
@@ -100,6 +110,13 @@ impl Row {
             Cost::ItemBytes => sample.resident_bytes as f64 / sample.hit_ratio.unwrap_or(f64::NAN) / f64::from(cell.setup.keys),
             Cost::ProcessMib => sample.resident_bytes as f64 / f64::from(1 << 20),
         })
+    }
+}
+
+impl Cell {
+    /// The median of a figure; not a number if the cell is invalid or lacks the figure.
+    pub fn median(&self, figure: Figure) -> f64 {
+        spread(self.samples.iter().filter(|_| self.invalid.is_none()).map(figure).collect()).1
     }
 }
 

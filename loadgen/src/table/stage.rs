@@ -12,6 +12,7 @@ use super::programs::{Guard, Role};
 use super::rows::{Cell, Cost, Row, Setup};
 use super::secrets::Secrets;
 use crate::access::Access;
+use crate::arrivals::Arrival;
 use crate::doors::Protocol;
 use crate::options::TableOptions;
 use crate::report::comparison::Sample;
@@ -21,7 +22,7 @@ use crate::tally::{INVALID_SHARE, Tally};
 use crate::target::Target;
 use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
-use crate::work::keys::{Distribution, KeySpace};
+use crate::work::keys::KeySpace;
 use crate::work::mix::Mix;
 use crate::work::values::Sizes;
 use crate::{compare, interrupt, stats};
@@ -59,10 +60,12 @@ impl<'a> Stage<'a> {
         self.running.retain(|running| row.uses(&running.setup));
         let mut sessions: Vec<_> = row.cells.iter().map(|cell| self.open(row, cell)).collect();
         let [warm_up, duration] = [self.options.warm_up, self.options.duration].map(Duration::from_secs_f64);
+        let closed = Pace { warm_up, duration, depth: row.depth as usize, rate: None, requests_max: None };
+        let rate = row.load_share.and_then(|share| Some(share * self.saturated_rate(&mut sessions, closed)?));
         for round in 0..self.options.rounds {
             // The buffers of new connections have yet to grow.
             let warm_up = if round == 0 { warm_up + duration } else { warm_up };
-            let pace = Pace { warm_up, duration, depth: row.depth as usize, rate: None, requests_max: None };
+            let pace = Pace { warm_up, rate: rate.map(|rate| (rate.max(1.0), Arrival::Poisson)), ..closed };
             for (cell, opened) in row.cells.iter_mut().zip(&mut sessions) {
                 let Ok((index, session)) = opened else { continue };
                 match self.round(*index, session, pace, row.cost) {
@@ -78,6 +81,15 @@ impl<'a> Stage<'a> {
                 self.running.retain(|running| running.setup != cell.setup);
             }
         }
+    }
+
+    /// Requests per second of the first cell that works, in one round of a closed loop.
+    fn saturated_rate(&mut self, sessions: &mut [Result<(usize, Session), String>], pace: Pace) -> Option<f64> {
+        sessions.iter_mut().find_map(|opened| {
+            let (index, session) = opened.as_ref().ok()?;
+            let sample = self.round(*index, session, pace, Cost::RequestNs);
+            sample.map(|sample| sample.rate).map_err(|words| *opened = Err(words)).ok()
+        })
     }
 
     fn round(&mut self, index: usize, session: &Session, pace: Pace, cost: Cost) -> Result<Sample, String> {
@@ -101,14 +113,14 @@ impl<'a> Stage<'a> {
             access: access.clone(),
             raw,
             connections: row.connections as usize,
-            threads: 1,
-            cpus: self.client_cpus.clone(),
+            threads: setup.layout.as_ref().map_or(1, |layout| layout.client_threads),
+            cpus: setup.layout.as_ref().map_or(&self.client_cpus, |layout| &layout.client_cpus).clone(),
             timeout: ANSWER_TIMEOUT,
             verify: true,
             churn: 0,
             spin: false,
             shards: None,
-            crossing: None,
+            crossing: cell.crossing,
         };
         let index = self.running.iter().position(|running| running.setup == *setup).unwrap_or(self.running.len());
         if index == self.running.len() {
@@ -123,13 +135,20 @@ impl<'a> Stage<'a> {
             self.running.push(Running { setup: setup.clone(), servers, ledger });
         }
         let Running { servers, ledger, .. } = &self.running[index];
-        Ok((index, Session::open(&client(&servers[0]), &Arc::new(work), ledger)?))
+        let mut client = client(&servers[0]);
+        if cell.crossing.is_some() {
+            client.use_shard_ports()?;
+        }
+        Ok((index, Session::open(&client, &Arc::new(work), ledger)?))
     }
 
     fn start(&self, mut command: String, setup: &Setup) -> Result<Vec<Server>, String> {
         let ports = free_ports(setup.nodes)?;
         if let [port] = ports[..] {
-            let cpus: Vec<usize> = self.server_cpus.iter().chain(&self.client_cpus).copied().take(setup.cores).collect();
+            let cpus: Vec<usize> = match &setup.layout {
+                Some(layout) => layout.server_cpus.clone(),
+                None => self.server_cpus.iter().chain(&self.client_cpus).copied().take(setup.cores).collect(),
+            };
             return Ok(vec![Server::start_on(&command, port, &cpus, Stdio::null())?]);
         }
         command.extend(ports.iter().map(|port| format!(" --ringnode 127.0.0.1:{port}")));
@@ -156,7 +175,7 @@ fn objection(tally: &Tally, cost: Cost) -> Option<String> {
 fn work(row: &Row, setup: &Setup) -> Result<Work, String> {
     Ok(Work {
         keys: KeySpace { count: setup.keys, size: 16 },
-        distribution: compare::distribution(setup.stored, Distribution::Uniform),
+        distribution: compare::distribution(setup.stored, row.distribution),
         sizes: Sizes::Fixed(setup.value_bytes),
         mix: row.mix.clone(),
         multi_get: row.multi_get,

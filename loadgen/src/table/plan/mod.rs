@@ -1,7 +1,10 @@
 //! The sections of a table: their loads, their servers, and the words that describe them. Starts nothing.
 
+mod many_cores;
+
 use clap::ValueEnum;
 
+use super::layout;
 use super::programs::Role::{self, Earlier, Echo, Memcached, Pbcache, Redis, Valkey};
 use super::programs::{Guard, Program, Programs};
 use super::rows::{Cell, Cost, Row, Section, Setup};
@@ -9,11 +12,12 @@ use super::secrets::Secrets;
 use crate::doors::Protocol;
 use crate::options::{SectionName, TableOptions};
 use crate::report::plot::{grouped, size};
+use crate::work::keys::Distribution;
 use crate::work::mix::{Kind, Mix};
 
 /// The chosen sections, not yet measured.
 pub fn sections(options: &TableOptions, programs: &Programs, secrets: &Secrets) -> Vec<Section> {
-    let plan = Plan { programs, secrets, shrink: options.shrink };
+    let plan = Plan { programs, secrets, shrink: options.shrink, cores_counts: &options.cores, cpus: layout::cpus() };
     let section = |&name| {
         let (title, (text, rows)) = match name {
             SectionName::Small => ("Small values", plan.small()),
@@ -28,6 +32,12 @@ pub fn sections(options: &TableOptions, programs: &Programs, secrets: &Secrets) 
             SectionName::Scripts => ("Scripts and streams", plan.scripts()),
             SectionName::Tls => ("TLS", plan.tls()),
             SectionName::Rights => ("Rights", plan.rights()),
+            SectionName::Threads => ("Several cores", plan.threads()),
+            SectionName::IoThreads => ("Several cores in RESP", plan.io_threads()),
+            SectionName::Latency => ("Latency at a tenth of the load", plan.latency()),
+            SectionName::Skew => ("Popular keys on several cores", plan.skew()),
+            SectionName::LongGets => ("Long gets on several cores", plan.long_gets()),
+            SectionName::Crossing => ("Keys of other cores", plan.crossing()),
         };
         Section { name, title, text, rows }
     };
@@ -39,6 +49,8 @@ struct Plan<'a> {
     programs: &'a Programs,
     secrets: &'a Secrets,
     shrink: u32,
+    cores_counts: &'a [u16],
+    cpus: Vec<usize>,
 }
 
 /// The text and the rows of a section.
@@ -238,7 +250,17 @@ impl Plan<'_> {
     /// The default load.
     fn row(&self, name: &str, cells: Vec<Cell>) -> Row {
         let (connections, mix) = (50u32.div_ceil(self.shrink), Mix::new(&[(Kind::Get, 0.9), (Kind::Set, 0.1)]));
-        Row { name: name.into(), connections, depth: 1, mix, multi_get: 1, cost: Cost::RequestNs, cells }
+        Row {
+            name: name.into(),
+            connections,
+            depth: 1,
+            mix,
+            multi_get: 1,
+            distribution: Distribution::Uniform,
+            load_share: None,
+            cost: Cost::RequestNs,
+            cells,
+        }
     }
 
     /// A cell for each of these programs that is there.
@@ -254,13 +276,14 @@ impl Plan<'_> {
             _ => protocol,
         };
         let command = program.command(format!("-t {cores} -m {memory_mib} {options}").trim_end(), guard, self.secrets);
-        let setup = Setup { command, guard, cores, nodes, keys: keys / self.shrink, value_bytes, stored };
+        let setup = Setup { command, guard, cores, layout: None, nodes, keys: keys / self.shrink, value_bytes, stored };
         Cell {
             name: program.name.clone(),
             role: program.role,
             is_floor: program.role == Echo,
             setup,
             protocol,
+            crossing: None,
             samples: Vec::new(),
             invalid: None,
         }
