@@ -108,6 +108,15 @@ fn a_client_that_knows_the_cores_never_crosses_them() {
 }
 
 #[test]
+fn seven_of_eight_sets_cross_and_no_connection_moves() {
+    let node = Node::start();
+    run(node.port, "--crossing 7/8 --ratio set:1 --no_load");
+    let [sets, crossed, moved] = ["sets", "crossed", "moved"].map(|name| over_cores(node.port, name));
+    // Each of the 6 connections is less than one key behind its share.
+    assert!(sets > 100 && crossed.abs_diff(sets * 7 / 8) <= 6 && moved == 0, "{sets} sets, {crossed} crossed, {moved} moved");
+}
+
+#[test]
 fn a_password_is_given_in_each_protocol_that_has_a_login() {
     let path = std::env::temp_dir().join(format!("loadgen-users-{}", std::process::id()));
     let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).unwrap();
@@ -347,6 +356,22 @@ fn a_table_measures_scripts_streams_tls_and_rights() {
         assert!(page.contains(part), "`{part}` is not in {page}");
     }
     assert_eq!(std::fs::read_dir(&temporary).unwrap().count(), 0, "the key and the password are removed");
+    std::fs::remove_dir_all(&folder).unwrap();
+}
+
+#[test]
+fn a_table_measures_several_cores() {
+    let (mut command, folder) = table("cores", "--duration 0.02 --cores 2 --sections io_threads,long_gets,crossing");
+    let output = command.output().expect("loadgen runs");
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    let page = std::fs::read_to_string(folder.join("table.md")).unwrap();
+    for part in ["| 2 cores, GET and SET | 1 / 16 / 100 | pbcache | ", "| 2 cores, get 1 MiB | 1 / 4 | ", "| 7 of 8 cross |"] {
+        assert!(page.contains(part), "`{part}` is not in {page}");
+    }
+    let figures: Value = serde_json::from_str(&std::fs::read_to_string(folder.join("table.json")).unwrap()).expect("JSON");
+    let sample = &figures["sections"][0]["rows"][0]["cells"][0]["samples"][0];
+    // With 1 in flight, each request takes a send. Both cores have a connection.
+    assert!(sample["submissions"].as_f64() > Some(0.9) && sample["busiest_share"].as_f64() < Some(1.0), "{sample}");
     std::fs::remove_dir_all(&folder).unwrap();
 }
 
