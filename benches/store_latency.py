@@ -4,7 +4,7 @@
 usage: store_latency.py [ROUNDS [STORES]]       (default 5 rounds of 100,000 stores, 40 s each; needs `cargo build --release --workspace`)
 
 A round stores new keys of random sizes in pbcache with two cores and 100 MB, in pbcache with one core, and in memcached with two threads,
-one after the other. With two cores every second store hops: three threads share the machine's CPUs. `stolen` is the time in which the
+one after the other. With two cores every second store is for the other one: three threads share the machine's CPUs. `stolen` is the time in which the
 host of a virtual machine let somebody else run, in ms of the whole run: a CPU is gone for milliseconds at a time, and whoever was on
 it is late by as much. Unit: milliseconds.
 

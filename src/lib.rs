@@ -38,7 +38,8 @@
 //! 2. [`runtime::connection`]: the connection gives the bytes to its session, up to 16 requests ahead.
 //! 3. [`protocol::Session::step`]: bytes become a [`command::Command`] with its [`key::Key`], hashed once.
 //! 4. [`engine::Engine::prepare`]: with several requests at hand, their index lines and items are prefetched.
-//! 5. [`shard::Shard::route`]: this core's key, or another's. Another's goes over a [`runtime::mesh`] and comes back as bytes.
+//! 5. [`shard::Shard::route`]: this core's key, or another's. Another's item is read directly from that core's memory (`engine::direct`);
+//!    in doubt the request goes over a [`runtime::mesh`] and comes back as bytes.
 //! 6. [`engine::Engine::execute`]: the item is found; the [`command::Reply`] borrows its value.
 //! 7. [`protocol::encode`]: the one copy of the value, into the output of the turn.
 //! 8. [`runtime::pump`]: one send per connection, all of the turn's sends in one system call, which also waits for more.
@@ -50,7 +51,7 @@
 //!
 //! The same, with the value borrowed from the receive buffer and copied once, into a segment of the [`arena`]. A value above
 //! [`limits::INLINE_VALUE_BYTES_MAX`] is received into memory of its own ([`arena::Body`]) and stays there; a get sends it from where it
-//! lies.
+//! lies. A set for another core is executed on that core's engine while it is offered (`runtime::mesh::access`), or else sent there.
 //!
 //! # In a ring
 //!
@@ -129,6 +130,9 @@ pub mod shard;
 pub mod storage;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod sync;
+#[cfg(feature = "planted_faults")]
+#[doc(hidden)]
+pub mod testing;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod time;
 pub mod types;

@@ -188,6 +188,8 @@ pub const MESH_BYTES_PER_CORE: usize = 1 << 20;
 pub const QUEUE_BYTES_MIN: usize = 2 << 10;
 /// See [`QUEUE_BYTES_MIN`].
 pub const QUEUE_BYTES_MAX: usize = 256 << 10;
+/// Requests of other cores that one core sets aside because they must wait, in bytes. Further ones hold up their queue.
+pub(crate) const PARKED_BYTES_MAX: usize = 128 << 10;
 
 /// Most connections that one `stats conns` lists: about 1 MiB of text.
 pub const CONNECTIONS_LISTED_MAX: usize = 10_000;

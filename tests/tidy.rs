@@ -246,7 +246,8 @@ fn unsafe_code(source: &Source) -> Vec<String> {
 
 fn clocks_and_sockets(source: &Source) -> Vec<String> {
     let Some((_, floor)) = place(&source.path) else { return Vec::new() };
-    if floor > PURE_FLOOR_MAX {
+    // A module of tests may have a file of its own.
+    if floor > PURE_FLOOR_MAX || source.path.ends_with("/tests.rs") {
         return Vec::new();
     }
     let forbidden = ["SystemTime", "std::time::Instant", "thread::sleep", "std::net", "std::fs", "std::thread", "rand::"];

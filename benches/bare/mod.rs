@@ -108,6 +108,7 @@ pub fn turn(cores: &mut [Core], asker: u32, output: &mut Buffer) {
     for _ in 0..2 {
         for core in cores.iter_mut() {
             core.pull();
+            pbcache::testing::publish_shard(core);
             core.context.mesh.publish(|_| {});
         }
     }

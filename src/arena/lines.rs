@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::Arena;
 use super::system::{self, HUGE_PAGE_BYTES};
 use super::tail::Tail;
+use crate::sync::load_racy;
 
 /// One cache line of a table: eight words.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +29,32 @@ pub struct Lines {
     /// Lines that may be used.
     count: usize,
     tail: Tail,
+    mapping: Arc<Mapping>,
 }
 
-// SAFETY: the mapping belongs to this value alone; moving it to another thread moves all access.
+/// The lines of a table for other threads, which only copy them. Keeps the address space mapped.
+pub(crate) struct LinesView {
+    base: NonNull<Line>,
+    count_max: usize,
+    _mapping: Arc<Mapping>,
+}
+
+/// Address space that is given back when table and views are gone.
+struct Mapping {
+    base: NonNull<u8>,
+    bytes: usize,
+}
+
+// SAFETY: a mapping is an address range that nobody reads through this value.
+unsafe impl Send for Mapping {}
+// SAFETY: as above.
+unsafe impl Sync for Mapping {}
+// SAFETY: a view makes racy copies only, and holds no reference to a line.
+unsafe impl Send for LinesView {}
+// SAFETY: as above.
+unsafe impl Sync for LinesView {}
+
+// SAFETY: only this value writes to the mapping or refers to it; moving it to another thread moves that access.
 unsafe impl Send for Lines {}
 
 impl Lines {
@@ -44,7 +68,12 @@ impl Lines {
             // SAFETY: within the range that was mapped just above.
             system::prefer_huge_pages(unsafe { base.add(HUGE_PAGE_BYTES) }, bytes - HUGE_PAGE_BYTES, true);
         }
-        Some(Self { arena: arena.clone(), base: base.cast(), count_max, count: 0, tail: Tail::default() })
+        let mapping = Arc::new(Mapping { base, bytes });
+        Some(Self { arena: arena.clone(), base: base.cast(), count_max, count: 0, tail: Tail::default(), mapping })
+    }
+
+    pub(crate) fn view(&self) -> LinesView {
+        LinesView { base: self.base, count_max: self.count_max, _mapping: self.mapping.clone() }
     }
 
     /// Makes `more` further lines usable and charges them. False, and nothing changed, when they cannot be had.
@@ -109,8 +138,29 @@ impl Lines {
 impl Drop for Lines {
     fn drop(&mut self) {
         self.arena.discharge(self.bytes());
-        // SAFETY: the range that `reserve` mapped; no reference to a line outlives the value.
-        unsafe { system::unmap(self.base.cast(), self.count_max * LINE_BYTES) };
+    }
+}
+
+impl LinesView {
+    /// A copy of a line, which may be torn: see `sync::copy_racy`. `None` beyond the address space.
+    #[inline(always)]
+    pub fn copy(&self, number: usize) -> Option<Line> {
+        // SAFETY: the line lies in the mapping, which is readable whether committed or not; any 64 bytes are a line.
+        (number < self.count_max)
+            .then(|| unsafe { std::mem::transmute::<[[u8; 16]; 4], Line>(load_racy(self.base.add(number).as_ptr().cast())) })
+    }
+
+    /// Asks the cache for a line. Any number is allowed.
+    #[inline]
+    pub fn prefetch(&self, number: usize) {
+        system::prefetch(self.base.as_ptr().wrapping_add(number).cast());
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: the range that `reserve` mapped; the table and all its views are gone.
+        unsafe { system::unmap(self.base, self.bytes) };
     }
 }
 

@@ -19,12 +19,12 @@
 //! grow in place), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
 //! Unsafe lives here: the mappings are shared raw memory; each unit is owned by exactly one value.
 
-use std::ops::Deref;
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use crate::limits;
+use crate::sync::Padded;
 use crate::time::Seconds;
 
 mod body;
@@ -35,6 +35,7 @@ mod system;
 mod tail;
 
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
+pub(crate) use lines::LinesView;
 pub use lines::{Line, Lines};
 use pool::Pool;
 pub(crate) use system::prefetch_for_write;
@@ -47,33 +48,20 @@ pub struct Arena {
     segments_tail: Tail,
     chunks: Pool,
     pages: Pool,
-    charged_bytes: Padded,
-    used_bytes: Padded,
+    // The padded counters change with requests, while every turn of every core reads `wanted_bytes` and the limit.
+    charged_bytes: Padded<AtomicUsize>,
+    used_bytes: Padded<AtomicUsize>,
     limit_bytes: AtomicUsize,
     first_limit_bytes: usize,
     ceded_bytes: AtomicUsize,
     wanted_bytes: AtomicUsize,
     claimed_bytes: AtomicUsize,
-    kept_bytes: Padded,
+    kept_bytes: Padded<AtomicUsize>,
     answers_bytes: AtomicUsize,
     leaving_bytes: AtomicUsize,
     credit_bytes: AtomicUsize,
     /// By core, the second from which it may have dead memory to give back.
     dead_from_s: Box<[AtomicU32]>,
-}
-
-/// A counter that requests change, on cache lines of its own: every turn of every core reads `wanted_bytes` and the limit, and would miss
-/// after each change. Two lines, because processors fetch them in pairs.
-#[derive(Default)]
-#[repr(align(128))]
-struct Padded(AtomicUsize);
-
-impl Deref for Padded {
-    type Target = AtomicUsize;
-
-    fn deref(&self) -> &AtomicUsize {
-        &self.0
-    }
 }
 
 // SAFETY: the mappings are plain memory; a unit's bytes are reached only through the one value that owns it, or shared and
@@ -168,6 +156,12 @@ impl Arena {
         };
         self.segments_tail.advance(self.base(), self.segments.bytes(), (index as usize + 1) * self.segment_bytes(), self);
         Some(Segment { arena: self.clone(), index })
+    }
+
+    /// Whether `touch_ahead` may have something to do.
+    #[inline]
+    pub(crate) fn is_touch_due(&self) -> bool {
+        self.segments.unclaimed_huge_page().or_else(|| self.chunks.unclaimed_huge_page()).is_some()
     }
 
     /// Makes the next fresh huge page of segments or chunks resident, so that no store waits while the kernel clears its 2 MiB.

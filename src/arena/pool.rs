@@ -92,12 +92,17 @@ impl Pool {
     /// The offset of the first wholly fresh huge page, if at most half a huge page of fresh units lies before it. One caller gets each.
     #[inline]
     pub fn claim_next_huge_page(&self) -> Option<usize> {
+        let offset = self.unclaimed_huge_page()?;
+        let is_claimed = self.claimed_offset.fetch_max(offset, Ordering::Relaxed) < offset;
+        (is_claimed && offset + HUGE_PAGE_BYTES <= self.bytes()).then_some(offset)
+    }
+
+    /// The page that `claim_next_huge_page` would claim. Only loads, so the line stays shared between the cores.
+    #[inline]
+    pub fn unclaimed_huge_page(&self) -> Option<usize> {
         let fresh_offset = self.fresh_offset();
         let offset = fresh_offset.next_multiple_of(HUGE_PAGE_BYTES);
-        // The load keeps the line shared between the cores while there is nothing to claim.
-        let is_due = offset - fresh_offset <= HUGE_PAGE_BYTES / 2 && self.claimed_offset.load(Ordering::Relaxed) < offset;
-        let is_claimed = is_due && self.claimed_offset.fetch_max(offset, Ordering::Relaxed) < offset;
-        (is_claimed && offset + HUGE_PAGE_BYTES <= self.bytes()).then_some(offset)
+        (offset - fresh_offset <= HUGE_PAGE_BYTES / 2 && self.claimed_offset.load(Ordering::Relaxed) < offset).then_some(offset)
     }
 
     /// Makes a huge page of `claim_next_huge_page` resident. Another thread may take and write its units meanwhile.

@@ -16,11 +16,13 @@ use super::operations::{OperationId, READ_PEERS_MAX, ReadScope};
 use super::requests::Purpose;
 use super::send_copy::{self, Destination};
 use super::view::PeerId;
-use super::{Cluster, Mistake, Turn};
+use super::{Cluster, Mistake, Turn, commit};
 use crate::command::Command;
+use crate::engine::direct::RingState;
 use crate::key::Key;
 use crate::limits;
 use crate::peer::frame::{Along, FoundFlags};
+use crate::time::Monotonic;
 
 /// Whether a read need not ask other owners: the item is here, or nothing was ever lost here.
 pub(super) fn is_local(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
@@ -30,6 +32,25 @@ pub(super) fn is_local(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
 /// Whether what is not here is nowhere: with leases of all peers, and nothing evicted or purged.
 fn has_lost_nothing(turn: &Turn<'_>) -> bool {
     turn.engine.evicted_count() == 0 && !turn.cluster.handoffs.has_purged() && turn.cluster.leases.has_all(turn.at)
+}
+
+/// The conditions of `coordinate::place` for a plain get, as far as they hold for all keys of this core. Where one key may have to wait,
+/// all reads of other cores come here.
+pub(super) fn ring_state(turn: &mut Turn<'_>) -> RingState {
+    if turn.engine.take_was_read() {
+        turn.cluster.active_now(turn.at);
+    }
+    let cluster = &*turn.cluster;
+    let is_calm = !(turn.is_draining() || cluster.is_changing() || cluster.readers.is_on())
+        && cluster.holds.is_empty()
+        && cluster.groups.is_empty()
+        && cluster.leases.missing_count() == 0;
+    RingState {
+        view: cluster.view.stamp(),
+        lease_end: if is_calm { cluster.leases.all_until() } else { Monotonic::LONG_AGO },
+        committed: commit::committed_through(turn),
+        knows_misses: cluster.view.ring.redundancy() == 1 || has_lost_nothing(turn),
+    }
 }
 
 /// Whether this core is the first owner of a key, and no other node can have anything newer of it.

@@ -20,11 +20,12 @@ use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
     Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
-    mixed, near, readers, reload, repair, serve, sharing, switch,
+    mixed, near, readers, reads, reload, repair, serve, sharing, switch,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
+use crate::engine::direct::RingState;
 use crate::key::{self, Key};
 use crate::limits;
 use crate::metrics::Counters;
@@ -62,6 +63,11 @@ impl Turn<'_> {
     #[inline]
     pub fn place(&mut self, command: &Command<'_>) -> Option<Place> {
         coordinate::place(self, command)
+    }
+
+    /// The conditions under which other cores may read this shard directly.
+    pub(crate) fn ring_state(&mut self) -> RingState {
+        reads::ring_state(self)
     }
 
     /// Takes over a request of a client; its answer will be an output. False if too much is under way: ask again later.

@@ -313,7 +313,7 @@ impl Here<'_> {
             let record = log.record_of(found.location, record_bytes);
             (record, content(log.value(record), joined))
         } else {
-            let bytes = &*log.bytes_mut(found.location, record_bytes);
+            let bytes = log.front(found.location, record_bytes);
             (item::Record::new(bytes), Content::Packed(&bytes[value_offset..][..value_bytes]))
         };
         let typing = record.typing();
@@ -338,7 +338,7 @@ impl Here<'_> {
     #[inline(always)]
     fn note_use(&mut self, found: Found) {
         self.engine.index.touch(found.place, true);
-        item::used(self.engine.log.header_mut(found.location), self.now.seconds());
+        self.engine.log.note_use(found.location, self.now.seconds());
     }
 
     /// A `put` that may not fail for want of memory, because other keys of its command are written already.

@@ -518,7 +518,7 @@ impl Engine {
         }
         let target = self.log.append(queue, group, bytes, expiry, version);
         let stamp = Stamp { version, expiry, stale: false, token_sent: false };
-        shape.write(self.log.bytes_mut(target, bytes), &key, stamp);
+        shape.write(self.log.room_mut(target, bytes), &key, stamp);
         self.counts.remove(self.log.record(found.location));
         if extended {
             self.log.remove_extent(found.location);

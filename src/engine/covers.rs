@@ -113,7 +113,13 @@ impl Engine {
     /// The version from which on an item of this key is neither flushed nor covered.
     #[inline(always)]
     pub(super) fn floor_of(&self, key: &Key<'_>) -> Version {
-        if key.has_hash_tag { self.fence.max(self.covers.newest) } else { self.fence }
+        if key.has_hash_tag { self.tagged_fence() } else { self.fence }
+    }
+
+    /// The floor of keys with a hash tag.
+    #[inline(always)]
+    pub(super) fn tagged_fence(&self) -> Version {
+        self.fence.max(self.covers.newest)
     }
 
     /// The version of the last delete of the record that a key belongs to, as long as this core knows of it.
@@ -234,6 +240,7 @@ impl Engine {
     }
 
     fn cover(&mut self, record: Record<'_>, version: Version) {
+        self.close_gate();
         let (covers, id) = (&mut self.covers, id_of(record));
         let version =
             if planted!(covers, LaterWritesHidden) { Version::from_bits(version.bits() + (1 << 24)) } else { version };

@@ -188,7 +188,7 @@ impl Engine {
         let slot = self.index.slot(place);
         let location = slot.location();
         let floor = self.floor_of(key);
-        let header = self.log.bytes_mut(location, record_bytes);
+        let header = self.log.front(location, record_bytes);
         if item::is_special(header, seconds, floor) {
             let record = self.log.record_of(location, record_bytes);
             if record.is_tombstone() || record.version() < self.fence || record.has_ended(now) || self.is_covered(record) {
@@ -198,19 +198,19 @@ impl Engine {
             if record.typing().kind != Kind::STRING {
                 // A use all the same, as in Redis: `TOUCH` comes this way.
                 if !get.peek {
-                    item::used(self.log.header_mut(location), seconds);
+                    self.log.note_use(location, seconds);
                     self.index.touch(place, true);
                 }
                 return Reply::Error(Error::WrongType);
             }
         }
-        let header = self.log.bytes_mut(location, record_bytes);
+        let header = self.log.front(location, record_bytes);
         let writes = get.touch.is_some() || get.recache.is_some();
         if writes || get.peek || (get.meta && item::is_marked(header)) {
             return self.get_unusual(Found { place, location }, *get, now);
         }
         let idle_s = item::idle_s(header, seconds);
-        item::used(header, seconds);
+        self.log.note_use(location, seconds);
         self.index.touch(place, true);
         let record = self.log.record_of(location, record_bytes);
         Reply::Item(Item { idle_s, ..self.item_of(record, slot.fetched(), seconds) })
@@ -245,7 +245,7 @@ impl Engine {
         }
         if !get.peek {
             self.index.touch(found.place, true);
-            item::used(self.log.header_mut(found.location), now);
+            self.log.note_use(found.location, now);
         }
         if let Some(exptime) = get.touch {
             found.location = self.set_expiry(found, exptime.expiry(now), now);
@@ -388,7 +388,7 @@ impl Engine {
         }
         if store.mode == StoreMode::Add {
             self.index.touch(found.place, false);
-            item::used(self.log.header_mut(found.location), now.seconds());
+            self.log.note_use(found.location, now.seconds());
             return Plan::Answer(Reply::NotStored);
         }
         (write.client_flags, write.expiry) = (store.client_flags, store.exptime.expiry(now.seconds()));
@@ -532,7 +532,7 @@ impl Engine {
         let hash = self.index.hash(key);
         let Some(found) = self.find(hash, key.bytes, seconds) else { return Reply::NotFound };
         self.index.touch(found.place, true);
-        item::used(self.log.header_mut(found.location), seconds);
+        self.log.note_use(found.location, seconds);
         let location = self.set_expiry(found, exptime.expiry(seconds), seconds);
         self.bump_version(location, now);
         let item = self.item(self.index.slot(found.place), seconds);

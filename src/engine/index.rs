@@ -13,20 +13,25 @@
 //! A ghost tells that an item was evicted lately, or expired while it was in use: 22 + 16 bits of its hash, when, and where from,
 //! in a slot that nobody needs. It never answers for an item and gives way to any.
 //!
+//! Where other cores read the index (`view`), every change of a chain first closes its stripe: see `direct`.
+//!
 //! Lives here: chains, growth. Not here: the bits of a line and its slots (`line`), item bytes (`item`), victims (`eviction`).
 //! Tags in a line follow Swiss tables, linear hashing is Litwin's (1980), the ghost is that of S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
 
+use super::direct::{DirectMistake, Exposed};
 use super::hasher::Hasher;
 use super::segment::Location;
 use crate::arena::{Arena, Line, Lines};
 use crate::key::Key;
 
 mod line;
+mod view;
 
 use line::{GHOST, LINK, LINK_SLOT, LIVE, link_of, matches, take_ghost, vacancy, wanted, window, window_start};
 pub(super) use line::{Ghost, Slot};
+pub(super) use view::IndexView;
 
 /// The index.
 pub(super) struct Index {
@@ -51,6 +56,8 @@ pub(super) struct Index {
     hasher: Hasher,
     /// The clock of ghosts: counts evictions to the ghost.
     epoch: u64,
+    /// `None` unless other cores read this index.
+    exposed: Option<Arc<Exposed>>,
 }
 
 /// Where a slot is.
@@ -58,7 +65,9 @@ pub(super) struct Index {
 pub(super) struct IndexPlace {
     /// Line number; overflow lines count down from the top.
     line: u32,
-    slot: u32,
+    slot: u16,
+    /// Low bits of the hash, which tell the stripe of the chain.
+    stripe: u16,
 }
 
 /// A probe: the search for a hash, at the line that it has come to.
@@ -116,7 +125,32 @@ impl Index {
             step_max: arena.segment_bytes() / size_of::<Line>(),
             hasher: Hasher::new(secret),
             epoch: 0,
+            exposed: None,
         })
+    }
+
+    /// The lines, for other cores.
+    pub fn view(&self) -> IndexView {
+        IndexView { lines: self.lines.view(), overflow: self.overflow.view() }
+    }
+
+    /// Closes stripes before every change from now on.
+    pub fn expose(&mut self, exposed: &Arc<Exposed>) {
+        exposed.resize(self.count);
+        self.exposed = Some(exposed.clone());
+    }
+
+    /// Turns readers away from the chain of a hash, or of a first line.
+    #[inline(always)]
+    fn close_stripe(&self, hash: u64) {
+        if let Some(exposed) = self.exposed.as_ref().filter(|_| !DirectMistake::ChainNotClosed.is_planted()) {
+            exposed.close_stripe(hash);
+        }
+    }
+
+    fn set_count(&mut self, count: usize) {
+        (self.count, self.level) = (count, count.ilog2());
+        self.exposed.iter().for_each(|exposed| exposed.resize(count));
     }
 
     /// Bytes of the index.
@@ -135,13 +169,9 @@ impl Index {
         self.hasher.clone()
     }
 
-    /// Line of a hash, and the depth of that line: how many bits of the hash its number holds.
     #[inline]
     fn line_of(&self, hash: u64) -> (u32, u32) {
-        let lines = 1 << self.level;
-        // A line that was split, or made by a split, has one bit more. Counted and not asked: as a branch it is a guess.
-        let split = u32::from((hash as usize & (lines - 1)) + lines < self.count);
-        ((hash as usize & ((lines << split) - 1)) as u32, self.level + split)
+        line_of(hash, self.count, self.level)
     }
 
     #[inline(always)]
@@ -203,7 +233,7 @@ impl Index {
             while found != 0 {
                 let slot = found.trailing_zeros();
                 if is_it(Slot(line.0[slot as usize]).location()) {
-                    return Some(IndexPlace { line: number, slot });
+                    return Some(IndexPlace { line: number, slot: slot as u16, stripe: hash as u16 });
                 }
                 found &= found - 1;
             }
@@ -220,7 +250,7 @@ impl Index {
         for _ in 0..CHAIN_LINES_MAX + 1 {
             let slot = matches(line, wanted).trailing_zeros();
             if let Some(&word) = line.0.get(slot as usize) {
-                return Some((IndexPlace { line: number, slot }, Slot(word)));
+                return Some((IndexPlace { line: number, slot: slot as u16, stripe: hash as u16 }, Slot(word)));
             }
             number = link_of(line)?;
             line = self.line(number);
@@ -237,6 +267,7 @@ impl Index {
     /// Puts location, frequency and mark of `slot` at the place of a live slot. The hash stays.
     #[inline]
     pub fn update(&mut self, place: IndexPlace, slot: Slot) {
+        self.close_stripe(place.stripe.into());
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
         debug_assert_eq!(Slot(*word).kind(), LIVE);
         *word = slot.with_hash_of(Slot(*word)).0;
@@ -248,12 +279,14 @@ impl Index {
         let word = self.line(place.line).0[place.slot as usize];
         let Slot(slot) = Slot(word).used(fetched);
         if slot != word {
+            self.close_stripe(place.stripe.into());
             self.line_mut(place.line).0[place.slot as usize] = slot;
         }
     }
 
     /// Adds a live slot; the key must not be there. Fails when the chain is full or no line can be had.
     pub fn insert(&mut self, hash: u64, slot: Slot) -> Result<(), Full> {
+        self.close_stripe(hash);
         let (head, depth) = self.line_of(hash);
         self.place(head, slot.with_window(window(hash, depth)))?;
         self.live += 1;
@@ -335,6 +368,7 @@ impl Index {
 
     /// Removes the live slot of a key with this hash. An overflow line that it leaves nearly empty is given back.
     pub fn remove(&mut self, place: IndexPlace, hash: u64) {
+        self.close_stripe(hash);
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
         debug_assert_eq!(Slot(*word).kind(), LIVE);
         *word = 0;
@@ -350,6 +384,7 @@ impl Index {
         if place.line >= OVERFLOW_BASE {
             return self.remove(place, hash);
         }
+        self.close_stripe(hash);
         self.live -= 1;
         let epoch = self.epoch;
         let word = &mut self.line_mut(place.line).0[place.slot as usize];
@@ -387,6 +422,7 @@ impl Index {
     pub fn take_ghost(&mut self, hash: u64, ghosts_max: usize) -> Option<(Ghost, u64)> {
         let (number, depth) = self.line_of(hash);
         let epoch = self.epoch;
+        self.close_stripe(hash);
         take_ghost(self.line_mut(number), hash, depth, epoch).filter(|&(_, age)| age <= ghosts_max as u64)
     }
 
@@ -399,7 +435,7 @@ impl Index {
             for (at, slot) in line.0.iter().map(|&word| Slot(word)).enumerate() {
                 let is_weaker = weakest.is_none_or(|(frequency, _)| slot.frequency() < frequency);
                 if slot.kind() == LIVE && is_weaker && may_go(slot.location()) {
-                    weakest = Some((slot.frequency(), IndexPlace { line: number, slot: at as u32 }));
+                    weakest = Some((slot.frequency(), IndexPlace { line: number, slot: at as u16, stripe: hash as u16 }));
                 }
             }
             match link_of(line) {
@@ -451,8 +487,7 @@ impl Index {
         let target = self.count as u32;
         let moved = self.take_chain(source);
         self.lines.get_mut(target as usize).0 = [0; 8];
-        self.count += 1;
-        self.level = self.count.ilog2();
+        self.set_count(self.count + 1);
         let (before, after) = (window_start(level), window_start(level + 1));
         for word in moved {
             let mut slot = Slot(word);
@@ -499,8 +534,7 @@ impl Index {
         }
         let mut moved = self.take_chain(twin as u32);
         moved.extend(self.take_chain(last as u32).into_iter().take(CHAIN_SLOTS_MAX - moved.len()));
-        self.count -= 1;
-        self.level = self.count.ilog2();
+        self.set_count(self.count - 1);
         self.merges = self.merges.wrapping_add(1);
         let same = window_start(level) == window_start(level + 1);
         let (live, ghosts): (arrayvec::ArrayVec<_, CHAIN_SLOTS_MAX>, arrayvec::ArrayVec<_, CHAIN_SLOTS_MAX>) =
@@ -524,6 +558,7 @@ impl Index {
 
     /// Empties a chain and returns its live slots, then its ghosts.
     fn take_chain(&mut self, head: u32) -> arrayvec::ArrayVec<u64, CHAIN_SLOTS_MAX> {
+        self.close_stripe(head.into());
         let mut moved = arrayvec::ArrayVec::new();
         let mut ghosts = arrayvec::ArrayVec::<u64, 8>::new();
         let mut number = Some(head);
@@ -586,6 +621,15 @@ impl Index {
         assert_eq!(live, self.live);
         assert_eq!(chained, self.overflow_count);
     }
+}
+
+/// Line of a hash among `count` lines, and the depth of that line: how many bits of the hash its number holds.
+#[inline]
+fn line_of(hash: u64, count: usize, level: u32) -> (u32, u32) {
+    let lines = 1 << level;
+    // A line that was split, or made by a split, has one bit more. Counted and not asked: as a branch it is a guess.
+    let split = u32::from((hash as usize & (lines - 1)) + lines < count);
+    ((hash as usize & ((lines << split) - 1)) as u32, level + split)
 }
 
 /// Lines to commit when `count` are full: a sixteenth, in pages.

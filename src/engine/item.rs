@@ -24,8 +24,10 @@
 //!
 //! Lives here: the layout, reading and writing it. Not here: where records lie (`segment`), the index, what a command means.
 
+use std::ops::Range;
+
 use crate::call::Kind;
-use crate::command::{Item, Set, Typing, Value};
+use crate::command::{Item, Set, Typing};
 use crate::time::{Expiry, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -357,7 +359,7 @@ impl<'a> Record<'a> {
 
 /// The record of a readable string that lies in it, without marks or a client's CAS, split into its parts.
 pub(super) struct PlainRecord<'a> {
-    header: &'a mut [u8; HEADER_BYTES],
+    header: &'a [u8; HEADER_BYTES],
     client_flags: u32,
     value: &'a [u8],
 }
@@ -365,14 +367,14 @@ pub(super) struct PlainRecord<'a> {
 impl<'a> PlainRecord<'a> {
     /// The record at the front of `bytes`, if it is plain and has this key.
     #[inline(always)]
-    pub fn of(bytes: &'a mut [u8], key: &[u8], now: Seconds, fence: Version) -> Option<Self> {
-        let (header, rest) = bytes.split_first_chunk_mut::<HEADER_BYTES>()?;
+    pub fn of(bytes: &'a [u8], key: &[u8], now: Seconds, fence: Version) -> Option<Self> {
+        let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
         // An item may end within the second before its expiry.
         let may_have_ended = Expiry(u32_at(header, 8)).expired(Seconds(now.0.saturating_add(1)));
         if may_have_ended || Version::from_bits(u64_at(header, 0)) < fence || is_marked(header) {
             return None;
         }
-        let (word, mut rest, mut client_flags) = (u32_at(header, 12), &*rest, 0);
+        let (word, mut rest, mut client_flags) = (u32_at(header, 12), rest, 0);
         if word & (CAS_BIT | EXTENT_BIT | TOMBSTONE_BIT) != 0 {
             return None;
         }
@@ -400,18 +402,30 @@ impl<'a> PlainRecord<'a> {
         self.value.len() == set.value.len() && u32_at(self.header, 12) & (FLAGS_BIT | TYPE_BIT) == fields
     }
 
-    /// Notes a use, and tells value, flags, CAS and expiry.
+    /// Where the value lies in the record.
     #[inline(always)]
-    pub fn read(self, now: Seconds) -> Item<'a> {
-        used(self.header, now);
-        let (value, client_flags, expiry) = (Value::Bytes(self.value), self.client_flags, self.expiry());
-        Item { value, client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(u64_at(self.header, 0)) }
+    pub fn value_range(&self) -> Range<usize> {
+        let start = self.value.as_ptr().addr() - self.header.as_ptr().addr();
+        start..start + self.value.len()
+    }
+
+    /// Flags, CAS and expiry, without the value.
+    #[inline(always)]
+    pub fn item(&self, now: Seconds) -> Item<'static> {
+        let (client_flags, expiry) = (self.client_flags, self.expiry());
+        Item { client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(u64_at(self.header, 0)) }
+    }
+
+    /// See [`is_use_noted`].
+    #[inline(always)]
+    pub fn is_use_noted(&self, now: Seconds) -> bool {
+        is_use_noted(self.header, now)
     }
 }
 
 /// Compares keys of 8 to 32 bytes in two pieces that may overlap: a call of `memcmp` costs more than the comparison.
 #[inline(always)]
-fn is_same_key(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn is_same_key(one: &[u8], other: &[u8]) -> bool {
     match one.len() {
         length if length != other.len() => false,
         8..16 => one.first_chunk::<8>() == other.first_chunk() && one.last_chunk::<8>() == other.last_chunk(),
@@ -452,6 +466,13 @@ pub(super) fn size_by_header(header: &[u8]) -> Result<usize, usize> {
     }
     let at = type_offset(word);
     if word & TYPE_BIT == 0 { Ok(padded(at + bytes)) } else { Err(at + TYPE_BYTES) }
+}
+
+/// The type of the record that starts with these bytes: its header, and its type if it has one.
+#[inline]
+pub(super) fn kind_of(bytes: &[u8]) -> Kind {
+    let word = u32_at(bytes, 12);
+    if word & TYPE_BIT == 0 { Kind::STRING } else { type_field(bytes, type_offset(word)).typing().kind }
 }
 
 /// Where the key starts in a record, and its length.
@@ -565,15 +586,22 @@ pub(super) fn set_token_sent(record: &mut [u8]) {
     record[16] |= TOKEN_BIT as u8;
 }
 
-/// Notes a use at `now`. Writes only when the second has changed, so that a hot item's line stays clean.
+/// Notes a use at `now`.
 #[inline(always)]
 pub(super) fn used(record: &mut [u8], now: Seconds) {
-    let before = u16::from_le_bytes([record[16], record[17]]);
-    let age_s = now.0.saturating_sub(written(record).0);
-    let after = before & ((1 << TIME_SHIFT) - 1) | code_of(age_s) << TIME_SHIFT;
-    if before != after {
-        record[16..18].copy_from_slice(&after.to_le_bytes());
-    }
+    let marks = u16::from(record[16]) & ((1 << TIME_SHIFT) - 1) | use_code(record, now) << TIME_SHIFT;
+    record[16..18].copy_from_slice(&marks.to_le_bytes());
+}
+
+/// Whether a use at `now` would change nothing in a header.
+#[inline(always)]
+pub(super) fn is_use_noted(header: &[u8], now: Seconds) -> bool {
+    u16::from_le_bytes([header[16], header[17]]) >> TIME_SHIFT == use_code(header, now)
+}
+
+#[inline(always)]
+fn use_code(header: &[u8], now: Seconds) -> u16 {
+    code_of(now.0.saturating_sub(written(header).0))
 }
 
 /// The second in which a record was written.

@@ -22,11 +22,11 @@
 //!
 //! Figures, beside memcached's: `docs/performance.md`.
 //!
-//! Single-threaded, no locks, no clock, no I/O. Everything that the engine holds is charged to the [`Arena`].
+//! One writer, no locks, no clock, no I/O; other cores may read (`direct`). Everything that the engine holds is charged to the [`Arena`].
 //!
 //! Lives here: the contract. In reading order: `execute` (verbs), `plain`, `put`, `append`, `versions`, `copies` (merge, tombstones), `covers`, `index`, `hasher`,
 //! `item`, `segment`, `compaction`, `room`, `eviction`, `queue_size`, `kept`, `upkeep`, `census`, `crawl`, `watch`, `news`,
-//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `journal`, `loads`, `unsaved`. Not here: bytes of a protocol, other cores.
+//! `listeners`, `near`, `number`, `write`, `calls`, `deltas`, `direct`, `journal`, `loads`, `unsaved`. Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
 use std::sync::Arc;
@@ -49,6 +49,7 @@ mod copies;
 mod covers;
 mod crawl;
 mod deltas;
+pub(crate) mod direct;
 mod eviction;
 mod execute;
 mod hasher;
@@ -138,6 +139,8 @@ pub struct Replication {
 
 /// The items of one shard.
 pub struct Engine {
+    /// `None` unless other cores read this shard. First, so that its gate closes before any memory is given back.
+    direct: Option<Box<direct::Direct>>,
     options: Options,
     arena: Arc<Arena>,
     index: Index,
@@ -329,6 +332,7 @@ impl Engine {
         let index = Index::new(&arena, secret).expect("the arena has room for a page per core");
         let log = Log::new(&arena, options.cores);
         Self {
+            direct: None,
             version_bits: VersionBits::new(&options),
             options,
             arena,
@@ -463,6 +467,7 @@ impl Engine {
     /// `flush_all`: every item stored before `at` becomes unreadable once `at` has come. At most one is planned; a later call
     /// replaces it (memcached's rule).
     pub fn flush(&mut self, at: Timestamp) {
+        self.close_gate();
         self.planned = Some(at);
         self.void_copies();
         self.note_planned_flush();
@@ -526,6 +531,7 @@ impl Engine {
     /// Flushes the items below a version.
     #[cold]
     fn set_fence(&mut self, fence: Version) {
+        self.close_gate();
         self.fence = fence;
         self.void_copies();
         self.counts.flush(fence, self.last_version);

@@ -28,12 +28,16 @@ impl Engine {
         let Some((place, slot)) = self.index.first_match(hash) else {
             return if self.has_upstream(key.bytes) { Err(NotPlain) } else { Ok(None) };
         };
-        let floor = self.floor_of(key);
-        let record = PlainRecord::of(self.log.rest_mut(slot.location()), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
+        let (location, now) = (slot.location(), now.seconds());
+        let record = PlainRecord::of(self.log.rest(location), key.bytes, now, self.floor_of(key)).ok_or(NotPlain)?;
+        let (item, value) = (record.item(now), record.value_range());
+        if !record.is_use_noted(now) {
+            item::used(self.log.header_mut(location), now);
+        }
         if !slot.is_saturated() {
             self.index.touch(place, true);
         }
-        Ok(Some(record.read(now.seconds())))
+        Ok(Some(Item { value: Value::Bytes(&self.log.front(location, value.end)[value.start..]), ..item }))
     }
 
     /// Stores an item and returns its version.
@@ -52,8 +56,8 @@ impl Engine {
         };
         let location = slot.location();
         let floor = self.floor_of(key);
-        let record = PlainRecord::of(self.log.rest_mut(location), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
-        let (old_expiry, has_shape) = (record.expiry(), record.has_shape_of(set));
+        let record = PlainRecord::of(self.log.rest(location), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
+        let (old_expiry, has_shape, end) = (record.expiry(), record.has_shape_of(set), record.value_range().end);
         let id = self.log.extent_of(location);
         if !has_shape || segment::expiry_max_of(expiry) > self.log.extent(id).expiry_max_s {
             return self.put_plain(key, hash, Some(Found { place, location }), set, expiry);
@@ -63,7 +67,7 @@ impl Engine {
             self.log.extent_mut(id).note_expiry(segment::expiry_max_of(expiry));
         }
         let version = self.next_version(now);
-        item::overwrite(self.log.rest_mut(location), key.bytes.len(), set, version, expiry);
+        item::overwrite(self.log.front_mut(location, end), key.bytes.len(), set, version, expiry);
         let extent = self.log.extent_mut(id);
         extent.version_max = extent.version_max.max(version);
         self.index.update(place, Slot::live(location, (slot.frequency() + 1).min(3), false));

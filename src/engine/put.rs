@@ -112,7 +112,7 @@ impl Engine {
         let version = self.version_of(write, now);
         let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
         let target = self.place_for(write, &need, version);
-        shape.write(self.log.bytes_mut(target, shape.record_bytes()), write.key, stamp);
+        shape.write(self.log.room_mut(target, shape.record_bytes()), write.key, stamp);
         self.write_value(write, form, &shape, (target, need.queue));
         self.link(write, target);
         Ok(version)
@@ -191,12 +191,12 @@ impl Engine {
             (Form::Large(bytes), _) => {
                 let Some(large) = self.given.take() else { unreachable!("a structure is given before it is written") };
                 let id = self.log.add_large(large, bytes, queue, target);
-                let record = self.log.bytes_mut(target, shape.record_bytes());
+                let record = self.log.room_mut(target, shape.record_bytes());
                 record[shape.value_offset()..][..EXTENT_ID_BYTES].copy_from_slice(&id.to_le_bytes());
             }
             (Form::Body(body), _) => {
                 let id = self.log.add_body(body, queue, target);
-                let record = self.log.bytes_mut(target, shape.record_bytes());
+                let record = self.log.room_mut(target, shape.record_bytes());
                 record[shape.value_offset()..][..EXTENT_ID_BYTES].copy_from_slice(&id.to_le_bytes());
             }
         }
@@ -309,7 +309,7 @@ impl Engine {
             let (offset, bytes) = (record.value_offset(), record.value().len());
             self.log.copy(found.location, offset, target, old_at, bytes);
         }
-        copy_value(value, &mut self.log.bytes_mut(target, shape.record_bytes())[value_at..]);
+        copy_value(value, &mut self.log.room_mut(target, shape.record_bytes())[value_at..]);
     }
 
     /// The large value of a write: the one that came, or a new one with the pieces joined.

@@ -440,6 +440,11 @@ impl Engine {
         true
     }
 
+    /// Whether stores will have to make their own room unless ticks come soon.
+    pub(crate) fn wants_tick(&self) -> bool {
+        self.drain.is_some() || !self.log.leaving.is_empty() || self.short_of_free()
+    }
+
     /// Under a volatile policy: whether this shard is to evict before a write has to wait for it, or while one of another core does.
     fn owes_expiring(&self) -> bool {
         self.hand.is_some() && {

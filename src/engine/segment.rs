@@ -29,10 +29,12 @@ use std::sync::Arc;
 use slab::Slab;
 
 use super::compaction::{CompactionCandidates, EIGHTHS_MAX, Threshold};
+use super::direct::{DirectMistake, Exposed};
 use super::item::{self, EXTENT_ID_BYTES, Record, UNIT_BYTES};
 use crate::arena::{self, Arena, Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, Segment};
 use crate::call::Large;
 use crate::command::Value;
+use crate::key::Key;
 use crate::limits;
 use crate::time::{Expiry, Seconds};
 use crate::version::Version;
@@ -89,6 +91,8 @@ pub(super) struct Log {
     pub live_bytes: usize,
     /// Long structures that are not needed any more.
     pub leaving: Leaving,
+    /// `None` unless other cores read these records.
+    exposed: Option<Arc<Exposed>>,
 }
 
 // SAFETY: `base` points into the arena that `arena` keeps mapped; the segments behind it belong to this value alone.
@@ -119,7 +123,13 @@ impl Log {
             live_bytes: 0,
             leaving: Leaving::new(arena),
             arena: arena.clone(),
+            exposed: None,
         }
+    }
+
+    /// Closes the stripe of a record before every change of it from now on: see `direct`.
+    pub fn expose(&mut self, exposed: &Arc<Exposed>) {
+        self.exposed = Some(exposed.clone());
     }
 
     pub fn segment_bytes(&self) -> usize {
@@ -202,15 +212,10 @@ impl Log {
         self.owner[self.owner_index(location)].wrapping_sub(1)
     }
 
-    /// Asks the cache for the first lines of a record: with header, key and a value of 100 bytes they are three.
-    /// Reading the length first would pay only from values of about 400 bytes on.
-    ///
-    /// Into the second level: 48 lines of 16 keys are more than the first can wait for at once (24 on Zen 4), and then the asking
-    /// itself stalls. A batch of 16 takes 89 ns a key so, 114 ns with the first level, at 10 million items.
+    /// See [`prefetch_record`].
     #[inline]
     pub fn prefetch(&self, location: Location) {
-        let address = self.base.as_ptr().wrapping_add(location.0 as usize * UNIT_BYTES);
-        AHEAD_BYTES.into_iter().for_each(|bytes| arena::prefetch_far(address.wrapping_add(bytes)));
+        prefetch_record(self.base, location);
     }
 
     /// The first of `bytes` bytes at a location, all of which lie in its segment.
@@ -244,32 +249,62 @@ impl Log {
     /// The record of this length at a location, for one who has seen it just now.
     #[inline]
     pub fn record_of(&self, location: Location, bytes: usize) -> Record<'_> {
-        // SAFETY: in bounds (asserted in `pointer`); as in `record`.
-        Record::new(unsafe { std::slice::from_raw_parts(self.pointer(location, bytes), bytes) })
+        Record::new(self.front(location, bytes))
     }
 
     /// The header of a record that is there, to change.
     #[inline]
     pub fn header_mut(&mut self, location: Location) -> &mut [u8] {
-        self.bytes_mut(location, item::HEADER_BYTES)
+        self.front_mut(location, item::HEADER_BYTES)
+    }
+
+    /// Notes a use of a record. Writes only when the second has changed, so that a hot item's line stays clean.
+    #[inline(always)]
+    pub fn note_use(&mut self, location: Location, now: Seconds) {
+        if !item::is_use_noted(self.front(location, item::HEADER_BYTES), now) {
+            item::used(self.header_mut(location), now);
+        }
     }
 
     /// The bytes of a record that is there, to change without changing its length.
     #[inline]
     pub fn record_mut(&mut self, location: Location) -> &mut [u8] {
         let bytes = self.record(location).record_bytes();
-        self.bytes_mut(location, bytes)
+        self.front_mut(location, bytes)
+    }
+
+    /// The first bytes of a record that is there.
+    #[inline(always)]
+    pub fn front(&self, location: Location, bytes: usize) -> &[u8] {
+        // SAFETY: in bounds (asserted in `pointer`); as in `record`.
+        unsafe { std::slice::from_raw_parts(self.pointer(location, bytes), bytes) }
+    }
+
+    /// The first bytes of a record that is there, to change. Every change in place comes this way, which turns other cores' readers away.
+    #[inline(always)]
+    pub fn front_mut(&mut self, location: Location, bytes: usize) -> &mut [u8] {
+        if self.exposed.is_some() {
+            self.close_stripe(location);
+        }
+        self.room_mut(location, bytes)
+    }
+
+    #[inline(never)]
+    fn close_stripe(&self, location: Location) {
+        if let Some(exposed) = self.exposed.as_ref().filter(|_| !DirectMistake::RecordNotClosed.is_planted()) {
+            exposed.close_stripe(exposed.hasher.hash(&Key::new(self.record(location).key())));
+        }
     }
 
     /// The bytes from a record to the end of its segment, for a caller that finds the record's length itself.
     #[inline(always)]
-    pub fn rest_mut(&mut self, location: Location) -> &mut [u8] {
-        self.bytes_mut(location, self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
+    pub fn rest(&self, location: Location) -> &[u8] {
+        self.front(location, self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
     }
 
-    /// Room that `append` gave, to be filled with a record of exactly `bytes`.
+    /// Room that `append` gave, to be filled with a record of exactly `bytes`. No slot may name it yet.
     #[inline]
-    pub fn bytes_mut(&mut self, location: Location, bytes: usize) -> &mut [u8] {
+    pub fn room_mut(&mut self, location: Location, bytes: usize) -> &mut [u8] {
         // SAFETY: in bounds (asserted in `pointer`), ours alone, and `&mut self` makes this the only reference.
         unsafe { std::slice::from_raw_parts_mut(self.pointer(location, bytes), bytes) }
     }
@@ -702,7 +737,7 @@ impl Log {
         let record = self.record(location);
         let (value_offset, record_bytes) = (record.value_offset(), record.record_bytes());
         let Some(id) = record.is_extended().then(|| record.extent_id()) else {
-            self.bytes_mut(location, record_bytes)[value_offset + at..][..bytes.len()].copy_from_slice(bytes);
+            self.front_mut(location, record_bytes)[value_offset + at..][..bytes.len()].copy_from_slice(bytes);
             return true;
         };
         match &mut self.extents[id as usize].content {
@@ -717,6 +752,7 @@ impl Log {
 
     /// The same of a value in pages, whose numbers stand at `table_offset` in the record.
     fn overwrite_pages(&mut self, location: Location, table_offset: usize, mut at: usize, mut bytes: &[u8]) {
+        self.close_stripe(location);
         let arena = self.arena.clone();
         let Value::Pages(value) = self.value(self.record(location)) else { return };
         let table: arrayvec::ArrayVec<u32, VALUE_PAGES_MAX> = value.numbers().collect();
@@ -824,6 +860,17 @@ const HOLES_TRIED_MAX: usize = 8;
 #[inline]
 fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
     (live_bytes as usize * 8) >> segment_shift
+}
+
+/// Asks the cache for the first lines of a record: with header, key and a value of 100 bytes they are three.
+/// Reading the length first would pay only from values of about 400 bytes on.
+///
+/// Into the second level: 48 lines of 16 keys are more than the first can wait for at once (24 on Zen 4), and then the asking
+/// itself stalls. A batch of 16 takes 89 ns a key so, 114 ns with the first level, at 10 million items.
+#[inline]
+pub(super) fn prefetch_record(base: NonNull<u8>, location: Location) {
+    let address = base.as_ptr().wrapping_add(location.0 as usize * UNIT_BYTES);
+    AHEAD_BYTES.into_iter().for_each(|bytes| arena::prefetch_far(address.wrapping_add(bytes)));
 }
 
 /// An expiry as `Extent::expiry_max_s` counts it.

@@ -32,7 +32,7 @@ impl Engine {
             return false;
         }
         if !old.is_extended {
-            copy_pieces(&[bytes], &mut self.log.bytes_mut(location, old.record_bytes)[old.value_offset + at..]);
+            copy_pieces(&[bytes], &mut self.log.front_mut(location, old.record_bytes)[old.value_offset + at..]);
         } else if !self.log.overwrite(location, at, bytes) {
             return false;
         }
@@ -53,7 +53,7 @@ impl Engine {
             return Ok(false);
         }
         if value_bytes == old.value_bytes && splice.front_bytes == 0 && splice.front.is_empty() {
-            let record = self.log.bytes_mut(old.found.location, old.record_bytes);
+            let record = self.log.front_mut(old.found.location, old.record_bytes);
             copy_pieces(&splice.pieces, &mut record[old.value_offset + splice.at..]);
         } else if record.record_bytes_with(value_bytes) == old.record_bytes {
             self.splice_in_place(old, splice, value_bytes);
@@ -95,7 +95,7 @@ impl Engine {
         }
         let version = self.version_of(&write, now);
         let target = self.place_for(&write, &need, version);
-        let record = self.log.bytes_mut(target, need.record_bytes);
+        let record = self.log.room_mut(target, need.record_bytes);
         shape.write(record, key, Stamp { version, expiry: write.expiry, ..Stamp::default() });
         self.splice_over(&old, splice, target, &shape);
         self.link(&write, target);
@@ -117,7 +117,7 @@ impl Engine {
     fn splice_over(&mut self, old: &Located, splice: &Splice<'_>, target: Location, shape: &Shape) {
         let Located { found, value_offset: start, value_bytes: old_bytes, .. } = *old;
         let (front_end, middle_bytes) = (shape.value_offset() + splice.front.len(), splice.at - splice.front_bytes);
-        let record = self.log.bytes_mut(target, shape.record_bytes());
+        let record = self.log.room_mut(target, shape.record_bytes());
         copy_pieces(&[splice.front], &mut record[shape.value_offset()..]);
         copy_pieces(&splice.pieces, &mut record[front_end + middle_bytes..]);
         let (rest_at, behind) = (splice.at + splice.removed, front_end + middle_bytes + splice.added());
@@ -134,7 +134,7 @@ impl Engine {
     #[inline]
     fn splice_in_place(&mut self, old: &Located, splice: &Splice<'_>, value_bytes: usize) {
         let Located { found, record_bytes, value_offset: start, value_bytes: old_bytes, .. } = *old;
-        let record = self.log.bytes_mut(found.location, record_bytes);
+        let record = self.log.front_mut(found.location, record_bytes);
         let is_in_front = Record::new(record).room() == Room::InFront;
         item::set_value_bytes(record, value_bytes);
         let new_start = if is_in_front { start + old_bytes - value_bytes } else { start };

@@ -61,7 +61,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let sockets = Sockets::claim(&mut config.options, config.disk.takeover.as_deref(), config.tls.settings.port)?;
     let RedisOptions { is_cluster, settings } = config.redis.clone();
     let modes = Modes { is_cluster, is_embedded: config.is_embedded, is_closed_to_clients: config.is_closed_to_clients };
-    let (options, scripts) = (config.options.clone(), config.scripts);
+    let (options, scripts, crossing) = (config.options.clone(), config.scripts, config.crossing);
     let jobs = std::mem::take(&mut config.jobs);
     let (pinned, ordered) = (config.pinned.clone(), config.ordered.clone());
     let mut keeper = Keeper::open(config)?;
@@ -75,6 +75,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let ordered = ordered::prepare(ordered, &shared)?;
     scripts.apply(&shared.services.scripts.runs);
     jobs.apply(&shared, &options);
+    shared.services.crossing.get_or_init(|| crossing);
     users.install(&shared.services.users, view.is_some())?;
     shared.services.upstreams.start(upstreams).map_err(StartError::no_thread)?;
     let listening = tls.configure(&shared, &options);

@@ -127,7 +127,7 @@ impl Observer {
         let Some(key) = command.key.decode(&mut buffer) else { return };
         let key = crate::key::Key { bytes: crate::key::unescaped(key.bytes), ..key };
         if is_sample {
-            self.top.note(key.bytes, matches!(command.verb, Verb::Get(_)), now.seconds().0);
+            self.top.note_routed(&key, matches!(command.verb, Verb::Get(_)), now.seconds().0);
         }
         if self.detail {
             self.count(&command.verb, key.bytes, reply);

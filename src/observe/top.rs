@@ -12,6 +12,7 @@
 //! Lives here: the counts of one core. Not here: which commands are sampled (`Observer`), the node's keys together (`node::admin`).
 //! Space-saving: Metwally, Agrawal, El Abbadi, "Efficient Computation of Frequent and Top-k Elements in Data Streams", ICDT 2005.
 
+use crate::key::Key;
 use crate::limits::{KEY_BYTES_MAX, TOP_KEYS_PER_CORE as KEYS_MAX};
 
 /// How long counts last, in seconds, before they count for half.
@@ -30,13 +31,15 @@ pub struct TopKey {
     key: [u8; KEY_BYTES_MAX],
     /// Its whole length.
     key_bytes: u16,
+    /// Its routing hash.
+    pub(crate) hash: u64,
 }
 
 impl TopKey {
     fn new(key: &[u8], count: u32, error: u32) -> Self {
         let mut bytes = [0; KEY_BYTES_MAX];
         bytes[..beginning(key).len()].copy_from_slice(beginning(key));
-        Self { count, error, reads: 0, key: bytes, key_bytes: key.len() as u16 }
+        Self { count, error, reads: 0, key: bytes, key_bytes: key.len() as u16, hash: 0 }
     }
 
     /// The key, in plain bytes; of a long one, its beginning.
@@ -47,6 +50,17 @@ impl TopKey {
     /// Whether `key` is all of it.
     pub fn is_whole(&self) -> bool {
         usize::from(self.key_bytes) <= KEY_BYTES_MAX
+    }
+
+    /// Adds another core's samples if they are of the same key.
+    pub(crate) fn absorb(&mut self, other: &Self) -> bool {
+        let is_same = self.key_bytes == other.key_bytes && self.key() == other.key();
+        if is_same {
+            self.count = self.count.saturating_add(other.count);
+            self.error = self.error.saturating_add(other.error);
+            self.reads = self.reads.saturating_add(other.reads);
+        }
+        is_same
     }
 
     fn is(&self, key: &[u8]) -> bool {
@@ -72,6 +86,11 @@ pub struct TopKeys {
 impl TopKeys {
     /// Counts a sampled command on a key at a second. Memory is had at the first one: 17 KiB.
     pub fn note(&mut self, key: &[u8], is_read: bool, now_s: u32) {
+        self.note_routed(&Key::new(key), is_read, now_s);
+    }
+
+    /// As `note`, for a key whose hash is known.
+    pub(crate) fn note_routed(&mut self, &Key { bytes: key, hash, .. }: &Key<'_>, is_read: bool, now_s: u32) {
         if self.keys.capacity() == 0 {
             self.keys.reserve_exact(KEYS_MAX);
             self.halved_s = now_s;
@@ -81,7 +100,7 @@ impl TopKeys {
         let known = self.keys.iter().position(|entry| entry.is(key));
         let place = known.unwrap_or_else(|| self.place_for(key));
         let entry = &mut self.keys[place];
-        entry.count = entry.count.saturating_add(1);
+        (entry.hash, entry.count) = (hash, entry.count.saturating_add(1));
         entry.reads += u32::from(is_read);
     }
 

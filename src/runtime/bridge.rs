@@ -122,6 +122,8 @@ impl Core {
         let Some(mut turn) = self.context.turn() else { return };
         turn.tick();
         turn.poll_output(&mut outputs);
+        // The control plane hears of a hold at once.
+        self.publish_shard();
         let unsynced = self.note_ring_work();
         self.retry_late();
         while let Some(output) = outputs.next() {

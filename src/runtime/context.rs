@@ -74,7 +74,7 @@ pub struct Context {
     pub facts: Option<Sender<MembersRequest>>,
     /// Bytes that this core holds for its connections: long unparsed requests, and output that readers have not taken.
     pub held_bytes: Rc<Cell<usize>>,
-    /// What of `held_bytes`, and of what is held for other nodes, is charged to the memory of items.
+    /// The part of `held_bytes`, and of the bytes held for other cores and nodes, that is charged to the memory of items.
     pub charged_bytes: usize,
     /// `CLIENT PAUSE`.
     pub pause: Pause,
@@ -527,7 +527,7 @@ impl Context {
     /// Charges what this core holds for others beyond `limits::HELD_BYTES_FREE` to the memory of items, which make room for it.
     pub fn charge_held(&mut self) {
         let for_nodes = self.shard.cluster.as_ref().map_or(0, |cluster| cluster.held_bytes());
-        let beyond = (self.held_bytes.get() + for_nodes).saturating_sub(limits::HELD_BYTES_FREE);
+        let beyond = (self.held_bytes.get() + for_nodes + self.mesh.held_bytes).saturating_sub(limits::HELD_BYTES_FREE);
         let wanted = beyond.next_multiple_of(limits::HELD_BYTES_STEP);
         if wanted > self.charged_bytes {
             self.arena.charge_used(wanted - self.charged_bytes);

@@ -8,7 +8,7 @@
 //!
 //! Both engines of I/O drive the same core: `pump` (own io_uring) and `streams` (stock glommio).
 //!
-//! Lives here: what happens between the sockets and the shard. Not here: system calls.
+//! Lives here: what happens between the sockets and the shard. Not here: system calls, the work for other cores (`serving`).
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,29 +29,27 @@ use super::listening::Message;
 use super::loads::Loading;
 #[doc(hidden)] // also its path in an earlier release: see `compat`
 pub use super::mesh::record::Handover;
-use super::mesh::record::{Received, ReplyBytes, Request, Writer};
-use super::mesh::{CorePeer, Mesh, Shared};
+use super::mesh::record::ReplyBytes;
+use super::mesh::{ForeignPrefetch, Mesh, Shared};
+use super::parked::Parked;
 use super::peer_socket::{Peer, PeerSetup};
-use super::saving::{self, Saving};
-use super::tracking::{self, Tracking};
+use super::replies;
+use super::saving::Saving;
+use super::tracking::Tracking;
 use crate::arena::Arena;
 use crate::buffer::Buffer;
-use crate::cluster::{OperationId, Origin};
-use crate::command::{Call, Error, Reply, Verb};
-use crate::engine::{Admission, Prefetch, UPSTREAM_AWAY};
-use crate::key::Key;
+use crate::cluster::OperationId;
+use crate::engine::Prefetch;
 use crate::latency::Latency;
 use crate::limits;
-use crate::observe::Client;
 use crate::observe::commands::Commands;
 use crate::observe::events::What;
 use crate::observe::slow::SlowRequests;
 use crate::protocol::resp::table::ROWS;
-use crate::protocol::{self, Session, plain};
+use crate::protocol::{self, Session};
 use crate::routing::{Place, Reader, ShardId, Ticket};
 use crate::shard::Shard;
 use crate::time::{Monotonic, Timestamp};
-use crate::version::Version;
 
 old_paths!(runtime::core);
 
@@ -131,7 +129,11 @@ pub struct Core {
     publisher: Publisher,
     inbox: Receiver<ToCore>,
     generations: u32,
-    scratch: Buffer,
+    /// A reply on its way to another core.
+    pub(super) scratch: Buffer,
+    pub(super) parked: Parked,
+    /// The engine's count of changes at the last `upkeep`.
+    changes_count: u64,
 }
 
 /// What a core is made of.
@@ -168,6 +170,8 @@ impl Core {
     /// A core without connections.
     pub fn new(mut deps: CoreDeps) -> Self {
         let loading = Loading::begin(&mut deps.shard, &deps.mesh.shared);
+        let crossing = deps.mesh.shared.services.crossing.get().copied().unwrap_or_default();
+        deps.mesh.access.open(&mut deps.shard.engine, crossing);
         let (now, ns) = deps.mesh.shared.clock.read_ns();
         let publisher = Publisher::new(&deps.mesh.own_state().board);
         Self {
@@ -211,6 +215,8 @@ impl Core {
             inbox: deps.inbox,
             generations: 0,
             scratch: Buffer::with_capacity(limits::OUTPUT_TURN_BYTES_MAX),
+            parked: Parked::default(),
+            changes_count: 0,
         }
     }
 
@@ -227,8 +233,27 @@ impl Core {
     /// Reads the clock for the turn that begins.
     pub fn begin_turn(&mut self) {
         self.context.read_clocks();
+        if self.has_peers() {
+            self.context.mesh.held_bytes = self.context.mesh.access.bytes() + self.parked.bytes() + replies::spare_bytes();
+        }
         self.context.charge_held();
+        self.context.shard.engine.count_uses(self.context.now);
         self.publisher.tick(&self.context);
+    }
+
+    /// Whether the engine has changed since the last `upkeep`: other cores change it without a turn of this one.
+    pub(super) fn has_changed(&self) -> bool {
+        self.context.shard.engine.changes_count() != self.changes_count
+    }
+
+    /// Gives the engine time for its background work, in step with the writes since the last call: or else a store would find no free
+    /// segment, and empty a whole one itself. Returns whether more remains to be done at once.
+    pub(crate) fn upkeep(&mut self) -> bool {
+        let (engine, now) = (&mut self.context.shard.engine, self.context.now);
+        let writes = engine.changes_count() - self.changes_count;
+        let has_more = (0..=(writes / WRITES_PER_TICK).min(TICKS_MAX)).all(|_| engine.tick(now, UPKEEP_BUDGET));
+        self.changes_count = engine.changes_count();
+        has_more
     }
 
     /// Writes the figures to the board, because the core goes to sleep.
@@ -282,6 +307,7 @@ impl Core {
         match self.connections.get_mut(id as usize) {
             Some(connection) => {
                 let flow = connection.receive(id, bytes, &mut self.context, output);
+                self.context.shard.engine.publish_writes();
                 if connection.is_peer() {
                     self.to_flush.push(id);
                     if connection.take_stranger() {
@@ -297,15 +323,18 @@ impl Core {
     /// Lets the engine fetch what the first requests of several connections will need; `received` is what each of them got. Parses
     /// them once more than needed, about 40 ns each, where the engine would wait three times as long for memory.
     pub fn foresee<'a>(&mut self, received: impl Iterator<Item = (u32, &'a [u8])>) {
-        let (shard, mut prefetch) = (&self.context.shard, Prefetch::default());
+        let (shard, mut prefetch, mut foreign) = (&self.context.shard, Prefetch::default(), ForeignPrefetch::default());
         for (id, bytes) in received.take(limits::BATCH_COMMANDS_MAX) {
-            if let Some(key) = self.connections.get(id as usize).and_then(|connection| connection.first_key(bytes))
-                && shard.route(key.hash) == Place::Here
-            {
-                shard.engine.prefetch_line(&key, &mut prefetch);
+            let Some(key) = self.connections.get(id as usize).and_then(|connection| connection.first_key(bytes)) else {
+                continue;
+            };
+            match shard.route(key.hash) {
+                Place::Here => shard.engine.prefetch_line(&key, &mut prefetch),
+                Place::Core(core) => self.context.mesh.access.prefetch_line(core, &key, &mut foreign),
             }
         }
         shard.engine.prefetch_items(&mut prefetch);
+        foreign.prefetch_items();
     }
 
     /// Moves the due replies of a connection to `output`.
@@ -320,184 +349,6 @@ impl Core {
                 self.hold_output(id, output, start);
             }
         }
-    }
-
-    /// Handles what the other cores sent: executes their commands, places their replies, takes their connections. Bounded by
-    /// the capacity of the links. Returns whether there was anything.
-    pub fn pull(&mut self) -> bool {
-        let mut any = false;
-        for index in 0..self.context.mesh.peers_count() {
-            if !self.context.mesh.has_inbound_from(index) {
-                continue;
-            }
-            let Some(mut peer) = self.context.mesh.take(index) else { continue };
-            any |= self.pull_replies(ShardId(index as u16), &mut peer);
-            any |= self.pull_requests(ShardId(index as u16), &mut peer);
-            self.context.mesh.put_back(index, peer);
-        }
-        any
-    }
-
-    fn pull_replies(&mut self, core: ShardId, peer: &mut CorePeer) -> bool {
-        let mut any = false;
-        while let Some(received) = peer.replies_in.oldest() {
-            if let Received::Reply(mut record) = received {
-                let is_unsynced = record.is_unsynced();
-                let (ticket, bytes) = record.take();
-                if is_unsynced { self.place_unsynced(core, ticket, bytes) } else { self.place(ticket, bytes) }
-            }
-            any = true;
-        }
-        any
-    }
-
-    fn pull_requests(&mut self, core: ShardId, peer: &mut CorePeer) -> bool {
-        let (mut any, mut prepared) = (false, 0);
-        while peer.replies_out.has_room() {
-            if prepared == 0 {
-                prepared = self.prepare(peer);
-            }
-            prepared = prepared.saturating_sub(1);
-            if let Some(mut record) = peer.requests_in.oldest_plain() {
-                let (ticket, request, key) = record.plain_request();
-                if !self.serve_plain(ticket, &request, &key, &mut peer.replies_out) {
-                    let request = Request {
-                        ticket,
-                        repeated_since: Version::NONE,
-                        command: request.command(key),
-                        framing: request.framing,
-                    };
-                    if !self.serve(core, &request, &mut peer.replies_out, &mut peer.starved_since) {
-                        record.leave();
-                        break;
-                    }
-                }
-                (any, peer.starved_since) = (true, None);
-                continue;
-            }
-            match peer.requests_in.oldest() {
-                Some(Received::Request(mut record)) => {
-                    if !self.serve(core, &record.request(), &mut peer.replies_out, &mut peer.starved_since) {
-                        record.leave();
-                        break;
-                    }
-                }
-                Some(Received::Handover(handover)) => self.adopted.push(*handover),
-                Some(Received::Reply(_)) => debug_assert!(false, "replies have links of their own"),
-                None => break,
-            }
-            any = true;
-        }
-        any
-    }
-
-    /// Executes a plain request of another core. False if it must be served as a command.
-    #[inline(always)]
-    fn serve_plain(&mut self, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>, replies: &mut Writer) -> bool {
-        let Self { context, scratch, .. } = self;
-        if context.shard.cluster.is_some() || context.shard.observer.is_on() {
-            return false;
-        }
-        scratch.clear();
-        if super::plain::execute(request, key, context, scratch).is_err() {
-            return false;
-        }
-        let is_unsynced = self.shows_unsynced();
-        let written = replies.reply_marked(ticket, &mut self.scratch, is_unsynced);
-        debug_assert!(written, "has_room was asked before");
-        true
-    }
-
-    /// As `take_request`, and again where only later pushes were in the command's way.
-    fn serve(
-        &mut self,
-        core: ShardId,
-        request: &Request<'_>,
-        replies: &mut Writer,
-        starved_since: &mut Option<Monotonic>,
-    ) -> bool {
-        while !self.take_request(core, request, replies, starved_since) {
-            let waited_ms = starved_since.map_or(0, |since| self.context.at - since);
-            if !self.context.shard.engine.lift_later_holds(&request.command, waited_ms) {
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Executes a command of another core, or passes it on to its node. False when it must wait where it is.
-    fn take_request(
-        &mut self,
-        core: ShardId,
-        request: &Request<'_>,
-        replies: &mut Writer,
-        starved_since: &mut Option<Monotonic>,
-    ) -> bool {
-        let Request { ticket, repeated_since, command, framing } = request;
-        let context = &mut self.context;
-        if let Verb::Call(call @ Call { is_tracked: true, .. }) = command.verb {
-            tracking::watch_call(context, call, command.value, (core, ticket.connection, ticket.generation));
-        }
-        let is_repeated = repeated_since.is_some();
-        if context.shard.cluster.is_some() && (is_repeated || context.place(command) != Some(Place::Here)) {
-            let Some(mut turn) = context.turn() else { return false };
-            let is_taken =
-                turn.submit_repeated(Origin::Core(core, *ticket), *repeated_since, command, framing.head, framing.words);
-            // One that the ring passes on was counted when the ring took it.
-            if is_taken && OperationId::of_ticket(*ticket).is_none() {
-                context.commands.count(context.number_of(&command.verb, &framing.head), false);
-            }
-            self.note_ring_work();
-            return is_taken;
-        }
-        let client = Client { descriptor: ticket.descriptor, meta: framing.head.is_meta() };
-        if let Verb::Call(Call { is_tracked: true, .. }) = command.verb {
-            context.shard.engine.set_reader((core, ticket.connection, ticket.generation));
-        }
-        let number = context.number_of(&command.verb, &framing.head);
-        let admission = super::loads::admit(context, (core, *ticket), command, framing);
-        let mut reply = match admission {
-            Admission::Now if context.shard.engine.may_await(command) => {
-                let Some(reply) = saving::execute_for(context, (command, framing), core, *ticket) else {
-                    *starved_since = None;
-                    return true;
-                };
-                reply
-            }
-            Admission::Now => context.shard.execute(command, client, context.now),
-            Admission::Kept => return true,
-            Admission::Later => return false,
-            Admission::Refused => Reply::Error(Error::Line(UPSTREAM_AWAY)),
-        };
-        if let Reply::Busy = reply {
-            let since = *starved_since.get_or_insert(context.at);
-            if context.at < since + limits::STARVED_MS_MAX {
-                return false;
-            }
-            reply = Reply::Error(context.starvation());
-        }
-        *starved_since = None;
-        context.commands.count(number, reply.is_error());
-        self.scratch.clear();
-        protocol::encode(framing, command.key.bytes, &reply, &mut self.scratch);
-        if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {
-            context.note_heavy(command.value, is_line, ticket.descriptor);
-        }
-        let is_unsynced = self.shows_unsynced();
-        let written = replies.reply_marked(*ticket, &mut self.scratch, is_unsynced);
-        debug_assert!(written, "has_room was asked before");
-        true
-    }
-
-    /// Lets the engine fetch what the next commands of a peer will need. Returns how many they are.
-    fn prepare(&mut self, peer: &mut CorePeer) -> usize {
-        let (engine, mut prefetch, mut count) = (&self.context.shard.engine, Prefetch::default(), 0);
-        for key in peer.requests_in.keys_ahead().take(limits::BATCH_COMMANDS_MAX) {
-            engine.prefetch_line(&key, &mut prefetch);
-            count += 1;
-        }
-        engine.prefetch_items(&mut prefetch);
-        count
     }
 
     /// Puts a reply into the slot that waits for it, unless its connection has gone.
@@ -669,8 +520,10 @@ impl Core {
 
     /// Whether something waits that a sleeping core would have to be woken for.
     pub fn has_inbound(&self) -> bool {
-        !self.inbox.is_empty()
-            || self.context.mesh.has_inbound()
+        // Where too much is parked, a queue's next request waits as well: that is no reason to spin.
+        let has_records = if self.has_parked() { self.context.mesh.has_announced() } else { self.context.mesh.has_inbound() };
+        has_records
+            || !self.inbox.is_empty()
             || self.has_news_for_nodes()
             || self.has_news_of_disk()
             || self.has_lane_work()
@@ -686,3 +539,10 @@ impl Core {
         (least + 1 < own).then_some(ShardId(index as u16))
     }
 }
+
+/// Items that the engine may touch in one tick.
+const UPKEEP_BUDGET: u32 = 64;
+/// Four records are judged for each write: those that stay, and smaller ones, give less room than a write takes.
+const WRITES_PER_TICK: u64 = UPKEEP_BUDGET as u64 / 4;
+/// Further ticks of one turn, at most: about a millisecond.
+const TICKS_MAX: u64 = 255;

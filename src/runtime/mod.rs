@@ -4,7 +4,7 @@
 //!   start_core: thread -> glommio executor, pinned -> Pump (own io_uring) or Streams (stock glommio) -> Core -> Connection -> Shard
 //! ```
 //!
-//! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`] (between the
+//! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`] and `serving` (between the
 //! cores), [`peer_socket`] and [`bridge`] (other nodes), [`service`] and [`listener`] (who may come), [`board`] (what is shown of a core), [`uring`],
 //! [`park`], `disk` (its files), `tls`, `lane` (an embedding program).
 //!
@@ -28,6 +28,7 @@ pub mod mesh;
 pub(crate) mod near;
 pub(crate) mod ordered;
 pub mod park;
+mod parked;
 pub mod peer_socket;
 mod plain;
 pub mod pump;
@@ -35,6 +36,7 @@ pub mod receiving;
 pub mod replies;
 pub(crate) mod saving;
 pub mod service;
+mod serving;
 pub(crate) mod settings;
 mod steering;
 pub mod streams;

@@ -1,4 +1,4 @@
-//! A plain request on the core that has its key: executed, counted and answered in one go.
+//! A plain request on the engine that has its key: executed, counted and answered in one go.
 //!
 //! Lives here: this step, for the core's own clients and for other cores. Not here: which requests are plain (`protocol::plain`), which
 //! items are (`engine::plain`), a client's batches (`connection::plain`).
@@ -6,11 +6,12 @@
 use super::context::Context;
 use crate::buffer::Buffer;
 use crate::command::{Item, Reply};
-use crate::engine::NotPlain;
+use crate::engine::{Engine, NotPlain};
 use crate::key::Key;
+use crate::metrics::Counters;
 use crate::protocol::plain::Request;
 use crate::protocol::{self, Head};
-use crate::shard::Shard;
+use crate::time::Timestamp;
 
 /// Executes a request and writes its reply. The observer sees nothing of it: the caller has made sure that it is off.
 #[inline(always)]
@@ -20,23 +21,48 @@ pub(super) fn execute(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Result<(), NotPlain> {
-    let Shard { engine, counters, .. } = &mut context.shard;
+    execute_on(&mut context.shard.engine, request, key, context.now, &mut context.shard.counters, output)?;
+    count_command(request, context);
+    Ok(())
+}
+
+/// As `execute`, on any engine, and without `count_command`.
+#[inline(always)]
+pub(super) fn execute_on(
+    engine: &mut Engine,
+    request: &Request<'_>,
+    key: &Key<'_>,
+    now: Timestamp,
+    counters: &mut Counters,
+    output: &mut Buffer,
+) -> Result<(), NotPlain> {
     if let Some(set) = &request.set {
-        let version = engine.set_plain(key, set, context.now)?;
+        let version = engine.set_plain(key, set, now)?;
         counters.cmd_set += 1;
         protocol::encode(&request.framing, request.name, &Reply::Stored(Item::with_cas(version.bits())), output);
     } else {
-        if let Some(hit) = engine.get_plain(key, context.now)? {
-            counters.get_hits += 1;
-            request.encode_hit(&hit, output);
-        } else {
-            counters.get_misses += 1;
-            protocol::encode(&request.framing, request.name, &Reply::NotFound, output);
-        }
-        counters.cmd_get += 1;
+        answer_get(request, engine.get_plain(key, now)?.as_ref(), counters, output);
     }
+    Ok(())
+}
+
+/// Counts a get and writes its reply.
+#[inline(always)]
+pub(super) fn answer_get(request: &Request<'_>, found: Option<&Item<'_>>, counters: &mut Counters, output: &mut Buffer) {
+    if let Some(hit) = found {
+        counters.get_hits += 1;
+        request.encode_hit(hit, output);
+    } else {
+        counters.get_misses += 1;
+        protocol::encode(&request.framing, request.name, &Reply::NotFound, output);
+    }
+    counters.cmd_get += 1;
+}
+
+/// Counts the command of a Redis client.
+#[inline(always)]
+pub(super) fn count_command(request: &Request<'_>, context: &mut Context) {
     if let Head::Resp(head) = request.framing.head {
         context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
     }
-    Ok(())
 }

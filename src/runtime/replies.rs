@@ -12,7 +12,10 @@
 //!
 //! Lives here: order, grouping, the bytes kept meanwhile. Not here: what is asked and of whom (`connection`).
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
+
+use arrayvec::ArrayVec;
 
 use super::mesh::record::ReplyBytes;
 use crate::buffer::Buffer;
@@ -21,6 +24,14 @@ use crate::latency::Kind;
 use crate::limits;
 use crate::protocol::resp::{Gathered, Part};
 use crate::protocol::{self, Framing};
+
+thread_local! {
+    /// Stashes that are too long to stay with an idle connection, for the next ones of this core that wait.
+    static SPARE_STASHES: RefCell<ArrayVec<Vec<u8>, 2>> = const { RefCell::new(ArrayVec::new_const()) };
+}
+
+/// A full stash, with the growth of its vector.
+const SPARE_STASH_BYTES_MAX: usize = 2 * limits::OUTPUT_TURN_BYTES_MAX;
 
 /// Replies in the order of their requests, from the first that is not there yet.
 #[derive(Default)]
@@ -44,6 +55,8 @@ pub struct Replies {
     is_barred: bool,
     /// Number of the slot behind those that `awaits_unmarked` passes over.
     mark: u32,
+    /// A bit for the routing hash of each request that waits, and of some that did.
+    awaited: [u64; 4],
 }
 
 /// A request that was sent elsewhere.
@@ -96,7 +109,20 @@ impl Replies {
             count >= limits::REPLIES_WAITING_MIN
                 && (count >= limits::REPLIES_WAITING_MAX || count * self.recent_bytes >= limits::OUTPUT_TURN_BYTES_MAX)
         };
-        count > 0 && (self.is_barred || are_many())
+        count > 0 && (self.is_barred || self.stash.bytes.len() >= limits::OUTPUT_TURN_BYTES_MAX || are_many())
+    }
+
+    /// Whether a request is unanswered.
+    #[inline]
+    pub(crate) fn awaits_any(&self) -> bool {
+        self.waiting > 0
+    }
+
+    /// False if no unanswered request has this routing hash.
+    #[inline]
+    pub(crate) fn may_await(&self, hash: u64) -> bool {
+        let bit = usize::from((hash >> 32) as u8);
+        self.awaited[bit / 64] & 1 << (bit % 64) != 0
     }
 
     /// The replies under way are enough, until all of them have gone out.
@@ -123,6 +149,13 @@ impl Replies {
     /// Adds a slot for a reply that will come from elsewhere.
     #[inline]
     pub fn push_waiting(&mut self, sent: Option<Sent>, part: Option<Part>) {
+        if self.waiting == 0 {
+            self.awaited = [0; 4];
+            if self.stash.bytes.capacity() == 0 {
+                self.stash.bytes = SPARE_STASHES.with_borrow_mut(ArrayVec::pop).unwrap_or_default();
+            }
+        }
+        note_awaited(&mut self.awaited, sent);
         self.slots.push_back(Slot::Waiting(sent, part));
         self.waiting += 1;
     }
@@ -153,8 +186,11 @@ impl Replies {
     /// A reply was written to its `target`.
     #[inline(always)]
     pub(crate) fn push_written(&mut self, stash_start: Option<usize>) {
-        if let Some(start) = stash_start {
-            self.slots.push_back(Slot::Ready { start, end: self.stash.bytes.len(), part: None });
+        let Some(start) = stash_start else { return };
+        match self.slots.back_mut() {
+            // Neighbours go out in one copy.
+            Some(Slot::Ready { end, part: None, .. }) if *end == start => *end = self.stash.bytes.len(),
+            _ => self.slots.push_back(Slot::Ready { start, end: self.stash.bytes.len(), part: None }),
         }
     }
 
@@ -247,6 +283,16 @@ impl Replies {
         self.group_waiting = self.waiting;
     }
 
+    /// Clears the bits of answered requests: a client that always has some under way would have all bits set soon.
+    fn forget_answered(&mut self) {
+        self.awaited = [0; 4];
+        for slot in &self.slots {
+            if let Slot::Waiting(sent, _) = slot {
+                note_awaited(&mut self.awaited, *sent);
+            }
+        }
+    }
+
     /// Moves the replies whose turn has come to the output.
     pub fn flush(&mut self, output: &mut Buffer) {
         if self.group_waiting > 0 && self.stash.bytes.len() <= limits::REPLIES_GROUPED_BYTES_MAX {
@@ -262,6 +308,7 @@ impl Replies {
                 Slot::Waiting(..) => {
                     if self.group_waiting == 0 {
                         self.open_group();
+                        self.forget_answered();
                     }
                     return;
                 }
@@ -278,8 +325,25 @@ impl Replies {
         self.is_barred = false;
         self.stash.bytes.clear();
         if self.stash.bytes.capacity() > limits::STASH_KEPT_BYTES_MAX {
-            self.stash.bytes = Vec::new();
+            let stash = std::mem::take(&mut self.stash.bytes);
+            if stash.capacity() <= SPARE_STASH_BYTES_MAX {
+                SPARE_STASHES.with_borrow_mut(|spares| _ = spares.try_push(stash));
+            }
         }
+    }
+}
+
+/// The memory of this core's spare stashes.
+pub(super) fn spare_bytes() -> usize {
+    SPARE_STASHES.with_borrow(|spares| spares.iter().map(Vec::capacity).sum())
+}
+
+/// Sets the bit of a request; all bits for one that has no single key.
+#[inline]
+fn note_awaited(awaited: &mut [u64; 4], sent: Option<Sent>) {
+    match sent.map(|sent| usize::from(sent.hash as u8)) {
+        Some(bit) => awaited[bit / 64] |= 1 << (bit % 64),
+        None => *awaited = [u64::MAX; 4],
     }
 }
 

@@ -108,6 +108,8 @@ pub struct Services {
     pub(crate) jobs: Arc<crate::call::jobs::Jobs>,
     /// `--note`.
     pub(crate) note: std::sync::OnceLock<String>,
+    /// `--crossing`.
+    pub(crate) crossing: std::sync::OnceLock<super::mesh::Crossing>,
     /// Keys that both sides of a split have written.
     pub(crate) conflicts: Arc<crate::cluster::Conflicts>,
     pub(crate) settings: Settings,
@@ -152,6 +154,7 @@ impl Services {
             scripts,
             jobs: Arc::default(),
             note: Default::default(),
+            crossing: Default::default(),
             conflicts: Arc::default(),
             nodes: Service::new(admitted.clone(), u32::MAX),
             clients: Service::new(admitted, clients_max),

@@ -54,8 +54,6 @@ const RETRY: Duration = Duration::from_millis(1);
 const DISK_PAUSE: Duration = Duration::from_micros(20);
 /// Wait after a failed accept, most often for want of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(10);
-/// Items that upkeep may touch after one read.
-const UPKEEP_BUDGET: u32 = 64;
 /// How long a draining core lets its clients take their answers.
 const DRAIN_TRIES_MAX: u32 = 500;
 
@@ -149,10 +147,10 @@ impl Streams {
 
     /// Waits until the next turn is due.
     async fn wait(&self) {
-        if self.core.borrow().is_mesh_blocked_by_disk() || self.core.borrow().has_lane_retries() {
+        if self.core.borrow().has_parked() || self.core.borrow().has_lane_retries() {
             return sleep(RETRY).await;
         }
-        self.core.borrow().context.mesh.own_state().prepare_to_wait();
+        self.core.borrow().context.mesh.prepare_to_wait();
         let load_tick = self.core.borrow().context.shard.engine.has_load_deadlines().then_some(loads::TICK);
         let (has_inbound, tick) = (self.core.borrow().has_inbound(), self.disk_tick.get().or(load_tick));
         let tick = tick.or(self.core.borrow().is_saving().then_some(disk::TICK));
@@ -205,11 +203,10 @@ impl Streams {
                 | core.attend_saves();
             core.claim_seats();
             core.to_flush.drain(..).filter_map(|id| self.key_waiters.borrow_mut().remove(&id)).for_each(Waker::wake);
-            let now = core.context.now;
             if core.draining && self.requests_end.get() == Monotonic::LONG_AGO {
                 self.requests_end.set(core.context.at + limits::DRAIN_LISTEN_MS);
             }
-            core.context.shard.engine.tick(now, UPKEEP_BUDGET);
+            core.upkeep();
             core.context.tell_news();
             self.attend_disk(&mut core);
             publish(&mut core);
@@ -543,8 +540,7 @@ impl Streams {
         if core.has_news_of_loads() {
             self.doorbell.wake();
         }
-        let now = core.context.now;
-        core.context.shard.engine.tick(now, UPKEEP_BUDGET);
+        core.upkeep();
         core.context.tell_news();
         self.attend_disk(core);
         if core.has_letters() || core.is_saving() {
@@ -574,6 +570,7 @@ impl Streams {
 
 /// Lets the other cores see what this one wrote.
 fn publish(core: &mut Core) {
+    core.publish_shard();
     core.context.mesh.publish(CoreState::write_doorbell);
     if core.context.arena.wanted_bytes() > 0 {
         core.context.mesh.nudge(CoreState::write_doorbell);

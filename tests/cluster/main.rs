@@ -9,6 +9,7 @@
 mod changing;
 mod channels;
 mod collections;
+mod crossing;
 mod databases;
 mod durable;
 mod http;

@@ -51,7 +51,10 @@ fn what_clients_did_is_in_the_metrics() {
         }
         client.ask("mg no v\r\n", "EN\r\n");
         assert_eq!(get(server.port, "/k1").body, "x");
-        let answer = until(port, "/metrics", |answer| sample(&answer.body, "pbcache_gets_total", "") == 22.0);
+        // Each core writes its own figures, and the one that has stored an item need not be the one that has it.
+        let answer = until(port, "/metrics", |answer| {
+            sample(&answer.body, "pbcache_gets_total", "") == 22.0 && sample(&answer.body, "pbcache_items", "") == 20.0
+        });
         assert_eq!(answer.field("content-type"), "text/plain; version=0.0.4; charset=utf-8");
         let text = &answer.body;
         assert_eq!(sample(text, "pbcache_gets_total", "result=\"hit\""), 21.0, "{io}");
@@ -63,7 +66,6 @@ fn what_clients_did_is_in_the_metrics() {
         assert_eq!(sample(text, "pbcache_request_seconds_bucket", "op=\"store\",le=\"+Inf\""), 20.0);
         let sum_s = sample(text, "pbcache_request_seconds_sum", "op=\"get\"");
         assert!(sum_s > 0.0 && sum_s < 20.0, "{sum_s}");
-        assert_eq!(sample(text, "pbcache_items", ""), 20.0);
         assert_eq!(sample(text, "pbcache_connections", ""), 1.0);
         assert_eq!((sample(text, "pbcache_ready", ""), sample(text, "pbcache_cores_listening", "")), (1.0, 2.0));
         assert_eq!(sample(text, "memcached_commands_total", "command=\"get\",status=\"hit\""), 21.0);
@@ -85,8 +87,9 @@ fn a_reset_of_stats_takes_nothing_from_the_metrics() {
     assert_eq!((client.stat("", "cmd_set"), client.stat("", "total_items")), ("0".into(), "0".into()));
     client.ask("set k0 0 0 1\r\nx\r\n", "STORED\r\n");
     assert_eq!((client.stat("", "cmd_set"), client.stat("", "total_items")), ("1".into(), "1".into()));
-    let answer = until(port, "/metrics", |answer| sample(&answer.body, "pbcache_stores_total", "result=\"taken\"") == 21.0);
-    assert_eq!(sample(&answer.body, "memcached_items_total", ""), 21.0);
+    let totals =
+        |text: &str| [sample(text, "pbcache_stores_total", "result=\"taken\""), sample(text, "memcached_items_total", "")];
+    until(port, "/metrics", |answer| totals(&answer.body) == [21.0; 2]);
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn answers_are_as_described() {
     assert_eq!((&copy["state"], &copy["serves"], &copy["copy"]["size_bytes"]), (&"here".into(), &true.into(), &5.into()));
     assert_eq!(copy["copy"]["version"].as_str().unwrap(), item["cas"].to_string());
     expect_as_described(&document, "/api/v1/events", &event(port, |_| true));
-    let figures = event(port, |figures| figures["gets"].as_u64() >= Some(2));
+    let figures = event(port, |figures| figures["gets"].as_u64() >= Some(2) && figures["items"] == 1);
     expect_as_described(&document, "/api/v1/events", &figures);
     assert!(figures.to_string().len() < 2048, "an event is at most 2 KiB");
     assert_eq!((&figures["items"], &figures["connections"]), (&1.into(), &1.into()));

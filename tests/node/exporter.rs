@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::{start, until};
+use crate::admin::{sample, start, until};
 use crate::asking::get;
 use crate::memcached::Memcached;
 use crate::server::Client;
@@ -218,7 +218,10 @@ fn work(client: &mut Client) {
 fn names_types_and_labels_are_those_of_the_exporter_beside_memcached() {
     let (server, port) = start(&["--cores", "2"]);
     work(&mut server.connect());
-    let text = until(port, "/metrics", |answer| told(&answer.body).get("current_items gauge") == Some(&2.0)).body;
+    // One core may have done the work, and the other one has the items; each writes its own figures.
+    let is_whole =
+        |text: &str| told(text).get("current_items gauge") == Some(&2.0) && sample(text, "pbcache_gets_total", "") == 3.0;
+    let text = until(port, "/metrics", |answer| is_whole(&answer.body)).body;
     let ours = told(&text);
     // Every row of the table is there, but what memcached has with a list for temporary items only.
     let rows = READ.lines().filter(|row| !row.contains("number_temp")).count();

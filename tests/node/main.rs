@@ -14,6 +14,7 @@ mod balance;
 mod commandstats;
 mod config;
 mod conflicts;
+mod crossing;
 mod databases;
 mod descriptors;
 mod differential;
@@ -27,6 +28,8 @@ mod items;
 mod jobs;
 mod large;
 mod life;
+#[path = "../linearizable/mod.rs"]
+mod linearizable;
 mod loads;
 mod memcached;
 mod memory;

@@ -85,6 +85,7 @@ impl Engine {
         let mut buffer = KeyBuffer::new();
         let key = Key::in_database(name, database, &mut buffer)?;
         self.advance(now);
+        self.close_gate();
         self.lent.claims.entry(key.whole_hash()).or_default().loans += 1;
         *self.lent.loans_counts.entry(database).or_default() += 1;
         self.note_loan(&key);

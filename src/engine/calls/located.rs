@@ -42,7 +42,7 @@ impl Located {
 impl Engine {
     /// As `find`, and decodes the record.
     #[inline(always)]
-    pub(super) fn locate_item(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Located> {
+    pub(in crate::engine) fn locate_item(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Located> {
         let hash = self.index.hash(key);
         if self.has_upstream(key.bytes) {
             return if self.hides_old(hash, key.bytes) { None } else { self.locate_unusual(hash, key, now) };

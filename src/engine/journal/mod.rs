@@ -276,6 +276,7 @@ impl Engine {
     pub(crate) fn hold_answers(&mut self, holds: bool) {
         if holds && !self.journal.holds_answers {
             // The keys of earlier changes are not known.
+            self.close_gate();
             self.journal.flushed = self.want_sync();
         }
         self.journal.holds_answers = holds;

@@ -26,6 +26,7 @@ use crate::engine::Cursor;
 use crate::limits;
 use crate::node::control::Cores;
 use crate::observe::top::TopKey;
+use crate::routing::Routes;
 use crate::runtime::core::Core;
 
 /// Bytes of a value that the key inspector shows.
@@ -144,7 +145,7 @@ pub async fn top(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
             let now_s = core.context.now.seconds().0;
             let top = &mut core.context.shard.observer.top;
             top.age(now_s);
-            (top.samples, top.keys.clone())
+            Sampled { samples: top.samples, keys: top.keys.clone(), routes: core.context.shard.routes.clone() }
         })
     });
     match tables.await {
@@ -153,14 +154,22 @@ pub async fn top(State(app): State<Arc<App>>, headers: HeaderMap) -> Response {
     }
 }
 
-fn most_wanted(tables: &[(u32, Vec<TopKey>)]) -> Value {
-    let samples: u64 = tables.iter().map(|(samples, _)| u64::from(*samples)).sum();
-    let of_cores = tables.iter().enumerate();
-    let mut keys: Vec<(usize, &TopKey)> =
-        of_cores.flat_map(|(core, (_, keys))| keys.iter().map(move |key| (core, key))).collect();
-    keys.sort_by_key(|(_, key)| (std::cmp::Reverse(key.count - key.error), key.error));
+/// The samples of one core. It also serves keys of other cores.
+struct Sampled {
+    samples: u32,
+    keys: Vec<TopKey>,
+    routes: Routes,
+}
+
+fn most_wanted(tables: &[Sampled]) -> Value {
+    let samples: u64 = tables.iter().map(|table| u64::from(table.samples)).sum();
+    let mut keys: Vec<TopKey> = tables.iter().flat_map(|table| table.keys.iter().copied()).collect();
+    keys.sort_by(|one, other| (one.hash, one.key()).cmp(&(other.hash, other.key())));
+    keys.dedup_by(|later, first| first.absorb(later));
+    keys.sort_by_key(|key| (std::cmp::Reverse(key.count - key.error), key.error));
     let share = |count: u32| (f64::from(count) / samples.max(1) as f64 * 1e4).round() / 1e4;
-    let told = keys.iter().take(TOP_MAX).map(|(core, key)| {
+    let told = keys.iter().take(TOP_MAX).map(|key| {
+        let core = tables[0].routes.core_of(key.hash).0;
         let (text, is_text) = shown(if key.is_whole() { key.key() } else { whole_letters(key.key()) });
         json!({ "key": text, "is_text": is_text, "is_whole": key.is_whole(), "core": core, "share": share(key.count - key.error), "share_most": share(key.count),
             "reads": f64::from(key.reads) / f64::from((key.count - key.error).max(1)) })

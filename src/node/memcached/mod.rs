@@ -110,6 +110,7 @@ impl MemcachedState {
                 let lines = upstreams::with_settings(lines, &node.cores.shared.services.upstreams);
                 let lines = ordered::figures::with_settings(lines, &node.cores.shared, &node.ring);
                 let lines = jobs::with_settings(lines, &node.cores.shared);
+                let lines = stats::with_crossing(lines, &node.cores.shared.services);
                 Response::Stats(storage::with_settings(lines, &node.persistence.settings()))
             }
             "ordered" if node.cores.shared.services.ordered.get().is_some() => {
@@ -124,7 +125,10 @@ impl MemcachedState {
             }
             "items" => Response::Stats(stats::items(&node.figures())),
             "slabs" => Response::Stats(stats::slabs(&node.figures(), node.memory.arena.segment_bytes() as u64)),
-            "shards" => Response::Stats(stats::shards(&node.figures(), &node.options)),
+            "shards" => {
+                let counts = node.cores.ask(|core| core.context.mesh.access.counts);
+                Response::Stats(stats::with_access(stats::shards(&node.figures(), &node.options), &counts))
+            }
             "handoff" if group.starts_with(b"handoff wait") => self.wait_handoff(node, words.nth(1), request),
             name @ ("ring" | "transfer") => ring_status(node, name, request),
             name @ ("peers" | "handoff" | "where") => ring_stats(node, name, &group[name.len().min(group.len())..]),

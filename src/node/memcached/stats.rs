@@ -25,6 +25,8 @@ use crate::observe::prefixes::{Counts, Prefixes};
 use crate::protocol::{VERSION, http};
 use crate::runtime::connection::State;
 use crate::runtime::core::Described;
+use crate::runtime::mesh::AccessCounts;
+use crate::runtime::service::Services;
 use crate::time::Timestamp;
 
 /// `stats`.
@@ -343,6 +345,21 @@ pub fn shards(cores: &[CoreFigures], options: &Options) -> Lines {
         put("http_late", core.counters.http_late);
         put("accept_errors", core.counters.accept_errors);
     }
+    lines
+}
+
+/// Completes `stats shards`: the part of `crossed` that needed no message.
+pub(super) fn with_access(mut lines: Lines, cores: &[AccessCounts]) -> Lines {
+    for (index, counts) in cores.iter().enumerate() {
+        lines.push((format!("{index}:read_directly"), counts.read.to_string()));
+        lines.push((format!("{index}:borrowed"), counts.borrowed.to_string()));
+    }
+    lines
+}
+
+/// Completes `stats settings`.
+pub(super) fn with_crossing(mut lines: Lines, services: &Services) -> Lines {
+    lines.push(("pbcache_crossing".into(), services.crossing.get().copied().unwrap_or_default().name().into()));
     lines
 }
 
@@ -670,6 +687,8 @@ mod tests {
         expected.extend(["redis_cluster", "redis_config"]);
         // Shown by `jobs::with_settings`, which needs a running node.
         expected.extend(["conflicts", "note"]);
+        // The same for `with_crossing`.
+        expected.push("crossing");
         // The same for `ordered::figures::with_settings`.
         expected.extend(["ordered_prefix", "ordered_memory", "ordered_copies", "ordered_reads", "ordered_ack"]);
         let mut hidden: Vec<&str> = hidden.collect();

@@ -9,6 +9,7 @@
 //! Lives here: the options and their relations. Not here: names and bounds (`table`), help (`help`), the effect of options (`node`).
 
 mod addresses;
+mod crossing;
 mod disk;
 #[cfg(feature = "program")]
 mod file;
@@ -51,6 +52,7 @@ use crate::call::pinned::Pinned;
 use crate::cluster::Ack;
 use crate::limits;
 use crate::protocol::{Protocols, http};
+use crate::runtime::mesh::Crossing;
 use crate::runtime::upstreams::Source;
 use crate::upstream::Upstream;
 
@@ -62,6 +64,7 @@ old_paths!(node::options);
 pub struct Config {
     /// The options that a program may also set by hand.
     pub options: Options,
+    pub(crate) crossing: Crossing,
     pub(crate) disk: DiskOptions,
     pub(crate) pinned: Pinned,
     pub(in crate::node) ordered: OrderedOptions,
@@ -320,6 +323,7 @@ impl Config {
             ordered,
             pinned,
             redis,
+            crossing: crossing::checked(values),
             jobs: JobSettings::checked(values, &options)?,
             scripts: ScriptOptions::checked(values, &mut options)?,
             tls: TlsOptions::checked(values, &mut options)?,
@@ -339,6 +343,7 @@ impl From<Options> for Config {
             pinned: Pinned::NONE,
             ordered: OrderedOptions::default(),
             redis: RedisOptions::default(),
+            crossing: Crossing::default(),
             jobs: JobSettings::default(),
             scripts: ScriptOptions::default(),
             tls: TlsOptions::default(),
@@ -360,6 +365,7 @@ impl Options {
     pub fn parse(words: impl IntoIterator<Item = String>, cpus: usize) -> Result<Self, Refusal> {
         let refused = [
             &disk::NAMES,
+            crossing::NAMES,
             jobs::NAMES,
             ordered::NAMES,
             redis::NAMES,

@@ -13,6 +13,7 @@ use clap::{Arg, ArgAction, Command};
 
 use super::{Durability, help};
 use crate::limits;
+use crate::runtime::mesh::Crossing;
 
 /// How an option takes its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,6 +245,9 @@ pub const ROWS: &[Row] = &[
         .also(&["engine"])
         .bounds(Words(&["auto", "pump", "streams"]))
         .doc("I/O backend. `pump` is faster and needs Linux 6.1; `streams` runs on older kernels, but not in a ring; `auto` takes `pump` if it can."),
+    row(NODE, "crossing", One("NAME"), "borrow")
+        .bounds(Words(&Crossing::NAMES))
+        .doc("How a core serves a key of another core. `hop` always sends it a message; `read` answers gets from its memory; `borrow` also executes short commands there while that core is in the kernel."),
     row(NETWORK, "port", One("PORT"), "11211")
         .short('p')
         .bounds(Number(0, 65535))

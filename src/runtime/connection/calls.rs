@@ -21,7 +21,7 @@ use crate::protocol::Session;
 use crate::protocol::resp::quick;
 use crate::routing::Place;
 use crate::runtime::context::Context;
-use crate::shard::Shard;
+use crate::runtime::mesh::ForeignPrefetch;
 
 /// Each command with the length of its request, and the core of this node that its key belongs to.
 type Batch<'a> = ArrayVec<(Command<'a>, usize, Place), BATCH_COMMANDS_MAX>;
@@ -39,7 +39,7 @@ pub(super) fn run(
 ) -> Outcome {
     while let Some(framing) = quick::call_framing(&client.session) {
         let mut batch = Batch::new();
-        plan(&mut client.session, &input[*at..], &context.shard, &mut batch);
+        plan(&mut client.session, &input[*at..], context, &mut batch);
         for (command, consumed, place) in &batch {
             client.last_command = context.now;
             let outcome = if output.total_bytes() >= output_end || client.replies.are_enough() {
@@ -66,17 +66,19 @@ pub(super) fn run(
 
 /// Fills a batch. The index line of each key is on its way while the next requests are parsed.
 #[inline(never)]
-fn plan<'a>(session: &mut Session, mut input: &'a [u8], shard: &Shard, batch: &mut Batch<'a>) {
-    let mut prefetch = Prefetch::default();
+fn plan<'a>(session: &mut Session, mut input: &'a [u8], context: &Context, batch: &mut Batch<'a>) {
+    let (shard, mut prefetch, mut foreign) = (&context.shard, Prefetch::default(), ForeignPrefetch::default());
     while !batch.is_full()
         && let Some((command, consumed)) = quick::parse_call(session, input)
     {
         let place = shard.route(command.key.hash);
-        if place == Place::Here {
-            shard.engine.prefetch_line(&command.key, &mut prefetch);
+        match place {
+            Place::Here => shard.engine.prefetch_line(&command.key, &mut prefetch),
+            Place::Core(core) => context.mesh.access.prefetch_line(core, &command.key, &mut foreign),
         }
         batch.push((command, consumed, place));
         input = &input[consumed..];
     }
     shard.engine.prefetch_items(&mut prefetch);
+    foreign.prefetch_items();
 }

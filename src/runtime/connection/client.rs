@@ -192,7 +192,13 @@ impl ClientState {
     #[inline]
     pub fn await_core(&mut self, core: ShardId, sent: Sent, part: Option<Part>) {
         self.replies.push_waiting(Some(sent), part);
-        self.steering = if self.steering.0 == core { (core, self.steering.1 + 1) } else { (core, 1) };
+        self.note_core(core);
+    }
+
+    /// A request was for a key of another core.
+    #[inline]
+    pub fn note_core(&mut self, core: ShardId) {
+        self.steering = (core, if self.steering.0 == core { self.steering.1.saturating_add(1) } else { 1 });
     }
 
     /// Writes a reply to the output, or keeps it behind the replies that are awaited.

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //!   command --+-- the key is on this core  --> shard, answered at once
-//!             +-- on another core          --> mesh           \
-//!             +-- other nodes have a part  --> cluster         > a slot in `Replies` waits for the answer
-//!   request to the node as a whole         --> control plane  /
+//!             +-- on another core          --> `direct`, or mesh \
+//!             +-- other nodes have a part  --> cluster            > a slot in `Replies` waits for the answer
+//!   request to the node as a whole         --> control plane     /
 //! ```
 //!
 //! Lives here: this choice. Not here: parsing (`parse`), commands that only Redis has (`redis`), the effect of a command (`shard`).
@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{ordered, prefixes, preload, redis, scripts, waiting};
+use super::{direct, ordered, prefixes, preload, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -193,6 +193,7 @@ pub(super) fn execute_at(
         Place::Core(core) if context.mesh.shared.services.scripts.runs.is_busy(core.0) => {
             scripts::refuse_as_busy(client, command, framing, context, output)
         }
+        Place::Core(core) if direct::take_command(client, requester, core, command, framing, context, output) => Outcome::Done,
         Place::Core(core) => {
             let ticket = client.next_ticket(requester);
             if !context.mesh.request(core, ticket, Version::NONE, command, framing) {

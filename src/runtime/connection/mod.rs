@@ -14,6 +14,7 @@
 mod bodies;
 mod calls;
 mod client;
+mod direct;
 mod dispatch;
 pub(crate) mod gate;
 pub(super) mod held;
@@ -445,6 +446,11 @@ impl Connection {
     /// Whether it waits for the control plane's answer only: no use in trying again before.
     pub fn waits_for_control(&self) -> bool {
         self.client().is_some_and(|client| client.control_pending)
+    }
+
+    /// Whether it takes no request before replies from elsewhere have come, which have it flushed.
+    pub(super) fn waits_for_replies(&self) -> bool {
+        self.client().is_some_and(|client| client.replies.awaits_any() && client.replies.are_enough())
     }
 
     /// Scope and time of its last request to the control plane.

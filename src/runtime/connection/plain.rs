@@ -1,7 +1,7 @@
 //! A client's plain gets and sets, in batches.
 //!
 //! ```text
-//!   parse up to 16 --> hash, route, prefetch index lines --> prefetch items --> execute here, or send to the key's core
+//!   parse up to 16 --> hash, route, prefetch index lines --> prefetch items --> execute here, `direct`, or send to the key's core
 //! ```
 //!
 //! The same as `parse` and `dispatch` do for any request, in about half of the instructions. A request whose item is not plain is
@@ -14,6 +14,7 @@ use std::ops::ControlFlow;
 use arrayvec::ArrayVec;
 
 use super::client::{ClientState, Requester};
+use super::direct::{self, Attempt};
 use super::dispatch::{self, Outcome};
 use crate::buffer::Buffer;
 use crate::engine::Prefetch;
@@ -22,8 +23,8 @@ use crate::limits::BATCH_COMMANDS_MAX;
 use crate::protocol::plain::{self, Batch, Request};
 use crate::routing::Place;
 use crate::runtime::context::Context;
+use crate::runtime::mesh::ForeignPrefetch;
 use crate::runtime::replies::Sent;
-use crate::shard::Shard;
 
 /// The key of each request of a batch, and the core of this node that it belongs to.
 type Targets<'a> = ArrayVec<(Key<'a>, Place), BATCH_COMMANDS_MAX>;
@@ -96,7 +97,7 @@ fn take_batch(
     output_end: usize,
 ) -> usize {
     let mut targets = Targets::new();
-    prepare(&context.shard, batch, &mut targets);
+    prepare(context, batch, &mut targets);
     for (index, (request, (key, place))) in batch.iter().zip(&targets).enumerate() {
         if output.total_bytes() >= output_end
             || client.replies.are_enough()
@@ -110,17 +111,20 @@ fn take_batch(
 
 /// Hashes and routes the keys. The index line of each is on its way while the next ones are hashed.
 #[inline(never)]
-fn prepare<'a>(shard: &Shard, batch: &Batch<'a>, targets: &mut Targets<'a>) {
-    let mut prefetch = Prefetch::default();
+fn prepare<'a>(context: &Context, batch: &Batch<'a>, targets: &mut Targets<'a>) {
+    let (shard, mut prefetch, mut foreign) = (&context.shard, Prefetch::default(), ForeignPrefetch::default());
     for request in batch {
         let key = Key::from_client_inline(request.name);
         let place = shard.route(key.hash);
-        if place == Place::Here && batch.len() > 1 {
-            shard.engine.prefetch_line(&key, &mut prefetch);
+        match place {
+            _ if batch.len() == 1 => {}
+            Place::Here => shard.engine.prefetch_line(&key, &mut prefetch),
+            Place::Core(core) => context.mesh.access.prefetch_line(core, &key, &mut foreign),
         }
         targets.push((key, place));
     }
     shard.engine.prefetch_items(&mut prefetch);
+    foreign.prefetch_items();
 }
 
 /// Executes one request, or sends it on its way.
@@ -151,13 +155,15 @@ fn take(
             }
         }
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
-        Place::Core(core) => {
-            if context.mesh.request_plain(core, client.next_ticket(requester), request, key) {
+        Place::Core(core) => match direct::take_plain(client, core, request, key, context, output) {
+            Attempt::Answered => return Outcome::Done,
+            Attempt::Hop if context.mesh.request_plain(core, client.next_ticket(requester), request, key) => {
                 context.shard.counters.requests_crossed += 1;
                 client.await_core(core, Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }, None);
                 return Outcome::Done;
             }
-        }
+            Attempt::Hop | Attempt::AsCommand => {}
+        },
     }
     take_as_command(client, requester, request, key, place, context, output)
 }

@@ -124,6 +124,8 @@ impl Core {
     /// Runs a task of the control plane.
     pub(in crate::runtime) fn run_task(&mut self, task: impl FnOnce(&mut Self)) {
         self.holding.task_start = self.context.shard.engine.journal_position();
+        // A task answers by itself, before the end of the turn, and may have changed the view or the durability.
+        self.context.shard.engine.close_gate();
         task(self);
         self.publish_shown();
         self.publish_durable();

@@ -148,11 +148,6 @@ impl Core {
         worker.is_some_and(Worker::has_finished) || (self.holding.is_on && self.watermarks().has_news())
     }
 
-    /// Whether another core's write may be waiting in its queue for a slow disk: no reason to spin.
-    pub(super) fn is_mesh_blocked_by_disk(&self) -> bool {
-        self.has_disk() && self.context.shard.engine.waits_for_disk() && self.context.mesh.has_inbound()
-    }
-
     /// Takes the worker's results, and ends the waits that are over. Returns whether any may be.
     #[inline]
     pub(super) fn pull_disk(&mut self) -> bool {

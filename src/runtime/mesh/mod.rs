@@ -8,17 +8,24 @@
 //! ```
 //!
 //! What a turn writes is published at its end, and a core that sleeps is woken then: each pair costs one shared line a turn.
+//! Most requests need no message at all: see `access`.
 //!
 //! Lives here: the ends that a core holds, and what all cores share. Not here: the queue itself (`queue`), what is in it (`record`), who
-//! reads it (`core`).
+//! reads it (`serving`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+mod access;
+mod offer;
 pub mod queue;
 pub mod record;
+mod signals;
 
+use self::access::Access;
+pub(crate) use self::access::{AccessCounts, Crossing, ForeignPrefetch};
 use self::record::{Handover, Reader, Writer};
+use self::signals::{Announced, CoreSet};
 use crate::buffer::Buffer;
 use crate::call::databases::Databases;
 use crate::command::Command;
@@ -55,7 +62,7 @@ pub struct Shared {
 #[repr(align(128))]
 #[derive(Default)]
 pub struct CoreState {
-    /// `AWAKE`, or `WAITING` when the core sleeps and wants to be woken.
+    /// `AWAKE`, or another value when the core sleeps and wants to be woken.
     pub sleep: sync::AtomicU32,
     /// Client connections of the core.
     pub connections: AtomicU32,
@@ -71,6 +78,8 @@ pub struct CoreState {
 pub const AWAKE: u32 = 0;
 /// The core sleeps.
 pub const WAITING: u32 = 1;
+/// The core sleeps, and has requests that it cannot answer before a full queue of replies has been read.
+const WAITING_FOR_ROOM: u32 = 2;
 
 impl CoreState {
     /// The state of a core of a node that knows so many others, itself included.
@@ -80,7 +89,11 @@ impl CoreState {
 
     /// Says that this core is about to sleep. It must then look once more at everything that could have woken it.
     pub fn prepare_to_wait(&self) {
-        self.sleep.store(WAITING, Ordering::Relaxed);
+        self.announce_sleep(WAITING);
+    }
+
+    fn announce_sleep(&self, sleep: u32) {
+        self.sleep.store(sleep, Ordering::Relaxed);
         fence(Ordering::SeqCst);
     }
 
@@ -94,7 +107,12 @@ impl CoreState {
     /// Whether the core must be woken; true for one caller per sleep. Call after publishing what it should see.
     pub fn claim_wake(&self) -> bool {
         fence(Ordering::SeqCst);
-        self.sleep.load(Ordering::Relaxed) == WAITING && self.sleep.swap(AWAKE, Ordering::AcqRel) == WAITING
+        self.claim_wake_from(WAITING)
+    }
+
+    /// As `claim_wake` behind its fence, for a core whose state is at least `sleep`.
+    fn claim_wake_from(&self, sleep: u32) -> bool {
+        self.sleep.load(Ordering::Relaxed) >= sleep && self.sleep.swap(AWAKE, Ordering::AcqRel) != AWAKE
     }
 
     /// Wakes the core through its doorbell if it sleeps. A system call; from any thread.
@@ -123,6 +141,16 @@ pub struct Mesh {
     pub shared: Arc<Shared>,
     /// This turn's requests for the ordered thread.
     pub(super) ordered: super::ordered::mailbox::Requests,
+    /// The ways to other cores' items beside the queues.
+    pub(crate) access: Access,
+    /// Memory that this core holds because there are others: copies of their items, parked requests, spare stashes.
+    pub(super) held_bytes: usize,
+    /// Per core.
+    announced: Arc<[Announced]>,
+    /// Peers whose queues may hold records for this core.
+    senders: CoreSet,
+    /// Peers whose queues were written or read since the last `publish`.
+    touched: CoreSet,
 }
 
 /// The four ends that join this core to one other.
@@ -156,13 +184,20 @@ impl Mesh {
             peers[b][a] = Some(CorePeer::new(b_asks, b_replies, b_hears, b_gets));
         }
         let ids = (0..cores as u16).map(ShardId);
+        let announced: Arc<[Announced]> = (0..cores).map(|_| Announced::default()).collect();
         ids.zip(peers)
-            .map(|(id, peers)| Mesh {
+            .zip(Access::of_node(cores))
+            .map(|((id, peers), access)| Mesh {
                 id,
                 next_nudged: 0,
                 peers: peers.into(),
                 shared: shared.clone(),
                 ordered: Default::default(),
+                access,
+                held_bytes: 0,
+                announced: announced.clone(),
+                senders: CoreSet::default(),
+                touched: CoreSet::default(),
             })
             .collect()
     }
@@ -179,7 +214,25 @@ impl Mesh {
 
     /// See `take`.
     pub fn put_back(&mut self, core: usize, peer: CorePeer) {
+        if peer.requests_in.is_empty() && peer.replies_in.is_empty() {
+            self.senders.remove(core);
+        }
+        self.touched.insert(core);
         self.peers[core] = Some(peer);
+    }
+
+    /// The peers whose queues may hold records.
+    #[inline]
+    pub(crate) fn senders(&mut self) -> CoreSet {
+        self.announced[usize::from(self.id.0)].take_into(&mut self.senders);
+        self.senders
+    }
+
+    /// The ends to another core, to write to.
+    #[inline]
+    fn peer_mut(&mut self, core: ShardId) -> Option<&mut CorePeer> {
+        self.touched.insert(core.0.into());
+        self.peers[usize::from(core.0)].as_mut()
     }
 
     /// Sends a command to its core. False when that queue is full: wait a turn.
@@ -192,7 +245,7 @@ impl Mesh {
         command: &Command<'_>,
         framing: &Framing<'_>,
     ) -> bool {
-        match &mut self.peers[core.0 as usize] {
+        match self.peer_mut(core) {
             Some(peer) => peer.requests_out.request(ticket, repeated_since, command, framing),
             None => false,
         }
@@ -201,7 +254,7 @@ impl Mesh {
     /// Sends a plain request to its core. False when that queue is full, or the request too long for a record.
     #[inline]
     pub(crate) fn request_plain(&mut self, core: ShardId, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>) -> bool {
-        self.peers[core.0 as usize].as_mut().is_some_and(|peer| peer.requests_out.request_plain(ticket, request, key))
+        self.peer_mut(core).is_some_and(|peer| peer.requests_out.request_plain(ticket, request, key))
     }
 
     /// Sends the bytes of a reply to the core whose client waits for it. False when that queue is full.
@@ -211,7 +264,7 @@ impl Mesh {
 
     /// As `reply`, for one that may have to wait for this core's log.
     pub(crate) fn reply_marked(&mut self, core: ShardId, ticket: Ticket, reply: &mut Buffer, is_unsynced: bool) -> bool {
-        match &mut self.peers[core.0 as usize] {
+        match self.peer_mut(core) {
             // Asked first: a large reply that does not fit would be lost.
             Some(peer) => peer.replies_out.has_room() && peer.replies_out.reply_marked(ticket, reply, is_unsynced),
             None => true,
@@ -220,7 +273,7 @@ impl Mesh {
 
     /// Sends a connection to another core. Gives it back when that queue is full.
     pub fn hand_over(&mut self, core: ShardId, handover: Box<Handover>) -> Result<(), Box<Handover>> {
-        match &mut self.peers[core.0 as usize] {
+        match self.peer_mut(core) {
             Some(peer) => peer.requests_out.hand_over(handover),
             None => Err(handover),
         }
@@ -228,15 +281,41 @@ impl Mesh {
 
     /// Publishes what this turn wrote and calls `wake` with every core that must be woken for it.
     pub fn publish(&mut self, mut wake: impl FnMut(&CoreState)) {
-        for (core, peer) in self.peers.iter_mut().enumerate() {
-            let Some(peer) = peer else { continue };
+        if !self.has_unpublished() {
+            return;
+        }
+        let (mut told, mut relieved) = (std::mem::take(&mut self.access.to_wake), CoreSet::default());
+        for core in std::mem::take(&mut self.touched).members() {
+            let Some(peer) = &mut self.peers[core] else { continue };
+            if peer.replies_in.has_taken() {
+                relieved.insert(core);
+            }
             peer.requests_in.release();
             peer.replies_in.release();
-            let news = peer.requests_out.publish() | peer.replies_out.publish();
-            if news && self.shared.cores[core].claim_wake() {
-                wake(&self.shared.cores[core]);
+            if peer.requests_out.publish() | peer.replies_out.publish() {
+                self.announced[core].add(self.id.0.into());
+                told.insert(core);
             }
         }
+        fence(Ordering::SeqCst);
+        for (cores, sleep) in [(told, WAITING), (relieved, WAITING_FOR_ROOM)] {
+            cores
+                .members()
+                .map(|core| &self.shared.cores[core])
+                .filter(|state| state.claim_wake_from(sleep))
+                .for_each(&mut wake);
+        }
+    }
+
+    /// Whether this core has had to do with another one since the last `publish`.
+    #[inline]
+    pub(crate) fn has_unpublished(&self) -> bool {
+        !(self.touched.is_empty() && self.access.to_wake.is_empty())
+    }
+
+    /// As [`CoreState::prepare_to_wait`], and asks to be woken for room too if requests wait for that.
+    pub(crate) fn prepare_to_wait(&self) {
+        self.own_state().announce_sleep(if self.senders.is_empty() { WAITING } else { WAITING_FOR_ROOM });
     }
 
     /// Calls `wake` with one other core that sleeps, in turn: memory is wanted, and a core that sleeps gives none back. One at a time,
@@ -249,15 +328,17 @@ impl Mesh {
         }
     }
 
-    /// Whether a record waits on any queue.
+    /// Whether a record waits that can be handled now. A request cannot while there is no room for its reply.
     pub fn has_inbound(&self) -> bool {
-        (0..self.peers.len()).any(|core| self.has_inbound_from(core))
+        let is_ready =
+            |peer: &CorePeer| !peer.replies_in.is_empty() || (!peer.requests_in.is_empty() && peer.replies_out.finds_room());
+        self.has_announced() || self.senders.members().any(|core| self.peers[core].as_ref().is_some_and(is_ready))
     }
 
-    /// Whether a record of this core waits.
+    /// Whether records have come since the last look at the `senders`.
     #[inline]
-    pub(crate) fn has_inbound_from(&self, core: usize) -> bool {
-        self.peers[core].as_ref().is_some_and(|peer| !peer.requests_in.is_empty() || !peer.replies_in.is_empty())
+    pub(crate) fn has_announced(&self) -> bool {
+        !self.announced[usize::from(self.id.0)].is_empty()
     }
 
     /// This core's own state.
@@ -317,6 +398,55 @@ mod models {
             let sleeps = consumer.is_empty();
             let woken = sender.join().unwrap();
             assert!(!sleeps || woken, "a record waits, the core sleeps, and nobody wakes it");
+        });
+    }
+
+    #[test]
+    fn model_a_core_that_sleeps_is_woken_for_an_announcement_that_it_has_not_seen() {
+        loom::model(|| {
+            let shared = sync::Arc::new((CoreState::default(), Announced::default()));
+            let sending = shared.clone();
+            let sender = thread::spawn(move || {
+                sending.1.add(1);
+                fence(Ordering::SeqCst);
+                sending.0.claim_wake_from(WAITING)
+            });
+            shared.0.announce_sleep(WAITING_FOR_ROOM);
+            let sleeps = shared.1.is_empty();
+            let woken = sender.join().unwrap();
+            assert!(!sleeps || woken, "a record is announced, the core sleeps, and nobody wakes it");
+        });
+    }
+
+    /// Each of two cores has filled the other's queue of replies, reads its own, and goes to sleep unless it finds room.
+    #[test]
+    fn model_two_cores_with_full_queues_do_not_both_sleep() {
+        loom::model(|| {
+            let states = sync::Arc::new([CoreState::default(), CoreState::default()]);
+            let [(first_out, second_in), (second_out, first_in)] = [(); 2].map(|()| {
+                let (mut producer, consumer) = queue::queue(64, |_, _| {});
+                while producer.has_room() {
+                    producer.reserve(1, 8).unwrap();
+                }
+                producer.publish();
+                (producer, consumer)
+            });
+            let turn = |own: usize, producer: queue::Producer, mut consumer: queue::Consumer| {
+                let states = states.clone();
+                thread::spawn(move || {
+                    while consumer.peek().is_some() {
+                        consumer.pop();
+                    }
+                    consumer.release();
+                    fence(Ordering::SeqCst);
+                    let wakes = states[1 - own].claim_wake_from(WAITING_FOR_ROOM);
+                    states[own].announce_sleep(WAITING_FOR_ROOM);
+                    (wakes, !producer.finds_room(), producer, consumer)
+                })
+            };
+            let turns = [turn(0, first_out, first_in), turn(1, second_out, second_in)];
+            let [(first_wakes, first_sleeps, ..), (second_wakes, second_sleeps, ..)] = turns.map(|turn| turn.join().unwrap());
+            assert!((!first_sleeps || second_wakes) && (!second_sleeps || first_wakes), "a core has room, and sleeps on");
         });
     }
 

@@ -23,6 +23,8 @@ use crate::sync::{Arc, AtomicUsize, Ordering};
 pub const RECORD_HEAD_BYTES: usize = 8;
 
 const KIND_SKIP: u32 = u32::MAX;
+/// Lines of new records that are asked for at once: about those of a batch.
+const AHEAD_LINES_MAX: usize = 24;
 /// Models of a queue are as small as can be.
 const CAPACITY_BYTES_MIN: usize = if cfg!(all(loom, test)) { 64 } else { 1024 };
 
@@ -190,6 +192,11 @@ impl Producer {
         self.free() >= needed
     }
 
+    /// As `has_room`, looking at the shared position.
+    pub(super) fn finds_room(&self) -> bool {
+        self.tail - self.queue.head.0.load(Ordering::Acquire) <= self.queue.capacity() / 2
+    }
+
     #[inline]
     fn free(&self) -> usize {
         self.queue.capacity() - (self.tail - self.head_seen)
@@ -265,8 +272,10 @@ impl Consumer {
     /// The published records from the oldest on, without taking any. For prefetching.
     #[inline]
     pub fn ahead(&mut self) -> impl Iterator<Item = (u32, &[u8])> {
-        self.tail_seen = self.queue.tail.0.load(Ordering::Acquire);
+        let known = std::mem::replace(&mut self.tail_seen, self.queue.tail.0.load(Ordering::Acquire));
         let (queue, tail) = (&*self.queue, self.tail_seen);
+        // Each record tells where the next one begins, so the walk alone would fetch their lines from the other core one by one.
+        (known..tail).step_by(64).take(AHEAD_LINES_MAX).for_each(|at| crate::arena::prefetch(queue.pointer(at)));
         let mut at = self.head;
         std::iter::from_fn(move || {
             while at != tail {
@@ -290,6 +299,11 @@ impl Consumer {
             // SAFETY: a published record starts between head and tail.
             self.head += unsafe { self.queue.record(self.head) }.bytes;
         }
+    }
+
+    /// Whether `release` has something to give back.
+    pub(super) fn has_popped(&self) -> bool {
+        self.head != self.released
     }
 
     /// Gives the space of all popped records back to the producer. Once a turn is enough.

@@ -277,6 +277,11 @@ impl Writer {
         self.0.has_room()
     }
 
+    /// As `has_room`, looking at the shared position.
+    pub(super) fn finds_room(&self) -> bool {
+        self.0.finds_room()
+    }
+
     /// Lets the other core see everything written so far. Returns whether there was anything new.
     pub fn publish(&mut self) -> bool {
         self.0.publish()
@@ -336,6 +341,11 @@ impl Reader {
             }
             _ => None,
         })
+    }
+
+    /// Whether a message has left since the last `release`.
+    pub(super) fn has_taken(&self) -> bool {
+        self.0.has_popped()
     }
 
     /// Gives the space of all messages that left back to the writer. Once a turn is enough.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use io_uring::{opcode, squeue, types};
 
 use super::Pump;
+use crate::runtime::connection::Connection;
 use crate::runtime::mesh::CoreState;
 use crate::runtime::uring::{Kind, Mark, Uring};
 
@@ -36,25 +37,29 @@ const WAIT_BLOCKED: Duration = Duration::from_micros(50);
 impl Pump {
     /// Submits, waits if there is nothing to do, and collects the completions.
     pub(super) async fn wait(&mut self, busy: bool) -> io::Result<()> {
+        if self.core.context.arena.is_touch_due() {
+            self.touch_ahead()?;
+        }
+        let must_retry = self.core.has_parked() || self.core.has_lane_retries() || self.has_blocked_without_news();
         if busy || !self.closers.is_empty() {
-            self.uring.enter(0, None)?;
-        } else if !self.blocked.is_empty() || self.core.is_mesh_blocked_by_disk() || self.core.has_lane_retries() {
-            self.uring.enter(1, Some(WAIT_BLOCKED))?;
-        } else if !(self.core.has_answered_lane() && self.await_program()?) {
+            self.enter(0, None)?;
+        } else if must_retry || !(self.core.has_answered_lane() && self.await_program()?) {
             // Sending takes long enough for others to answer: a core that sends is not asleep, and need not be woken.
-            if self.core.has_peers() && !self.senders.is_empty() {
-                self.uring.enter(0, None)?;
+            if self.has_messaged && !self.senders.is_empty() {
+                self.enter(0, None)?;
             }
-            self.core.context.mesh.own_state().prepare_to_wait();
+            self.core.context.mesh.prepare_to_wait();
             if self.core.has_inbound() || self.uring.has_completions() {
-                self.uring.enter(0, None)?;
+                self.enter(0, None)?;
+            } else if must_retry {
+                self.enter(1, Some(WAIT_BLOCKED))?;
             } else if self.core.draining {
-                self.uring.enter(1, Some(WAIT_DRAINING))?;
+                self.enter(1, Some(WAIT_DRAINING))?;
             } else if self.idle_ticks < IDLE_TICKS_BEFORE_PARK || self.core.has_deadlines() || self.has_long_answers() {
                 self.arm_tick();
-                self.uring.enter(1, None)?;
+                self.enter(1, None)?;
             } else if self.transfers.is_ticking {
-                self.uring.enter(1, None)?;
+                self.enter(1, None)?;
             } else {
                 self.park().await?;
             }
@@ -62,6 +67,26 @@ impl Pump {
         }
         self.collect();
         Ok(())
+    }
+
+    /// Enters the io_uring. Other cores may borrow the engine meanwhile.
+    #[inline]
+    pub(super) fn enter(&mut self, want: u32, timeout: Option<Duration>) -> io::Result<()> {
+        self.core.offering(|| self.uring.enter(want, timeout))
+    }
+
+    /// Lets the kernel clear the next huge page, behind this turn's sends.
+    #[cold]
+    fn touch_ahead(&mut self) -> io::Result<()> {
+        self.enter(0, None)?;
+        let arena = self.core.context.arena.clone();
+        self.core.offering(|| arena.touch_ahead());
+        Ok(())
+    }
+
+    /// Whether a conversation is blocked by something whose end wakes nobody.
+    fn has_blocked_without_news(&self) -> bool {
+        self.blocked.iter().any(|&id| !self.core.connections.get(id as usize).is_some_and(Connection::waits_for_replies))
     }
 
     /// Submits, and spins for the next request of the program that the node lives in. Returns whether there is work.
@@ -108,7 +133,9 @@ impl Pump {
         unsafe { self.uring.push(&entry) };
     }
 
+    /// Publishes this core's shard and queues, and queues the wake-ups.
     pub(super) fn wake_others(&mut self) {
+        self.core.publish_shard();
         let uring = &mut self.uring;
         self.core.context.mesh.publish(|state| wake(uring, state));
         if self.core.context.arena.wanted_bytes() > 0 {

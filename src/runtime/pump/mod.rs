@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   turn:  completions -> receive (parse, execute, encode into the turn's output) -> mesh, inbox, blocked connections, upkeep
-//!          -> the log -> one send per connection with output -> wake-ups for other cores -> enter (submits, waits)
+//!          -> the log -> wake-ups for other cores -> one send per connection with output -> enter (submits, waits)
 //! ```
 //!
 //! The files follow the life of a socket: `accept` or `dial`, `receive`, `burst`, `send`, `moves`, `close`. `idle` is the time between two turns,
@@ -53,8 +53,6 @@ use crate::runtime::uring::{Completion, Kind, Mark, Uring};
 const OUTPUT_FLUSH_BYTES: usize = 192 << 10;
 /// Receive buffers in use at first. The kernel takes them in turn, so each one in use is resident and takes room in the cache.
 const FIRST_BUFFERS_COUNT: u16 = 32;
-/// Items that upkeep may touch in one turn.
-const UPKEEP_BUDGET: u32 = 64;
 
 /// One connection's socket.
 struct Socket {
@@ -166,6 +164,8 @@ pub struct Pump {
     idle_ticks: u32,
     /// A tick is under way.
     ticking: bool,
+    /// This turn has had to do with another core's queues.
+    has_messaged: bool,
     idle_timeout_s: u32,
     /// Accepts that are armed.
     accepting: u32,
@@ -213,6 +213,7 @@ impl Pump {
             connecting: Vec::new(),
             idle_ticks: 0,
             ticking: false,
+            has_messaged: false,
             idle_timeout_s,
             accepting: 0,
             drain: None,
@@ -242,6 +243,7 @@ impl Pump {
             self.wait(busy).await?;
             glommio::executor().yield_if_needed().await;
         }
+        self.core.context.shard.engine.close_gate();
         helpers.end().await;
         self.finish_transfers()?;
         Ok(&mut self.core)
@@ -277,8 +279,11 @@ impl Pump {
         self.attend_nodes();
         self.flush_connections();
         let more_pieces = self.attend_long_answers();
-        let now = self.core.context.now;
-        let more_upkeep = self.core.context.shard.engine.tick(now, UPKEEP_BUDGET);
+        // A core whose engine others borrow does not park: there it offers none.
+        if self.core.has_changed() {
+            self.idle_ticks = 0;
+        }
+        let more_upkeep = self.core.upkeep();
         self.core.context.tell_news();
         if self.core.context.second() != self.swept_s {
             self.sweep();
@@ -288,11 +293,18 @@ impl Pump {
             self.idle_ticks = 0;
             self.core.context.end_turn();
         }
-        self.push_sends();
-        self.wake_others();
+        self.has_messaged = self.core.context.mesh.has_unpublished();
         self.uring.publish_buffers();
+        self.wake_others();
+        let has_served = self.push_sends_serving();
         // An early send may have collected completions, which would not end a wait.
-        more_upkeep || more_pieces || more_replies || more_records || !self.completions.is_empty() || !self.dying_fds.is_empty()
+        has_served
+            || more_upkeep
+            || more_pieces
+            || more_replies
+            || more_records
+            || !self.completions.is_empty()
+            || !self.dying_fds.is_empty()
     }
 
     fn handle_completion(&mut self, completion: Completion) {

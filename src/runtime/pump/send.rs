@@ -13,6 +13,7 @@
 //! Lives here: when output is sent. Not here: the bytes of a backlog (`backlog`), frames of long answers (`peer::relay`).
 //! Unsafe lives here: submissions point into the turn's output, which is not touched between the push and the `enter`.
 
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd};
 
 use io_uring::{opcode, squeue, types};
@@ -26,6 +27,9 @@ use crate::runtime::backlog::Backlog;
 use crate::runtime::sys;
 use crate::runtime::tls::Layer;
 use crate::runtime::uring::{Kind, Mark};
+
+/// Sends between two looks at the other cores' queues: about 60 microseconds.
+const SENDS_SLICE_COUNT: usize = 16;
 
 impl Pump {
     pub(super) fn flush_connections(&mut self) {
@@ -92,11 +96,42 @@ impl Pump {
 
     /// One send per connection with output. Points into `output`, which stays as it is until `enter` has returned.
     pub(super) fn push_sends(&mut self) {
+        self.seal_if_needed();
+        self.push_sends_of(0..self.senders.len());
+    }
+
+    /// As `push_sends`. A core that exchanges messages submits many sends in slices and serves the other cores in between, or their
+    /// requests would wait for all sends. Returns whether it has served any, whose consequences need another turn.
+    pub(super) fn push_sends_serving(&mut self) -> bool {
+        self.seal_if_needed();
+        // With a log or a ring, a reply may leave only at the end of a turn.
+        let may_serve = self.has_messaged && !self.core.has_disk() && self.core.context.shard.cluster.is_none();
+        let (mut start, mut has_served) = (0, false);
+        while may_serve && self.senders.len() - start > SENDS_SLICE_COUNT {
+            self.push_sends_of(start..start + SENDS_SLICE_COUNT);
+            start += SENDS_SLICE_COUNT;
+            // A broken io_uring shows itself in the wait.
+            _ = self.enter(0, None);
+            if self.core.context.mesh.has_announced() {
+                self.core.context.read_clocks();
+                has_served |= self.core.pull();
+                self.core.context.tell_news();
+                self.wake_others();
+            }
+        }
+        self.push_sends_of(start..self.senders.len());
+        has_served
+    }
+
+    fn seal_if_needed(&mut self) {
         if self.layers_count > 0 {
             self.seal_output();
         }
+    }
+
+    fn push_sends_of(&mut self, senders: Range<usize>) {
         let base = self.output.bytes.as_ptr();
-        for index in 0..self.senders.len() {
+        for index in senders {
             let id = self.senders[index];
             let Some(socket) = &self.sockets[id as usize] else { continue };
             let Some((start, end)) = socket.output else { continue };
@@ -114,9 +149,10 @@ impl Pump {
 
     /// Sends what the turn has made so far, so that its output stays small.
     pub(super) fn send_early(&mut self) {
+        self.core.publish_shard();
         self.push_sends();
         // A broken io_uring shows itself at the end of the turn; until then the output stays, because entries may point to it.
-        if self.uring.enter(0, None).is_ok() {
+        if self.enter(0, None).is_ok() {
             self.collect();
         }
     }

@@ -1,0 +1,42 @@
+//! Faults that a test injects into direct reads, to see that the test of a law catches them.
+//!
+//! Lives here: their names, and which one a thread has. Not here: the places that ask (`exposed`, `direct`, `runtime::connection::direct`).
+
+/// One broken rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectMistake {
+    /// A record is changed in place under an open stripe.
+    RecordNotClosed,
+    /// A chain of the index is changed under an open stripe.
+    ChainNotClosed,
+    /// A flush takes effect behind an open gate.
+    GateNotClosed,
+    /// Stripes open before their writes are durable and copied.
+    OpenedEarly,
+    /// The writer does not count the uses that readers report.
+    UsesLost,
+    /// A request overtakes an earlier one of its connection for the same key.
+    Overtakes,
+}
+
+#[cfg(feature = "planted_faults")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<DirectMistake>> = const { std::cell::Cell::new(None) };
+}
+
+impl DirectMistake {
+    /// This thread makes the mistake from now on.
+    #[cfg(feature = "planted_faults")]
+    pub fn plant(self) {
+        PLANTED.set(Some(self));
+    }
+
+    /// Constantly false without the feature.
+    #[inline(always)]
+    pub(crate) fn is_planted(self) -> bool {
+        #[cfg(feature = "planted_faults")]
+        return PLANTED.get() == Some(self);
+        #[cfg(not(feature = "planted_faults"))]
+        false
+    }
+}

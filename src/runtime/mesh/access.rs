@@ -1,0 +1,181 @@
+//! The two ways to another core's items that need no message: a direct read, and a borrowed engine.
+//!
+//! ```text
+//!   a get          --> read its shard directly --in doubt--+
+//!   anything else  ----------------------------------------+--> the owner is in the kernel? --yes--> execute on its engine
+//!                                                                                           --no---> a message (a hop)
+//! ```
+//!
+//! A hop to a core that is awake is cheap, because it shares the turn of many. A hop to one that sleeps or has no CPU costs two wake-ups,
+//! more than the whole request. So a core offers its engine whenever it is in its io_uring. A shard still has one writer at a time.
+//!
+//! Lives here: one core's means for both. Not here: the protocols of either (`engine::direct`, `offer`), which request may take them
+//! (`connection::direct`).
+//! Unsafe lives here: a core offers its own engine.
+
+use std::sync::{Arc, OnceLock};
+
+use arrayvec::ArrayVec;
+
+use super::offer::{Loan, Offer};
+use super::signals::CoreSet;
+use crate::command::Item;
+use crate::engine::Engine;
+use crate::engine::direct::{self, Exposed, Reader, Standpoint};
+use crate::key::Key;
+use crate::limits::BATCH_COMMANDS_MAX;
+use crate::routing::ShardId;
+use crate::sync::Padded;
+use crate::time::Timestamp;
+
+/// `--crossing`: the most that a core may do for a key of another core.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Crossing {
+    /// Send a message.
+    Hop,
+    /// Read its item directly.
+    Read,
+    /// That, and execute commands on an engine that is offered.
+    #[default]
+    Borrow,
+}
+
+/// One core's access to the shards of the others.
+pub(crate) struct Access {
+    id: ShardId,
+    shards: Arc<[SharedShard]>,
+    reader: Reader,
+    offers: bool,
+    /// Cores whose engines need a tick after a loan.
+    pub(super) to_wake: CoreSet,
+    pub counts: AccessCounts,
+}
+
+/// Requests for keys of other cores that needed no message, since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct AccessCounts {
+    pub read: u64,
+    pub borrowed: u64,
+}
+
+/// One shard as all cores have it.
+#[derive(Default)]
+struct SharedShard {
+    exposed: OnceLock<Arc<Exposed>>,
+    offer: Padded<Offer<Engine>>,
+}
+
+/// The keys of a batch whose index lines in other shards are on their way into the cache.
+#[derive(Default)]
+pub(crate) struct ForeignPrefetch<'a>(ArrayVec<Probe<'a>, BATCH_COMMANDS_MAX>);
+
+struct Probe<'a> {
+    shard: &'a Exposed,
+    hash: u64,
+}
+
+/// Another core's engine, until this is dropped.
+pub(crate) struct Borrowed<'a> {
+    loan: Loan<'a, Engine>,
+    core: ShardId,
+    to_wake: &'a mut CoreSet,
+}
+
+impl Crossing {
+    pub const NAMES: [&str; 3] = ["hop", "read", "borrow"];
+
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Hop, Self::Read, Self::Borrow].into_iter().find(|crossing| crossing.name() == name)
+    }
+
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+}
+
+impl Access {
+    /// The access of each core of a node.
+    pub(super) fn of_node(cores: usize) -> impl Iterator<Item = Self> {
+        let shards: Arc<[SharedShard]> = (0..cores).map(|_| SharedShard::default()).collect();
+        (0..cores as u16).map(move |id| Self {
+            id: ShardId(id),
+            shards: shards.clone(),
+            reader: Reader::default(),
+            offers: false,
+            to_wake: CoreSet::default(),
+            counts: AccessCounts::default(),
+        })
+    }
+
+    /// Opens this core's engine to the others, as far as `crossing` allows.
+    pub fn open(&mut self, engine: &mut Engine, crossing: Crossing) {
+        if self.shards.len() > 1 && crossing != Crossing::Hop {
+            self.shards[usize::from(self.id.0)].exposed.get_or_init(|| engine.expose());
+            self.offers = crossing == Crossing::Borrow;
+        }
+    }
+
+    /// The memory that direct reads take on this core.
+    pub fn bytes(&self) -> usize {
+        self.reader.bytes() + Exposed::TABLES_BYTES
+    }
+
+    /// Runs a system call, during which others may borrow this core's engine.
+    #[inline]
+    pub fn offering<R>(&mut self, engine: &mut Engine, call: impl FnOnce() -> R) -> R {
+        if !(self.offers && engine.may_be_borrowed()) {
+            return call();
+        }
+        // SAFETY: only the one `Access` with this id offers here, and it is borrowed uniquely.
+        unsafe { self.shards[usize::from(self.id.0)].offer.during(engine, call) }
+    }
+
+    /// See [`Reader::get`].
+    #[inline(always)]
+    pub fn read(&mut self, core: ShardId, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
+        let found = self.reader.get(self.shards[usize::from(core.0)].exposed.get()?, key, standpoint)?;
+        self.counts.read += 1;
+        Some(found)
+    }
+
+    /// The engine of a core, if it is offered.
+    #[inline]
+    pub fn borrow(&mut self, core: ShardId, now: Timestamp) -> Option<Borrowed<'_>> {
+        let mut loan = self.shards[usize::from(core.0)].offer.borrow()?;
+        loan.count_uses(now);
+        Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
+    }
+
+    /// Asks the cache for the index line of a key of another core.
+    #[inline(always)]
+    pub fn prefetch_line<'a>(&'a self, core: ShardId, key: &Key<'_>, ForeignPrefetch(probes): &mut ForeignPrefetch<'a>) {
+        if let Some(shard) = self.shards[usize::from(core.0)].exposed.get() {
+            probes.push(Probe { shard, hash: direct::prefetch_line(shard, key) });
+        }
+    }
+}
+
+impl ForeignPrefetch<'_> {
+    /// Asks the cache for the items that those lines point to.
+    #[inline]
+    pub fn prefetch_items(&self) {
+        self.0.iter().for_each(|probe| direct::prefetch_item(probe.shard, probe.hash));
+    }
+}
+
+impl Borrowed<'_> {
+    #[inline]
+    pub fn engine(&mut self) -> &mut Engine {
+        &mut self.loan
+    }
+}
+
+impl Drop for Borrowed<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.loan.publish_writes();
+        if self.loan.wants_tick() || self.loan.has_news() {
+            self.to_wake.insert(self.core.0.into());
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Sets of cores: so that a turn looks only at the peers that it has to do with, however many there are.
+//!
+//! Lives here: a core's own sets, and the one in which others announce their records. Not here: the queues (`queue`), sleep (`mesh`).
+
+use crate::limits::CORES_MAX;
+use crate::routing::bits;
+use crate::sync::{AtomicU64, Ordering};
+
+/// Some cores of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CoreSet([u64; WORDS_COUNT]);
+
+/// The cores that have published records for one core since it last looked.
+#[derive(Default)]
+#[repr(align(128))]
+pub(super) struct Announced([AtomicU64; WORDS_COUNT]);
+
+impl CoreSet {
+    #[inline]
+    pub fn insert(&mut self, core: usize) {
+        self.0[core / 64] |= 1 << (core % 64);
+    }
+
+    #[inline]
+    pub fn remove(&mut self, core: usize) {
+        self.0[core / 64] &= !(1 << (core % 64));
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0 == [0; WORDS_COUNT]
+    }
+
+    /// The members in ascending order.
+    #[inline]
+    pub fn members(self) -> impl Iterator<Item = usize> {
+        (0..WORDS_COUNT).flat_map(move |at| bits(self.0[at]).map(move |bit| at * 64 + bit))
+    }
+}
+
+impl Announced {
+    /// A core has published records. Whoever sees its bit sees those.
+    pub fn add(&self, core: usize) {
+        self.0[core / 64].fetch_or(1 << (core % 64), Ordering::Release);
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| word.load(Ordering::Relaxed) == 0)
+    }
+
+    /// Moves the cores into a set.
+    #[inline]
+    pub fn take_into(&self, set: &mut CoreSet) {
+        for (word, taken) in self.0.iter().zip(&mut set.0).filter(|(word, _)| word.load(Ordering::Relaxed) != 0) {
+            *taken |= word.swap(0, Ordering::Acquire);
+        }
+    }
+}
+
+const WORDS_COUNT: usize = if cfg!(all(loom, test)) { 1 } else { CORES_MAX.div_ceil(64) };

@@ -1,0 +1,26 @@
+//! Internals for the project's own tests and benches. Only the feature `planted_faults` has this module, and any release may change it.
+//!
+//! Lives here: the steps of a turn that only the I/O backends call otherwise. Not here: any logic.
+
+pub use crate::engine::direct::DirectMistake;
+use crate::runtime::core::Core;
+
+/// Shows a core's finished writes to the other cores' direct reads.
+pub fn publish_shard(core: &mut Core) {
+    core.publish_shard();
+}
+
+/// Runs `work` while the core offers its engine, as it does in a system call.
+pub fn offering<R>(core: &mut Core, work: impl FnOnce() -> R) -> R {
+    core.offering(work)
+}
+
+/// Gives the engine its time for background work. Returns whether more remains.
+pub fn upkeep(core: &mut Core) -> bool {
+    core.upkeep()
+}
+
+/// Announces that the core goes to sleep.
+pub fn prepare_to_wait(core: &Core) {
+    core.context.mesh.prepare_to_wait();
+}
