@@ -1,6 +1,6 @@
 //! The few system calls that no crate in use offers.
 //!
-//! Lives here: eventfd, pipe, descriptor helpers. Not here: io_uring (`uring`), sockets with options (`listener`).
+//! Lives here: eventfd, pipe, descriptor helpers, the policy of a thread. Not here: io_uring (`uring`), sockets with options (`listener`).
 //! Unsafe lives here: foreign calls with plain integers and owned descriptors.
 
 use std::io::{self, IoSliceMut};
@@ -43,6 +43,27 @@ pub fn ring_doorbell(fd: RawFd) {
     let one = 1u64;
     // SAFETY: reads eight bytes of a live local. A closed descriptor is an error that does not matter here.
     let _ = unsafe { libc::write(fd, (&raw const one).cast(), 8) };
+}
+
+/// CPU time of the calling thread, in nanoseconds.
+pub(super) fn thread_cpu_ns() -> u64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is to a live local.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
+/// Whether the calling thread runs under `SCHED_OTHER`. False where it may not ask.
+pub(super) fn has_default_policy() -> bool {
+    // SAFETY: no pointers. A raw call, because musl's function always fails.
+    unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) == libc::c_long::from(libc::SCHED_OTHER) }
+}
+
+/// Gives the calling thread `SCHED_BATCH` or `SCHED_OTHER`, with its nice value as it is. False if that is refused.
+pub(super) fn set_batch_policy(is_batch: bool) -> bool {
+    let (policy, priority): (libc::c_int, libc::c_int) = (if is_batch { libc::SCHED_BATCH } else { libc::SCHED_OTHER }, 0);
+    // SAFETY: the kernel's `sched_param` is one integer, and this one lives across the call.
+    unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) == 0 }
 }
 
 /// The address of the other end of a TCP connection.

@@ -170,6 +170,8 @@ const CALLS: &[(&str, c_long)] = &[
     ("sched_yield", libc::SYS_sched_yield),
     ("sched_getaffinity", libc::SYS_sched_getaffinity),
     ("sched_setaffinity", libc::SYS_sched_setaffinity),
+    ("sched_getscheduler", libc::SYS_sched_getscheduler),
+    ("sched_setscheduler", libc::SYS_sched_setscheduler),
     ("getcpu", libc::SYS_getcpu),
     ("clock_gettime", libc::SYS_clock_gettime),
     ("clock_getres", libc::SYS_clock_getres),

@@ -5,7 +5,7 @@
 //!          -> the log -> wake-ups for other cores -> one send per connection with output -> enter (submits, waits)
 //! ```
 //!
-//! The files follow the life of a socket: `accept` or `dial`, `receive`, `burst`, `send`, `moves`, `close`. `idle` is the time between two turns,
+//! The files follow the life of a socket: `accept` or `dial`, `receive`, `burst`, `send`, `moves`, `close`. `idle` and `scheduling` are the time between two turns,
 //! `drain` the end of the core, `disk` its files, `tls` its encrypted sockets. A new kind of I/O gets a [`Mark`], an arm in `handle_completion` and a file.
 //!
 //! Lives here: the pump's state and the order of a turn. Not here: the meaning of bytes (`core`, `connection`), the io_uring (`uring`).
@@ -20,6 +20,7 @@ mod drain;
 mod idle;
 mod moves;
 mod receive;
+mod scheduling;
 mod send;
 mod tls;
 
@@ -35,6 +36,7 @@ use socket2::SockAddr;
 use self::close::Lingering;
 use self::disk::Transfers;
 use self::drain::Drain;
+use self::scheduling::Scheduling;
 use crate::buffer::Buffer;
 use crate::limits;
 use crate::routing::ShardId;
@@ -173,6 +175,7 @@ pub struct Pump {
     swept_s: u32,
     transfers: Transfers,
     steering: Steering,
+    scheduling: Scheduling,
 }
 
 impl Pump {
@@ -190,6 +193,7 @@ impl Pump {
         state.uring_fd.store(uring.fd() as u32 + 1, Release);
         state.doorbell.store(doorbell.bell_fd() as u32 + 1, Release);
         let mut pump = Self {
+            scheduling: Scheduling::new(core.shared(), core.id()),
             core,
             uring,
             doorbell,
@@ -252,6 +256,7 @@ impl Pump {
     /// Handles what the last `enter` brought. Returns whether there is more to do at once.
     fn turn(&mut self) -> bool {
         self.core.begin_turn();
+        self.scheduling.review(self.core.context.ns);
         self.burst_bytes = 0;
         let mut completions = std::mem::replace(&mut self.completions, std::mem::take(&mut self.spare));
         let mut any = false;
