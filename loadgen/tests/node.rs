@@ -369,8 +369,8 @@ fn a_table_measures_several_cores() {
         assert!(page.contains(part), "`{part}` is not in {page}");
     }
     let figures: Value = serde_json::from_str(&std::fs::read_to_string(folder.join("table.json")).unwrap()).expect("JSON");
-    let sample = &figures["sections"][0]["rows"][0]["cells"][0]["samples"][0];
-    // With 1 in flight, each request takes a send. Both cores have a connection.
+    let sample = &figures["sections"][2]["rows"][0]["cells"][0]["samples"][0];
+    // With 1 in flight, each request takes a send. Through the shard ports, both cores have a connection.
     assert!(sample["submissions"].as_f64() > Some(0.9) && sample["busiest_share"].as_f64() < Some(1.0), "{sample}");
     std::fs::remove_dir_all(&folder).unwrap();
 }

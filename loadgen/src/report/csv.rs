@@ -44,21 +44,22 @@ pub fn sweep(sweep: &Sweep) -> String {
     text
 }
 
+/// Figures in front of the column `invalid`. Newer ones follow it, because scripts count columns.
+const INVALID_AT: usize = 14;
+
 /// Every sample of a comparison.
 pub fn comparison(comparison: &Comparison) -> String {
     let mut text = String::from("load,server,round");
-    for (name, _, _) in FIGURES {
-        let _ = write!(text, ",{}", name.replace(',', ""));
-    }
-    text += ",invalid\n";
+    let mut names: Vec<String> = FIGURES.iter().map(|(name, _, _)| name.replace(',', "")).collect();
+    names.insert(INVALID_AT, "invalid".into());
+    let _ = writeln!(text, ",{}", names.join(","));
     for row in &comparison.rows {
         for column in &row.columns {
             for (round, sample) in column.samples.iter().enumerate() {
-                let _ = write!(text, "\"{}\",{},{round}", row.name, column.name);
-                for (_, figure, digits) in FIGURES {
-                    let _ = write!(text, ",{:.digits$}", figure(sample));
-                }
-                let _ = writeln!(text, ",{}", column.invalid.is_some());
+                let mut cells: Vec<String> =
+                    FIGURES.iter().map(|&(_, figure, digits)| format!("{:.digits$}", figure(sample))).collect();
+                cells.insert(INVALID_AT, column.invalid.is_some().to_string());
+                let _ = writeln!(text, "\"{}\",{},{round},{}", row.name, column.name, cells.join(","));
             }
         }
     }
