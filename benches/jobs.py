@@ -17,7 +17,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-from other_clients import CPUS, program_path, serve
+from other_clients import CPUS, Layout, program_path, serve
 
 ROOT = Path(__file__).resolve().parent.parent
 PROGRAMS = ROOT / "tests/clients/speed"
@@ -46,7 +46,7 @@ def frameworks(packages: Path) -> list[Framework]:
 
 def measure(framework: Framework, server_command: list[str], packages: Path) -> Figures:
     jobs = framework.jobs
-    with serve(server_command[0], *server_command) as server:
+    with serve(Layout.of(1), server_command[0], *server_command) as server:
         settings = {"PORT": str(server.port), "JOBS": str(jobs), "NODE_PATH": str(packages / "npm/node_modules")}
         line = ["taskset", "--cpu-list", str(CPUS[-1]), *framework.command]
         before_ns = server.cpu_ns()
