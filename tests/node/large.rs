@@ -108,6 +108,7 @@ fn a_client_that_ends_amid_a_value_stores_nothing_and_leaves_its_memory() {
     }
 }
 
+/// Symptom: such a client stayed where it was. Cause: behind a single receive only a hop's reply led to a move. Cure: the receive does.
 #[test]
 fn a_client_of_large_values_changes_its_core_and_a_drain_ends_it_amid_a_value() {
     let (mut server, random) = (start("2"), &mut Random(0x3c0f_fee5));

@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn no_write_of_the_owner_or_a_borrower_is_lost() {
-        let (offer, is_over, mut writes) = (Offer::<Vec<u8>>::default(), AtomicBool::new(false), Vec::new());
+        let (offer, is_over, mut writes) = (Offer::<Vec<usize>>::default(), AtomicBool::new(false), Vec::new());
         let rounds = if cfg!(miri) { 30 } else { 2000 };
         let borrow = || {
             let mut count = 0;
@@ -180,7 +180,7 @@ mod tests {
                 if let Some(mut loan) = offer.borrow() {
                     // The owner comes back meanwhile.
                     thread::yield_now();
-                    loan.push(1);
+                    loan.push(count);
                     count += 1;
                 }
                 thread::yield_now();
@@ -189,8 +189,8 @@ mod tests {
         };
         let borrowed: usize = thread::scope(|scope| {
             let borrowers = [scope.spawn(borrow), scope.spawn(borrow)];
-            for _ in 0..rounds {
-                writes.push(0);
+            for round in 0..rounds {
+                writes.push(round);
                 // SAFETY: only this thread offers.
                 unsafe { offer.during(&mut writes, thread::yield_now) };
             }

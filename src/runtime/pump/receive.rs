@@ -151,12 +151,15 @@ impl Pump {
         let Some(socket) = self.sockets[id as usize].as_mut() else { return };
         socket.active_s = self.core.context.second();
         match flow {
-            Flow::Read if socket.receiving => {
-                if self.core.context.mesh.peers_count() > 1 {
+            Flow::Read => {
+                if !socket.receiving {
+                    self.resume_receive(id);
+                }
+                // Also behind a single receive: a request that took no hop brings no later occasion.
+                if self.core.has_peers() && self.sockets[id as usize].as_ref().is_some_and(|socket| socket.receiving) {
                     self.consider_moving(id);
                 }
             }
-            Flow::Read => self.resume_receive(id),
             Flow::Blocked => {
                 let connection = &self.core.connections[id as usize];
                 let is_woken_later = connection.waits_for_control() || connection.waits_for_disk(&self.core.context);
