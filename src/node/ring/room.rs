@@ -65,7 +65,7 @@ impl Room {
         let log = core.disk().map(|(disk, _)| LogRoom {
             bytes_max: disk.storage().disk_bytes(),
             available_bytes: disk.storage().status().log_bytes,
-            refuses_writes: disk.storage().trouble().is_some(),
+            refuses_writes: disk.lacks_disk(),
         });
         Self { live_bytes, log, ..Self::default() }
     }

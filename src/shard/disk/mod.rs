@@ -207,6 +207,11 @@ impl Disk {
         self.publish(shard);
     }
 
+    /// Whether writes that need more room are refused until the disk changes.
+    pub(crate) fn lacks_disk(&self) -> bool {
+        self.takes_only_deletes || self.log.trouble().is_some()
+    }
+
     /// Lets reads go on although a resumed log cannot write its first turn. That turn has nothing that a restart would not find again.
     pub(crate) fn show_loaded(&mut self, shard: &mut Shard) {
         shard.engine.set_durable(shard.engine.journal_position());
@@ -218,7 +223,9 @@ impl Disk {
             Some(since) if self.at >= since + BEHIND_TOLD_MS => {
                 Some("the disk does not keep up with the writes; check the disk")
             }
-            _ => self.refuses_writes.then_some("a new log is being written; wait for it"),
+            _ if self.refuses_writes => Some("a new log is being written; wait for it"),
+            // A start with a spent reserve serves before the keeper's first look names the folder and the size.
+            _ => self.takes_only_deletes.then_some("the disk is full: only deletes go on; delete keys, or free some space"),
         }
     }
 

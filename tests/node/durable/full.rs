@@ -76,6 +76,9 @@ fn a_full_disk_is_emptied_by_deletes_also_after_a_restart() {
 }
 
 /// Another program has taken the reserve's space, and every other block.
+///
+/// Symptom: right after such a start, `log_state` was `ok` while writes were refused. Cause: only the keeper's next look told of the spent
+/// reserve. Cure: each core tells of its own refusal.
 #[test]
 fn a_node_starts_without_one_free_block() {
     let (mut site, options) = (Site::new(), format!("{OPTIONS} {ORDERED} --durability always"));
