@@ -313,6 +313,12 @@ impl Engine {
         self.settling = self.settling.max(settling);
     }
 
+    /// Another node has lost the writes above this version, and may have what they had overwritten.
+    pub(crate) fn unsettle(&mut self, kept: Version) {
+        self.settled = self.settled.min(kept);
+        self.settling = self.settling.min(kept);
+    }
+
     /// Takes note of a version that another node has given: ours come behind it.
     #[inline]
     pub fn observe(&mut self, version: Version) {

@@ -63,7 +63,7 @@ pub(super) struct Handoffs {
     settling: (Monotonic, Version),
     /// When the view last changed.
     viewed: Timestamp,
-    /// The version up to which all owners had everything under this view.
+    /// The version up to which all owners had everything, since the owners last changed.
     settled: Version,
     /// This core has loaded items of a former life.
     is_restored: bool,
@@ -329,11 +329,12 @@ pub(super) fn on_identity(turn: &mut Turn<'_>, node: PeerId, incarnation: u64, p
         return;
     };
     handoffs[node].incarnation = incarnation;
+    let had_log = handoffs[node].window.is_deep();
     handoffs[node].window.set_deep(has_log);
     turn.cluster.hints.set_has_disk(node, has_log || kept.is_some());
     match kept {
         _ if former == incarnation => {}
-        Some(kept) => on_kept(turn, node, kept),
+        Some(kept) => on_kept(turn, node, kept, had_log),
         // It may have been running all the time, so it is not told to purge.
         None if former == 0 => add_tail(turn, node, Tail { unsure_above: Version::NONE, ..Tail::NONE }),
         None => on_lost_memory(turn, node),
@@ -341,10 +342,14 @@ pub(super) fn on_identity(turn: &mut Turn<'_>, node: PeerId, incarnation: u64, p
 }
 
 /// A node has restarted from its disk.
-fn on_kept(turn: &mut Turn<'_>, node: PeerId, kept: Kept) {
+fn on_kept(turn: &mut Turn<'_>, node: PeerId, kept: Kept, had_log: bool) {
     let settled = turn.cluster.handoffs.settled;
+    // Items that expire from now on must leave tombstones again: the node may have older versions.
+    turn.engine.unsettle(kept.version);
+    // Beside a log, `settle` has allowed for the lag of `kept` already.
+    let lag_ms = if had_log { 0 } else { LOG_TAIL_MS_MAX };
     // A settled write leaves neither hint nor fence when it goes: the node's older version of that key would stay for ever.
-    let is_outdated = turn.engine.forgotten().min(settled).given_at() > kept.version.given_at().plus_ms(LOG_TAIL_MS_MAX);
+    let is_outdated = turn.engine.forgotten().min(settled).given_at() > kept.version.given_at().plus_ms(lag_ms);
     let tail = if is_outdated && !planted!(turn.cluster.options, OldStateTrusted) {
         turn.cluster.handoffs[node].outdated_through = settled;
         Tail::EVERYTHING
@@ -473,9 +478,9 @@ fn mark_all(turn: &mut Turn<'_>, node: PeerId, version: Version) -> bool {
 pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
     turn.cluster.handoffs.viewed = turn.now;
     turn.cluster.handoffs.settling = (Monotonic::LONG_AGO, Version::NONE);
-    turn.cluster.handoffs.settled = Version::NONE;
-    turn.cluster.handoffs.nodes.iter_mut().for_each(|handoff| handoff.outdated_through = Version::NONE);
     if before.ring.view() != turn.cluster.view.ring.view() {
+        turn.cluster.handoffs.settled = Version::NONE;
+        turn.cluster.handoffs.nodes.iter_mut().for_each(|handoff| handoff.outdated_through = Version::NONE);
         turn.cluster.handoffs.inherited_through = turn.engine.clock();
         for node in before.others().filter(|&node| before.index_of(node).is_some() && turn.cluster.view.has(node)) {
             let handoff = &mut turn.cluster.handoffs[node];
@@ -524,7 +529,7 @@ pub(super) fn pace(turn: &mut Turn<'_>) {
 }
 
 /// Tells the engine up to which version nobody has anything older: all are there, and nobody holds anything for anybody. What was sent
-/// before has a second to arrive.
+/// before has a second to arrive, and more time to reach a log: a restart would bring back the older version.
 pub(super) fn settle(turn: &mut Turn<'_>) {
     let hints = &turn.cluster.hints;
     let clean = turn.cluster.links.others().all(|node| hints.is_clean(node));
@@ -535,7 +540,9 @@ pub(super) fn settle(turn: &mut Turn<'_>) {
         return;
     }
     let (clock, (marked_at, marked)) = (turn.engine.clock(), turn.cluster.handoffs.settling);
-    let settled = if turn.at >= marked_at + SETTLE_MS { marked } else { Version::NONE };
+    let has_logs = turn.cluster.handoffs.nodes.iter().any(|handoff| handoff.window.is_deep());
+    let lag_ms = if has_logs { LOG_TAIL_MS_MAX } else { SETTLE_MS };
+    let settled = if turn.at >= marked_at + lag_ms { marked } else { Version::NONE };
     turn.engine.settle(settled, clock);
     turn.cluster.handoffs.settled = turn.cluster.handoffs.settled.max(settled);
     turn.cluster.handoffs.purges.on_settled();

@@ -270,6 +270,26 @@ fn an_old_backup_brings_back_no_deleted_item_and_loses_no_other() {
     assert_eq!([tell(None), tell(Some(Mistake::OldStateTrusted))], [None, Some("old".into())]);
 }
 
+/// Symptom: an overwritten value came back from a backup after its successor had expired. Causes: a settled item expires without a tombstone;
+/// a backup counted as old only by items that had gone already, and only by those written 5 s after it. Cure: items that expire after the
+/// return leave tombstones, and beside logs a write settles so late that any lost one proves the backup old.
+#[test]
+fn a_backup_brings_back_no_value_whose_successor_has_expired() {
+    for (life_s, has_gone) in [(1, true), (13, true), (13, false)] {
+        let (mut story, owners) = Story::on_disks(plan_of(vec![1; 2], 2, None), Syncing::Always);
+        let backup = story.folder(owners[1]);
+        assert_eq!(story.ask(owners[0], &format!("set k 0 {life_s} 3\r\nnew\r\n")), "STORED");
+        for _ in 0..if has_gone { 60 } else { 23 } {
+            story.world.stir();
+            story.pause(500);
+        }
+        story.world.crash(owners[1]);
+        story.pause(1500);
+        story.world.start_from(owners[1], backup);
+        assert_eq!(story.outcome(owners[1]), None, "{life_s} s");
+    }
+}
+
 /// Symptom: a node with `always` lost its items after an absence longer than `--handoff_window`. Cause: its hints became dirty partitions, in
 /// which the stand-in's evictions made every older item suspect. Cure: hints for a node with a disk do not expire.
 #[test]
