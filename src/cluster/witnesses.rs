@@ -1,7 +1,8 @@
 //! Commands that must not run on this core's copy of a key, because a node that is away may have the true value.
 //!
 //! A cache may answer with a false miss. Where items may not be evicted, a command that builds on one, as RPUSH does, would replace the true
-//! value with its result. So such a command needs a *witness*: a node that has every acknowledged write of the key.
+//! value with its result. The same holds for keys with `write=behind`, whose upstream may lack the true value too. So such a command needs a
+//! *witness*: a node that has every acknowledged write of the key.
 //!
 //! ```text
 //!   this node is      its witnesses are                               and one of them must have
@@ -42,7 +43,7 @@ pub(super) fn are_away_for(turn: &mut Turn<'_>, id: OperationId) -> bool {
 
 #[inline(always)]
 fn may_be_away(turn: &Turn<'_>) -> bool {
-    turn.engine.has_precious() && !turn.cluster.leases.all_peers_up(turn.at)
+    (turn.engine.has_precious() || turn.engine.has_writing_upstreams()) && !turn.cluster.leases.all_peers_up(turn.at)
 }
 
 /// Whether a command's write depends on the stored value.
@@ -57,7 +58,8 @@ fn builds_on_value(command: &Command<'_>) -> bool {
 
 #[cold]
 fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> bool {
-    if !turn.engine.is_precious(key) || planted!(turn.cluster.options, FalseMissTrusted) {
+    let needs_witness = turn.engine.is_precious(key) || turn.engine.is_saved_behind(key.bytes);
+    if !needs_witness || planted!(turn.cluster.options, FalseMissTrusted) {
         return false;
     }
     let (bucket, buckets, is_owner) = (turn.bucket_of(key.hash), turn.buckets(), turn.owns(turn.me(), key.hash));

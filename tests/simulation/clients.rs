@@ -19,6 +19,7 @@ use pbcache::key::Key;
 use pbcache::limits::PEER_LEASE_MS;
 
 use super::Random;
+use super::ring::Beside;
 use super::several::{self, Transactions};
 use super::typed;
 use super::world::{self, Plan, World};
@@ -218,6 +219,7 @@ pub struct Clients {
     pub has_lost: bool,
     /// Greatest fence that a flush was acknowledged with.
     pub flushed: u64,
+    pub beside: Beside,
 }
 
 impl Clients {
@@ -242,6 +244,7 @@ impl Clients {
             deaths: Vec::new(),
             has_lost: false,
             flushed: 0,
+            beside: Beside::default(),
         }
     }
 
@@ -253,6 +256,9 @@ impl Clients {
 
     /// A client's turn: gives up what takes too long, or asks something new.
     pub fn act(&mut self, world: &mut World, client: usize) {
+        if client == Beside::CLIENT {
+            return self.beside.act(world, self.stopped);
+        }
         if self.sound.is_none() {
             self.unsound_since.get_or_insert(world.now);
         }
@@ -427,6 +433,9 @@ impl Clients {
                 self.answer(world, connection.0, connection.1, &told);
             }
             return;
+        }
+        if client >= self.clients.len() {
+            return self.beside.answer(world, client, number, bytes);
         }
         if self.clients[client].generation != generation || !world.nodes[self.clients[client].node].alive {
             return;

@@ -5,6 +5,8 @@
 //!
 //! Lives here: these laws, their runs by seed, and stories of what is too rare for those. Not here: lone nodes (`node::records`).
 
+use std::ops::Range;
+
 use pbcache::cluster::{Ack, Mistake};
 use pbcache::command::{Replica, Value};
 use pbcache::key::{self, Key};
@@ -23,6 +25,8 @@ const TOMBSTONE: &[u8] = b"\x00\x7f\xff\x00\xf0{r}";
 /// Longer than the requests that a story makes meanwhile.
 const PAUSE_MS: u64 = 10_000;
 const CLIENTS_COUNT: usize = 3;
+/// One for each client, apart from those of other clients.
+pub const CONNECTIONS: Range<usize> = 2000..2000 + CLIENTS_COUNT;
 const RECORDS_COUNT: u64 = 6;
 const ITEMS_COUNT: u64 = 8;
 /// The end of a request that may take effect at any time.
@@ -50,20 +54,24 @@ struct Request {
 }
 
 /// Clients with one request each at a time.
-struct Run {
-    world: World,
+#[derive(Default)]
+pub struct RecordClients {
     history: Vec<Request>,
     /// By client: its request, and the node that has it.
     waiting: [Option<(usize, usize)>; CLIENTS_COUNT],
-    is_sound: bool,
+    pub is_sound: bool,
 }
 
-impl Run {
-    fn ask(&mut self, client: usize, asked: Asked, record: u64, item: u64) {
-        let world = &mut self.world;
-        let runs = |node: &usize| world.nodes[*node].alive && world.nodes[*node].paused_until <= world.now;
-        let nodes: Vec<usize> = world.members.iter().copied().filter(runs).collect();
-        let (node, number) = (nodes[world.random.below(nodes.len() as u64) as usize], self.history.len());
+struct Run {
+    world: World,
+    clients: RecordClients,
+}
+
+impl RecordClients {
+    fn ask(&mut self, world: &mut World, client: usize, asked: Asked, record: u64, item: u64) {
+        let nodes: Vec<usize> = world.members.iter().copied().filter(|&node| world.runs(node)).collect();
+        let Some(&node) = nodes.get(world.random.below(nodes.len() as u64) as usize) else { return };
+        let number = self.history.len();
         let key = if item == 0 { format!("r{record}") } else { format!("{item}:{{r{record}}}") };
         let text = match asked {
             Asked::Set => words(&["SET", &key, &number.to_string()]),
@@ -80,39 +88,70 @@ impl Run {
             is_judged: self.is_sound,
         });
         self.waiting[client] = Some((number, node));
-        world.request(node, 0, (client, 0), number as u32, text.as_bytes());
+        world.request(node, 0, (CONNECTIONS.start + client, 0), number as u32, text.as_bytes());
     }
 
+    /// Each 10 ms: idle clients ask.
+    pub fn step(&mut self, world: &mut World) {
+        for client in 0..CLIENTS_COUNT {
+            self.waiting[client].take_if(|(_, node)| !world.nodes[*node].alive);
+            if self.waiting[client].is_none() {
+                let asked = match world.random.below(20) {
+                    0 => Asked::Delete,
+                    1..8 => Asked::Set,
+                    _ => Asked::Get,
+                };
+                let (record, item) = (world.random.below(RECORDS_COUNT), world.random.below(ITEMS_COUNT));
+                self.ask(world, client, asked, record, item);
+            }
+        }
+    }
+
+    pub fn read_all(&mut self, world: &mut World) {
+        (0..RECORDS_COUNT * ITEMS_COUNT).for_each(|key| self.ask(world, 0, Asked::Get, key / ITEMS_COUNT, key % ITEMS_COUNT));
+    }
+
+    pub fn take_answer(&mut self, world: &World, connection: usize, number: u32, reply: &[u8]) {
+        let (request, answer) = (&mut self.history[number as usize], std::str::from_utf8(reply).unwrap());
+        self.waiting[connection - CONNECTIONS.start].take_if(|(waited, _)| *waited == number as usize);
+        if !answer.starts_with('-') {
+            (request.ended, request.is_judged) = (world.now, request.is_judged && self.is_sound);
+            request.found = answer.lines().nth(1).map(|value| value.parse().unwrap());
+        }
+    }
+
+    pub fn broken(&self) -> Vec<String> {
+        let mut broken = Vec::new();
+        for read in self.history.iter().filter(|read| read.asked == Asked::Get && read.is_judged && read.ended != NEVER) {
+            let mut deletes = self.history.iter().filter(|other| other.asked == Asked::Delete && other.record == read.record);
+            let is_before = |write: &&Request| write.asked == Asked::Set && write.key == read.key && write.ended < read.began;
+            if let Some(write) = read.found.map(|number| &self.history[number]) {
+                let delete = deletes.find(|delete| write.ended < delete.began && delete.ended < read.began);
+                broken.extend(delete.map(|delete| format!("record-gone: {read:?} shows {write:?} behind {delete:?}")));
+            } else if let Some(write) = self.history.iter().rfind(is_before)
+                && !deletes.any(|delete| write.began <= delete.ended && delete.began <= read.ended)
+            {
+                broken.push(format!("record-new: {read:?} does not show {write:?}"));
+            }
+        }
+        broken
+    }
+}
+
+impl Run {
     /// Lets time pass, and takes the answers.
     fn pass(&mut self, ms: u64) {
         let end = self.world.now + ms;
         while self.world.step(end) {
-            for ((client, _), number, bytes) in std::mem::take(&mut self.world.answers) {
-                let (request, answer) = (&mut self.history[number as usize], String::from_utf8(bytes).unwrap());
-                self.waiting[client].take_if(|(waited, _)| *waited == number as usize);
-                if !answer.starts_with('-') {
-                    (request.ended, request.is_judged) = (self.world.now, request.is_judged && self.is_sound);
-                    request.found = answer.lines().nth(1).map(|value| value.parse().unwrap());
-                }
+            for ((connection, _), number, reply) in std::mem::take(&mut self.world.answers) {
+                self.clients.take_answer(&self.world, connection, number, &reply);
             }
         }
     }
 
     fn work(&mut self, ms: u64) {
         for _ in 0..ms / 10 {
-            for client in 0..CLIENTS_COUNT {
-                self.waiting[client].take_if(|(_, node)| !self.world.nodes[*node].alive);
-                if self.waiting[client].is_none() {
-                    let random = &mut self.world.random;
-                    let asked = match random.below(20) {
-                        0 => Asked::Delete,
-                        1..8 => Asked::Set,
-                        _ => Asked::Get,
-                    };
-                    let (record, item) = (random.below(RECORDS_COUNT), random.below(ITEMS_COUNT));
-                    self.ask(client, asked, record, item);
-                }
-            }
+            self.clients.step(&mut self.world);
             self.pass(10);
         }
     }
@@ -128,8 +167,8 @@ impl Run {
             }
             assert!(self.world.now < end, "{}", self.world.unsettled());
         }
-        self.is_sound = true;
-        (0..RECORDS_COUNT * ITEMS_COUNT).for_each(|key| self.ask(0, Asked::Get, key / ITEMS_COUNT, key % ITEMS_COUNT));
+        self.clients.is_sound = true;
+        self.clients.read_all(&mut self.world);
         self.pass(200);
     }
 
@@ -152,7 +191,7 @@ impl Run {
                 self.work(length);
             }
             3 => {
-                self.is_sound = false;
+                self.clients.is_sound = false;
                 (0..self.world.nodes.len()).filter(|&node| node != victim).for_each(|node| {
                     (self.world.cut[node][victim], self.world.cut[victim][node]) = (true, true);
                 });
@@ -160,7 +199,7 @@ impl Run {
                 self.world.cut.iter_mut().for_each(|row| row.fill(false));
             }
             _ => {
-                self.is_sound = false;
+                self.clients.is_sound = false;
                 for node in 0..self.world.add() {
                     (0..self.world.nodes[node].cores.len()).for_each(|core| self.world.switch(node, core));
                     self.work(50);
@@ -168,23 +207,6 @@ impl Run {
             }
         }
         self.work(700);
-    }
-
-    fn broken(&self) -> Vec<String> {
-        let mut broken = self.world.broken.clone();
-        for read in self.history.iter().filter(|read| read.asked == Asked::Get && read.is_judged && read.ended != NEVER) {
-            let mut deletes = self.history.iter().filter(|other| other.asked == Asked::Delete && other.record == read.record);
-            let is_before = |write: &&Request| write.asked == Asked::Set && write.key == read.key && write.ended < read.began;
-            if let Some(write) = read.found.map(|number| &self.history[number]) {
-                let delete = deletes.find(|delete| write.ended < delete.began && delete.ended < read.began);
-                broken.extend(delete.map(|delete| format!("record-gone: {read:?} shows {write:?} behind {delete:?}")));
-            } else if let Some(write) = self.history.iter().rfind(is_before)
-                && !deletes.any(|delete| write.began <= delete.ended && delete.began <= read.ended)
-            {
-                broken.push(format!("record-new: {read:?} does not show {write:?}"));
-            }
-        }
-        broken
     }
 }
 
@@ -197,7 +219,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
     plan.skew_ms = vec![0; 4];
     plan.cores.push(1);
     plan.weights.push(1);
-    let mut run = Run { world: World::new(plan, seed), history: Vec::new(), waiting: [None; _], is_sound: true };
+    let mut run = Run { world: World::new(plan, seed), clients: RecordClients::default() };
     (0..3).for_each(|node| run.world.start_from(node, Folder::new(Syncing::Always, seed + node as u64)));
     run.settle();
     for kind in [seed % 4, seed / 4 % 5] {
@@ -205,8 +227,8 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
         run.fault(kind);
         run.settle();
     }
-    assert!(run.history.iter().any(|request| request.asked == Asked::Delete && request.ended != NEVER));
-    run.broken()
+    assert!(run.clients.history.iter().any(|request| request.asked == Asked::Delete && request.ended != NEVER));
+    [run.world.broken, run.clients.broken()].concat()
 }
 
 #[test]

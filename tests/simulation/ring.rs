@@ -10,6 +10,7 @@
 //!
 //! Lives here: the tables of the nodes and how they spread, changes by seed, their laws and planted mistakes. Not here: machinery (`world`).
 
+mod combined;
 mod pins;
 mod room;
 
@@ -24,6 +25,7 @@ use pbcache::membership::driver::{self, Absence, Order, Reports, Start};
 use pbcache::membership::table::{Record, RingRecord, State, Table, Written};
 use pbcache::placement::NodeId;
 
+pub use self::combined::Beside;
 use super::clients::Clients;
 use super::world::{EPOCH_MS, Plan, World, id, number_of};
 use super::{Random, advance, conclude, plan, seeds, settle};
@@ -74,21 +76,22 @@ impl Tables {
         world.begins_with.insert(node, table.clone());
         world.add();
         world.members.pop();
+        world.furnish(node);
         self.tables.push(table);
         self.tell(world, node);
         node
     }
 
-    /// A node that died starts again, empty, and asks another one for its table.
+    /// A node that died starts again, and asks another one for its table.
     pub(super) fn restart(&mut self, world: &mut World, node: usize) {
-        let there: Vec<usize> = (0..world.nodes.len()).filter(|&other| other != node && runs(world, other)).collect();
+        let there: Vec<usize> = (0..world.nodes.len()).filter(|&other| other != node && world.runs(other)).collect();
         let seed = there[world.random.below(there.len() as u64) as usize];
         let now_ms = world.clock(seed).unix_ms;
         let mut table = self.tables[seed].clone();
         let record = driver::start_record(&table, &start(world, node), now_ms);
         table.put(record, now_ms).unwrap();
         world.begins_with.insert(node, table.clone());
-        world.restart(node);
+        world.revive(node);
         self.hearings.retain(|(other, _), _| *other != node);
         self.tables[node] = table;
         self.tell(world, node);
@@ -124,7 +127,7 @@ impl Tables {
         let (due, later) = std::mem::take(&mut self.letters).into_iter().partition(|letter| letter.0 <= now);
         self.letters = later;
         for (_, from, to, bytes) in due {
-            let lost = world.cut[from][to] || !runs(world, to) || !world.nodes[from].alive;
+            let lost = world.cut[from][to] || !world.runs(to) || !world.nodes[from].alive;
             if lost {
                 continue;
             }
@@ -135,13 +138,13 @@ impl Tables {
             }
         }
         let heard: Vec<(usize, usize)> = self.hearings.iter().filter(|(_, at)| **at <= now).map(|(core, _)| *core).collect();
-        for (node, core) in heard.into_iter().filter(|&(node, _)| runs(world, node)).collect::<Vec<_>>() {
+        for (node, core) in heard.into_iter().filter(|&(node, _)| world.runs(node)).collect::<Vec<_>>() {
             self.hearings.remove(&(node, core));
             self.install(world, node, core);
         }
         if now >= self.looked + LOOK_MS {
             self.looked = now;
-            (0..world.nodes.len()).filter(|&node| runs(world, node)).collect::<Vec<_>>().into_iter().for_each(|node| {
+            (0..world.nodes.len()).filter(|&node| world.runs(node)).collect::<Vec<_>>().into_iter().for_each(|node| {
                 self.look(world, node);
             });
         }
@@ -164,6 +167,10 @@ impl Tables {
         if next.id() != view.id() || next.nodes.len() != view.nodes.len() {
             if std::env::var_os("SIMULATION_TRACE").is_some() {
                 println!("{} core {node}.{core} installs {:08x}", world.now, next.stamp());
+            }
+            if next.ring.view() != view.ring.view() {
+                // New owners cannot tell that a backup is old: see the manual.
+                world.outfit.backups.clear();
             }
             world.with_turn(node, core, |turn| turn.handle_view(next));
         }
@@ -252,10 +259,6 @@ impl Tables {
         let there = (0..world.nodes.len()).find(|&node| world.nodes[node].alive).unwrap();
         self.tables[there].serving().map(|record| number_of(&record.id)).collect()
     }
-}
-
-fn runs(world: &World, node: usize) -> bool {
-    world.nodes[node].alive && world.nodes[node].paused_until <= world.now
 }
 
 fn start(world: &World, node: usize) -> Start {
@@ -421,10 +424,10 @@ fn fault(world: &mut World, clients: &mut Clients, tables: &mut Tables, (role, f
     let (end, nodes) = (world.now + length, world.nodes.len());
     let copies = world.plan.redundancy.min(world.members.len());
     // Who starts again asks another one for its table.
-    let is_with_others = (0..nodes).any(|node| node != victim && runs(world, node));
+    let is_with_others = (0..nodes).any(|node| node != victim && world.runs(node));
     match fault {
-        // With one copy a crash loses what it may lose, but for a node that owns nothing yet.
-        Fault::Killed if is_with_others && (copies > 1 || !tables.serves(victim)) => {
+        // With one copy a crash loses what it may lose, but for a node that owns nothing yet, or syncs each write.
+        Fault::Killed if is_with_others && (copies > 1 || !tables.serves(victim) || world.keeps_all(victim)) => {
             world.crash(victim);
             // Sometimes it is back at once, with its clients, while others still find out.
             let is_short = world.random.below(3) == 0;

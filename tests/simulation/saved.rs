@@ -7,6 +7,7 @@
 //! Lives here: these clients, the source, the faults and the law. Not here: machinery (`world`).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use pbcache::cluster::{Ack, Mistake};
 use pbcache::engine::{Batch, Mode, Outcome, Policy};
@@ -24,6 +25,8 @@ const SEEDS_COUNT: usize = 24;
 /// Symptom: an older version followed a newer one. Cause: a node saved a write and died before its copy arrived. Cure: a batch waits for its copies.
 const UNCOPIED_SEEDS: [u64; 3] = [5_080_001, 5_090_000, 5_100_005];
 const KEYS_COUNT: usize = 24;
+/// One for each key, apart from those of other clients.
+pub const CONNECTIONS: Range<usize> = 1000..1000 + KEYS_COUNT;
 /// The source takes up to so long for a call, which is less than the policy's timeout.
 const CALL_MS_MAX: u64 = 300;
 const STEP_MS: u64 = 10;
@@ -58,19 +61,26 @@ struct Call {
     ends_at: u64,
 }
 
-struct Run {
-    world: World,
+/// The writers and their source.
+pub struct Savers {
     mode: Mode,
     writers: Vec<Writer>,
     calls: Vec<Call>,
     /// Of a hundred changes, so many fail.
-    failing_percent: u64,
-    is_writing: bool,
+    pub failing_percent: u64,
+    pub is_writing: bool,
+    /// A touch saves the value that its node has, which is an old one on the other side of a split.
+    pub touches: bool,
     serial: u32,
     acknowledged_count: usize,
 }
 
-fn equip(mode: Mode) -> impl Fn(&mut Shard) {
+struct Run {
+    world: World,
+    savers: Savers,
+}
+
+pub fn equip(mode: Mode) -> impl Fn(&mut Shard) {
     move |shard| {
         shard.engine.save_to(vec![Policy {
             prefix: b"u".into(),
@@ -82,80 +92,97 @@ fn equip(mode: Mode) -> impl Fn(&mut Shard) {
     }
 }
 
-impl Run {
-    fn pass(&mut self, ms: u64) {
-        for _ in 0..ms / STEP_MS {
-            let next = self.world.now + STEP_MS;
-            while self.world.step(next) {
-                for ((key, _), number, reply) in std::mem::take(&mut self.world.answers) {
-                    self.take_answer(key, number, &reply);
-                }
-            }
-            self.world.now = next;
-            (0..KEYS_COUNT).for_each(|key| self.write(key));
-            let ended: Vec<Call> = self.calls.extract_if(.., |call| call.ends_at <= next).collect();
-            ended.into_iter().for_each(|call| self.end_call(call));
-            self.cores().into_iter().for_each(|core| self.poll(core));
+fn trace(world: &World, key: usize, line: impl FnOnce() -> String) {
+    if world.traced.as_ref().is_some_and(|traced| *traced == format!("u{key}")) {
+        println!("{} {}", world.now, line());
+    }
+}
+
+fn running_cores(world: &World) -> Vec<(usize, usize)> {
+    let running = (0..world.nodes.len()).filter(|&node| world.runs(node));
+    running.flat_map(|node| (0..world.nodes[node].cores.len()).map(move |core| (node, core))).collect()
+}
+
+impl Savers {
+    pub fn new(mode: Mode) -> Self {
+        let writers = (0..KEYS_COUNT).map(|_| Writer::default()).collect();
+        Self {
+            mode,
+            writers,
+            calls: Vec::new(),
+            failing_percent: 0,
+            is_writing: true,
+            touches: true,
+            serial: 0,
+            acknowledged_count: 0,
         }
     }
 
-    fn cores(&self) -> Vec<(usize, usize)> {
-        let alive = self.world.nodes.iter().enumerate().filter(|(_, node)| node.alive);
-        alive.flat_map(|(index, node)| (0..node.cores.len()).map(move |core| (index, core))).collect()
+    /// Each 10 ms: idle writers may write, due calls end, and cores begin new ones.
+    pub fn step(&mut self, world: &mut World) {
+        (0..KEYS_COUNT).for_each(|key| self.write(world, key));
+        let is_due = |call: &mut Call| call.ends_at <= world.now && world.nodes[call.core.0].paused_until <= world.now;
+        let ended: Vec<Call> = self.calls.extract_if(.., is_due).collect();
+        ended.into_iter().for_each(|call| self.end_call(world, call));
+        running_cores(world).into_iter().for_each(|core| self.poll(world, core));
     }
 
-    fn write(&mut self, key: usize) {
-        let (world, writer) = (&mut self.world, &mut self.writers[key]);
+    fn write(&mut self, world: &mut World, key: usize) {
+        let writer = &mut self.writers[key];
         if let Some((.., state)) = writer.asked.take_if(|(_, node, until, _)| !world.nodes[*node].alive || *until <= world.now)
         {
             writer.unknown.extend(state);
         }
         let node = world.members[world.random.below(world.members.len() as u64) as usize];
         // Some keys are written rarely, so that no later write hides a lost one.
-        if !self.is_writing || writer.asked.is_some() || !world.nodes[node].alive || world.random.below(4 << (key % 6)) != 0 {
+        if !self.is_writing || writer.asked.is_some() || !world.runs(node) || world.random.below(4 << (key % 6)) != 0 {
             return;
         }
         self.serial += 1;
         let value = self.serial.to_string();
         let (request, state) = match world.random.below(8) {
             0 if key.is_multiple_of(2) => (format!("delete u{key}\r\n"), Some(None)),
-            1 => (format!("touch u{key} 1\r\n"), None),
+            1 if self.touches => (format!("touch u{key} 1\r\n"), None),
             choice => (format!("set u{key} 0 {} {}\r\n{value}\r\n", choice % 2, value.len()), Some(Some(value.into_bytes()))),
         };
+        trace(world, key, || format!("client at {node}: {request:?}"));
         writer.asked = Some((self.serial, node, world.now + 6000, state));
-        world.request(node, 0, (key, 0), self.serial, request.as_bytes());
+        world.request(node, 0, (CONNECTIONS.start + key, 0), self.serial, request.as_bytes());
     }
 
-    fn take_answer(&mut self, key: usize, number: u32, reply: &[u8]) {
+    pub fn take_answer(&mut self, world: &mut World, connection: usize, number: u32, reply: &[u8]) {
+        let key = connection - CONNECTIONS.start;
+        trace(world, key, || format!("client is told {}", reply.escape_ascii()));
         let writer = &mut self.writers[key];
         let Some((.., Some(state))) = writer.asked.take_if(|asked| asked.0 == number) else { return };
         if reply.starts_with(b"SERVER_ERROR") {
             return writer.unknown.push(state);
         }
         if self.mode == Mode::Through && writer.source.0 != state {
-            self.world.broken.push(format!("saved: the write of u{key} was answered before the source had it"));
+            world.broken.push(format!("saved: the write of u{key} was answered before the source had it"));
         }
         (writer.acknowledged, self.acknowledged_count) = (state, self.acknowledged_count + 1);
     }
 
-    fn poll(&mut self, (node, core): (usize, usize)) {
-        for batch in self.world.with_turn(node, core, |turn| turn.poll_saves()) {
-            let ends_at = self.world.now + self.world.random.below(CALL_MS_MAX);
-            self.calls.push(Call { core: (node, core), incarnation: self.world.nodes[node].incarnation, batch, ends_at });
+    fn poll(&mut self, world: &mut World, (node, core): (usize, usize)) {
+        for batch in world.with_turn(node, core, |turn| turn.poll_saves()) {
+            let ends_at = world.now + world.random.below(CALL_MS_MAX);
+            self.calls.push(Call { core: (node, core), incarnation: world.nodes[node].incarnation, batch, ends_at });
         }
-        if let Some(account) = self.world.nodes[node].cores[core].engine.accounts().find(|account| !account.balances()) {
-            self.world.broken.push(format!("account: that of node {node} does not add up: {account:?}"));
+        if let Some(account) = world.nodes[node].cores[core].engine.accounts().find(|account| !account.balances()) {
+            world.broken.push(format!("account: that of node {node} does not add up: {account:?}"));
         }
     }
 
     /// The call of a dead node still takes effect, and so does one in four that fail.
-    fn end_call(&mut self, Call { core: (node, core), incarnation, batch, .. }: Call) {
+    fn end_call(&mut self, world: &mut World, Call { core: (node, core), incarnation, batch, .. }: Call) {
         let mut outcomes = Vec::new();
         for change in &batch.changes {
             let key: usize = String::from_utf8_lossy(&change.key[1..]).parse().unwrap();
-            let fails = self.world.random.below(100) < self.failing_percent;
+            let fails = world.random.below(100) < self.failing_percent;
             outcomes.push(if fails { Outcome::Failed } else { Outcome::Done });
-            if fails && self.world.random.below(4) != 0 {
+            trace(world, key, || format!("node {node} has sent {change:?}, which fails: {fails}"));
+            if fails && world.random.below(4) != 0 {
                 continue;
             }
             let source = &mut self.writers[key].source;
@@ -163,19 +190,60 @@ impl Run {
             if change.version.bits() >= source.1 {
                 *source = (change.value.as_deref().map(<[u8]>::to_vec), change.version.bits());
             } else if self.mode == Mode::Behind {
-                self.world.broken.push(format!("in-order: node {node} wrote an older version of u{key} at {}", self.world.now));
+                world.broken.push(format!("in-order: node {node} wrote an older version of u{key} at {}", world.now));
             }
         }
-        if self.world.nodes[node].alive && self.world.nodes[node].incarnation == incarnation {
-            self.world.with_turn(node, core, |turn| turn.engine.handle_batch(&batch, &outcomes, turn.now));
+        if world.nodes[node].alive && world.nodes[node].incarnation == incarnation {
+            world.with_turn(node, core, |turn| turn.engine.handle_batch(&batch, &outcomes, turn.now));
+        }
+    }
+
+    pub fn judge(&mut self, world: &mut World) {
+        let mut cached = BTreeMap::new();
+        for (node, core) in running_cores(world) {
+            let now = world.clock(node);
+            let engine = &mut world.nodes[node].cores[core].engine;
+            for key in 0..KEYS_COUNT {
+                let name = format!("u{key}");
+                let copy = engine.copy_of(&Key::new(name.as_bytes()), now).filter(|copy| !copy.tombstone);
+                cached.extend(copy.map(|copy| ((key, node), copy.value.to_vec())));
+            }
+            if let Some(account) = engine.accounts().find(|account| account.pending > 0) {
+                world.broken.push(format!("drained: node {node} keeps writes for ever: {account:?}"));
+            }
+        }
+        for (key, Writer { acknowledged, unknown, source: (source, _), .. }) in self.writers.iter().enumerate() {
+            if source != acknowledged && !unknown.contains(source) {
+                world.broken.push(format!("saved: the source has {source:?} of u{key}, and not {acknowledged:?}"));
+            }
+        }
+        for ((key, node), _) in
+            cached.into_iter().filter(|((key, _), value)| self.writers[*key].source.0.as_ref() != Some(value))
+        {
+            world.broken.push(format!("same: node {node} has a value of u{key} that the source lacks"));
+        }
+    }
+}
+
+impl Run {
+    fn pass(&mut self, ms: u64) {
+        for _ in 0..ms / STEP_MS {
+            let next = self.world.now + STEP_MS;
+            while self.world.step(next) {
+                for ((connection, _), number, reply) in std::mem::take(&mut self.world.answers) {
+                    self.savers.take_answer(&mut self.world, connection, number, &reply);
+                }
+            }
+            self.world.now = next;
+            self.savers.step(&mut self.world);
         }
     }
 
     /// The source is away for a while, so that many writes are unsaved at the fault.
     fn pile_up(&mut self) {
-        self.failing_percent = 30;
+        self.savers.failing_percent = 30;
         self.pass(1500);
-        self.failing_percent = [30, 100][self.world.random.below(2) as usize];
+        self.savers.failing_percent = [30, 100][self.world.random.below(2) as usize];
         self.pass(1000);
     }
 
@@ -185,55 +253,29 @@ impl Run {
         let absence_ms = self.world.random.below(3000);
         self.pass(absence_ms);
         self.world.restart(first);
-        self.world.nodes[first].cores.iter_mut().for_each(equip(self.mode));
+        self.world.nodes[first].cores.iter_mut().for_each(equip(self.savers.mode));
         self.pass(3000);
         self.pile_up();
         self.world.crash((first + 1) % self.world.nodes.len());
     }
 
     fn changes(&mut self) {
-        let (hearing, newcomer) = (self.cores(), self.world.add());
-        self.world.nodes[newcomer].cores.iter_mut().for_each(equip(self.mode));
+        let (hearing, newcomer) = (running_cores(&self.world), self.world.add());
+        self.world.nodes[newcomer].cores.iter_mut().for_each(equip(self.savers.mode));
         hearing.into_iter().for_each(|(node, core)| self.world.switch(node, core));
         self.pass(3000);
         self.pile_up();
         let gone = self.world.members.remove(0);
         self.world.crash(gone);
-        self.cores().into_iter().for_each(|(node, core)| self.world.switch(node, core));
+        running_cores(&self.world).into_iter().for_each(|(node, core)| self.world.switch(node, core));
     }
 
     fn blackout(&mut self) {
         let folders: Vec<Folder> = (0..self.world.nodes.len()).map(|node| self.world.cut_power(node)).collect();
-        self.is_writing = false;
+        self.savers.is_writing = false;
         for (node, folder) in folders.into_iter().enumerate() {
             self.pass(500);
-            self.world.start_equipped(node, folder, equip(self.mode));
-        }
-    }
-
-    fn judge(&mut self) {
-        let mut cached = BTreeMap::new();
-        for (node, core) in self.cores() {
-            let now = self.world.clock(node);
-            let engine = &mut self.world.nodes[node].cores[core].engine;
-            for key in 0..KEYS_COUNT {
-                let name = format!("u{key}");
-                let copy = engine.copy_of(&Key::new(name.as_bytes()), now).filter(|copy| !copy.tombstone);
-                cached.extend(copy.map(|copy| ((key, node), copy.value.to_vec())));
-            }
-            if let Some(account) = engine.accounts().find(|account| account.pending > 0) {
-                self.world.broken.push(format!("drained: node {node} keeps writes for ever: {account:?}"));
-            }
-        }
-        for (key, Writer { acknowledged, unknown, source: (source, _), .. }) in self.writers.iter().enumerate() {
-            if source != acknowledged && !unknown.contains(source) {
-                self.world.broken.push(format!("saved: the source has {source:?} of u{key}, and not {acknowledged:?}"));
-            }
-        }
-        for ((key, node), _) in
-            cached.into_iter().filter(|((key, _), value)| self.writers[*key].source.0.as_ref() != Some(value))
-        {
-            self.world.broken.push(format!("same: node {node} has a value of u{key} that the source lacks"));
+            self.world.start_equipped(node, folder, equip(self.savers.mode));
         }
     }
 }
@@ -253,23 +295,22 @@ fn run(seed: u64, mode: Mode, fault: Fault, mistake: Option<Mistake>) -> Vec<Str
             Fault::Deaths | Fault::Changes => world.nodes[node].cores.iter_mut().for_each(equip(mode)),
         }
     }
-    let writers = (0..KEYS_COUNT).map(|_| Writer::default()).collect();
-    let mut run =
-        Run { world, mode, writers, calls: Vec::new(), failing_percent: 0, is_writing: true, serial: 0, acknowledged_count: 0 };
+    let mut run = Run { world, savers: Savers::new(mode) };
     run.pile_up();
     match fault {
         Fault::Deaths => run.deaths(),
         Fault::Changes => run.changes(),
         Fault::Blackout => run.blackout(),
     }
-    run.failing_percent = 30;
+    run.savers.failing_percent = 30;
     run.pass(300);
-    run.is_writing = false;
+    run.savers.is_writing = false;
     run.pass(2000);
-    run.failing_percent = 0;
+    run.savers.failing_percent = 0;
     run.pass(8000);
-    run.judge();
-    assert!(run.acknowledged_count > KEYS_COUNT / 2, "seed {seed}: only {} writes were acknowledged", run.acknowledged_count);
+    run.savers.judge(&mut run.world);
+    let count = run.savers.acknowledged_count;
+    assert!(count > KEYS_COUNT / 2, "seed {seed}: only {count} writes were acknowledged");
     run.world.broken
 }
 
@@ -305,6 +346,21 @@ fn an_entry_that_ends_when_it_is_sent_is_caught() {
 #[test]
 fn a_write_that_only_its_coordinator_remembers_is_caught() {
     is_caught(Mistake::CopiesUnmarked);
+}
+
+/// Symptom: a touch saved an old value over an acknowledged write. Cause: a stand-in built on its own copy while the owner was down. Cure: keys
+/// with `write=behind` need a witness, as kept ones do.
+#[test]
+fn a_stand_in_does_not_build_on_a_key_whose_owner_may_have_an_unsaved_write() {
+    for (mode, answers) in [(Mode::Behind, "SERVER_ERROR"), (Mode::Through, "NOT_FOUND")] {
+        let mut story = Story::of_nodes(2, 1, None);
+        story.world.nodes.iter_mut().flat_map(|node| &mut node.cores).for_each(equip(mode));
+        let owner = story.world.owners_of("u1")[0];
+        story.world.crash(owner);
+        let answer = story.ask(1 - owner, "touch u1 100\r\n");
+        assert!(answer.starts_with(answers), "{mode:?}: {answer}");
+        assert_eq!(story.ask(1 - owner, "touch other 100\r\n"), "NOT_FOUND");
+    }
 }
 
 #[test]

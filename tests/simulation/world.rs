@@ -19,7 +19,6 @@ use std::sync::{Arc, Once};
 
 use pbcache::arena::{Arena, Body};
 use pbcache::buffer::Buffer;
-use pbcache::call::databases::Databases;
 use pbcache::cluster::links::LinkId;
 use pbcache::cluster::view::{Entry, PeerId, View};
 use pbcache::cluster::{
@@ -194,7 +193,7 @@ pub struct World {
     pub broken: Vec<String>,
     /// The evil node, if there is one.
     pub evil: Option<Evil>,
-    databases: &'static Databases,
+    pub outfit: disks::Outfit,
 }
 
 /// What a node is called.
@@ -235,7 +234,7 @@ impl World {
             closed_to_clients: None,
             broken: Vec::new(),
             evil: None,
-            databases: Databases::plain(),
+            outfit: disks::Outfit::default(),
             traced: std::env::var("SIMULATION_TRACE").ok(),
             traced_copies: BTreeMap::new(),
             plan,
@@ -290,7 +289,7 @@ impl World {
             };
             let mut engine = Engine::with_secret(options, arena.clone(), [seed, u64::from(core)]);
             engine.serve(build.registry);
-            engine.number(self.databases);
+            engine.number(self.outfit.databases());
             let mut shard = Shard::new(ShardId(core), Routes::new(cores, plan.buckets), engine);
             shard.cluster = Some(Box::new(Cluster::new(view.clone(), ShardId(core), ring)));
             shard
@@ -349,7 +348,7 @@ impl World {
         }
     }
 
-    fn runs(&self, node: usize) -> bool {
+    pub fn runs(&self, node: usize) -> bool {
         self.nodes[node].alive && self.nodes[node].paused_until <= self.now
     }
 

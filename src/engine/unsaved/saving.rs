@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::table::{COPIES_EIGHTHS, End};
-use super::{Account, Batch, Decision, Outcome, Policy, Receipt, Unsaved, Update, Verdict};
+use super::{Account, Batch, Decision, Mode, Outcome, Policy, Receipt, Unsaved, Update, Verdict};
 use crate::call::{Deadline, Kind};
 use crate::command::{Replica, Typing};
 use crate::engine::Engine;
@@ -150,6 +150,11 @@ impl Engine {
         self.reinstate(key);
         let record = self.location_of(key).map(|location| self.log.record(location));
         record.is_some_and(|record| (record.version(), record.is_tombstone()) == (change.version, change.value.is_none()))
+    }
+
+    /// Whether writes of a stored key are answered before its upstream has them.
+    pub(crate) fn is_saved_behind(&self, key: &[u8]) -> bool {
+        self.unsaved.as_ref().and_then(|unsaved| unsaved.rule_of(key)).is_some_and(|(_, mode)| mode == Mode::Behind)
     }
 
     /// Whether there is memory for the entry of a marked copy.

@@ -21,12 +21,12 @@ use super::{FAULTS, ROLES, Tables, begin_change, end_changes, fault, growing, ho
 
 const SEEDS_COUNT: usize = 60;
 /// The partitions that are pinned; a quarter of the ring never is.
-const RANGES: [(u16, u16); 2] = [(0, 2047), (2048, 3071)];
+pub(super) const RANGES: [(u16, u16); 2] = [(0, 2047), (2048, 3071)];
 
 /// The nodes of a pin, and whether it has `only`.
-type Set = Option<(Vec<usize>, bool)>;
+pub(super) type Set = Option<(Vec<usize>, bool)>;
 
-fn ask(world: &mut World, tables: &mut Tables, (first, last): (u16, u16), set: &Set) -> usize {
+pub(super) fn ask(world: &mut World, tables: &mut Tables, (first, last): (u16, u16), set: &Set) -> usize {
     let node = world.members[world.random.below(world.members.len() as u64) as usize];
     let holders = if world.random.below(3) == 0 { Holders::Ordered } else { Holders::Ranked };
     let rule = set.as_ref().map(|(nodes, is_only)| Rule::new(holders(nodes.iter().map(|&node| id(node)).collect()), *is_only));
@@ -36,7 +36,7 @@ fn ask(world: &mut World, tables: &mut Tables, (first, last): (u16, u16), set: &
 }
 
 /// Under `only` there are enough nodes for all copies: else a crash loses what the other laws want kept.
-fn draw(world: &mut World) -> Set {
+pub(super) fn draw(world: &mut World) -> Set {
     let (is_only, mut nodes) = (world.random.below(2) == 0, world.members.clone());
     let count = if is_only { world.plan.redundancy } else { 1 } + world.random.below(2) as usize;
     while nodes.len() > count {

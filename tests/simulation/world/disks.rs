@@ -3,17 +3,20 @@
 //! With `always` the disk answers before anything leaves a core, which stands for the runtime's holding of answers. With `everysec` it
 //! answers at the node's tick, so a crash loses the last writes.
 //!
-//! Lives here: writing, and the start from a disk. Not here: the disk's faults (`disk`), the stories (`stop::power`).
+//! Lives here: writing, and starts with and without a disk. Not here: the disk's faults (`disk`), the stories (`stop::power`).
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use pbcache::call::databases::Databases;
 use pbcache::cluster::Restored;
+use pbcache::engine::Mode;
 use pbcache::shard::{Disk, Loader, Shard};
 use pbcache::storage::{Log, LogOptions, Origin, Reader, Syncing};
 
 use super::World;
 use crate::disk::{SimulatedDisk, small_options};
+use crate::saved;
 
 /// The data folder of a node.
 #[derive(Clone)]
@@ -44,7 +47,58 @@ pub struct Disks {
     pub logs: Vec<Disk>,
 }
 
+/// The options with which nodes join a ring of member tables, and come back to it.
+#[derive(Default)]
+pub struct Outfit {
+    databases: Option<&'static Databases>,
+    /// By node; one that is not listed has no disk.
+    pub syncing: Vec<Option<Syncing>>,
+    /// Keys with `u` in front are written to an upstream.
+    pub saving: Option<Mode>,
+    /// A node with a backup starts from that, and not from its own folder.
+    pub backups: BTreeMap<usize, Folder>,
+}
+
+impl Outfit {
+    pub(super) fn databases(&self) -> &'static Databases {
+        self.databases.unwrap_or(Databases::plain())
+    }
+}
+
 impl World {
+    /// Gives a node that has served nobody yet its outfit.
+    pub fn furnish(&mut self, node: usize) {
+        let syncing = self.outfit.syncing.get(node).copied().flatten();
+        match syncing.map(|syncing| Folder::new(syncing, self.random.draw())) {
+            Some(folder) => self.start_equipped(node, folder, self.equipment()),
+            None => {
+                let equip = self.equipment();
+                self.nodes[node].cores.iter_mut().for_each(equip);
+            }
+        }
+    }
+
+    /// Starts a node that died: from its backup, from its folder after a loss of power, or empty.
+    pub fn revive(&mut self, node: usize) {
+        let own = self.nodes[node].disks.take().map(|disks| disks.folder);
+        let Some(mut folder) = self.outfit.backups.remove(&node).or(own) else {
+            self.restart(node);
+            return self.furnish(node);
+        };
+        folder.device.lose_power();
+        self.start_equipped(node, folder, self.equipment());
+    }
+
+    /// Whether a node would start with every write that it has acknowledged.
+    pub fn keeps_all(&self, node: usize) -> bool {
+        self.outfit.syncing.get(node) == Some(&Some(Syncing::Always)) && !self.outfit.backups.contains_key(&node)
+    }
+
+    fn equipment(&self) -> impl Fn(&mut Shard) + use<> {
+        let saving = self.outfit.saving;
+        move |shard| saving.into_iter().for_each(|mode| saved::equip(mode)(shard))
+    }
+
     /// Ends a core's turn of its log, if it has one.
     pub(super) fn write_log(&mut self, node: usize, core: usize, is_tick: bool) {
         let (now, at) = (self.clock(node), self.moment());
@@ -71,7 +125,7 @@ impl World {
 
     /// All nodes have these databases, also after a restart.
     pub fn keep(&mut self, databases: &'static Databases) {
-        self.databases = databases;
+        self.outfit.databases = Some(databases);
         self.nodes.iter_mut().flat_map(|node| &mut node.cores).for_each(|shard| shard.engine.number(databases));
     }
 

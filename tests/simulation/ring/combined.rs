@@ -1,0 +1,233 @@
+//! Changes of the ring, with faults, under a random combination of features.
+//!
+//! | feature | adds |
+//! |---|---|
+//! | kept | no item may be evicted |
+//! | logs | on all nodes, or on some: then a receiver may have none |
+//! | full disks | a node's disk takes nothing for a while, in the middle of the change |
+//! | backups | a node that dies comes back with an earlier copy of its folder |
+//! | pins | a pin changes beside the change of the nodes |
+//! | upstream | writers behind, with the laws of `saved` |
+//! | records | deletes of whole records, with the laws of `records` |
+//!
+//! The usual clients work too, and all their laws hold. In the end, nodes that all sync each write also lose their power at once.
+//!
+//! Lives here: the choice, and the run. Not here: each feature's clients and laws, tables and faults (`ring`), ordered databases (`ordered`).
+
+use pbcache::call::databases::{Databases, Properties};
+use pbcache::cluster::Mistake;
+use pbcache::engine::Mode;
+use pbcache::storage::Syncing;
+
+use super::{FAULTS, Fault, ROLES, Role, Tables, begin_change, end_changes, fault, growing, hold, node_with, pins};
+use crate::clients::Clients;
+use crate::records::RecordClients;
+use crate::saved::{self, Savers};
+use crate::world::World;
+use crate::{Random, advance, conclude, plan, seeds, settle};
+
+/// Seeds of a whole run.
+const SEEDS_COUNT: usize = 100;
+
+/// The clients of single features, which work beside the usual ones.
+#[derive(Default)]
+pub struct Beside {
+    savers: Option<Savers>,
+    records: Option<RecordClients>,
+}
+
+impl Beside {
+    /// The number under which they are woken.
+    pub const CLIENT: usize = 999;
+
+    pub fn act(&mut self, world: &mut World, is_stopped: bool) {
+        if let Some(savers) = &mut self.savers {
+            (savers.is_writing, savers.failing_percent) = (!is_stopped, if is_stopped { 0 } else { 40 });
+            savers.step(world);
+        }
+        self.records.iter_mut().filter(|_| !is_stopped).for_each(|records| records.step(world));
+        world.wake_client(Self::CLIENT, world.now + 10);
+    }
+
+    pub fn answer(&mut self, world: &mut World, connection: usize, number: u32, reply: &[u8]) {
+        if saved::CONNECTIONS.contains(&connection) {
+            self.savers.as_mut().unwrap().take_answer(world, connection, number, reply);
+        } else {
+            self.records.as_mut().unwrap().take_answer(world, connection, number, reply);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Features {
+    is_kept: bool,
+    /// By node.
+    syncing: Vec<Option<Syncing>>,
+    fills_disks: bool,
+    has_backups: bool,
+    has_pins: bool,
+    has_upstream: bool,
+    has_records: bool,
+}
+
+impl Features {
+    fn draw(random: &mut Random, nodes_count: usize) -> Self {
+        let modes = [None, Some(Syncing::Always), Some(Syncing::EverySecond)];
+        let common = [0, 1, 1, 2, 3][random.below(5) as usize];
+        let syncing = (0..nodes_count).map(|_| *modes.get(common).unwrap_or(&modes[random.below(3) as usize])).collect();
+        let [is_kept, fills_disks, has_backups, has_pins, has_upstream, has_records] = [(); 6].map(|()| random.below(2) == 0);
+        Self { is_kept, syncing, fills_disks, has_backups, has_pins, has_upstream, has_records }
+    }
+}
+
+struct Run {
+    features: Features,
+    world: World,
+    tables: Tables,
+    clients: Clients,
+    broken: Vec<String>,
+}
+
+impl Run {
+    fn new(seed: u64, mistake: Option<Mistake>) -> Self {
+        let (mut plan, _) = plan(seed);
+        plan.nodes = plan.nodes.min(5);
+        growing(&mut plan);
+        (plan.memory_bytes, plan.keys, plan.mistake) = (16 << 20, plan.keys.min(400), mistake);
+        let features = Features::draw(&mut Random(!seed), plan.nodes + plan.spare);
+        if features.has_upstream || features.has_records {
+            // Their laws go by real time, while between the sides of a split the clocks decide which write was later.
+            plan.skew_ms.fill(0);
+        }
+        let mut world = World::new(plan, seed);
+        if features.is_kept {
+            world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
+        }
+        (world.outfit.syncing, world.outfit.saving) = (features.syncing.clone(), features.has_upstream.then_some(Mode::Behind));
+        (0..world.nodes.len()).for_each(|node| world.furnish(node));
+        let (tables, mut clients) = (Tables::new(&mut world), Clients::new(3, world.plan.keys, 20, false));
+        clients.use_types(&world.plan);
+        clients.beside.savers = features.has_upstream.then(|| Savers::new(Mode::Behind));
+        clients.beside.records = features.has_records.then(RecordClients::default);
+        (clients.steady, clients.sound) = (false, None);
+        world.wake_client(Beside::CLIENT, 10);
+        Self { features, world, tables, clients, broken: Vec::new() }
+    }
+
+    fn pass(&mut self, ms_max: u64) {
+        let end = self.world.now + self.world.random.below(ms_max);
+        self.tables.advance(&mut self.world, &mut self.clients, end);
+    }
+
+    /// Waits for rest, and then has all records read.
+    fn rest(&mut self) {
+        settle(&mut self.world, &mut self.clients, &mut self.broken);
+        self.clients.beside.savers.iter_mut().for_each(|savers| savers.touches = true);
+        let Some(records) = &mut self.clients.beside.records else { return };
+        records.is_sound = true;
+        records.read_all(&mut self.world);
+        let end = self.world.now + 200;
+        advance(&mut self.world, &mut self.clients, end);
+        self.clients.beside.records.iter_mut().for_each(|records| records.is_sound = false);
+    }
+
+    fn change(&mut self, round: usize) {
+        self.pass(600);
+        let Self { features, world, tables, .. } = self;
+        // An earlier folder loses what only its node had.
+        if features.has_backups && world.plan.redundancy > 1 {
+            let folders = (0..).zip(&world.nodes).filter_map(|(node, it)| Some((node, it.disks.as_ref()?.folder.clone())));
+            world.outfit.backups = folders.collect();
+        }
+        let change = begin_change(world, tables);
+        if features.has_pins {
+            // Under `only`, nodes could not leave.
+            let set = pins::draw(world).map(|(nodes, _)| (nodes, false));
+            pins::ask(world, tables, pins::RANGES[round % 2], &set);
+        }
+        if features.fills_disks && world.random.below(2) == 0 {
+            self.fill_disk(change.driver);
+        }
+        // An order dies with the one node that knows of it: it has 50 ms to reach the others.
+        let end = self.world.now + self.world.random.below(600).max(50);
+        let Self { world, tables, clients, broken, .. } = self;
+        tables.advance(world, clients, end);
+        let kind = (ROLES[world.random.below(3) as usize], FAULTS[(world.random.below(7) as usize).saturating_sub(2)]);
+        let may_split = !matches!(kind.1, Fault::Killed | Fault::Paused);
+        clients.beside.savers.iter_mut().for_each(|savers| savers.touches = !may_split);
+        fault(world, clients, tables, kind, change.driver);
+        broken.extend(end_changes(world, clients, tables, &[change]));
+    }
+
+    fn fill_disk(&mut self, driver: usize) {
+        let role = [Role::Driver, Role::Third][self.world.random.below(2) as usize];
+        let node = node_with(role, &mut self.world, driver);
+        let Some(disks) = &mut self.world.nodes[node].disks else { return };
+        disks.folder.device.capacity_bytes = 0;
+        if std::env::var_os("SIMULATION_TRACE").is_some() {
+            println!("{} the disk of {node} is full", self.world.now);
+        }
+        self.pass(6000);
+        self.world.nodes[node].disks.iter_mut().for_each(|disks| disks.folder.device.capacity_bytes = u64::MAX);
+        // The runtime holds answers until the log has caught up; the simulator must not cut the power before.
+        let end = self.world.now + 1500;
+        self.tables.advance(&mut self.world, &mut self.clients, end);
+    }
+
+    /// All nodes lose their power, and start one after the other with the tables that they had.
+    fn black_out(&mut self) {
+        let Self { world, tables, clients, .. } = self;
+        world.outfit.backups.clear();
+        let members = world.members.clone();
+        if !members.iter().all(|&node| world.keeps_all(node)) {
+            return;
+        }
+        members.iter().for_each(|&node| world.crash(node));
+        for node in members {
+            let end = world.now + 200 + world.random.below(500);
+            advance(world, clients, end);
+            world.begins_with.insert(node, tables.tables[node].clone());
+            world.revive(node);
+        }
+    }
+}
+
+/// The broken laws.
+fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
+    let mut run = Run::new(seed, mistake);
+    for round in 0..2 {
+        run.rest();
+        if run.broken.is_empty() {
+            run.change(round);
+        }
+    }
+    if run.broken.is_empty() {
+        run.black_out();
+        run.rest();
+        let Run { world, clients, broken, .. } = &mut run;
+        broken.extend(conclude(world, clients, false));
+        clients.beside.savers.iter_mut().for_each(|savers| savers.judge(world));
+        broken.extend(clients.beside.records.iter().flat_map(RecordClients::broken));
+        broken.append(&mut world.broken);
+    }
+    // Both sides of a split save their writes, each in its own order.
+    run.broken.retain(|sentence| !sentence.starts_with("in-order"));
+    if !run.broken.is_empty() {
+        let (features, plan) = (&run.features, &run.world.plan);
+        run.broken.insert(0, format!("{} copies, {} bytes of hints, {features:?}", plan.redundancy, plan.handoff_bytes));
+    }
+    run.broken
+}
+
+#[test]
+fn the_laws_hold_for_any_features_together() {
+    hold(&seeds::sample(SEEDS_COUNT), |seed| run(seed, None));
+}
+
+/// The laws of the single features see their mistakes here too.
+#[test]
+fn mistakes_of_single_features_are_caught() {
+    for (law, seed, mistake) in [("saved", 0, Mistake::SavedWhenSent), ("record-", 0, Mistake::RecordNotMerged)] {
+        seeds::first_that_breaks(law, seed, |seed| run(seed, Some(mistake)).iter().any(|sentence| sentence.starts_with(law)));
+    }
+}
