@@ -4,6 +4,7 @@
 
 pub use crate::engine::direct::DirectMistake;
 use crate::runtime::core::Core;
+pub use crate::runtime::tls::records::pair::Pair as TlsPair;
 
 /// Shows a core's finished writes to the other cores' direct reads.
 pub fn publish_shard(core: &mut Core) {

@@ -10,17 +10,12 @@
 //! Inputs are requests of all doors, whole and mutated, from a seed: PROTOCOL_SEED, or the moment; PROTOCOL_ROUNDS for long runs.
 //! A failure prints seed, round and input.
 //!
-//! Lives here: sessions alone, and whole cores in `plain`. Not here: what is answered (`transcripts`).
+//! Lives here: sessions alone (`steps`), and whole cores in `plain`. Not here: what is answered (`transcripts`).
 #![allow(clippy::disallowed_methods)] // a test may wait, read and connect
 
-use std::sync::Arc;
-
-use pbcache::arena::{Arena, Body};
-use pbcache::buffer::Buffer;
-use pbcache::command::{Command, Error, Item, Reply, Verb};
-use pbcache::limits;
-use pbcache::protocol::http::Chunks;
-use pbcache::protocol::{Framing, Head, Options, Session, Step, encode};
+use pbcache::arena::Arena;
+use pbcache::command::{Error, Item, Reply};
+use pbcache::protocol::{Options, Session, Step};
 
 #[path = "../benches/bare/mod.rs"]
 mod bare;
@@ -29,225 +24,12 @@ mod inputs;
 #[path = "protocol/plain.rs"]
 mod plain;
 mod random;
+#[path = "protocol/steps.rs"]
+mod steps;
 
 use inputs::{input, rounds, seed, shorten};
 use random::Random;
-
-/// What came out of an input.
-#[derive(Debug, PartialEq, Eq)]
-struct Trace {
-    /// Steps in words, each with the place in the input behind it. Neighbouring skips are one.
-    steps: Vec<(String, usize)>,
-    /// Bytes left over.
-    left: usize,
-}
-
-/// A large store on its way in: what `Step::Body` said.
-#[derive(Clone, Copy)]
-struct Pending {
-    head: usize,
-    body: usize,
-    tail: usize,
-}
-
-/// An HTTP request whose body is on its way in, in chunks.
-struct Chunked {
-    /// Where it begins.
-    start: usize,
-    head: Vec<u8>,
-    chunks: Chunks,
-}
-
-/// Feeds `input` to a new session, so that it sees only the bytes up to one cut after the other.
-fn trace(input: &[u8], cuts: &[usize], arena: &Arc<Arena>) -> Trace {
-    let mut session =
-        Session::new(Options { item_bytes_max: ITEM_BYTES_MAX, registry: pbcache::types::built_in(), ..Options::default() });
-    let mut steps: Vec<(String, usize)> = Vec::new();
-    let mut front = 0;
-    let (mut pending, mut chunked): (Option<Pending>, Option<Chunked>) = (None, None);
-    for end in cuts.iter().copied().chain([input.len()]) {
-        loop {
-            let seen = &input[front..end];
-            if let Some(mut large) = pending.take() {
-                let Some((words, total)) = large.go_on(&mut session, seen, arena) else {
-                    pending = Some(large);
-                    break;
-                };
-                front += total;
-                steps.push((words, front));
-                continue;
-            }
-            if let Some(mut body) = chunked.take() {
-                let (taken, words) = body.go_on(&mut session, seen);
-                front += taken;
-                let Some((words, wrong)) = words else {
-                    chunked = Some(body);
-                    break;
-                };
-                // Where it is wrong, nobody goes on.
-                steps.push((words, if wrong { input.len() } else { front }));
-                if wrong {
-                    return Trace { steps, left: 0 };
-                }
-                continue;
-            }
-            match session.step(seen) {
-                Step::Chunked { head } => {
-                    assert!(head <= seen.len());
-                    chunked = Some(Chunked::new(front, &seen[..head]));
-                    front += head;
-                }
-                Step::Incomplete { needed } => {
-                    assert!(needed > seen.len(), "{needed} needed after {}", seen.len());
-                    assert!(needed <= NEEDED_MAX, "{needed} needed");
-                    break;
-                }
-                Step::Body { head, body, tail } => {
-                    assert!(head <= seen.len() && body > limits::INLINE_VALUE_BYTES_MAX && body <= ITEM_BYTES_MAX as usize);
-                    pending = Some(Pending { head, body, tail });
-                }
-                Step::Skip { consumed } => {
-                    assert!(consumed > 0 && consumed <= seen.len());
-                    front += consumed;
-                    match steps.last_mut() {
-                        Some((words, behind)) if words == SKIP => *behind = front,
-                        _ => steps.push((SKIP.into(), front)),
-                    }
-                }
-                step => {
-                    let (words, consumed, close) = whole(&step, seen.len());
-                    front += consumed;
-                    steps.push((words, front));
-                    if close {
-                        return Trace { steps, left: input.len() - front };
-                    }
-                }
-            }
-        }
-    }
-    // What has come of a body in chunks belongs to no step so far.
-    let front = chunked.map_or(front, |body| body.start);
-    Trace { steps, left: input.len() - front }
-}
-
-impl Pending {
-    /// Goes on with what has come: the step in words and the bytes that it took, once all of it is there.
-    fn go_on(&mut self, session: &mut Session, seen: &[u8], arena: &Arc<Arena>) -> Option<(String, usize)> {
-        loop {
-            let total = self.head + self.body + self.tail;
-            match resume(session, seen.get(..total)?, self.head, self.body, arena) {
-                Ok(words) => return Some((words, total)),
-                Err(tail) => self.tail = tail,
-            }
-        }
-    }
-}
-
-impl Chunked {
-    fn new(start: usize, head: &[u8]) -> Self {
-        Self { start, head: head.to_vec(), chunks: Chunks::new(ITEM_BYTES_MAX as usize) }
-    }
-
-    /// Takes more of the body: how much, and once there is one the step in words, and whether the body is wrong.
-    fn go_on(&mut self, session: &mut Session, seen: &[u8]) -> (usize, Option<(String, bool)>) {
-        match self.chunks.take(seen) {
-            Ok(taken) if !self.chunks.is_whole() => (taken, None),
-            Ok(taken) => (taken, Some((format!("{:?}", session.resume_chunked(&self.head, self.chunks.value())), false))),
-            Err(fault) => (0, Some((format!("{:?}", session.refuse_chunked(fault)), true))),
-        }
-    }
-}
-
-/// A step over a whole request, in words; what it consumed, and whether it is the last. Encodes what may be answered.
-fn whole(step: &Step<'_>, seen_bytes: usize) -> (String, usize, bool) {
-    let (words, consumed, close) = match step {
-        Step::Reply { reply, framing, consumed, close } => {
-            encode_one(framing, b"", reply);
-            assert!(*consumed > 0 || matches!(framing.head, Head::Http(_)));
-            (format!("{reply:?} {framing:?} {close}"), *consumed, *close)
-        }
-        Step::Control { control, framing, consumed } => {
-            for reply in [Reply::Ok, Reply::Stats(&[("name".into(), "value".into())]), Reply::Text(b"OK\r\n")] {
-                encode_one(framing, b"", &reply);
-            }
-            assert!(*consumed > 0);
-            (format!("{control:?} {framing:?}"), *consumed, false)
-        }
-        Step::Command { command, framing, consumed } => {
-            // Names may be empty for clients of Redis alone.
-            assert!(!command.key.bytes.is_empty() || matches!(framing.head, Head::Resp(_)), "a command has a key");
-            assert!(*consumed > 0);
-            encode_all(framing, command);
-            (format!("{command:?} {:?} {framing:?}", command.value.to_vec()), *consumed, false)
-        }
-        other => panic!("no whole request: {other:?}"),
-    };
-    assert!(consumed <= seen_bytes, "{consumed} of {seen_bytes}");
-    (words, consumed, close)
-}
-
-/// The step of a large store, in words, or a longer tail that it wants. A third of them finds no memory.
-fn resume(session: &mut Session, bytes: &[u8], head: usize, body: usize, arena: &Arc<Arena>) -> Result<String, usize> {
-    let (value, tail) = bytes[head..].split_at(body);
-    if body.is_multiple_of(3) {
-        let step = session.refuse(&bytes[..head], body + tail.len());
-        let words = format!("{step:?}");
-        let mut rest = &bytes[head..];
-        while !rest.is_empty() {
-            match session.step(rest) {
-                Step::Skip { consumed } => rest = &rest[consumed..],
-                // The last request of an HTTP conversation.
-                Step::Reply { reply: Reply::Bye, close: true, consumed: 0, .. } => break,
-                other => panic!("a refused value is skipped, not {other:?}"),
-            }
-        }
-        return Ok(words);
-    }
-    let mut leased = Body::lease(arena, body).expect("room for one value");
-    leased.write(0, value);
-    let body = Arc::new(leased);
-    let session_before = *session;
-    let step = session.resume(&bytes[..head], &body, tail);
-    if let Step::Incomplete { needed } = step {
-        assert!(needed > tail.len() && needed <= limits::RESP_TAIL_BYTES_MAX, "{needed} needed of a tail of {}", tail.len());
-        *session = session_before;
-        return Err(needed);
-    }
-    if let Step::Command { consumed, .. } | Step::Reply { consumed, .. } = step {
-        assert_eq!(consumed, head);
-    }
-    Ok(format!("{step:?}"))
-}
-
-fn encode_one(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>) -> usize {
-    let mut output = Buffer::default();
-    encode(framing, key, reply, &mut output);
-    output.total_bytes()
-}
-
-/// Encodes every reply that a command may get from a shard, or from another node that fails.
-fn encode_all(framing: &Framing<'_>, command: &Command<'_>) {
-    let item = Item::with_cas(u64::MAX);
-    let own: &[Reply<'_>] = match command.verb {
-        Verb::Call(_) => &[Reply::Encoded(b":1\r\n"), Reply::Error(Error::WrongType)],
-        Verb::Get(_) | Verb::Inspect => &[Reply::Item(item)],
-        Verb::Store(_) => &[Reply::Stored(item), Reply::NotStored, Reply::Exists],
-        Verb::Delete(_) => &[Reply::Deleted, Reply::Exists],
-        Verb::Arithmetic(_) => {
-            &[Reply::Number { number: u64::MAX, item, created: false }, Reply::Exists, Reply::Error(Error::NonNumeric)]
-        }
-        Verb::Touch(_) => &[Reply::Touched(item)],
-    };
-    let failures = [
-        Reply::NotFound,
-        Reply::Error(Error::TooLarge),
-        Reply::Error(Error::OutOfMemory),
-        Reply::Error(Error::Line("SERVER_ERROR x")),
-    ];
-    for reply in own.iter().chain(&failures) {
-        assert!(encode_one(framing, command.key.bytes, reply) < 4096, "{reply:?}");
-    }
-}
+use steps::{check_cuts, encode_one, trace};
 
 #[test]
 fn the_same_steps_come_out_however_the_bytes_are_cut() {
@@ -262,23 +44,12 @@ fn the_same_steps_come_out_however_the_bytes_are_cut() {
             vec![random.below(input.len() as u64 + 1) as usize],
             sorted((0..4).map(|_| random.below(input.len() as u64 + 1) as usize).collect()),
         ];
-        let result = std::panic::catch_unwind(|| {
-            let whole = trace(&input, &[], &arena);
-            assert_eq!(front(&whole) + whole.left, input.len(), "bytes went without a step");
-            for cuts in &cuts {
-                let cut = trace(&input, cuts, &arena);
-                assert_eq!(cut, whole, "cut at {cuts:?}");
-            }
-        });
+        let result = std::panic::catch_unwind(|| check_cuts(&input, &cuts, &arena));
         if let Err(panic) = result {
             eprintln!("PROTOCOL_SEED={seed}, round {round}, input {}", shorten(&input));
             std::panic::resume_unwind(panic);
         }
     }
-}
-
-fn front(trace: &Trace) -> usize {
-    trace.steps.last().map_or(0, |(_, behind)| *behind)
 }
 
 fn sorted(mut cuts: Vec<usize>) -> Vec<usize> {
@@ -369,12 +140,3 @@ fn no_reply_is_written_where_none_is_wanted() {
         }
     }
 }
-
-/// Items in these tests may be this large, so that lengths above are met, too.
-const ITEM_BYTES_MAX: u32 = 60_000;
-
-/// The longest line, or the longest short line with an inline value and its end.
-const NEEDED_MAX: usize = limits::MULTI_GET_LINE_BYTES_MAX + 2;
-const _: () = assert!(limits::LINE_BYTES_MAX + limits::INLINE_VALUE_BYTES_MAX + 4 < NEEDED_MAX);
-
-const SKIP: &str = "skip";

@@ -11,6 +11,9 @@
 //!
 //! Lives here: sealing, opening, alerts and key updates. Not here: the handshake (`handshake`), sockets (`pump`, `streams`).
 
+#[cfg(feature = "planted_faults")]
+pub(crate) mod pair;
+
 use arrayvec::ArrayVec;
 use ring::aead::{self, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use rustls::client::ClientConnectionData;
@@ -373,39 +376,11 @@ pub(super) fn length_of(bytes: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use rustls::crypto::ring::cipher_suite;
-    use rustls::pki_types::PrivateKeyDer;
-    use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite};
 
-    use super::super::handshake::Handshake;
+    use super::pair::Pair;
     use super::*;
 
-    struct Pair {
-        client: Box<Records>,
-        server: Box<Records>,
-    }
-
     impl Pair {
-        fn new(suite: SupportedCipherSuite) -> Self {
-            let mut provider = super::super::provider();
-            std::sync::Arc::make_mut(&mut provider).cipher_suites = vec![suite];
-            let own = rcgen::generate_simple_self_signed(["node".into()]).unwrap();
-            let mut roots = RootCertStore::empty();
-            roots.add(own.cert.der().clone()).unwrap();
-            let client = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
-            let mut client = client.with_root_certificates(roots).with_no_client_auth();
-            let server = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-            let key = PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-            let mut server = server.with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key).unwrap();
-            (client.enable_secret_extraction, server.enable_secret_extraction, server.send_tls13_tickets) = (true, true, 0);
-            let mut client = Handshake::client(client.into(), "node".try_into().unwrap()).unwrap();
-            let (mut server, mut flight) = (Handshake::server(server.into()).unwrap(), Vec::new());
-            for _ in 0..3 {
-                client.feed(&std::mem::take(&mut flight), &mut flight).unwrap();
-                server.feed(&std::mem::take(&mut flight), &mut flight).unwrap();
-            }
-            Self { client: client.finish().unwrap().records, server: server.finish().unwrap().records }
-        }
-
         fn of_1_2() -> Self {
             Self::new(cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256)
         }
@@ -416,27 +391,13 @@ mod tests {
 
         /// Sends one record to the server, and returns the content that the server makes of it.
         fn send(&mut self, kind: u8, bytes: &[u8]) -> Vec<u8> {
-            let (mut record, mut content) = (Vec::new(), Vec::new());
-            self.client.seal_record(kind, &mut record, |record| record.extend_from_slice(bytes));
-            self.server.open(&record, &mut content);
-            content
+            let record = self.seal(kind, bytes);
+            self.receive(&record)
         }
 
         fn update_key(&mut self, piece_bytes: usize) {
-            KEY_UPDATE.chunks(piece_bytes).for_each(|piece| _ = self.send(HANDSHAKE, piece));
-            let Some(Schedule::Client(schedule)) = &mut self.client.schedule else { unreachable!() };
-            self.client.sealing = Direction::new(schedule.update_tx_secret().unwrap()).unwrap();
-        }
-
-        /// Levels and codes of the alerts of a server whose input has ended.
-        fn alerts(&mut self) -> Vec<u8> {
-            assert!(self.server.has_input_ended());
-            let (mut records, mut alerts) = (self.server.end(), Vec::new());
-            while !records.is_empty() {
-                let record: Vec<u8> = records.drain(..length_of(&records)).collect();
-                assert!(self.client.decrypt(&record, &mut alerts) == Ok(ALERT));
-            }
-            alerts
+            let records = self.seal_key_update(piece_bytes, false);
+            self.receive(&records);
         }
     }
 
