@@ -37,7 +37,7 @@ use super::mesh::record::Handover;
 use super::park::Doorbell;
 use super::service::ServiceId;
 use super::sys;
-use super::tls::channel::Channel;
+use super::tls::channel::{Channel, Content};
 use super::tls::{self, HANDSHAKE_S_MAX, Layer, Mode, Opening, Rule};
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
@@ -419,7 +419,7 @@ impl Streams {
                 }
                 let has_output = output.total_bytes() > 0;
                 self.core.borrow_mut().connections[id as usize].unsent = has_output;
-                let stalls = self.read_ahead(id, stream.is_plain().then(|| stream.as_raw_fd()));
+                let stalls = self.read_ahead(id, stream.as_raw_fd(), stream.content());
                 if futures_lite::future::or(write(stream, &mut output), stalls).await.is_err() {
                     return CloseReason::Error;
                 }
@@ -491,10 +491,8 @@ impl Streams {
         }
     }
 
-    /// Never ends. Reads the requests of a client while a write to it stalls (`connection::pipeline`). Under TLS the write has the records, so
-    /// nothing is read.
-    async fn read_ahead(&self, id: u32, plain: Option<RawFd>) -> io::Result<()> {
-        let Some(descriptor) = plain else { return std::future::pending().await };
+    /// Never ends. Reads the requests of a client while a write to it stalls (`connection::pipeline`).
+    async fn read_ahead(&self, id: u32, descriptor: RawFd, content: Rc<RefCell<Content>>) -> io::Result<()> {
         // SAFETY: the stream outlives the write beside which this runs.
         let (socket, mut input) = (unsafe { BorrowedFd::borrow_raw(descriptor) }, Vec::new());
         loop {
@@ -506,7 +504,8 @@ impl Streams {
             let mut has_waited = false;
             while takes_input {
                 input.resize(READ_BYTES, 0);
-                match sys::receive_now(socket, &mut [io::IoSliceMut::new(&mut input)]) {
+                let read = content.borrow_mut().read_now(socket, &mut input);
+                match read {
                     Ok(count @ 1..) => {
                         let core = &mut *self.core.borrow_mut();
                         core.begin_turn();

@@ -2,59 +2,68 @@
 //!
 //! Lives here: reads and writes of content. Not here: when they happen (`streams`), records (`records`).
 
+use std::cell::RefCell;
 use std::io;
 use std::ops::Deref;
+use std::os::fd::BorrowedFd;
+use std::rc::Rc;
 
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use glommio::net::TcpStream;
 
 use super::records::{CONTENT_BYTES_MAX, Records};
+use crate::runtime::sys;
 
 /// A client's socket. Its options and its descriptor are the stream's.
 pub(in crate::runtime) struct Channel {
     stream: TcpStream,
+    /// Shared, so that requests can be read while a write waits.
+    content: Rc<RefCell<Content>>,
+    sealed: Vec<u8>,
+}
+
+/// The way from a socket's bytes to its content.
+pub(in crate::runtime) struct Content {
     records: Option<Box<Records>>,
     /// Content that has come and was not read yet.
     unread: Vec<u8>,
-    sealed: Vec<u8>,
 }
 
 impl Channel {
     pub fn new(stream: TcpStream, records: Option<Box<Records>>) -> Self {
-        Self { stream, records, unread: Vec::new(), sealed: Vec::new() }
+        Self { stream, content: Rc::new(RefCell::new(Content { records, unread: Vec::new() })), sealed: Vec::new() }
     }
 
-    /// Whether the socket carries the content as it is.
-    pub fn is_plain(&self) -> bool {
-        self.records.is_none()
+    /// For reads beside a write.
+    pub fn content(&self) -> Rc<RefCell<Content>> {
+        self.content.clone()
     }
 
     /// Has the next `read` return these bytes again.
     pub fn put_back(&mut self, bytes: &[u8]) {
-        self.unread = bytes.to_vec();
+        self.content.borrow_mut().unread = bytes.to_vec();
     }
 
     /// Reads content; 0 at its end. Loses nothing when it is cancelled.
     pub async fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
-        while self.unread.is_empty() {
-            let Some(records) = &mut self.records else { return self.stream.read(target).await };
-            let count = if records.has_input_ended() { 0 } else { self.stream.read(target).await? };
-            if count == 0 {
-                return Ok(0);
+        loop {
+            if let Some(count) = self.content.borrow_mut().take(target) {
+                return Ok(count);
             }
-            records.open(&target[..count], &mut self.unread);
+            let count = self.stream.read(target).await?;
+            if self.content.borrow_mut().is_content(&target[..count]) {
+                return Ok(count);
+            }
         }
-        let count = self.unread.len().min(target.len());
-        target[..count].copy_from_slice(&self.unread[..count]);
-        self.unread.drain(..count);
-        Ok(count)
     }
 
     pub async fn write_all(&mut self, content: &[u8]) -> io::Result<()> {
-        let Some(records) = &mut self.records else { return self.stream.write_all(content).await };
+        if self.content.borrow().records.is_none() {
+            return self.stream.write_all(content).await;
+        }
         for piece in content.chunks(CONTENT_BYTES_MAX) {
             self.sealed.clear();
-            records.seal(piece, &mut self.sealed);
+            self.content.borrow_mut().records.iter_mut().for_each(|records| records.seal(piece, &mut self.sealed));
             self.stream.write_all(&self.sealed).await?;
         }
         Ok(())
@@ -62,7 +71,40 @@ impl Channel {
 
     /// The alert that tells the client that it has all answers, if one is due.
     pub fn end(&mut self) -> Option<Vec<u8>> {
-        Some(self.records.as_mut()?.end())
+        Some(self.content.borrow_mut().records.as_mut()?.end())
+    }
+}
+
+impl Content {
+    /// As `Channel::read` on the channel's socket, but an error where that would wait.
+    pub fn read_now(&mut self, socket: BorrowedFd<'_>, target: &mut [u8]) -> io::Result<usize> {
+        loop {
+            if let Some(count) = self.take(target) {
+                return Ok(count);
+            }
+            let count = sys::receive_now(socket, &mut [io::IoSliceMut::new(target)])?;
+            if self.is_content(&target[..count]) {
+                return Ok(count);
+            }
+        }
+    }
+
+    /// The result of a read, if the socket need not be asked.
+    fn take(&mut self, target: &mut [u8]) -> Option<usize> {
+        if self.unread.is_empty() {
+            return self.records.as_ref()?.has_input_ended().then_some(0);
+        }
+        let count = self.unread.len().min(target.len());
+        target[..count].copy_from_slice(&self.unread[..count]);
+        self.unread.drain(..count);
+        Some(count)
+    }
+
+    /// Whether bytes of the socket are the result of a read as they are. Records are opened for `take` instead.
+    fn is_content(&mut self, received: &[u8]) -> bool {
+        let Some(records) = self.records.as_mut().filter(|_| !received.is_empty()) else { return true };
+        records.open(received, &mut self.unread);
+        false
     }
 }
 

@@ -339,3 +339,23 @@ fn a_connection_that_the_node_ends_gets_close_notify() {
         operator.ask(array("RPUSH q job") + &array("LLEN q"), ":1\r\n:1\r\n");
     }
 }
+
+/// Symptom: with `--io streams`, a client that wrote its whole pipeline before reading waited for ever. Cause: the stalled write held the
+/// records, so nothing was read ahead. Cure: reads share them.
+#[test]
+fn a_pipeline_that_is_written_before_any_answer_is_read_gets_all_answers() {
+    let (authority, key, count) = (Authority::new(), "k".repeat(200), 100_000);
+    for engine in ENGINES {
+        let server = authority.start(&format!("--tls only --cores 1 --memory_size 256 --io {engine}"));
+        let mut client = authority.connect(server.port);
+        set(&mut client, &key, b"abc");
+        for _ in 0..count / 100 {
+            let records = sealed(&mut client, &format!("get {key}\r\n").repeat(100));
+            client.stream.sock.write_all(&records).expect(engine);
+        }
+        let expected = found(&key, b"abc").repeat(count);
+        let mut answers = vec![0; expected.len()];
+        client.stream.read_exact(&mut answers).expect(engine);
+        assert!(answers == expected, "{engine}");
+    }
+}
