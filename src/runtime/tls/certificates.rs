@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use rustls::crypto::ring::Ticketer;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -17,6 +16,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use super::authorities::Authorities;
+use super::pem::Pem;
 use super::{Clients, Settings};
 use crate::runtime::clock::unix_ms;
 use crate::runtime::text_file::{Kinds, TextFile};
@@ -48,7 +48,7 @@ struct Loaded {
 struct File {
     option: &'static str,
     path: PathBuf,
-    bytes: Vec<u8>,
+    pem: Pem,
 }
 
 struct Files {
@@ -150,7 +150,7 @@ impl Files {
     fn digest(&self) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new();
         for file in [&self.chain, &self.key].into_iter().chain(&self.authorities) {
-            hasher.update(blake3::hash(&file.bytes).as_bytes());
+            hasher.update(blake3::hash(file.pem.bytes()).as_bytes());
         }
         hasher.finalize()
     }
@@ -201,40 +201,22 @@ impl Files {
 
 impl File {
     fn read(option: &'static str, path: &Path) -> Result<Self, String> {
-        let mut file = Self { option, path: path.into(), bytes: Vec::new() };
+        let file = Self { option, path: path.into(), pem: Pem::new(b"") };
         let text = TextFile::read(path, Kinds::Regular, FILE_BYTES_MAX).and_then(|stored| stored.text());
-        let text = text.map_err(|why| file.says(&why))?;
-        // `cat` joins two sections so where the first file lacks its last line end.
-        file.bytes = String::from_utf8_lossy(&text).replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes();
-        Ok(file)
-    }
-
-    fn lines(&self) -> impl Iterator<Item = &[u8]> {
-        self.bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii)
+        Ok(Self { pem: Pem::new(&text.map_err(|why| file.says(&why))?), ..file })
     }
 
     /// At least one.
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
-        // The parser passes over a section with another label, or with anything in front of its first line.
-        let has = |line: &[u8], part: &str| memchr::memmem::find(line, part.as_bytes()).is_some();
-        let begins = |line: &&[u8]| !line.starts_with(b"#") && has(line, "-BEGIN ") && has(line, "CERTIFICATE-");
-        match CertificateDer::pem_slice_iter(&self.bytes).collect::<Result<Vec<_>, _>>() {
-            Ok(found) if found.len() < self.lines().filter(begins).count() => Err(self.says(
-                "holds a certificate that is indented, cut or labelled TRUSTED; write each one anew with `openssl x509 -in FILE`",
-            )),
-            Ok(found) if found.is_empty() => Err(self.says("holds no certificate; name a PEM file with BEGIN CERTIFICATE")),
-            Ok(found) => Ok(found),
-            // The error may quote a line, and the file may hold a key too.
-            Err(_) => Err(self.damaged("its PEM is cut or garbled")),
+        match self.pem.certificates().map_err(|why| self.says(why))? {
+            found if found.is_empty() => Err(self.says("holds no certificate; name a PEM file with BEGIN CERTIFICATE")),
+            found => Ok(found),
         }
     }
 
     fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
-        if self.lines().any(|line| line.starts_with(b"-----BEGIN ENCRYPTED ") || line == b"Proc-Type: 4,ENCRYPTED") {
-            return Err(self.says("holds a key with a passphrase; remove the passphrase with `openssl pkey`"));
-        }
-        PrivateKeyDer::from_pem_slice(&self.bytes)
-            .map_err(|_| self.says("holds no private key; give --tls_key a PEM file with BEGIN PRIVATE KEY"))
+        let key = self.pem.private_key().map_err(|why| self.says(why))?;
+        key.ok_or_else(|| self.says("holds no private key; give --tls_key a PEM file with BEGIN PRIVATE KEY"))
     }
 
     fn authorities(&self) -> Result<Arc<Authorities>, String> {

@@ -17,6 +17,7 @@ pub(crate) mod certificates;
 pub(super) mod channel;
 mod handshake;
 pub(crate) mod nodes;
+pub(super) mod pem;
 pub(crate) mod records;
 
 use std::collections::HashMap;

@@ -7,8 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use ureq::http::Uri;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
@@ -17,6 +15,7 @@ use ureq::{Agent, Error, Proxy, ProxyProtocol};
 
 use super::sources::Access;
 use super::{credentials, lock};
+use crate::runtime::tls::pem::Pem;
 use crate::upstream::Rule;
 
 /// The connections to the server of a URL. The error is the end of a sentence.
@@ -54,14 +53,15 @@ fn proxy(url: &str, is_tls: bool) -> Option<Proxy> {
 
 /// A chain of certificates and its key, from PEM files. The error is a reason with its remedy.
 pub(super) fn client_certificate(chain_file: &Path, key_file: &Path) -> Result<ClientCert, String> {
-    let read = |path: &Path| credentials::read(path).map_err(|why| format!("{}: {why}", path.display()));
+    let read =
+        |path: &Path| credentials::read(path).map(|text| Pem::new(&text)).map_err(|why| format!("{}: {why}", path.display()));
     let (chain_pem, key_pem) = (read(chain_file)?, read(key_file)?);
+    let chain = chain_pem.certificates().map_err(|why| format!("{} {why}", chain_file.display()))?;
+    let key = key_pem.private_key().map_err(|why| format!("{} {why}", key_file.display()))?;
     let checked = || {
-        let chain = CertificateDer::pem_slice_iter(&chain_pem).collect::<Result<Vec<_>, _>>().ok()?;
         let owned: Vec<_> = chain.iter().map(|certificate| Certificate::from_der(certificate).to_owned()).collect();
-        let key = PrivateKeyDer::from_pem_slice(&key_pem).ok()?;
-        rustls::sign::CertifiedKey::from_der(chain, key, &crate::runtime::tls::provider()).ok()?;
-        Some(ClientCert::new_with_certs(&owned, PrivateKey::from_pem(&key_pem).ok()?))
+        rustls::sign::CertifiedKey::from_der(chain, key?, &crate::runtime::tls::provider()).ok()?;
+        Some(ClientCert::new_with_certs(&owned, PrivateKey::from_pem(key_pem.bytes()).ok()?))
     };
     checked().ok_or_else(|| "the certificate and the key are no pair; give two PEM files that belong together".into())
 }
@@ -93,9 +93,7 @@ impl Resolver for Names {
 fn authorities(access: &Access) -> Result<Vec<Certificate<'static>>, String> {
     let certificates = match &access.ca_file {
         Some(path) => credentials::read(path)
-            .and_then(|pem| {
-                CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>().map_err(|_| "give a PEM file".into())
-            })
+            .and_then(|text| Pem::new(&text).certificates().map_err(|why| format!("it {why}")))
             .map_err(|why| format!("cannot read --upstream_ca {}: {why}", path.display()))?,
         None => rustls_native_certs::load_native_certs().certs,
     };

@@ -321,6 +321,14 @@ fn https_trusts_the_given_authority_or_the_machines_and_no_other() {
     assert!(Cache::start_in(&options, &[("SSL_CERT_FILE", &own)]).get("k").is_some());
     Cache::start_in(&format!("{options} --upstream_ca {other}"), &[("SSL_CERT_FILE", &own)]).fails("k", "certificate");
     assert_eq!(mock.calls().len(), 2);
+
+    // No section of a bundle is passed over in silence.
+    let ([own, other], bundle) = ([own, other].map(|path| fs::read_to_string(path).unwrap()), authority.expand("@bundle.pem"));
+    let options = format!("{options} --upstream_ca {bundle}");
+    fs::write(&bundle, format!("{}{own}", other.trim_end())).unwrap();
+    assert!(Cache::start(&options).get("k").is_some());
+    fs::write(&bundle, format!("{other}{}", own.replace("CERTIFICATE", "TRUSTED CERTIFICATE"))).unwrap();
+    assert!(refusal(&options).contains("labelled TRUSTED"));
 }
 
 #[test]
