@@ -115,10 +115,20 @@ impl Reader {
         (self.total_bytes.min(self.passed_bytes + offset), self.total_bytes)
     }
 
+    /// Whether a damaged frame lies before the records that [`Self::has_more`] has found.
+    pub(crate) fn has_met_damage(&self) -> bool {
+        self.recovered.damaged_bytes > 0
+    }
+
     /// The next records: at most those of one frame, and perhaps none. `None` at the end.
     pub fn next(&mut self, source: &mut dyn Source) -> Result<Option<Records<'_>>, ReadError> {
+        Ok(self.has_more(source)?.then(|| self.joiner.take(self.scanner.window(), usize::MAX)))
+    }
+
+    /// Reads up to the next records, if there are any.
+    pub(crate) fn has_more(&mut self, source: &mut dyn Source) -> Result<bool, ReadError> {
         while !self.joiner.has_unread() {
-            let Some(found) = self.read_frame(source)? else { return Ok(None) };
+            let Some(found) = self.read_frame(source)? else { return Ok(false) };
             let bytes = found.place.end - found.place.start;
             if found.header.number >= self.torn_frame {
                 self.recovered.torn_bytes += bytes;
@@ -128,7 +138,7 @@ impl Reader {
             self.recovered.layout.files[self.file_index].frames_count += 1;
             self.joiner.begin_frame(found.header.number, found.records);
         }
-        Ok(Some(self.joiner.take(self.scanner.window(), usize::MAX)))
+        Ok(true)
     }
 
     /// The findings, once [`Self::next`] has given `None`.

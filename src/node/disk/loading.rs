@@ -17,6 +17,7 @@ use crate::key;
 use crate::node::control::units;
 use crate::node::start::{signals, supervisor};
 use crate::runtime::clock::unix_ms;
+use crate::runtime::saving::printable;
 use crate::shard::{Loaded, Loader, Shard};
 use crate::storage::{self, Reader, Source};
 use crate::time::Timestamp;
@@ -76,7 +77,10 @@ pub(super) fn load<S: Source>(
     }
     let recovered = report(&loads, started);
     if recovered.damaged_bytes > 0 {
-        check_loss(keeper, &format!("{} bytes of the saved items are damaged", recovered.damaged_bytes))?;
+        let cut_keys =
+            name_cut_keys(&loads).inspect(|keys| log::error!("these keys have lost all changes behind the damage: {keys}"));
+        let also = cut_keys.map(|keys| format!(", and later changes of {keys} build on them")).unwrap_or_default();
+        check_loss(keeper, &format!("{} bytes of the saved items are damaged{also}", recovered.damaged_bytes))?;
     }
     published.node().recovery = recovered;
     Ok(loads)
@@ -113,7 +117,11 @@ where
             let origin = reader.origin();
             self.old.check_origin(origin, old_core)?;
             loader.begin(shard, origin, now());
-            while let Some(records) = reader.next(&mut source).map_err(|error| error.to_string())? {
+            while reader.has_more(&mut source).map_err(|error| error.to_string())? {
+                if reader.has_met_damage() {
+                    loader.note_damage();
+                }
+                let Some(records) = reader.next(&mut source).map_err(|error| error.to_string())? else { break };
                 loader.load(shard, records, now()).map_err(|error| error.to_string())?;
                 if self.is_cancelled.load(Relaxed) {
                     return Ok(None);
@@ -155,6 +163,15 @@ fn progress(loading: &Loading) -> String {
     format!("loading: {read} of {total}, {} items", units::grouped(loading.items))
 }
 
+/// The first keys whose changes built on a damaged record, as a part of a sentence.
+fn name_cut_keys(loads: &[CoreLoad]) -> Option<String> {
+    let mut keys = loads.iter().flat_map(|load| &load.loaded.cut_keys);
+    let names: Vec<String> =
+        keys.by_ref().take(NAMED_KEYS_MAX).map(|key| format!("'{}'", printable(key::database_of(key).1))).collect();
+    let more = if keys.next().is_some() { " and more" } else { "" };
+    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
+}
+
 /// Logs the result.
 fn report(loads: &[CoreLoad], started: Instant) -> Recovered {
     // Several cores may have read the same files.
@@ -187,3 +204,4 @@ fn report(loads: &[CoreLoad], started: Instant) -> Recovered {
 
 /// Progress is looked at each second, and logged this seldom.
 const LOOKS_PER_LINE: u64 = 5;
+const NAMED_KEYS_MAX: usize = 20;

@@ -10,7 +10,7 @@
 //!
 //! Lives here: other core counts, moved databases, the parts of structures. Not here: reading files (`storage`), memory (`engine::journal`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 use arrayvec::ArrayVec;
@@ -42,6 +42,8 @@ pub struct Loader {
     partition_fences: BTreeMap<u32, Version>,
     /// Structures that are kept beyond their end, since a later change may move it.
     ended: HashMap<Box<[u8]>, Version>,
+    /// Keys with a change behind damage that found no base, and with no whole value since.
+    unapplied: BTreeSet<Box<[u8]>>,
     duplicates: Duplicates,
     unsaved: Recovery,
     version_limit: Version,
@@ -78,6 +80,8 @@ pub struct Loaded {
     pub items: u64,
     /// Items that were left out, because they are too long for this node or are no value of their type.
     pub skipped: u64,
+    /// Stored keys whose later changes built on a damaged record, up to `UNAPPLIED_KEYS_MAX`.
+    pub(crate) cut_keys: Vec<Box<[u8]>>,
     pub(super) entries: Entries,
     pub(super) duplicates: Duplicates,
 }
@@ -139,6 +143,11 @@ impl Loader {
         self.check_room(&mut shard.engine, PEAK_FACTOR, now)
     }
 
+    /// Some of the records so far were damaged. Before that, a change without its base is no loss: a copy of its item follows.
+    pub(crate) fn note_damage(&mut self) {
+        self.is_damaged = true;
+    }
+
     /// All records of the origin were given.
     pub fn end(&mut self, shard: &mut Shard, recovered: &Recovered, now: Timestamp) {
         let engine = &mut shard.engine;
@@ -176,7 +185,8 @@ impl Loader {
         if !is_planted!(shard.engine, NoVersionLimit) {
             shard.engine.observe(self.version_limit);
         }
-        Ok(Loaded { items: shard.engine.statistics().items_count, skipped: self.skipped, entries, duplicates: self.duplicates })
+        let (items, cut_keys) = (shard.engine.statistics().items_count, self.unapplied.into_iter().collect());
+        Ok(Loaded { items, skipped: self.skipped, cut_keys, entries, duplicates: self.duplicates })
     }
 
     #[inline]
@@ -188,6 +198,9 @@ impl Loader {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.own_key(shard, *key, &mut buffer) else { return Ok(()) };
         let engine = &mut shard.engine;
+        if self.is_damaged && !matches!(record, Record::Change { .. }) {
+            self.unapplied.remove(key.bytes);
+        }
         match *record {
             Record::Item { ref replica, uses } if is_sound(replica) && self.moves.is_empty() => {
                 self.take_item(engine, replica, uses, now)?
@@ -202,6 +215,8 @@ impl Loader {
                 let replica = Replica { key, ..replica };
                 if engine.restore_changes(&prolonged(&replica, now), base) {
                     self.note_end(&replica, now);
+                } else if self.is_damaged {
+                    self.note_unapplied(engine, &replica, now);
                 }
             }
             _ => {
@@ -212,6 +227,15 @@ impl Loader {
             }
         }
         Ok(())
+    }
+
+    #[cold]
+    fn note_unapplied(&mut self, engine: &mut Engine, change: &Replica<'_>, now: Timestamp) {
+        let is_new = self.unapplied.len() < UNAPPLIED_KEYS_MAX && !self.unapplied.contains(change.key.bytes);
+        // A change may follow a copy that has it already.
+        if is_new && engine.copy_of(&change.key, now).is_none_or(|copy| copy.version < change.version) {
+            self.unapplied.insert(change.key.bytes.into());
+        }
     }
 
     fn take_keyless(&mut self, shard: &mut Shard, record: &Record<'_>, now: Timestamp) {
@@ -448,3 +472,5 @@ const LINES_PER_RECORD: usize = 16;
 const TICK_BUDGET: u32 = 256;
 const TICKS_PER_LOAD: usize = 16;
 const TICKS_BEFORE_REFUSAL: usize = 1 << 20;
+/// Keys of a core that are remembered after damage.
+const UNAPPLIED_KEYS_MAX: usize = 1000;

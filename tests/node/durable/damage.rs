@@ -68,6 +68,25 @@ fn damage_to_items_that_must_stay_ends_the_start_unless_the_loss_is_allowed() {
     }
 }
 
+#[test]
+fn a_start_names_the_keys_whose_later_changes_built_on_damage() {
+    let site = Site::new();
+    let mut run = site.start(ALWAYS);
+    for key in ["cut", "replaced", "spared"] {
+        assert_eq!(run.say(&format!("RPUSH {key}{}", format!(" {}", "x".repeat(100)).repeat(500))), ":500");
+    }
+    for command in ["RPUSH cut rotten1", "RPUSH replaced rotten2", "RPUSH cut b", "RPUSH replaced b", "RPUSH spared b"] {
+        assert!(run.say(command).starts_with(":50"), "{command}");
+    }
+    run.ok("SET replaced anew");
+    assert_eq!(run.stop(), Some(0));
+    for text in ["rotten1", "rotten2"] {
+        let (path, offset) = find(&site, "log", text);
+        overwrite(&path, offset, b"R");
+    }
+    site.is_refused(ALWAYS, "later changes of 'cut' build on them");
+}
+
 /// Symptom: the check called a folder whole on which no node started, and a node without its file `voter` counted from 1 again. Cause: the
 /// check read only the cores' files, and a missing file meant a first start. Cure: both use the same readers, and a mark tells of the folder.
 #[test]
