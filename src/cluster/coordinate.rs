@@ -9,10 +9,10 @@
 //!                              newer, or what we lack                    nodes that are there; hints for owners that are not
 //! ```
 //!
-//! A request is forwarded at most twice: client's node -> coordinator as seen there -> coordinator as seen by that one, which must
-//! execute it. It is executed at most once more after it was given up: the node that was sent it executes it only for a while after the
-//! sender last heard of that node (`Operation::deadline`), and only then is it given to another one (`Operation::not_before`). If a
-//! node that went away may have executed it, it is not executed again where that could count it twice.
+//! A request is forwarded at most twice: client's node -> coordinator as seen there -> coordinator as seen by that one, which must execute it
+//! unless it is about to get the view that says so (`serve`). It is executed at most once more after it was given up: the node that was sent it
+//! executes it only for a while after the sender last heard of that node (`Operation::deadline`), and only then is it given to another one
+//! (`Operation::not_before`). If a node that went away may have executed it, it is not executed again where that could count it twice.
 //!
 //! Lives here: the life of one request. Not here: its way to another node (`forward`), the choice of peers to read (`reads`),
 //! the table of requests and their order (`operations`), answers of other nodes

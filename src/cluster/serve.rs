@@ -52,7 +52,7 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
             }
             let execute = frame::read_execute(meta, frame.value)?;
             let follows = ExecuteFlags::FOLLOWS.is_in(&frame.head);
-            let passage = Passage { hops: frame.head.hops, deadline: from.deadline, follows, repeated_since };
+            let passage = Passage { follows, repeated_since, ..passage_of(turn, from, frame) };
             serve_command(turn, from, passage, &execute, (output, None))
         }
         Kind::Batch => serve_batch(turn, from, frame, output),
@@ -137,7 +137,7 @@ fn serve_missing(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outp
 /// Several commands: what they need is fetched for some of them at once, before the first is executed.
 fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
     let Value::Bytes(mut batch) = frame.value else { return Err(FrameError("a batch beyond its bounds")) };
-    let mut replies = OpenReplies::default();
+    let (mut replies, passage) = (OpenReplies::default(), passage_of(turn, from, frame));
     for _ in 0..=frame::BATCH_COUNT_MAX / limits::BATCH_COMMANDS_MAX {
         let mut some = ArrayVec::<Element<'_>, { limits::BATCH_COMMANDS_MAX }>::new();
         frame::read_elements(&mut batch, &mut some)?;
@@ -148,12 +148,18 @@ fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
             turn.engine.prepare(some.iter().map(|element| &element.execute.command.key));
         }
         for &Element { id, follows, ref execute } in &some {
-            let (hops, deadline) = (frame.head.hops, from.deadline);
-            let passage = Passage { hops, deadline, follows, repeated_since: Version::NONE };
+            let passage = Passage { follows, ..passage };
             serve_command(turn, PeerRequest { id, ..from }, passage, execute, (output, Some(&mut replies)))?;
         }
     }
     Err(FrameError("a batch beyond its bounds"))
+}
+
+/// The way of a frame's commands, as far as its head tells it.
+#[inline]
+fn passage_of(turn: &Turn<'_>, from: PeerRequest, frame: &Frame<'_>) -> Passage {
+    let has_other_view = !turn.shares_view(&frame.head);
+    Passage { hops: frame.head.hops, deadline: from.deadline, has_other_view, ..Passage::OWN }
 }
 
 /// A command of another node.
@@ -229,6 +235,7 @@ fn serve_execute(
     let is_pure = command.verb.effect() == Effect::Pure;
     let too_late = !is_pure && turn.at >= from.deadline;
     if too_late
+        || (passage.has_other_view && !is_pure && is_early(turn, passage, command.key.hash))
         || turn.cluster.drain != Drain::No
         || turn.routes.core_of(command.key.hash) != turn.core
         || follows_refused(turn, from, passage.follows, command.key.whole_hash())
@@ -255,6 +262,13 @@ fn serve_execute(
         refuse_key(turn, from, command.key.whole_hash(), output);
     }
     Ok(())
+}
+
+/// Whether a write comes to its key's next coordinator before the view that makes it so. At its last hop it would be executed here, beside the
+/// present coordinator, which still gets this node's own writes.
+#[cold]
+fn is_early(turn: &Turn<'_>, passage: Passage, hash: u64) -> bool {
+    passage.hops >= coordinate::HOPS_MAX && turn.cluster.view.is_first_next(turn.bucket_of(hash))
 }
 
 /// Executes a command and writes its reply to the scratch buffer. False if the engine is busy.

@@ -352,6 +352,14 @@ impl View {
         next.iter().map(|&index| target.peers[usize::from(index.0)]).filter(|&peer| !owns(peer)).collect()
     }
 
+    /// Whether the change that moves data now makes this node the first owner of a bucket.
+    pub(super) fn is_first_next(&self, bucket: u32) -> bool {
+        let Some(target) = self.target.as_ref().filter(|target| target.is_moving) else { return false };
+        let first = self.ring.owners_of(bucket).first().map(|&index| self.peer(index));
+        let next = target.ring.owners_of(bucket).first().map(|&index| target.peers[usize::from(index.0)]);
+        next == Some(self.me) && first != next
+    }
+
     /// Whether a node owns a bucket now.
     pub fn owns(&self, peer: PeerId, bucket: u32) -> bool {
         self.index_of(peer).is_some_and(|index| self.ring.owners_of(bucket).contains(&index))

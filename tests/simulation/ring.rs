@@ -539,6 +539,13 @@ fn a_new_coordinator_waits_for_the_writes_that_it_has_passed_on() {
     assert_eq!(run_calm(30_003_067, |_| {}), [""; 0]);
 }
 
+/// Symptom: writes were interrupted during a change without faults. Cause: the former coordinator had the new view and the next one the old, so each
+/// executed what the other passed on. Cure: the next one refuses such writes until it has the view.
+#[test]
+fn the_next_coordinator_executes_no_write_before_its_view_has_come() {
+    assert_eq!(run_calm(100_295, |_| {}), [""; 0]);
+}
+
 /// Symptom: items had one copy in a settled ring, and were lost with it. Cause: an owner was down during all of a join, so the joiner took its
 /// restart for a first meeting, and sent it nothing. Cure: a node that is first met after a change of the owners gets all that it owns.
 #[test]

@@ -81,7 +81,7 @@ impl Operation {
     #[inline(always)]
     pub(super) fn new(new: NewOperation, serial: u32, at: Monotonic) -> Self {
         let NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first } = new;
-        let Passage { hops, deadline, follows, repeated_since } = passage;
+        let Passage { hops, deadline, follows, repeated_since, .. } = passage;
         let stored_bytes = stored.bytes_count();
         Self {
             serial,
@@ -155,11 +155,14 @@ pub(in crate::cluster) struct Passage {
     pub follows: bool,
     /// See `Operation::repeated_since`.
     pub repeated_since: Version,
+    /// The sender's view is not this core's.
+    pub has_other_view: bool,
 }
 
 impl Passage {
     /// From a client of this node.
-    pub const OWN: Self = Self { hops: 0, deadline: Monotonic::NEVER, follows: false, repeated_since: Version::NONE };
+    pub const OWN: Self =
+        Self { hops: 0, deadline: Monotonic::NEVER, follows: false, repeated_since: Version::NONE, has_other_view: false };
 }
 
 /// Names a request under way.
