@@ -443,7 +443,7 @@ pub const PEER_MISSING_BYTES: usize = 32;
 pub const PEER_UNCOMMITTED_MS_MAX: u64 = 1000;
 
 /// What an uncommitted copy takes beside its key, in bytes. All of them take a quarter of this core's part of
-/// `--handoff_memory` at most; of more, the oldest become hints.
+/// `--handoff_memory` at most, or 64 KiB where that is more; of more, the oldest become hints.
 pub const PEER_UNCOMMITTED_BYTES: usize = 24;
 
 /// Hints and items of a transfer that may be under way to one node: enough for a round trip, little enough not to be felt.

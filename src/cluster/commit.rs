@@ -157,6 +157,9 @@ fn bytes_of(key: &[u8]) -> usize {
     limits::PEER_UNCOMMITTED_BYTES + key.len()
 }
 
+/// Memory for uncommitted copies, also with `--handoff_memory 0`. They exist without any fault, and those that find no room become hints:
+/// a ring with three copies would never come to rest under load.
+pub(super) const BYTES_MIN: usize = 64 << 10;
 /// Room for so many copies is kept where there are none.
 const KEPT_MAX: usize = 1024;
 

@@ -286,7 +286,7 @@ impl Cluster {
             flushes: Flushes::default(),
             refused: Refused::default(),
             writes: Writes::default(),
-            uncommitted: Uncommitted::new(quarter_bytes),
+            uncommitted: Uncommitted::new(quarter_bytes.max(commit::BYTES_MIN)),
             pins: Pins::default(),
             parts: Parts::default(),
             arrivals: Arrivals::default(),

@@ -45,6 +45,8 @@ pub struct Purges {
     /// Partitions that were sent to their owners, and in which this node may hold what it does not own.
     unowned: PartitionSet,
     unowned_cursor: Option<Cursor>,
+    /// Partitions in which the walk under way had to leave such an item: the next walk is for them.
+    unowned_left: PartitionSet,
     /// Until when this node keeps all of it: the ring has just changed.
     kept_until: Monotonic,
     /// This node owns nothing, and what was here when it heard so goes, also what it is to own next.
@@ -289,8 +291,10 @@ pub(in crate::cluster) fn unowned_slice(turn: &mut Turn<'_>) {
     }
     let purges = &mut turn.cluster.handoffs.purges;
     purges.unowned_cursor = cursor;
-    if cursor.is_some() {
-        purges.unowned.insert_all(&unowned);
+    purges.unowned_left.insert_all(&purges.unowned);
+    match cursor {
+        Some(_) => purges.unowned.insert_all(&unowned),
+        None => purges.unowned = std::mem::take(&mut purges.unowned_left),
     }
     // What comes from now on stays: it may be what the others send to one that is about to own it.
     purges.has_leftovers &= cursor.is_some();

@@ -108,8 +108,7 @@ impl Engine {
             if is_discarded {
                 self.discard(&change);
             } else if self.has_carrier(&change) {
-                // Without its entry it would be taken for a stale value.
-                self.forget(&Key::new(&change.key), self.now);
+                self.remove_carrier(&change);
             }
             self.log_end(&change);
         }
@@ -119,6 +118,15 @@ impl Engine {
     fn has_carrier(&self, change: &Update) -> bool {
         let record = self.location_of(&change.key).map(|location| self.log.record(location));
         record.is_some_and(|record| record.version() == change.version && record.grace_s() > 0)
+    }
+
+    /// Without its entry a carrier would be taken for a stale value. Like any item that expires, it keeps older copies of other nodes away.
+    fn remove_carrier(&mut self, change: &Update) {
+        let key = Key::new(&change.key);
+        self.forget(&key, self.now);
+        if self.options.replication.is_some() && change.version > self.settled {
+            self.delete_as_of(&key, change.version, self.now);
+        }
     }
 
     /// Removes the item of a write that its upstream lacks. The tombstone has the item's version, so it cannot beat a later write.

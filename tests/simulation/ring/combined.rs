@@ -224,6 +224,20 @@ fn the_laws_hold_for_any_features_together() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run(seed, None));
 }
 
+/// Symptom: an old value came back at an owner. Cause: its successor had expired before it was saved, and went without a tombstone when it was.
+/// Cure: it leaves one.
+#[test]
+fn a_write_that_expired_before_it_was_saved_keeps_older_copies_away() {
+    assert_eq!(run(300_061, None), [""; 0]);
+}
+
+/// Symptom: with three copies and hardly any memory for hints, a leave never ended under load. Cause: each copy that was not yet committed
+/// became a hint, and so a dirty partition. Cure: such copies have some memory in any case.
+#[test]
+fn a_change_ends_under_load_without_memory_for_hints() {
+    assert_eq!(run(300_082, None), [""; 0]);
+}
+
 /// The laws of the single features see their mistakes here too.
 #[test]
 fn mistakes_of_single_features_are_caught() {

@@ -123,6 +123,13 @@ fn run(seed: u64) -> Vec<String> {
     broken
 }
 
+/// Symptom: a node kept items for good that it had ceased to own. Cause: the walk that drops them had to leave those with a request under way,
+/// and its last slice forgot their partitions. Cure: they are kept for the next walk.
+#[test]
+fn an_item_in_use_is_dropped_by_a_later_walk() {
+    assert_eq!(run(200_035), [""; 0]);
+}
+
 #[test]
 fn pins_are_kept_and_the_other_laws_hold() {
     hold(&seeds::sample(SEEDS_COUNT), run);
