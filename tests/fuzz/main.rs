@@ -8,13 +8,11 @@
 #[allow(dead_code)] // expectations are of no use here
 #[path = "../transcripts/format.rs"]
 mod format;
-#[allow(dead_code)]
 #[path = "../original/mod.rs"]
 mod original;
 #[allow(dead_code)]
 #[path = "../transcripts/packet.rs"]
 mod packet;
-#[allow(dead_code)]
 #[path = "../skip/mod.rs"]
 mod skip;
 mod targets;

@@ -577,7 +577,7 @@ fn writes_that_do_not_go_to_the_next_owners_are_caught() {
 
 #[test]
 fn words_that_were_said_under_another_view_are_caught() {
-    is_caught("counts-linear", 125, Mistake::OtherViewHeard);
+    is_caught("counts-linear", 179, Mistake::OtherViewHeard);
 }
 
 #[test]
