@@ -41,6 +41,7 @@ pub(super) fn poll(turn: &mut Turn<'_>) -> Vec<Batch> {
     turn.engine.tend_unsaved(turn.now);
     look_at_watched(turn);
     tell_discarded(turn);
+    release_finished(turn);
     save_overlapped(turn);
     awaited::release(turn);
     let mut batches = Vec::new();
@@ -164,9 +165,6 @@ pub(super) fn on_answer(turn: &mut Turn<'_>, link: LinkId, mut list: &[u8], fram
                 if state == OVERTAKEN && !turn.engine.is_unsaved(key.bytes) {
                     turn.engine.invalidate_through(&key, version, turn.now);
                 }
-                if !turn.keeps(turn.me(), key.hash) {
-                    purge::release_unowned(turn, key.bytes);
-                }
             }
             (UNKNOWN, Some(change)) => send_again(turn, link, &change),
             _ => {}
@@ -195,6 +193,15 @@ fn save_overlapped(turn: &mut Turn<'_>) {
         let command = Command { key, verb, value: Value::EMPTY };
         turn.cluster.active_now(turn.at);
         coordinate::take(turn, groups::NOBODY, Passage::OWN, &command, Head::Text(Default::default()), b"");
+    }
+}
+
+/// Lets go of the items that only their entries have kept on a node that does not own them.
+fn release_finished(turn: &mut Turn<'_>) {
+    for change in turn.engine.unsaved().map(|unsaved| std::mem::take(&mut unsaved.finished)).unwrap_or_default() {
+        if !turn.keeps(turn.me(), Key::new(&change.key).hash) {
+            purge::release_unowned(turn, &change.key);
+        }
     }
 }
 

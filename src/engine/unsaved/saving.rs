@@ -111,6 +111,9 @@ impl Engine {
                 self.remove_carrier(&change);
             }
             self.log_end(&change);
+            if let Some(unsaved) = self.unsaved.as_mut().filter(|_| !is_discarded && self.options.replication.is_some()) {
+                unsaved.finished.push(change);
+            }
         }
     }
 

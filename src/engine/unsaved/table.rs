@@ -39,6 +39,8 @@ pub(crate) struct Unsaved {
     pub(super) lost: Vec<Name>,
     /// Items that went because their upstream lacks them. A ring takes them, to tell the other owners.
     pub discarded: Vec<Arc<Update>>,
+    /// Writes whose entries have ended otherwise. A ring takes them: an entry may have put back an item that this node does not own.
+    pub finished: Vec<Arc<Update>>,
     /// Keys whose write may have reached the upstream after another node's newer one. A ring takes them, to save them again.
     pub overlapped: Vec<Name>,
     /// Kept entries that have ended or were sent again, so far.
@@ -148,6 +150,7 @@ impl Unsaved {
             ended: Vec::new(),
             lost: Vec::new(),
             discarded: Vec::new(),
+            finished: Vec::new(),
             overlapped: Vec::new(),
             unkept_count: 0,
             held: Vec::new(),

@@ -231,6 +231,13 @@ fn a_write_that_expired_before_it_was_saved_keeps_older_copies_away() {
     assert_eq!(run(300_061, None), [""; 0]);
 }
 
+/// Symptom: a stand-in kept an old value for good. Cause: its entry had put the item back while the write was on its way to the upstream, and
+/// only entries that a coordinator released let their items go. Cure: all do.
+#[test]
+fn a_stand_in_drops_an_item_that_it_has_saved_itself() {
+    assert_eq!(run(500_015, None), [""; 0]);
+}
+
 /// Symptom: with three copies and hardly any memory for hints, a leave never ended under load. Cause: each copy that was not yet committed
 /// became a hint, and so a dirty partition. Cure: such copies have some memory in any case.
 #[test]
