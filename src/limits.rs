@@ -423,6 +423,7 @@ pub const SOURCE_AWAY_MS_MAX: u64 = 2000;
 pub const REPAIR_MS: u64 = 3_600_000;
 
 /// How long a node that leaves goes on trying to bring others what they do not take, in milliseconds, once they have all that it owns.
+/// With one copy, it waits as long for a next owner that is away.
 pub const LEAVE_DRAIN_MS_MAX: u64 = 10_000;
 
 /// Longest life of a request that other nodes have a part in, in milliseconds.

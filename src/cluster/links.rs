@@ -213,6 +213,8 @@ pub struct Node {
     lost: bool,
     /// It has said that it ends: what else is heard of this life is no reason to wait for it.
     has_ended: bool,
+    /// How far its clock is ahead of ours, as its handshakes have shown, in milliseconds.
+    pub(super) lead_ms: u64,
 }
 
 /// What a handshake has told of a node.
@@ -697,6 +699,11 @@ impl Links {
             (false, true) => Known::Recut,
             (false, false) => Known::Same,
         }
+    }
+
+    /// Notes how far a node's clock is ahead.
+    pub(super) fn set_lead(&mut self, node: PeerId, lead_ms: u64) {
+        self.nodes[node.index()].lead_ms = lead_ms;
     }
 
     /// A link is lost or could not be made. Returns whether it was open: what was under way may have arrived.

@@ -185,4 +185,10 @@ pub enum Mistake {
     /// A command builds on a miss while the nodes that may have the key are away.
     #[cfg(feature = "planted_faults")]
     FalseMissTrusted,
+    /// A stand-in gives versions by its own clock, though the clock of the node that it replaces is ahead.
+    #[cfg(feature = "planted_faults")]
+    LeadIgnored,
+    /// The end of a transfer cleans a partition that an older item has made dirty again meanwhile.
+    #[cfg(feature = "planted_faults")]
+    LateMarksCleaned,
 }

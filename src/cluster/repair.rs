@@ -38,8 +38,8 @@ use crate::version::Version;
 /// What this core compares with others, and when.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// Since when nobody lacks anything, as far as is known.
-    rested_since: Option<Monotonic>,
+    /// `Some` while nobody lacks anything, as far as is known.
+    rest: Option<Rest>,
     /// When the next round begins.
     next_at: Monotonic,
     /// The first partition of the next slice, where something was evicted.
@@ -51,6 +51,27 @@ pub(super) struct Repair {
     listing: BTreeMap<PeerId, BTreeSet<u32>>,
     /// Lists under way.
     in_flight: u32,
+}
+
+/// Readings of this core's version clock while the ring is at rest.
+///
+/// The time of day cannot tell which writes are under way: a coordinator's clock may be behind. But leases have carried a reading to all
+/// coordinators long before it is one margin old, and their later versions lie above it.
+#[derive(Debug)]
+struct Rest {
+    read_at: Monotonic,
+    reading: Version,
+    /// The last reading that is a margin old: all writes up to it have arrived.
+    arrived: Option<Version>,
+}
+
+impl Rest {
+    fn arrived(&mut self, clock: Version, at: Monotonic, margin_ms: u64) -> Option<Version> {
+        if at >= self.read_at + margin_ms {
+            *self = Self { read_at: at, reading: clock, arrived: Some(self.reading) };
+        }
+        self.arrived
+    }
 }
 
 /// Digests of another node.
@@ -108,7 +129,7 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     let (at, is_due) = (turn.at, turn.at >= turn.cluster.repair.next_at);
     if !is_at_rest(turn) {
         let repair = &mut turn.cluster.repair;
-        if repair.rested_since.take().is_some() {
+        if repair.rest.take().is_some() {
             // After whatever it was, all is looked at again; but not all the time.
             repair.next_at = repair.next_at.min(at + every_ms / 12);
             repair.walk = None;
@@ -123,11 +144,12 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
         }
         return;
     }
-    let since = *turn.cluster.repair.rested_since.get_or_insert(at);
-    let repair = &turn.cluster.repair;
+    let (repair, clock) = (&mut turn.cluster.repair, turn.engine.clock());
+    let rest = repair.rest.get_or_insert(Rest { read_at: at, reading: clock, arrived: None });
+    let arrived = rest.arrived(clock, at, MARGIN_MS.min(every_ms));
     if repair.walk.is_some() || !repair.requests.is_empty() || !repair.listing.is_empty() || is_due {
         turn.cluster.active_now(at);
-        if at >= since + margin_ms(every_ms) && (turn.cluster.repair.walk.is_some() || begin(turn)) {
+        if arrived.is_some_and(|through| turn.cluster.repair.walk.is_some() || begin(turn, through)) {
             walk(turn);
         }
     }
@@ -140,11 +162,6 @@ fn is_at_rest(turn: &Turn<'_>) -> bool {
     view.target.is_none() && is_clean && leases.all_peers_up(turn.at) && leases.missing_count() == 0
 }
 
-/// How old a write must be to count, and how long the ring must be at rest, in milliseconds.
-fn margin_ms(every_ms: u64) -> u64 {
-    MARGIN_MS.min(every_ms)
-}
-
 fn refuse_all(turn: &mut Turn<'_>) {
     for request in std::mem::take(&mut turn.cluster.repair.requests) {
         let mut response = Buffer::default();
@@ -153,11 +170,9 @@ fn refuse_all(turn: &mut Turn<'_>) {
     }
 }
 
-/// Begins the next walk. False if there is nothing to be done.
-fn begin(turn: &mut Turn<'_>) -> bool {
-    let every_ms = turn.cluster.options.repair_ms;
-    let written_by = Timestamp { unix_ms: turn.now.unix_ms.saturating_sub(margin_ms(every_ms)) };
-    let (through, me) = (Version::first_at(written_by), turn.me());
+/// Begins the next walk, over the versions up to `through`. False if there is nothing to be done.
+fn begin(turn: &mut Turn<'_>, through: Version) -> bool {
+    let (every_ms, me) = (turn.cluster.options.repair_ms, turn.me());
     let Cluster { repair, links, view, figures, .. } = &mut *turn.cluster;
     let aim = if !repair.requests.is_empty() {
         let requests = std::mem::take(&mut repair.requests);
@@ -437,7 +452,7 @@ pub(super) fn on_versions_answer(
 
 /// Partitions that are compared at a time where something was evicted: all of them in 64 times.
 const SLICE_PARTITIONS: u32 = 64;
-/// What was written so lately is on its way, perhaps, in milliseconds.
+/// A write counts when it is so old, and the ring has been at rest for so long, in milliseconds.
 const MARGIN_MS: u64 = 10_000;
 /// What expires within this time is left out, in seconds: longer than two clocks may differ.
 const EXPIRES_SOON_S: u32 = 2 * (limits::PEER_CLOCK_SKEW_MS_MAX / 1000) as u32;

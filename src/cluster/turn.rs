@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::drain::{self, Drain};
 use super::handoff::{self, TICK_MS, purge, replay};
 use super::links::{Known, LinkId, LinkState, Links, Reach};
+use super::mistakes::planted;
 use super::operations::{Moved, OpState, Operation, OperationId, Passage};
 use super::origin::{Origin, PeerRequest};
 use super::output::Outputs;
@@ -157,6 +158,8 @@ impl Turn<'_> {
             is_core.then(|| agreement.map(|agreement| agreement.persistence()).unwrap_or_default()),
         );
         self.on_contact(node);
+        // An identity that is named again shows an old time, so only a link of ours lowers the lead.
+        self.cluster.links.set_lead(node, self.lead_of(identity).max(self.cluster.links.node(node).lead_ms));
         if let Some(agreement) = agreement.filter(|_| identity.target_core == self.core.0) {
             self.cluster.links.handle_agreement(node, identity, agreement);
         }
@@ -209,6 +212,7 @@ impl Turn<'_> {
         self.cluster.progress.on_link_up(link);
         let persistence = self.cluster.links.agreement(node).map(Agreement::persistence).unwrap_or_default();
         self.on_identity(node, identity, Some(persistence));
+        self.cluster.links.set_lead(node, self.lead_of(identity));
         if self.cluster.links.reconnect_all(self.at) {
             self.cluster.leases.suspend();
         }
@@ -241,8 +245,11 @@ impl Turn<'_> {
             _ => why,
         };
         conflicts::on_link_lost(self, link);
-        let until = self.cluster.links.may_execute_until(link);
+        let (until, was_given_up) = (self.cluster.links.may_execute_until(link), self.cluster.links.is_given_up(link));
         let was_up = down(&mut self.cluster.links, link, self.at);
+        if !was_given_up && self.cluster.links.is_given_up(link) {
+            self.pass_unheard_versions();
+        }
         self.cluster.links.note_trouble(node, why);
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
         readers::on_link_lost(self, node);
@@ -252,6 +259,21 @@ impl Turn<'_> {
             answers::lost(self, purpose, was_up, until);
         }
         answers::retry(self);
+    }
+
+    /// This core may stand in for another node now. That node may have logged a write whose copies never left; at its return, this write
+    /// must lose to those that are acknowledged here meanwhile. Its version is at most the time of the ring's fastest clock.
+    fn pass_unheard_versions(&mut self) {
+        let links = &self.cluster.links;
+        let lead_ms = links.others().map(|node| links.node(node).lead_ms).max().unwrap_or(0);
+        if lead_ms > 0 && !planted!(self.cluster.options, LeadIgnored) {
+            self.engine.observe(Version::last_at(self.now.plus_ms(lead_ms)));
+        }
+    }
+
+    /// How far the clock of a handshake is ahead of ours, in milliseconds.
+    fn lead_of(&self, identity: &Identity) -> u64 {
+        identity.unix_ms.saturating_sub(self.now.unix_ms).min(limits::PEER_CLOCK_SKEW_MS_MAX)
     }
 
     /// Moves everything that has become ready to `outputs`, which must be empty.

@@ -50,6 +50,8 @@ pub(super) struct Tables {
     looked: u64,
     /// By node: for how long the one is away for it whose change is the first.
     head_away: BTreeMap<usize, Absence>,
+    /// Leaving nodes that still have a copy of an ordered group.
+    hosts: Vec<usize>,
 }
 
 impl Tables {
@@ -63,7 +65,14 @@ impl Tables {
             table.put(Record { state: State::Normal, ..joining }, EPOCH_MS).unwrap();
         }
         let tables = vec![table; world.nodes.len()];
-        Self { tables, letters: Vec::new(), hearings: BTreeMap::new(), looked: 0, head_away: BTreeMap::new() }
+        Self {
+            tables,
+            letters: Vec::new(),
+            hearings: BTreeMap::new(),
+            looked: 0,
+            head_away: BTreeMap::new(),
+            hosts: Vec::new(),
+        }
     }
 
     /// A node that is new starts, and has asked another one for its table.
@@ -185,6 +194,7 @@ impl Tables {
         if view.id().0 == reports.view {
             let away_ms = self.head_away_ms(world, node, &reports);
             let next = driver::next_record(&self.tables[node], &id(node), &reports, now_ms);
+            let next = next.filter(|record| record.state != State::Left || !self.hosts.contains(&node));
             let next = next.or_else(|| driver::give_up(&self.tables[node], &id(node), &reports, away_ms, now_ms));
             if let Some(record) = next {
                 self.tables[node].put(record, now_ms).unwrap();
@@ -232,6 +242,9 @@ impl Tables {
         while world.now < end {
             let next = end.min(world.now + 10);
             advance(world, clients, next);
+            let is_leaving =
+                |node: usize| self.tables[node].get(id(node).as_str()).is_some_and(|own| own.state == State::Leaving);
+            self.hosts = (0..world.nodes.len()).filter(|&node| is_leaving(node) && clients.beside.holds_group(node)).collect();
             self.step(world);
         }
     }

@@ -8,11 +8,12 @@ use pbcache::call::databases::{Databases, Properties};
 use pbcache::cluster::{Ack, Mistake};
 use pbcache::command::{Replica, Value};
 use pbcache::key::{self, Key};
-use pbcache::time::Expiry;
+use pbcache::time::{Expiry, Timestamp};
+use pbcache::version::Version;
 
 use super::clients::Clients;
 use super::coordinators::Way;
-use super::world::{Plan, World};
+use super::world::{EPOCH_MS, Plan, World};
 use super::{advance, fault, plan};
 
 /// Virtual milliseconds within which a node must call itself settled after a fault.
@@ -428,4 +429,32 @@ fn a_read_that_was_passed_on_to_a_dying_node_is_repeated() {
         let answer = String::from_utf8(story.world.answers.pop().expect("an answer").2).unwrap();
         assert!(answer.contains("value"), "{read}: {answer}");
     }
+}
+
+/// Symptom: an acknowledged write was lost in a change of the ring. Cause: without memory for its hint it marked a partition that was being sent,
+/// with a lower version than the transfer's, whose end cleaned that mark too. Cure: such a partition is sent again.
+#[test]
+fn an_older_item_that_marks_a_partition_during_its_transfer_is_sent_too() {
+    let count_lost = |mistake| {
+        let mut story =
+            Story::of_plan(Plan { handoff_bytes: 0, handoff_rate: 100, buckets: 8, ..plan_of(vec![1; 2], 2, mistake) });
+        let keys: Vec<String> = (0..400).map(|number| format!("key{number}")).collect();
+        let (early, late) = keys.split_at(300);
+        let add = |story: &mut Story, key: &String| {
+            story.plant(0, key, "v");
+            let now = story.world.clock(0);
+            let (cluster, hash) = (story.world.nodes[0].cores[0].cluster.as_mut().unwrap(), key::routing_hash(key.as_bytes()));
+            let other = cluster.links.others().next().unwrap();
+            let highest = Version::last_at(Timestamp { unix_ms: EPOCH_MS + 10_000 });
+            cluster.hints.add(other, key.as_bytes(), highest, key::partition_of_hash(hash, 8), now);
+        };
+        early.iter().for_each(|key| add(&mut story, key));
+        for key in late {
+            story.pause(20);
+            add(&mut story, key);
+        }
+        story.pause(20_000);
+        keys.iter().filter(|key| story.value_at(1, key).is_none()).count()
+    };
+    assert!(count_lost(None) == 0 && count_lost(Some(Mistake::LateMarksCleaned)) > 0);
 }

@@ -150,6 +150,9 @@ pub struct Backlog {
     dirty_count: u32,
     /// Those of them that only lack what a change of the ring gives to the owner.
     gained_count: u32,
+    /// Partitions in which a hint has become a mark since the last transfer began. Its walk may have passed the item, and the mark need not
+    /// have risen: items of other nodes arrive in any order of their versions.
+    degraded: BTreeSet<u32>,
     /// Items evicted here before the first of its dirty partitions was marked: if no more were since, all of them is still here.
     pub evicted_before: u64,
     /// What happened; `pending` is counted when asked.
@@ -227,8 +230,7 @@ impl Hints {
         let bytes = bytes_of(key);
         if self.bytes + bytes > self.bytes_max {
             target.account.degraded += 1;
-            target.mark(partition, version);
-            return;
+            return target.degrade(partition, version);
         }
         self.bytes += bytes;
         target.hints.insert(key.into(), Hint { version, since: now, sent: false });
@@ -295,6 +297,11 @@ impl Hints {
         self.targets[node.index()].has_disk = has_disk;
     }
 
+    /// A transfer begins, whose walk finds every item that is here now.
+    pub(super) fn begin_transfer(&mut self, node: PeerId) {
+        self.targets[node.index()].degraded.clear();
+    }
+
     /// The node has confirmed its whole tail.
     pub(super) fn end_tail(&mut self, node: PeerId) {
         self.targets[node.index()].tail = Tail::NONE;
@@ -316,7 +323,7 @@ impl Hints {
                 target.hints.remove(&key);
                 target.note_key(&key);
                 self.bytes -= bytes_of(&key);
-                target.mark(partition_of(&key), version);
+                target.degrade(partition_of(&key), version);
                 continue;
             }
             hint.sent = true;
@@ -439,6 +446,11 @@ impl Hints {
 }
 
 impl Backlog {
+    /// Whether the owner's items outlive its process.
+    pub(super) fn has_disk(&self) -> bool {
+        self.has_disk
+    }
+
     fn mark(&mut self, partition: u32, version: Version) {
         if self.dirty.is_empty() {
             self.dirty = vec![Version::NONE; PARTITIONS_COUNT as usize].into();
@@ -449,6 +461,16 @@ impl Backlog {
         *mark = (*mark).max(version.next());
         self.gained_count += u32::from(*mark == GAINED.next());
         self.note_partition(partition);
+    }
+
+    fn degrade(&mut self, partition: u32, version: Version) {
+        self.degraded.insert(partition);
+        self.mark(partition, version);
+    }
+
+    /// Whether a hint of a partition has become a mark since the last transfer began.
+    pub(super) fn has_degraded(&self, partition: u32) -> bool {
+        self.degraded.contains(&partition)
     }
 
     fn note_key(&mut self, key: &[u8]) {

@@ -71,6 +71,8 @@ pub(super) struct Handoffs {
     inherited_through: Version,
     /// Items that may not be evicted may be here.
     has_precious: bool,
+    /// A leave waits for a next owner that is away: the items are not a mere cache's, or that node may only have paused.
+    awaits_absent: bool,
 }
 
 impl Handoffs {
@@ -86,6 +88,7 @@ impl Handoffs {
             is_restored: false,
             inherited_through: Version::NONE,
             has_precious: false,
+            awaits_absent: true,
         }
     }
 
@@ -271,7 +274,9 @@ pub(super) fn obstacle(Cluster { handoffs, hints, view, links, .. }: &Cluster, n
         return None;
     }
     if links.is_lost(node) {
-        return (is_leaving(view) && handoffs.has_precious && view.ring.redundancy() == 1).then_some(Obstacle::Away);
+        // A node with a disk would come back with older values.
+        let waits = handoffs.awaits_absent || hints.target(node).has_disk();
+        return (waits && is_leaving(view) && view.ring.redundancy() == 1).then_some(Obstacle::Away);
     }
     handoffs[node].refusals.obstacle()
 }
@@ -476,7 +481,7 @@ fn mark_all(turn: &mut Turn<'_>, node: PeerId, version: Version) -> bool {
 
 /// Another view counts: this node may hold what it does not own any more. That nobody has anything older must be found out anew.
 pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
-    turn.cluster.handoffs.viewed = turn.now;
+    (turn.cluster.handoffs.viewed, turn.cluster.handoffs.awaits_absent) = (turn.now, true);
     turn.cluster.handoffs.settling = (Monotonic::LONG_AGO, Version::NONE);
     if before.ring.view() != turn.cluster.view.ring.view() {
         turn.cluster.handoffs.settled = Version::NONE;
@@ -507,8 +512,11 @@ pub(super) fn remove(turn: &mut Turn<'_>, node: PeerId) {
 
 /// Sends what others lack, a millisecond's share at a time: what goes in one piece is in the way of clients.
 pub(super) fn pace(turn: &mut Turn<'_>) {
-    turn.cluster.handoffs.has_precious = turn.engine.has_precious();
-    let pace = &mut turn.cluster.handoffs.pace;
+    let handoffs = &mut turn.cluster.handoffs;
+    let is_early = turn.now < handoffs.viewed.plus_ms(limits::LEAVE_DRAIN_MS_MAX);
+    handoffs.has_precious = turn.engine.has_precious();
+    handoffs.awaits_absent = handoffs.has_precious || turn.engine.has_journal() || is_early;
+    let pace = &mut handoffs.pace;
     let passed_ms = (turn.at - pace.paced_at).min(TICK_MS);
     if passed_ms == 0 {
         return;

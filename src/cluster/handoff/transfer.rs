@@ -116,6 +116,7 @@ fn begin(turn: &mut Turn<'_>, node: PeerId) -> bool {
     if is_idle || !is_there(turn, node) || waits_for_view(turn, node) || !turn.cluster.handoffs.pace.take_step(true) {
         return false;
     }
+    turn.cluster.hints.begin_transfer(node);
     let target = turn.cluster.hints.target(node);
     let tail = target.tail();
     let mark = |partition| target.dirty_version(partition).map_or(Version::NONE, Version::next);
@@ -437,7 +438,9 @@ fn end(turn: &mut Turn<'_>, node: PeerId) {
         let is_sent = !transfer.failed.contains(&partition) || (version == GAINED && walked != Walked::Part);
         // What has expired on the way, and left no more than a fence, is announced next.
         let fence = transfer.fences.get(&partition).copied().unwrap_or_default();
-        if is_sent && turn.engine.partition_fence(partition) == fence {
+        let has_more =
+            turn.cluster.hints.target(node).has_degraded(partition) && !planted!(turn.cluster.options, LateMarksCleaned);
+        if is_sent && !has_more && turn.engine.partition_fence(partition) == fence {
             turn.cluster.hints.clean(node, partition, version);
             sent.push(partition);
         }

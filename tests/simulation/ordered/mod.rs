@@ -5,12 +5,13 @@
 //! ```
 //!
 //! Lives here: what a seed stands for, and the mistakes that the laws must catch. Not here: machinery (`world`, `links`, `disk`), `clients`,
-//! `scenes`, the laws (`laws`, `histories`), single cases (`stories`), bytes (`formats`).
+//! `scenes`, the laws (`laws`, `histories`), single cases (`stories`), bytes (`formats`), groups on the nodes of a ring (`in_ring`).
 
 mod clients;
 mod disk;
 mod formats;
 mod histories;
+mod in_ring;
 mod laws;
 #[path = "../../linearizable/mod.rs"]
 mod linearizable;
@@ -26,6 +27,7 @@ use std::panic::AssertUnwindSafe;
 use pbcache::ordered::Mistake;
 
 use self::clients::Ask;
+pub use self::in_ring::Groups;
 use self::random::Random;
 use self::scenes::Scene;
 use self::world::World;

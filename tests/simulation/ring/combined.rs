@@ -9,21 +9,29 @@
 //! | pins | a pin changes beside the change of the nodes |
 //! | upstream | writers behind, with the laws of `saved` |
 //! | records | deletes of whole records, with the laws of `records` |
+//! | ordered | Raft groups on the same nodes, with the laws of `ordered` |
 //!
 //! The usual clients work too, and all their laws hold. In the end, nodes that all sync each write also lose their power at once.
 //!
-//! Lives here: the choice, and the run. Not here: each feature's clients and laws, tables and faults (`ring`), ordered databases (`ordered`).
+//! SWAPDB is no feature here: a ring refuses it, and a node with exchanged databases lets no other one join (`tests/cluster/databases.rs`).
+//!
+//! Lives here: the choice, and the run. Not here: each feature's clients and laws, tables and faults (`ring`).
+
+use std::panic::AssertUnwindSafe;
 
 use pbcache::call::databases::{Databases, Properties};
 use pbcache::cluster::Mistake;
 use pbcache::engine::Mode;
+use pbcache::ordered;
 use pbcache::storage::Syncing;
 
 use super::{FAULTS, Fault, ROLES, Role, Tables, begin_change, end_changes, fault, growing, hold, node_with, pins};
 use crate::clients::Clients;
+use crate::ordered::Groups;
 use crate::records::RecordClients;
 use crate::saved::{self, Savers};
-use crate::world::World;
+use crate::stories::{Story, plan_of};
+use crate::world::{Plan, World};
 use crate::{Random, advance, conclude, plan, seeds, settle};
 
 /// Seeds of a whole run.
@@ -34,6 +42,7 @@ const SEEDS_COUNT: usize = 100;
 pub struct Beside {
     savers: Option<Savers>,
     records: Option<RecordClients>,
+    groups: Option<Groups>,
 }
 
 impl Beside {
@@ -46,7 +55,12 @@ impl Beside {
             savers.step(world);
         }
         self.records.iter_mut().filter(|_| !is_stopped).for_each(|records| records.step(world));
+        self.groups.iter_mut().for_each(|groups| groups.follow(world));
         world.wake_client(Self::CLIENT, world.now + 10);
+    }
+
+    pub fn holds_group(&self, node: usize) -> bool {
+        self.groups.as_ref().is_some_and(|groups| groups.holds_any(node))
     }
 
     pub fn answer(&mut self, world: &mut World, connection: usize, number: u32, reply: &[u8]) {
@@ -68,6 +82,7 @@ struct Features {
     has_pins: bool,
     has_upstream: bool,
     has_records: bool,
+    has_ordered: bool,
 }
 
 impl Features {
@@ -75,8 +90,9 @@ impl Features {
         let modes = [None, Some(Syncing::Always), Some(Syncing::EverySecond)];
         let common = [0, 1, 1, 2, 3][random.below(5) as usize];
         let syncing = (0..nodes_count).map(|_| *modes.get(common).unwrap_or(&modes[random.below(3) as usize])).collect();
-        let [is_kept, fills_disks, has_backups, has_pins, has_upstream, has_records] = [(); 6].map(|()| random.below(2) == 0);
-        Self { is_kept, syncing, fills_disks, has_backups, has_pins, has_upstream, has_records }
+        let [is_kept, fills_disks, has_backups, has_pins, has_upstream, has_records, has_ordered] =
+            [(); 7].map(|()| random.below(2) == 0);
+        Self { is_kept, syncing, fills_disks, has_backups, has_pins, has_upstream, has_records, has_ordered }
     }
 }
 
@@ -109,6 +125,7 @@ impl Run {
         clients.use_types(&world.plan);
         clients.beside.savers = features.has_upstream.then(|| Savers::new(Mode::Behind));
         clients.beside.records = features.has_records.then(RecordClients::default);
+        clients.beside.groups = features.has_ordered.then(|| Groups::new(seed, None));
         (clients.steady, clients.sound) = (false, None);
         world.wake_client(Beside::CLIENT, 10);
         Self { features, world, tables, clients, broken: Vec::new() }
@@ -194,7 +211,10 @@ impl Run {
 
 /// The broken laws.
 fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
-    let mut run = Run::new(seed, mistake);
+    judge(Run::new(seed, mistake))
+}
+
+fn judge(mut run: Run) -> Vec<String> {
     for round in 0..2 {
         run.rest();
         if run.broken.is_empty() {
@@ -205,6 +225,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
         run.black_out();
         run.rest();
         let Run { world, clients, broken, .. } = &mut run;
+        broken.extend(clients.beside.groups.take().into_iter().flat_map(|groups| groups.judge(world)));
         broken.extend(conclude(world, clients, false));
         clients.beside.savers.iter_mut().for_each(|savers| savers.judge(world));
         broken.extend(clients.beside.records.iter().flat_map(RecordClients::broken));
@@ -250,5 +271,33 @@ fn a_change_ends_under_load_without_memory_for_hints() {
 fn mistakes_of_single_features_are_caught() {
     for (law, seed, mistake) in [("saved", 0, Mistake::SavedWhenSent), ("record-", 0, Mistake::RecordNotMerged)] {
         seeds::first_that_breaks(law, seed, |seed| run(seed, Some(mistake)).iter().any(|sentence| sentence.starts_with(law)));
+    }
+}
+
+#[test]
+fn a_mistake_of_ordered_groups_is_caught() {
+    seeds::first_that_breaks("O2", 0, |seed| {
+        let mut run = Run::new(seed, None);
+        run.clients.beside.groups = Some(Groups::new(seed, Some(ordered::Mistake::AnswerBeforeCommit)));
+        // A mistake may end in a panic of Raft before a law sees it.
+        let broken = std::panic::catch_unwind(AssertUnwindSafe(|| judge(run))).unwrap_or_default();
+        broken.iter().any(|sentence| sentence.starts_with("O2"))
+    });
+}
+
+/// Symptom: repair counted a stale item, which is to mean a bug. Cause: it took a write for old by the time of day, but the coordinator's clock was
+/// behind, and the copy still under way. Cure: it goes by readings of the version clock.
+#[test]
+fn repair_takes_no_copy_under_way_for_a_stale_item() {
+    let mut plan = Plan { repair_ms: 1000, ..plan_of(vec![1; 2], 2, None) };
+    for fast in 0..2 {
+        plan.skew_ms = (0..2).map(|node| if node == fast { 30_000 } else { 0 }).collect();
+        let mut story = Story::of_plan(plan.clone());
+        let keys = (0..40).map(|number| format!("key{number}"));
+        let keys: Vec<String> = keys.filter(|key| story.world.owners_of(key)[0] != fast).collect();
+        story.world.jitter_ms = 30;
+        keys.iter().cycle().take(600).for_each(|key| _ = story.ask(1 - fast, &format!("set {key} 0 0 1\r\nv\r\n")));
+        let figures = story.world.nodes.iter().map(|node| node.cores[0].cluster.as_ref().unwrap().figures);
+        assert!(figures.into_iter().all(|figures| figures.repair_rounds > 5 && figures.repair_stale_found == 0));
     }
 }

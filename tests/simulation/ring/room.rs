@@ -164,3 +164,27 @@ fn a_leave_waits_for_a_next_owner_that_is_away() {
     story.world.crash(1);
     assert_eq!(lost_keys(story, 0, &keys, "after the leave"), None);
 }
+
+/// Symptom: with one copy, a node left while a next owner was down, and that one came back from its disk with older values. Cause: only items that
+/// may not be evicted held a leave. Cure: a disk on either side does too, and a cache waits a while for a node that may only have paused.
+#[test]
+fn a_cache_waits_with_its_leave_for_a_while_and_beside_a_disk_for_good() {
+    for node_with_disk in [None, Some(1), Some(2)] {
+        let mut story = Story::of_plan(plan_of(vec![1; 3], 1, None));
+        node_with_disk.into_iter().for_each(|node| story.world.start_from(node, Folder::new(Syncing::Always, 1)));
+        let (mut tables, value) = (Tables::new(&mut story.world), "v".repeat(VALUE_BYTES));
+        let keys: Vec<String> = (0..40).map(|number| format!("key{number}")).collect();
+        keys.iter().for_each(|key| assert_eq!(story.ask(0, &format!("set {key} 0 0 {VALUE_BYTES}\r\n{value}\r\n")), "STORED"));
+        story.world.nodes[2].paused_until = story.world.now + 30_000;
+        tables.order(&mut story.world, 1, Order::Leave);
+        for (ms, is_member) in [(9000, true), (15_000, node_with_disk.is_some())] {
+            comes_to_rest(&mut story, &mut tables, ms);
+            assert_eq!(tables.members(&story.world).contains(&1), is_member, "{node_with_disk:?}");
+        }
+        assert!(comes_to_rest(&mut story, &mut tables, 30_000) && !tables.members(&story.world).contains(&1));
+        if node_with_disk.is_some() {
+            story.world.crash(1);
+            assert_eq!(lost_keys(&mut story, 0, &keys, "after the leave"), None);
+        }
+    }
+}
