@@ -70,6 +70,8 @@ pub(super) struct Host {
     pub memory: Memory,
     /// The node is about to stop, and gives its leads away.
     pub is_stopping: bool,
+    /// The disk has room only for deletes.
+    pub is_disk_short: bool,
     /// For answers.
     pub scratch: Buffer,
     /// When the scripts so far will have had half of the thread's time.

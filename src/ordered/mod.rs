@@ -85,8 +85,20 @@ impl Keyspace {
     pub fn new(options: Options, Restored(mut restored): Restored, now: Timestamp, at: Monotonic) -> std::io::Result<Self> {
         let (memory, (places, bulk, saves, scratch)) = (memory::Memory::new(options.memory_bytes)?, Default::default());
         let peers = peers::Peers::new();
-        let mut host =
-            Host { options, now, at, places, peers, bulk, saves, memory, is_stopping: false, scratch, scripts_until: at };
+        let mut host = Host {
+            options,
+            now,
+            at,
+            places,
+            peers,
+            bulk,
+            saves,
+            memory,
+            is_stopping: false,
+            is_disk_short: false,
+            scratch,
+            scripts_until: at,
+        };
         host.saves.has_disk = host.options.has_disk;
         host.peers.handle_link(host.options.node, true, at);
         let count = host.options.groups_count;
@@ -316,6 +328,16 @@ impl Keyspace {
     /// While the disk takes nothing, as when it is full, no other node asks this one to lead.
     pub fn set_disk_stalled(&mut self, is_stalled: bool) {
         self.is_disk_stalled = is_stalled;
+    }
+
+    /// While the disk has room only for deletes, the groups that this node leads refuse to add data.
+    pub(crate) fn set_disk_short(&mut self, is_short: bool) {
+        self.host.is_disk_short = is_short;
+    }
+
+    /// Whether the groups of this node have no other voter that could go on without it.
+    pub(crate) fn is_only_voter(&self) -> bool {
+        self.host.places.voters(0).len() == 1
     }
 
     /// The disk has failed: this node hosts nothing any more, and still passes requests on.

@@ -31,7 +31,7 @@ use crate::call::records::Record;
 use crate::call::scripts::is_script;
 use crate::call::{Registry, batch};
 use crate::command::{Call, Command, Delete, Error, Get, Reply, Value, Verb, Wait};
-use crate::engine::{Confinement, Engine, Room};
+use crate::engine::{Confinement, DISK_FAILED, Engine, Room};
 use crate::key::{Key, KeyBuffer, database_of};
 use crate::peer::frame::{FrameError, Reader, read_execute, write_execute};
 use crate::protocol::{self, Framing, Head, resp};
@@ -206,11 +206,13 @@ fn versions(machine: &mut Machine, place: u8, names: &[u8]) -> Result<Vec<u8>, F
 }
 
 fn lead(machine: &mut Machine, (body, command): (&Body<'_>, &Command<'_>), setting: Setting, host: &mut Host) -> Box<[u8]> {
-    let (room, position, now) = (host.memory.room(setting.is_full), machine.engine.journal_position(), machine.now);
+    let (room, position, now) =
+        (host.memory.room(setting.is_full || host.is_disk_short), machine.engine.journal_position(), machine.now);
     if has_changed(machine, body).unwrap_or(true) {
         return body.encode(outcome::ANSWERED, &Reply::Wait(Wait { patience_ms: None, null_array: true }), &mut host.scratch);
     } else if room != Room::Enough && body.role != Role::PutBack && may_grow(machine.engine.registry(), command) {
-        return body.refuse(Error::OutOfMemory, &mut host.scratch);
+        let error = if host.is_disk_short { Error::Line(DISK_FAILED) } else { Error::OutOfMemory };
+        return body.refuse(error, &mut host.scratch);
     }
     let live_bytes_max = machine.engine.live_bytes() + host.memory.spare_bytes() as u64;
     machine.engine.confine(body.home.map(|home| Confinement { home, room, live_bytes_max, spent_ms: 0, is_broken: false }));

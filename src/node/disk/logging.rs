@@ -8,7 +8,7 @@
 //!
 //! A core goes on without its log only after `state` has dropped that log. Otherwise a restart would bring deleted items back.
 //!
-//! Lives here: these changes. Not here: trouble that passes, which a log retries by itself (`storage`), space for deletes (`reserve`).
+//! Lives here: these changes. Not here: trouble that passes, which a log retries by itself (`storage`), space for deletes (`runtime::disk::reserve`).
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,13 +18,14 @@ use crossbeam_channel::bounded;
 
 use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
-use super::reserve::Reserve;
 use super::shares::Shares;
 use super::state::{Generation, LOG_FOLDER, Layout};
 use super::status::{CoreFigures, LogStatus};
 use super::{Fsync, Persistence, Refused};
 use crate::node::control::Cores;
+use crate::node::control::units;
 use crate::runtime::core::{Core, ToCore};
+use crate::runtime::disk::reserve::Reserve;
 use crate::shard::{Disk, Shard};
 use crate::storage::{Log, LogOptions, Syncing, Trouble};
 
@@ -273,7 +274,12 @@ fn tend_reserve(keeper: &mut Keeper, figures: &[CoreFigures]) -> Result<(), Stri
             }
         });
     }
-    keeper.logging.reserve.insert(reserve).check()
+    let reserve = keeper.logging.reserve.insert(reserve);
+    if !reserve.is_spent() {
+        return Ok(());
+    }
+    let (place, needed) = (reserve.folder().display(), units::bytes(reserve.needed_bytes() as f64));
+    Err(format!("the disk is full: only deletes go on until {place} has {needed} free; delete keys, or free some space there"))
 }
 
 /// The error says why writes stay refused.

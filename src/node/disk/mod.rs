@@ -16,7 +16,6 @@ mod loading;
 mod logging;
 mod numbers;
 mod recovery;
-mod reserve;
 mod shares;
 mod snapshots;
 mod stage;

@@ -98,6 +98,7 @@ pub(super) fn open(data_dir: Option<&Path>, opener: Opener, shared: &Arc<Shared>
     let (found, mut owner, logs) = (opener.find(data_dir)?, opener.own, path.join(LOG_FOLDER));
     let disk_bytes = 8 * opener.memory_bytes as u64 + LOG_SLACK_BYTES;
     let options = LogOptions::new(logs.clone(), ORIGIN, Syncing::Always, disk_bytes, owner.voter);
+    let file_bytes = options.file_bytes;
     let (disk, restored, old) = match found {
         Some((old, Saved { recovered, serials, restored })) => {
             // The folder may be a copy, and its first owner alive.
@@ -117,6 +118,7 @@ pub(super) fn open(data_dir: Option<&Path>, opener: Opener, shared: &Arc<Shared>
         owner.write(&path).map_err(failed)?;
     }
     voter::mark(data_dir).map_err(failed)?;
+    let disk = disk.with_reserve(&path, file_bytes);
     Ok(Opened { voter: owner.voter, restored, disk: Some(disk), folder: Some(Folder { path, owner, _lock: lock }) })
 }
 

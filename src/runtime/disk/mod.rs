@@ -12,6 +12,7 @@ pub(crate) mod files;
 pub(super) mod holding;
 #[cfg(feature = "planted_faults")]
 pub(super) mod planted;
+pub(crate) mod reserve;
 mod snapshot;
 pub(super) mod watermarks;
 mod worker;

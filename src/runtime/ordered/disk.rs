@@ -6,6 +6,8 @@
 //!
 //! A group needs the log from its last base on. When cleaning meets that base, the group is saved anew, one group a turn.
 //!
+//! On a full disk the other voters go on without this node. A group's only voter spends a reserve instead, for reads and deletes.
+//!
 //! Lives here: saves, their durability, cleaning. Not here: their bytes (`ordered::saves`), files and checksums (`storage`), the folder (`node`).
 
 use std::collections::VecDeque;
@@ -20,6 +22,7 @@ use crossbeam_channel::{Receiver, unbounded};
 use crate::ordered::{GROUPS_COUNT, Keyspace, Restored, Save};
 use crate::runtime::clock::Clock;
 use crate::runtime::disk::files::{Files, Job};
+use crate::runtime::disk::reserve::Reserve;
 use crate::runtime::mesh::Shared;
 use crate::storage::{Action, End, Fault, Log, Origin, Position, Reader, Record, Recovered, Trouble};
 use crate::time::Monotonic;
@@ -40,6 +43,7 @@ pub(crate) struct Disk {
     /// When the log last heard how many bytes are live.
     told_at: Monotonic,
     has_trouble: bool,
+    reserve: Option<Reserve>,
 }
 
 /// Saves are counted over all lives of a log.
@@ -140,12 +144,28 @@ impl Disk {
         let queues = queue().and_then(|first| Ok([first, queue()?]));
         let queues = queues.map_err(|error| format!("no thread can be started for the disk: {error}."))?;
         let (files, pending, told_at) = Default::default();
-        let mut disk =
-            Self { log, files, queues, threads, finished, serials, pending, unmoved: 0, told_at, has_trouble: false };
+        let mut disk = Self {
+            log,
+            files,
+            queues,
+            threads,
+            finished,
+            serials,
+            pending,
+            unmoved: 0,
+            told_at,
+            has_trouble: false,
+            reserve: None,
+        };
         let settled = disk.settle(&shared.clock);
         // A log with saves goes on as it would have without the restart: it confirms nothing until there is room.
         let waits = disk.serials.last > 0 && matches!(disk.log.trouble(), Some(Trouble::Full { .. }));
         if waits { Ok(disk) } else { settled.map(|()| disk) }
+    }
+
+    /// Keeps a reserve for files of this size in a folder.
+    pub fn with_reserve(self, folder: &Path, file_bytes: u64) -> Self {
+        Self { reserve: Some(Reserve::find(folder, file_bytes)), ..self }
     }
 
     /// The log, for a backup.
@@ -174,18 +194,34 @@ impl Disk {
             let note = Record::Note { topic: TOPIC, version: Version::from_bits(self.serials.last), bytes: &bytes };
             self.pending.push_back((self.log.append(&note), number));
         }
-        self.clean(keyspace, at);
+        if at >= self.told_at + TELL_MS {
+            self.told_at = at;
+            let copies = keyspace.status().groups.into_iter().filter_map(|group| group.copy);
+            self.log.set_live_bytes(copies.map(|copy| copy.log_bytes as u64).sum::<u64>().max(LIVE_BYTES_MIN));
+            self.tend_reserve(keyspace);
+        }
+        self.clean();
         self.log.end_turn(Version::NONE, at);
         self.ask(at);
         self.review_trouble(keyspace)
     }
 
-    fn clean(&mut self, keyspace: &Keyspace, at: Monotonic) {
-        if at >= self.told_at + TELL_MS {
-            self.told_at = at;
-            let copies = keyspace.status().groups.into_iter().filter_map(|group| group.copy);
-            self.log.set_live_bytes(copies.map(|copy| copy.log_bytes as u64).sum::<u64>().max(LIVE_BYTES_MIN));
+    fn tend_reserve(&mut self, keyspace: &mut Keyspace) {
+        let Some(reserve) = &mut self.reserve else { return };
+        let (is_full, is_needed) = (matches!(self.log.trouble(), Some(Trouble::Full { .. })), keyspace.is_only_voter());
+        if is_needed && !is_full {
+            reserve.refill_modestly();
+        } else if is_needed && reserve.can_be_spent() {
+            reserve.spend();
+            let (place, needed_mb) = (reserve.folder().display(), reserve.needed_bytes().div_ceil(1 << 20));
+            log::warn!(
+                "the disk is full: ordered databases take only deletes until {place} has {needed_mb} MiB free; free some space there"
+            );
         }
+        keyspace.set_disk_short(is_needed && reserve.is_spent());
+    }
+
+    fn clean(&mut self) {
         self.log.hold_files(self.unmoved != 0);
         if self.unmoved == 0 && self.log.wants_cleaning() {
             self.log.clean(CLEANED_AT_ONCE, &mut |records, log| {

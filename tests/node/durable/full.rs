@@ -108,3 +108,33 @@ fn a_node_starts_without_one_free_block() {
     drop(run);
     copy.start(&options).has("a");
 }
+
+/// Symptom: on a full disk, a lone node served no ordered key. Cause: even a read needs the entry with which a leader begins. Cure: a reserve.
+#[test]
+fn ordered_keys_are_read_and_deleted_on_a_full_disk_also_after_a_restart() {
+    let (mut site, options) = (Site::new(), format!("--cores 1 -m 16 {ORDERED} --ordered_memory 48"));
+    let Some(_disk) = SmallDisk::mount(&mut site, 96) else {
+        return skip::because("a tmpfs cannot be mounted in a user namespace");
+    };
+    let start = || {
+        let mut run = site.start(&options);
+        run.ok("SELECT 2");
+        run
+    };
+    let (mut run, value, ballast) = (start(), "v".repeat(20_000), site.data.with_file_name("ballast"));
+    (0..100).for_each(|key| until(|| run.say(&format!("SET {key} {value}")) == "+OK"));
+    until(|| site.data.join("ordered/reserve").exists());
+    assert!(std::fs::write(&ballast, vec![0; 96 << 20]).is_err());
+    assert!((100..2000).any(|key| run.say(&format!("SET {key} {value}")).starts_with("-MISCONF")));
+    for keys in [0..50, 50..99] {
+        for key in keys {
+            until(|| run.say(&format!("GET {key}")) == value);
+            assert_eq!(run.say(&format!("DEL {key}")), ":1");
+        }
+        assert_eq!(run.stop(), Some(0));
+        run = start();
+    }
+    std::fs::remove_file(ballast).unwrap();
+    until(|| run.say("SET more 1") == "+OK");
+    assert!(run.say("EXISTS 98") == ":0" && run.say("GET 99") == value);
+}

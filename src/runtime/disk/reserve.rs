@@ -8,7 +8,7 @@
 //! A delete needs a record, and cleaning must write the live records of a file before that file is free. So a log that has filled its disk
 //! could never shrink by itself.
 //!
-//! Lives here: the file, and when it is spent. Not here: which commands count as deletes (`engine::journal`).
+//! Lives here: the file, and when it comes back. Not here: which commands count as deletes (`engine::journal`, `ordered::request`).
 //! Unsafe lives here: `posix_fallocate`.
 
 use std::fs::{self, File};
@@ -16,13 +16,12 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use crate::node::control::units;
 use crate::runtime::sys::free_bytes;
 
-/// The reserve of a node with a log.
-pub(super) struct Reserve {
+/// The reserve of the cores' logs, or of the ordered log.
+pub(crate) struct Reserve {
     path: PathBuf,
-    /// The size of one log file for each core.
+    /// The size of one file of each log.
     unit_bytes: u64,
     /// The length of the file; `None` if the disk has never had room for it.
     held_bytes: Option<u64>,
@@ -33,11 +32,23 @@ pub(super) struct Reserve {
 impl Reserve {
     /// Takes the file as the last process has left it, and fills it if there is room.
     pub fn open(data_dir: &Path, unit_bytes: u64) -> Self {
-        let path = data_dir.join(FILE_NAME);
-        let held_bytes = fs::metadata(&path).ok().map(|file| file.len());
-        let mut reserve = Self { path, unit_bytes, held_bytes, cleaned_at_bytes: None };
+        let mut reserve = Self::find(data_dir, unit_bytes);
         reserve.refill();
         reserve
+    }
+
+    /// Takes the file as the last process has left it.
+    pub fn find(folder: &Path, unit_bytes: u64) -> Self {
+        let path = folder.join(FILE_NAME);
+        let held_bytes = fs::metadata(&path).ok().map(|file| file.len());
+        Self { path, unit_bytes, held_bytes, cleaned_at_bytes: None }
+    }
+
+    /// As `refill`, but a first file is made only where as much space stays for other logs.
+    pub fn refill_modestly(&mut self) {
+        if self.held_bytes.is_some() || free_bytes(self.folder()) >= Some(2 * self.needed_bytes()) {
+            self.refill();
+        }
     }
 
     /// For a node that keeps no log.
@@ -63,7 +74,7 @@ impl Reserve {
     /// Takes the space again, if the logs can go on without it.
     pub fn refill(&mut self) {
         let bytes = FILES_COUNT * self.unit_bytes;
-        let has_room = || free_bytes(self.path.parent()?).map(|free| free >= bytes + self.unit_bytes);
+        let has_room = || free_bytes(self.folder()).map(|free| free >= self.needed_bytes());
         if self.held_bytes >= Some(bytes) || has_room() != Some(true) {
             return;
         }
@@ -86,17 +97,14 @@ impl Reserve {
         is_due
     }
 
-    /// The error says why writes are refused.
-    pub fn check(&self) -> Result<(), String> {
-        if !self.is_spent() {
-            return Ok(());
-        }
-        let (place, needed) = (self.path.parent().unwrap_or(&self.path), (FILES_COUNT + 1) * self.unit_bytes);
-        Err(format!(
-            "the disk is full: only deletes go on until {} has {} free; delete keys, or free some space there",
-            place.display(),
-            units::bytes(needed as f64)
-        ))
+    /// The free space with which the reserve comes back.
+    pub fn needed_bytes(&self) -> u64 {
+        (FILES_COUNT + 1) * self.unit_bytes
+    }
+
+    /// The folder of the file.
+    pub fn folder(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
     }
 }
 
