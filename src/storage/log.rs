@@ -45,6 +45,8 @@ pub struct Log {
     held: Option<u64>,
     /// Files from this one on are being copied.
     pinned: Option<u64>,
+    /// The disk was full before that copy began, so the copy is not to blame.
+    was_full_at_pin: bool,
     /// The last end of a turn.
     mark: Mark,
     /// Bytes of the open turn, and those of them that cleaning has appended.
@@ -117,6 +119,7 @@ impl Log {
             sweeps_below: 0,
             held: None,
             pinned: None,
+            was_full_at_pin: false,
             mark,
             turn_bytes: 0,
             moved_bytes: 0,
@@ -347,7 +350,7 @@ impl Log {
     /// holds at least the turns that are durable now. None of these files is reused until [`Self::unpin_files`]. Once cleaned
     /// they do not count against the bound, so writes go on.
     pub fn pin_files(&mut self) -> Vec<(PathBuf, u64)> {
-        self.pinned = Some(self.released());
+        (self.pinned, self.was_full_at_pin) = (Some(self.released()), self.is_disk_full());
         let retired = self.stock.retired().iter().skip(self.reusable_count()).map(|file| (file.sequence, file.bytes));
         let closed = self.closed.iter().map(|file| (file.head.sequence, file.head.file_bytes));
         let open = (!self.tail.needs_file()).then(|| (self.tail.sequence(), self.tail.offset()));
@@ -365,7 +368,11 @@ impl Log {
     pub(crate) fn is_copy_in_the_way(&self) -> bool {
         let retired = self.stock.retired().iter().skip(self.reusable_count());
         let bytes: u64 = retired.filter(|file| file.sequence < self.tail.durable().released).map(|file| file.bytes).sum();
-        bytes > if matches!(self.stock.trouble(), Some(Trouble::Full { .. })) { 0 } else { self.options.disk_bytes }
+        bytes > if self.is_disk_full() && !self.was_full_at_pin { 0 } else { self.options.disk_bytes }
+    }
+
+    fn is_disk_full(&self) -> bool {
+        matches!(self.stock.trouble(), Some(Trouble::Full { .. }))
     }
 
     /// The copy has ended.
