@@ -27,6 +27,18 @@ pub(crate) fn each_needed<'a>(
     }
 }
 
+/// Visits the database and name of each key that one of these commands deletes and counts.
+pub(crate) fn each_deleted<'a>(
+    registry: &Registry,
+    calls: impl IntoIterator<Item = (Call, &'a [u8])>,
+    mut visit: impl FnMut(u8, &[u8]),
+) {
+    let is_delete = |call: &Call| registry.spec(call.number).is_some_and(|spec| matches!(spec.name, "del" | "unlink"));
+    for (call, words) in calls.into_iter().filter(|(call, _)| is_delete(call)) {
+        with_words(words, call.is_line, |words| words.iter().skip(1).for_each(|name| visit(call.database, name)));
+    }
+}
+
 /// The keys of a script, as far as upstreams take their writes.
 pub(crate) trait SavedKeys {
     fn saved(&self, name: &[u8]) -> Option<Saved>;

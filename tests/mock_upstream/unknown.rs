@@ -47,7 +47,7 @@ pub fn check(source: &MockUpstream, say: Say<'_>) {
         let commands = "MULTI|SET <N> 1|INCR <A>|EXEC|EXISTS <N>";
         insist(source, say, (&mut number, tag), (commands, "try again later :0"), failing);
         let names = insist(source, say, (&mut number, tag), ("MULTI|MSET <A> 1 <B> 2|DEL <N>|EXEC", "*2 +OK :0"), |_| {});
-        assert_eq!(names.each_ref().map(|name| source.count("GET", name)), [0; 3], "who only overwrites loads nothing");
+        assert_eq!(names.each_ref().map(|name| source.count("GET", name)), [0, 0, 1], "only the delete loads its key");
     }
 }
 

@@ -90,7 +90,7 @@ fn every_way(run: &mut Run, source: &MockUpstream, is_behind: bool) {
         source.put(&old, "not cached");
         let commands = ["MULTI", &format!("SET {from} 1"), &format!("DEL {old}"), "EXEC"];
         client = run.server.connect();
-        client.ask(commands.map(array).concat(), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0\r\n");
+        client.ask(commands.map(array).concat(), "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:1\r\n");
         has(run, &[(&from, Some("1")), (&old, None)]);
         run.ok(&format!("RENAME {from} {to}"));
         has(run, &[(&from, None), (&to, Some("1"))]);
@@ -309,4 +309,17 @@ fn write_behind_needs_a_log_or_copies() {
     site.is_refused(&format!("{} --durability snapshot", options(&source, "behind")), "nothing would keep its writes");
     let mut run = site.start(&format!("{} --redundancy 2", options(&source, "behind")));
     assert!(run.say("SET u:a 1").starts_with("-UPSTREAM with write=behind needs a log or a second node"));
+}
+
+/// Symptom: DEL in a transaction counted only the cached keys. Cure: it loads the others first, and goes on if that fails.
+#[test]
+fn a_delete_in_a_transaction_counts_keys_that_are_not_cached() {
+    let (site, source) = (Site::new(), MockUpstream::start());
+    let run = site.start(&format!("{ALWAYS} {}", options(&source, "behind")));
+    ["u:a", "u:b", "u:c", "u:d"].iter().for_each(|key| source.put(key, "1"));
+    source.fail_key("u:c", Some(400));
+    for command in ["DEL u:a u:absent", "UNLINK u:b", "DEL u:c u:d"] {
+        run.server.connect().ask(["MULTI", command, "EXEC"].map(array).concat(), "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n");
+    }
+    until(|| ["u:a", "u:b", "u:d"].iter().all(|key| source.value(key).is_none()));
 }

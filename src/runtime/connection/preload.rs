@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use crate::buffer::Buffer;
-use crate::call::unknown::each_needed;
+use crate::call::unknown::{each_deleted, each_needed};
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, Command, Control, Reply, Together, Value, Verb};
 use crate::key::Key;
@@ -23,8 +23,14 @@ use crate::protocol::{Framing, Head, Step, resp};
 use crate::runtime::context::Context;
 use crate::upstream::WriteMode;
 
-/// The names of the keys that are still to be asked for.
-pub(super) struct Preload(BTreeSet<Box<[u8]>>);
+/// The keys that are still to be asked for.
+pub(super) struct Preload {
+    /// Those that a transaction only deletes. They load for its count, so it goes on if that fails. `None` when they are answered.
+    counted: Option<Names>,
+    needed: Names,
+}
+
+type Names = BTreeSet<Box<[u8]>>;
 
 /// Loads the keys of a request, which comes again until they are there. `None` if it is to be executed now.
 #[cold]
@@ -37,19 +43,16 @@ pub(super) fn advance(
 ) -> Option<Outcome> {
     let mut preload = match client.preload.take() {
         Some(preload) => preload,
-        None => match needed_by(client, step, context) {
-            names if names.is_empty() => return None,
+        None => match keys_of(client, step, context) {
+            Preload { counted: None, needed } if needed.is_empty() => return None,
             _ if !client.replies.is_empty() => return Some(Outcome::Blocked),
-            names => Box::new(Preload(names)),
+            preload => Box::new(preload),
         },
     };
-    while let Some(name) = preload.0.first()
-        && !client.replies.are_enough()
-        && let Outcome::Done = ask(client, requester, name, context, output)
-    {
-        preload.0.pop_first();
+    if preload.counted.take_if(|names| ask_all(client, requester, names, context, output)).is_some() {
+        client.replies.take_gathered_error();
     }
-    if !preload.0.is_empty() || !client.replies.is_empty() {
+    if preload.counted.is_some() || !ask_all(client, requester, &mut preload.needed, context, output) {
         client.preload = Some(preload);
         return Some(Outcome::Blocked);
     }
@@ -70,14 +73,15 @@ pub(super) fn advance(
     Some(Outcome::Done)
 }
 
-fn needed_by(client: &ClientState, step: &Step<'_>, context: &Context) -> BTreeSet<Box<[u8]>> {
+fn keys_of(client: &ClientState, step: &Step<'_>, context: &Context) -> Preload {
     let (registry, rules) = (context.protocol.registry, context.mesh.shared.services.upstreams.rules());
-    let mut names = BTreeSet::new();
-    let note = |database, name: &[u8]| {
+    let (mut counted, mut needed) = (Names::new(), Names::new());
+    let add = |names: &mut Names, database, name: &[u8]| {
         if database == 0 && rules.find(name).is_some_and(|rule| rules[rule].write != WriteMode::No) {
             names.insert(name.into());
         }
     };
+    let note = |database, name: &[u8]| add(&mut needed, database, name);
     match step {
         Step::Command { command: Command { verb: Verb::Call(call), value, .. }, .. }
             if call.has_more_keys && !call.is_queued =>
@@ -87,16 +91,38 @@ fn needed_by(client: &ClientState, step: &Step<'_>, context: &Context) -> BTreeS
                 value => each_needed(registry, [(*call, &value.to_vec()[..])], note),
             }
         }
-        Step::Control { control: Control::Together(Together::Exec { count, .. }), .. } => {
+        Step::Control { control: Control::Together(Together::Exec { count, watches, .. }), .. } => {
             if let Some(transaction) = client.transaction.as_deref().filter(|transaction| transaction.batch(*count).is_some())
                 && *count > 0
             {
                 each_needed(registry, transaction.calls(), note);
+                // A load changes the key's version, which would fail the watch.
+                if !*watches {
+                    each_deleted(registry, transaction.calls(), |database, name| add(&mut counted, database, name));
+                }
             }
         }
         _ => {}
     }
-    names
+    counted.retain(|name| !needed.contains(name));
+    Preload { counted: Some(counted).filter(|names| !names.is_empty()), needed }
+}
+
+/// Asks for as many keys as may wait at once. True when all are answered.
+fn ask_all(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    names: &mut Names,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> bool {
+    while let Some(name) = names.first()
+        && !client.replies.are_enough()
+        && let Outcome::Done = ask(client, requester, name, context, output)
+    {
+        names.pop_first();
+    }
+    names.is_empty() && client.replies.is_empty()
 }
 
 fn ask(
