@@ -226,6 +226,10 @@ impl ControlPlane {
         let redis = RedisState::new(registry, keyspace, cross_node);
         let control =
             Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
+        // Only a lack of threads ends a start so late, and no test can cause that.
+        if cfg!(feature = "planted_faults") && std::env::var_os("PBCACHE_LATE_FAILURE").is_some() {
+            return Err(StartError("a planted failure ends the start.".into()));
+        }
         node.control = Some(start_control(control, &settings, requests.control, actions)?);
         let endings = published.clone();
         node.handover.sockets.offer(cores.shared.clone(), move |ending| endings.end(ending))

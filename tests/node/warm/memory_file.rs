@@ -7,6 +7,7 @@ use std::path::Path;
 use libc::{SIGTERM, SIGUSR1};
 
 use super::{Site, check_types, fill, fill_types, found, redis, settle, stop, wait_for};
+use crate::process::output_of;
 use crate::server::{Server, free_port};
 
 fn cold_reason(server: &Server) -> String {
@@ -168,4 +169,20 @@ fn a_node_of_a_ring_has_its_items_and_learns_what_it_missed() {
     redis(&server, "SET stranger v");
     stop(server, SIGUSR1);
     assert!(cold_reason(&start(&lone)).contains("ring"));
+}
+
+#[test]
+fn a_start_that_fails_late_puts_the_items_back() {
+    let site = Site::new();
+    let server = site.start("-e memory");
+    fill(&server, 100, 30_000);
+    stop(server, SIGUSR1);
+    let written = || site.folder.join("memory").metadata().unwrap().modified().unwrap();
+    let before = written();
+    let mut command = site.command("-e memory");
+    command.env("PBCACHE_LATE_FAILURE", "1");
+    let (code, _, errors) = output_of(command);
+    assert!(code == Some(2) && errors.contains("planted failure"), "{errors}");
+    assert!(written() > before, "the start has failed before its load");
+    assert_eq!(found(&site.start("-e memory"), 100, 30_000).len(), 100);
 }
