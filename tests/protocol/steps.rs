@@ -20,7 +20,7 @@ pub fn check_cuts(input: &[u8], cuts: &[Vec<usize>], arena: &Arc<Arena>) {
     }
 }
 
-/// What came out of an input.
+/// The results of one input.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Trace {
     /// Steps in words, each with the place in the input behind it. Neighbouring skips are one.

@@ -125,16 +125,21 @@ impl Engine {
 
     /// Without its entry a carrier would be taken for a stale value. Like any item that expires, it keeps older copies of other nodes away.
     fn remove_carrier(&mut self, change: &Update) {
+        self.remove_item_of(change, self.options.replication.is_some() && change.version > self.settled);
+    }
+
+    /// A tombstone has the item's version, so it cannot beat a later write.
+    fn remove_item_of(&mut self, change: &Update, leaves_tombstone: bool) {
         let key = Key::new(&change.key);
         self.forget(&key, self.now);
-        if self.options.replication.is_some() && change.version > self.settled {
+        if leaves_tombstone {
             self.delete_as_of(&key, change.version, self.now);
         }
     }
 
-    /// Removes the item of a write that its upstream lacks. The tombstone has the item's version, so it cannot beat a later write.
+    /// Removes the item of a write that its upstream lacks.
     fn discard(&mut self, change: &Arc<Update>) {
-        let (key, is_alone) = (Key::new(&change.key), self.options.replication.is_none());
+        let (key, is_in_ring) = (Key::new(&change.key), self.options.replication.is_some());
         // After a delete that has failed, the upstream may still have the key.
         self.overtake_load(key.bytes);
         if change.value.is_none()
@@ -143,9 +148,8 @@ impl Engine {
             return;
         }
         self.listeners.invalidate_for_all(key.bytes);
-        self.forget(&key, self.now);
-        if !is_alone {
-            self.delete_as_of(&key, change.version, self.now);
+        self.remove_item_of(change, is_in_ring);
+        if is_in_ring {
             self.unsaved.iter_mut().for_each(|unsaved| unsaved.discarded.push(change.clone()));
         }
     }

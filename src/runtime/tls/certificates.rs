@@ -201,9 +201,8 @@ impl Files {
 
 impl File {
     fn read(option: &'static str, path: &Path) -> Result<Self, String> {
-        let file = Self { option, path: path.into(), pem: Pem::new(b"") };
         let text = TextFile::read(path, Kinds::Regular, FILE_BYTES_MAX).and_then(|stored| stored.text());
-        Ok(Self { pem: Pem::new(&text.map_err(|why| file.says(&why))?), ..file })
+        Ok(Self { option, path: path.into(), pem: Pem::new(&text.map_err(|why| sentence_on(option, path, &why))?) })
     }
 
     /// At least one.
@@ -228,8 +227,12 @@ impl File {
     }
 
     fn says(&self, rest: &str) -> String {
-        format!("--{} {} {rest}.", self.option, self.path.display())
+        sentence_on(self.option, &self.path, rest)
     }
+}
+
+fn sentence_on(option: &str, path: &Path, rest: &str) -> String {
+    format!("--{option} {} {rest}.", path.display())
 }
 
 fn configure(

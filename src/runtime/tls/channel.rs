@@ -51,7 +51,7 @@ impl Channel {
                 return Ok(count);
             }
             let count = self.stream.read(target).await?;
-            if self.content.borrow_mut().is_content(&target[..count]) {
+            if !self.content.borrow_mut().open_records(&target[..count]) {
                 return Ok(count);
             }
         }
@@ -83,7 +83,7 @@ impl Content {
                 return Ok(count);
             }
             let count = sys::receive_now(socket, &mut [io::IoSliceMut::new(target)])?;
-            if self.is_content(&target[..count]) {
+            if !self.open_records(&target[..count]) {
                 return Ok(count);
             }
         }
@@ -100,11 +100,11 @@ impl Content {
         Some(count)
     }
 
-    /// Whether bytes of the socket are the result of a read as they are. Records are opened for `take` instead.
-    fn is_content(&mut self, received: &[u8]) -> bool {
-        let Some(records) = self.records.as_mut().filter(|_| !received.is_empty()) else { return true };
+    /// Opens the records in bytes of the socket, for `take`. False if the bytes are the result of the read as they are.
+    fn open_records(&mut self, received: &[u8]) -> bool {
+        let Some(records) = self.records.as_mut().filter(|_| !received.is_empty()) else { return false };
         records.open(received, &mut self.unread);
-        false
+        true
     }
 }
 

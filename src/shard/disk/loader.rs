@@ -43,7 +43,7 @@ pub struct Loader {
     /// Structures that are kept beyond their end, since a later change may move it.
     ended: HashMap<Box<[u8]>, Version>,
     /// Keys with a change behind damage that found no base, and with no whole value since.
-    unapplied: BTreeSet<Box<[u8]>>,
+    cut_keys: BTreeSet<Box<[u8]>>,
     duplicates: Duplicates,
     unsaved: Recovery,
     version_limit: Version,
@@ -80,7 +80,7 @@ pub struct Loaded {
     pub items: u64,
     /// Items that were left out, because they are too long for this node or are no value of their type.
     pub skipped: u64,
-    /// Stored keys whose later changes built on a damaged record, up to `UNAPPLIED_KEYS_MAX`.
+    /// Stored keys whose later changes built on a damaged record, up to `CUT_KEYS_MAX`.
     pub(crate) cut_keys: Vec<Box<[u8]>>,
     pub(super) entries: Entries,
     pub(super) duplicates: Duplicates,
@@ -185,7 +185,7 @@ impl Loader {
         if !is_planted!(shard.engine, NoVersionLimit) {
             shard.engine.observe(self.version_limit);
         }
-        let (items, cut_keys) = (shard.engine.statistics().items_count, self.unapplied.into_iter().collect());
+        let (items, cut_keys) = (shard.engine.statistics().items_count, self.cut_keys.into_iter().collect());
         Ok(Loaded { items, skipped: self.skipped, cut_keys, entries, duplicates: self.duplicates })
     }
 
@@ -199,7 +199,7 @@ impl Loader {
         let Some(key) = self.own_key(shard, *key, &mut buffer) else { return Ok(()) };
         let engine = &mut shard.engine;
         if self.is_damaged && !matches!(record, Record::Change { .. }) {
-            self.unapplied.remove(key.bytes);
+            self.cut_keys.remove(key.bytes);
         }
         match *record {
             Record::Item { ref replica, uses } if is_sound(replica) && self.moves.is_empty() => {
@@ -216,7 +216,7 @@ impl Loader {
                 if engine.restore_changes(&prolonged(&replica, now), base) {
                     self.note_end(&replica, now);
                 } else if self.is_damaged {
-                    self.note_unapplied(engine, &replica, now);
+                    self.note_cut_key(engine, &replica, now);
                 }
             }
             _ => {
@@ -230,11 +230,11 @@ impl Loader {
     }
 
     #[cold]
-    fn note_unapplied(&mut self, engine: &mut Engine, change: &Replica<'_>, now: Timestamp) {
-        let is_new = self.unapplied.len() < UNAPPLIED_KEYS_MAX && !self.unapplied.contains(change.key.bytes);
+    fn note_cut_key(&mut self, engine: &mut Engine, change: &Replica<'_>, now: Timestamp) {
+        let is_new = self.cut_keys.len() < CUT_KEYS_MAX && !self.cut_keys.contains(change.key.bytes);
         // A change may follow a copy that has it already.
         if is_new && engine.copy_of(&change.key, now).is_none_or(|copy| copy.version < change.version) {
-            self.unapplied.insert(change.key.bytes.into());
+            self.cut_keys.insert(change.key.bytes.into());
         }
     }
 
@@ -473,4 +473,4 @@ const TICK_BUDGET: u32 = 256;
 const TICKS_PER_LOAD: usize = 16;
 const TICKS_BEFORE_REFUSAL: usize = 1 << 20;
 /// Keys of a core that are remembered after damage.
-const UNAPPLIED_KEYS_MAX: usize = 1000;
+const CUT_KEYS_MAX: usize = 1000;
