@@ -238,7 +238,8 @@ impl Engine {
             }
             match replica.expiry.expired(seconds) {
                 false => visit(engine, slot, replica),
-                true if replica.tombstone || replica.version <= engine.settled => {}
+                true if replica.version <= engine.settled => {}
+                true if replica.tombstone && engine.full_life(replica.version).expired(seconds) => {}
                 true => visit(engine, slot, engine.tombstone(replica.key, replica.version, now)),
             }
         })
@@ -377,6 +378,11 @@ impl Engine {
         Expiry(now.seconds().0.saturating_add(life_s))
     }
 
+    /// The end of a tombstone that was written together with its version. Only a short trace ends before it.
+    fn full_life(&self, version: Version) -> Expiry {
+        self.tombstone_expiry(version.given_at())
+    }
+
     /// The record of a key, tombstone or not. One that is out of its time is removed.
     pub(super) fn locate(&mut self, hash: u64, key: &[u8], now: Seconds) -> Option<(IndexPlace, Location)> {
         self.show_key(key);
@@ -498,10 +504,12 @@ impl Engine {
     }
 
     /// Puts a tombstone in the place of an item that has expired, if other nodes may have an older one. False if the item is to be removed.
+    ///
+    /// A short trace is renewed if the ring has not settled in its time: its fence would make the next transfer purge the whole partition.
     pub(super) fn expire_to_tombstone(&mut self, found: Found, now: Seconds) -> bool {
         let record = self.log.record(found.location);
-        let (version, extended) = (record.version(), record.is_extended());
-        if self.options.replication.is_none() || version <= self.settled || record.is_tombstone() {
+        let (version, extended, is_trace) = (record.version(), record.is_extended(), record.is_tombstone());
+        if self.options.replication.is_none() || version <= self.settled || (is_trace && self.full_life(version).expired(now)) {
             return false;
         }
         let mut key = KeyBuffer::new();
@@ -510,6 +518,7 @@ impl Engine {
         let type_field = TypeField::new(Typing::default(), key.len());
         let shape = Shape { key_bytes: key.len(), type_field, tombstone: true, ..Shape::default() };
         let expiry = match version <= self.settling {
+            _ if is_trace => self.full_life(version),
             true => Expiry(now.0.saturating_add(TRACE_S)),
             false => self.tombstone_expiry(Timestamp::from_seconds(now.0)),
         };
@@ -525,7 +534,12 @@ impl Engine {
         let target = self.log.append(queue, group, bytes, expiry, version);
         let stamp = Stamp { version, expiry, stale: false, token_sent: false };
         shape.write(self.log.room_mut(target, bytes), &key, stamp);
-        self.counts.remove(self.log.record(found.location));
+        let old = self.log.record(found.location);
+        self.counts.remove(old);
+        if is_trace {
+            self.tombstones -= 1;
+            self.tombstone_bytes -= old.record_bytes();
+        }
         if extended {
             self.log.remove_extent(found.location);
         }

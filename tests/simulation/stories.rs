@@ -458,3 +458,24 @@ fn an_older_item_that_marks_a_partition_during_its_transfer_is_sent_too() {
     };
     assert!(count_lost(None) == 0 && count_lost(Some(Mistake::LateMarksCleaned)) > 0);
 }
+
+/// An item expires just before a node dies, so the ring does not settle while its short trace lasts. A fence in place of the trace would make
+/// owners purge each other's older items of that partition (seeds 1005267 and 1104187).
+#[test]
+fn the_trace_of_an_expired_item_lasts_until_the_ring_has_settled() {
+    let mut story = Story::begin(3, None);
+    let has_fences = |story: &Story| story.world.nodes[..2].iter().any(|node| node.cores[0].engine.has_partition_fences());
+    let has_trace = |story: &mut Story| {
+        let now = story.world.clock(0);
+        story.world.nodes[0].cores[0].engine.copy_of(&Key::new(b"k"), now).is_some_and(|copy| copy.tombstone)
+    };
+    story.pause(3000);
+    assert_eq!(story.ask(0, "set k 0 1 1\r\nv\r\n"), "STORED");
+    story.pause(300);
+    story.world.crash(2);
+    story.pause(3000);
+    assert!(has_trace(&mut story));
+    story.pause(20_000);
+    assert!(has_trace(&mut story));
+    assert!(!has_fences(&story));
+}
