@@ -21,7 +21,7 @@
 
 use std::ptr::NonNull;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use crate::limits;
 use crate::sync::Padded;
@@ -57,6 +57,7 @@ pub struct Arena {
     wanted_bytes: AtomicUsize,
     claimed_bytes: AtomicUsize,
     kept_bytes: Padded<AtomicUsize>,
+    lap_fronts: Padded<[AtomicU64; 2]>,
     answers_bytes: AtomicUsize,
     buffered_bytes: Padded<AtomicUsize>,
     leaving_bytes: AtomicUsize,
@@ -103,6 +104,7 @@ impl Arena {
             wanted_bytes: AtomicUsize::new(0),
             claimed_bytes: AtomicUsize::new(0),
             kept_bytes: Padded::default(),
+            lap_fronts: Padded::default(),
             answers_bytes: AtomicUsize::new(0),
             buffered_bytes: Padded::default(),
             leaving_bytes: AtomicUsize::new(0),
@@ -417,6 +419,16 @@ impl Arena {
     /// A core claims `after` such bytes, and claimed `before`.
     pub(crate) fn note_claim(&self, before: usize, after: usize) {
         self.claimed_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// How far the core that evicts most has come in one of its two queues: see `engine::laps`.
+    pub(crate) fn lap_front(&self, queue: usize) -> u64 {
+        self.lap_fronts[queue].load(Ordering::Relaxed)
+    }
+
+    /// A core has come so far. Returns the front before.
+    pub(crate) fn advance_lap_front(&self, queue: usize, position: u64) -> u64 {
+        self.lap_fronts[queue].fetch_max(position, Ordering::Relaxed)
     }
 
     /// Asks the cores that hold more than their share to give back `bytes`. A core that starves calls this, answers `Busy`, and

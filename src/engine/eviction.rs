@@ -155,6 +155,7 @@ impl Engine {
         }
         for _ in 0..VALUES_PASSED_MAX {
             let Some(id) = self.next_victim() else { return false };
+            self.note_victim(id);
             let extent = self.log.extent(id);
             match extent.value_record() {
                 // Nothing would come of it: what it holds goes with the values behind it.
@@ -181,6 +182,9 @@ impl Engine {
 
     /// The next extent. Main gets no precedence for items that came there unjudged: a loop a little longer than the memory would always miss.
     fn next_victim(&mut self) -> Option<u32> {
+        if let Some(queue) = self.laps.catching_up {
+            return self.log.oldest(queue);
+        }
         let first = self.queue_size.next(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main));
         let second = if first == Queue::Small { Queue::Main } else { Queue::Small };
         self.log.oldest(first).or_else(|| self.log.oldest(second))

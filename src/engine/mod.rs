@@ -57,6 +57,7 @@ mod index;
 mod item;
 mod journal;
 mod kept;
+mod laps;
 mod listeners;
 mod loads;
 mod long_answers;
@@ -180,6 +181,7 @@ pub struct Engine {
     credit_bytes: Option<usize>,
     /// Free memory that this shard claims while it is below its share.
     claimed_bytes: usize,
+    laps: laps::Laps,
     /// When a walk last made a step.
     walked: Option<Timestamp>,
     /// Hash of an evicted key whose new item is being written, in case the write must look again.
@@ -360,6 +362,7 @@ impl Engine {
             waiting_since: Timestamp::default(),
             credit_bytes: None,
             claimed_bytes: 0,
+            laps: laps::Laps::default(),
             walked: None,
             returning: None,
             written: None,

@@ -14,7 +14,8 @@
 //! the memory of an earlier one is still on its way back.
 //!
 //! A shard that evicts while it is well below its share also claims memory. Shards above their share keep the claimed bytes free until the
-//! claim ends; a wish alone ends as soon as memory is given back, and a busy giver would lease it again first.
+//! claim ends; a wish alone ends as soon as memory is given back, and a busy giver would lease it again first. A shard grows
+//! beyond its share where the others evict far less than it does (`laps`).
 //!
 //! Writes that belong together ask first (`ensure_room`) and then cannot fail (`overdraw`), as in Redis.
 //!
@@ -423,6 +424,9 @@ impl Engine {
                 return true;
             }
         }
+        if self.drain.is_none() && self.catch_up(now) && self.drain.is_none() {
+            return true;
+        }
         if self.log.free_pages_count() > PAGES_KEPT_MAX {
             self.log.give_pages_back(PAGES_KEPT_MAX);
         }
@@ -438,6 +442,19 @@ impl Engine {
         }
         self.drain_slice(budget, now.seconds());
         true
+    }
+
+    /// Frees memory for a busier shard: see `laps`. False if this one keeps pace, or the node has enough.
+    fn catch_up(&mut self, now: Timestamp) -> bool {
+        let Some(queue) = self.lagging_queue() else { return false };
+        if self.options.eviction_disabled || self.missing_bytes(self.arena.limit_bytes() / MARGIN_PART) == 0 {
+            return false;
+        }
+        self.laps.catching_up = Some(queue);
+        let has_freed =
+            self.log.give_back(self.reserve_count()) + self.log.give_pages_back(0) > 0 || self.choose(now.seconds());
+        self.laps.catching_up = None;
+        has_freed
     }
 
     /// Whether stores will have to make their own room unless ticks come soon.
@@ -538,7 +555,12 @@ impl Engine {
         if self.options.eviction_disabled || self.log.segments_count() < RESERVE_SEGMENTS_MIN {
             return false;
         }
-        self.is_arena_full() && self.log.free_count() < 2 + self.log.segments_count() / RESERVE_PART
+        self.is_arena_full() && self.log.free_count() < self.reserve_count()
+    }
+
+    /// Segments that are kept free ahead of need.
+    fn reserve_count(&self) -> usize {
+        2 + self.log.segments_count() / RESERVE_PART
     }
 }
 
@@ -621,7 +643,7 @@ impl Engine {
     }
 
     /// Bytes of the arena that this shard holds, but for kept items.
-    fn held_bytes(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         self.log.held_bytes() + self.index.bytes() - self.kept_bytes()
     }
 

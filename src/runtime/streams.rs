@@ -640,7 +640,7 @@ impl Streams {
 fn publish(core: &mut Core) {
     core.publish_shard();
     core.context.mesh.publish(CoreState::write_doorbell);
-    if core.context.arena.wanted_bytes() > 0 {
+    if core.context.shard.engine.take_wakeup() || core.context.arena.wanted_bytes() > 0 {
         core.context.mesh.nudge(CoreState::write_doorbell);
     }
 }

@@ -138,7 +138,7 @@ impl Pump {
         self.core.publish_shard();
         let uring = &mut self.uring;
         self.core.context.mesh.publish(|state| wake(uring, state));
-        if self.core.context.arena.wanted_bytes() > 0 {
+        if self.core.context.shard.engine.take_wakeup() || self.core.context.arena.wanted_bytes() > 0 {
             self.core.context.mesh.nudge(|state| wake(uring, state));
         }
     }

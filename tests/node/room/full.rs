@@ -9,6 +9,38 @@ use pbcache::key::Key;
 use super::shards::{Policy, Shards, call};
 use crate::random::Random;
 
+/// Symptom: keys of one tag had to fit into one core's share, beside dead keys on the other cores. Cause: a shard claimed memory only below its
+/// share. Cure: idle shards keep half the pace of the one that evicts most.
+#[test]
+fn a_busy_core_gets_the_memory_of_dead_keys_and_not_that_of_keys_in_use() {
+    let (mut shards, value) = (Shards::new(40, 4, Policy::Evict), [b'v'; 2000]);
+    let read = |shards: &mut Shards, core: usize, keys: std::ops::Range<usize>, stores: bool| {
+        shards.core = core;
+        let is_hit = |key: &usize| {
+            let name = format!("{core}:{key}");
+            let is_hit = shards.ask(&format!("getrange {name} 0 0")).ends_with('v');
+            if !is_hit && stores {
+                shards.call(&[b"set", name.as_bytes(), &value]).unwrap();
+            }
+            is_hit
+        };
+        keys.filter(is_hit).count()
+    };
+    (0..22).for_each(|part| (0..4).for_each(|core| _ = read(&mut shards, core, part * 250..(part + 1) * 250, true)));
+    let in_use = read(&mut shards, 1, 3000..5000, false);
+    let mut hits = 0;
+    for _ in 0..6 {
+        hits = 0;
+        for part in 0..18 {
+            hits += read(&mut shards, 0, 10_000 + part * 500..10_500 + part * 500, true);
+            assert!(part % 6 > 0 || read(&mut shards, 1, 3000..5000, false) == in_use);
+            shards.rest();
+        }
+    }
+    assert!(in_use > 1500 && hits > 8000, "{in_use}, {hits}");
+    shards.verify();
+}
+
 /// Symptom: one more hash of 200 KB evicted half of the others, at times all but one. Cause: an evicted structure counted as used until
 /// ticks had freed it, so the next one was evicted too. Cure: leaving memory is freed first, and nothing is evicted for it.
 #[test]
