@@ -45,6 +45,15 @@ pub(super) struct Listeners {
     /// Keys that clients wait for, and those among them that were written, by the hash of the whole key.
     awaited: HashMap<u64, Interest, ahash::RandomState>,
     arrived: Vec<u64>,
+    /// Keys that were absent when clients began to watch them, by the same hash.
+    watched: HashMap<u64, Watched, ahash::RandomState>,
+}
+
+/// An absent key has no version that could tell of a write, so its writes are counted.
+#[derive(Default)]
+struct Watched {
+    clients_count: u32,
+    writes_count: u64,
 }
 
 /// Which writes of an awaited key are arrivals.
@@ -226,7 +235,7 @@ impl Listeners {
 
     #[inline]
     pub fn awaits_any(&self) -> bool {
-        !self.awaited.is_empty()
+        !self.awaited.is_empty() || !self.watched.is_empty()
     }
 
     pub fn awaits(&self, hash: u64) -> bool {
@@ -239,6 +248,7 @@ impl Listeners {
 
     /// A key gets a new value. `hold` keeps it for lasting waiters, and is false if they know of an earlier arrival already.
     pub fn note_arrival(&mut self, hash: u64, hold: impl FnOnce() -> bool) {
+        self.watched.get_mut(&hash).into_iter().for_each(|watched| watched.writes_count += 1);
         let Entry::Occupied(awaited) = self.awaited.entry(hash) else { return };
         match awaited.get() {
             Interest::Once => _ = awaited.remove(),
@@ -253,6 +263,31 @@ impl Listeners {
         take_any(&mut self.arrived)
     }
 }
+
+/// `WATCH` of absent keys.
+impl Listeners {
+    pub fn start_watching(&mut self, hash: u64) {
+        self.watched.entry(hash).or_default().clients_count += 1;
+    }
+
+    pub fn stop_watching(&mut self, hash: u64) {
+        let Entry::Occupied(mut watched) = self.watched.entry(hash) else { return };
+        watched.get_mut().clients_count -= 1;
+        if watched.get().clients_count == 0 {
+            watched.remove();
+        }
+        if self.watched.is_empty() {
+            self.watched.shrink_to(WATCHED_KEPT_MAX);
+        }
+    }
+
+    pub fn writes_count(&self, hash: u64) -> u64 {
+        self.watched.get(&hash).map_or(0, |watched| watched.writes_count)
+    }
+}
+
+/// Room for so many watched keys is kept where there are none.
+const WATCHED_KEPT_MAX: usize = 256;
 
 #[inline]
 fn take_any<T>(news: &mut Vec<T>) -> Option<Vec<T>> {

@@ -301,6 +301,23 @@ impl Replies {
         self.flush_ready(output);
     }
 
+    /// Empties the slots, none of which waits or is a part: one goes to `answer`, those ahead of it to `before`, and all others to `behind`.
+    pub(super) fn divide(&mut self, slot: Option<u32>, before: &mut Buffer, answer: &mut Buffer, behind: &mut Buffer) {
+        let index = slot.map(|slot| slot.wrapping_sub(self.first) as usize).filter(|index| *index < self.slots.len());
+        let mut rest = self.slots.split_off(index.unwrap_or(0));
+        let own = index.and_then(|_| rest.pop_front());
+        let (stash, ahead) = (std::mem::take(&mut self.stash.bytes), std::mem::take(&mut self.slots));
+        for (slots, output) in [(ahead, before), (own.into_iter().collect(), answer), (rest, behind)] {
+            self.first = self.first.wrapping_add(slots.len() as u32);
+            slots.into_iter().for_each(|slot| match slot {
+                Slot::Ready { start, end, .. } => output.put(&stash[start..end]),
+                Slot::Carried(mut buffer) => output.append(&mut buffer),
+                Slot::Waiting(..) => debug_assert!(false, "a reply has not come"),
+            });
+        }
+        self.is_barred = false;
+    }
+
     /// Moves what is ready to the output, whether or not it is the whole group.
     pub fn flush_ready(&mut self, output: &mut Buffer) {
         while let Some(slot) = self.slots.front_mut() {

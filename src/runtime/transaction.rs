@@ -23,6 +23,16 @@ pub struct Transaction {
     count: u32,
     /// Keys are watched.
     pub watches: bool,
+    postponed: Vec<Postponed>,
+    postponed_bytes: usize,
+}
+
+/// A queued command that the connection executes itself: see `connection::postponed`.
+#[derive(Debug)]
+pub(super) struct Postponed {
+    /// The number of commands on keys before it.
+    pub position: u32,
+    pub request: Vec<u8>,
 }
 
 impl Transaction {
@@ -35,6 +45,25 @@ impl Transaction {
             self.batch.push(call, words);
             self.count += 1;
         }
+    }
+
+    /// Adds a command that the connection executes itself. False if there are too many.
+    pub(super) fn postpone(&mut self, command: Postponed, is_first: bool) -> bool {
+        if is_first {
+            (self.postponed, self.postponed_bytes) = Default::default();
+        }
+        self.postponed_bytes += size_of::<Postponed>() + command.request.len();
+        let has_room = self.postponed_bytes <= POSTPONED_BYTES_MAX;
+        self.postponed.extend(has_room.then_some(command));
+        has_room
+    }
+
+    pub(super) fn take_postponed(&mut self) -> Vec<Postponed> {
+        std::mem::take(&mut self.postponed)
+    }
+
+    pub(super) fn put_postponed_back(&mut self, commands: Vec<Postponed>) {
+        self.postponed = commands;
     }
 
     /// What was queued.
@@ -108,3 +137,5 @@ fn reach_of(context: &Context, call: Call, words: &[u8]) -> Reach {
 
 /// What is said of a transaction that is longer than a connection may queue.
 pub const TOO_LONG: &str = "EXECABORT Transaction discarded because it is longer than 8 MB.";
+/// Memory for the postponed commands of a transaction, in bytes: about 18,000 `SELECT`s.
+const POSTPONED_BYTES_MAX: usize = 1 << 20;

@@ -40,6 +40,7 @@ mod strangers;
 mod streams;
 mod tls;
 mod tracking;
+mod transactions;
 mod upstream_writes;
 mod users;
 mod waiting;

@@ -69,6 +69,7 @@ mod subcommands;
 mod tls;
 mod top;
 mod tracking;
+mod transactions;
 mod upstream_writes;
 mod users;
 mod warm;

@@ -36,7 +36,22 @@ impl Engine {
         self.listeners.stop_awaiting(hash);
     }
 
-    /// Whether a client waits for any key.
+    /// One more client watches an absent key, by the hash of the whole key. Returns `watched_writes_count`.
+    pub(crate) fn start_watching(&mut self, hash: u64) -> u64 {
+        self.listeners.start_watching(hash);
+        self.listeners.writes_count(hash)
+    }
+
+    pub(crate) fn stop_watching(&mut self, hash: u64) {
+        self.listeners.stop_watching(hash);
+    }
+
+    /// A number that rises whenever such a key is made.
+    pub(crate) fn watched_writes_count(&self, hash: u64) -> u64 {
+        self.listeners.writes_count(hash)
+    }
+
+    /// Whether a client waits for any key, or watches one that was absent.
     #[inline]
     pub(crate) fn awaits_any(&self) -> bool {
         self.listeners.awaits_any()

@@ -14,7 +14,9 @@ use arrayvec::ArrayVec;
 use super::answer::Form;
 use super::table::{Fan, Row};
 use super::wire::{self, Bulk, Fault};
-use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
+use super::{
+    Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, postponed, refuse, unknown,
+};
 use crate::call::batch::reach::may_reach;
 use crate::call::homes::{self, Homes};
 use crate::call::movable::Movable;
@@ -48,6 +50,7 @@ pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, name: 
             container(session, conversation, spec, front)
         }
         Some(found) => call(session, conversation, found, front),
+        None if name.eq_ignore_ascii_case(b"select") => select(session, conversation, front),
         // It would have been found before, if it could be queued.
         None if super::table::find(name).is_some() => answer(session, conversation, front, Error::Line(NOT_AMONG_OTHERS)),
         None => unknown(session, conversation, front),
@@ -150,13 +153,17 @@ fn call<'a>(
         conversation.tracks = conversation.tracks.behind();
     }
     let is_queued = conversation.queue != Queue::No;
+    if is_queued && postponed::is_postponed(spec) {
+        return postponed::step(session, conversation, spec.name, (value, is_line), quiet, consumed);
+    }
     if (spec.flags & flag::SERVER != 0 && !(is_queued && may_be_queued(spec))) || (is_queued && records::is_delete(spec)) {
         let words = (value, is_line);
         return question(session, Conversation { stage: Stage::Start, ..conversation }, spec.name, words, quiet, consumed);
     }
     let framing = framing(Head::new(Form::Raw, conversation.resp3, quiet), b"");
     let (first, has_more_keys) = keys(spec, value, is_line, words as usize);
-    let Some(key) = Key::named(first, conversation.database) else {
+    let database = if is_queued { conversation.queue_database } else { conversation.database };
+    let Some(key) = Key::named(first, database) else {
         conversation.lose_transaction();
         session.state = State::Resp(Conversation { stage: Stage::Start, ..conversation });
         return Step::Reply { reply: Reply::Error(Error::Line(NAME_REFUSED)), framing, consumed, close: false };
@@ -175,9 +182,28 @@ fn call<'a>(
         is_tracked,
         is_heavy: spec.flags & flag::FAST == 0,
         is_long: spec.flags & flag::SAMPLES != 0 && words > 2 && is_long_sample(value, is_line),
-        database: conversation.database,
+        database,
     };
     Step::Command { command: Command { key, verb: Verb::Call(call), value: Value::Bytes(value) }, framing, consumed }
+}
+
+/// The step of a `SELECT` behind `MULTI`.
+#[cold]
+fn select<'a>(session: &mut Session, mut conversation: Conversation, front: Front<'a>) -> Step<'a> {
+    if front.count != 1 {
+        return answer(session, conversation, front, Error::Arity("select"));
+    }
+    let end = match scan(session, conversation, &front, session.options.item_bytes_max as usize) {
+        Scan::Whole(end) => end,
+        Scan::Step(step) => return step,
+    };
+    let (words, is_line, quiet) = (&front.input[front.name_at..end], front.line_end > 0, conversation.take_quiet());
+    // A wrong number gets its error from `EXEC`, as in Redis.
+    let number = with_words(words, is_line, |words| wire::number(words.get(1)?));
+    if let Some(number) = number.filter(|number| (0..session.options.databases.into()).contains(number)) {
+        conversation.queue_database = session.options.numbers.place_of(number as u8);
+    }
+    postponed::step(session, conversation, "select", (words, is_line), quiet, end)
 }
 
 /// The step of `SUBSCRIBE`, `WATCH` and their relatives, which may be as long as a command of the registry.

@@ -188,6 +188,7 @@ pub(super) fn multi<'a>(call: &mut Call<'_, 'a>) -> Planned<'a> {
         return Err(Refusal::Line("ERR MULTI calls can not be nested"));
     }
     call.conversation.queue = Queue::Open(0);
+    (call.conversation.queue_database, call.conversation.has_postponed) = (call.conversation.database, false);
     Ok(Action::Answer(Reply::Ok, Form::Set))
 }
 

@@ -18,10 +18,12 @@
 
 mod answer;
 mod calls;
+mod claim;
 mod commands;
 mod gather;
 mod last;
 pub(super) mod plain;
+pub(crate) mod postponed;
 pub(crate) mod preview;
 pub(crate) mod quick;
 pub mod table;
@@ -32,6 +34,7 @@ use arrayvec::ArrayVec;
 
 pub use self::answer::{Head, Part, put_bulk, put_integer, put_map, put_number};
 pub(super) use self::answer::{encode, encode_value};
+pub(super) use self::claim::{Claim, claim};
 pub(crate) use self::commands::{ABORTED, ABORTED_COUNT};
 pub use self::gather::Gathered;
 pub(super) use self::last::LastCommand;
@@ -42,13 +45,13 @@ use self::answer::Form;
 use self::commands::{Action, Call, Refusal, WORDS_MAX};
 use self::table::{Fan, ROWS, Row, row_of};
 use self::wire::{Bulk, Fault, Header, Word};
-use super::{Framing, Resume, Session, State, Step, scan};
+use super::{Framing, Resume, Session, State, Step};
+use crate::call::Protocol;
 use crate::call::databases::{Databases, swapped};
-use crate::call::{Protocol, Registry};
 use crate::command::{Error, Reply, Value};
 use crate::limits::{
-    HTTP_LINE_BYTES_MAX, INLINE_VALUE_BYTES_MAX, RESP_ARGUMENT_BYTES_MAX, RESP_ARGUMENTS_MAX, RESP_KEY_BYTES_MAX,
-    RESP_LINE_BYTES_MAX, RESP_REQUEST_BYTES_MAX, RESP_TAIL_BYTES_MAX, item_total_bytes,
+    INLINE_VALUE_BYTES_MAX, RESP_ARGUMENT_BYTES_MAX, RESP_ARGUMENTS_MAX, RESP_KEY_BYTES_MAX, RESP_LINE_BYTES_MAX,
+    RESP_REQUEST_BYTES_MAX, RESP_TAIL_BYTES_MAX, item_total_bytes,
 };
 
 /// Where a conversation stands.
@@ -62,6 +65,10 @@ pub struct Conversation {
     database: u8,
     /// `MULTI`.
     queue: Queue,
+    /// The database of the next queued command: a queued `SELECT` takes effect only with its transaction.
+    queue_database: u8,
+    /// The last transaction has commands that the connection executes itself.
+    has_postponed: bool,
     /// Keys are watched.
     watches: bool,
     /// It listens to channels.
@@ -151,6 +158,8 @@ impl Conversation {
         quiet: Quiet::No,
         database: 0,
         queue: Queue::No,
+        queue_database: 0,
+        has_postponed: false,
         watches: false,
         listens: false,
         tracks: Tracks::No,
@@ -164,7 +173,7 @@ impl Conversation {
 
     /// Two databases were exchanged.
     pub(super) fn swap(&mut self, (one, other): (u8, u8)) {
-        self.database = swapped(self.database, (one, other));
+        [self.database, self.queue_database] = [self.database, self.queue_database].map(|place| swapped(place, (one, other)));
     }
 
     /// Which version of the protocol it is in.
@@ -237,41 +246,6 @@ impl Conversation {
     /// The same in RESP3, or in RESP2.
     pub(super) fn speaking(self, resp3: bool) -> Self {
         Self { resp3, ..self }
-    }
-}
-
-/// Whether a connection of which nothing is known speaks RESP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Claim {
-    Yes,
-    No,
-    /// More must come.
-    Open,
-}
-
-/// Whether a conversation that begins like this speaks RESP: with `*`, or with a line whose first word is a command that is none of
-/// memcached's, and which is no request of HTTP.
-pub(super) fn claim(input: &[u8], registry: &Registry) -> Claim {
-    if input[0] == b'*' {
-        return Claim::Yes;
-    }
-    let own = table::commands().map(|row| row.name);
-    let mut names = own.chain(registry.specs().iter().map(|spec| spec.name.split('|').next().unwrap_or_default()));
-    let window = &input[..input.len().min(NAME_BYTES_MAX + 1)];
-    let Some(end) = window.iter().position(|byte| matches!(byte, b' ' | b'\r' | b'\n')) else {
-        let is_open =
-            names.any(|name| name.as_bytes().get(..window.len()).is_some_and(|start| start.eq_ignore_ascii_case(window)));
-        return if is_open { Claim::Open } else { Claim::No };
-    };
-    let word = &input[..end];
-    if MEMCACHED.contains(&word) || !names.any(|name| name.as_bytes().eq_ignore_ascii_case(word)) {
-        return Claim::No;
-    }
-    match scan::newline(input, end) {
-        Some(newline) if super::http::begins(input, newline) => Claim::No,
-        Some(_) => Claim::Yes,
-        None if input.len() > HTTP_LINE_BYTES_MAX => Claim::No,
-        None => Claim::Open,
     }
 }
 
@@ -886,9 +860,3 @@ const LINE_REFUSED: &str =
 const ARGUMENT_REFUSED: &str = "ERR an argument that is no value is longer than 16 KiB, or the request than 64 KiB";
 /// As much of an argument as is shown of one that is not understood.
 const SHOWN_BYTES: usize = 128;
-/// Longest name of a command.
-const NAME_BYTES_MAX: usize = 16;
-/// Words that are memcached's where they stand first in a line, in exactly these letters; `config` is what clients ask for other servers with, and
-/// `ERROR` tells them that there are none.
-const MEMCACHED: [&[u8]; 11] =
-    [b"get", b"set", b"append", b"touch", b"quit", b"incr", b"decr", b"watch", b"shutdown", b"verbosity", b"config"];

@@ -10,7 +10,7 @@ use super::gate::Gate;
 use super::http::Deadlines;
 use super::input::Input;
 use super::pushes::Pushes;
-use super::{State, waiting};
+use super::{State, postponed, waiting};
 use crate::buffer::Buffer;
 use crate::command::Reply;
 use crate::key::Key;
@@ -56,6 +56,8 @@ pub(super) struct ClientState {
     pub key_wait: Option<waiting::KeyWait>,
     /// The state of `MULTI` and `WATCH`.
     pub transaction: Option<Box<Transaction>>,
+    /// A transaction whose answer waits for its postponed commands.
+    pub unfinished: Option<Box<postponed::Unfinished>>,
     /// The loads that the next request waits for.
     pub preload: Option<Box<super::preload::Preload>>,
     /// What a Redis client has done with ordered keys.
@@ -96,6 +98,7 @@ impl ClientState {
             has_given_way: false,
             key_wait: None,
             transaction: None,
+            unfinished: None,
             preload: None,
             ordered: None,
             listening: None,
@@ -123,7 +126,12 @@ impl ClientState {
 
     /// Whether every request has been answered into the output.
     pub fn is_drained(&self) -> bool {
-        self.replies.is_empty() && !self.control_pending
+        self.replies.is_empty() && !self.control_pending && (self.unfinished.is_none() || self.input.closing)
+    }
+
+    /// Whether all answers from elsewhere have come.
+    pub fn is_answered(&self) -> bool {
+        !self.replies.awaits_any() && !self.control_pending
     }
 
     /// Whether its command has found nothing, and has a place among the waiters for its keys.
@@ -219,6 +227,7 @@ impl ClientState {
     #[inline]
     pub fn flush(&mut self, output: &mut Buffer) {
         match self.control_pending {
+            _ if self.unfinished.is_some() => postponed::abandon(self, output),
             true => self.replies.flush_ready(output),
             false => self.replies.flush(output),
         }

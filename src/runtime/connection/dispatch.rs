@@ -12,7 +12,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{direct, ordered, prefixes, preload, redis, scripts, waiting};
+use super::{direct, ordered, postponed, prefixes, preload, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -36,6 +36,30 @@ pub(super) enum Outcome {
 /// Executes one request, or sends it on its way.
 #[inline]
 pub(super) fn take_step(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    step: &Step<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    match step {
+        Step::Control { control: Control::Server(question), framing, .. } if client.session.is_queueing() => {
+            postponed::queue(client, question, framing, output)
+        }
+        &Step::Control { control: control @ Control::Together(Together::Exec { .. }), ref framing, consumed }
+            if client.session.has_postponed() =>
+        {
+            postponed::begin(client, framing, |client, framing, answer| {
+                take_whole(client, requester, &Step::Control { control, framing: *framing, consumed }, context, answer)
+            })
+        }
+        _ => take_whole(client, requester, step, context, output),
+    }
+}
+
+/// The same for a request whose answer needs no postponed command.
+#[inline]
+fn take_whole(
     client: &mut ClientState,
     requester: &mut Requester<'_>,
     step: &Step<'_>,

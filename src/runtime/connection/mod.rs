@@ -28,6 +28,7 @@ pub(crate) mod ordered;
 mod parse;
 mod pipeline;
 mod plain;
+mod postponed;
 mod prefixes;
 mod preload;
 mod pushes;

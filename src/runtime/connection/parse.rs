@@ -19,7 +19,7 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
-use super::{Flow, bodies, calls, gate, http, monitor, plain, redis, waiting};
+use super::{Flow, bodies, calls, gate, http, monitor, plain, postponed, redis, waiting};
 use crate::buffer::Buffer;
 use crate::call;
 use crate::limits;
@@ -173,6 +173,9 @@ fn run_batches(
     output_start: usize,
 ) -> Stop {
     loop {
+        if client.unfinished.is_some() && matches!(finish_transaction(client, requester, context, output), Outcome::Blocked) {
+            return Stop::Blocked;
+        }
         if !client.gate.is_open(context) {
             match gate::run(client, requester, input, at, context, output, output_start) {
                 Some(stop) => return stop,
@@ -220,6 +223,21 @@ fn run_batches(
             return stop;
         }
     }
+}
+
+/// Executes the postponed commands of a transaction.
+#[cold]
+fn finish_transaction(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    postponed::advance(client, requester, output, |client, requester, request, part| {
+        let mut at = 0;
+        client.input.closing |= matches!(run_batches(client, requester, request, &mut at, context, part, 0), Stop::Close);
+        at > 0
+    })
 }
 
 /// Whether each command of this client may have to wait for the end of a pause, or is measured or monitored.

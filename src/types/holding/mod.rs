@@ -36,6 +36,7 @@ mod script;
 mod transaction;
 
 pub use self::claim::Request;
+pub(crate) use self::replies::split_array;
 pub use self::script::Session;
 pub use self::transaction::without_holds;
 

@@ -73,7 +73,7 @@ pub(super) fn bulk(answer: &[u8]) -> Option<&[u8]> {
 }
 
 /// The elements of an array.
-pub(super) fn split_array(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+pub(crate) fn split_array(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (b'*', digits, mut rest) = split_line(bytes)? else { return None };
     let mut elements = Vec::new();
     for _ in 0..number::<usize>(digits)? {

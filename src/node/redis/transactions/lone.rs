@@ -239,7 +239,7 @@ pub(super) fn look<A: Default + Send + 'static>(
 }
 
 /// Runs `question` for each subject on its core: one message a core, all cores at once. A core that has ended gives default answers.
-fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
+pub(super) fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
     transactions: &Transactions,
     subjects: impl ExactSizeIterator<Item = (usize, S)>,
     question: impl Fn(&mut Engine, S, Timestamp) -> A + Copy + Send + 'static,

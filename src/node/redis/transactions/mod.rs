@@ -201,17 +201,17 @@ impl Transactions {
             }
             OwnedTogether::Exec { batch, is_resp3, .. } => {
                 let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
-                match self.watches.take(client.reader()) {
-                    Some(watched) => mixed::execute(self, &batch, &watched, protocol),
+                watches::end(self, client.reader(), |transactions, watched| match watched {
+                    Some(watched) => mixed::execute(transactions, &batch, watched, protocol),
                     None => watches::ABORTED.to_vec(),
-                }
+                })
             }
             OwnedTogether::Watch { keys } => {
                 let keys = keys.into_iter().map(|(database, name)| KeyName { database, name: name.into() });
                 watches::add(self, client.reader(), keys.collect()).to_vec()
             }
             OwnedTogether::Unwatch => {
-                self.watches.take(client.reader());
+                watches::end(self, client.reader(), |_, _| {});
                 if ticket.slot == GONE {
                     return;
                 }
@@ -352,11 +352,11 @@ impl Transactions {
         images.values_mut().for_each(|images| images.jobs = Some(self.cores.shared.services.jobs.clone()));
         images.values_mut().for_each(|images| images.saves_deletes = self.saves_deletes());
         images.values_mut().for_each(|images| images.answer_bytes_max = Some(self.answer_bytes_max));
-        let mut answer = Vec::new();
+        let (mut answer, is_watch_broken) = (Vec::new(), watches::is_broken(self, images, watched));
         let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };
         let calls = batch::calls(&batch.bytes);
         if let Some(protocol) = transaction {
-            if watched.iter().any(|(name, version)| version_in(images, name) != *version) {
+            if is_watch_broken {
                 Answer::new(&mut answer, protocol).null_array();
                 return Ran::Answered(answer);
             }

@@ -4,14 +4,17 @@
 //!   WATCH a b --> one question a core --> | a: 17 | b: 0 | --EXEC--> compared while the keys are lent
 //! ```
 //!
+//! A key that comes and goes has version 0 again, so on a lone node its core also counts the writes of an absent key.
+//!
 //! A refused `WATCH` makes the next `EXEC` fail: a client that pipelines has sent its transaction before it reads the refusal.
 //!
-//! Lives here: the table and its bounds. Not here: the comparison (`transactions`).
+//! Lives here: the table, its bounds, and the comparison. Not here: the execution (`transactions`).
 
 use std::collections::HashMap;
 
-use super::Transactions;
+use super::{Transactions, by_core, lone, version_in};
 use crate::call::databases::swapped;
+use crate::call::images::Images;
 use crate::key::KeyName;
 use crate::routing::Reader;
 
@@ -20,21 +23,69 @@ use crate::routing::Reader;
 pub(super) struct Watches {
     by_client: HashMap<Reader, Watch>,
     bytes: usize,
+    /// Of the watch whose transaction is being executed.
+    ending: Absent,
 }
+
+/// Keys that were absent, each with its core's count of its writes then.
+type Absent = HashMap<KeyName, u64>;
 
 #[derive(Default)]
 struct Watch {
     versions: HashMap<KeyName, u64>,
+    absent: Absent,
     bytes: usize,
     is_refused: bool,
 }
 
-impl Watches {
-    /// Ends the watch of a connection, and returns its keys. `None` if some were refused.
-    pub fn take(&mut self, client: Reader) -> Option<Vec<(KeyName, u64)>> {
-        let watch = self.by_client.remove(&client).unwrap_or_default();
-        self.bytes -= watch.bytes;
-        (!watch.is_refused).then(|| watch.versions.into_iter().collect())
+/// Ends the watch of a connection, after `conclude` has seen its keys: `None` if some were refused.
+pub(super) fn end<T>(
+    transactions: &mut Transactions,
+    client: Reader,
+    conclude: impl FnOnce(&mut Transactions, Option<&[(KeyName, u64)]>) -> T,
+) -> T {
+    let watch = transactions.watches.by_client.remove(&client).unwrap_or_default();
+    transactions.watches.bytes -= watch.bytes;
+    transactions.watches.ending = watch.absent;
+    let versions: Vec<_> = watch.versions.into_iter().collect();
+    let result = conclude(transactions, (!watch.is_refused).then_some(&versions));
+    let absent = std::mem::take(&mut transactions.watches.ending);
+    stop_counting(transactions, absent.keys());
+    result
+}
+
+/// Whether a watched key has changed. A lone node has lent the keys, so none can change meanwhile.
+pub(super) fn is_broken(transactions: &Transactions, images: &HashMap<u8, Images>, watched: &[(KeyName, u64)]) -> bool {
+    watched.iter().any(|(name, version)| version_in(images, name) != *version)
+        || (!watched.is_empty() && was_written(transactions, &transactions.watches.ending))
+}
+
+fn was_written(transactions: &Transactions, absent: &Absent) -> bool {
+    let subjects = absent.iter().map(|(key, count)| (transactions.core_of(key), (key.hash(), *count)));
+    lone::ask_engines(transactions, subjects, |engine, (hash, count), _| engine.watched_writes_count(hash) != count)
+        .contains(&true)
+}
+
+/// Adds keys with their present versions.
+fn look(transactions: &mut Transactions, watch: &mut Watch, keys: Vec<KeyName>) {
+    if transactions.is_ring() {
+        let versions = transactions.versions_of(&keys);
+        return watch.versions.extend(keys.into_iter().zip(versions));
+    }
+    let subjects = keys.iter().map(|key| (transactions.core_of(key), key.clone()));
+    let found = lone::ask_engines(transactions, subjects, |engine, key, now| {
+        let version = engine.version_of_name(&key.name, key.database, now);
+        (version, (version == 0).then(|| engine.start_watching(key.hash())))
+    });
+    for (key, (version, writes_count)) in keys.into_iter().zip(found) {
+        watch.absent.extend(writes_count.map(|count| (key.clone(), count)));
+        watch.versions.insert(key, version);
+    }
+}
+
+fn stop_counting<'k>(transactions: &Transactions, keys: impl Iterator<Item = &'k KeyName>) {
+    for (core, hashes) in by_core(keys.map(|key| (transactions.core_of(key), key.hash()))) {
+        transactions.tell(core, move |core| hashes.into_iter().for_each(|hash| core.context.shard.engine.stop_watching(hash)));
     }
 }
 
@@ -51,9 +102,10 @@ pub(super) fn add(transactions: &mut Transactions, client: Reader, mut keys: Vec
         return REFUSED;
     }
     watch.bytes += bytes;
+    let mut watch = std::mem::take(watch);
     transactions.watches.bytes += bytes;
-    let versions = transactions.versions_of(&keys);
-    transactions.watches.by_client.entry(client).or_default().versions.extend(keys.into_iter().zip(versions));
+    look(transactions, &mut watch, keys);
+    transactions.watches.by_client.insert(client, watch);
     b"+OK\r\n"
 }
 
@@ -61,12 +113,16 @@ pub(super) fn add(transactions: &mut Transactions, client: Reader, mut keys: Vec
 pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) {
     let mut by_client = std::mem::take(&mut transactions.watches.by_client);
     for watch in by_client.values_mut() {
-        let moved = watch.versions.extract_if(|key, _| swapped(key.database, places) != key.database);
-        let mut keys: Vec<KeyName> = moved.map(|(key, _)| key).collect();
-        let before = transactions.versions_of(&keys);
-        keys.iter_mut().for_each(|key| key.database = swapped(key.database, places));
-        let versions = before.into_iter().zip(transactions.versions_of(&keys));
-        watch.versions.extend(keys.into_iter().zip(versions.map(|both| if both == (0, 0) { 0 } else { u64::MAX })));
+        let is_moved = |key: &KeyName| swapped(key.database, places) != key.database;
+        let keys: Vec<KeyName> = watch.versions.extract_if(|key, _| is_moved(key)).map(|(key, _)| key).collect();
+        let absent: Absent = watch.absent.extract_if(|key, _| is_moved(key)).collect();
+        let was_changed = absent.len() < keys.len() || was_written(transactions, &absent);
+        stop_counting(transactions, absent.keys());
+        let keys: Vec<KeyName> =
+            keys.into_iter().map(|key| KeyName { database: swapped(key.database, places), ..key }).collect();
+        look(transactions, watch, keys.clone());
+        let changed = keys.into_iter().filter(|key| was_changed || !watch.absent.contains_key(key));
+        watch.versions.extend(changed.map(|key| (key, u64::MAX)));
     }
     transactions.watches.by_client = by_client;
 }

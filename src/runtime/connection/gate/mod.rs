@@ -122,7 +122,7 @@ impl<'p> Passage<'p, '_> {
             if login::has_failed_too_often(self.client) {
                 return Some(Stop::Close);
             }
-            if self.table.epoch != self.client.session.login.epoch {
+            if self.table.epoch != self.client.session.login.epoch || self.client.unfinished.is_some() {
                 return None;
             }
             let is_settled = self.table.is_trivial || self.client.session.settle(&input[*at..]);

@@ -10,7 +10,7 @@ use crate::call::words::with_words;
 use crate::call::{Answer, Protocol, flag};
 use crate::command::{Call, Command, Question, Reply, Value, Verb};
 use crate::protocol::resp::preview::{self, Preview};
-use crate::protocol::{Framing, Head, Session, Step};
+use crate::protocol::{Framing, Head, Step};
 use crate::runtime::client::{self, Claim};
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::Outcome;
@@ -39,7 +39,7 @@ pub(super) fn pass(passage: &mut Passage<'_, '_>, input: &[u8]) -> Passed {
     };
     let before = passage.client.session;
     let line = match judgement {
-        Judgement::Denied(id, line) if passage.table.catalog.name(id) == "exec" && is_queueing(&before) => {
+        Judgement::Denied(id, line) if passage.table.catalog.name(id) == "exec" && before.is_queueing() => {
             return abort(passage, input, &line);
         }
         Judgement::Denied(id, line) => {
@@ -62,10 +62,6 @@ pub(super) fn pass(passage: &mut Passage<'_, '_>, input: &[u8]) -> Passed {
     passage.client.session.return_to(before.mark());
     let step = preview::deny(&mut passage.client.session, input, &line);
     refuse(passage, &step)
-}
-
-fn is_queueing(session: &Session) -> bool {
-    session.told().is_some_and(|told| told.queued.is_some())
 }
 
 /// Refuses `EXEC`. As in Redis the transaction and its watches end: the client will not send `DISCARD`.

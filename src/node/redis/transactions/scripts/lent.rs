@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::super::lone::{self, Demand, Notes};
-use super::super::{Precedence, Transactions, version_in};
+use super::super::{Precedence, Transactions, watches};
 use super::guesses::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
 use crate::call::batch::{self, Batch};
@@ -90,7 +90,7 @@ pub fn execute(
         Ok(images) => copies.add(keys.keys(), images),
         Err(answer) => return answer,
     }
-    let is_broken = watched.iter().any(|(name, version)| version_in(&copies.images, name) != *version);
+    let is_broken = watches::is_broken(transactions, &copies.images, watched);
     let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
     let mut stage = Stage::new(Loans { transactions, keys, allowance: Allowance::new(), lesson: lesson.as_mut() }, copies);
