@@ -546,6 +546,22 @@ impl Session {
         }
     }
 
+    /// Whether a question has come behind `MULTI`.
+    pub(crate) fn is_queueing(&self) -> bool {
+        self.conversation().told().queued.is_some()
+    }
+
+    /// Notes that the last question is postponed. Returns the number of queued commands before it, and whether it is the first of its kind.
+    pub(crate) fn postpone(&mut self) -> (u32, bool) {
+        let State::Resp(conversation) = &mut self.state else { return (0, true) };
+        (conversation.told().queued.unwrap_or(0), !std::mem::replace(&mut conversation.has_postponed, true))
+    }
+
+    /// Whether the last transaction has postponed commands.
+    pub(crate) fn has_postponed(&self) -> bool {
+        self.conversation().has_postponed
+    }
+
     /// The name of a Redis client's last command.
     pub(crate) fn command_name(&self) -> Option<&'static str> {
         self.last.name(self.options.registry)

@@ -76,7 +76,7 @@ fn a_tombstone_that_goes_early_is_caught() {
 
 #[test]
 fn expiry_that_leaves_no_trace_is_caught() {
-    is_caught("versions-rise", 130, |_| {}, |plan| plan.expires_without_trace = true);
+    is_caught("versions-rise", 246, |_| {}, |plan| plan.expires_without_trace = true);
 }
 
 #[test]

@@ -68,7 +68,7 @@ pub struct Conversation {
     /// The database of the next queued command: a queued `SELECT` takes effect only with its transaction.
     queue_database: u8,
     /// The last transaction has commands that the connection executes itself.
-    has_postponed: bool,
+    pub(super) has_postponed: bool,
     /// Keys are watched.
     watches: bool,
     /// It listens to channels.

@@ -1,6 +1,6 @@
 //! Commands behind `MULTI` that the connection executes itself, once the commands on keys have succeeded.
 //!
-//! Lives here: which these are, and the conversation's note of them. Not here: their execution (`runtime::connection::postponed`).
+//! Lives here: which these are, and their step. Not here: their execution (`runtime::connection::postponed`).
 
 use super::answer::Form;
 use super::{Conversation, Head, Stage, framing};
@@ -28,22 +28,4 @@ pub(super) fn step<'a>(
     session.state = State::Resp(Conversation { stage: Stage::Start, ..conversation });
     let control = Control::Server(Question { name, words, is_line, is_resp3, database });
     Step::Control { control, framing: framing(Head::new(Form::Raw, is_resp3, quiet), b""), consumed }
-}
-
-impl Session {
-    /// Whether a question has come behind `MULTI`.
-    pub(crate) fn is_queueing(&self) -> bool {
-        self.conversation().told().queued.is_some()
-    }
-
-    /// Notes that the last question is postponed. Returns the number of queued commands before it, and whether it is the first of its kind.
-    pub(crate) fn postpone(&mut self) -> (u32, bool) {
-        let State::Resp(conversation) = &mut self.state else { return (0, true) };
-        (conversation.told().queued.unwrap_or(0), !std::mem::replace(&mut conversation.has_postponed, true))
-    }
-
-    /// Whether the last transaction has postponed commands.
-    pub(crate) fn has_postponed(&self) -> bool {
-        self.conversation().has_postponed
-    }
 }
