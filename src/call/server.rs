@@ -6,7 +6,7 @@
 //!
 //! Here they have names, arities and flags like all others, so that routing, errors and `COMMAND` need no second table. None of them can be run on
 //! keys: whoever finds [`flag::SERVER`] asks the node. Behind `MULTI` they are queued like others, and asked when their turn comes, but for those
-//! that are about the connection or channels (`protocol::resp::postponed`), or that exchange keys between databases.
+//! that are about the connection or channels (`runtime::connection::postponed`), or that exchange keys between databases.
 //!
 //! Lives here: the rows. Not here: the answers (`runtime::client`, `node::redis`).
 //! Names, arities and flags are those of Redis 7.0 (`src/commands/*.json`), and of 7.2 where the row says so.

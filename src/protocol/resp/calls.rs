@@ -14,9 +14,7 @@ use arrayvec::ArrayVec;
 use super::answer::Form;
 use super::table::{Fan, Row};
 use super::wire::{self, Bulk, Fault};
-use super::{
-    Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, postponed, refuse, unknown,
-};
+use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
 use crate::call::batch::reach::may_reach;
 use crate::call::homes::{self, Homes};
 use crate::call::movable::Movable;
@@ -153,12 +151,8 @@ fn call<'a>(
         conversation.tracks = conversation.tracks.behind();
     }
     let is_queued = conversation.queue != Queue::No;
-    if is_queued && postponed::is_postponed(spec) {
-        return postponed::step(session, conversation, spec.name, (value, is_line), quiet, consumed);
-    }
     if (spec.flags & flag::SERVER != 0 && !(is_queued && may_be_queued(spec))) || (is_queued && records::is_delete(spec)) {
-        let words = (value, is_line);
-        return question(session, Conversation { stage: Stage::Start, ..conversation }, spec.name, words, quiet, consumed);
+        return question(session, conversation, spec.name, (value, is_line), quiet, consumed);
     }
     let framing = framing(Head::new(Form::Raw, conversation.resp3, quiet), b"");
     let (first, has_more_keys) = keys(spec, value, is_line, words as usize);
@@ -203,7 +197,7 @@ fn select<'a>(session: &mut Session, mut conversation: Conversation, front: Fron
     if let Some(number) = number.filter(|number| (0..session.options.databases.into()).contains(number)) {
         conversation.queue_database = session.options.numbers.place_of(number as u8);
     }
-    postponed::step(session, conversation, "select", (words, is_line), quiet, end)
+    question(session, conversation, "select", (words, is_line), quiet, end)
 }
 
 /// The step of `SUBSCRIBE`, `WATCH` and their relatives, which may be as long as a command of the registry.
@@ -217,8 +211,15 @@ pub(super) fn names<'a>(session: &mut Session, conversation: Conversation, row: 
     perform(session, conversation, row, (ArrayVec::new(), front.count, Value::EMPTY), request, end)
 }
 
-/// The step of a command that is about no key: for the node, or the connection. If it is to be queued, it is one that cannot be, and the
-/// transaction is lost with it.
+/// Whether the connection executes a command behind `MULTI` itself, after the commands on keys (`runtime::connection::postponed`).
+/// Commands that change how later ones are answered or tracked would come too late there.
+fn is_postponed(name: &str) -> bool {
+    let is_about_others = ["client|tracking", "client|caching"].contains(&name);
+    name == "select" || (!is_about_others && ["client|", "pubsub|", "cluster|"].iter().any(|family| name.starts_with(family)))
+}
+
+/// The step of a command that is about no key: for the node, or the connection. Behind `MULTI` it is postponed, or else the transaction is
+/// lost with it.
 fn question<'a>(
     session: &mut Session,
     mut conversation: Conversation,
@@ -228,10 +229,12 @@ fn question<'a>(
     consumed: usize,
 ) -> Step<'a> {
     let (is_resp3, database) = (conversation.resp3, conversation.database);
-    let is_queued = conversation.queue != Queue::No;
-    conversation.lose_transaction();
-    session.state = State::Resp(conversation);
-    if is_queued {
+    let is_refused = conversation.queue != Queue::No && !is_postponed(name);
+    if is_refused {
+        conversation.lose_transaction();
+    }
+    session.state = State::Resp(Conversation { stage: Stage::Start, ..conversation });
+    if is_refused {
         let framing = framing(Head::new(Form::Flag, is_resp3, quiet), b"");
         return Step::Reply { reply: Reply::Error(Error::Line(NOT_AMONG_OTHERS)), framing, consumed, close: false };
     }

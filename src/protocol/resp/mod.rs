@@ -23,7 +23,6 @@ mod commands;
 mod gather;
 mod last;
 pub(super) mod plain;
-pub(crate) mod postponed;
 pub(crate) mod preview;
 pub(crate) mod quick;
 pub mod table;
