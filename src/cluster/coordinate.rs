@@ -203,6 +203,8 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
         // Each of these wakes what is behind it.
         Ahead::Waits => {}
         Ahead::Stalled => turn.cluster.operations.stall(id, None),
+        // Its next hop is its last, and would execute it beside the key's new coordinator.
+        Ahead::Link(link) if hops + 1 == HOPS_MAX && !leads_over(turn, hash, link) => {}
         Ahead::Link(link) => forward::send(turn, id, link),
         Ahead::Core(core) => move_to(turn, id, core),
         Ahead::Here => {
@@ -218,6 +220,12 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
             Direction::Nobody => outsiders::fail(turn, id),
         },
     }
+}
+
+/// Whether a link still leads to the coordinator of a key.
+#[cold]
+fn leads_over(turn: &mut Turn<'_>, hash: u64, link: LinkId) -> bool {
+    matches!(direct(turn, hash, 0), Direction::Node(next) if next == link)
 }
 
 #[inline(always)]

@@ -552,6 +552,12 @@ fn a_new_coordinator_waits_for_the_writes_that_it_has_passed_on() {
     assert_eq!(run_calm(30_003_067, |_| {}), [""; 0]);
 }
 
+/// Symptom: the same. Cause: later writes of a pipeline followed those that were passed on, though the view had changed. Cure: they wait for them.
+#[test]
+fn no_write_follows_another_to_a_former_coordinator() {
+    assert_eq!(run_calm(1_309_138, |_| {}), [""; 0]);
+}
+
 /// Symptom: writes were interrupted during a change without faults. Cause: the former coordinator had the new view and the next one the old, so each
 /// executed what the other passed on. Cure: the next one refuses such writes until it has the view.
 #[test]

@@ -71,6 +71,8 @@ impl TransferFigures {
 pub(super) struct Filling {
     /// The view under which it had all that it was to own.
     base: Arc<View>,
+    /// Later layouts that ended before this filling: the node may have lost a bucket in one of them, and regained it since.
+    passed: Vec<Arc<View>>,
     /// Nodes that were lost before they had brought their share. Where there are such, this walk brings only that.
     lost: Vec<PeerId>,
     /// Those whose share the next walk brings.
@@ -84,12 +86,16 @@ pub(super) struct Filling {
 impl Filling {
     /// It had all under this view, and does not under the present one.
     pub(super) fn new(base: Arc<View>) -> Self {
-        Self { base, lost: Vec::new(), lost_next: Vec::new(), failures: 0, ended_at: None }
+        Self { base, passed: Vec::new(), lost: Vec::new(), lost_next: Vec::new(), failures: 0, ended_at: None }
     }
 
-    /// The view under which it had all.
-    pub(super) fn base(&self) -> &Arc<View> {
-        &self.base
+    /// This filling from its beginning, and with it that of a change which follows the view `before`.
+    pub(super) fn renewed(mut self, before: &Arc<View>) -> Self {
+        let is_known = self.passed.iter().chain([&self.base]).any(|layout| layout.ring.view() == before.ring.view());
+        if !is_known && self.passed.len() < PASSED_MAX {
+            self.passed.push(before.clone());
+        }
+        Self { passed: self.passed, ..Self::new(self.base) }
     }
 
     /// When it had been brought everything; `None` before.
@@ -125,7 +131,13 @@ impl Filling {
 
     /// Whether a change gives a bucket to the node.
     pub(super) fn gives(&self, view: &View, node: PeerId, bucket: u32) -> bool {
-        (view.keeps(node, bucket) && !self.base.owns(node, bucket)) || self.is_behind(view, node, bucket)
+        let lacks = || !self.base.owns(node, bucket) || self.was_lost(node, bucket, |_| true);
+        (view.keeps(node, bucket) && lacks()) || self.is_behind(view, node, bucket)
+    }
+
+    /// Whether the node did not own a bucket in a passed layout that satisfies a condition. Always true where some are not remembered.
+    fn was_lost(&self, node: PeerId, bucket: u32, condition: impl Fn(&View) -> bool) -> bool {
+        self.passed.len() == PASSED_MAX || self.passed.iter().any(|layout| !layout.owns(node, bucket) && condition(layout))
     }
 
     /// Whether the node will own a bucket next, and other cores may count from the present layout: this one has skipped a view, or has not
@@ -160,7 +172,9 @@ impl Filling {
             true
         };
         // Two owners that go by different layouts would each leave it to the other.
-        is_first_in(&self.base) || (self.is_behind(view, node, bucket) && is_first_in(view))
+        is_first_in(&self.base)
+            || (self.is_behind(view, node, bucket) && is_first_in(view))
+            || self.was_lost(node, bucket, is_first_in)
     }
 }
 
@@ -177,3 +191,5 @@ pub(super) enum Walked {
 
 /// Walks that end with items that there was no memory for, before the node is taken to have what it has room for.
 const FAILURES_MAX: u8 = 3;
+/// Passed layouts that a filling remembers. With so many, the node gets all that it owns from everybody who has it.
+const PASSED_MAX: usize = 8;

@@ -401,10 +401,10 @@ fn on_lost_memory(turn: &mut Turn<'_>, node: PeerId) {
 /// A node owns more than under `before`, or will: it gets what it did not own then. What it has is as good as what is here: nothing of that is
 /// purged.
 pub(super) fn on_gain(turn: &mut Turn<'_>, node: PeerId, before: &Arc<View>) {
-    let filling = turn.cluster.handoffs[node].filling.take().filter(|filling| filling.ended_at().is_none());
-    let base = filling.map_or_else(|| before.clone(), |filling| filling.base().clone());
+    let unfinished = turn.cluster.handoffs[node].filling.take().filter(|filling| filling.ended_at().is_none());
+    let filling = unfinished.map_or_else(|| Filling::new(before.clone()), |filling| filling.renewed(before));
     let has_any = mark_all(turn, node, GAINED);
-    turn.cluster.handoffs[node].filling = has_any.then(|| Filling::new(base));
+    turn.cluster.handoffs[node].filling = has_any.then_some(filling);
     // What others lack that had it, this core may be the only one to have: it brings that to the new owner too.
     for other in turn.cluster.links.everyone().iter().copied().filter(|&other| other != node) {
         turn.cluster.hints.mark_as(node, other, PURGED);

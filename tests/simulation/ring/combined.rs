@@ -301,3 +301,10 @@ fn repair_takes_no_copy_under_way_for_a_stale_item() {
         assert!(figures.into_iter().all(|figures| figures.repair_rounds > 5 && figures.repair_stale_found == 0));
     }
 }
+
+/// Symptom: a kept item was lost when a node regained its bucket. Cause: the sender had not ended a filling from a layout in which that node
+/// still owned the bucket, and so sent nothing. Cure: a filling remembers the layouts that have passed since.
+#[test]
+fn a_node_that_regains_a_bucket_gets_its_items() {
+    assert_eq!(run(1_206_031, None), [""; 0]);
+}
