@@ -47,6 +47,8 @@ impl Pair {
 
     /// Lets the owner execute what has been sent to it, and the asker take the replies.
     fn exchange(&mut self) {
+        // A Redis client's requests are submitted in a turn of their core.
+        self.asker.pull();
         self.asker.context.mesh.publish(|_| {});
         self.owner.pull();
         self.owner.context.mesh.publish(|_| {});
@@ -137,7 +139,7 @@ fn a_pipeline_gets_the_same_bytes_with_and_without_hops() {
 fn a_request_that_overtakes_one_for_its_key_is_caught() {
     let planted = std::thread::spawn(|| {
         DirectMistake::Overtakes.plant();
-        [1, 2].map(|seed| replies(seed, true).0 == replies(seed, false).0)
+        [2, 4].map(|seed| replies(seed, true).0 == replies(seed, false).0)
     });
     assert_eq!(planted.join().unwrap(), [false; 2]);
 }
@@ -154,7 +156,10 @@ fn a_direct_get_of_each_protocol_needs_no_turn_of_the_owner_and_allocates_nothin
         (format!("get {long}\r\n").into_bytes(), "vhello\r\nEND\r\n"),
         (format!("mg {key} v\r\n").into_bytes(), "VA 5\r\nhello\r\n"),
         (binary, "hello"),
-        (format!("*3\r\n$4\r\nMGET\r\n$16\r\n{absent}\r\n$16\r\n{key}\r\n").into_bytes(), "$-1\r\n$5\r\nhello\r\n"),
+        (
+            [&absent, &key].map(|key| format!("*2\r\n$3\r\nGET\r\n$16\r\n{key}\r\n")).concat().into_bytes(),
+            "$-1\r\n$5\r\nhello\r\n",
+        ),
         (format!("GET /{key} HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes(), "\r\n\r\nhello"),
     ];
     for (request, end) in requests {

@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::jobs::Jobs;
+use super::subscribers::Subscribers;
 use super::{Content, Deadline, Fault, Keys, Kind, Large, New, Put, Stored};
 use crate::limits;
 use crate::upstream::Accepts;
@@ -35,6 +36,7 @@ pub struct Images {
     changes: HashMap<Box<[u8]>, Vec<u8>, ahash::RandomState>,
     /// The jobs that may run on these keys.
     pub(crate) jobs: Option<Arc<Jobs>>,
+    pub(crate) subscribers: Option<Arc<Subscribers>>,
     /// The keys whose writes an upstream takes.
     pub(crate) saved: HashMap<Box<[u8]>, Saved, ahash::RandomState>,
     /// The keys go back to a ring whose upstreams take deletes: that of an absent key is a change, and an expiry is none.
@@ -160,6 +162,10 @@ impl Images {
         self.images.contains_key(key)
     }
 
+    pub(crate) fn is_changed(&self, key: &[u8]) -> bool {
+        self.images.get(key).is_some_and(|image| image.is_changed)
+    }
+
     /// Takes a key out, with what has become of it.
     pub fn take_out(&mut self, key: &[u8]) -> Option<Image> {
         self.images.remove(key)
@@ -245,6 +251,10 @@ impl Images {
 impl Keys for Images {
     fn jobs(&self) -> Option<&Arc<Jobs>> {
         self.jobs.as_ref()
+    }
+
+    fn subscribers(&self) -> Option<&Subscribers> {
+        self.subscribers.as_deref()
     }
 
     fn is_unknown(&self, key: &[u8]) -> bool {

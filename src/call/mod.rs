@@ -40,6 +40,7 @@ mod registry;
 pub(crate) mod scripts;
 pub mod server;
 pub(crate) mod slots;
+pub(crate) mod subscribers;
 pub(crate) mod unknown;
 pub mod words;
 
@@ -361,6 +362,12 @@ pub trait Keys {
     /// The jobs of the node; `None` where no job can run.
     #[doc(hidden)]
     fn jobs(&self) -> Option<&std::sync::Arc<jobs::Jobs>> {
+        None
+    }
+
+    /// The subscribers of the node; `None` where a command may not depend on them.
+    #[doc(hidden)]
+    fn subscribers(&self) -> Option<&subscribers::Subscribers> {
         None
     }
 

@@ -22,6 +22,7 @@ use quick_cache::unsync::Cache;
 use super::{Client, Codec, Item, Pending};
 use crate::cluster::near::{Forgets, Grant, Permit, Void};
 use crate::runtime::clock::Clock;
+use crate::runtime::mesh::Shared;
 use crate::runtime::near::Watch;
 
 /// A cache of decoded objects in this process, made by [`Client::near`]. Cheap to clone, and for any thread.
@@ -73,13 +74,12 @@ impl NearFigures {
 /// What all near caches of a node share.
 pub(super) struct Nearby {
     clock: Clock,
-    /// Made with the first cache.
-    forgets: OnceLock<Arc<Forgets>>,
+    forgets: Arc<OnceLock<Arc<Forgets>>>,
 }
 
 impl Nearby {
-    pub fn new(clock: &Clock) -> Self {
-        Self { clock: clock.twin(), forgets: OnceLock::new() }
+    pub fn new(shared: &Shared) -> Self {
+        Self { clock: shared.clock.twin(), forgets: shared.services.forgets.clone() }
     }
 }
 

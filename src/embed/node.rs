@@ -44,7 +44,7 @@ impl Node {
             let lane = Lane::new(Arc::clone(queue));
             cores.ask_one(core, move |core| core.open_lane(lane));
         }
-        let (pinned, nearby) = (cores.shared.databases.pinned.clone(), Nearby::new(&cores.shared.clock));
+        let (pinned, nearby) = (cores.shared.databases.pinned.clone(), Nearby::new(&cores.shared));
         let client = Client::new(queues, routes, item_bytes_max as usize, registry, pinned, nearby);
         Ok(Self { endings: running.endings(), running: Some(running), client })
     }

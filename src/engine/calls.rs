@@ -330,7 +330,7 @@ impl Here<'_> {
     /// A value that replaces one of another type (`RENAME`, `ZUNIONSTORE`) is an arrival too, though the key was there.
     #[inline]
     fn note_written(&mut self, key: Key<'_>) {
-        if self.engine.awaits_any() {
+        if self.engine.listeners.wants_arrivals() {
             self.engine.note_arrival(key.bytes);
         }
     }
@@ -733,6 +733,11 @@ impl Keys for Here<'_> {
 
     fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {
         Some(&self.engine.jobs)
+    }
+
+    fn subscribers(&self) -> Option<&crate::call::subscribers::Subscribers> {
+        // Each copy of an ordered database runs the command, and all must get the same result.
+        self.engine.confinement.is_none().then_some(&self.engine.scripts.subscribers)
     }
 
     fn host(&mut self) -> Option<&mut dyn Host> {

@@ -235,7 +235,13 @@ impl Listeners {
 
     #[inline]
     pub fn awaits_any(&self) -> bool {
-        !self.awaited.is_empty() || !self.watched.is_empty()
+        !self.awaited.is_empty()
+    }
+
+    /// Whether new keys concern anybody: a client waits for one, or watches one that was absent.
+    #[inline]
+    pub fn wants_arrivals(&self) -> bool {
+        self.awaits_any() || !self.watched.is_empty()
     }
 
     pub fn awaits(&self, hash: u64) -> bool {

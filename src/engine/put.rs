@@ -242,7 +242,7 @@ impl Engine {
         }
         self.returning = None;
         self.counts.add(write);
-        if self.listeners.awaits_any() {
+        if self.listeners.wants_arrivals() {
             self.note_arrival(write.key);
         }
         let slot = Slot::live(target, 0, write.fetched);

@@ -275,7 +275,7 @@ pub enum ChannelRequest {
         /// `tracking-table-max-keys`.
         keys_max: usize,
     },
-    /// `PUBSUB`.
+    /// `PUBSUB`. Without words the answer is empty, and only comes behind all earlier messages.
     Ask {
         /// The words.
         words: Vec<Vec<u8>>,
@@ -506,9 +506,15 @@ impl Context {
     /// The number by which a command is counted; one that is too large for those of other doors.
     #[inline]
     pub fn number_of(&self, verb: &Verb, head: &Head) -> usize {
+        Self::number_in(&self.protocol, verb, head)
+    }
+
+    /// The same where the context is taken apart.
+    #[inline]
+    pub(super) fn number_in(protocol: &protocol::Options, verb: &Verb, head: &Head) -> usize {
         match (verb, head) {
             (Verb::Call(call), _) if call.number != Call::EXEC => call.number.into(),
-            (_, Head::Resp(head)) => self.protocol.registry.specs().len() + head.command(),
+            (_, Head::Resp(head)) => protocol.registry.specs().len() + head.command(),
             _ => usize::MAX,
         }
     }
@@ -564,6 +570,10 @@ impl Context {
 
     /// Tells the thread of channels something of a connection.
     pub fn tell_channels(&self, ticket: Ticket, request: ChannelRequest) {
+        if let ChannelRequest::Listen { kind, name } | ChannelRequest::Ignore { kind, name } = &request {
+            let listens = matches!(request, ChannelRequest::Listen { .. });
+            self.mesh.shared.services.scripts.subscribers.change(*kind, name, listens);
+        }
         let (control, framing) = (OwnedControl::Channels(request), Head::Text(Default::default()));
         self.ask(ControlRequest { core: self.shard.id, ticket, control, framing });
     }

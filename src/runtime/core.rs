@@ -239,8 +239,10 @@ impl Core {
     /// Reads the clock for the turn that begins.
     pub fn begin_turn(&mut self) {
         self.context.read_clocks();
-        if self.has_peers() {
-            self.context.mesh.held_bytes = self.context.mesh.access.bytes() + self.parked.bytes() + replies::spare_bytes();
+        let mesh = &mut self.context.mesh;
+        mesh.held_bytes = mesh.sequencer.spare_bytes();
+        if mesh.peers_count() > 1 {
+            mesh.held_bytes += mesh.access.bytes() + self.parked.bytes() + replies::spare_bytes();
         }
         self.context.charge_held();
         self.note_buffered();
@@ -265,11 +267,17 @@ impl Core {
     /// Gives the engine time for its background work, in step with the writes since the last call: or else a store would find no free
     /// segment, and empty a whole one itself. Returns whether more remains to be done at once.
     pub(crate) fn upkeep(&mut self) -> bool {
-        let (engine, now) = (&mut self.context.shard.engine, self.context.now);
+        let (now, engine) = (self.upkeep_time(), &mut self.context.shard.engine);
         let writes = engine.changes_count() - self.changes_count;
         let has_more = (0..=(writes / WRITES_PER_TICK).min(TICKS_MAX)).all(|_| engine.tick(now, UPKEEP_BUDGET));
         self.changes_count = engine.changes_count();
         has_more
+    }
+
+    /// Time stands still for a script, which may reach a key after its end: no such key is removed meanwhile.
+    fn upkeep_time(&self) -> Timestamp {
+        let (start, now) = (Timestamp { unix_ms: self.shared().services.script_start_ms.load(Relaxed) }, self.context.now);
+        if now < start.plus_ms(SCRIPT_HOLD_MS_MAX) { now.min(start) } else { now }
     }
 
     /// Writes the figures to the board, because the core goes to sleep.
@@ -554,6 +562,7 @@ impl Core {
         let has_records = if self.has_parked() { self.context.mesh.has_announced() } else { self.context.mesh.has_inbound() };
         has_records
             || !self.inbox.is_empty()
+            || self.has_news_of_sequencer()
             || self.has_news_for_nodes()
             || self.has_news_of_disk()
             || self.has_lane_work()
@@ -570,6 +579,8 @@ impl Core {
     }
 }
 
+/// The longest time for which a script keeps expired keys in memory, in milliseconds.
+const SCRIPT_HOLD_MS_MAX: u64 = 5000;
 /// Items that the engine may touch in one tick.
 const UPKEEP_BUDGET: u32 = 64;
 /// Four records are judged for each write: those that stay, and smaller ones, give less room than a write takes.

@@ -4,7 +4,7 @@
 //!   start_core: thread -> glommio executor, pinned -> Pump (own io_uring) or Streams (stock glommio) -> Core -> Connection -> Shard
 //! ```
 //!
-//! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`] and `serving` (between the
+//! Reading order: [`connection`] and [`replies`] (one client), [`core`] (one core), [`pump`] (its sockets), [`mesh`], `serving` and `sequencer` (between the
 //! cores), [`peer_socket`] and [`bridge`] (other nodes), [`service`] and [`listener`] (who may come), [`board`] (what is shown of a core), [`uring`],
 //! [`park`], `disk` (its files), `tls`, `lane` (an embedding program), `text_file` (the files that options name).
 //!
@@ -35,6 +35,7 @@ pub mod pump;
 pub mod receiving;
 pub mod replies;
 pub(crate) mod saving;
+pub(crate) mod sequencer;
 pub mod service;
 mod serving;
 pub(crate) mod settings;

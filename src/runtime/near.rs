@@ -22,7 +22,7 @@ impl Watch {
 
     /// Runs on the core that the key's hash belongs to. `place` is that of the database in which the read will look.
     #[cold]
-    pub(super) fn begin(&self, place: u8, context: &mut Context) {
+    pub fn begin(&self, place: u8, context: &mut Context) {
         // No leader tells of changes. Without a permit the object is read each time.
         if context.protocol.numbers.ordered.place_of(place, &self.name).is_some() {
             return;

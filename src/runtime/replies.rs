@@ -43,6 +43,10 @@ pub struct Replies {
     stash: Buffer,
     /// Slots that wait.
     waiting: u32,
+    /// Those of them whose request is about keys.
+    waiting_keys: u32,
+    /// The last slots are of a command whose other keys must follow before any is executed. They are never enough, and hold back no others.
+    pub(super) is_midway: bool,
     /// Number of the slot behind the group that goes out next.
     group_end: u32,
     /// Slots that wait, of that group.
@@ -109,13 +113,21 @@ impl Replies {
             count >= limits::REPLIES_WAITING_MIN
                 && (count >= limits::REPLIES_WAITING_MAX || count * self.recent_bytes >= limits::OUTPUT_TURN_BYTES_MAX)
         };
-        count > 0 && (self.is_barred || self.stash.bytes.len() >= limits::OUTPUT_TURN_BYTES_MAX || are_many())
+        count > 0
+            && !self.is_midway
+            && (self.is_barred || self.stash.bytes.len() >= limits::OUTPUT_TURN_BYTES_MAX || are_many())
     }
 
     /// Whether a request is unanswered.
     #[inline]
     pub(crate) fn awaits_any(&self) -> bool {
         self.waiting > 0
+    }
+
+    /// Unanswered requests about keys.
+    #[inline]
+    pub(super) fn awaited_keys_count(&self) -> usize {
+        self.waiting_keys as usize
     }
 
     /// False if no unanswered request has this routing hash.
@@ -140,6 +152,10 @@ impl Replies {
         self.mark = self.next_slot();
     }
 
+    pub(super) fn first_slot(&self) -> u32 {
+        self.first
+    }
+
     /// Number that the next slot will have.
     #[inline]
     pub fn next_slot(&self) -> u32 {
@@ -158,6 +174,7 @@ impl Replies {
         note_awaited(&mut self.awaited, sent);
         self.slots.push_back(Slot::Waiting(sent, part));
         self.waiting += 1;
+        self.waiting_keys += u32::from(sent.is_some());
     }
 
     /// Keeps a reply whose turn has not come.
@@ -253,6 +270,7 @@ impl Replies {
             ReplyBytes::Carried(buffer) => Slot::Carried(buffer),
         };
         self.waiting -= 1;
+        self.waiting_keys -= u32::from(sent.is_some());
         // Wrapping: numbers before the end of the group are "negative".
         if (number.wrapping_sub(self.group_end) as i32) < 0 {
             self.group_waiting -= 1;
@@ -264,7 +282,7 @@ impl Replies {
     /// the batch waits and the piece is small.
     #[inline]
     pub fn close_batch(&mut self, output: &mut Buffer, bytes_start: usize, bodies_start: usize) {
-        if self.waiting == 0 || self.group_waiting > 0 {
+        if self.waiting == 0 || self.group_waiting > 0 || self.is_midway {
             return;
         }
         let piece = output.bytes.len() - bytes_start;
@@ -295,7 +313,7 @@ impl Replies {
 
     /// Moves the replies whose turn has come to the output.
     pub fn flush(&mut self, output: &mut Buffer) {
-        if self.group_waiting > 0 && self.stash.bytes.len() <= limits::REPLIES_GROUPED_BYTES_MAX {
+        if self.group_waiting > 0 && !self.is_midway && self.stash.bytes.len() <= limits::REPLIES_GROUPED_BYTES_MAX {
             return;
         }
         self.flush_ready(output);

@@ -14,7 +14,7 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use ipnet::IpNet;
@@ -135,6 +135,12 @@ pub struct Services {
     pub(crate) upstreams: Upstreams,
     /// The way to the keyspace in strict order, if there is one.
     pub(crate) ordered: std::sync::OnceLock<super::ordered::Ordered>,
+    /// The order of Redis clients' requests across the cores.
+    pub(crate) sequencer: std::sync::OnceLock<Arc<super::sequencer::Sequencer>>,
+    /// The counters of changed keys, for near caches and for awaited keys. Made with their first user.
+    pub(crate) forgets: Arc<std::sync::OnceLock<Arc<crate::cluster::near::Forgets>>>,
+    /// When the script on the transaction thread began, in Unix milliseconds; 0 while none runs.
+    pub(crate) script_start_ms: AtomicU64,
     /// The CPU to which each core is pinned.
     pub(crate) cpus: std::sync::OnceLock<Vec<Option<usize>>>,
     /// As `Config::is_embedded`.
@@ -175,6 +181,9 @@ impl Services {
             tls: Tls::default(),
             upstreams: Upstreams::default(),
             ordered: Default::default(),
+            sequencer: Default::default(),
+            forgets: Arc::default(),
+            script_start_ms: AtomicU64::new(0),
             cpus: Default::default(),
             is_embedded: false,
             is_closed_to_clients: false,

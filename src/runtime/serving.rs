@@ -17,10 +17,20 @@ use crate::engine::{Admission, Prefetch, UPSTREAM_AWAY};
 use crate::key::Key;
 use crate::limits;
 use crate::observe::Client;
-use crate::protocol::{self, plain};
+use crate::protocol::{self, Head, plain};
 use crate::routing::{Place, ShardId, Ticket};
 use crate::time::Monotonic;
 use crate::version::Version;
+
+/// The outcome of a request that has come from another core, or from the sequencer.
+pub(super) enum Served {
+    /// Its reply is in `Core::scratch`.
+    Answered,
+    /// The ring or an upstream has it, and sends the reply.
+    Later,
+    /// Nothing was done, and it must come again.
+    Busy,
+}
 
 /// The shard as other cores see it.
 impl Core {
@@ -45,6 +55,10 @@ impl Core {
     /// Handles what the other cores sent: executes their commands, places their replies, takes their connections. Bounded by
     /// the capacity of the links. Returns whether there was anything.
     pub fn pull(&mut self) -> bool {
+        self.pull_queues() | self.attend_sequencer()
+    }
+
+    fn pull_queues(&mut self) -> bool {
         let senders = self.context.mesh.senders();
         if senders.is_empty() && self.parked.is_empty() {
             return false;
@@ -64,7 +78,7 @@ impl Core {
 
     /// Whether requests of other cores, or messages for subscribers, were set aside for a later turn.
     pub(super) fn has_parked(&self) -> bool {
-        !self.parked.is_empty() || !self.deliveries.is_empty()
+        !self.parked.is_empty() || !self.deliveries.is_empty() || self.has_waiting_batches()
     }
 
     fn pull_replies(&mut self, core: ShardId, peer: &mut CorePeer) -> bool {
@@ -165,21 +179,14 @@ impl Core {
     /// Executes a plain request of another core. False if it must be served as a command.
     #[inline(always)]
     fn serve_plain(&mut self, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>, replies: &mut Writer) -> bool {
-        let Self { context, scratch, .. } = self;
-        if context.shard.cluster.is_some() || context.shard.observer.is_on() {
-            return false;
+        let is_served = self.is_turn_of(&request.framing.head) && self.execute_plain(request, key);
+        if is_served {
+            self.send_reply(ticket, replies);
         }
-        scratch.clear();
-        if super::plain::execute(request, key, context, scratch).is_err() {
-            return false;
-        }
-        let is_unsynced = self.shows_unsynced();
-        let written = replies.reply_marked(ticket, &mut self.scratch, is_unsynced);
-        debug_assert!(written, "has_room was asked before");
-        true
+        is_served
     }
 
-    /// As `take_request`, and again where only later pushes were in the command's way.
+    /// Executes a command of another core, or passes it on to its node. False when it must wait.
     fn serve(
         &mut self,
         core: ShardId,
@@ -187,23 +194,58 @@ impl Core {
         replies: &mut Writer,
         starved_since: &mut Option<Monotonic>,
     ) -> bool {
-        while !self.take_request(core, request, replies, starved_since) {
-            let waited_ms = starved_since.map_or(0, |since| self.context.at - since);
-            if !self.context.shard.engine.lift_later_holds(&request.command, waited_ms) {
-                return false;
-            }
+        if !self.is_turn_of(&request.framing.head) {
+            return false;
         }
-        true
+        let served = self.execute_request(core, request, starved_since);
+        if let Served::Answered = served {
+            self.send_reply(request.ticket, replies);
+        }
+        !matches!(served, Served::Busy)
     }
 
-    /// Executes a command of another core, or passes it on to its node. False when it must wait where it is.
-    fn take_request(
+    /// Executes the batches that a Redis client's request must follow. False while one of them is `Busy`.
+    #[inline(always)]
+    fn is_turn_of(&mut self, head: &Head) -> bool {
+        !matches!(head, Head::Resp(_)) || self.run_batches()
+    }
+
+    #[inline(always)]
+    fn send_reply(&mut self, ticket: Ticket, replies: &mut Writer) {
+        let is_unsynced = self.shows_unsynced();
+        let written = replies.reply_marked(ticket, &mut self.scratch, is_unsynced);
+        debug_assert!(written, "has_room was asked before");
+    }
+
+    /// Executes a plain request, and writes its reply to `scratch`. False if it must be executed as a command.
+    #[inline(always)]
+    pub(super) fn execute_plain(&mut self, request: &plain::Request<'_>, key: &Key<'_>) -> bool {
+        let Self { context, scratch, .. } = self;
+        if context.shard.cluster.is_some() || context.shard.observer.is_on() {
+            return false;
+        }
+        scratch.clear();
+        super::plain::execute(request, key, context, scratch).is_ok()
+    }
+
+    /// As `take_request`, and again where only later pushes were in the command's way.
+    pub(super) fn execute_request(
         &mut self,
         core: ShardId,
         request: &Request<'_>,
-        replies: &mut Writer,
         starved_since: &mut Option<Monotonic>,
-    ) -> bool {
+    ) -> Served {
+        loop {
+            let served = self.take_request(core, request, starved_since);
+            let waited_ms = starved_since.map_or(0, |since| self.context.at - since);
+            if !matches!(served, Served::Busy) || !self.context.shard.engine.lift_later_holds(&request.command, waited_ms) {
+                return served;
+            }
+        }
+    }
+
+    /// Executes the command of a client of `core`, or passes it on to its node.
+    fn take_request(&mut self, core: ShardId, request: &Request<'_>, starved_since: &mut Option<Monotonic>) -> Served {
         let Request { ticket, repeated_since, command, framing } = request;
         let context = &mut self.context;
         if let Verb::Call(call @ Call { is_tracked: true, .. }) = command.verb {
@@ -211,15 +253,15 @@ impl Core {
         }
         let is_repeated = repeated_since.is_some();
         if context.shard.cluster.is_some() && (is_repeated || context.place(command) != Some(Place::Here)) {
-            let Some(mut turn) = context.turn() else { return false };
-            let is_taken =
-                turn.submit_repeated(Origin::Core(core, *ticket), *repeated_since, command, framing.head, framing.words);
+            let origin = if core == context.shard.id { Origin::Connection(*ticket) } else { Origin::Core(core, *ticket) };
+            let Some(mut turn) = context.turn() else { return Served::Busy };
+            let is_taken = turn.submit_repeated(origin, *repeated_since, command, framing.head, framing.words);
             // One that the ring passes on was counted when the ring took it.
             if is_taken && OperationId::of_ticket(*ticket).is_none() {
                 context.commands.count(context.number_of(&command.verb, &framing.head), false);
             }
             self.note_ring_work();
-            return is_taken;
+            return if is_taken { Served::Later } else { Served::Busy };
         }
         let client = Client { descriptor: ticket.descriptor, meta: framing.head.is_meta() };
         if let Verb::Call(Call { is_tracked: true, .. }) = command.verb {
@@ -231,19 +273,19 @@ impl Core {
             Admission::Now if context.shard.engine.may_await(command) => {
                 let Some(reply) = saving::execute_for(context, (command, framing), core, *ticket) else {
                     *starved_since = None;
-                    return true;
+                    return Served::Later;
                 };
                 reply
             }
             Admission::Now => context.shard.execute(command, client, context.now),
-            Admission::Kept => return true,
-            Admission::Later => return false,
+            Admission::Kept => return Served::Later,
+            Admission::Later => return Served::Busy,
             Admission::Refused => Reply::Error(Error::Line(UPSTREAM_AWAY)),
         };
         if let Reply::Busy = reply {
             let since = *starved_since.get_or_insert(context.at);
             if context.at < since + limits::STARVED_MS_MAX {
-                return false;
+                return Served::Busy;
             }
             reply = Reply::Error(context.starvation());
         }
@@ -254,10 +296,7 @@ impl Core {
         if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {
             context.note_heavy(command.value, is_line, ticket.descriptor);
         }
-        let is_unsynced = self.shows_unsynced();
-        let written = replies.reply_marked(*ticket, &mut self.scratch, is_unsynced);
-        debug_assert!(written, "has_room was asked before");
-        true
+        Served::Answered
     }
 
     /// Lets the engine fetch what the next commands of a peer will need. Returns how many they are.

@@ -83,6 +83,7 @@ pub struct Streams {
 
 /// The state of a conversation behind a write.
 struct Written {
+    /// Nothing more is answered before the next read.
     drained: bool,
     /// It waits for the control plane.
     control: bool,
@@ -485,7 +486,7 @@ impl Streams {
             *flow = Flow::Blocked;
         }
         Written {
-            drained: connection.is_drained(),
+            drained: connection.is_drained() || connection.awaits_rest_of_command(),
             control: connection.waits_for_control(),
             watches_to_the_end: core.draining && connection.is_owed_nothing(),
         }
@@ -611,7 +612,7 @@ impl Streams {
         core.upkeep();
         core.context.tell_news();
         self.attend_disk(core);
-        if core.has_letters() || core.is_saving() {
+        if core.has_letters() || core.is_saving() || core.has_news_of_sequencer() {
             self.doorbell.wake();
         }
         core.context.end_turn();

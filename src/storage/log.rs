@@ -45,6 +45,8 @@ pub struct Log {
     held: Option<u64>,
     /// Files from this one on are being copied.
     pinned: Option<u64>,
+    /// Where that copy ends, if not with the log.
+    copy_end: Option<CopyEnd>,
     /// The disk was full before that copy began, so the copy is not to blame.
     was_full_at_pin: bool,
     /// The last end of a turn.
@@ -62,6 +64,22 @@ pub struct Log {
     asks_count: usize,
     broken: Option<Trouble>,
     counts: LogStatus,
+}
+
+/// The turn with which a copy of the log ends.
+#[derive(Clone, Copy)]
+struct CopyEnd {
+    serial: u64,
+    /// Known once its frame is being written.
+    place: Option<Place>,
+}
+
+/// The point behind a frame.
+#[derive(Clone, Copy)]
+struct Place {
+    sequence: u64,
+    offset: u64,
+    end: End,
 }
 
 /// The figures of a log. Counts begin with the process.
@@ -119,6 +137,7 @@ impl Log {
             sweeps_below: 0,
             held: None,
             pinned: None,
+            copy_end: None,
             was_full_at_pin: false,
             mark,
             turn_bytes: 0,
@@ -188,6 +207,37 @@ impl Log {
     /// The end of the last durable turn, for [`Reader::log_to`](super::Reader::log_to).
     pub(crate) fn end(&self) -> End {
         End(self.tail.durable_end())
+    }
+
+    /// The same for a copy of the files of [`Self::pin_files`].
+    pub(crate) fn end_of_copy(&self) -> End {
+        self.copy_place().map_or(self.end(), |place| place.end)
+    }
+
+    /// Keeps the files for a copy that has the turns so far, and no later one. Where these never become durable, it has what is.
+    pub(crate) fn end_copy_here(&mut self) {
+        if self.framer.ended_bytes().is_some() {
+            self.framer.cut();
+        }
+        (self.pinned, self.was_full_at_pin) = (Some(self.released()), self.is_disk_full());
+        self.copy_end = Some(CopyEnd { serial: self.mark.serial, place: None });
+        self.sync_soon();
+        self.note_copy_place();
+    }
+
+    fn note_copy_place(&mut self) {
+        let progress = self.tail.begun_progress();
+        if let Some(CopyEnd { place, .. }) = self.copy_end.as_mut().filter(|end| progress.mark.serial >= end.serial) {
+            place.get_or_insert(Place {
+                sequence: self.tail.sequence(),
+                offset: self.tail.offset(),
+                end: End(progress.turn_end),
+            });
+        }
+    }
+
+    fn copy_place(&self) -> Option<Place> {
+        self.copy_end?.place.filter(|place| place.end.0 <= self.tail.durable_end())
     }
 
     /// Whether clients may write. If not they wait, or are refused if there is [`Self::trouble`].
@@ -354,7 +404,11 @@ impl Log {
         let retired = self.stock.retired().iter().skip(self.reusable_count()).map(|file| (file.sequence, file.bytes));
         let closed = self.closed.iter().map(|file| (file.head.sequence, file.head.file_bytes));
         let open = (!self.tail.needs_file()).then(|| (self.tail.sequence(), self.tail.offset()));
-        let files = retired.chain(closed).chain(open).chain([(self.tail.sequence() + 1, 0)]);
+        let last = self.copy_place().map_or(self.tail.sequence(), |place| place.sequence);
+        let shorten =
+            |(sequence, bytes)| (sequence, self.copy_place().filter(|_| sequence == last).map_or(bytes, |place| place.offset));
+        let files =
+            retired.chain(closed).chain(open).filter(|&(sequence, _)| sequence <= last).map(shorten).chain([(last + 1, 0)]);
         files.map(|(sequence, bytes)| (self.options.path(sequence).to_path_buf(), bytes)).collect()
     }
 
@@ -377,7 +431,7 @@ impl Log {
 
     /// The copy has ended.
     pub fn unpin_files(&mut self) {
-        self.pinned = None;
+        (self.pinned, self.copy_end) = (None, None);
         self.stock.retry_now();
         self.note_space();
     }
@@ -475,6 +529,7 @@ impl Log {
             }
             let syncs = is_urgent && !planted!(self.options, DurableAtWritten);
             if let Some(request) = self.tail.poll_frame(&mut self.framer, syncs) {
+                self.note_copy_place();
                 return Some((Lane::Write, request));
             }
         }

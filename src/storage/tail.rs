@@ -102,6 +102,11 @@ impl Tail {
         self.durable.turn_end
     }
 
+    /// The progress with the write under way.
+    pub fn begun_progress(&self) -> &Progress {
+        self.writing.as_ref().unwrap_or(&self.written)
+    }
+
     pub fn trouble(&self) -> Option<&Trouble> {
         self.trouble.as_ref()
     }

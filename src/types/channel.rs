@@ -18,12 +18,13 @@ pub(super) const COMMANDS: &[Definition] = &[
 
 const FLAGS: u32 = flag::PUBSUB | flag::LOADING | flag::STALE | flag::FAST;
 
-/// Nobody is counted: they hear it when all of the transaction has taken place.
+/// The subscribers are counted now, and hear it when all of the transaction has taken place.
 fn publish(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let is_sharded = words[0].len() > "publish".len();
     if let Some(events) = &mut work.events {
         events.push(Event::message(words[1], words[2], is_sharded));
     }
-    work.answer.integer(0);
+    let count = work.keys.subscribers().map_or(0, |subscribers| subscribers.receivers_count(words[1], is_sharded));
+    work.answer.integer(count as i64);
     Ok(Done::Answered)
 }

@@ -81,7 +81,69 @@ fn a_key_with_many_waiters_is_looked_at_as_often_as_a_key_with_one() {
         info.lines().find_map(|line| line.strip_prefix("total_commands_processed:")).unwrap().parse::<u64>().unwrap()
     };
     let before = [looks(0), looks(1)];
-    until(|| looks(0) >= before[0] + 20);
+    let mut writers = [0, 1].map(|node| Redis::connect(&ring.id(node)));
+    until(|| {
+        // Changes keep the keys from going idle.
+        for (writer, key) in writers.iter_mut().zip([&quiet, &crowded]) {
+            writer.ask(&format!("MULTI; RPUSH {key} job; DEL {key}; EXEC"));
+        }
+        looks(0) >= before[0] + 200
+    });
     let (crowded, quiet) = (looks(1) - before[1], looks(0) - before[0]);
     assert!(crowded <= 2 * quiet, "{crowded} looks for 40 waiters, {quiet} for one");
+}
+
+/// Symptom: 1,000 idle workers took a third of a CPU. Cause: each of their keys was looked at every 20 ms. Cure: the owner of an idle key
+/// tells when it changes.
+#[test]
+fn an_idle_key_is_not_looked_at_and_its_waiter_hears_of_a_push_at_another_node() {
+    with_each_ring(|worker_node, producer_node| {
+        let workers: Vec<Redis> = (0..20).map(|number| Redis::waiting(worker_node, &format!("BLPOP q{number} 0"))).collect();
+        let mut clients = [worker_node, producer_node].map(Redis::connect);
+        let mut commands_count = || {
+            let of_node = |client: &mut Redis| {
+                let info = client.ask("INFO stats");
+                info.lines().find_map(|line| line.strip_prefix("total_commands_processed:")).unwrap().parse::<u64>().unwrap()
+            };
+            clients.iter_mut().map(of_node).sum::<u64>()
+        };
+        // Half a second has 25 rounds.
+        until(|| {
+            let before = commands_count();
+            std::thread::sleep(Duration::from_millis(500));
+            commands_count() < before + 20
+        });
+        for (number, mut worker) in workers.into_iter().enumerate() {
+            let start = std::time::Instant::now();
+            assert_eq!(clients[1].ask(&format!("RPUSH q{number} job")), "1");
+            assert_eq!(worker.answer(), format!("q{number} job"));
+            assert!(start.elapsed() < Duration::from_secs(5), "only the look every 10 s has found it");
+        }
+    });
+}
+
+/// Symptom: a worker got a job before its data. Cause: a pipeline's writes went to their owners side by side. Cure: a push waits for them.
+#[test]
+fn a_push_waits_for_the_earlier_writes_of_its_pipeline() {
+    let ring = Ring::start(2, &["--cores", "1"]);
+    let mut node = ring.connect(0);
+    assert_eq!(node.settled(30), "yes");
+    let [near, far] = [0, 1].map(|owner| {
+        let is_owned = |key: &String| node.stat(&format!("where {key}"), "served_by") == ring.id(owner);
+        (0..100).map(|number| format!("key{number}")).find(is_owned).unwrap()
+    });
+    let [mut producer, mut observer] = [(); 2].map(|()| Redis::connect(&ring.id(0)));
+    for (round, command) in [format!("RPUSH {near} job"), format!("DEL {near}")].iter().enumerate() {
+        let before = observer.ask(&format!("LLEN {near}"));
+        ring.signal(1, libc::SIGSTOP);
+        producer.send(&format!("SET {far} {round}; {command}"));
+        std::thread::sleep(Duration::from_millis(30));
+        let has_overtaken = observer.ask(&format!("LLEN {near}")) != before;
+        // On a slow machine the other node may count as away by now, and then this one has the data.
+        let is_stood_in = node.stat(&format!("where {far}"), "served_by") == ring.id(0);
+        ring.signal(1, libc::SIGCONT);
+        assert!(!has_overtaken || is_stood_in, "{command}");
+        assert_eq!([producer.answer(), producer.answer()], ["OK", "1"]);
+        assert_eq!(node.settled(30), "yes");
+    }
 }

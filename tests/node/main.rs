@@ -36,6 +36,7 @@ mod memory;
 #[path = "../mock_upstream/mod.rs"]
 mod mock_upstream;
 mod monitor;
+mod one_server;
 mod ordered;
 #[path = "../original/mod.rs"]
 mod original;

@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::movable::Movable;
+use super::subscribers::Subscribers;
 use super::words::with_words;
 use super::{Answer, Fault, Protocol, Registry, Spec};
 use crate::command::Call;
@@ -46,6 +47,8 @@ pub struct Scripts {
     generation: AtomicU64,
     pub(crate) runs: Runs,
     pub(crate) tally: Tally,
+    /// Scripts and transactions are told how many clients hear their messages.
+    pub(crate) subscribers: Arc<Subscribers>,
     pub(crate) note_refusal: OnceLock<NoteRefusal>,
 }
 

@@ -51,7 +51,7 @@ impl Engine {
         self.listeners.writes_count(hash)
     }
 
-    /// Whether a client waits for any key, or watches one that was absent.
+    /// Whether a client waits for any key.
     #[inline]
     pub(crate) fn awaits_any(&self) -> bool {
         self.listeners.awaits_any()

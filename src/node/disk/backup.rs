@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   node                                         pbcache backup
-//!   syncs its log, or writes a snapshot    <--   connects to data_dir/control
+//!   cuts its logs, or writes a snapshot    <--   connects to data_dir/control
 //!   gives up no file from here on          -->   the manifest
 //!                                          <--   a byte for each piece and each file that it has copied, then the end of the stream
 //!   lets go of each copied file
@@ -34,6 +34,7 @@ use super::logging::CHANGING;
 use super::state::{self, Generation, ORDERED_FOLDER, State};
 use super::voter::{self, Owner};
 use super::{Fsync, Persistence, STOPPING, logging, snapshots};
+use crate::node::control::{Cores, patiently};
 use crate::node::ring::{self, members};
 use crate::node::start::start_thread;
 use crate::storage::{End, FORMAT, FileName, Log};
@@ -61,7 +62,7 @@ struct Held {
 
 impl Held {
     fn new(log: &mut Log) -> Self {
-        Self { files: log.pin_files(), end: log.end() }
+        Self { files: log.pin_files(), end: log.end_of_copy() }
     }
 }
 
@@ -155,6 +156,7 @@ fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, Stri
     match (state.log.clone(), state.snapshot.clone()) {
         (Some(log), _) if keeper.logging.growing.is_none() => {
             let cores = keeper.cores()?;
+            cut_logs(cores)?;
             // A log that takes no writes is worth a copy all the more. In `always` it has every acknowledged write.
             let synced = logging::sync_cores(cores, logging::SYNC_WAIT);
             manifest.gap = synced.err().filter(|_| keeper.handle.settings().fsync != Fsync::Always);
@@ -170,6 +172,20 @@ fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, Stri
         }
         _ => Err(CHANGING.into()),
     }
+}
+
+/// Lets the copies of all logs end at one point in the order of commands: an element that moves between cores is in them exactly once.
+fn cut_logs(cores: &Cores) -> Result<(), String> {
+    let Some(sequencer) = cores.shared.services.sequencer.get() else { return Ok(()) };
+    let (sender, signs) = bounded(cores.inboxes.len());
+    sequencer.run_everywhere(&cores.shared.cores, move |core| {
+        // Nobody would let go of the files of a backup that has given up.
+        if sender.send(()).is_ok() {
+            core.end_copy_here();
+        }
+    });
+    let is_cut = cores.inboxes.iter().all(|_| patiently(&signs).is_some());
+    is_cut.then_some(()).ok_or_else(|| "a script or a core keeps the node busy; try again.".into())
 }
 
 fn release_file(keeper: &Keeper, path: &Path) {

@@ -109,6 +109,8 @@ const ALL_OK: u8 = 1 << 4;
 const LAST: u8 = 1 << 5;
 /// The words are those of a line.
 const LINE: u8 = 1 << 6;
+/// Another key of the same command follows.
+const MORE: u8 = 1 << 7;
 
 /// One answer of several that the client gets as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,6 +146,12 @@ impl Head {
         Self { bits: self.bits | if self.is_quiet() { 0 } else { bits }, ..self }
     }
 
+    /// One key of a command that is taken key by key.
+    #[inline]
+    pub(super) fn followed(self, has_more: bool) -> Self {
+        Self { bits: self.bits | (u8::from(has_more) * MORE), ..self }
+    }
+
     /// The only one of those: it is answered as it is.
     pub(super) fn alone(self) -> Self {
         Self { bits: self.bits & !(SUM | ALL_OK | LAST), ..self }
@@ -175,6 +183,18 @@ impl Head {
     #[inline]
     pub(crate) fn begins_array(self) -> bool {
         self.bits & BEGINS != 0
+    }
+
+    /// The number of keys of the `MGET` that begins here.
+    #[inline]
+    pub(crate) fn array_count(self) -> Option<usize> {
+        self.begins_array().then_some(self.number as usize)
+    }
+
+    /// Whether another key of the same command follows.
+    #[inline]
+    pub(crate) fn has_more(self) -> bool {
+        self.bits & MORE != 0
     }
 
     /// Whether the command is refused for its arguments.

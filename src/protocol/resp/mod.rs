@@ -643,7 +643,7 @@ fn key_step<'a>(
     let call = &mut Call { words, count, value, request: b"", is_line: false, options, conversation: &mut conversation };
     let action = (row.plan)(call);
     let head = |form| {
-        let head = Head::new(form, conversation.resp3, keys.quiet);
+        let head = Head::new(form, conversation.resp3, keys.quiet).followed(!last);
         if row.fan == Fan::Each {
             return head;
         }

@@ -33,10 +33,10 @@ impl Parser for Resp {
             Stage::Start => {
                 let (count, rest) = split_mget(input)?;
                 session.last = LastCommand::row(MGET.into());
-                (key(element.beginning(count), rest)?, count - 1)
+                (key(element.beginning(count).followed(count > 1), rest)?, count - 1)
             }
             Stage::Keys(Keys { row: MGET, quiet: false, drops: false, left, line_bytes: 0 }) => {
-                (key(element, input)?, left - 1)
+                (key(element.followed(left > 1), input)?, left - 1)
             }
             _ => return None,
         };

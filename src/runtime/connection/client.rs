@@ -10,7 +10,7 @@ use super::gate::Gate;
 use super::http::Deadlines;
 use super::input::Input;
 use super::pushes::Pushes;
-use super::{State, postponed, waiting};
+use super::{State, order, postponed, waiting};
 use crate::buffer::Buffer;
 use crate::command::Reply;
 use crate::key::Key;
@@ -34,6 +34,9 @@ pub(super) struct ClientState {
     pub input: Input,
     pub session: Session,
     pub replies: Replies,
+    /// A Redis client's requests on their way to the sequencer.
+    pub staging: Option<Box<order::Staging>>,
+    pub earlier: order::Earlier,
     /// A large value on its way in.
     pub receiving: Option<Box<Receiving>>,
     /// When its last commands were parsed.
@@ -50,7 +53,7 @@ pub(super) struct ClientState {
     pub dumping: bool,
     /// The next command waits for the end of `CLIENT PAUSE`.
     pub paused: bool,
-    /// The waiters for the keys of the next command have had their turn.
+    /// The next command has let others go first: the waiters for its keys, or the messages for this client.
     pub has_given_way: bool,
     /// The command that may wait for a key, which may never come.
     pub key_wait: Option<waiting::KeyWait>,
@@ -86,6 +89,8 @@ impl ClientState {
             input,
             session,
             replies: Replies::default(),
+            staging: None,
+            earlier: order::Earlier::default(),
             receiving: None,
             last_command: now,
             steering: (ShardId(0), 0),

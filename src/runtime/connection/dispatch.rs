@@ -3,6 +3,7 @@
 //! ```text
 //!   command --+-- the key is on this core  --> shard, answered at once
 //!             +-- on another core          --> `direct`, or mesh \
+//!             +-- behind a Redis client's  --> `order`, sequencer |
 //!             +-- other nodes have a part  --> cluster            > a slot in `Replies` waits for the answer
 //!   request to the node as a whole         --> control plane     /
 //! ```
@@ -12,7 +13,7 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
-use super::{direct, ordered, postponed, prefixes, preload, redis, scripts, waiting};
+use super::{direct, order, ordered, postponed, prefixes, preload, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -98,6 +99,11 @@ fn take_whole(
         Step::Control { control: Control::Channels(_), .. } if context.mesh.shared.services.channels.is_full() => {
             Outcome::Blocked
         }
+        Step::Control { control: Control::Channels(channels), .. }
+            if !channels.listens && redis::awaits_messages(client, requester, context) =>
+        {
+            Outcome::Blocked
+        }
         Step::Control { control: Control::Channels(channels), framing, .. } => {
             redis::count(&Reply::Ok, framing, context);
             redis::change_listening(client, requester, *channels, context);
@@ -169,55 +175,17 @@ pub(super) fn execute_at(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
+    let is_ordered = order::applies(&framing.head, context);
     match place {
-        Place::Here => {
-            client.steering.1 = 0;
-            if context.shard.engine.has_upstreams()
-                && let Some(outcome) = wait_for_load(client, requester, command, framing, context, output)
-            {
-                return outcome;
-            }
-            let observed = Client { descriptor: requester.descriptor, meta: framing.head.is_meta() };
-            let number = context.number_of(&command.verb, &framing.head);
-            let reply = match context.shard.engine.may_await(command) {
-                false => context.shard.execute(command, observed, context.now),
-                true => match execute_saved(client, requester, command, framing, context) {
-                    Some(reply) => reply,
-                    None => return Outcome::Done,
-                },
-            };
-            let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
-            if let Reply::Busy = reply {
-                if !client.input.starved_too_long(context.at) {
-                    return retry_overtaken(client, requester, command, framing, context, output);
-                }
-                client.answer(framing, command.key.bytes, &Reply::Error(context.starvation()), output);
-            } else if matches!(reply, Reply::Wait(_))
-                    // By reference: a copy of a reply just written stalls on its many small fields.
-                    && let (&Verb::Call(call), Value::Bytes(words)) = (&command.verb, command.value)
-            {
-                return waiting::begin(client, requester, command, Together::Call { call, words }, framing, context);
-            } else if client.replies.is_empty() {
-                let start = output.bytes.len();
-                protocol::encode(framing, command.key.bytes, &reply, output);
-                if let Some(part) = framing.head.part() {
-                    client.replies.gather(part, start, output);
-                }
-            } else {
-                client.replies.push(framing, command.key.bytes, &reply);
-            }
-            client.input.starved_since = None;
-            context.commands.count(number, has_failed);
-            if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {
-                context.note_heavy(command.value, is_line, requester.descriptor);
-            }
-            context.latency.count(Kind::of(framing.head.door(), &command.verb));
-            Outcome::Done
-        }
         Place::Core(core) if context.mesh.shared.services.scripts.runs.is_busy(core.0) => {
             scripts::refuse_as_busy(client, command, framing, context, output)
         }
+        _ if is_ordered && order::must_stage(client, place, &framing.head, context) => {
+            order::stage(client, requester, place, (command, framing), false, context)
+        }
+        Place::Here => execute_here(client, requester, command, framing, context, output),
         Place::Core(core) if direct::take_command(client, requester, core, command, framing, context, output) => Outcome::Done,
+        Place::Core(_) if is_ordered => order::stage(client, requester, place, (command, framing), false, context),
         Place::Core(core) => {
             let ticket = client.next_ticket(requester);
             if !context.mesh.request(core, ticket, Version::NONE, command, framing) {
@@ -228,6 +196,60 @@ pub(super) fn execute_at(
             Outcome::Done
         }
     }
+}
+
+/// Executes a command on this core's engine.
+#[inline(always)]
+fn execute_here(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
+    client.steering.1 = 0;
+    if context.shard.engine.has_upstreams()
+        && let Some(outcome) = wait_for_load(client, requester, command, framing, context, output)
+    {
+        return outcome;
+    }
+    let observed = Client { descriptor: requester.descriptor, meta: framing.head.is_meta() };
+    let number = context.number_of(&command.verb, &framing.head);
+    let reply = match context.shard.engine.may_await(command) {
+        false => context.shard.execute(command, observed, context.now),
+        true => match execute_saved(client, requester, command, framing, context) {
+            Some(reply) => reply,
+            None => return Outcome::Done,
+        },
+    };
+    let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
+    if let Reply::Busy = reply {
+        if !client.input.starved_too_long(context.at) {
+            return retry_overtaken(client, requester, command, framing, context, output);
+        }
+        client.answer(framing, command.key.bytes, &Reply::Error(context.starvation()), output);
+    } else if matches!(reply, Reply::Wait(_))
+                    // By reference: a copy of a reply just written stalls on its many small fields.
+                    && let (&Verb::Call(call), Value::Bytes(words)) = (&command.verb, command.value)
+    {
+        return waiting::begin(client, requester, command, Together::Call { call, words }, framing, context);
+    } else if client.replies.is_empty() {
+        let start = output.bytes.len();
+        protocol::encode(framing, command.key.bytes, &reply, output);
+        if let Some(part) = framing.head.part() {
+            client.replies.gather(part, start, output);
+        }
+    } else {
+        client.replies.push(framing, command.key.bytes, &reply);
+    }
+    client.input.starved_since = None;
+    context.commands.count(number, has_failed);
+    if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {
+        context.note_heavy(command.value, is_line, requester.descriptor);
+    }
+    context.latency.count(Kind::of(framing.head.door(), &command.verb));
+    Outcome::Done
 }
 
 /// Executes a write whose answer may wait for an upstream, in a slot. Returns the reply where nothing was done.
@@ -256,7 +278,8 @@ pub(super) fn place_in_ring(
     framing: &Framing<'_>,
     context: &mut Context,
 ) -> ControlFlow<Outcome, Place> {
-    if waiting::gives_way(client, requester, command, context) {
+    if order::waits_in_ring(client, command, &framing.head, context) || waiting::gives_way(client, requester, command, context)
+    {
         return ControlFlow::Break(Outcome::Blocked);
     }
     match context.place(command) {

@@ -24,6 +24,7 @@ mod input;
 pub(super) mod inside;
 pub(crate) mod monitor;
 mod node;
+pub(super) mod order;
 pub(crate) mod ordered;
 mod parse;
 mod pipeline;
@@ -324,6 +325,7 @@ impl Connection {
                 waiting::withdraw(client, context);
                 client.input.release(context);
                 client.pushes.release(context);
+                client.staging.take().into_iter().for_each(|mut staging| _ = staging.replace(None, context));
                 self.pipeline.take().into_iter().for_each(|mut pipeline| pipeline.release(context));
             }
             Conversation::Node(node) => node.input.release(context),
@@ -575,6 +577,37 @@ impl Connection {
             Conversation::Client(client) => Some(client),
             Conversation::Node(_) => None,
         }
+    }
+}
+
+/// The requests that a client has staged: see `order`.
+impl Connection {
+    pub(super) fn staging(&mut self) -> Option<&mut order::Staging> {
+        self.client_mut()?.staging.as_deref_mut()
+    }
+
+    /// How many of them may be submitted.
+    pub(super) fn ready_count(&self) -> usize {
+        self.client().map_or(0, order::ready_count)
+    }
+
+    /// Gives up a command within which the client has ended. Returns whether there was one.
+    pub(super) fn drop_cut_command(&mut self) -> bool {
+        self.client_mut().filter(|client| order::is_cut(client)).map(order::drop_cut_command).is_some()
+    }
+
+    /// Whether all its unanswered requests are the first keys of a command, whose others it has yet to send.
+    pub(super) fn awaits_rest_of_command(&self) -> bool {
+        self.held.is_none() && self.client().is_some_and(order::awaits_rest)
+    }
+
+    /// Whether they wait for a claim or a disk.
+    pub(super) fn is_delayed(&self) -> bool {
+        self.client().and_then(|client| client.staging.as_ref()).is_some_and(|staging| staging.delayed_since.is_some())
+    }
+
+    pub(super) fn has_news_for_sequencer(&self) -> bool {
+        (self.ready_count() > 0 && !self.is_delayed()) || self.client().is_some_and(order::is_cut)
     }
 }
 

@@ -19,7 +19,7 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
-use super::{Flow, bodies, calls, gate, http, monitor, plain, postponed, redis, waiting};
+use super::{Flow, bodies, calls, gate, http, monitor, order, plain, postponed, redis, waiting};
 use crate::buffer::Buffer;
 use crate::call;
 use crate::limits;
@@ -72,6 +72,9 @@ pub(super) fn receive(
                 client.input.bytes = input;
             }
         }
+    }
+    if client.replies.awaited_keys_count() > 0 {
+        order::end_receive(client, context);
     }
     if !client.control_pending {
         client.replies.close_batch(output, bytes_start, bodies_start);

@@ -16,6 +16,7 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::direct::{self, Attempt};
 use super::dispatch::{self, Outcome};
+use super::order;
 use crate::buffer::Buffer;
 use crate::engine::Prefetch;
 use crate::key::Key;
@@ -144,7 +145,13 @@ fn take(
             ControlFlow::Break(outcome) => return outcome,
         }
     }
+    let is_ordered = order::applies(&request.framing.head, context);
+    let stage = |client: &mut ClientState, context: &mut Context| {
+        order::stage(client, requester, place, (&request.command(*key), &request.framing), true, context)
+    };
     match place {
+        Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
+        _ if is_ordered && order::must_stage(client, place, &request.framing.head, context) => return stage(client, context),
         Place::Here => {
             let (target, stash_start) = client.replies.target(output);
             if crate::runtime::plain::execute(request, key, context, target).is_ok() {
@@ -154,9 +161,9 @@ fn take(
                 return Outcome::Done;
             }
         }
-        Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
         Place::Core(core) => match direct::take_plain(client, core, request, key, context, output) {
             Attempt::Answered => return Outcome::Done,
+            Attempt::Hop if is_ordered => return stage(client, context),
             Attempt::Hop if context.mesh.request_plain(core, client.next_ticket(requester), request, key) => {
                 context.shard.counters.requests_crossed += 1;
                 client.await_core(core, Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }, None);

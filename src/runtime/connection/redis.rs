@@ -59,9 +59,12 @@ pub(super) fn execute(
         context.shard.engine.set_reader((context.shard.id, requester.id, requester.generation));
     }
     if call.is_message {
-        if context.mesh.shared.services.channels.is_full() {
+        // A subscriber may read what this client has written before, and has heard its scripts by then.
+        if context.mesh.shared.services.channels.is_full() || client.replies.awaited_keys_count() > 0 {
+            client.replies.bar();
             return Some(Outcome::Blocked);
         }
+        context.tell_news();
         let ticket = client.next_ticket(requester);
         context.tell_channels(ticket, listening::said(call, words));
         client.replies.push_waiting(None, None);
@@ -228,6 +231,21 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
     client.paused = (writes && context.pause != Pause::No) || context.pause == Pause::All;
     client.control_pending |= client.paused;
     client.paused
+}
+
+/// Lets the messages that are on their way reach a client before it ends a subscription. True if its command has to come again after them.
+#[cold]
+pub(super) fn awaits_messages(client: &mut ClientState, requester: &Requester<'_>, context: &mut Context) -> bool {
+    if std::mem::take(&mut client.has_given_way) || client.listening.is_none() {
+        return false;
+    }
+    if client.replies.is_empty() {
+        context.tell_news();
+        context.tell_channels(client.next_ticket(requester), ChannelRequest::Ask { words: Vec::new(), is_resp3: false });
+        client.replies.push_waiting(None, None);
+        (client.control_pending, client.has_given_way) = (true, true);
+    }
+    true
 }
 
 /// `SUBSCRIBE` and its relatives.

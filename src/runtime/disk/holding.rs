@@ -123,6 +123,9 @@ impl Core {
 
     /// Runs a task of the control plane.
     pub(in crate::runtime) fn run_task(&mut self, task: impl FnOnce(&mut Self)) {
+        // The task comes behind the requests that were submitted before it, and its messages behind theirs.
+        self.run_batches();
+        self.context.tell_news();
         self.holding.task_start = self.context.shard.engine.journal_position();
         // A task answers by itself, before the end of the turn, and may have changed the view or the durability.
         self.context.shard.engine.close_gate();

@@ -93,6 +93,12 @@ impl Core {
         state.syncs.push((self.context.shard.engine.want_sync(), Box::new(then)));
     }
 
+    /// Lets the next copy of the log end with the writes so far.
+    pub(crate) fn end_copy_here(&mut self) {
+        self.log_turn();
+        self.disk().into_iter().for_each(|(disk, _)| disk.storage_mut().end_copy_here());
+    }
+
     /// Writes a snapshot between requests. `done` gets its length in bytes.
     pub(crate) fn start_snapshot(&mut self, writer: SnapshotWriter, done: impl FnOnce(Result<u64, Fault>) + 'static) {
         match &mut self.disk_state.get_or_insert_default().snapshot {
@@ -244,6 +250,7 @@ impl Core {
         let Context { shard: Shard { engine, .. }, mesh, .. } = &self.context;
         let marks = &mesh.own_state().board.watermarks;
         self.holding.is_on |= engine.holds_answers();
+        mesh.sequencer.set_behind(engine.waits_for_disk());
         if marks.set_durable(engine.durable_position(), engine.has_disk_failed()) {
             mesh.shared.cores.iter().filter(|core| core.board.watermarks.notify()).for_each(|core| core.ring_doorbell());
         }

@@ -18,7 +18,6 @@ use crossbeam_channel::Sender;
 
 use super::monitors::Monitors;
 use crate::call::monitor;
-use crate::command::ChannelKind;
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl};
 
 /// The account of the queue, shared by all threads of a node.
@@ -31,8 +30,6 @@ pub(crate) struct ChannelQueue {
     pub events_dropped: AtomicU64,
     /// Messages that another node did not confirm; one for each such node.
     pub forwards_dropped: AtomicU64,
-    /// Names with a subscriber, by kind.
-    pub names: [AtomicUsize; ChannelKind::COUNT],
     pub monitors: Arc<Monitors>,
 }
 

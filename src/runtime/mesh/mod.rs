@@ -25,7 +25,8 @@ mod signals;
 use self::access::Access;
 pub(crate) use self::access::{AccessCounts, Crossing, ForeignPrefetch};
 use self::record::{Handover, Reader, Writer};
-use self::signals::{Announced, CoreSet};
+use self::signals::Announced;
+pub(super) use self::signals::CoreSet;
 use crate::buffer::Buffer;
 use crate::call::databases::Databases;
 use crate::command::Command;
@@ -35,6 +36,7 @@ use crate::protocol::{Framing, plain};
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::board::Board;
 use crate::runtime::clock::Clock;
+use crate::runtime::sequencer::{Endpoint, Sequencer};
 use crate::runtime::service::Services;
 use crate::sync::{self, fence};
 use crate::time::Monotonic;
@@ -143,6 +145,8 @@ pub struct Mesh {
     pub(super) ordered: super::ordered::mailbox::Requests,
     /// The ways to other cores' items beside the queues.
     pub(crate) access: Access,
+    /// The way of requests that need one order on all cores.
+    pub(super) sequencer: Endpoint,
     /// Memory that this core holds because there are others: copies of their items, parked requests, spare stashes.
     pub(super) held_bytes: usize,
     /// Per core.
@@ -185,6 +189,7 @@ impl Mesh {
         }
         let ids = (0..cores as u16).map(ShardId);
         let announced: Arc<[Announced]> = (0..cores).map(|_| Announced::default()).collect();
+        let sequencer = shared.services.sequencer.get_or_init(|| Arc::new(Sequencer::new(cores)));
         ids.zip(peers)
             .zip(Access::of_node(cores))
             .map(|((id, peers), access)| Mesh {
@@ -194,6 +199,7 @@ impl Mesh {
                 shared: shared.clone(),
                 ordered: Default::default(),
                 access,
+                sequencer: Endpoint::new(id, sequencer.clone()),
                 held_bytes: 0,
                 announced: announced.clone(),
                 senders: CoreSet::default(),
@@ -285,6 +291,9 @@ impl Mesh {
             return;
         }
         let (mut told, mut relieved) = (std::mem::take(&mut self.access.to_wake), CoreSet::default());
+        if self.sequencer.has_finished() {
+            self.sequencer.return_finished(|core| told.insert(core.0.into()));
+        }
         for core in std::mem::take(&mut self.touched).members() {
             let Some(peer) = &mut self.peers[core] else { continue };
             if peer.replies_in.has_taken() {
@@ -310,7 +319,12 @@ impl Mesh {
     /// Whether this core has had to do with another one since the last `publish`.
     #[inline]
     pub(crate) fn has_unpublished(&self) -> bool {
-        !(self.touched.is_empty() && self.access.to_wake.is_empty())
+        !(self.touched.is_empty() && self.access.to_wake.is_empty()) || self.sequencer.has_finished()
+    }
+
+    /// Has the next `publish` wake a core, if it sleeps.
+    pub(super) fn wake_later(&mut self, core: usize) {
+        self.access.to_wake.insert(core);
     }
 
     /// As [`CoreState::prepare_to_wait`], and asks to be woken for room too if requests wait for that.

@@ -262,7 +262,8 @@ impl Pump {
         self.scheduling.review(self.core.context.ns);
         self.burst_bytes = 0;
         let mut completions = std::mem::replace(&mut self.completions, std::mem::take(&mut self.spare));
-        let mut any = false;
+        // First, or the requests that have just come would have to queue behind these.
+        let mut any = self.core.attend_sequencer();
         for batch in completions.chunks(limits::BATCH_COMMANDS_MAX) {
             self.foresee(batch);
             for &completion in batch {

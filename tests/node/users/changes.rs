@@ -37,7 +37,7 @@ fn lost_rights_hold_at_once_and_new_ones_disturb_nobody() {
     talk(&mut gossip, &[("SUBSCRIBE gossip", "[subscribe, gossip, 1]")]);
     waiter.send(array("BLPOP list 0").repeat(2));
     watcher.ask("watch evictions\r\n", "OK\r\n");
-    midway.ask("*3\r\n$4\r\nMGET\r\n$1\r\na\r\n", "*2\r\n$-1\r\n");
+    midway.ask("PING\r\n*3\r\n$4\r\nMGET\r\n$1\r\na\r\n", "+PONG\r\n");
     assert_eq!([node.admin("ACL SETUSER ann >another (~more +get)"), node.admin("RPUSH list 1")], ["OK", "1"]);
     assert_eq!(reply(&mut waiter), "[list, 1]");
     until(|| node.admin("CLIENT LIST").contains("flags=b"));

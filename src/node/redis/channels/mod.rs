@@ -15,7 +15,6 @@ mod forward;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use crossbeam_channel::Receiver;
 
@@ -90,7 +89,6 @@ impl Channels {
         match request {
             ChannelRequest::Listen { kind, name } => {
                 self.listeners[kind as usize].entry(name).or_default().insert(client);
-                self.count_names(kind);
             }
             ChannelRequest::Ignore { kind, name } => {
                 let listeners = &mut self.listeners[kind as usize];
@@ -98,7 +96,6 @@ impl Channels {
                 clients.remove(&client);
                 if clients.is_empty() {
                     listeners.remove(&name);
-                    self.count_names(kind);
                 }
             }
             ChannelRequest::Publish { is_sharded, channel, message, is_answered } => {
@@ -125,14 +122,12 @@ impl Channels {
             ChannelRequest::Ask { words, is_resp3 } => {
                 let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
                 let mut bytes = Vec::new();
-                self.tell(&words, &mut Answer::new(&mut bytes, protocol));
+                if !words.is_empty() {
+                    self.cores.shared.services.scripts.subscribers.answer(&words, &mut Answer::new(&mut bytes, protocol));
+                }
                 self.cores.send(core.0.into(), ToCore::Answer { ticket, bytes, close: false });
             }
         }
-    }
-
-    fn count_names(&self, kind: ChannelKind) {
-        self.cores.shared.services.channels.names[kind as usize].store(self.listeners[kind as usize].len(), Relaxed);
     }
 
     /// Says something to all who listen. How many they are.
@@ -208,33 +203,6 @@ impl Channels {
         }
         if by_event {
             self.publish(false, &name("keyevent", event.name.as_bytes()), &event.key.clone().into());
-        }
-    }
-
-    /// `PUBSUB CHANNELS [pattern] | NUMSUB [channel ..] | NUMPAT | SHARDCHANNELS | SHARDNUMSUB`.
-    fn tell(&self, words: &[Vec<u8>], answer: &mut Answer<'_>) {
-        let lower = words.get(1).map(|word| word.to_ascii_lowercase()).unwrap_or_default();
-        let is_sharded = lower.starts_with(b"shard");
-        let listeners = &self.listeners[if is_sharded { ChannelKind::Shard } else { ChannelKind::Channel } as usize];
-        match (&lower[..], words.len()) {
-            (b"channels" | b"shardchannels", 2 | 3) => {
-                let is_wanted = |name: &&Arc<[u8]>| words.get(2).is_none_or(|pattern| glob::matches(pattern, name));
-                let names: Vec<_> = listeners.keys().filter(is_wanted).collect();
-                answer.array(names.len());
-                names.into_iter().for_each(|name| answer.bulk(name));
-            }
-            (b"numsub" | b"shardnumsub", _) => {
-                answer.array(2 * (words.len() - 2));
-                for name in &words[2..] {
-                    answer.bulk(name);
-                    answer.integer(listeners.get(&name[..]).map_or(0, BTreeSet::len) as i64);
-                }
-            }
-            (b"numpat", 2) => answer.integer(self.listeners[ChannelKind::Pattern as usize].len() as i64),
-            _ => answer.error(&format!(
-                "ERR unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB HELP.",
-                String::from_utf8_lossy(words.get(1).map_or(b"", |word| word))
-            )),
         }
     }
 }

@@ -264,7 +264,7 @@ fn stats(figures: &Figures<'_>) -> Lines {
     // All cores know the same prefixes.
     let prefixes = tracked.first().map_or(0, |counts| counts[2]);
     let (history, channels) = (&figures.redis.history, &figures.node.cores.shared.services.channels);
-    let names = |kind: ChannelKind| channels.names[kind as usize].load(Ordering::Relaxed).to_string();
+    let names = |kind: ChannelKind| figures.node.cores.shared.services.scripts.subscribers.names_count(kind).to_string();
     let kbps = |pace: Pace| format!("{:.2}", pace.per_second as f64 / 1024.0);
     lines([
         ("total_connections_received", counters.total_connections.to_string()),

@@ -13,14 +13,19 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::bounded;
+
 use super::blocking::Blocking;
 use super::{Precedence, Ran, Transactions, by_core, out_of_memory, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
 use crate::call::scripts::BUSY;
+use crate::call::words::with_words;
 use crate::call::{Fault, Protocol, Registry, flag};
 use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
+use crate::node::disk::Fsync;
+use crate::routing::ShardId;
 use crate::runtime::core::Core;
 use crate::time::Timestamp;
 
@@ -28,9 +33,11 @@ use crate::time::Timestamp;
 #[derive(Default)]
 pub(super) struct Notes {
     /// The client waits for these keys.
-    awaited: HashSet<KeyName>,
+    pub awaited: HashSet<KeyName>,
     /// The client is to be told when these keys change.
     pub tracked: HashSet<KeyName>,
+    /// The key whose content has gone to the other key. It changes only when that one is durable.
+    pub source: Option<KeyName>,
 }
 
 /// What commands ask of memory and of the disk.
@@ -39,6 +46,8 @@ pub(super) struct Demand {
     pub writes: bool,
     /// One of them may write without saying so beforehand: the copies need their bounds in any case.
     pub has_script: bool,
+    /// The start of the script that reaches the keys late. Those that have expired since are lent all the same.
+    pub moment: Option<Timestamp>,
 }
 
 impl Demand {
@@ -48,6 +57,7 @@ impl Demand {
             growth: Growth::of(registry, &batch.bytes),
             writes: specs.any(|spec| spec.flags & flag::WRITE != 0),
             has_script: false,
+            moment: None,
         }
     }
 }
@@ -89,7 +99,8 @@ pub(super) fn execute(
         Err(answer) => return Ran::Answered(answer),
     };
     let ran = transactions.run_on(&mut images, batch, watched, transaction);
-    let mut notes = Notes::default();
+    let source = transaction.is_none().then(|| source_of_move(transactions, batch)).flatten();
+    let mut notes = Notes { source, ..Notes::default() };
     if matches!(ran, Ran::Waits(..)) {
         notes.awaited.extend(Blocking::new(transactions.registry, batch.clone()).awaited_keys());
     }
@@ -97,7 +108,21 @@ pub(super) fn execute(
         let found = |database, name: &[u8]| _ = notes.tracked.insert(KeyName { database, name: name.into() });
         _ = batch::each_key(transactions.registry, call, words, found);
     }
+    transactions.tell_events();
     if give_back(transactions, keys, images, &notes) { ran } else { Ran::Answered(IN_PART.to_vec()) }
+}
+
+/// The first key of a command that must not lose it in a crash. A move of one element is too frequent for a sync of its own, unless all
+/// writes have one.
+fn source_of_move(transactions: &Transactions, batch: &Batch) -> Option<KeyName> {
+    let (call, words) = batch::calls(&batch.bytes).next()?;
+    let is_guarded = match transactions.registry.spec(call.number)?.name {
+        "rename" | "renamenx" => true,
+        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove" => transactions.persistence.settings().fsync == Fsync::Always,
+        _ => false,
+    };
+    let first = |words: &[&[u8]]| Some(KeyName { database: call.database, name: (*words.get(1)?).into() });
+    is_guarded.then(|| with_words(words, call.is_line, first))?
 }
 
 /// Checks that there is room for a whole transaction that is executed in several runs. The error is the client's answer.
@@ -143,6 +168,25 @@ pub(super) fn needs_busy_core(transactions: &Transactions, keys: &BTreeMap<KeyNa
     keys.values().any(|&core| transactions.cores.shared.services.scripts.runs.is_busy(core as u16))
 }
 
+/// Keeps keys out of the sequencer until `give_back`, and waits for the batches that it has taken before.
+fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) {
+    let Some(sequencer) = transactions.cores.shared.services.sequencer.get() else { return };
+    sequencer.claim(keys.keys().map(KeyName::routing_hash));
+    // A batch may be waiting for just this blocked client to be served.
+    if matches!(precedence, Precedence::Waiter | Precedence::Undo) && !sequencer.has_tasks() {
+        return;
+    }
+    let mut pending: BTreeSet<usize> =
+        keys.values().copied().filter(|&core| sequencer.is_pending(ShardId(core as u16))).collect();
+    while !pending.is_empty() {
+        let asked: Vec<_> = pending.iter().map(|&core| (core, transactions.cores.start(core, Core::run_batches_now))).collect();
+        pending = asked.into_iter().filter(|(_, is_done)| is_done.recv() == Ok(false)).map(|(core, _)| core).collect();
+        if !pending.is_empty() {
+            std::thread::sleep(ROOM_PAUSE);
+        }
+    }
+}
+
 /// Has the cores lend the keys, and make room with the same message: each core once for each database that grows.
 pub(super) fn lend(
     transactions: &Transactions,
@@ -150,7 +194,8 @@ pub(super) fn lend(
     demand: &Demand,
     precedence: Precedence,
 ) -> (HashMap<u8, Images>, Result<(), Fault>) {
-    let Demand { ref growth, writes, has_script } = *demand;
+    claim(transactions, keys, precedence);
+    let Demand { ref growth, writes, has_script, moment } = *demand;
     let (bytes, mut asked) = (growth.bytes, BTreeSet::new());
     let subjects = keys.iter().map(|(key, core)| {
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
@@ -168,7 +213,8 @@ pub(super) fn lend(
                 Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
             }
         };
-        (engine.lend(&key.name, key.database, now), bounds, engine.follows_changes(), engine.saved_as(&key.name, key.database))
+        let value = engine.lend(&key.name, key.database, moment.unwrap_or(now));
+        (value, bounds, engine.follows_changes(), engine.saved_as(&key.name, key.database))
     });
     let (mut images, mut room) = (HashMap::<u8, Images>::new(), Ok(()));
     for (key, (value, bounds, follows_changes, saved)) in keys.keys().zip(lent) {
@@ -199,6 +245,38 @@ pub(super) fn give_back(
     transactions: &Transactions,
     keys: &BTreeMap<KeyName, usize>,
     mut images: HashMap<u8, Images>,
+    notes: &Notes,
+) -> bool {
+    let is_written =
+        |key: &KeyName| images.get(&key.database).is_some_and(|images| images.tells_changes && images.is_changed(&key.name));
+    let source = notes.source.as_ref().filter(|source| is_written(source)).and_then(|source| keys.get_key_value(source));
+    let is_whole = match source.filter(|(_, own)| keys.values().any(|core| core != *own)) {
+        // Each core has its own log. In this order a crash may leave the content under both keys, but not under neither.
+        Some((source, &own)) => {
+            let mut targets = keys.clone();
+            targets.remove(source);
+            let is_given = return_keys(transactions, &targets, &mut images, notes);
+            targets.values().for_each(|&core| await_sync(transactions, core));
+            return_keys(transactions, &BTreeMap::from([(source.clone(), own)]), &mut images, notes) && is_given
+        }
+        None => return_keys(transactions, keys, &mut images, notes),
+    };
+    let shared = &transactions.cores.shared;
+    shared.services.sequencer.get().into_iter().for_each(|sequencer| sequencer.release(&shared.cores));
+    is_whole
+}
+
+/// Waits until the writes of a core are durable, or its disk has failed or is far behind.
+fn await_sync(transactions: &Transactions, core: usize) {
+    let (sender, synced) = bounded(1);
+    transactions.tell(core, move |core| core.when_synced(move |_| _ = sender.send(())));
+    _ = synced.recv_timeout(DISK_PATIENCE);
+}
+
+fn return_keys(
+    transactions: &Transactions,
+    keys: &BTreeMap<KeyName, usize>,
+    images: &mut HashMap<u8, Images>,
     notes: &Notes,
 ) -> bool {
     let reader = transactions.asking.map(|client| client.reader()).unwrap_or_default();

@@ -27,19 +27,20 @@ use crate::arena::deferred;
 use crate::call::batch::{self, Batch, Runner, reach};
 use crate::call::images::Images;
 use crate::call::unknown::{NOT_LOADED, each_needed};
-use crate::call::{Answer, Done, Event, Keys as _, OUT_OF_MEMORY, Protocol, Random, Registry};
-use crate::engine::Engine;
+use crate::call::{Answer, Done, Event, Keys as _, OUT_OF_MEMORY, Protocol, Random, Registry, monitor};
 use crate::key::KeyName;
 use crate::node::control::{Action, ControlHandle, Cores};
 use crate::node::disk::Persistence;
 use crate::node::options::Options;
 use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
+use crate::protocol::Head;
 use crate::routing::{Routes, ShardId, Ticket};
-use crate::runtime::context::{ControlRequest, OwnedControl, OwnedTogether, Pause};
+use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
 use crate::types::blocking;
 
+mod dormant;
 mod lone;
 mod mixed;
 mod others;
@@ -89,8 +90,10 @@ pub(in crate::node) fn start_with(
         answer_bytes_max: deferred::answer_bytes_max((options.memory_mb as usize) << 20, options.item_bytes_max as usize),
         watches: Watches::default(),
         waiters: Waiters::default(),
+        dormancy: Default::default(),
         refused: Default::default(),
         events: Vec::new(),
+        channels: None,
         guesses: Default::default(),
         look_at: Instant::now(),
         asking: None,
@@ -116,8 +119,11 @@ struct Transactions {
     watches: Watches,
     /// What commands have told.
     events: Vec<Event>,
+    /// To the thread of channels, from the first event on.
+    channels: Option<Sender<ControlRequest>>,
     guesses: scripts::guesses::Memory,
     waiters: Waiters,
+    dormancy: dormant::Dormancy,
     refused: put_back::Refused,
     /// When the awaited keys of a ring are looked at next.
     look_at: Instant,
@@ -237,7 +243,7 @@ impl Transactions {
                 Vec::new()
             }
         };
-        self.tell_events(core);
+        self.tell_events();
         if ticket != Ticket::NOBODY {
             self.answer_when_saved(client, bytes);
         }
@@ -256,11 +262,26 @@ impl Transactions {
         });
     }
 
-    /// Passes the events of the last commands on to their listeners, by way of a core.
-    fn tell_events(&mut self, core: ShardId) {
-        if !self.events.is_empty() {
-            let events = std::mem::take(&mut self.events);
-            self.tell(core.0.into(), move |core| core.context.tell_events(events));
+    /// Passes the events of the last commands on to their listeners. A lone node does so while it has the keys: a later command on those
+    /// could tell its own events first.
+    fn tell_events(&mut self) {
+        if self.events.is_empty() {
+            return;
+        }
+        let (core, events) = (self.asking.map_or(ShardId(0), |client| client.core), std::mem::take(&mut self.events));
+        // A monitor must get the client's own line first, which its core sends.
+        if monitor::is_on() {
+            return self.tell(core.0.into(), move |core| core.context.tell_events(events));
+        }
+        self.channels =
+            self.channels.take().or_else(|| self.cores.ask_one(core.0.into(), |core| core.context.channels.clone()));
+        let (control, framing) = (OwnedControl::Channels(ChannelRequest::Events { events }), Head::Text(Default::default()));
+        if let Some(channels) = &self.channels {
+            self.cores
+                .shared
+                .services
+                .channels
+                .send(channels, ControlRequest { core, ticket: Ticket::NOBODY, control, framing });
         }
     }
 
@@ -271,14 +292,6 @@ impl Transactions {
 
     fn core_of(&self, name: &KeyName) -> usize {
         self.routes.core_of(name.routing_hash()).0.into()
-    }
-
-    /// The versions of keys; 0 for an absent one.
-    fn versions_of(&mut self, keys: &[KeyName]) -> Vec<u64> {
-        if !self.is_ring() {
-            return lone::look(self, keys, Engine::version_of_name);
-        }
-        ring::versions_of(self, keys)
     }
 
     /// The keys that the commands of a batch name, each once, with the core that has it.
@@ -346,13 +359,15 @@ impl Transactions {
         }
         let now = self.cores.shared.clock.now();
         let databases = self.cores.shared.databases;
-        images
-            .iter_mut()
-            .for_each(|(place, images)| (images.database, images.now_ms) = (databases.number_of(*place), now.unix_ms));
-        images.values_mut().for_each(|images| images.jobs = Some(self.cores.shared.services.jobs.clone()));
-        images.values_mut().for_each(|images| images.saves_deletes = self.saves_deletes());
-        images.values_mut().for_each(|images| images.answer_bytes_max = Some(self.answer_bytes_max));
-        let (mut answer, is_watch_broken) = (Vec::new(), watches::is_broken(self, images, watched));
+        // A command without keys, such as `PUBLISH`, has brought nothing of its database.
+        batch::calls(&batch.bytes).for_each(|(call, _)| _ = images.entry(call.database).or_default());
+        for (place, images) in images.iter_mut() {
+            let services = &self.cores.shared.services;
+            (images.database, images.now_ms) = (databases.number_of(*place), now.unix_ms);
+            (images.jobs, images.subscribers) = (Some(services.jobs.clone()), Some(services.scripts.subscribers.clone()));
+            (images.saves_deletes, images.answer_bytes_max) = (self.saves_deletes(), Some(self.answer_bytes_max));
+        }
+        let (mut answer, is_watch_broken) = (Vec::new(), transaction.is_some() && watches::is_broken(self, images, watched));
         let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };
         let calls = batch::calls(&batch.bytes);
         if let Some(protocol) = transaction {

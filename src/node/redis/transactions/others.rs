@@ -27,14 +27,15 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
         let mut images = match lone::borrow(
             transactions,
             &keys,
-            &lone::Demand { growth, writes: true, has_script: false },
+            &lone::Demand { growth, writes: true, has_script: false, moment: None },
             Precedence::Newcomer,
         ) {
             Ok(images) => images,
             Err(answer) => return answer,
         };
         done = carry_in(&mut images, carry, registry, now_ms);
-        if !lone::give_back(transactions, &keys, images, &lone::Notes::default()) {
+        let notes = lone::Notes { source: Some(carry.from.clone()), ..lone::Notes::default() };
+        if !lone::give_back(transactions, &keys, images, &notes) {
             return lone::IN_PART.to_vec();
         }
     } else {

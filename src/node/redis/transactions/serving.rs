@@ -7,7 +7,7 @@
 //! ```
 //!
 //! On a lone node the key's core tells of the arrival and holds the key meanwhile, so no client sees a step between. In a ring another node
-//! may have written the key: each awaited key is looked at once a round, and before any command of this node's clients on it.
+//! may have written the key: each awaited key is looked at once a round unless it is `dormant`, and before any command of this node's clients on it.
 //!
 //! Lives here: beginning and end of a wait. Not here: the table (`waiters`), the commands' words (`blocking`), the order among
 //! readers of streams (`readers`), the socket (`runtime::connection`).
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use super::blocking::{Blocking, framed};
 use super::put_back::put_back;
 use super::waiters::{Client, Turn, Waiter};
-use super::{Precedence, Ran, Transactions, by_core, lone, readers, ring};
+use super::{Precedence, Ran, Transactions, by_core, dormant, lone, readers, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
 use crate::command::Call;
@@ -51,6 +51,7 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
         Ran::Waits(patience_ms, nothing) => {
             let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
             let keys = transactions.waiters.insert(Waiter { client, command, deadline, nothing });
+            transactions.dormancy.add(&keys);
             show_keys_count(transactions);
             // The cores of a lone node began to await the keys when they took them back.
             if transactions.is_ring() {
@@ -89,7 +90,8 @@ pub(super) fn needs_looks(transactions: &Transactions) -> bool {
 /// Serves the waiters of such keys.
 pub(super) fn look(transactions: &mut Transactions) {
     if transactions.is_ring() {
-        return serve_all(transactions);
+        let keys = dormant::due_keys(transactions);
+        return serve(transactions, &keys);
     }
     let keys = transactions.waiters.keys_of_consumers();
     let kinds = kinds_of(transactions, &keys);
@@ -157,13 +159,13 @@ pub(super) fn is_there(transactions: &Transactions, client: Client) -> bool {
 
 /// Sends an answer, or puts its elements back if the client has gone.
 pub(super) fn deliver(transactions: &mut Transactions, client: Client, command: &Blocking, answer: Vec<u8>) {
-    transactions.tell_events(client.core);
+    transactions.tell_events();
     // Without a timeout: only the core knows whether the elements were sent.
     let delivered = transactions.cores.start(client.core.0.into(), move |core| waiting::deliver(core, client.ticket, answer));
     let Ok(Err(answer)) = delivered.recv() else { return };
     let Some(undo) = command.undo(&answer) else { return };
     put_back(transactions, undo);
-    transactions.tell_events(client.core);
+    transactions.tell_events();
 }
 
 /// Answers the waiters whose deadline has come.
@@ -193,6 +195,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
     for mut waiter in waiters {
         waiter.command.batch.swap_databases(places);
         let keys = transactions.waiters.insert(waiter);
+        transactions.dormancy.add(&keys);
         show_keys_count(transactions);
         tell_engines(transactions, &keys, Engine::start_awaiting);
     }
@@ -200,6 +203,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
 
 pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
     let (waiter, keys) = transactions.waiters.remove(turn)?;
+    transactions.dormancy.remove(&keys);
     show_keys_count(transactions);
     tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)

@@ -12,7 +12,7 @@
 
 use std::collections::HashMap;
 
-use super::{Transactions, by_core, lone, version_in};
+use super::{Transactions, by_core, lone, ring, version_in};
 use crate::call::databases::swapped;
 use crate::call::images::Images;
 use crate::key::KeyName;
@@ -69,7 +69,7 @@ fn was_written(transactions: &Transactions, absent: &Absent) -> bool {
 /// Adds keys with their present versions.
 fn look(transactions: &mut Transactions, watch: &mut Watch, keys: Vec<KeyName>) {
     if transactions.is_ring() {
-        let versions = transactions.versions_of(&keys);
+        let versions = ring::versions_of(transactions, &keys);
         return watch.versions.extend(keys.into_iter().zip(versions));
     }
     let subjects = keys.iter().map(|key| (transactions.core_of(key), key.clone()));

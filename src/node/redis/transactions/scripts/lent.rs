@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::lone::{self, Demand, Notes};
 use super::super::{Precedence, Transactions, watches};
@@ -24,6 +25,7 @@ use crate::engine::DISK_SLOW;
 use crate::key::KeyName;
 use crate::limits;
 use crate::runtime::core::Core;
+use crate::time::Timestamp;
 
 /// The keys that the cores have lent.
 struct Loans<'t> {
@@ -31,6 +33,7 @@ struct Loans<'t> {
     /// Each with its core.
     keys: BTreeMap<KeyName, usize>,
     allowance: Allowance,
+    start: Timestamp,
     lesson: Option<&'t mut Lesson>,
 }
 
@@ -93,14 +96,19 @@ pub fn execute(
     let is_broken = watches::is_broken(transactions, &copies.images, watched);
     let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
-    let mut stage = Stage::new(Loans { transactions, keys, allowance: Allowance::new(), lesson: lesson.as_mut() }, copies);
+    let (start, start_ms) = (transactions.cores.shared.clock.now(), &transactions.cores.shared.services.script_start_ms);
+    start_ms.store(start.unix_ms, Relaxed);
+    let mut stage =
+        Stage::new(Loans { transactions, keys, allowance: Allowance::new(), start, lesson: lesson.as_mut() }, copies);
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
+    start_ms.store(0, Relaxed);
     let Stage { source: Loans { keys, .. }, copies, .. } = stage;
     let mut notes = Notes::default();
     if is_tracked {
         notes.tracked.extend(keys.keys().cloned());
     }
     transactions.events.append(&mut events);
+    transactions.tell_events();
     let is_whole = lone::give_back(transactions, &keys, copies.images, &notes);
     if let Some(lesson) = lesson {
         lesson.end(transactions);
@@ -136,7 +144,7 @@ impl Source for Loans<'_> {
         if lone::needs_busy_core(self.transactions, &keys) {
             return Err(Fault::Line(BUSY));
         }
-        let demand = Demand { growth: Growth::default(), writes: false, has_script: true };
+        let demand = Demand { growth: Growth::default(), writes: false, has_script: true, moment: Some(self.start) };
         let (images, _) = lone::lend(self.transactions, &keys, &demand, Precedence::Admitted);
         self.allowance.charge_all(&images);
         copies.add(keys.keys(), images);

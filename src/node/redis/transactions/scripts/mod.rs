@@ -142,6 +142,7 @@ impl<S: Source> Stage<S> {
     fn images(&mut self, database: u8) -> &mut Images {
         let images = self.copies.images.entry(database).or_default();
         images.saves_deletes = self.saves_deletes;
+        images.subscribers.get_or_insert_with(|| self.scripts.subscribers.clone());
         images.answer_bytes_max = Some(self.source.transactions().answer_bytes_max);
         (images.database, images.now_ms) = (self.databases.number_of(database), self.now.unix_ms);
         images
@@ -221,6 +222,10 @@ impl<S: Source> Host for Stage<S> {
     }
 
     fn ask(&mut self, step: &Step<'_>, answer: &mut Answer<'_>) -> Result<(), Fault> {
+        if step.spec.name.starts_with("pubsub|") {
+            self.scripts.subscribers.answer(step.words, answer);
+            return Ok(());
+        }
         // A flush would wait for the script's keys.
         if !may_be_queued(step.spec) || step.spec.flags & flag::WRITE != 0 {
             return Err(Fault::Line("ERR This Redis command is not allowed from script"));

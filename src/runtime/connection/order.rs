@@ -1,0 +1,234 @@
+//! The order of a Redis client's requests on different keys.
+//!
+//! ```text
+//!   lone node:  nothing to wait for, and the key's items are within reach --> executed at once
+//!               else, and all that follows --> staged --> the sequencer, when the earlier ones are answered
+//!               MSET, MGET, DEL and their relatives --> staged whole, however their bytes arrive
+//!   ring:       a command that hands work on waits for the answers to earlier writes
+//! ```
+//!
+//! A lone node with upstreams keeps the order of each key only: its requests wait for their loads side by side.
+//!
+//! Lives here: which request is staged or waits, and which of the staged ones are ready. Not here: their way from there (`sequencer`).
+
+use super::client::{ClientState, Requester};
+use super::dispatch::{self, Outcome};
+use crate::call::scripts::is_script;
+use crate::command::{Call, Command, Verb};
+use crate::engine::{Statistics, is_wide};
+use crate::limits;
+use crate::protocol::resp::{self, preview};
+use crate::protocol::{Framing, Head};
+use crate::routing::{Place, ShardId};
+use crate::runtime::context::Context;
+use crate::runtime::mesh::record::{ReplyBytes, Request};
+use crate::runtime::sequencer::Batch;
+use crate::time::Monotonic;
+use crate::version::Version;
+
+/// The requests of a connection that have their reply slots, and are not submitted yet.
+#[derive(Default)]
+pub(crate) struct Staging {
+    pub batch: Option<Batch>,
+    /// Since when they wait for a claim or a disk.
+    pub delayed_since: Option<Monotonic>,
+    /// The index of the first key of the command that `Replies::is_midway` tells of.
+    command_start: usize,
+    /// This connection's share of `Context::held_bytes`.
+    held_bytes: usize,
+}
+
+/// The unanswered requests of a connection that a later command of a ring must wait for.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Earlier {
+    #[default]
+    Reads,
+    /// Writes of one key, by its whole hash.
+    Key(u64),
+    Writes,
+    /// The first keys of the present command.
+    Parts,
+    /// They were staged before the node was in a ring.
+    Staged,
+}
+
+impl Staging {
+    /// Exchanges the batch for the part that is not submitted.
+    pub fn replace(&mut self, rest: Option<Batch>, context: &Context) -> Option<Batch> {
+        let batch = std::mem::replace(&mut self.batch, rest);
+        (self.delayed_since, self.command_start) = (None, 0);
+        self.count_held(context);
+        batch
+    }
+
+    fn count_held(&mut self, context: &Context) {
+        let bytes = self.batch.as_ref().map_or(0, Batch::bytes);
+        context.held_bytes.update(|total| total + bytes - std::mem::replace(&mut self.held_bytes, bytes));
+    }
+}
+
+/// Whether a request is a Redis client's on a node that orders those.
+#[inline(always)]
+pub(super) fn applies(head: &Head, context: &Context) -> bool {
+    matches!(head, Head::Resp(_)) && context.shard.cluster.is_none() && !context.shard.engine.has_upstreams()
+}
+
+/// Whether such a request may not take effect at once.
+#[inline(always)]
+pub(super) fn must_stage(client: &ClientState, place: Place, head: &Head, context: &Context) -> bool {
+    client.replies.awaited_keys_count() > 0
+        || matches!(head, Head::Resp(head) if head.has_more() && begins_whole(*head, context))
+        || context.mesh.sequencer.is_pending(core_at(place, context))
+}
+
+/// Whether the key of a command that has more keys begins a run that is submitted as one. The answers of an `MGET` are all in memory
+/// at once then, so a long one goes key by key, as does any while slow readers hold much. One core has no need.
+fn begins_whole(head: resp::Head, context: &Context) -> bool {
+    let has_room = |count: usize| {
+        let Statistics { items_count, item_bytes, .. } = context.shard.engine.statistics();
+        let copied_bytes = ((item_bytes / items_count.max(1)) as usize).min(limits::COPIED_VALUE_BYTES_MAX);
+        count <= limits::REPLIES_WAITING_MAX
+            && count * copied_bytes <= ANSWERS_BYTES_MAX
+            && context.held_bytes.get() < limits::HELD_BYTES_SOFT
+    };
+    !head.is_of_array() || (context.mesh.peers_count() > 1 && head.array_count().is_some_and(has_room))
+}
+
+/// Keeps a request for the sequencer, and gives it a reply slot.
+#[inline(never)]
+pub(super) fn stage(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    place: Place,
+    (command, framing): (&Command<'_>, &Framing<'_>),
+    is_plain: bool,
+    context: &mut Context,
+) -> Outcome {
+    if goes_alone(client, &command.verb, context) {
+        client.replies.bar();
+        return Outcome::Blocked;
+    }
+    let (core, ticket) = (core_at(place, context), client.next_ticket(requester));
+    let staging = client.staging.get_or_insert_default();
+    let batch = staging.batch.get_or_insert_with(|| context.mesh.sequencer.open(requester.id));
+    let was_midway = client.replies.is_midway;
+    if !was_midway {
+        staging.command_start = batch.entries().len();
+    }
+    batch.push(core, &Request { ticket, repeated_since: Version::NONE, command: *command, framing: *framing }, is_plain);
+    let has_more = matches!(framing.head, Head::Resp(head) if head.has_more() && (was_midway || begins_whole(head, context)));
+    let is_long = batch.bytes() >= limits::OUTPUT_TURN_BYTES_MAX;
+    client.replies.is_midway = has_more && !(is_long && batch.bytes() >= command_bytes_max(context));
+    client.replies.push_waiting(Some(dispatch::sent(command, framing, context)), framing.head.part());
+    if is_long {
+        client.replies.bar();
+    }
+    match place {
+        Place::Here => client.steering.1 = 0,
+        Place::Core(core) => client.note_core(core),
+    }
+    context.shard.counters.requests_crossed += u64::from(place != Place::Here);
+    (client.earlier, client.input.starved_since) = (Earlier::Staged, None);
+    Outcome::Done
+}
+
+/// Whether a command must wait until it need not be staged: it may block, or its messages could overtake those of another core.
+fn goes_alone(client: &ClientState, verb: &Verb, context: &Context) -> bool {
+    let has_subscribers = || context.mesh.shared.services.scripts.subscribers.has_any();
+    matches!(verb, Verb::Call(call) if call.may_wait)
+        || (is_wide(verb) && client.replies.awaited_keys_count() > 0 && has_subscribers())
+}
+
+/// The length from which a command on several keys is submitted in parts.
+fn command_bytes_max(context: &Context) -> usize {
+    let is_crowded = context.held_bytes.get() >= 2 * limits::HELD_BYTES_MAX;
+    if is_crowded { 0 } else { limits::HELD_BYTES_MAX.min(context.arena.limit_bytes() / COMMAND_MEMORY_PART) }
+}
+
+#[inline(always)]
+fn core_at(place: Place, context: &Context) -> ShardId {
+    if let Place::Core(core) = place { core } else { context.shard.id }
+}
+
+/// Some bytes of a client with staged requests have been handled. A command that cannot go on is submitted as far as it has come: it may be
+/// waiting for the answers to its own first keys, or for their memory.
+pub(super) fn end_receive(client: &mut ClientState, context: &Context) {
+    client.replies.is_midway &= !client.input.blocked && preview::is_between_keys(&client.session);
+    client.staging.iter_mut().for_each(|staging| staging.count_held(context));
+}
+
+/// How many of the staged requests may be submitted now: whole commands, once all earlier requests are answered.
+pub(super) fn ready_count(client: &ClientState) -> usize {
+    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref() else { return 0 };
+    match batch.entries().len() {
+        count if count < client.replies.awaited_keys_count() => 0,
+        _ if client.replies.is_midway => *command_start,
+        count => count,
+    }
+}
+
+/// Whether the first reply slot is of a command that has not come whole.
+pub(super) fn awaits_rest(client: &ClientState) -> bool {
+    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref() else { return false };
+    let is_first = batch.entries().get(*command_start).is_some_and(|entry| entry.ticket.slot == client.replies.first_slot());
+    is_first && client.replies.is_midway && !client.input.closing
+}
+
+/// Whether the client has ended within a command that is staged.
+pub(super) fn is_cut(client: &ClientState) -> bool {
+    client.replies.is_midway && client.input.closing
+}
+
+/// Ends such a command. As in Redis, none of its keys is written.
+pub(super) fn drop_cut_command(client: &mut ClientState) {
+    client.replies.is_midway = false;
+    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref_mut() else { return };
+    let parts = &batch.entries()[*command_start..];
+    if parts.iter().any(|part| part.writes()) {
+        parts.iter().for_each(|part| _ = client.replies.fill(part.ticket.slot, ReplyBytes::Inline(b"")));
+        batch.truncate(*command_start);
+    }
+}
+
+/// Whether a command of a ring must wait for the answers before it. Requests for one key keep their order by themselves.
+#[inline]
+pub(super) fn waits_in_ring(client: &mut ClientState, command: &Command<'_>, head: &Head, context: &Context) -> bool {
+    let Head::Resp(head) = head else { return false };
+    if client.replies.awaited_keys_count() == 0 {
+        client.earlier = Earlier::Reads;
+    }
+    let is_read = command.verb.effect().is_read();
+    if is_read && client.earlier != Earlier::Staged {
+        return false;
+    }
+    let own = if is_wide(&command.verb) { Earlier::Writes } else { Earlier::Key(command.key.whole_hash()) };
+    let must_wait = match client.earlier {
+        Earlier::Staged => true,
+        Earlier::Reads | Earlier::Parts => false,
+        Earlier::Key(_) if client.earlier == own => false,
+        Earlier::Key(_) | Earlier::Writes => hands_work_on(&command.verb, context),
+    };
+    match client.earlier {
+        _ if must_wait => client.replies.bar(),
+        _ if head.has_more() => client.earlier = Earlier::Parts,
+        earlier => client.earlier = if earlier == Earlier::Reads || earlier == own { own } else { Earlier::Writes },
+    }
+    must_wait
+}
+
+/// Whether other clients may act on a write as a sign that the earlier ones are done: a job in a queue, the end of a lock.
+fn hands_work_on(verb: &Verb, context: &Context) -> bool {
+    match verb {
+        Verb::Call(call) => {
+            let spec = context.protocol.registry.spec(call.number);
+            call.number == Call::EXEC || spec.is_some_and(|spec| is_script(spec) || HANDING_ON.contains(&spec.name))
+        }
+        verb => matches!(verb, Verb::Delete(_)),
+    }
+}
+
+const HANDING_ON: [&str; 10] = ["del", "getdel", "lmove", "lpush", "lpushx", "rpoplpush", "rpush", "rpushx", "unlink", "xadd"];
+/// The expected length of the answers of an `MGET` that is submitted as one.
+const ANSWERS_BYTES_MAX: usize = 1 << 20;
+/// A command that is submitted as one takes at most this part of the node's memory.
+const COMMAND_MEMORY_PART: usize = 16;

@@ -1,0 +1,227 @@
+//! Copies of requests in their order, and later their replies.
+//!
+//! A connection collects its requests in one batch. A submission sorts those of all connections into one batch for each core. That batch
+//! comes back with the replies and is used again, so a steady load allocates nothing.
+//!
+//! Lives here: the storage. Not here: when a batch travels (`submit`), what its requests do (`execute`).
+
+use std::ops::Range;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use crate::arena::Body;
+use crate::buffer::Buffer;
+use crate::command::{Command, Set, Value, Verb};
+use crate::key::{Encoding, Key};
+use crate::limits;
+use crate::protocol::{Framing, Head, plain};
+use crate::routing::{ShardId, Ticket};
+use crate::runtime::core::Core;
+use crate::runtime::mesh::record::{ReplyBytes, Request};
+use crate::time::{Exptime, Monotonic};
+use crate::version::Version;
+
+/// Requests of the clients of one core.
+pub(crate) struct Batch {
+    /// The core of the clients.
+    pub(super) source: ShardId,
+    /// The core of the keys, once the batch is submitted.
+    pub(super) target: ShardId,
+    /// Since when the next request is `Busy`.
+    pub(super) starved_since: Option<Monotonic>,
+    /// Requests that were executed.
+    pub(super) done_count: usize,
+    /// In place of requests: see `Sequencer::run_everywhere`.
+    pub(super) task: Option<AssertUnwindSafe<Task>>,
+    entries: Vec<Entry>,
+    /// Key, words and value of each entry, then the short replies.
+    bytes: Vec<u8>,
+    /// Length of the values that lie in the arena.
+    body_bytes: usize,
+    replies: Vec<Reply>,
+}
+
+type Task = Box<dyn FnOnce(&mut Core) + Send + Sync>;
+
+/// One request without its bytes.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub core: ShardId,
+    pub ticket: Ticket,
+    pub verb: Verb,
+    /// The routing hash of its key.
+    pub hash: u64,
+    /// It has waited for as long as a request may, and fails where it would have to wait again.
+    pub is_overdue: bool,
+    /// It has come as a `plain::Request`.
+    is_plain: bool,
+    head: Head,
+    encoding: Encoding,
+    has_hash_tag: bool,
+    start: u32,
+    key_bytes: u32,
+    words_bytes: u32,
+    value: Stored,
+}
+
+#[derive(Clone)]
+enum Stored {
+    Bytes(u32),
+    Body(Arc<Body>),
+    Dropped(usize),
+}
+
+struct Reply {
+    ticket: Ticket,
+    is_unsynced: bool,
+    range: Range<usize>,
+    /// In place of the range, for a reply that is long or has bodies.
+    carried: Option<Box<Buffer>>,
+}
+
+impl Batch {
+    pub(super) fn new(source: ShardId) -> Self {
+        let (entries, bytes, replies) = Default::default();
+        Self { source, target: source, starved_since: None, done_count: 0, task: None, entries, bytes, body_bytes: 0, replies }
+    }
+
+    pub(super) fn of_task(core: ShardId, task: Task) -> Self {
+        Self { task: Some(AssertUnwindSafe(task)), ..Self::new(core) }
+    }
+
+    /// Adds a copy of a request for a key of `core`.
+    #[inline]
+    pub fn push(&mut self, core: ShardId, request: &Request<'_>, is_plain: bool) {
+        let &Request { ticket, command: Command { key, verb, value }, framing: Framing { head, words }, .. } = request;
+        let start = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(key.bytes);
+        self.bytes.extend_from_slice(words);
+        let value = match value {
+            Value::Body(body) => Stored::Body(body.clone()),
+            Value::Dropped { bytes } => Stored::Dropped(bytes),
+            value => {
+                value.each_slice(|slice| self.bytes.extend_from_slice(slice));
+                Stored::Bytes(value.len() as u32)
+            }
+        };
+        let Key { hash, encoding, has_hash_tag, .. } = key;
+        let (key_bytes, words_bytes) = (key.bytes.len() as u32, words.len() as u32);
+        self.add(Entry {
+            core,
+            ticket,
+            verb,
+            hash,
+            is_overdue: false,
+            is_plain,
+            head,
+            encoding,
+            has_hash_tag,
+            start,
+            key_bytes,
+            words_bytes,
+            value,
+        });
+    }
+
+    /// Adds a copy of another batch's request.
+    #[inline]
+    pub(super) fn push_from(&mut self, other: &Self, entry: &Entry, is_overdue: bool) {
+        let start = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(&other.bytes[entry.range()]);
+        self.add(Entry { start, is_overdue, ..entry.clone() });
+    }
+
+    #[inline]
+    fn add(&mut self, entry: Entry) {
+        if let Stored::Body(body) = &entry.value {
+            self.body_bytes += body.len();
+        }
+        self.entries.push(entry);
+    }
+
+    #[inline]
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// Drops the requests from this index on.
+    pub fn truncate(&mut self, count: usize) {
+        self.entries.truncate(count);
+    }
+
+    #[inline]
+    pub(super) fn request<'a>(&'a self, entry: &'a Entry) -> Request<'a> {
+        let key = self.key(entry);
+        let (words, value) = self.bytes[entry.range()][key.bytes.len()..].split_at(entry.words_bytes as usize);
+        let value = match &entry.value {
+            Stored::Bytes(_) => Value::Bytes(value),
+            Stored::Body(body) => Value::Body(body),
+            &Stored::Dropped(bytes) => Value::Dropped { bytes },
+        };
+        let (command, framing) = (Command { key, verb: entry.verb, value }, Framing { head: entry.head, words });
+        Request { ticket: entry.ticket, repeated_since: Version::NONE, command, framing }
+    }
+
+    /// The same for a plain request, which in RESP has no words, flags or expiry.
+    #[inline]
+    pub(super) fn plain_request(&self, entry: &Entry) -> Option<plain::Request<'_>> {
+        let (name, value) = entry.is_plain.then(|| self.bytes[entry.range()].split_at(entry.key_bytes as usize))?;
+        let set = matches!(entry.verb, Verb::Store(_)).then_some(Set { value, client_flags: 0, exptime: Exptime::NEVER });
+        Some(plain::Request { name, set, framing: Framing { head: entry.head, words: b"" } })
+    }
+
+    #[inline]
+    pub(super) fn key(&self, entry: &Entry) -> Key<'_> {
+        let bytes = &self.bytes[entry.start as usize..][..entry.key_bytes as usize];
+        Key { bytes, hash: entry.hash, encoding: entry.encoding, has_hash_tag: entry.has_hash_tag }
+    }
+
+    /// Keeps a reply, and may take the memory of its buffer.
+    #[inline]
+    pub(super) fn push_reply(&mut self, ticket: Ticket, reply: &mut Buffer, is_unsynced: bool) {
+        let start = self.bytes.len();
+        let is_short = reply.bodies.is_empty() && reply.bytes.len() <= limits::INLINE_VALUE_BYTES_MAX;
+        if is_short {
+            self.bytes.extend_from_slice(&reply.bytes);
+        }
+        let carried = (!is_short).then(|| Box::new(std::mem::take(reply)));
+        self.replies.push(Reply { ticket, is_unsynced, range: start..self.bytes.len(), carried });
+    }
+
+    /// Hands each reply so far to `place`, and tells whether it must wait for the log of the target.
+    #[inline]
+    pub(super) fn drain_replies(&mut self, mut place: impl FnMut(Ticket, ReplyBytes<'_>, bool)) {
+        for Reply { ticket, is_unsynced, range, carried } in self.replies.drain(..) {
+            place(ticket, carried.map_or(ReplyBytes::Inline(&self.bytes[range]), ReplyBytes::Carried), is_unsynced);
+        }
+    }
+
+    /// The memory of the requests, with their values in the arena.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.entries.len() * size_of::<Entry>() + self.bytes.len() + self.body_bytes
+    }
+
+    pub(super) fn capacity_bytes(&self) -> usize {
+        self.entries.capacity() * size_of::<Entry>() + self.bytes.capacity() + self.replies.capacity() * size_of::<Reply>()
+    }
+
+    pub(super) fn clear(&mut self) {
+        (self.starved_since, self.done_count, self.body_bytes) = (None, 0, 0);
+        self.entries.clear();
+        self.bytes.clear();
+        self.replies.clear();
+    }
+}
+
+impl Entry {
+    pub fn writes(&self) -> bool {
+        !self.verb.effect().is_read()
+    }
+
+    #[inline]
+    fn range(&self) -> Range<usize> {
+        let value_bytes = if let Stored::Bytes(bytes) = self.value { bytes } else { 0 };
+        self.start as usize..(self.start + self.key_bytes + self.words_bytes + value_bytes) as usize
+    }
+}

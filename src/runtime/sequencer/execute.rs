@@ -1,0 +1,204 @@
+//! The execution of submitted batches: by the core of their keys, or by their sender on that core's engine while it is in the kernel.
+//!
+//! A request that is `Busy` holds up all batches behind it. Claims and a slow disk are waited out before the submission, so two short
+//! causes remain: memory that another core is about to free, and a key whose blocked clients are being served.
+//!
+//! Lives here: these two ways, and the way of the replies. Not here: the effect of one request (`serving`), the loan (`mesh::access`).
+
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering::Release;
+
+use super::Batch;
+use super::batch::Entry;
+use crate::command::{Call, Reply, Verb};
+use crate::engine::{Gate, Prefetch};
+use crate::limits;
+use crate::protocol;
+use crate::routing::ShardId;
+use crate::runtime::context::Context;
+use crate::runtime::core::Core;
+use crate::runtime::plain;
+use crate::runtime::serving::Served;
+use crate::time::Monotonic;
+
+impl Core {
+    /// Takes the replies that have come back, submits, and executes. Returns whether there was anything.
+    #[inline]
+    pub(in crate::runtime) fn attend_sequencer(&mut self) -> bool {
+        let has_returns = self.context.mesh.sequencer.has_returns();
+        if has_returns {
+            self.place_returns();
+        }
+        let has_submitted = self.context.mesh.sequencer.has_staged() && self.submit_batches();
+        let is_pending = self.context.mesh.sequencer.is_pending(self.id());
+        self.run_batches();
+        has_returns || has_submitted || is_pending
+    }
+
+    /// Whether `attend_sequencer` would find something new.
+    pub(in crate::runtime) fn has_news_of_sequencer(&self) -> bool {
+        let endpoint = &self.context.mesh.sequencer;
+        endpoint.has_returns() || (endpoint.is_pending(self.id()) && endpoint.running.is_empty()) || self.has_ready_batches()
+    }
+
+    /// Whether a batch must be tried again soon.
+    pub(in crate::runtime) fn has_waiting_batches(&self) -> bool {
+        !self.context.mesh.sequencer.running.is_empty() || self.has_delayed_batches()
+    }
+
+    /// Executes the batches that were submitted so far. False if one of them is `Busy`.
+    #[inline]
+    pub(crate) fn run_batches(&mut self) -> bool {
+        !self.context.mesh.sequencer.is_pending(self.id()) || self.run_pending()
+    }
+
+    /// As `run_batches`, ahead of blocked clients: the thread that would serve them is waiting for this.
+    pub(crate) fn run_batches_now(&mut self) -> bool {
+        while !self.run_batches() {
+            let Context { mesh, shard, .. } = &mut self.context;
+            let Some(batch) = mesh.sequencer.running.front() else { break };
+            let command = batch.request(&batch.entries()[batch.done_count]).command;
+            if !shard.engine.lift_later_holds(&command, u64::MAX) {
+                return false;
+            }
+        }
+        true
+    }
+
+    #[inline(never)]
+    fn run_pending(&mut self) -> bool {
+        self.context.mesh.sequencer.take_submitted();
+        self.context.shard.engine.count_uses(self.context.now);
+        while let Some(mut batch) = self.context.mesh.sequencer.running.pop_front() {
+            let is_finished = self.run_batch(&mut batch);
+            self.context.shard.engine.publish_writes();
+            if !is_finished {
+                self.context.mesh.sequencer.running.push_front(batch);
+                return false;
+            }
+            self.context.mesh.sequencer.shared.finish(&batch);
+            if batch.source == self.id() { self.place_replies(batch) } else { self.context.mesh.sequencer.finished.push(batch) }
+        }
+        true
+    }
+
+    /// Goes on with a batch. False if a request is `Busy`.
+    fn run_batch(&mut self, batch: &mut Batch) -> bool {
+        if let Some(AssertUnwindSafe(task)) = batch.task.take() {
+            task(self);
+            self.context.mesh.sequencer.shared.tasks_count.fetch_sub(1, Release);
+        }
+        let start = batch.done_count;
+        while let Some(entry) = batch.entries().get(batch.done_count) {
+            if (batch.done_count - start).is_multiple_of(limits::BATCH_COMMANDS_MAX) {
+                let (engine, mut prefetch) = (&self.context.shard.engine, Prefetch::default());
+                let next = batch.entries()[batch.done_count..].iter().take(limits::BATCH_COMMANDS_MAX);
+                next.for_each(|entry| engine.prefetch_line(&batch.key(entry), &mut prefetch));
+                engine.prefetch_items(&mut prefetch);
+            }
+            let mut starved_since = if entry.is_overdue { Some(Monotonic::LONG_AGO) } else { batch.starved_since };
+            let (ticket, served) = (entry.ticket, self.run_entry(batch, entry, &mut starved_since));
+            match served {
+                Served::Busy => {
+                    batch.starved_since = starved_since;
+                    return false;
+                }
+                Served::Answered => {
+                    let is_unsynced = self.shows_unsynced();
+                    batch.push_reply(ticket, &mut self.scratch, is_unsynced);
+                }
+                Served::Later => {}
+            }
+            // After one request has waited in vain, the others of its batch do not wait as long again.
+            batch.starved_since.take_if(|since| self.context.at < *since + limits::STARVED_MS_MAX);
+            batch.done_count += 1;
+        }
+        true
+    }
+
+    #[inline]
+    fn run_entry(&mut self, batch: &Batch, entry: &Entry, starved_since: &mut Option<Monotonic>) -> Served {
+        if batch.plain_request(entry).is_some_and(|request| self.execute_plain(&request, &batch.key(entry))) {
+            return Served::Answered;
+        }
+        // The sender has waited for the disk already, and a wait here would put the parts of a command into two turns of the log.
+        let overruns = self.context.shard.engine.waits_for_disk() && !entry.is_overdue;
+        if overruns {
+            self.context.shard.engine.set_gate(Gate::Open);
+        }
+        let served = self.execute_request(batch.source, &batch.request(entry), starved_since);
+        if overruns {
+            self.context.shard.engine.set_gate(Gate::Behind);
+        }
+        served
+    }
+
+    /// Executes the batch just submitted to a core on that core's engine, which is cheaper than its wake-up.
+    pub(super) fn borrow_or_wake(&mut self, target: usize) {
+        match self.run_on_borrowed(ShardId(target as u16)) {
+            Some(batch) => self.place_replies(batch),
+            None => self.context.mesh.wake_later(target),
+        }
+    }
+
+    /// The finished batch; `None` if its core must execute it, or the rest of it.
+    fn run_on_borrowed(&mut self, target: ShardId) -> Option<Batch> {
+        let Self { context: Context { mesh, shard, commands, now, protocol: options, .. }, scratch, .. } = self;
+        let (sequencer, now) = (&mesh.sequencer.shared, *now);
+        let mut borrowed = (!shard.observer.is_on()).then(|| mesh.access.borrow(target, now))??;
+        let mut batch = sequencer.take_only(target, shard.id)?;
+        let is_short = batch.entries().len() <= BORROWED_COUNT_MAX;
+        while let Some(entry) = batch.entries().get(batch.done_count).filter(|entry| is_short && is_quick(entry)) {
+            let (engine, counters, request) = (borrowed.engine(), &mut shard.counters, batch.request(entry));
+            let (command, mut has_failed) = (&request.command, false);
+            scratch.clear();
+            let plain = batch.plain_request(entry);
+            if plain.is_none_or(|plain| plain::execute_on(engine, &plain, &command.key, now, counters, scratch).is_err()) {
+                let reply = engine.execute(command, now);
+                if let Reply::Busy = reply {
+                    break;
+                }
+                has_failed = reply.is_error();
+                counters.record(&command.verb, &reply);
+                protocol::encode(&request.framing, command.key.bytes, &reply, scratch);
+            }
+            commands.count(Context::number_in(options, &command.verb, &request.framing.head), has_failed);
+            batch.push_reply(entry.ticket, scratch, false);
+            batch.done_count += 1;
+        }
+        // Before the loan ends: the owner must find the batch in its queue, or finished.
+        if batch.done_count < batch.entries().len() {
+            sequencer.put_back(batch);
+            return None;
+        }
+        sequencer.finish(&batch);
+        drop(borrowed);
+        mesh.access.counts.borrowed += batch.done_count as u64;
+        Some(batch)
+    }
+
+    #[inline(never)]
+    fn place_returns(&mut self) {
+        let mut batches = std::mem::take(&mut self.context.mesh.sequencer.outgoing);
+        self.context.mesh.sequencer.take_returns(&mut batches);
+        batches.drain(..).for_each(|batch| self.place_replies(batch));
+        self.context.mesh.sequencer.outgoing = batches;
+    }
+
+    fn place_replies(&mut self, mut batch: Batch) {
+        let target = batch.target;
+        batch.drain_replies(|ticket, bytes, is_unsynced| match is_unsynced {
+            true => self.place_unsynced(target, ticket, bytes),
+            false => self.place(ticket, bytes),
+        });
+        self.context.mesh.sequencer.recycle(batch);
+    }
+}
+
+/// Whether a request may run on a borrowed engine, whose owner may be waiting for it.
+fn is_quick(entry: &Entry) -> bool {
+    !matches!(entry.verb, Verb::Call(call) if call.is_unusual() || call.is_heavy || call.number == Call::EXEC)
+}
+
+/// The longest batch that runs on a borrowed engine: about ten microseconds. A longer one is worth a wake-up.
+const BORROWED_COUNT_MAX: usize = 64;

@@ -1,0 +1,264 @@
+//! One order for the requests of Redis clients on all cores of a lone node.
+//!
+//! ```text
+//!   core 0: SET a, SET b, GET c --+                      queue of core 1: | from 0: SET a | from 2: SET a |
+//!                                 +-- submit, as one --> queue of core 2: | from 0: SET b, GET c | from 2: SET b |
+//!   core 2: MSET a .. b ..      --+
+//! ```
+//!
+//! Rule 1: a submission enters the queues of all its cores in one step, so all cores see submissions in the same order.
+//! Rule 2: while a core has a batch to execute, no other request of a Redis client reaches its items.
+//! Rule 3: no submission names a key that the transaction thread has claimed, and that thread waits for the earlier ones.
+//!
+//! So a submission takes effect when it enters the queues, though each core executes its part later and alone. That needs one message each
+//! way, and no key stays locked. A request that has nothing to wait for never comes here, and neither does one of another protocol.
+//!
+//! Lives here: the queues, the claims, and one core's end of them. In reading order: `batch`, `submit`, `execute`. Not here: which requests
+//! come (`connection::order`).
+//! After Calvin (Thomson et al., SIGMOD 2012), with the lazy execution of Faleiro et al. (SIGMOD 2014).
+
+use std::collections::{HashSet, VecDeque};
+use std::fmt;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+mod batch;
+mod execute;
+mod submit;
+
+pub(super) use self::batch::Batch;
+use super::core::Core;
+use super::mesh::CoreState;
+use crate::routing::ShardId;
+use crate::sync::lock;
+
+/// The state that all cores and the transaction thread share.
+pub(crate) struct Sequencer {
+    /// Per core.
+    signals: Box<[Signals]>,
+    /// Per core. Locked a few times in a turn that has batches, and only to move pointers.
+    queues: Mutex<Box<[Queues]>>,
+    /// Read from the check of a submission until it is in the queues.
+    claims: RwLock<Claims>,
+    /// Tasks that are submitted and have not run.
+    tasks_count: AtomicU32,
+}
+
+/// The keys that the transaction thread has, or is about to borrow.
+#[derive(Default)]
+struct Claims {
+    /// Their routing hashes.
+    hashes: HashSet<u64, ahash::RandomState>,
+    /// Tasks that are submitted when the claims end.
+    tasks: Vec<Batch>,
+}
+
+/// The facts about one core that others read without a lock.
+#[derive(Default)]
+#[repr(align(128))]
+struct Signals {
+    /// Batches that were submitted to it, and are not executed to their end.
+    pending_count: AtomicU32,
+    has_returns: AtomicBool,
+    /// Its writes wait for the disk.
+    is_behind: AtomicBool,
+}
+
+#[derive(Default)]
+struct Queues {
+    submitted: VecDeque<Batch>,
+    /// Its own batches, with their replies.
+    returned: Vec<Batch>,
+}
+
+/// One core's end of the sequencer.
+pub(crate) struct Endpoint {
+    id: ShardId,
+    shared: Arc<Sequencer>,
+    /// Connections that may have requests to submit.
+    staged: Vec<u32>,
+    /// The parts of the submission that is being made.
+    outgoing: Vec<Batch>,
+    /// Batches that have left the queue. Between two turns there are some only if the first is `Busy`.
+    running: VecDeque<Batch>,
+    /// Batches of other cores that go back at the end of the turn.
+    finished: Vec<Batch>,
+    spare: Vec<Batch>,
+    spare_bytes: usize,
+}
+
+impl Sequencer {
+    pub(super) fn new(cores_count: usize) -> Self {
+        Self {
+            signals: (0..cores_count).map(|_| Signals::default()).collect(),
+            queues: Mutex::new((0..cores_count).map(|_| Queues::default()).collect()),
+            claims: RwLock::default(),
+            tasks_count: AtomicU32::new(0),
+        }
+    }
+
+    /// Whether a core has batches to execute before any other request of a Redis client.
+    #[inline]
+    pub fn is_pending(&self, core: ShardId) -> bool {
+        self.signals(core).pending_count.load(Acquire) > 0
+    }
+
+    /// Keeps keys out of all later submissions, by their routing hashes. Earlier ones may still be pending.
+    pub fn claim(&self, hashes: impl Iterator<Item = u64>) {
+        self.claims.write().unwrap_or_else(PoisonError::into_inner).hashes.extend(hashes);
+    }
+
+    /// Ends all claims.
+    pub fn release(&self, cores: &[CoreState]) {
+        let mut claims = self.claims.write().unwrap_or_else(PoisonError::into_inner);
+        claims.hashes.clear();
+        claims.hashes.shrink_to(CLAIMS_KEPT_MAX);
+        self.submit_tasks(&mut claims, cores);
+    }
+
+    /// Has each core run a task at the same point of the order: every command of a Redis client lies before it on all cores, or behind it.
+    pub fn run_everywhere(&self, cores: &[CoreState], task: impl FnOnce(&mut Core) + Clone + Send + Sync + 'static) {
+        let mut claims = self.claims.write().unwrap_or_else(PoisonError::into_inner);
+        claims.tasks.extend((0..cores.len() as u16).map(|core| Batch::of_task(ShardId(core), Box::new(task.clone()))));
+        self.submit_tasks(&mut claims, cores);
+    }
+
+    /// Whether such a task has not run on some core.
+    pub fn has_tasks(&self) -> bool {
+        self.tasks_count.load(Acquire) > 0
+    }
+
+    fn submit_tasks(&self, claims: &mut Claims, cores: &[CoreState]) {
+        if claims.hashes.is_empty() && !claims.tasks.is_empty() {
+            self.tasks_count.fetch_add(claims.tasks.len() as u32, Release);
+            self.submit(claims.tasks.drain(..));
+            cores.iter().for_each(CoreState::ring_doorbell);
+        }
+    }
+
+    #[inline]
+    fn signals(&self, core: ShardId) -> &Signals {
+        &self.signals[usize::from(core.0)]
+    }
+
+    /// Rule 1.
+    fn submit(&self, batches: impl Iterator<Item = Batch>) {
+        let mut queues = lock(&self.queues);
+        for batch in batches {
+            self.signals(batch.target).pending_count.fetch_add(1, Release);
+            queues[usize::from(batch.target.0)].submitted.push_back(batch);
+        }
+    }
+
+    /// Takes the batch of `source` out of a core's queue, if that core has no other. The caller has the core's engine.
+    fn take_only(&self, target: ShardId, source: ShardId) -> Option<Batch> {
+        let submitted = &mut lock(&self.queues)[usize::from(target.0)].submitted;
+        let is_only = self.signals(target).pending_count.load(Relaxed) == 1 && submitted.front()?.source == source;
+        is_only.then(|| submitted.pop_front())?
+    }
+
+    /// The way back from `take_only`, for a batch that is not finished.
+    fn put_back(&self, batch: Batch) {
+        lock(&self.queues)[usize::from(batch.target.0)].submitted.push_front(batch);
+    }
+
+    fn finish(&self, batch: &Batch) {
+        self.signals(batch.target).pending_count.fetch_sub(1, Release);
+    }
+}
+
+impl fmt::Debug for Sequencer {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Sequencer").finish_non_exhaustive()
+    }
+}
+
+impl Endpoint {
+    pub(super) fn new(id: ShardId, shared: Arc<Sequencer>) -> Self {
+        let (staged, outgoing, running, finished, spare) = Default::default();
+        Self { id, shared, staged, outgoing, running, finished, spare, spare_bytes: 0 }
+    }
+
+    /// See [`Sequencer::is_pending`].
+    #[inline]
+    pub(super) fn is_pending(&self, core: ShardId) -> bool {
+        self.shared.is_pending(core)
+    }
+
+    /// An empty batch for a connection, which is asked for its requests in each turn from now on.
+    pub(super) fn open(&mut self, connection: u32) -> Batch {
+        self.staged.push(connection);
+        self.take_spare(self.id)
+    }
+
+    /// Whether a connection may have requests to submit.
+    #[inline]
+    pub(super) fn has_staged(&self) -> bool {
+        !self.staged.is_empty()
+    }
+
+    /// Tells the other cores whether writes wait for this core's disk.
+    pub(super) fn set_behind(&self, is_behind: bool) {
+        let signal = &self.shared.signals(self.id).is_behind;
+        if signal.load(Relaxed) != is_behind {
+            signal.store(is_behind, Relaxed);
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_finished(&self) -> bool {
+        !self.finished.is_empty()
+    }
+
+    /// Sends the finished batches back, and names each core that gets one.
+    pub(super) fn return_finished(&mut self, mut wake: impl FnMut(ShardId)) {
+        let mut queues = lock(&self.shared.queues);
+        for batch in self.finished.drain(..) {
+            wake(batch.source);
+            self.shared.signals(batch.source).has_returns.store(true, Release);
+            queues[usize::from(batch.source.0)].returned.push(batch);
+        }
+    }
+
+    /// The memory of the spare batches.
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.spare_bytes
+    }
+
+    #[inline]
+    fn has_returns(&self) -> bool {
+        self.shared.signals(self.id).has_returns.load(Acquire)
+    }
+
+    /// Moves the returned batches to an empty vector.
+    fn take_returns(&self, batches: &mut Vec<Batch>) {
+        let mut queues = lock(&self.shared.queues);
+        self.shared.signals(self.id).has_returns.store(false, Relaxed);
+        std::mem::swap(&mut queues[usize::from(self.id.0)].returned, batches);
+    }
+
+    fn take_submitted(&mut self) {
+        self.running.append(&mut lock(&self.shared.queues)[usize::from(self.id.0)].submitted);
+    }
+
+    fn take_spare(&mut self, target: ShardId) -> Batch {
+        let mut batch = self.spare.pop().unwrap_or_else(|| Batch::new(self.id));
+        self.spare_bytes -= batch.capacity_bytes();
+        batch.target = target;
+        batch
+    }
+
+    fn recycle(&mut self, mut batch: Batch) {
+        if self.spare_bytes + batch.capacity_bytes() <= SPARE_BYTES_MAX {
+            batch.clear();
+            self.spare_bytes += batch.capacity_bytes();
+            self.spare.push(batch);
+        }
+    }
+}
+
+/// Memory that a core keeps in spare batches: enough for a turn of 2,000 short requests.
+const SPARE_BYTES_MAX: usize = 1 << 20;
+/// Claims for which the empty table keeps its memory.
+const CLAIMS_KEPT_MAX: usize = 256;

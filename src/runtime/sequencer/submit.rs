@@ -1,0 +1,118 @@
+//! From the requests that the connections of a core have collected to the queues of their keys' cores.
+//!
+//! ```text
+//!   a connection's batch --+-- one request, for another core --> the mesh: nothing follows it, so it needs no place in the order
+//!                          +-- a key is claimed, or a disk is behind --> it waits here, and holds up no other client
+//!                          +-- sorted by core, with those of the other connections --> submitted --> executed on borrowed engines
+//! ```
+//!
+//! Lives here: this choice, once or twice in a turn. Not here: which requests of a connection are ready (`connection::order`).
+
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::batch::Entry;
+use super::{Batch, Claims, Endpoint, Sequencer};
+use crate::engine::is_wide;
+use crate::limits;
+use crate::runtime::connection::Connection;
+use crate::runtime::connection::order::Staging;
+use crate::runtime::context::Context;
+use crate::runtime::core::Core;
+use crate::runtime::mesh::CoreSet;
+use crate::runtime::mesh::record::Request;
+
+impl Core {
+    /// Submits the requests that are ready. Returns whether there were any.
+    pub(super) fn submit_batches(&mut self) -> bool {
+        // Messages of scripts that have run here come before those of later scripts elsewhere.
+        self.context.tell_news();
+        let (shared, mut any) = (self.context.mesh.sequencer.shared.clone(), false);
+        let mut staged = std::mem::take(&mut self.context.mesh.sequencer.staged);
+        let claims = shared.claims.read().unwrap_or_else(PoisonError::into_inner);
+        staged.retain(|&id| {
+            let Some(connection) = self.connections.get_mut(id as usize) else { return false };
+            if connection.drop_cut_command() {
+                self.to_flush.push(id);
+            }
+            let count = connection.ready_count();
+            let Some(staging) = connection.staging() else { return false };
+            any |= count > 0 && send(staging, count, &claims, &mut self.context);
+            staging.batch.is_some()
+        });
+        let (endpoint, mut targets) = (&mut self.context.mesh.sequencer, CoreSet::default());
+        endpoint.staged = staged;
+        if !endpoint.outgoing.is_empty() {
+            shared.submit(endpoint.outgoing.drain(..).inspect(|batch| targets.insert(batch.target.0.into())));
+        }
+        drop(claims);
+        targets.remove(self.id().0.into());
+        targets.members().for_each(|target| self.borrow_or_wake(target));
+        any
+    }
+
+    /// Whether a connection has requests that the next turn would submit.
+    pub(super) fn has_ready_batches(&self) -> bool {
+        self.staged_connections().any(|connection| connection.has_news_for_sequencer())
+    }
+
+    /// Whether requests wait for a claim or a disk, whose end wakes nobody.
+    pub(super) fn has_delayed_batches(&self) -> bool {
+        self.staged_connections().any(|connection| connection.is_delayed())
+    }
+
+    fn staged_connections(&self) -> impl Iterator<Item = &Connection> {
+        self.context.mesh.sequencer.staged.iter().filter_map(|&id| self.connections.get(id as usize))
+    }
+}
+
+/// Sends the first `count` requests of a connection on their way. False if they must wait.
+fn send(staging: &mut Staging, count: usize, claims: &Claims, context: &mut Context) -> bool {
+    let Some(batch) = &staging.batch else { return false };
+    let (ready, rest) = batch.entries().split_at(count);
+    if !hop(batch, ready, context) {
+        let endpoint = &mut context.mesh.sequencer;
+        let is_overdue = must_wait(ready, claims, &endpoint.shared);
+        if is_overdue && context.at < *staging.delayed_since.get_or_insert(context.at) + limits::STARVED_MS_MAX {
+            return false;
+        }
+        ready.iter().for_each(|entry| outgoing(endpoint, entry).push_from(batch, entry, is_overdue));
+    }
+    let endpoint = &mut context.mesh.sequencer;
+    let kept = (!rest.is_empty()).then(|| {
+        let mut kept = endpoint.take_spare(endpoint.id);
+        rest.iter().for_each(|entry| kept.push_from(batch, entry, false));
+        kept
+    });
+    staging.replace(kept, context).into_iter().for_each(|sent| context.mesh.sequencer.recycle(sent));
+    true
+}
+
+/// Sends a single request for another core through the mesh. False if it is none, or finds no room.
+fn hop(batch: &Batch, ready: &[Entry], context: &mut Context) -> bool {
+    let [entry] = ready else { return false };
+    if entry.core == context.shard.id {
+        return false;
+    }
+    let Request { ticket, repeated_since, command, framing } = batch.request(entry);
+    batch.plain_request(entry).is_some_and(|request| context.mesh.request_plain(entry.core, ticket, &request, &command.key))
+        || context.mesh.request(entry.core, ticket, repeated_since, &command, &framing)
+}
+
+/// Whether a request would be `Busy` at its core, and so hold up all Redis clients there. One with several keys may name any.
+fn must_wait(entries: &[Entry], claims: &Claims, sequencer: &Sequencer) -> bool {
+    entries.iter().any(|entry| {
+        (!claims.hashes.is_empty() && (is_wide(&entry.verb) || claims.hashes.contains(&entry.hash)))
+            || (sequencer.signals(entry.core).is_behind.load(Relaxed) && entry.writes())
+    })
+}
+
+/// The part of this submission for the core of a request.
+fn outgoing<'e>(endpoint: &'e mut Endpoint, entry: &Entry) -> &'e mut Batch {
+    let index = endpoint.outgoing.binary_search_by_key(&entry.core.0, |batch| batch.target.0).unwrap_or_else(|index| {
+        let batch = endpoint.take_spare(entry.core);
+        endpoint.outgoing.insert(index, batch);
+        index
+    });
+    &mut endpoint.outgoing[index]
+}

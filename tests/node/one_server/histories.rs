@@ -1,0 +1,169 @@
+//! Random pipelines of several clients at once, and a search for one order of their commands that explains all answers.
+//!
+//! ```text
+//!   round:  each client sends a pipeline --> all answers are read --> one more client reads all keys --> judged --> next round
+//! ```
+//!
+//! The order must keep that of each pipeline, and that of the rounds: strict serializability, as far as these clients can tell.
+//! `ONE_SERVER_ROUNDS` asks for more rounds.
+//!
+//! Lives here: the commands, their model, the search. Not here: crashes, backups and blocked clients (`one_server`).
+
+use std::collections::HashSet;
+
+use super::{connect, keys, start};
+use crate::folder::Site;
+use crate::random::Random;
+use crate::server::Server;
+
+const KEYS_COUNT: usize = 6;
+const CLIENTS_COUNT: usize = 5;
+
+type State = [Option<u64>; KEYS_COUNT];
+
+#[derive(Clone, Debug)]
+enum Command {
+    Set(usize, u64),
+    Get(usize),
+    Increment(usize),
+    SetAll(Vec<usize>, u64),
+    GetAll(Vec<usize>),
+    Delete(Vec<usize>),
+    Rename(usize, usize),
+    /// A transaction that sets the first key and reads the second.
+    Transaction(usize, usize, u64),
+    /// A script that copies the first key to the second. With `true` it builds their names, so it reaches them one by one.
+    Copy(usize, usize, bool),
+}
+
+/// A command with its answer.
+#[derive(Clone, Debug)]
+struct Call(Command, String);
+
+impl Command {
+    fn draw(random: &mut Random) -> Self {
+        let (key, value) = (random.below(KEYS_COUNT as u64) as usize, random.below(1_000_000));
+        let other = (key + 1 + random.below(KEYS_COUNT as u64 - 1) as usize) % KEYS_COUNT;
+        let several = (0..2 + random.below(5) as usize).map(|step| (key + step) % KEYS_COUNT).collect();
+        match random.below(20) {
+            0..5 => Self::Set(key, value),
+            5..9 => Self::Get(key),
+            9 => Self::Increment(key),
+            10..13 => Self::SetAll(several, value),
+            13..16 => Self::GetAll(several),
+            16 => Self::Delete(several),
+            17 => Self::Rename(key, other),
+            18 => Self::Transaction(key, other, value),
+            _ => Self::Copy(key, other, random.one_in(2)),
+        }
+    }
+
+    /// The last of these requests has the answer.
+    fn requests(&self) -> String {
+        let words = |keys: &[usize], behind: &str| keys.iter().map(|key| format!(" k{key}{behind}")).collect::<String>();
+        let copy = |source, target| format!("EVAL return(redis.call('set',{target},redis.call('get',{source})or(0)))");
+        match self {
+            Self::Set(key, value) => format!("SET k{key} {value}"),
+            Self::Get(key) => format!("GET k{key}"),
+            Self::Increment(key) => format!("INCR k{key}"),
+            Self::SetAll(keys, value) => format!("MSET{}", words(keys, &format!(" {value}"))),
+            Self::GetAll(keys) => format!("MGET{}", words(keys, "")),
+            Self::Delete(keys) => format!("DEL{}", words(keys, "")),
+            Self::Rename(key, other) => format!("RENAME k{key} k{other}"),
+            Self::Transaction(key, other, value) => format!("MULTI; SET k{key} {value}; GET k{other}; EXEC"),
+            Self::Copy(key, other, false) => format!("{} 2 k{key} k{other}", copy("KEYS[1]", "KEYS[2]")),
+            Self::Copy(key, other, true) => format!("{} 0 {key} {other}", copy("'k'..ARGV[1]", "'k'..ARGV[2]")),
+        }
+    }
+
+    /// The answer of one server.
+    fn apply(&self, state: &mut State) -> String {
+        let show = |value: Option<u64>| value.map_or("nil".into(), |value| value.to_string());
+        match *self {
+            Self::Get(key) => return show(state[key]),
+            Self::GetAll(ref keys) => return keys.iter().map(|&key| show(state[key])).collect::<Vec<_>>().join(" "),
+            Self::Delete(ref keys) => return keys.iter().filter(|&&key| state[key].take().is_some()).count().to_string(),
+            Self::Increment(key) => return state[key].insert(state[key].unwrap_or(0) + 1).to_string(),
+            Self::Rename(key, _) if state[key].is_none() => return "ERR no such key".into(),
+            Self::Rename(key, other) => state[other] = state[key].take(),
+            Self::Set(key, value) => state[key] = Some(value),
+            Self::SetAll(ref keys, value) => keys.iter().for_each(|&key| state[key] = Some(value)),
+            Self::Copy(key, other, _) => state[other] = state[key].or(Some(0)),
+            Self::Transaction(key, other, value) => {
+                state[key] = Some(value);
+                return format!("OK {}", show(state[other]));
+            }
+        }
+        "OK".into()
+    }
+}
+
+/// Whether the pipelines can be merged into one order that leads from `start` to `end`.
+fn has_order(pipelines: &[Vec<Call>], start: State, end: State) -> bool {
+    let (mut open, mut seen) = (vec![(vec![0; pipelines.len()], start)], HashSet::new());
+    while let Some((places, state)) = open.pop() {
+        if state == end && places.iter().zip(pipelines).all(|(place, pipeline)| *place == pipeline.len()) {
+            return true;
+        }
+        for (client, pipeline) in pipelines.iter().enumerate() {
+            let Some(Call(command, answer)) = pipeline.get(places[client]) else { continue };
+            let (mut places, mut state) = (places.clone(), state);
+            places[client] += 1;
+            if command.apply(&mut state) == *answer && seen.insert((places.clone(), state)) {
+                open.push((places, state));
+            }
+        }
+    }
+    false
+}
+
+fn judge(server: &Server, seed: u64) {
+    let (mut random, mut state) = (Random(seed), State::default());
+    let (mut clients, mut reader) = ([(); CLIENTS_COUNT].map(|()| connect(server)), connect(server));
+    for round in 0..std::env::var("ONE_SERVER_ROUNDS").map_or(600, |count| count.parse().unwrap()) {
+        let sent = clients.each_mut().map(|client| {
+            let commands: Vec<Command> = (0..=random.below(5)).map(|_| Command::draw(&mut random)).collect();
+            client.send(&commands.iter().map(Command::requests).collect::<Vec<_>>().join("; "));
+            commands
+        });
+        let mut pipelines = vec![Vec::new(); CLIENTS_COUNT];
+        for ((commands, client), pipeline) in sent.into_iter().zip(&mut clients).zip(&mut pipelines) {
+            for command in commands {
+                let answer = command.requests().split("; ").fold(String::new(), |_, _| client.answer());
+                pipeline.push(Call(command, answer));
+            }
+        }
+        let values: Vec<_> =
+            reader.ask(&format!("MGET{}", keys(KEYS_COUNT))).split(' ').map(|value| value.parse().ok()).collect();
+        let end = values.try_into().unwrap();
+        assert!(has_order(&pipelines, state, end), "seed {seed}, round {round}: from {state:?} to {end:?} by {pipelines:?}");
+        state = end;
+    }
+}
+
+/// Symptom: a reader saw a pipeline's last write without its first, and two `MSET`s left a mixture. Cause: each core executed its part
+/// when it came. Cure: the sequencer.
+#[test]
+fn the_commands_of_all_clients_have_one_order() {
+    let options = ["--cores 4", "--cores 8", "--cores 4 --crossing read", "--cores 3 --crossing hop", "--cores 4 --io streams"];
+    (1..).zip(options).for_each(|(seed, options)| judge(&start(options), seed));
+}
+
+#[test]
+fn the_commands_have_one_order_with_a_log() {
+    let site = Site::new();
+    judge(&site.start("--cores 4 --durability everysec").server, 11);
+}
+
+#[test]
+fn the_search_finds_no_order_for_a_mixture_or_an_overtaken_write() {
+    let call = |command, answer: &str| Call(command, answer.into());
+    let state = |first, second| std::array::from_fn(|key| [first, second].get(key).copied());
+    let msets = [1, 2].map(|value| vec![call(Command::SetAll(vec![0, 1], value), "OK")]);
+    assert!(has_order(&msets, State::default(), state(1, 1)) && !has_order(&msets, State::default(), state(1, 2)));
+    for (first, is_possible) in [("1", true), ("nil", false)] {
+        let writes = vec![call(Command::Set(0, 1), "OK"), call(Command::Set(1, 1), "OK")];
+        let reads = vec![call(Command::Get(1), "1"), call(Command::Get(0), first)];
+        assert_eq!(has_order(&[writes, reads], State::default(), state(1, 1)), is_possible);
+    }
+}
