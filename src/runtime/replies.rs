@@ -358,6 +358,8 @@ impl Replies {
             self.first = self.first.wrapping_add(1);
         }
         self.is_barred = false;
+        // A command on many keys has had a slot for each.
+        self.slots.shrink_to(2 * limits::REPLIES_WAITING_MAX);
         self.stash.bytes.clear();
         if self.stash.bytes.capacity() > limits::STASH_KEPT_BYTES_MAX {
             let stash = std::mem::take(&mut self.stash.bytes);

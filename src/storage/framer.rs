@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::ask::Blocks;
 use super::frame::HEADER_BYTES;
-use super::record::{self, FIELDS_BYTES_MAX, LONG, OPENING_BYTES, PIECE, Record};
+use super::record::{self, EPOCH, FIELDS_BYTES_MAX, LONG, OPENING_BYTES, PIECE, Record};
 use crate::arena::Body;
 use crate::command::Value;
 use crate::limits::DISK_QUEUED_FRAMES_MAX;
@@ -93,6 +93,17 @@ impl Framer {
         value.each_slice(|slice| self.open.put(slice));
         record::close(start, &mut self.open);
         self.open.len() - start
+    }
+
+    /// Adds the end of an epoch, with the sequence of the oldest file that the log needs at this point.
+    pub fn append_epoch(&mut self, epoch: u64, oldest: u64) {
+        if !self.fits(0) {
+            self.make_room(0);
+        }
+        let start = self.open.len();
+        record::open(EPOCH, epoch, &mut self.open);
+        self.open.put(&oldest.to_le_bytes());
+        record::close(start, &mut self.open);
     }
 
     pub fn end_turn(&mut self, mark: Mark) {

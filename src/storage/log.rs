@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use super::ask::{Action, Ask, Lane, Request};
 use super::cleaning::{Pace, Stage, Sweep};
+use super::epochs::{Point, Series, Wish};
 use super::errors::{Fault, Trouble};
 use super::file::File;
 use super::framer::{Framer, Mark, Position};
@@ -49,6 +50,8 @@ pub struct Log {
     copy_end: Option<CopyEnd>,
     /// The disk was full before that copy began, so the copy is not to blame.
     was_full_at_pin: bool,
+    /// While a start may go back to an epoch.
+    series: Option<Series>,
     /// The last end of a turn.
     mark: Mark,
     /// Bytes of the open turn, and those of them that cleaning has appended.
@@ -139,6 +142,7 @@ impl Log {
             pinned: None,
             copy_end: None,
             was_full_at_pin: false,
+            series: None,
             mark,
             turn_bytes: 0,
             moved_bytes: 0,
@@ -173,7 +177,7 @@ impl Log {
 
     /// Ends the open turn. Every change that memory has had so far is appended, and `clock` is the greatest version given.
     pub fn end_turn(&mut self, clock: Version, now: Monotonic) {
-        let oldest = self.held.unwrap_or(self.swept);
+        let oldest = self.open_series().map_or(self.point().oldest, |series| series.confirmed().oldest);
         let retires = oldest > self.mark.oldest;
         if self.turn_bytes == 0 && !retires {
             return;
@@ -190,7 +194,7 @@ impl Log {
         }
         self.set_mark(now);
         if retires || (new_bytes > 0 && self.options.syncing == Syncing::Always) {
-            self.sync_soon();
+            self.sync_own();
         }
     }
 
@@ -201,7 +205,8 @@ impl Log {
 
     /// The last turn that survives a power loss, and its clock.
     pub fn durable(&self) -> (Position, Version) {
-        (self.tail.durable().position, self.tail.durable().clock)
+        let Mark { position, clock, .. } = *self.tail.durable();
+        (self.series.as_ref().map_or(position, |series| position.min(series.confirmed().position)), clock)
     }
 
     /// The end of the last durable turn, for [`Reader::log_to`](super::Reader::log_to).
@@ -309,6 +314,13 @@ impl Log {
 
     /// Writes and syncs all turns so far without delay, the open one when it has ended.
     pub fn sync_soon(&mut self) {
+        let position = self.appended();
+        self.series.iter_mut().for_each(|series| series.note_sync_wish(position));
+        self.sync_own();
+    }
+
+    /// The same where nobody waits for the other logs.
+    fn sync_own(&mut self) {
         self.urgent = self.mark.serial + u64::from(self.turn_bytes > 0);
     }
 
@@ -466,6 +478,76 @@ impl Log {
         }
     }
 
+    /// Ends an epoch behind the last turn, in a frame of its own. A series begins with it, unless the end of the last one is not durable.
+    pub(crate) fn end_epoch(&mut self, epoch: u64, syncs: bool, now: Monotonic) {
+        if self.series.as_ref().is_some_and(|series| series.end.is_some()) {
+            return;
+        }
+        let point = self.point();
+        self.append_epoch(epoch, now);
+        self.series.get_or_insert_with(|| Series::new(point)).push(epoch, self.mark.serial, point, now);
+        if syncs {
+            self.sync_own();
+        }
+    }
+
+    /// Syncs the turns so far in this log alone, and gives their end; `None` without a series.
+    pub(crate) fn sync_within_epoch(&mut self) -> Option<Position> {
+        self.series.as_ref()?;
+        self.sync_own();
+        Some(self.appended())
+    }
+
+    /// Whether a position is on disk, though its epoch may not be.
+    pub(crate) fn has_synced(&self, position: Position) -> bool {
+        self.tail.durable().position >= position
+    }
+
+    /// The last epoch that is durable in this log; 0 for none.
+    pub(crate) fn durable_epoch(&mut self) -> u64 {
+        let serial = self.tail.durable().serial;
+        self.series.as_mut().map_or(0, |series| series.durable(serial))
+    }
+
+    /// Takes the last epoch that is durable in all logs. Ends the series where there is none any more, or it is too old. Between two turns.
+    pub(crate) fn follow_epochs(&mut self, confirmed: Option<u64>, now: Monotonic) {
+        let Some(series) = self.series.as_mut().filter(|series| series.end.is_none()) else { return };
+        confirmed.into_iter().for_each(|epoch| series.confirm(epoch));
+        if (confirmed.is_none() || series.is_overdue(now)) && self.broken.is_none() {
+            self.append_epoch(0, now);
+            self.series.iter_mut().for_each(|series| series.end = Some(self.mark.serial));
+            self.sync_own();
+        }
+    }
+
+    /// When this log wants the epoch to end; `None` if it has no series.
+    pub(crate) fn epoch_wish(&mut self, now: Monotonic) -> Option<Wish> {
+        let point = self.point();
+        self.series.as_mut().map(|series| if series.end.is_some() { Wish::Never } else { series.wish(point, now) })
+    }
+
+    /// Whether the series needs turns, though no ask may be due.
+    pub(crate) fn awaits_epoch(&self) -> bool {
+        self.open_series().is_some_and(|series| series.is_waiting() || series.confirmed().oldest > self.mark.oldest)
+            && self.broken.is_none()
+    }
+
+    fn open_series(&self) -> Option<&Series> {
+        self.series.as_ref().filter(|series| series.end.is_none())
+    }
+
+    fn point(&self) -> Point {
+        Point { position: self.mark.position, oldest: self.held.unwrap_or(self.swept) }
+    }
+
+    fn append_epoch(&mut self, epoch: u64, now: Monotonic) {
+        debug_assert_eq!(self.turn_bytes, 0);
+        self.framer.append_epoch(epoch, self.point().oldest);
+        self.pace.earn(self.options.block_bytes as u64, &self.options);
+        self.set_mark(now);
+        self.framer.cut();
+    }
+
     fn new_bytes(&self) -> u64 {
         self.turn_bytes - self.moved_bytes
     }
@@ -499,7 +581,7 @@ impl Log {
             self.set_mark(now);
         }
         if self.turn_bytes == 0 && (seals || self.is_sealing || self.tail.durable().released < self.mark.released) {
-            self.sync_soon();
+            self.sync_own();
         }
     }
 
@@ -588,6 +670,7 @@ impl Log {
         self.counts.delayed_syncs_count += u64::from(self.is_behind(now));
         self.counts.synced_at = Some(now);
         let durable = self.tail.durable().serial;
+        self.series.take_if(|series| series.end.is_some_and(|end| end <= durable));
         self.unsynced.retain(|&(_, serial)| serial > durable);
     }
 

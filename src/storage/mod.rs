@@ -16,6 +16,7 @@
 
 mod ask;
 mod cleaning;
+mod epochs;
 mod errors;
 mod file;
 mod frame;
@@ -33,6 +34,7 @@ mod tail;
 
 pub use self::log::{Log, LogStatus};
 pub use ask::{Action, Ask, Blocks, Source};
+pub(crate) use epochs::{EpochEnd, Wish, common_ends};
 pub use errors::{Fault, ReadError, Trouble};
 pub use file::{FORMAT, FileName, Origin};
 pub use framer::Position;

@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use super::ask::Source;
+use super::epochs::{self, EpochEnd};
 use super::errors::ReadError;
 use super::file::Origin;
 use super::frame::{Found, Scanner};
@@ -75,6 +76,21 @@ impl Reader {
         let mut reader = Self::new(survey::log(source, folder, generation, core, end)?);
         reader.torn_frame = reader.find_torn_frame(source)?;
         Ok(reader)
+    }
+
+    /// The last epochs with which this log may end. `known`: as for `log_to`.
+    pub(crate) fn epochs(&self, source: &mut dyn Source, known: End) -> Result<Vec<EpochEnd>, ReadError> {
+        epochs::read(&self.recovered.layout, self.torn_frame, known, source)
+    }
+
+    /// The sequence of the file that was written last.
+    pub(crate) fn last_file(&self) -> u64 {
+        self.recovered.layout.last_file()
+    }
+
+    /// Takes the frames from `end` on for torn, because another core's log lacks their epoch. Before the first record is read.
+    pub(crate) fn stop_at(&mut self, end: End) {
+        self.torn_frame = self.torn_frame.min(end.0);
     }
 
     /// Opens a snapshot, if it was written to its end.

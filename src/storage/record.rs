@@ -7,7 +7,7 @@
 //!
 //!   1 ITEM     replica                                5 FENCE                                 9 LONG    see `pieces`
 //!   2 CHANGE   base 8, replica                        6 FLUSH_AT         ms as version       10 PIECE
-//!   3 PART     index 4, last 1, total 8, replica      7 PARTITION_FENCE  partition 4
+//!   3 PART     index 4, last 1, total 8, replica      7 PARTITION_FENCE  partition 4         11 EPOCH   see `epochs`
 //!   4 DROPPED  key                                    8 NOTE             topic 1
 //! ```
 //!
@@ -360,6 +360,7 @@ const PARTITION_FENCE: u8 = 7;
 const NOTE: u8 = 8;
 pub(super) const LONG: u8 = 9;
 pub(super) const PIECE: u8 = 10;
+pub(super) const EPOCH: u8 = 11;
 
 const HAS_EXPIRY: u8 = 1;
 const HAS_FLAGS: u8 = 2;

@@ -36,6 +36,12 @@ pub(super) struct Layout {
     pub torn_bytes: u64,
 }
 
+impl Layout {
+    pub fn last_file(&self) -> u64 {
+        self.files.last().map_or(0, |file| file.head.sequence)
+    }
+}
+
 pub(super) fn log(source: &mut dyn Source, folder: &Path, generation: u32, core: u16, end: End) -> Result<Layout, ReadError> {
     let path = |sequence| FileName { generation, core, sequence }.within(folder);
     let names = source.list(folder).map_err(|fault| ReadError::of(folder, fault))?;

@@ -2,14 +2,18 @@
 //!
 //! Lives here: the stories. Not here: random histories and their judge (`histories`), the order within one key (`direct`, `crossing`).
 
+use std::fs;
 use std::io::Write;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
+
+use pbcache::storage::FileName;
 
 use crate::folder::{ALWAYS, Site, array};
 use crate::queues::stories::{Redis, until};
-use crate::server::Server;
+use crate::server::{Client, Server};
 use crate::snapshots::tool;
 
 mod histories;
@@ -57,6 +61,27 @@ fn a_command_that_arrives_in_pieces_takes_effect_whole_or_not_at_all() {
 }
 
 #[test]
+fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
+    for options in ["--cores 1", "--cores 4"] {
+        let server = start(options);
+        let (mut client, mut other) = (server.connect(), connect(&server));
+        let begin = |client: &mut Client, command: &str| {
+            let request = array("PING") + &array(command);
+            let (front, rest) = request.split_at(request.len() - 3);
+            client.ask(front, "+PONG\r\n");
+            rest.to_string()
+        };
+        let rest = begin(&mut client, "MGET k0 k1");
+        other.ask(&mset(2, "a"));
+        client.ask(rest, "*2\r\n$1\r\na\r\n$1\r\na\r\n");
+        let rest = begin(&mut client, &mset(2, "b"));
+        other.ask("CLIENT PAUSE 60000 WRITE");
+        client.ask(rest, "+OK\r\n");
+        assert_eq!(other.ask("MGET k0 k1"), "b b");
+    }
+}
+
+#[test]
 fn a_command_beyond_what_is_staged_goes_in_parts() {
     for options in ["--cores 1 -m 32", "--cores 4 -m 32"] {
         let server = start(options);
@@ -95,6 +120,21 @@ fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
         let mut worker = Redis::waiting(&server.address().to_string(), &format!("BLPOP q{queue} 0"));
         assert_eq!(producer.ask(&format!("{}; RPUSH q{queue} job; LPOP q{queue}; GET k0", mset(8, "v"))), "OK; 1; nil; v");
         assert_eq!(worker.answer(), format!("q{queue} job"));
+    }
+}
+
+/// Symptom: the client that had pushed saw its element on the way. Cause: the key was let go after the first move. Cure: after the last.
+#[test]
+fn a_chain_of_blocked_moves_ends_before_the_next_command() {
+    let server = start("--cores 4");
+    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    for round in 0..20 {
+        let [a, b, c] = ["a", "b", "c"].map(|name| format!("{name}{round}"));
+        let waiters =
+            [[&a, &b], [&b, &c], [&c, &a]].map(|[from, to]| Redis::waiting(&address, &format!("BRPOPLPUSH {from} {to} 0")));
+        assert_eq!(producer.ask(&format!("RPUSH {a} job")), "1");
+        assert_eq!(producer.ask(&format!("LLEN {a}")), "1");
+        assert_eq!(waiters.map(|mut waiter| waiter.answer()), ["job"; 3]);
     }
 }
 
@@ -230,5 +270,78 @@ fn a_crash_during_a_rename_between_cores_does_not_lose_the_key() {
             assert!(round == 0 || client.ask(&format!("EXISTS{}", keys(8))) != "0");
             client.ask(&format!("DEL{}; RPUSH k0{}; WAITAOF 1 0 0", keys(8), " element".repeat(2000)));
         });
+    }
+}
+
+/// Symptom: after a crash in `everysec`, a queue had a job whose data was missing, and a moved element was in neither list. Cause: each core's
+/// log ended where it would. Cure: a start reads all logs up to one epoch.
+#[test]
+fn a_crash_keeps_a_beginning_of_the_commands_on_all_cores() {
+    let site = Site::new();
+    for round in 0..=10 {
+        let run = site.start("--cores 4 --durability everysec");
+        let mut client = connect(&run.server);
+        if round > 0 {
+            let lengths = (0..8).map(|queue| client.ask(&format!("LLEN q{queue}")).parse::<usize>().unwrap());
+            assert_eq!(lengths.sum::<usize>(), 40, "round {round}");
+            let number = client.ask("GET k0");
+            assert_eq!(client.ask(&format!("MGET{}", keys(16))), [&number[..]; 16].join(" "));
+            assert_eq!(client.ask(&format!("EXISTS data{round}:{number}")), "1");
+        }
+        let commands = |number: usize| {
+            let (from, to) = (number % 8, (number + 1) % 8);
+            format!("SET data{}:{number} 1; {}; LMOVE q{from} q{to} LEFT RIGHT", round + 1, mset(16, &number.to_string()))
+        };
+        let first = (0..8).map(|queue| format!("DEL q{queue}; RPUSH q{queue} a b c d e; ")).collect::<String>() + &commands(0);
+        // The second sync is one of a series of epochs for sure.
+        (0..2).for_each(|_| assert!(client.ask(&format!("{first}; WAITAOF 1 0 0")).ends_with("1 0")));
+        let end = Instant::now() + Duration::from_millis(30 + 7 * round);
+        (1..).take_while(|_| Instant::now() < end).for_each(|number| _ = client.ask(&commands(number)));
+    }
+}
+
+/// A start goes back to the last epoch of all logs, so no write counts as synced before its epoch is in all of them.
+#[test]
+fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
+    let site = Site::new();
+    for round in 0..12 {
+        let run = site.start("--cores 4 --durability everysec");
+        let mut client = connect(&run.server);
+        assert_eq!(client.ask("DBSIZE"), (3 * round).to_string());
+        for number in 3 * round..3 * round + 3 {
+            assert!(client.ask(&format!("SET k{number} 1; WAITAOF 1 0 0")).ends_with("1 0"));
+        }
+        // The format: length 16, kind 11, epoch 1, and the lowest byte of the oldest file.
+        let has_mark =
+            |path: &_| fs::read(path).unwrap().windows(13).any(|bytes| bytes == b"\x10\0\0\x0b\x01\0\0\0\0\0\0\0\x01");
+        assert!(round > 0 || site.paths("log", "").iter().any(has_mark));
+    }
+    tool("check", &site, None).unwrap();
+}
+
+/// Symptom: a start that was killed too could bring back what it had discarded, on some cores. Cause: only a log's next file told of its
+/// end. Cure: `state` tells first.
+#[test]
+fn a_start_that_has_resumed_only_one_log_leaves_the_ends_of_the_others() {
+    const OPTIONS: &str = "--cores 4 --durability everysec";
+    let site = Site::new();
+    for round in 0..6 {
+        let run = site.start(OPTIONS);
+        let mut client = connect(&run.server);
+        (0..2).for_each(|_| _ = client.ask(&format!("{}; WAITAOF 1 0 0", mset(16, "first"))));
+        let end = Instant::now() + Duration::from_millis(30 + 3 * round);
+        // Long values leave for the disk before their epoch ends.
+        (0..).take_while(|_| Instant::now() < end).for_each(|number| _ = client.ask(&mset(16, &format!("{number:020000}"))));
+        drop(run);
+        let is_of_first_core =
+            |path: &PathBuf| FileName::parse(&path.file_name().unwrap().to_string_lossy()).unwrap().core == 0;
+        let of_others = || site.paths("log", "").into_iter().filter(|path| !is_of_first_core(path));
+        let crashed: Vec<_> = of_others().map(|path| (fs::read(&path).unwrap(), path)).collect();
+        drop(site.start(OPTIONS));
+        of_others().for_each(|path| fs::remove_file(path).unwrap());
+        crashed.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+        let run = site.start(OPTIONS);
+        let mut client = connect(&run.server);
+        assert!(client.ask(&format!("MGET{}", keys(16))) == vec![client.ask("GET k0"); 16].join(" "), "round {round}");
     }
 }

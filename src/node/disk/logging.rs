@@ -139,7 +139,8 @@ pub(super) fn name_log(keeper: &mut Keeper, number: u32) -> Result<(), String> {
     let is_whole = keeper.handle.published.node().recovery.damaged_bytes == 0;
     let resumed = keeper.claim()?.state.log.as_ref().filter(|log| log.number == number && is_whole);
     let ends = resumed.map(|log| log.ends.clone()).unwrap_or_default();
-    let log = Generation { number, layout: keeper.layout(), ordered, ends };
+    let cuts = keeper.claim()?.state.log.iter().filter(|log| log.number == number).flat_map(|log| log.cuts.clone()).collect();
+    let log = Generation { number, layout: keeper.layout(), ordered, ends, cuts };
     keeper.commit(|state| (state.log, state.cold_reason) = (Some(log), None))
 }
 

@@ -129,7 +129,14 @@ fn load_folder(keeper: &mut Keeper, stage: &Stage) -> Result<Vec<CoreLoad>, Stri
         keeper.handle.published.node().snapshots.last_unix_s = snapshot.unix_s;
     }
     match (state.log, state.snapshot, state.cold_reason) {
-        (Some(log), ..) => loading::load(keeper, stage, &log.layout.clone(), move |core| log.open(&path, core)),
+        (Some(log), ..) => {
+            let log = log.cut_at_epoch(&path);
+            let read = log.clone();
+            let loads = loading::load(keeper, stage, &log.layout, move |core| read.open(&path, core))?;
+            // A full disk does not stop the start.
+            _ = keeper.commit(|state| state.log = Some(log));
+            Ok(loads)
+        }
         (None, Some(snapshot), None) => {
             loading::load(keeper, stage, &snapshot.layout.clone(), move |core| snapshot.open(&path, core))
         }

@@ -13,6 +13,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::thread::ScopedJoinHandle;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -21,7 +22,7 @@ use super::Fsync;
 use crate::limits;
 use crate::node::ring::RingPlan;
 use crate::runtime::disk::files::Files;
-use crate::storage::{End, FORMAT, Origin, Reader};
+use crate::storage::{End, EpochEnd, FORMAT, Origin, Reader, common_ends};
 
 /// The contents of the file. The names of the fields are part of the format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +55,17 @@ pub struct Generation {
     /// By core, the frames that its log had at the last stop or backup. Releases before this field ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<u64>,
+    /// By core, where the last start after a crash has ended its log. A start that is interrupted must not move that end on some cores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cuts: Vec<Cut>,
+}
+
+/// The end of a log at an epoch. It holds until the log has a later file, whose head says the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    /// The sequence of the log's last file.
+    pub file: u64,
+    pub frames: u64,
 }
 
 /// One set of snapshot files, one for each core.
@@ -151,9 +163,44 @@ impl State {
 impl Generation {
     /// Opens the log of one core, in the data folder.
     pub fn open(&self, data_dir: &Path, core: u16) -> Result<(Files, Reader), String> {
-        let (mut files, end) = (Files::default(), End(self.ends.get(usize::from(core)).copied().unwrap_or(0)));
-        let reader = Reader::log_to(&mut files, &data_dir.join(LOG_FOLDER), self.number, core, end);
-        Ok((files, reader.map_err(|error| error.to_string())?))
+        let mut files = Files::default();
+        let reader = Reader::log_to(&mut files, &data_dir.join(LOG_FOLDER), self.number, core, self.known_end(core));
+        let mut reader = reader.map_err(|error| error.to_string())?;
+        if let Some(cut) = self.cuts.get(usize::from(core)).filter(|cut| cut.file == reader.last_file()) {
+            reader.stop_at(End(cut.frames));
+        }
+        Ok((files, reader))
+    }
+
+    /// The same logs, which `open` ends with the last epoch that all have.
+    pub fn cut_at_epoch(self, data_dir: &Path) -> Self {
+        let ends = common_ends(&self.read_epochs(data_dir));
+        let cut = |ended: EpochEnd| Cut { file: ended.last_file, frames: ended.end.0 };
+        Self { cuts: ends.map_or(self.cuts, |ends| ends.into_iter().map(cut).collect()), ..self }
+    }
+
+    /// The last epochs of each log; nothing if the first has none, as after a stop, or where no Redis client has been.
+    fn read_epochs(&self, data_dir: &Path) -> Vec<Vec<EpochEnd>> {
+        // A log that cannot be read says so when it is opened.
+        let epochs_of = |core| {
+            let epochs = self.open(data_dir, core).map(|(mut files, reader)| reader.epochs(&mut files, self.known_end(core)));
+            epochs.ok().and_then(Result::ok).unwrap_or_default()
+        };
+        let Some(first) = (self.layout.cores > 1).then(|| epochs_of(0)).filter(|epochs| !epochs.is_empty()) else {
+            return Vec::new();
+        };
+        std::thread::scope(|scope| {
+            let spawn = |core| std::thread::Builder::new().spawn_scoped(scope, move || epochs_of(core)).ok();
+            let readers: Vec<_> = (1..self.layout.cores).map(spawn).collect();
+            let join = |(core, reader): (u16, Option<ScopedJoinHandle<'_, _>>)| {
+                reader.and_then(|reader| reader.join().ok()).unwrap_or_else(|| epochs_of(core))
+            };
+            std::iter::once(first).chain((1..).zip(readers).map(join)).collect()
+        })
+    }
+
+    fn known_end(&self, core: u16) -> End {
+        End(self.ends.get(usize::from(core)).copied().unwrap_or(0))
     }
 }
 
@@ -230,10 +277,11 @@ mod tests {
     #[test]
     fn a_state_that_is_cut_or_has_a_flipped_bit_is_refused() {
         let layout = Layout { cores: 2, buckets: 7, places: vec![1, 0, 130] };
-        let log = Some(Generation { number: 3, layout, ordered: Some(Fsync::Always), ends: vec![5, 0] });
+        let cuts = vec![Cut { file: 2, frames: 9 }];
+        let log = Some(Generation { number: 3, layout, ordered: Some(Fsync::Always), ends: vec![5, 0], cuts });
         let state = State { node: "a".into(), log, cold_reason: Some("two\nlines".into()), ..State::default() };
         let bytes = state.encode().unwrap();
-        assert!(String::from_utf8_lossy(&bytes).contains(r#""ordered":"always","ends":[5,0]}"#));
+        assert!(String::from_utf8_lossy(&bytes).contains(r#""ordered":"always","ends":[5,0],"cuts":[{"file":2,"frames":9}]}"#));
         assert_eq!(State::decode(&bytes), Ok(state));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();

@@ -27,6 +27,7 @@ pub fn run(folder: &Path) -> Result<String, String> {
         None => return Err(format!("{place} has no file 'state'; give a --data_dir or a whole backup.")),
     };
     if let Some(log) = &state.log {
+        let log = log.clone().cut_at_epoch(folder);
         report.add_cores("log", &log.layout, |core| log.open(folder, core));
     }
     if let Some(snapshot) = &state.snapshot {

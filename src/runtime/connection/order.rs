@@ -3,7 +3,7 @@
 //! ```text
 //!   lone node:  nothing to wait for, and the key's items are within reach --> executed at once
 //!               else, and all that follows --> staged --> the sequencer, when the earlier ones are answered
-//!               MSET, MGET, DEL and their relatives --> staged whole, however their bytes arrive
+//!               MSET, MGET, DEL and their relatives --> staged whole, however their bytes arrive; but see `snapshot`
 //!   ring:       a command that hands work on waits for the answers to earlier writes
 //! ```
 //!
@@ -70,7 +70,13 @@ impl Staging {
 /// Whether a request is a Redis client's on a node that orders those.
 #[inline(always)]
 pub(super) fn applies(head: &Head, context: &Context) -> bool {
-    matches!(head, Head::Resp(_)) && context.shard.cluster.is_none() && !context.shard.engine.has_upstreams()
+    matches!(head, Head::Resp(_)) && is_kept(context)
+}
+
+/// Whether this node orders the requests of Redis clients.
+#[inline(always)]
+pub(super) fn is_kept(context: &Context) -> bool {
+    context.shard.cluster.is_none() && !context.shard.engine.has_upstreams()
 }
 
 /// Whether such a request may not take effect at once.
@@ -81,17 +87,19 @@ pub(super) fn must_stage(client: &ClientState, place: Place, head: &Head, contex
         || context.mesh.sequencer.is_pending(core_at(place, context))
 }
 
-/// Whether the key of a command that has more keys begins a run that is submitted as one. The answers of an `MGET` are all in memory
-/// at once then, so a long one goes key by key, as does any while slow readers hold much. One core has no need.
+/// Whether the key of a command that has more keys begins a run that is submitted as one.
 fn begins_whole(head: resp::Head, context: &Context) -> bool {
-    let has_room = |count: usize| {
-        let Statistics { items_count, item_bytes, .. } = context.shard.engine.statistics();
-        let copied_bytes = ((item_bytes / items_count.max(1)) as usize).min(limits::COPIED_VALUE_BYTES_MAX);
-        count <= limits::REPLIES_WAITING_MAX
-            && count * copied_bytes <= ANSWERS_BYTES_MAX
-            && context.held_bytes.get() < limits::HELD_BYTES_SOFT
-    };
-    !head.is_of_array() || (context.mesh.peers_count() > 1 && head.array_count().is_some_and(has_room))
+    !head.is_of_array() || head.array_count().is_some_and(|count| is_read_whole(count, context))
+}
+
+/// Whether an `MGET` of so many keys is read at one instant. Its answers are all in memory at once then, so a long one goes key by key, as
+/// does any while slow readers hold much.
+pub(super) fn is_read_whole(count: usize, context: &Context) -> bool {
+    let Statistics { items_count, item_bytes, .. } = context.shard.engine.statistics();
+    let copied_bytes = ((item_bytes / items_count.max(1)) as usize).min(limits::COPIED_VALUE_BYTES_MAX);
+    count <= limits::REPLIES_WAITING_MAX
+        && count * copied_bytes <= ANSWERS_BYTES_MAX
+        && context.held_bytes.get() < limits::HELD_BYTES_SOFT
 }
 
 /// Keeps a request for the sequencer, and gives it a reply slot.
@@ -229,6 +237,6 @@ fn hands_work_on(verb: &Verb, context: &Context) -> bool {
 
 const HANDING_ON: [&str; 10] = ["del", "getdel", "lmove", "lpush", "lpushx", "rpoplpush", "rpush", "rpushx", "unlink", "xadd"];
 /// The expected length of the answers of an `MGET` that is submitted as one.
-const ANSWERS_BYTES_MAX: usize = 1 << 20;
+pub(super) const ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// A command that is submitted as one takes at most this part of the node's memory.
 const COMMAND_MEMORY_PART: usize = 16;

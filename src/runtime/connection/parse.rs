@@ -73,6 +73,7 @@ pub(super) fn receive(
             }
         }
     }
+    context.mesh.sequencer.has_redis_clients |= client.session.is_resp();
     if client.replies.awaited_keys_count() > 0 {
         order::end_receive(client, context);
     }

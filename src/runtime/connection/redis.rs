@@ -228,7 +228,8 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
         },
         _ => false,
     };
-    client.paused = (writes && context.pause != Pause::No) || context.pause == Pause::All;
+    // A command whose first keys are staged goes on: the pause would cut it in two.
+    client.paused = !client.replies.is_midway && ((writes && context.pause != Pause::No) || context.pause == Pause::All);
     client.control_pending |= client.paused;
     client.paused
 }

@@ -8,6 +8,7 @@
 //!
 //! Lives here: these steps. Not here: what is written (`shard::Disk`, `storage`), folders and orders (`node::disk`), who waits (`holding`).
 
+pub(super) mod epochs;
 pub(crate) mod files;
 pub(super) mod holding;
 #[cfg(feature = "planted_faults")]
@@ -26,7 +27,7 @@ use self::worker::Worker;
 use super::context::Context;
 use super::core::Core;
 use crate::shard::{Disk, Shard};
-use crate::storage::{Fault, SnapshotWriter};
+use crate::storage::{Fault, Position, SnapshotWriter};
 
 /// Longest time between two turns while anything is not durable.
 pub(super) const TICK: Duration = Duration::from_millis(10);
@@ -42,6 +43,8 @@ pub(super) struct DiskState {
     worker: Option<Worker>,
     /// Callers of `when_synced`, by rising position.
     syncs: Vec<(u64, Synced)>,
+    /// A caller of `when_synced_here`.
+    own_sync: Option<(Position, Synced)>,
     watcher: Option<Watcher>,
     /// A job has ended since the watcher was last called.
     has_progressed: bool,
@@ -68,7 +71,9 @@ impl Core {
         self.close_disk_files();
         let state = self.disk_state.as_mut()?;
         state.syncs.drain(..).for_each(|(_, then)| then(false));
-        state.disk.take()
+        let disk = state.disk.take();
+        self.share_epochs();
+        disk
     }
 
     /// Lets go of the files of a log that was replaced, so that removing them frees their space.
@@ -91,6 +96,16 @@ impl Core {
     pub(crate) fn when_synced(&mut self, then: impl FnOnce(bool) + 'static) {
         let Some(state) = self.disk_state.as_mut().filter(|state| state.disk.is_some()) else { return then(false) };
         state.syncs.push((self.context.shard.engine.want_sync(), Box::new(then)));
+    }
+
+    /// The same without a wait for the end of the epoch, for the one thread whose claims put that end off.
+    pub(crate) fn when_synced_here(&mut self, then: impl FnOnce(bool) + 'static) {
+        self.log_turn();
+        let position = self.disk().and_then(|(disk, _)| disk.storage_mut().sync_within_epoch());
+        match position.zip(self.disk_state.as_mut()) {
+            Some((position, state)) => state.own_sync = Some((position, Box::new(then))),
+            None => self.when_synced(then),
+        }
     }
 
     /// Lets the next copy of the log end with the writes so far.
@@ -183,6 +198,7 @@ impl Core {
         // Upkeep has shown nothing to any client.
         shard.engine.take_shown();
         self.publish_durable();
+        self.request_epoch();
         has_more
     }
 
@@ -246,6 +262,7 @@ impl Core {
 
     /// Tells all who wait how far the log is durable.
     fn publish_durable(&mut self) {
+        self.share_epochs();
         let Some(state) = &mut self.disk_state else { return };
         let Context { shard: Shard { engine, .. }, mesh, .. } = &self.context;
         let marks = &mesh.own_state().board.watermarks;
@@ -253,6 +270,11 @@ impl Core {
         mesh.sequencer.set_behind(engine.waits_for_disk());
         if marks.set_durable(engine.durable_position(), engine.has_disk_failed()) {
             mesh.shared.cores.iter().filter(|core| core.board.watermarks.notify()).for_each(|core| core.ring_doorbell());
+        }
+        let is_synced = |position| state.disk.as_ref().is_some_and(|disk| disk.storage().has_synced(position));
+        let is_failed = state.disk.is_none() || engine.has_disk_failed();
+        if let Some((position, then)) = state.own_sync.take_if(|(position, _)| is_failed || is_synced(*position)) {
+            then(is_synced(position));
         }
         let ended_count = state.syncs.partition_point(|(position, _)| marks.fate(*position) != Fate::Pending);
         state.syncs.drain(..ended_count).for_each(|(position, then)| then(marks.fate(position) == Fate::Durable));

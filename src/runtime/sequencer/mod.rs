@@ -29,6 +29,7 @@ mod submit;
 
 pub(super) use self::batch::Batch;
 use super::core::Core;
+use super::disk::epochs::Epochs;
 use super::mesh::CoreState;
 use crate::routing::ShardId;
 use crate::sync::lock;
@@ -43,6 +44,7 @@ pub(crate) struct Sequencer {
     claims: RwLock<Claims>,
     /// Tasks that are submitted and have not run.
     tasks_count: AtomicU32,
+    epochs: Epochs,
 }
 
 /// The keys that the transaction thread has, or is about to borrow.
@@ -76,6 +78,8 @@ struct Queues {
 pub(crate) struct Endpoint {
     id: ShardId,
     shared: Arc<Sequencer>,
+    /// A Redis client has sent this core something since the last epoch.
+    pub(super) has_redis_clients: bool,
     /// Connections that may have requests to submit.
     staged: Vec<u32>,
     /// The parts of the submission that is being made.
@@ -86,6 +90,7 @@ pub(crate) struct Endpoint {
     finished: Vec<Batch>,
     spare: Vec<Batch>,
     spare_bytes: usize,
+    spare_bytes_max: usize,
 }
 
 impl Sequencer {
@@ -95,6 +100,7 @@ impl Sequencer {
             queues: Mutex::new((0..cores_count).map(|_| Queues::default()).collect()),
             claims: RwLock::default(),
             tasks_count: AtomicU32::new(0),
+            epochs: Epochs::new(cores_count),
         }
     }
 
@@ -177,13 +183,33 @@ impl fmt::Debug for Sequencer {
 impl Endpoint {
     pub(super) fn new(id: ShardId, shared: Arc<Sequencer>) -> Self {
         let (staged, outgoing, running, finished, spare) = Default::default();
-        Self { id, shared, staged, outgoing, running, finished, spare, spare_bytes: 0 }
+        Self {
+            id,
+            shared,
+            has_redis_clients: false,
+            staged,
+            outgoing,
+            running,
+            finished,
+            spare,
+            spare_bytes: 0,
+            spare_bytes_max: 0,
+        }
     }
 
     /// See [`Sequencer::is_pending`].
     #[inline]
     pub(super) fn is_pending(&self, core: ShardId) -> bool {
         self.shared.is_pending(core)
+    }
+
+    pub(super) fn epochs(&self) -> &Epochs {
+        &self.shared.epochs
+    }
+
+    /// See [`Sequencer::run_everywhere`].
+    pub(super) fn run_everywhere(&self, cores: &[CoreState], task: impl FnOnce(&mut Core) + Clone + Send + Sync + 'static) {
+        self.shared.run_everywhere(cores, task);
     }
 
     /// An empty batch for a connection, which is asked for its requests in each turn from now on.
@@ -242,6 +268,11 @@ impl Endpoint {
         self.running.append(&mut lock(&self.shared.queues)[usize::from(self.id.0)].submitted);
     }
 
+    /// Follows the node's memory limit, against which the spare batches count.
+    fn bound_spares(&mut self, limit_bytes: usize) {
+        self.spare_bytes_max = (limit_bytes / (SPARE_MEMORY_PART * self.shared.signals.len())).min(SPARE_BYTES_MAX);
+    }
+
     fn take_spare(&mut self, target: ShardId) -> Batch {
         let mut batch = self.spare.pop().unwrap_or_else(|| Batch::new(self.id));
         self.spare_bytes -= batch.capacity_bytes();
@@ -250,7 +281,7 @@ impl Endpoint {
     }
 
     fn recycle(&mut self, mut batch: Batch) {
-        if self.spare_bytes + batch.capacity_bytes() <= SPARE_BYTES_MAX {
+        if self.spare_bytes + batch.capacity_bytes() <= self.spare_bytes_max {
             batch.clear();
             self.spare_bytes += batch.capacity_bytes();
             self.spare.push(batch);
@@ -258,7 +289,9 @@ impl Endpoint {
     }
 }
 
-/// Memory that a core keeps in spare batches: enough for a turn of 2,000 short requests.
-const SPARE_BYTES_MAX: usize = 1 << 20;
+/// Memory that a core keeps in spare batches: enough for a turn of 4,000 short requests, which are staged and then sorted.
+const SPARE_BYTES_MAX: usize = 4 << 20;
+/// The spare batches of all cores take at most this part of the node's memory.
+const SPARE_MEMORY_PART: usize = 32;
 /// Claims for which the empty table keeps its memory.
 const CLAIMS_KEPT_MAX: usize = 256;

@@ -27,6 +27,7 @@ impl Core {
     pub(super) fn submit_batches(&mut self) -> bool {
         // Messages of scripts that have run here come before those of later scripts elsewhere.
         self.context.tell_news();
+        self.context.mesh.sequencer.bound_spares(self.context.arena.limit_bytes());
         let (shared, mut any) = (self.context.mesh.sequencer.shared.clone(), false);
         let mut staged = std::mem::take(&mut self.context.mesh.sequencer.staged);
         let claims = shared.claims.read().unwrap_or_else(PoisonError::into_inner);
@@ -34,6 +35,7 @@ impl Core {
             let Some(connection) = self.connections.get_mut(id as usize) else { return false };
             if connection.drop_cut_command() {
                 self.to_flush.push(id);
+                any = true;
             }
             let count = connection.ready_count();
             let Some(staging) = connection.staging() else { return false };

@@ -170,7 +170,7 @@ impl Disk {
     /// Whether no turn is needed until the next command.
     pub fn is_idle(&self, shard: &Shard) -> bool {
         let is_synced = self.synced == shard.engine.journal_position() || shard.engine.has_disk_failed();
-        is_synced && !self.has_work() && self.log.is_idle() && self.log.deadline().is_none()
+        is_synced && !self.has_work() && self.log.is_idle() && !self.log.awaits_epoch() && self.log.deadline().is_none()
     }
 
     /// Whether a start on the log would give the memory back as it is now.
@@ -181,6 +181,17 @@ impl Disk {
     /// Whether the pass that begins a log is not durable yet.
     pub fn is_rewriting(&self) -> bool {
         !matches!(self.stage, Stage::Whole)
+    }
+
+    /// Whether the log can be part of a series of epochs: a start could go back to any of them.
+    pub(crate) fn takes_epochs(&self, shard: &Shard) -> bool {
+        self.is_named && !self.is_rewriting() && !shard.engine.holds_answers() && !self.lacks_disk()
+    }
+
+    /// See [`Log::follow_epochs`].
+    pub(crate) fn follow_epochs(&mut self, shard: &mut Shard, confirmed: Option<u64>, at: Monotonic) {
+        self.log.follow_epochs(confirmed, at);
+        self.publish_durable(shard);
     }
 
     /// Changes between `everysec` and `always`.

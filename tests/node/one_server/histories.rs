@@ -7,19 +7,26 @@
 //! The order must keep that of each pipeline, and that of the rounds: strict serializability, as far as these clients can tell.
 //! `ONE_SERVER_ROUNDS` asks for more rounds.
 //!
-//! Lives here: the commands, their model, the search. Not here: crashes, backups and blocked clients (`one_server`).
+//! Lives here: the commands, their model, the search. Not here: crashes and backups (`one_server`).
 
 use std::collections::HashSet;
 
 use super::{connect, keys, start};
 use crate::folder::Site;
+use crate::queues::stories::Redis;
 use crate::random::Random;
 use crate::server::Server;
 
 const KEYS_COUNT: usize = 6;
+const QUEUES_COUNT: usize = 3;
 const CLIENTS_COUNT: usize = 5;
 
-type State = [Option<u64>; KEYS_COUNT];
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct State {
+    values: [Option<u64>; KEYS_COUNT],
+    /// Of lists whose elements are all alike.
+    lengths: [u64; QUEUES_COUNT],
+}
 
 #[derive(Clone, Debug)]
 enum Command {
@@ -34,6 +41,13 @@ enum Command {
     Transaction(usize, usize, u64),
     /// A script that copies the first key to the second. With `true` it builds their names, so it reaches them one by one.
     Copy(usize, usize, bool),
+    /// Watches and reads the first key, and then sets the second in a transaction.
+    Watch(usize, usize, u64),
+    Push(usize),
+    /// A pop that blocks for a moment.
+    Pop(usize),
+    /// The same with a move to the next queue.
+    Move(usize),
 }
 
 /// A command with its answer.
@@ -45,7 +59,8 @@ impl Command {
         let (key, value) = (random.below(KEYS_COUNT as u64) as usize, random.below(1_000_000));
         let other = (key + 1 + random.below(KEYS_COUNT as u64 - 1) as usize) % KEYS_COUNT;
         let several = (0..2 + random.below(5) as usize).map(|step| (key + step) % KEYS_COUNT).collect();
-        match random.below(20) {
+        let queue = key % QUEUES_COUNT;
+        match random.below(25) {
             0..5 => Self::Set(key, value),
             5..9 => Self::Get(key),
             9 => Self::Increment(key),
@@ -54,11 +69,14 @@ impl Command {
             16 => Self::Delete(several),
             17 => Self::Rename(key, other),
             18 => Self::Transaction(key, other, value),
-            _ => Self::Copy(key, other, random.one_in(2)),
+            19 => Self::Copy(key, other, random.one_in(2)),
+            20 => Self::Watch(key, other, value),
+            21 => Self::Push(queue),
+            22 | 23 => Self::Pop(queue),
+            _ => Self::Move(queue),
         }
     }
 
-    /// The last of these requests has the answer.
     fn requests(&self) -> String {
         let words = |keys: &[usize], behind: &str| keys.iter().map(|key| format!(" k{key}{behind}")).collect::<String>();
         let copy = |source, target| format!("EVAL return(redis.call('set',{target},redis.call('get',{source})or(0)))");
@@ -73,11 +91,25 @@ impl Command {
             Self::Transaction(key, other, value) => format!("MULTI; SET k{key} {value}; GET k{other}; EXEC"),
             Self::Copy(key, other, false) => format!("{} 2 k{key} k{other}", copy("KEYS[1]", "KEYS[2]")),
             Self::Copy(key, other, true) => format!("{} 0 {key} {other}", copy("'k'..ARGV[1]", "'k'..ARGV[2]")),
+            Self::Watch(key, other, value) => format!("WATCH k{key}; GET k{key}; MULTI; SET k{other} {value}; EXEC"),
+            Self::Push(queue) => format!("RPUSH q{queue} job"),
+            Self::Pop(queue) => format!("BLPOP q{queue} 0.001"),
+            Self::Move(queue) => format!("BRPOPLPUSH q{queue} q{} 0.001", (queue + 1) % QUEUES_COUNT),
+        }
+    }
+
+    /// Reads the answers to `requests`. Of a watch whose transaction has failed, only the read is left.
+    fn answered(self, client: &mut Redis) -> Call {
+        let mut answers: Vec<String> = self.requests().split("; ").map(|_| client.answer()).collect();
+        match self {
+            Self::Watch(key, ..) if answers[4] == "nil" => Call(Self::Get(key), answers.remove(1)),
+            Self::Watch(..) => Call(self, answers.remove(1)),
+            _ => Call(self, answers.pop().unwrap()),
         }
     }
 
     /// The answer of one server.
-    fn apply(&self, state: &mut State) -> String {
+    fn apply(&self, State { values: state, lengths }: &mut State) -> String {
         let show = |value: Option<u64>| value.map_or("nil".into(), |value| value.to_string());
         match *self {
             Self::Get(key) => return show(state[key]),
@@ -92,6 +124,24 @@ impl Command {
             Self::Transaction(key, other, value) => {
                 state[key] = Some(value);
                 return format!("OK {}", show(state[other]));
+            }
+            Self::Watch(key, other, value) => {
+                state[other] = Some(value);
+                return show(state[key]);
+            }
+            Self::Push(queue) => {
+                lengths[queue] += 1;
+                return lengths[queue].to_string();
+            }
+            Self::Pop(queue) | Self::Move(queue) if lengths[queue] == 0 => return "nil".into(),
+            Self::Pop(queue) => {
+                lengths[queue] -= 1;
+                return format!("q{queue} job");
+            }
+            Self::Move(queue) => {
+                lengths[queue] -= 1;
+                lengths[(queue + 1) % QUEUES_COUNT] += 1;
+                return "job".into();
             }
         }
         "OK".into()
@@ -128,14 +178,12 @@ fn judge(server: &Server, seed: u64) {
         });
         let mut pipelines = vec![Vec::new(); CLIENTS_COUNT];
         for ((commands, client), pipeline) in sent.into_iter().zip(&mut clients).zip(&mut pipelines) {
-            for command in commands {
-                let answer = command.requests().split("; ").fold(String::new(), |_, _| client.answer());
-                pipeline.push(Call(command, answer));
-            }
+            pipeline.extend(commands.into_iter().map(|command| command.answered(client)));
         }
         let values: Vec<_> =
             reader.ask(&format!("MGET{}", keys(KEYS_COUNT))).split(' ').map(|value| value.parse().ok()).collect();
-        let end = values.try_into().unwrap();
+        let lengths = std::array::from_fn(|queue| reader.ask(&format!("LLEN q{queue}")).parse().unwrap());
+        let end = State { values: values.try_into().unwrap(), lengths };
         assert!(has_order(&pipelines, state, end), "seed {seed}, round {round}: from {state:?} to {end:?} by {pipelines:?}");
         state = end;
     }
@@ -158,7 +206,8 @@ fn the_commands_have_one_order_with_a_log() {
 #[test]
 fn the_search_finds_no_order_for_a_mixture_or_an_overtaken_write() {
     let call = |command, answer: &str| Call(command, answer.into());
-    let state = |first, second| std::array::from_fn(|key| [first, second].get(key).copied());
+    let state =
+        |first, second| State { values: std::array::from_fn(|key| [first, second].get(key).copied()), ..State::default() };
     let msets = [1, 2].map(|value| vec![call(Command::SetAll(vec![0, 1], value), "OK")]);
     assert!(has_order(&msets, State::default(), state(1, 1)) && !has_order(&msets, State::default(), state(1, 2)));
     for (first, is_possible) in [("1", true), ("nil", false)] {

@@ -1,7 +1,7 @@
 //! Awaited keys of a ring that need no looks, because their owner will tell when they change.
 //!
 //! ```text
-//!   active: a look each round --10 rounds--> watched at its owner, 2 more looks --> dormant --the permit is void--> active
+//!   active: a look each round --3 rounds--> watched at its owner, 1 more look --> dormant --the permit is void--> active
 //! ```
 //!
 //! A write of a watched key waits until this node has heard of it, so a busy queue is never watched. A round checks the permit of a dormant
@@ -62,9 +62,9 @@ pub(super) fn due_keys(transactions: &mut Transactions) -> Vec<KeyName> {
     due
 }
 
-/// Rounds after which a key is watched: 200 ms.
-const IDLE_ROUNDS: u64 = 10;
+/// Rounds after which a key is watched: 60 ms.
+const IDLE_ROUNDS: u64 = 3;
 /// Further rounds with a look, in case the first one behind the watch has failed.
-const CONFIRMING_ROUNDS: u64 = 2;
+const CONFIRMING_ROUNDS: u64 = 1;
 /// A dormant key is looked at once in so many rounds, in case all of those have: 10 s.
 const DORMANT_ROUNDS: u64 = 500;

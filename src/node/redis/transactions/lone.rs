@@ -172,12 +172,15 @@ pub(super) fn needs_busy_core(transactions: &Transactions, keys: &BTreeMap<KeyNa
 fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) {
     let Some(sequencer) = transactions.cores.shared.services.sequencer.get() else { return };
     sequencer.claim(keys.keys().map(KeyName::routing_hash));
-    // A batch may be waiting for just this blocked client to be served.
-    if matches!(precedence, Precedence::Waiter | Precedence::Undo) && !sequencer.has_tasks() {
-        return;
-    }
+    // A batch may be waiting for just this blocked client to be served. But no move may lie on both sides of a task.
+    let may_overtake = !sequencer.has_tasks() || keys.values().min() == keys.values().max();
+    let is_overtaken = |core| match precedence {
+        Precedence::Waiter { target } => may_overtake && target != Some(core),
+        Precedence::Undo => may_overtake,
+        Precedence::Newcomer | Precedence::Admitted => false,
+    };
     let mut pending: BTreeSet<usize> =
-        keys.values().copied().filter(|&core| sequencer.is_pending(ShardId(core as u16))).collect();
+        keys.values().copied().filter(|&core| !is_overtaken(core) && sequencer.is_pending(ShardId(core as u16))).collect();
     while !pending.is_empty() {
         let asked: Vec<_> = pending.iter().map(|&core| (core, transactions.cores.start(core, Core::run_batches_now))).collect();
         pending = asked.into_iter().filter(|(_, is_done)| is_done.recv() == Ok(false)).map(|(core, _)| core).collect();
@@ -203,13 +206,13 @@ pub(super) fn lend(
     });
     let lent = ask_engines(transactions, subjects, move |engine, (key, grows), now| {
         let bounds = match precedence {
-            Precedence::Newcomer | Precedence::Waiter if writes && engine.may_write().is_err() => {
+            Precedence::Newcomer | Precedence::Waiter { .. } if writes && engine.may_write().is_err() => {
                 engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
             }
             _ if !grows => has_script.then(|| Ok(engine.bounds(key.database))),
             Precedence::Undo => None,
             Precedence::Admitted => Some(Ok(engine.bounds(key.database))),
-            Precedence::Newcomer | Precedence::Waiter => {
+            Precedence::Newcomer | Precedence::Waiter { .. } => {
                 Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
             }
         };
@@ -269,7 +272,7 @@ pub(super) fn give_back(
 /// Waits until the writes of a core are durable, or its disk has failed or is far behind.
 fn await_sync(transactions: &Transactions, core: usize) {
     let (sender, synced) = bounded(1);
-    transactions.tell(core, move |core| core.when_synced(move |_| _ = sender.send(())));
+    transactions.tell(core, move |core| core.when_synced_here(move |_| _ = sender.send(())));
     _ = synced.recv_timeout(DISK_PATIENCE);
 }
 

@@ -147,7 +147,12 @@ fn try_again(transactions: &mut Transactions, command: &Blocking, key: &KeyName)
 fn read(transactions: &mut Transactions, call: Call, request: Request<'_>) -> Ran {
     if !transactions.is_ring() {
         // Other waiters have their turn when a key is written, not whenever one more begins to wait.
-        return transactions.execute(&request.with_words(|words| batch_of(call, words)), &[], None, Precedence::Waiter);
+        return transactions.execute(
+            &request.with_words(|words| batch_of(call, words)),
+            &[],
+            None,
+            Precedence::Waiter { target: None },
+        );
     }
     let mut indexes = 0..request.keys.len();
     // No key delivers entries while another one is wrong.
@@ -209,7 +214,7 @@ fn last_id(transactions: &mut Transactions, call: Call, key: &[u8]) -> Result<Ve
     let (call, words) = (reading_call(transactions, call, LOOK), [LOOK.as_bytes(), key]);
     let answer = match transactions.is_ring() {
         true => ask(transactions, [(call, key, framed(&words))].into_iter()).concat(),
-        false => match transactions.execute(&batch_of(call, &words), &[], None, Precedence::Waiter) {
+        false => match transactions.execute(&batch_of(call, &words), &[], None, Precedence::Waiter { target: None }) {
             Ran::Answered(answer) | Ran::Waits(_, answer) => answer,
         },
     };

@@ -106,18 +106,21 @@ pub(super) fn serve(transactions: &mut Transactions, keys: &[KeyName]) {
         return;
     }
     let asking = transactions.asking;
-    let others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters.has_only_readers(key)).cloned().collect();
+    let mut others: Vec<KeyName> = keys.iter().filter(|key| !transactions.waiters.has_only_readers(key)).cloned().collect();
     readers::serve(transactions, keys);
-    for keys in others.chunks(LOOKS_MAX) {
-        for (key, kind) in keys.iter().zip(kinds_of(transactions, keys)) {
-            serve_key(transactions, key, kind);
+    // A move may serve further waiters. The first key stays held until the chain has ended, which may be at that key.
+    while !others.is_empty() {
+        for keys in std::mem::take(&mut others).chunks(LOOKS_MAX) {
+            for (key, kind) in keys.iter().zip(kinds_of(transactions, keys)) {
+                serve_key(transactions, key, kind, &mut others);
+            }
         }
     }
     transactions.asking = asking;
 }
 
-/// Serves the waiters of one key in their order, for as long as the key is there.
-fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Kind>) {
+/// Serves the waiters of one key in their order, for as long as the key is there. `targets` gets the awaited keys of their moves.
+fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Kind>, targets: &mut Vec<KeyName>) {
     let mut last = Turn::default();
     while let Some(present) = kind
         && let Some((turn, waiter)) = transactions.waiters.behind(key, last)
@@ -132,10 +135,15 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
             continue;
         }
         transactions.asking = Some(client);
-        match transactions.execute(&command.narrowed(key), &[], None, Precedence::Waiter) {
+        let moved = command.is_move().then(|| transactions.keys_of(&command.batch)).unwrap_or_default();
+        let target = moved.values().copied().find(|&core| core != transactions.core_of(key));
+        match transactions.execute(&command.narrowed(key), &[], None, Precedence::Waiter { target }) {
             Ran::Answered(answer) if ends_wait(transactions, &command, key, &answer) => {
                 deliver(transactions, client, &command, answer);
                 remove(transactions, turn);
+                if !transactions.is_ring() {
+                    targets.extend(moved.into_keys().filter(|target| target != key && transactions.waiters.awaits(target)));
+                }
             }
             // Another node's client was faster. The next element is this waiter's, not that of one behind it.
             _ if transactions.is_ring() && !command.is_foreign() => return,
