@@ -160,6 +160,7 @@ fn a_direct_get_of_each_protocol_needs_no_turn_of_the_owner_and_allocates_nothin
             [&absent, &key].map(|key| format!("*2\r\n$3\r\nGET\r\n$16\r\n{key}\r\n")).concat().into_bytes(),
             "$-1\r\n$5\r\nhello\r\n",
         ),
+        (format!("*3\r\n$4\r\nMGET\r\n$16\r\n{absent}\r\n$16\r\n{key}\r\n").into_bytes(), "$-1\r\n$5\r\nhello\r\n"),
         (format!("GET /{key} HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes(), "\r\n\r\nhello"),
     ];
     for (request, end) in requests {

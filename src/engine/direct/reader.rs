@@ -47,7 +47,7 @@ type Front = [[u8; 16]; 9];
 
 /// A read that has begun and is not validated yet.
 #[derive(Clone, Copy)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     gate: Sequence,
     stripe: Sequence,
     hash: u64,
@@ -64,7 +64,20 @@ impl Reader {
     /// The item of a stored key: `Some(None)` for a miss, `None` in doubt. Never waits, and allocates only for a longer item than ever.
     #[inline(always)]
     pub fn get(&mut self, shard: &Exposed, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
+        self.get_kept(shard, key, standpoint, |_| {})
+    }
+
+    /// As `get`. `keep` gets the attempt, by which the read can be validated again.
+    #[inline(always)]
+    pub fn get_kept(
+        &mut self,
+        shard: &Exposed,
+        key: &Key<'_>,
+        standpoint: Standpoint,
+        keep: impl FnOnce(Attempt),
+    ) -> Option<Option<Item<'_>>> {
         let attempt = Attempt::begin(shard, key, standpoint)?;
+        keep(attempt);
         self.finish(shard, attempt, attempt.search(shard)?, key, standpoint.now.seconds())
     }
 
@@ -135,7 +148,7 @@ impl Attempt {
     }
 
     #[inline(always)]
-    fn is_valid(&self, shard: &Exposed) -> bool {
+    pub fn is_valid(&self, shard: &Exposed) -> bool {
         // The stripe of a hash changes only behind the closed gate.
         shard.stripe(self.hash).is_unchanged(self.stripe) && shard.gate().is_unchanged(self.gate)
     }

@@ -69,7 +69,7 @@ fn set(head: Head, item_bytes_max: u32, input: &[u8]) -> Parsed<'_> {
 
 /// How many keys the `MGET` at the front of `input` has, and the input from the first one on.
 #[inline(always)]
-fn split_mget(input: &[u8]) -> Option<(u32, &[u8])> {
+pub(super) fn split_mget(input: &[u8]) -> Option<(u32, &[u8])> {
     const NAME: &[u8; 12] = b"\r\n$4\r\nMGET\r\n";
     let [b'*', b'1'..=b'9', ..] = input else { return None };
     let (words, rest) = scan::split_number(&input[1..])?;

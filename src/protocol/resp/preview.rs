@@ -134,6 +134,12 @@ pub(crate) fn is_between_keys(session: &Session) -> bool {
     matches!(session.conversation().stage, Stage::Keys(_))
 }
 
+/// The number of keys of the `MGET` at the front of `input`, if it is spelled in the usual way.
+#[inline(always)]
+pub(crate) fn mget_count(input: &[u8]) -> Option<usize> {
+    super::plain::split_mget(input).map(|(count, _)| count as usize)
+}
+
 /// The next look at an unfinished request starts at its beginning.
 pub(crate) fn forget(session: &mut Session) {
     if let State::Resp(Conversation { stage: stage @ Stage::Call(_), .. }) = &mut session.state {

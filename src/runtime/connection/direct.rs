@@ -134,7 +134,7 @@ fn may_overtake(client: &ClientState, key: &Key<'_>, head: &Head) -> bool {
 }
 
 #[inline(always)]
-fn standpoint(context: &Context) -> Standpoint {
+pub(super) fn standpoint(context: &Context) -> Standpoint {
     Standpoint { now: context.now, at: context.at, view: context.shard.cluster.as_ref().map(|cluster| cluster.view.stamp()) }
 }
 

@@ -37,6 +37,7 @@ mod records;
 pub mod redis;
 mod routed;
 mod scripts;
+mod snapshot;
 pub(crate) mod waiting;
 
 use self::client::{ClientState, Requester};

@@ -16,19 +16,20 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::direct::{self, Attempt};
 use super::dispatch::{self, Outcome};
-use super::order;
+use super::{order, snapshot};
 use crate::buffer::Buffer;
 use crate::engine::Prefetch;
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::protocol::plain::{self, Batch, Request};
+use crate::protocol::resp::preview;
 use crate::routing::Place;
 use crate::runtime::context::Context;
 use crate::runtime::mesh::ForeignPrefetch;
 use crate::runtime::replies::Sent;
 
 /// The key of each request of a batch, and the core of this node that it belongs to.
-type Targets<'a> = ArrayVec<(Key<'a>, Place), BATCH_COMMANDS_MAX>;
+pub(super) type Targets<'a> = ArrayVec<(Key<'a>, Place), BATCH_COMMANDS_MAX>;
 
 /// Executes the plain requests from `at` on and moves `at` behind them. Blocks when the output has `output_end` bytes.
 #[inline]
@@ -55,6 +56,14 @@ pub(super) fn run_allowed(
     is_allowed: impl Fn(&Request<'_>) -> bool,
 ) -> Outcome {
     loop {
+        let takes_snapshots = client.session.is_resp() && snapshot::is_possible(client, context);
+        while takes_snapshots
+            && output.total_bytes() < output_end
+            && preview::mget_count(&input[*at..]).is_some()
+            && let Some(consumed) = snapshot::answer(client, &input[*at..], context, output, &is_allowed)
+        {
+            *at += consumed;
+        }
         let (before, rest, mut batch) = (client.session.mark(), &input[*at..], Batch::new());
         let consumed = plain::parse(&mut client.session, rest, BATCH_COMMANDS_MAX, &mut batch);
         if batch.is_empty() {
@@ -73,11 +82,17 @@ pub(super) fn run_allowed(
         if ordered.is_on() {
             batch.truncate(batch.iter().take_while(|request| ordered.place_of(0, request.name).is_none()).count());
         }
+        // The next round begins with an `MGET`, unless one has just failed.
+        let next_mget = takes_snapshots.then(|| batch.iter().position(snapshot::begins)).flatten().filter(|&index| index > 0);
+        batch.truncate(next_mget.unwrap_or(count));
         let taken = take_batch(client, requester, &batch, context, output, output_end);
         if taken < count {
             // Parsed again up to the request that must wait, so that no request needs a mark of its own.
             client.session.return_to(before);
             *at += plain::parse(&mut client.session, rest, taken, &mut Batch::new());
+            if next_mget == Some(taken) {
+                continue;
+            }
             return if taken < batch.len() { Outcome::Blocked } else { Outcome::Done };
         }
         *at += consumed;
@@ -112,7 +127,7 @@ fn take_batch(
 
 /// Hashes and routes the keys. The index line of each is on its way while the next ones are hashed.
 #[inline(never)]
-fn prepare<'a>(context: &Context, batch: &Batch<'a>, targets: &mut Targets<'a>) {
+pub(super) fn prepare<'a>(context: &Context, batch: &Batch<'a>, targets: &mut Targets<'a>) {
     let (shard, mut prefetch, mut foreign) = (&context.shard, Prefetch::default(), ForeignPrefetch::default());
     for request in batch {
         let key = Key::from_client_inline(request.name);

@@ -21,7 +21,7 @@ use super::offer::{Loan, Offer};
 use super::signals::CoreSet;
 use crate::command::Item;
 use crate::engine::Engine;
-use crate::engine::direct::{self, Exposed, Reader, Standpoint};
+use crate::engine::direct::{self, Attempt, Exposed, Reader, Standpoint};
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::routing::ShardId;
@@ -45,6 +45,8 @@ pub(crate) struct Access {
     id: ShardId,
     shards: Arc<[SharedShard]>,
     reader: Reader,
+    /// The reads of one command, from `read_more` to `end_reads`.
+    reads: Vec<Read>,
     offers: bool,
     /// Cores whose engines need a tick after a loan.
     pub(super) to_wake: CoreSet,
@@ -56,6 +58,11 @@ pub(crate) struct Access {
 pub(crate) struct AccessCounts {
     pub read: u64,
     pub borrowed: u64,
+}
+
+struct Read {
+    core: ShardId,
+    attempt: Attempt,
 }
 
 /// One shard as all cores have it.
@@ -101,6 +108,7 @@ impl Access {
             id: ShardId(id),
             shards: shards.clone(),
             reader: Reader::default(),
+            reads: Vec::new(),
             offers: false,
             to_wake: CoreSet::default(),
             counts: AccessCounts::default(),
@@ -117,7 +125,7 @@ impl Access {
 
     /// The memory that direct reads take on this core.
     pub fn bytes(&self) -> usize {
-        self.reader.bytes() + Exposed::TABLES_BYTES
+        self.reader.bytes() + self.reads.capacity() * size_of::<Read>() + Exposed::TABLES_BYTES
     }
 
     /// Runs a system call, during which others may borrow this core's engine.
@@ -136,6 +144,21 @@ impl Access {
         let found = self.reader.get(self.shards[usize::from(core.0)].exposed.get()?, key, standpoint)?;
         self.counts.read += 1;
         Some(found)
+    }
+
+    /// As `read` for one of several keys, and not counted.
+    #[inline(always)]
+    pub fn read_more(&mut self, core: ShardId, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
+        let shard = self.shards[usize::from(core.0)].exposed.get()?;
+        self.reader.get_kept(shard, key, standpoint, |attempt| self.reads.push(Read { core, attempt }))
+    }
+
+    /// Whether all their cores are quiet, and the items are unchanged after that.
+    #[inline]
+    pub fn end_reads(&mut self, is_quiet: impl Fn(ShardId) -> bool) -> bool {
+        let are_quiet = self.reads.iter().all(|read| is_quiet(read.core));
+        let shard = |read: &Read| self.shards[usize::from(read.core.0)].exposed.get();
+        self.reads.drain(..).all(|read| are_quiet && shard(&read).is_some_and(|shard| read.attempt.is_valid(shard)))
     }
 
     /// The engine of a core, if it is offered.
