@@ -3,6 +3,7 @@
 //! ```text
 //!   MULTI  SET a 1  INCR a  EXEC      queued here --> all keys on one core, none watched: that core executes them
 //!                                                     (in a ring: if it is this one, and no other node has a part in any of them)
+//!                                                 --> one key a command, on a lone node: see `connection::split`
 //!                                                 --> else: the thread of `node::redis::transactions`
 //! ```
 //!
@@ -56,6 +57,11 @@ impl Transaction {
         let has_room = self.postponed_bytes <= POSTPONED_BYTES_MAX;
         self.postponed.extend(has_room.then_some(command));
         has_room
+    }
+
+    /// Whether it has had such commands, taken or not.
+    pub(super) fn has_postponed(&self) -> bool {
+        self.postponed_bytes > 0
     }
 
     pub(super) fn take_postponed(&mut self) -> Vec<Postponed> {

@@ -123,6 +123,39 @@ fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
     }
 }
 
+#[test]
+fn a_transaction_on_several_cores_answers_as_on_one() {
+    let commands = "SET a 1; INCR a; LPUSH a x; RPUSH b x y; LPOP b; GET c; HSET c f 1; HGET c g; EXPIRE c 100; SET d 1 NX GET; \
+                    ZADD e 1.5 m; ZSCORE e m; INCR d; SET f 1 BAD; GETDEL d; TYPE b; SADD g m; APPEND h x; TTL h";
+    let answers = ["--cores 1", "--cores 4", "--cores 8 --crossing hop"].map(|options| {
+        let server = start(options);
+        let mut client = server.connect();
+        let requests = format!("MULTI; {commands}; EXEC; SELECT 3; HELLO 3; MULTI; {commands}; EXEC; GET a; QUIT");
+        client.send(requests.split("; ").map(array).collect::<String>());
+        let answer = String::from_utf8(client.read_to_end()).unwrap();
+        // `HELLO` tells the client's number.
+        let (first, second) = answer.split_once('%').unwrap();
+        let stats = connect(&server).ask("INFO commandstats");
+        let calls =
+            |name: &str| stats.split_once(&format!("cmdstat_{name}:calls=")).unwrap().1.split(',').next().unwrap().to_string();
+        format!("{first}{}{:?}", second.split_once("+QUEUED").unwrap().1, ["exec", "set", "incr", "get"].map(calls))
+    });
+    assert_eq!(answers[1..], [&answers[0][..]; 2]);
+}
+
+#[test]
+fn a_blocked_client_sees_no_step_of_a_transaction_on_several_cores() {
+    let server = start("--cores 4");
+    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    for round in 0..30 {
+        let mut mover = Redis::waiting(&address, &format!("BRPOPLPUSH from{round} to{round} 0"));
+        producer.ask(&format!("MULTI; RPUSH from{round} gone; SET k{round} 1; LPOP from{round}; EXEC"));
+        producer.ask(&format!("MULTI; RPUSH from{round} job; SET k{round} 2; RPUSH to{round} old; EXEC"));
+        assert_eq!(mover.answer(), "job");
+        assert_eq!(producer.ask(&format!("LRANGE to{round} 0 -1")), "job old");
+    }
+}
+
 /// Symptom: the client that had pushed saw its element on the way. Cause: the key was let go after the first move. Cure: after the last.
 #[test]
 fn a_chain_of_blocked_moves_ends_before_the_next_command() {

@@ -36,6 +36,11 @@ impl Engine {
         }
     }
 
+    /// Whether neither a full database nor a disk can refuse a write, none waits for a job, and nobody listens to its events.
+    pub(crate) fn takes_any_write(&self) -> bool {
+        !(self.may_refuse || self.has_journal() || self.has_jobs_apart || self.listeners.wants_events())
+    }
+
     /// Executes the commands of a transaction, or none of them.
     pub(super) fn call_all(
         &mut self,

@@ -38,6 +38,7 @@ pub mod redis;
 mod routed;
 mod scripts;
 mod snapshot;
+mod split;
 pub(crate) mod waiting;
 
 use self::client::{ClientState, Requester};

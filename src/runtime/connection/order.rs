@@ -22,7 +22,7 @@ use crate::protocol::{Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::runtime::context::Context;
 use crate::runtime::mesh::record::{ReplyBytes, Request};
-use crate::runtime::sequencer::Batch;
+use crate::runtime::sequencer::{Batch, Role};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -138,6 +138,11 @@ pub(super) fn stage(
     context.shard.counters.requests_crossed += u64::from(place != Place::Here);
     (client.earlier, client.input.starved_since) = (Earlier::Staged, None);
     Outcome::Done
+}
+
+/// The request that was staged last is a command of a transaction.
+pub(super) fn set_last_role(client: &mut ClientState, role: Role) {
+    client.staging.iter_mut().flat_map(|staging| &mut staging.batch).for_each(|batch| batch.set_last_role(role));
 }
 
 /// Whether a command must wait until it need not be staged: it may block, or its messages could overtake those of another core.

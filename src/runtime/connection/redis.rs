@@ -1,7 +1,7 @@
 //! What only Redis clients ask of a connection: transactions, channels, and commands that concern several cores.
 //!
 //! ```text
-//!   queued --> transaction --EXEC--> one core, or the thread of `node::redis::transactions`
+//!   queued --> transaction --EXEC--> one core, `split`, or the thread of `node::redis::transactions`
 //!   SUBSCRIBE --> what it listens to <-- messages of `node::redis::channels`
 //! ```
 //!
@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation, gate, monitor, records, routed, scripts};
+use super::{Connection, Conversation, gate, monitor, records, routed, scripts, split};
 use crate::buffer::Buffer;
 use crate::call::scripts::is_script;
 use crate::call::words::with_words;
@@ -295,6 +295,9 @@ pub(super) fn execute_transaction(
             let call = Call { number: Call::EXEC, writes: true, is_resp3, is_tracked, ..Call::default() };
             let command = Command { key, verb: Verb::Call(call), value: Value::Bytes(&batch.bytes) };
             dispatch::execute(client, requester, &command, framing, context, output)
+        }
+        None if !watches && count > 1 && split::stage(client, requester, &transaction, framing, context, output) => {
+            return Outcome::Done;
         }
         None if client.replies.is_empty() => {
             let request = OwnedTogether::Exec { batch: batch.clone(), is_resp3, watches };

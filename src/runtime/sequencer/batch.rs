@@ -53,6 +53,7 @@ pub(crate) struct Entry {
     pub hash: u64,
     /// It has waited for as long as a request may, and fails where it would have to wait again.
     pub is_overdue: bool,
+    pub role: Role,
     /// It has come as a `plain::Request`.
     is_plain: bool,
     head: Head,
@@ -62,6 +63,16 @@ pub(crate) struct Entry {
     key_bytes: u32,
     words_bytes: u32,
     value: Stored,
+}
+
+/// The place of a request in a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It is in none.
+    Alone,
+    NewKey,
+    /// An earlier command of the transaction has its key. No blocked client may be served between them.
+    SameKey,
 }
 
 #[derive(Clone)]
@@ -112,6 +123,7 @@ impl Batch {
             verb,
             hash,
             is_overdue: false,
+            role: Role::Alone,
             is_plain,
             head,
             encoding,
@@ -142,6 +154,10 @@ impl Batch {
     #[inline]
     pub fn entries(&self) -> &[Entry] {
         &self.entries
+    }
+
+    pub fn set_last_role(&mut self, role: Role) {
+        self.entries.last_mut().into_iter().for_each(|entry| entry.role = role);
     }
 
     /// Drops the requests from this index on.

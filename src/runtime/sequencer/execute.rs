@@ -8,8 +8,8 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Release;
 
-use super::Batch;
 use super::batch::Entry;
+use super::{Batch, Role};
 use crate::command::{Call, Reply, Verb};
 use crate::engine::{Gate, Prefetch};
 use crate::limits;
@@ -120,6 +120,9 @@ impl Core {
     fn run_entry(&mut self, batch: &Batch, entry: &Entry, starved_since: &mut Option<Monotonic>) -> Served {
         if batch.plain_request(entry).is_some_and(|request| self.execute_plain(&request, &batch.key(entry))) {
             return Served::Answered;
+        }
+        if entry.role == Role::SameKey {
+            self.context.shard.engine.lift_later_holds(&batch.request(entry).command, u64::MAX);
         }
         // The sender has waited for the disk already, and a wait here would put the parts of a command into two turns of the log.
         let overruns = self.context.shard.engine.waits_for_disk() && !entry.is_overdue;

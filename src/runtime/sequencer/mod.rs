@@ -27,7 +27,7 @@ mod batch;
 mod execute;
 mod submit;
 
-pub(super) use self::batch::Batch;
+pub(super) use self::batch::{Batch, Role};
 use super::core::Core;
 use super::disk::epochs::Epochs;
 use super::mesh::CoreState;

@@ -12,7 +12,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::batch::Entry;
-use super::{Batch, Claims, Endpoint, Sequencer};
+use super::{Batch, Claims, Endpoint, Role, Sequencer};
 use crate::engine::is_wide;
 use crate::limits;
 use crate::runtime::connection::Connection;
@@ -75,7 +75,12 @@ fn send(staging: &mut Staging, count: usize, claims: &Claims, context: &mut Cont
     if !hop(batch, ready, context) {
         let endpoint = &mut context.mesh.sequencer;
         let is_overdue = must_wait(ready, claims, &endpoint.shared);
-        if is_overdue && context.at < *staging.delayed_since.get_or_insert(context.at) + limits::STARVED_MS_MAX {
+        // A transaction waits on, because only a part of it would fail.
+        let mut waits_on = || {
+            context.at < *staging.delayed_since.get_or_insert(context.at) + limits::STARVED_MS_MAX
+                || ready.iter().any(|entry| entry.role != Role::Alone)
+        };
+        if is_overdue && waits_on() {
             return false;
         }
         ready.iter().for_each(|entry| outgoing(endpoint, entry).push_from(batch, entry, is_overdue));

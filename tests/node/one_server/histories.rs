@@ -60,7 +60,7 @@ impl Command {
         let other = (key + 1 + random.below(KEYS_COUNT as u64 - 1) as usize) % KEYS_COUNT;
         let several = (0..2 + random.below(5) as usize).map(|step| (key + step) % KEYS_COUNT).collect();
         let queue = key % QUEUES_COUNT;
-        match random.below(25) {
+        match random.below(27) {
             0..5 => Self::Set(key, value),
             5..9 => Self::Get(key),
             9 => Self::Increment(key),
@@ -68,7 +68,7 @@ impl Command {
             13..16 => Self::GetAll(several),
             16 => Self::Delete(several),
             17 => Self::Rename(key, other),
-            18 => Self::Transaction(key, other, value),
+            18 | 25 | 26 => Self::Transaction(key, other, value),
             19 => Self::Copy(key, other, random.one_in(2)),
             20 => Self::Watch(key, other, value),
             21 => Self::Push(queue),
