@@ -89,9 +89,8 @@ impl Series {
 
     /// All logs are durable up to this epoch.
     pub fn confirm(&mut self, epoch: u64) {
-        while let Some(ended) = self.pending.pop_front_if(|ended| ended.epoch <= epoch.min(self.durable)) {
-            self.confirmed = ended.point;
-        }
+        let count = self.pending.partition_point(|ended| ended.epoch <= epoch.min(self.durable));
+        self.pending.drain(..count).for_each(|ended| self.confirmed = ended.point);
     }
 
     /// A sync was asked for while the log stood at this position.

@@ -1,7 +1,7 @@
 //! An `MGET` that is read at one instant without the sequencer.
 //!
 //! ```text
-//!   read each key, here or directly --> no batch is pending at their cores --> no stripe has changed --> answered
+//!   read each key, here or directly --> no write is pending at their cores --> no stripe has changed --> answered
 //!                          in any doubt: the answer is taken back, and the keys are staged
 //! ```
 //!
@@ -70,7 +70,8 @@ pub(super) fn answer(
             && output.total_bytes() <= output_end;
     }
     let Context { mesh, shard, latency, .. } = context;
-    let is_still = !mesh.sequencer.is_pending(shard.id) & mesh.access.end_reads(|core| !mesh.sequencer.is_pending(core));
+    let is_quiet = |core| !mesh.sequencer.has_pending_writes(core);
+    let is_still = is_quiet(shard.id) & mesh.access.end_reads(is_quiet);
     let Some(first) = first.filter(|_| is_whole && is_still) else {
         client.session.return_to(before);
         output.bytes.truncate(bytes_start);

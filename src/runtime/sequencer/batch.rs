@@ -33,6 +33,8 @@ pub(crate) struct Batch {
     pub(super) done_count: usize,
     /// In place of requests: see `Sequencer::run_everywhere`.
     pub(super) task: Option<AssertUnwindSafe<Task>>,
+    /// One of its requests may write, once the batch is submitted.
+    pub(super) writes: bool,
     entries: Vec<Entry>,
     /// Key, words and value of each entry, then the short replies.
     bytes: Vec<u8>,
@@ -92,8 +94,19 @@ struct Reply {
 
 impl Batch {
     pub(super) fn new(source: ShardId) -> Self {
-        let (entries, bytes, replies) = Default::default();
-        Self { source, target: source, starved_since: None, done_count: 0, task: None, entries, bytes, body_bytes: 0, replies }
+        let (starved_since, task, entries, bytes, replies) = Default::default();
+        Self {
+            source,
+            target: source,
+            starved_since,
+            done_count: 0,
+            task,
+            writes: false,
+            entries,
+            bytes,
+            body_bytes: 0,
+            replies,
+        }
     }
 
     pub(super) fn of_task(core: ShardId, task: Task) -> Self {
@@ -139,6 +152,7 @@ impl Batch {
     #[inline]
     pub(super) fn push_from(&mut self, other: &Self, entry: &Entry, is_overdue: bool) {
         let start = self.bytes.len() as u32;
+        self.writes = self.writes || entry.writes();
         self.bytes.extend_from_slice(&other.bytes[entry.range()]);
         self.add(Entry { start, is_overdue, ..entry.clone() });
     }
@@ -223,7 +237,7 @@ impl Batch {
     }
 
     pub(super) fn clear(&mut self) {
-        (self.starved_since, self.done_count, self.body_bytes) = (None, 0, 0);
+        (self.starved_since, self.done_count, self.body_bytes, self.writes) = (None, 0, 0, false);
         self.entries.clear();
         self.bytes.clear();
         self.replies.clear();

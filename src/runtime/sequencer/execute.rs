@@ -9,7 +9,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Release;
 
 use super::batch::Entry;
-use super::{Batch, Role};
+use super::{Batch, Role, Use};
 use crate::command::{Call, Reply, Verb};
 use crate::engine::{Gate, Prefetch};
 use crate::limits;
@@ -194,7 +194,7 @@ impl Core {
             true => self.place_unsynced(target, ticket, bytes),
             false => self.place(ticket, bytes),
         });
-        self.context.mesh.sequencer.recycle(batch);
+        self.context.mesh.sequencer.recycle(Use::Sorted, batch);
     }
 }
 

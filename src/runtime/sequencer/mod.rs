@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Rule 1: a submission enters the queues of all its cores in one step, so all cores see submissions in the same order.
-//! Rule 2: while a core has a batch to execute, no other request of a Redis client reaches its items.
+//! Rule 2: while a core has a batch to execute, no other request of a Redis client reaches its items. Only reads may pass reads.
 //! Rule 3: no submission names a key that the transaction thread has claimed, and that thread waits for the earlier ones.
 //!
 //! So a submission takes effect when it enters the queues, though each core executes its part later and alone. That needs one message each
@@ -62,6 +62,8 @@ struct Claims {
 struct Signals {
     /// Batches that were submitted to it, and are not executed to their end.
     pending_count: AtomicU32,
+    /// Those of them that write.
+    writing_count: AtomicU32,
     has_returns: AtomicBool,
     /// Its writes wait for the disk.
     is_behind: AtomicBool,
@@ -88,9 +90,16 @@ pub(crate) struct Endpoint {
     running: VecDeque<Batch>,
     /// Batches of other cores that go back at the end of the turn.
     finished: Vec<Batch>,
-    spare: Vec<Batch>,
+    /// Empty batches by their `Use`: those of connections would all grow to the length of the sorted ones.
+    spare: [Vec<Batch>; 2],
     spare_bytes: usize,
     spare_bytes_max: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Use {
+    Staged,
+    Sorted,
 }
 
 impl Sequencer {
@@ -153,6 +162,7 @@ impl Sequencer {
         let mut queues = lock(&self.queues);
         for batch in batches {
             self.signals(batch.target).pending_count.fetch_add(1, Release);
+            self.signals(batch.target).writing_count.fetch_add(batch.writes.into(), Release);
             queues[usize::from(batch.target.0)].submitted.push_back(batch);
         }
     }
@@ -170,6 +180,7 @@ impl Sequencer {
     }
 
     fn finish(&self, batch: &Batch) {
+        self.signals(batch.target).writing_count.fetch_sub(batch.writes.into(), Release);
         self.signals(batch.target).pending_count.fetch_sub(1, Release);
     }
 }
@@ -203,6 +214,12 @@ impl Endpoint {
         self.shared.is_pending(core)
     }
 
+    /// Whether one of those batches writes. A read may go ahead of the others.
+    #[inline]
+    pub(super) fn has_pending_writes(&self, core: ShardId) -> bool {
+        self.shared.signals(core).writing_count.load(Acquire) > 0
+    }
+
     pub(super) fn epochs(&self) -> &Epochs {
         &self.shared.epochs
     }
@@ -215,7 +232,7 @@ impl Endpoint {
     /// An empty batch for a connection, which is asked for its requests in each turn from now on.
     pub(super) fn open(&mut self, connection: u32) -> Batch {
         self.staged.push(connection);
-        self.take_spare(self.id)
+        self.take_spare(Use::Staged, self.id)
     }
 
     /// Whether a connection may have requests to submit.
@@ -273,18 +290,18 @@ impl Endpoint {
         self.spare_bytes_max = (limit_bytes / (SPARE_MEMORY_PART * self.shared.signals.len())).min(SPARE_BYTES_MAX);
     }
 
-    fn take_spare(&mut self, target: ShardId) -> Batch {
-        let mut batch = self.spare.pop().unwrap_or_else(|| Batch::new(self.id));
+    fn take_spare(&mut self, kind: Use, target: ShardId) -> Batch {
+        let mut batch = self.spare[kind as usize].pop().unwrap_or_else(|| Batch::new(self.id));
         self.spare_bytes -= batch.capacity_bytes();
         batch.target = target;
         batch
     }
 
-    fn recycle(&mut self, mut batch: Batch) {
+    fn recycle(&mut self, kind: Use, mut batch: Batch) {
         if self.spare_bytes + batch.capacity_bytes() <= self.spare_bytes_max {
             batch.clear();
             self.spare_bytes += batch.capacity_bytes();
-            self.spare.push(batch);
+            self.spare[kind as usize].push(batch);
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::batch::Entry;
-use super::{Batch, Claims, Endpoint, Role, Sequencer};
+use super::{Batch, Claims, Endpoint, Role, Sequencer, Use};
 use crate::engine::is_wide;
 use crate::limits;
 use crate::runtime::connection::Connection;
@@ -87,11 +87,11 @@ fn send(staging: &mut Staging, count: usize, claims: &Claims, context: &mut Cont
     }
     let endpoint = &mut context.mesh.sequencer;
     let kept = (!rest.is_empty()).then(|| {
-        let mut kept = endpoint.take_spare(endpoint.id);
+        let mut kept = endpoint.take_spare(Use::Staged, endpoint.id);
         rest.iter().for_each(|entry| kept.push_from(batch, entry, false));
         kept
     });
-    staging.replace(kept, context).into_iter().for_each(|sent| context.mesh.sequencer.recycle(sent));
+    staging.replace(kept, context).into_iter().for_each(|sent| context.mesh.sequencer.recycle(Use::Staged, sent));
     true
 }
 
@@ -117,7 +117,7 @@ fn must_wait(entries: &[Entry], claims: &Claims, sequencer: &Sequencer) -> bool 
 /// The part of this submission for the core of a request.
 fn outgoing<'e>(endpoint: &'e mut Endpoint, entry: &Entry) -> &'e mut Batch {
     let index = endpoint.outgoing.binary_search_by_key(&entry.core.0, |batch| batch.target.0).unwrap_or_else(|index| {
-        let batch = endpoint.take_spare(entry.core);
+        let batch = endpoint.take_spare(Use::Sorted, entry.core);
         endpoint.outgoing.insert(index, batch);
         index
     });

@@ -12,6 +12,7 @@
 //! Lives here: beginning and end of a wait. Not here: the table (`waiters`), the commands' words (`blocking`), the order among
 //! readers of streams (`readers`), the socket (`runtime::connection`).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -135,7 +136,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
             continue;
         }
         transactions.asking = Some(client);
-        let moved = command.is_move().then(|| transactions.keys_of(&command.batch)).unwrap_or_default();
+        let moved = if command.is_move() { transactions.keys_of(&command.batch) } else { BTreeMap::new() };
         let target = moved.values().copied().find(|&core| core != transactions.core_of(key));
         match transactions.execute(&command.narrowed(key), &[], None, Precedence::Waiter { target }) {
             Ran::Answered(answer) if ends_wait(transactions, &command, key, &answer) => {
