@@ -11,6 +11,11 @@ pub fn publish_shard(core: &mut Core) {
     core.publish_shard();
 }
 
+/// Whether a core's clients have requests that wait for its next turn.
+pub fn has_staged(core: &Core) -> bool {
+    core.has_staged()
+}
+
 /// Runs `work` while the core offers its engine, as it does in a system call.
 pub fn offering<R>(core: &mut Core, work: impl FnOnce() -> R) -> R {
     core.offering(work)

@@ -102,7 +102,8 @@ pub fn fill(cores: &mut [Core], items: u64) {
 
 /// One turn of every core, so that what crosses is answered into `output`.
 pub fn turn(cores: &mut [Core], asker: u32, output: &mut Buffer) {
-    if cores.len() == 1 {
+    // A single core has something left to do only for a command that it has staged.
+    if cores.len() == 1 && !pbcache::testing::has_staged(&cores[0]) {
         return;
     }
     for _ in 0..2 {

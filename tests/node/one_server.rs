@@ -144,6 +144,42 @@ fn a_transaction_on_several_cores_answers_as_on_one() {
 }
 
 #[test]
+fn a_command_behind_an_unanswered_one_is_counted_once() {
+    let server = start("--cores 4 --crossing hop");
+    let mut client = connect(&server);
+    client.ask("MSET a 1 b 2 c 3; CLIENT SETNAME x; MSET a 1 b 2 c 3; DBSIZE");
+    let stats = client.ask("INFO commandstats");
+    assert!(stats.contains("cmdstat_client|setname:calls=1,") && stats.contains("cmdstat_dbsize:calls=1,"), "{stats}");
+}
+
+/// Symptom: a script in a transaction wrote a key into the shard of another. Cause: a command with one named key was split. Cure: not if it
+/// may reach others.
+#[test]
+fn a_transaction_on_several_cores_reaches_keys_that_it_has_not_named() {
+    let server = start("--cores 4");
+    let mut client = connect(&server);
+    for round in 0..20 {
+        let script = "redis.call('set',ARGV[1],'v')";
+        client.ask(&format!("MULTI; EVAL {script} 1 a{round} b{round}; SET c{round} 1; SET d{round} 1; EXEC"));
+        assert_eq!(client.ask(&format!("GET b{round}")), "v");
+        client.ask(&format!("RPUSH l{round} b{round}"));
+        assert_eq!(client.ask(&format!("MULTI; SORT l{round} BY nosort GET *; GET c{round}; EXEC")), "OK; QUEUED; QUEUED; v 1");
+    }
+}
+
+#[test]
+fn a_reader_of_several_streams_sees_no_step_of_a_transaction() {
+    let server = start("--cores 4 --crossing hop");
+    let (address, mut producer) = (server.address().to_string(), connect(&server));
+    for round in 0..100 {
+        let streams = ["a", "b", "c", "d"].map(|name| format!("{name}{round}"));
+        let mut reader = Redis::waiting(&address, &format!("XREAD BLOCK 0 STREAMS {} 0 0 0 0", streams.join(" ")));
+        producer.ask(&format!("MULTI; {}EXEC", streams.each_ref().map(|name| format!("XADD {name} 1-1 f v; ")).concat()));
+        assert_eq!(reader.answer(), streams.map(|name| format!("{name} 1-1 f v")).join(" "));
+    }
+}
+
+#[test]
 fn a_blocked_client_sees_no_step_of_a_transaction_on_several_cores() {
     let server = start("--cores 4");
     let (address, mut producer) = (server.address().to_string(), connect(&server));

@@ -139,9 +139,21 @@ pub(super) fn ask_server(
     if let Some(outcome) = gate::answer(client, requester, question, framing, context, output) {
         return outcome;
     }
-    if let Some(number) = context.protocol.registry.find(question.name).filter(|_| client.replies.is_empty()) {
+    let outcome = answer_or_ask(client, requester, question, framing, context, output);
+    if let (Outcome::Done, Some(number)) = (&outcome, context.protocol.registry.find(question.name)) {
         context.commands.count(number.into(), false);
     }
+    outcome
+}
+
+fn answer_or_ask(
+    client: &mut ClientState,
+    requester: &mut Requester<'_>,
+    question: &Question<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+    output: &mut Buffer,
+) -> Outcome {
     if question.name == "monitor" {
         let answer = monitor::begin(client, requester, context);
         client.answer(framing, b"", &Reply::Text(answer), output);

@@ -17,7 +17,8 @@ use arrayvec::ArrayVec;
 use super::client::{ClientState, Requester};
 use super::{order, redis};
 use crate::buffer::Buffer;
-use crate::call::{batch, flag, monitor};
+use crate::call::batch::{self, reach};
+use crate::call::{flag, monitor};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::Key;
 use crate::limits;
@@ -47,7 +48,8 @@ pub(super) fn stage(
     for ((call, words), role) in transaction.calls().zip(roles) {
         _ = batch::each_key(registry, call, words, |database, name| {
             let Some(key) = Key::named(name, database) else { return };
-            let command = Command { key, verb: Verb::Call(Call { is_first: false, ..call }), value: Value::Bytes(words) };
+            let is_heavy = registry.spec(call.number).is_none_or(|spec| spec.flags & flag::FAST == 0);
+            let command = Command { key, verb: Verb::Call(Call { is_heavy, ..call }), value: Value::Bytes(words) };
             order::stage(client, requester, context.shard.route(key.hash), (&command, framing), false, context);
             order::set_last_role(client, role);
         });
@@ -55,9 +57,11 @@ pub(super) fn stage(
     true
 }
 
-/// Whether no core would refuse a command, and nobody would see the commands one by one.
+/// Whether no core would refuse a command, and nobody would see the commands one by one. A blocked move would: a core's part stops at a
+/// key whose clients are being served.
 fn may_split(context: &Context) -> bool {
     order::is_kept(context)
+        && context.mesh.shared.services.blocked_moves_count.load(Relaxed) == 0
         && context.shard.engine.takes_any_write()
         && !context.protocol.numbers.ordered.is_on()
         && !context.mesh.shared.services.scripts.runs.has_busy()
@@ -70,8 +74,9 @@ fn roles_of(transaction: &Transaction, context: &Context) -> Option<ArrayVec<Rol
     let (mut hashes, mut roles) = (ArrayVec::<u64, COMMANDS_MAX>::new(), ArrayVec::new());
     for (call, words) in transaction.calls() {
         bytes += words.len();
-        let is_short = call.writes || registry.spec(call.number)?.flags & flag::FAST != 0;
-        let is_plain = is_short && !call.is_unusual() && !call.is_heavy && !registry.is_question(call.number);
+        let spec = registry.spec(call.number)?;
+        let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
+        let is_plain = is_short && !reach::may_reach(spec) && !registry.is_question(call.number);
         let (mut keys_count, mut hash) = (0, None);
         let found = batch::each_key(registry, call, words, |database, name| {
             (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| key.whole_hash()));
@@ -85,5 +90,7 @@ fn roles_of(transaction: &Transaction, context: &Context) -> Option<ArrayVec<Rol
     (!(has_waiters && roles.contains(&Role::SameKey))).then_some(roles)
 }
 
+/// Reads that count as writes for their `STORE`. Only the thread bounds the answers of a whole transaction.
+const LONG_WRITES: [&str; 2] = ["georadius", "georadiusbymember"];
 /// The most commands of a transaction that is split.
 const COMMANDS_MAX: usize = 128;

@@ -29,7 +29,7 @@ impl Core {
         if has_returns {
             self.place_returns();
         }
-        let has_submitted = self.context.mesh.sequencer.has_staged() && self.submit_batches();
+        let has_submitted = self.has_staged() && self.submit_batches();
         let is_pending = self.context.mesh.sequencer.is_pending(self.id());
         self.run_batches();
         has_returns || has_submitted || is_pending

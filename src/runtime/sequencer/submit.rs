@@ -53,6 +53,12 @@ impl Core {
         any
     }
 
+    /// See [`Endpoint::has_staged`].
+    #[inline]
+    pub(crate) fn has_staged(&self) -> bool {
+        self.context.mesh.sequencer.has_staged()
+    }
+
     /// Whether a connection has requests that the next turn would submit.
     pub(super) fn has_ready_batches(&self) -> bool {
         self.staged_connections().any(|connection| connection.has_news_for_sequencer())

@@ -177,7 +177,7 @@ fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedenc
     let is_overtaken = |core| match precedence {
         Precedence::Waiter { target } => may_overtake && target != Some(core),
         Precedence::Undo => may_overtake,
-        Precedence::Newcomer | Precedence::Admitted => false,
+        Precedence::Newcomer | Precedence::Reader | Precedence::Admitted => false,
     };
     let mut pending: BTreeSet<usize> =
         keys.values().copied().filter(|&core| !is_overtaken(core) && sequencer.is_pending(ShardId(core as u16))).collect();
@@ -206,13 +206,13 @@ pub(super) fn lend(
     });
     let lent = ask_engines(transactions, subjects, move |engine, (key, grows), now| {
         let bounds = match precedence {
-            Precedence::Newcomer | Precedence::Waiter { .. } if writes && engine.may_write().is_err() => {
+            Precedence::Newcomer | Precedence::Waiter { .. } | Precedence::Reader if writes && engine.may_write().is_err() => {
                 engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
             }
             _ if !grows => has_script.then(|| Ok(engine.bounds(key.database))),
             Precedence::Undo => None,
             Precedence::Admitted => Some(Ok(engine.bounds(key.database))),
-            Precedence::Newcomer | Precedence::Waiter { .. } => {
+            Precedence::Newcomer | Precedence::Waiter { .. } | Precedence::Reader => {
                 Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
             }
         };

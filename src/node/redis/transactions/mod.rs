@@ -142,6 +142,8 @@ enum Precedence {
     Newcomer,
     /// It is the command of the waiter whose turn has come. `target`: the other core of a move, whose earlier requests go first.
     Waiter { target: Option<usize> },
+    /// It reads several streams: ahead of their waiters, but behind the earlier requests of all their cores.
+    Reader,
     /// It is a part of a transaction that has had its turn and its room as a whole.
     Admitted,
     /// It puts back what a client did not get: ahead of the waiters, and even into a full node.

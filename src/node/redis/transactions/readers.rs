@@ -147,12 +147,8 @@ fn try_again(transactions: &mut Transactions, command: &Blocking, key: &KeyName)
 fn read(transactions: &mut Transactions, call: Call, request: Request<'_>) -> Ran {
     if !transactions.is_ring() {
         // Other waiters have their turn when a key is written, not whenever one more begins to wait.
-        return transactions.execute(
-            &request.with_words(|words| batch_of(call, words)),
-            &[],
-            None,
-            Precedence::Waiter { target: None },
-        );
+        let precedence = if request.keys.len() == 1 { Precedence::Waiter { target: None } } else { Precedence::Reader };
+        return transactions.execute(&request.with_words(|words| batch_of(call, words)), &[], None, precedence);
     }
     let mut indexes = 0..request.keys.len();
     // No key delivers entries while another one is wrong.

@@ -53,7 +53,7 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
             let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
             let keys = transactions.waiters.insert(Waiter { client, command, deadline, nothing });
             transactions.dormancy.add(&keys);
-            show_keys_count(transactions);
+            publish_counts(transactions);
             // The cores of a lone node began to await the keys when they took them back.
             if transactions.is_ring() {
                 tell_engines(transactions, &keys, Engine::start_awaiting);
@@ -205,7 +205,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
         waiter.command.batch.swap_databases(places);
         let keys = transactions.waiters.insert(waiter);
         transactions.dormancy.add(&keys);
-        show_keys_count(transactions);
+        publish_counts(transactions);
         tell_engines(transactions, &keys, Engine::start_awaiting);
     }
 }
@@ -213,14 +213,16 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
 pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
     let (waiter, keys) = transactions.waiters.remove(turn)?;
     transactions.dormancy.remove(&keys);
-    show_keys_count(transactions);
+    publish_counts(transactions);
     tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)
 }
 
-/// For `INFO`, which must not wait for this thread.
-fn show_keys_count(transactions: &Transactions) {
-    transactions.cores.shared.services.awaited_keys_count.store(transactions.waiters.keys_count(), Relaxed);
+/// For `INFO` and for the cores, which must not wait for this thread.
+fn publish_counts(transactions: &Transactions) {
+    let services = &transactions.cores.shared.services;
+    services.awaited_keys_count.store(transactions.waiters.keys_count(), Relaxed);
+    services.blocked_moves_count.store(transactions.waiters.moves_count(), Relaxed);
 }
 
 /// Tells the cores of these keys; in a ring all cores, because each sends its clients' commands to other nodes itself.

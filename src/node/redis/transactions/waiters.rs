@@ -29,6 +29,7 @@ pub(super) struct Waiters {
     readers: HashMap<KeyName, BTreeSet<(Want, Turn)>>,
     /// How many waiters read for a group.
     consumers_count: usize,
+    moves_count: usize,
     by_client: HashMap<Reader, Turn>,
     deadlines: BTreeSet<(Instant, Turn)>,
     last: Turn,
@@ -72,6 +73,7 @@ impl Waiters {
     /// Adds a waiter behind all others. Returns the keys that had no waiter before.
     pub fn insert(&mut self, waiter: Waiter) -> Vec<KeyName> {
         self.last.0 += 1;
+        self.moves_count += usize::from(waiter.command.is_move());
         let mut keys = waiter.command.awaited_keys();
         keys.retain(|key| {
             let turns = self.by_key.entry(key.hash()).or_default().entry(key.clone()).or_default();
@@ -90,6 +92,7 @@ impl Waiters {
     pub fn remove(&mut self, turn: Turn) -> Option<(Waiter, Vec<KeyName>)> {
         let waiter = self.by_turn.remove(&turn)?;
         self.by_client.remove(&waiter.client.reader());
+        self.moves_count -= usize::from(waiter.command.is_move());
         if let Some(deadline) = waiter.deadline {
             self.deadlines.remove(&(deadline, turn));
         }
@@ -119,6 +122,11 @@ impl Waiters {
     /// How many keys are awaited.
     pub fn keys_count(&self) -> usize {
         self.by_key.len()
+    }
+
+    /// How many waiters move an element to another key.
+    pub fn moves_count(&self) -> usize {
+        self.moves_count
     }
 
     /// All turns, oldest first.
