@@ -71,18 +71,20 @@ def main() -> None:
     parser.add_argument("pbcache", type=program_path)
     parser.add_argument("redis", type=program_path)
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="COUNT", help="default: 5")
+    parser.add_argument("--cores", type=int, choices=range(1, 129), default=1, metavar="COUNT", help="of pbcache; default: 1")
+    parser.add_argument("--only", metavar="FRAMEWORK", help="default: all four")
     parser.add_argument("--packages", type=Path, default=ROOT / "target/clients", metavar="FOLDER", help="default: target/clients")
     options = parser.parse_args()
     packages = options.packages.resolve()
     if not (packages / "installed.json").exists():
         sys.exit(f"{packages} lacks the frameworks: run `tests/run clients` once, or give --packages")
     servers = [
-        [options.pbcache, *"--ip 127.0.0.1 --cores 1 --memory_size 256 --admin_port 0 --disable_tuning_hint".split()],
+        [options.pbcache, *f"--ip 127.0.0.1 --cores {options.cores} --memory_size 256 --admin_port 0 --disable_tuning_hint".split()],
         [options.redis, "--bind", "127.0.0.1", "--save", ""],
     ]
 
     print("| jobs a second | pbcache | Redis | pbcache ÷ Redis (least–greatest) | pbcache's CPU a job | Redis's |\n|---|---|---|---|---|---|")
-    for framework in frameworks(packages):
+    for framework in (framework for framework in frameworks(packages) if options.only in (None, framework.name)):
         figures: tuple[list[Figures], list[Figures]] = [], []
         for number in range(options.rounds):
             for side in number % 2, 1 - number % 2:

@@ -139,6 +139,8 @@ pub struct Services {
     pub(crate) ordered: std::sync::OnceLock<super::ordered::Ordered>,
     /// The order of Redis clients' requests across the cores.
     pub(crate) sequencer: std::sync::OnceLock<Arc<super::sequencer::Sequencer>>,
+    /// The engines of the cores that are in the kernel.
+    pub(crate) offers: std::sync::OnceLock<super::mesh::Offers>,
     /// The counters of changed keys, for near caches and for awaited keys. Made with their first user.
     pub(crate) forgets: Arc<std::sync::OnceLock<Arc<crate::cluster::near::Forgets>>>,
     /// When the script on the transaction thread began, in Unix milliseconds; 0 while none runs.
@@ -185,6 +187,7 @@ impl Services {
             upstreams: Upstreams::default(),
             ordered: Default::default(),
             sequencer: Default::default(),
+            offers: Default::default(),
             forgets: Arc::default(),
             script_start_ms: AtomicU64::new(0),
             cpus: Default::default(),

@@ -184,9 +184,15 @@ impl Engine {
     /// turn does, such as a record of the log or a message to a listener.
     pub(crate) fn may_be_borrowed(&self) -> bool {
         self.direct.as_ref().is_some_and(|direct| direct.is_prompt)
-            && !(self.has_journal() || self.follows_changes() || self.may_refuse || self.near.is_on() || self.has_upstreams())
-            && !(self.listeners.is_active() || self.listeners.awaits_any() || self.has_jobs_apart)
-            && self.options.replication.is_none()
+            && !(self.has_journal() || self.follows_changes() || self.may_refuse)
+            && !(self.listeners.is_active() || self.listeners.awaits_any())
+            && self.may_be_visited()
+    }
+
+    /// Whether the transaction thread may lend and take back keys here meanwhile: no answer waits for a disk, a ring or an upstream.
+    pub(crate) fn may_be_visited(&self) -> bool {
+        self.options.replication.is_none()
+            && !(self.holds_answers() || self.near.is_on() || self.has_upstreams() || self.has_jobs_apart)
             && self.unsaved.is_none()
             && self.evictions.is_none()
     }

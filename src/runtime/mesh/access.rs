@@ -17,15 +17,15 @@ use std::sync::{Arc, OnceLock};
 
 use arrayvec::ArrayVec;
 
-use super::offer::{Loan, Offer};
+use super::offer::{Audience, Loan};
 use super::signals::CoreSet;
+use super::visits::Offers;
 use crate::command::Item;
 use crate::engine::Engine;
 use crate::engine::direct::{self, Attempt, Exposed, Reader, Standpoint};
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::routing::ShardId;
-use crate::sync::Padded;
 use crate::time::Timestamp;
 
 /// `--crossing`: the most that a core may do for a key of another core.
@@ -43,7 +43,8 @@ pub(crate) enum Crossing {
 /// One core's access to the shards of the others.
 pub(crate) struct Access {
     id: ShardId,
-    shards: Arc<[SharedShard]>,
+    shards: Arc<[OnceLock<Arc<Exposed>>]>,
+    engines: Offers,
     reader: Reader,
     /// The reads of one command, from `read_more` to `end_reads`.
     reads: Vec<Read>,
@@ -63,13 +64,6 @@ pub(crate) struct AccessCounts {
 struct Read {
     core: ShardId,
     attempt: Attempt,
-}
-
-/// One shard as all cores have it.
-#[derive(Default)]
-struct SharedShard {
-    exposed: OnceLock<Arc<Exposed>>,
-    offer: Padded<Offer<Engine>>,
 }
 
 /// The keys of a batch whose index lines in other shards are on their way into the cache.
@@ -102,11 +96,12 @@ impl Crossing {
 
 impl Access {
     /// The access of each core of a node.
-    pub(super) fn of_node(cores: usize) -> impl Iterator<Item = Self> {
-        let shards: Arc<[SharedShard]> = (0..cores).map(|_| SharedShard::default()).collect();
+    pub(super) fn of_node(cores: usize, engines: Offers) -> impl Iterator<Item = Self> {
+        let shards: Arc<[_]> = (0..cores).map(|_| OnceLock::new()).collect();
         (0..cores as u16).map(move |id| Self {
             id: ShardId(id),
             shards: shards.clone(),
+            engines: engines.clone(),
             reader: Reader::default(),
             reads: Vec::new(),
             offers: false,
@@ -118,7 +113,7 @@ impl Access {
     /// Opens this core's engine to the others, as far as `crossing` allows.
     pub fn open(&mut self, engine: &mut Engine, crossing: Crossing) {
         if self.shards.len() > 1 && crossing != Crossing::Hop {
-            self.shards[usize::from(self.id.0)].exposed.get_or_init(|| engine.expose());
+            self.shards[usize::from(self.id.0)].get_or_init(|| engine.expose());
             self.offers = crossing == Crossing::Borrow;
         }
     }
@@ -131,17 +126,19 @@ impl Access {
     /// Runs a system call, during which others may borrow this core's engine.
     #[inline]
     pub fn offering<R>(&mut self, engine: &mut Engine, call: impl FnOnce() -> R) -> R {
-        if !(self.offers && engine.may_be_borrowed()) {
-            return call();
-        }
+        let audience = match self.offers {
+            true if engine.may_be_borrowed() => Audience::All,
+            true if engine.may_be_visited() => Audience::Thread,
+            _ => return call(),
+        };
         // SAFETY: only the one `Access` with this id offers here, and it is borrowed uniquely.
-        unsafe { self.shards[usize::from(self.id.0)].offer.during(engine, call) }
+        unsafe { self.engines.of(self.id).during(engine, audience, call) }
     }
 
     /// See [`Reader::get`].
     #[inline(always)]
     pub fn read(&mut self, core: ShardId, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
-        let found = self.reader.get(self.shards[usize::from(core.0)].exposed.get()?, key, standpoint)?;
+        let found = self.reader.get(self.shards[usize::from(core.0)].get()?, key, standpoint)?;
         self.counts.read += 1;
         Some(found)
     }
@@ -149,7 +146,7 @@ impl Access {
     /// As `read` for one of several keys, and not counted.
     #[inline(always)]
     pub fn read_more(&mut self, core: ShardId, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
-        let shard = self.shards[usize::from(core.0)].exposed.get()?;
+        let shard = self.shards[usize::from(core.0)].get()?;
         self.reader.get_kept(shard, key, standpoint, |attempt| self.reads.push(Read { core, attempt }))
     }
 
@@ -157,14 +154,14 @@ impl Access {
     #[inline]
     pub fn end_reads(&mut self, is_quiet: impl Fn(ShardId) -> bool) -> bool {
         let are_quiet = self.reads.iter().all(|read| is_quiet(read.core));
-        let shard = |read: &Read| self.shards[usize::from(read.core.0)].exposed.get();
+        let shard = |read: &Read| self.shards[usize::from(read.core.0)].get();
         self.reads.drain(..).all(|read| are_quiet && shard(&read).is_some_and(|shard| read.attempt.is_valid(shard)))
     }
 
     /// The engine of a core, if it is offered.
     #[inline]
     pub fn borrow(&mut self, core: ShardId, now: Timestamp) -> Option<Borrowed<'_>> {
-        let mut loan = self.shards[usize::from(core.0)].offer.borrow()?;
+        let mut loan = self.engines.of(core).borrow(Audience::All)?;
         loan.count_uses(now);
         Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
     }
@@ -172,7 +169,7 @@ impl Access {
     /// Asks the cache for the index line of a key of another core.
     #[inline(always)]
     pub fn prefetch_line<'a>(&'a self, core: ShardId, key: &Key<'_>, ForeignPrefetch(probes): &mut ForeignPrefetch<'a>) {
-        if let Some(shard) = self.shards[usize::from(core.0)].exposed.get() {
+        if let Some(shard) = self.shards[usize::from(core.0)].get() {
             probes.push(Probe { shard, hash: direct::prefetch_line(shard, key) });
         }
     }

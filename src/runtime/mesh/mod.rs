@@ -21,12 +21,14 @@ mod offer;
 pub mod queue;
 pub mod record;
 mod signals;
+mod visits;
 
 use self::access::Access;
 pub(crate) use self::access::{AccessCounts, Crossing, ForeignPrefetch};
 use self::record::{Handover, Reader, Writer};
 use self::signals::Announced;
 pub(super) use self::signals::CoreSet;
+pub(crate) use self::visits::{Offers, Visit};
 use crate::buffer::Buffer;
 use crate::call::databases::Databases;
 use crate::command::Command;
@@ -191,7 +193,7 @@ impl Mesh {
         let announced: Arc<[Announced]> = (0..cores).map(|_| Announced::default()).collect();
         let sequencer = shared.services.sequencer.get_or_init(|| Arc::new(Sequencer::new(cores)));
         ids.zip(peers)
-            .zip(Access::of_node(cores))
+            .zip(Access::of_node(cores, shared.services.offers.get_or_init(|| Offers::new(cores)).clone()))
             .map(|((id, peers), access)| Mesh {
                 id,
                 next_nudged: 0,

@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::bounded;
 
 use super::blocking::Blocking;
-use super::{Precedence, Ran, Transactions, by_core, out_of_memory, serving, version_in};
+use super::{Precedence, Ran, Transactions, engines, out_of_memory, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
 use crate::call::scripts::BUSY;
 use crate::call::words::with_words;
 use crate::call::{Fault, Protocol, Registry, flag};
-use crate::engine::{DISK_SLOW, Engine};
+use crate::engine::DISK_SLOW;
 use crate::key::KeyName;
 use crate::node::disk::Fsync;
 use crate::routing::ShardId;
@@ -73,13 +73,14 @@ impl Patience {
         Self { start: Instant::now(), tries_left: ROOM_TRIES_MAX }
     }
 
-    /// Pauses, if the cause of a refusal may pass and there is time left. Whether to ask again.
-    pub fn waits_out(&mut self, fault: &Fault) -> bool {
+    /// Pauses, if the cause of a refusal may pass and there is time left. Whether to ask these cores again.
+    pub fn waits_out(&mut self, transactions: &Transactions, cores: impl Iterator<Item = usize>, fault: &Fault) -> bool {
         match fault {
             Fault::Line(DISK_SLOW) if self.start.elapsed() < DISK_PATIENCE => {}
             Fault::Busy if self.tries_left > 0 => self.tries_left -= 1,
             _ => return false,
         }
+        cores.collect::<BTreeSet<_>>().into_iter().for_each(|core| engines::wake(transactions, core));
         std::thread::sleep(ROOM_PAUSE);
         true
     }
@@ -156,7 +157,7 @@ pub(super) fn borrow(
         serving::serve(transactions, &arrived);
         match room {
             Ok(()) => {}
-            Err(fault) if patience.waits_out(&fault) => {}
+            Err(fault) if patience.waits_out(transactions, keys.values().copied(), &fault) => {}
             Err(Fault::Line(line)) => return Err(format!("-{line}\r\n").into_bytes()),
             Err(_) => return Err(out_of_memory()),
         }
@@ -204,7 +205,7 @@ pub(super) fn lend(
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
         (*core, (key.clone(), grows))
     });
-    let lent = ask_engines(transactions, subjects, move |engine, (key, grows), now| {
+    let lent = engines::ask(transactions, subjects, move |engine, (key, grows), now| {
         let bounds = match precedence {
             Precedence::Newcomer | Precedence::Waiter { .. } | Precedence::Reader if writes && engine.may_write().is_err() => {
                 engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
@@ -291,7 +292,7 @@ fn return_keys(
         (*core, (key.clone(), (image, changes, saved), notes.awaited.contains(key), notes.tracked.contains(key)))
     });
     let taken =
-        ask_engines(transactions, changes, move |engine, (key, (image, changes, saved), is_awaited, is_tracked), now| {
+        engines::ask(transactions, changes, move |engine, (key, (image, changes, saved), is_awaited, is_tracked), now| {
             let has_value = image.value.is_some();
             engine.set_writer(writer);
             let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
@@ -307,37 +308,6 @@ fn return_keys(
     let receipts = keys.values().zip(&taken).filter_map(|(core, (_, receipt))| Some((*core, (*receipt)?)));
     transactions.receipts.borrow_mut().extend(receipts);
     taken.iter().all(|(is_taken, _)| *is_taken)
-}
-
-/// Asks the engine of each key about it, by name and database. The answers have the order of the keys.
-pub(super) fn look<A: Default + Send + 'static>(
-    transactions: &Transactions,
-    keys: &[KeyName],
-    question: fn(&mut Engine, &[u8], u8, Timestamp) -> A,
-) -> Vec<A> {
-    let keys = keys.iter().map(|key| (transactions.core_of(key), key.clone()));
-    ask_engines(transactions, keys, move |engine, key, now| question(engine, &key.name, key.database, now))
-}
-
-/// Runs `question` for each subject on its core: one message a core, all cores at once. A core that has ended gives default answers.
-pub(super) fn ask_engines<S: Send + 'static, A: Default + Send + 'static>(
-    transactions: &Transactions,
-    subjects: impl ExactSizeIterator<Item = (usize, S)>,
-    question: impl Fn(&mut Engine, S, Timestamp) -> A + Copy + Send + 'static,
-) -> Vec<A> {
-    let mut answers: Vec<A> = std::iter::repeat_with(A::default).take(subjects.len()).collect();
-    let ask = |(core, subjects): (usize, Vec<(usize, S)>)| {
-        transactions.cores.start(core, move |Core { context, .. }| {
-            let answer = |(index, subject)| (index, question(&mut context.shard.engine, subject, context.now));
-            subjects.into_iter().map(answer).collect::<Vec<_>>()
-        })
-    };
-    let numbered = subjects.enumerate().map(|(index, (core, subject))| (core, (index, subject)));
-    let asked: Vec<_> = by_core(numbered).into_iter().map(ask).collect();
-    for (index, answer) in asked.iter().filter_map(|answers| answers.recv().ok()).flatten() {
-        answers[index] = answer;
-    }
-    answers
 }
 
 /// The answer where `give_back` has failed.

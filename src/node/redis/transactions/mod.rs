@@ -41,6 +41,7 @@ use crate::runtime::core::{Core, ToCore};
 use crate::types::blocking;
 
 mod dormant;
+mod engines;
 mod lone;
 mod mixed;
 mod others;

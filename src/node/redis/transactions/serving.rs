@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use super::blocking::{Blocking, framed};
 use super::put_back::put_back;
 use super::waiters::{Client, Turn, Waiter};
-use super::{Precedence, Ran, Transactions, by_core, dormant, lone, readers, ring};
+use super::{Precedence, Ran, Transactions, dormant, engines, readers, ring};
 use crate::call::Kind;
 use crate::call::batch::Batch;
 use crate::command::Call;
@@ -227,13 +227,11 @@ fn publish_counts(transactions: &Transactions) {
 
 /// Tells the cores of these keys; in a ring all cores, because each sends its clients' commands to other nodes itself.
 fn tell_engines(transactions: &Transactions, keys: &[KeyName], order: fn(&mut Engine, u64)) {
-    let hashes = match transactions.is_ring() {
-        true => by_core(keys.iter().flat_map(|key| (0..transactions.cores.inboxes.len()).map(|core| (core, key.hash())))),
-        false => by_core(keys.iter().map(|key| (transactions.core_of(key), key.hash()))),
+    let cores_of = |key| match transactions.is_ring() {
+        true => 0..transactions.cores.inboxes.len(),
+        false => transactions.core_of(key)..transactions.core_of(key) + 1,
     };
-    for (core, hashes) in hashes {
-        transactions.tell(core, move |core| hashes.into_iter().for_each(|hash| order(&mut core.context.shard.engine, hash)));
-    }
+    engines::tell(transactions, keys.iter().flat_map(|key| cores_of(key).map(|core| (core, key.hash()))), order);
 }
 
 pub(super) fn kind_of(transactions: &Transactions, key: &KeyName) -> Option<Kind> {
@@ -243,7 +241,7 @@ pub(super) fn kind_of(transactions: &Transactions, key: &KeyName) -> Option<Kind
 /// The types of keys, all asked at once. `None` for a key that is absent, or whose node does not answer.
 fn kinds_of(transactions: &Transactions, keys: &[KeyName]) -> Vec<Option<Kind>> {
     if !transactions.is_ring() {
-        return lone::look(transactions, keys, Engine::kind_of_name);
+        return engines::look(transactions, keys, Engine::kind_of_name);
     }
     let Some(number) = transactions.registry.find("type") else { return vec![None; keys.len()] };
     let ask = |key: &KeyName| {

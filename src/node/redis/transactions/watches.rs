@@ -12,9 +12,10 @@
 
 use std::collections::HashMap;
 
-use super::{Transactions, by_core, lone, ring, version_in};
+use super::{Transactions, engines, ring, version_in};
 use crate::call::databases::swapped;
 use crate::call::images::Images;
+use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::routing::Reader;
 
@@ -62,8 +63,7 @@ pub(super) fn is_broken(transactions: &Transactions, images: &HashMap<u8, Images
 
 fn was_written(transactions: &Transactions, absent: &Absent) -> bool {
     let subjects = absent.iter().map(|(key, count)| (transactions.core_of(key), (key.hash(), *count)));
-    lone::ask_engines(transactions, subjects, |engine, (hash, count), _| engine.watched_writes_count(hash) != count)
-        .contains(&true)
+    engines::ask(transactions, subjects, |engine, (hash, count), _| engine.watched_writes_count(hash) != count).contains(&true)
 }
 
 /// Adds keys with their present versions.
@@ -73,7 +73,7 @@ fn look(transactions: &mut Transactions, watch: &mut Watch, keys: Vec<KeyName>) 
         return watch.versions.extend(keys.into_iter().zip(versions));
     }
     let subjects = keys.iter().map(|key| (transactions.core_of(key), key.clone()));
-    let found = lone::ask_engines(transactions, subjects, |engine, key, now| {
+    let found = engines::ask(transactions, subjects, |engine, key, now| {
         let version = engine.version_of_name(&key.name, key.database, now);
         (version, (version == 0).then(|| engine.start_watching(key.hash())))
     });
@@ -84,9 +84,7 @@ fn look(transactions: &mut Transactions, watch: &mut Watch, keys: Vec<KeyName>) 
 }
 
 fn stop_counting<'k>(transactions: &Transactions, keys: impl Iterator<Item = &'k KeyName>) {
-    for (core, hashes) in by_core(keys.map(|key| (transactions.core_of(key), key.hash()))) {
-        transactions.tell(core, move |core| hashes.into_iter().for_each(|hash| core.context.shard.engine.stop_watching(hash)));
-    }
+    engines::tell(transactions, keys.map(|key| (transactions.core_of(key), key.hash())), Engine::stop_watching);
 }
 
 /// Adds keys to the watch of a connection, and returns the answer. For a key that is watched twice, the first look counts.

@@ -9,11 +9,12 @@
 //! Lives here: these loans, and the script's room. Not here: how keys travel (`lone`), which are borrowed ahead (`guesses`).
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::lone::{self, Demand, Notes};
-use super::super::{Precedence, Transactions, watches};
+use super::super::{Precedence, Transactions, engines, watches};
 use super::guesses::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
 use crate::call::batch::{self, Batch};
@@ -21,10 +22,9 @@ use crate::call::images::Growth;
 use crate::call::scripts::{BUSY, Reach, Request, Script, Step, is_script};
 use crate::call::words::with_words;
 use crate::call::{Content, Fault, Keys as _, Protocol, Random, flag};
-use crate::engine::DISK_SLOW;
+use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
 use crate::limits;
-use crate::runtime::core::Core;
 use crate::time::Timestamp;
 
 /// The keys that the cores have lent.
@@ -181,15 +181,14 @@ pub(super) fn ask_for_room(transactions: &Transactions, core: usize, database: u
     if transactions.cores.shared.services.scripts.runs.is_busy(core as u16) {
         return Err(Fault::Line(BUSY));
     }
-    let question = move |Core { context, .. }: &mut Core| {
-        let engine = &mut context.shard.engine;
-        engine.may_write().map_err(|fault| if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault })?;
-        bytes.map_or(Ok(()), |bytes| engine.admit(bytes, database, context.now))
+    let question = move |engine: &mut Engine, (), now| {
+        let may_write = engine.may_write().map_err(|fault| if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault });
+        Some(may_write.and_then(|()| bytes.map_or(Ok(()), |bytes| engine.admit(bytes, database, now))))
     };
     let mut patience = lone::Patience::new();
     loop {
-        match transactions.cores.start(core, question).recv().unwrap_or(Err(Fault::Full)) {
-            Err(fault) if patience.waits_out(&fault) => {}
+        match engines::ask(transactions, once((core, ())), question).pop().flatten().unwrap_or(Err(Fault::Full)) {
+            Err(fault) if patience.waits_out(transactions, once(core), &fault) => {}
             Err(Fault::Busy) => return Err(Fault::Full),
             room => return room,
         }
