@@ -5,13 +5,13 @@
 //! ```
 //!
 //! The order must keep that of each pipeline, and that of the rounds: strict serializability, as far as these clients can tell.
-//! `ONE_SERVER_ROUNDS` asks for more rounds.
+//! The state after a crash or in a backup must lie on the way of such an order. `ONE_SERVER_ROUNDS` asks for more rounds.
 //!
-//! Lives here: the commands, their model, the search. Not here: crashes and backups (`one_server`).
+//! Lives here: the commands, their model, the search. Not here: single stories (`one_server`).
 
 use std::collections::HashSet;
 
-use super::{connect, keys, start};
+use super::{ALWAYS, connect, keys, start, tool};
 use crate::folder::Site;
 use crate::queues::stories::Redis;
 use crate::random::Random;
@@ -148,45 +148,94 @@ impl Command {
     }
 }
 
-/// Whether the pipelines can be merged into one order that leads from `start` to `end`.
-fn has_order(pipelines: &[Vec<Call>], start: State, end: State) -> bool {
-    let (mut open, mut seen) = (vec![(vec![0; pipelines.len()], start)], HashSet::new());
-    while let Some((places, state)) = open.pop() {
-        if state == end && places.iter().zip(pipelines).all(|(place, pipeline)| *place == pipeline.len()) {
-            return true;
-        }
-        for (client, pipeline) in pipelines.iter().enumerate() {
-            let Some(Call(command, answer)) = pipeline.get(places[client]) else { continue };
-            let (mut places, mut state) = (places.clone(), state);
-            places[client] += 1;
-            if command.apply(&mut state) == *answer && seen.insert((places.clone(), state)) {
-                open.push((places, state));
-            }
-        }
-    }
-    false
+/// The pipelines of all clients between two moments of rest.
+#[derive(Debug)]
+struct Round {
+    start: State,
+    pipelines: Vec<Vec<Call>>,
+    end: State,
 }
 
-fn judge(server: &Server, seed: u64) {
-    let (mut random, mut state) = (Random(seed), State::default());
-    let (mut clients, mut reader) = ([(); CLIENTS_COUNT].map(|()| connect(server)), connect(server));
-    for round in 0..std::env::var("ONE_SERVER_ROUNDS").map_or(600, |count| count.parse().unwrap()) {
-        let sent = clients.each_mut().map(|client| {
-            let commands: Vec<Command> = (0..=random.below(5)).map(|_| Command::draw(&mut random)).collect();
+impl Round {
+    fn has_order(&self) -> bool {
+        self.passes(self.start)
+    }
+
+    /// Whether the pipelines can be merged into one order that leads from the start through `cut` to the end.
+    fn passes(&self, cut: State) -> bool {
+        let (mut open, mut seen) = (vec![(vec![0; self.pipelines.len()], self.start, self.start == cut)], HashSet::new());
+        while let Some((places, state, has_passed)) = open.pop() {
+            let is_complete = places.iter().zip(&self.pipelines).all(|(place, pipeline)| *place == pipeline.len());
+            if has_passed && is_complete && state == self.end {
+                return true;
+            }
+            for (client, pipeline) in self.pipelines.iter().enumerate() {
+                let Some(Call(command, answer)) = pipeline.get(places[client]) else { continue };
+                let (mut places, mut state) = (places.clone(), state);
+                places[client] += 1;
+                let is_possible = command.apply(&mut state) == *answer;
+                let next = (places, state, has_passed || state == cut);
+                if is_possible && seen.insert(next.clone()) {
+                    open.push(next);
+                }
+            }
+        }
+        false
+    }
+}
+
+/// The clients of one node.
+struct Players {
+    seed: u64,
+    random: Random,
+    clients: [Redis; CLIENTS_COUNT],
+    reader: Redis,
+    state: State,
+}
+
+impl Players {
+    fn new(server: &Server, seed: u64) -> Self {
+        let (clients, mut reader) = ([(); CLIENTS_COUNT].map(|()| connect(server)), connect(server));
+        Self { seed, random: Random(seed), clients, state: read_state(&mut reader), reader }
+    }
+
+    /// Plays a round and judges it.
+    fn play(&mut self) -> Round {
+        let sent = self.clients.each_mut().map(|client| {
+            let commands: Vec<Command> = (0..=self.random.below(5)).map(|_| Command::draw(&mut self.random)).collect();
             client.send(&commands.iter().map(Command::requests).collect::<Vec<_>>().join("; "));
             commands
         });
-        let mut pipelines = vec![Vec::new(); CLIENTS_COUNT];
-        for ((commands, client), pipeline) in sent.into_iter().zip(&mut clients).zip(&mut pipelines) {
-            pipeline.extend(commands.into_iter().map(|command| command.answered(client)));
-        }
-        let values: Vec<_> =
-            reader.ask(&format!("MGET{}", keys(KEYS_COUNT))).split(' ').map(|value| value.parse().ok()).collect();
-        let lengths = std::array::from_fn(|queue| reader.ask(&format!("LLEN q{queue}")).parse().unwrap());
-        let end = State { values: values.try_into().unwrap(), lengths };
-        assert!(has_order(&pipelines, state, end), "seed {seed}, round {round}: from {state:?} to {end:?} by {pipelines:?}");
-        state = end;
+        let answered = |(commands, client): (Vec<Command>, &mut Redis)| {
+            commands.into_iter().map(|command| command.answered(client)).collect()
+        };
+        let pipelines = sent.into_iter().zip(&mut self.clients).map(answered).collect();
+        let round = Round { start: self.state, pipelines, end: read_state(&mut self.reader) };
+        assert!(round.has_order(), "seed {}: {round:?}", self.seed);
+        self.state = round.end;
+        round
     }
+}
+
+fn read_state(reader: &mut Redis) -> State {
+    let values: Vec<_> = reader.ask(&format!("MGET{}", keys(KEYS_COUNT))).split(' ').map(|value| value.parse().ok()).collect();
+    let lengths = std::array::from_fn(|queue| reader.ask(&format!("LLEN q{queue}")).parse().unwrap());
+    State { values: values.try_into().unwrap(), lengths }
+}
+
+fn rounds_count() -> u64 {
+    std::env::var("ONE_SERVER_ROUNDS").map_or(600, |count| count.parse().unwrap())
+}
+
+fn judge(server: &Server, seed: u64) {
+    let mut players = Players::new(server, seed);
+    (0..rounds_count()).for_each(|_| drop(players.play()));
+}
+
+/// Starts a node on a folder that these rounds have left, and judges its state.
+fn judge_folder(site: &Site, options: &str, rounds: &[Round]) {
+    let state = read_state(&mut connect(&site.start(options).server));
+    assert!(rounds.iter().rev().any(|round| round.passes(state)), "{options}: {state:?} is not in {rounds:?}");
 }
 
 /// Symptom: a reader saw a pipeline's last write without its first, and two `MSET`s left a mixture. Cause: each core executed its part
@@ -204,15 +253,58 @@ fn the_commands_have_one_order_with_a_log() {
 }
 
 #[test]
-fn the_search_finds_no_order_for_a_mixture_or_an_overtaken_write() {
+fn a_crash_leaves_a_state_of_that_order() {
+    for options in ["--cores 4 --durability everysec", "--cores 8 --durability everysec"] {
+        let site = Site::new();
+        for seed in 0..rounds_count() / 100 {
+            let run = site.start(options);
+            let mut players = Players::new(&run.server, seed);
+            // The second sync is one of a series of epochs for sure.
+            (0..2).for_each(|_| assert!(players.reader.ask("INCR syncs; WAITAOF 1 0 0").ends_with("1 0")));
+            let rounds: Vec<Round> = (0..5 + seed % 7).map(|_| players.play()).collect();
+            drop(run);
+            judge_folder(&site, options, &rounds);
+        }
+    }
+}
+
+#[test]
+fn a_backup_has_a_state_of_that_order() {
+    for options in ["--cores 4 --durability everysec", "--cores 8 --durability everysec", ALWAYS] {
+        let site = Site::new();
+        let run = site.start(options);
+        let mut players = Players::new(&run.server, 12);
+        let back_up = |_| {
+            let (copy, mut rounds) = (Site::new(), Vec::new());
+            std::thread::scope(|scope| {
+                let backup = scope.spawn(|| tool("backup", &copy, Some(&site)).unwrap());
+                while rounds.is_empty() || !backup.is_finished() {
+                    rounds.push(players.play());
+                }
+            });
+            (copy, rounds)
+        };
+        let backups: Vec<_> = (0..rounds_count() / 150).map(back_up).collect();
+        drop(run);
+        backups.iter().for_each(|(copy, rounds)| judge_folder(copy, options, rounds));
+    }
+}
+
+#[test]
+fn the_search_finds_no_order_for_a_mixture_an_overtaken_write_or_a_hole() {
     let call = |command, answer: &str| Call(command, answer.into());
     let state =
         |first, second| State { values: std::array::from_fn(|key| [first, second].get(key).copied()), ..State::default() };
+    let round = |pipelines: &[Vec<Call>], end| Round { start: State::default(), pipelines: pipelines.to_vec(), end };
     let msets = [1, 2].map(|value| vec![call(Command::SetAll(vec![0, 1], value), "OK")]);
-    assert!(has_order(&msets, State::default(), state(1, 1)) && !has_order(&msets, State::default(), state(1, 2)));
+    assert!(round(&msets, state(1, 1)).has_order() && !round(&msets, state(1, 2)).has_order());
+    assert!(round(&msets, state(1, 1)).passes(state(2, 2)) && !round(&msets, state(1, 1)).passes(state(1, 2)));
+    let writes = [Command::SetAll(vec![0, 1], 1), Command::Set(0, 2), Command::Set(1, 2)].map(|write| call(write, "OK"));
+    let writes = round(&[writes.into()], state(2, 2));
+    assert!(writes.passes(state(2, 1)) && !writes.passes(state(1, 2)));
     for (first, is_possible) in [("1", true), ("nil", false)] {
         let writes = vec![call(Command::Set(0, 1), "OK"), call(Command::Set(1, 1), "OK")];
         let reads = vec![call(Command::Get(1), "1"), call(Command::Get(0), first)];
-        assert_eq!(has_order(&[writes, reads], State::default(), state(1, 1)), is_possible);
+        assert_eq!(round(&[writes, reads], state(1, 1)).has_order(), is_possible);
     }
 }
