@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   text     get, gets with any number of keys; set           binary   Get, GetK, Set and their quiet twins
-//!   meta     mg with c f k q s t v O; ms with c k q F O T MS  RESP     GET, MGET, SET without options, in database 0
+//!   meta     mg with c f k q s t v O; ms with c k q F O T MS  RESP     GET, MGET, MSET, SET without options, in database 0
 //! ```
 //!
 //! A [`Request`] is much smaller than a `Step`. The parsers here report no errors: they stop in front of anything

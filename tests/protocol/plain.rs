@@ -184,7 +184,16 @@ const META: [&[&str]; 2] = [
     ],
 ];
 const RESP: [&[&str]; 2] = [
-    &["GET @", "get @", "SET @ #", "set @ #", "MGET @", "mget @ @ @ @ @ @ @ @ @ @ @"],
+    &[
+        "GET @",
+        "get @",
+        "SET @ #",
+        "set @ #",
+        "MGET @",
+        "mget @ @ @ @ @ @ @ @ @ @ @",
+        "MSET @ # @ #",
+        "mset @ # @ # @ # @ # @ #",
+    ],
     &[
         "DEL @ @ @",
         "SET @ # PX 1500",
@@ -192,6 +201,8 @@ const RESP: [&[&str]; 2] = [
         "LPUSH @ a",
         "INCR @",
         "MGET",
+        "MSET @ #",
+        "MSET @ # @ # @",
         "SELECT 1",
         "HELLO 3",
         "CLIENT REPLY SKIP",

@@ -1,9 +1,9 @@
-//! Plain requests of RESP: `GET`, `MGET` and `SET` without options, framed, in a conversation with nothing unusual.
+//! Plain requests of RESP: `GET`, `MGET`, `MSET` and `SET` without options, framed, in a conversation with nothing unusual.
 //!
 //! Lives here: their usual spelling. Not here: other commands (`quick`, `mod`).
 
 use super::answer::{Form, Head};
-use super::{Keys, LastCommand, Stage, framing, table};
+use super::{Conversation, Keys, LastCommand, Stage, framing, table};
 use crate::call::words::short_word;
 use crate::command::Set;
 use crate::limits::{RESP_ARGUMENTS_MAX, RESP_KEY_BYTES_MAX, item_total_bytes};
@@ -28,15 +28,22 @@ impl Parser for Resp {
             }
             Stage::Start if begins(input, b"*3\r\n$3\r\nSET\r\n", b"*3\r\n$3\r\nset\r\n") => {
                 session.last = LastCommand::row(SET);
-                return set(conversation.head(Form::Set).with(SET), session.options.item_bytes_max, input);
+                return set(conversation.head(Form::Set).with(SET), session.options.item_bytes_max, &input[KEY_AT..]);
             }
             Stage::Start => {
-                let (count, rest) = split_mget(input)?;
+                let Some((count, rest)) = split_mget(input) else {
+                    let (count, rest) = split_mset(input)?;
+                    session.last = LastCommand::row(MSET.into());
+                    return pair(conversation, count, session.options.item_bytes_max, rest);
+                };
                 session.last = LastCommand::row(MGET.into());
                 (key(element.beginning(count).followed(count > 1), rest)?, count - 1)
             }
             Stage::Keys(Keys { row: MGET, quiet: false, drops: false, left, line_bytes: 0 }) => {
                 (key(element.followed(left > 1), input)?, left - 1)
+            }
+            Stage::Keys(Keys { row: MSET, quiet: false, drops: false, left, line_bytes: 0 }) => {
+                return pair(conversation, left, session.options.item_bytes_max, input);
             }
             _ => return None,
         };
@@ -58,28 +65,51 @@ fn key(head: Head, input: &[u8]) -> Parsed<'_> {
     Some((Request { name, set: None, framing: framing(head, b"") }, &input[end..]))
 }
 
+/// A set of the key and the value that `input` begins with.
 #[inline(always)]
 fn set(head: Head, item_bytes_max: u32, input: &[u8]) -> Parsed<'_> {
-    let (request, rest) = key(head, &input[KEY_AT..])?;
+    let (request, rest) = key(head, input)?;
     let (value, end) = short_word(rest, 0)?;
     let set = Some(Set { value, client_flags: 0, exptime: Exptime::NEVER });
     let fits = item_total_bytes(request.name.len(), value.len()) <= item_bytes_max as usize;
     fits.then_some((Request { set, ..request }, &rest[end..]))
 }
 
+/// The next key and value of an `MSET` that has `left` more words.
+#[inline(always)]
+fn pair<'a>(conversation: &mut Conversation, left: u32, item_bytes_max: u32, input: &'a [u8]) -> Parsed<'a> {
+    let is_last = left == 2;
+    let head = conversation.head(Form::Set).followed(!is_last).part(false, is_last);
+    let parsed = set(if is_last { head.with(MSET.into()) } else { head }, item_bytes_max, input)?;
+    let keys = Keys { row: MSET, quiet: false, drops: false, left: left - 2, line_bytes: 0 };
+    conversation.stage = if is_last { Stage::Start } else { Stage::Keys(keys) };
+    Some(parsed)
+}
+
 /// How many keys the `MGET` at the front of `input` has, and the input from the first one on.
 #[inline(always)]
 pub(super) fn split_mget(input: &[u8]) -> Option<(u32, &[u8])> {
-    const NAME: &[u8; 12] = b"\r\n$4\r\nMGET\r\n";
+    split_name(input, b"\r\n$4\r\nMGET\r\n", b"\r\n$4\r\nmget\r\n")
+}
+
+/// The same for the keys and values of an `MSET`. One with a single key has no parts, and is left to the general parser.
+#[inline(always)]
+fn split_mset(input: &[u8]) -> Option<(u32, &[u8])> {
+    split_name(input, b"\r\n$4\r\nMSET\r\n", b"\r\n$4\r\nmset\r\n").filter(|(count, _)| *count > 2 && count.is_multiple_of(2))
+}
+
+#[inline(always)]
+fn split_name<'a, const N: usize>(input: &'a [u8], upper: &[u8; N], lower: &[u8; N]) -> Option<(u32, &'a [u8])> {
     let [b'*', b'1'..=b'9', ..] = input else { return None };
     let (words, rest) = scan::split_number(&input[1..])?;
-    let is_mget = begins(rest, NAME, b"\r\n$4\r\nmget\r\n") && (2..=RESP_ARGUMENTS_MAX).contains(&words.into());
-    is_mget.then(|| (words - 1, &rest[NAME.len()..]))
+    let is_meant = begins(rest, upper, lower) && (2..=RESP_ARGUMENTS_MAX).contains(&words.into());
+    is_meant.then(|| (words - 1, &rest[N..]))
 }
 
 /// The places of the commands in the table.
 const GET: u32 = table::place_of("get");
 const SET: u32 = table::place_of("set");
 const MGET: u8 = table::place_of("mget") as u8;
+const MSET: u8 = table::place_of("mset") as u8;
 /// Where the key of `GET` and `SET` begins, with its length.
 const KEY_AT: usize = 13;

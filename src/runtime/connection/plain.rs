@@ -167,6 +167,8 @@ fn take(
     match place {
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
         _ if is_ordered && order::must_stage(client, place, &request.framing.head, context) => return stage(client, context),
+        // The answers of an `MSET` must be gathered.
+        _ if request.framing.head.part().is_some() => {}
         Place::Here => {
             let (target, stash_start) = client.replies.target(output);
             if crate::runtime::plain::execute(request, key, context, target).is_ok() {

@@ -161,6 +161,7 @@ impl<'p> Passage<'p, '_> {
         let [get, set] = [Twin::Get, Twin::Set].map(|twin| self.table.catalog.twin(twin));
         let is_allowed = |request: &Request<'_>| match request.framing.head {
             Head::Resp(head) if head.is_of_array() => !head.begins_array(),
+            head if head.part().is_some() => false,
             _ => account.user.allows(if request.set.is_some() { set } else { get }, request.name),
         };
         plain::run_allowed(self.client, self.requester, (input, at), self.context, (self.output, output_end), is_allowed)
