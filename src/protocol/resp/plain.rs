@@ -31,11 +31,13 @@ impl Parser for Resp {
                 return set(conversation.head(Form::Set).with(SET), session.options.item_bytes_max, &input[KEY_AT..]);
             }
             Stage::Start => {
-                let Some((count, rest)) = split_mget(input) else {
-                    let (count, rest) = split_mset(input)?;
+                let (count, name) = split_count(input)?;
+                // An `MSET` of a single key has no parts, and is left to the general parser.
+                if begins(name, b"\r\n$4\r\nMSET\r\n", b"\r\n$4\r\nmset\r\n") && count > 2 && count.is_multiple_of(2) {
                     session.last = LastCommand::row(MSET.into());
-                    return pair(conversation, count, session.options.item_bytes_max, rest);
-                };
+                    return pair(conversation, count, session.options.item_bytes_max, &name[NAME_BYTES..]);
+                }
+                let rest = strip_mget(name)?;
                 session.last = LastCommand::row(MGET.into());
                 (key(element.beginning(count).followed(count > 1), rest)?, count - 1)
             }
@@ -47,8 +49,7 @@ impl Parser for Resp {
             }
             _ => return None,
         };
-        let keys = Keys { row: MGET, quiet: false, drops: false, left, line_bytes: 0 };
-        conversation.stage = if left > 0 { Stage::Keys(keys) } else { Stage::Start };
+        *conversation = conversation.behind(Keys { row: MGET, quiet: false, drops: false, left, line_bytes: 0 });
         Some(parsed)
     }
 }
@@ -81,29 +82,28 @@ fn pair<'a>(conversation: &mut Conversation, left: u32, item_bytes_max: u32, inp
     let is_last = left == 2;
     let head = conversation.head(Form::Set).followed(!is_last).part(false, is_last);
     let parsed = set(if is_last { head.with(MSET.into()) } else { head }, item_bytes_max, input)?;
-    let keys = Keys { row: MSET, quiet: false, drops: false, left: left - 2, line_bytes: 0 };
-    conversation.stage = if is_last { Stage::Start } else { Stage::Keys(keys) };
+    *conversation = conversation.behind(Keys { row: MSET, quiet: false, drops: false, left: left - 2, line_bytes: 0 });
     Some(parsed)
 }
 
 /// How many keys the `MGET` at the front of `input` has, and the input from the first one on.
 #[inline(always)]
 pub(super) fn split_mget(input: &[u8]) -> Option<(u32, &[u8])> {
-    split_name(input, b"\r\n$4\r\nMGET\r\n", b"\r\n$4\r\nmget\r\n")
+    let (count, name) = split_count(input)?;
+    Some((count, strip_mget(name)?))
 }
 
-/// The same for the keys and values of an `MSET`. One with a single key has no parts, and is left to the general parser.
+/// How many arguments the command at the front of `input` has, and the input from the line end before its name on.
 #[inline(always)]
-fn split_mset(input: &[u8]) -> Option<(u32, &[u8])> {
-    split_name(input, b"\r\n$4\r\nMSET\r\n", b"\r\n$4\r\nmset\r\n").filter(|(count, _)| *count > 2 && count.is_multiple_of(2))
-}
-
-#[inline(always)]
-fn split_name<'a, const N: usize>(input: &'a [u8], upper: &[u8; N], lower: &[u8; N]) -> Option<(u32, &'a [u8])> {
+fn split_count(input: &[u8]) -> Option<(u32, &[u8])> {
     let [b'*', b'1'..=b'9', ..] = input else { return None };
-    let (words, rest) = scan::split_number(&input[1..])?;
-    let is_meant = begins(rest, upper, lower) && (2..=RESP_ARGUMENTS_MAX).contains(&words.into());
-    is_meant.then(|| (words - 1, &rest[N..]))
+    let (words, name) = scan::split_number(&input[1..])?;
+    (2..=RESP_ARGUMENTS_MAX).contains(&words.into()).then(|| (words - 1, name))
+}
+
+#[inline(always)]
+fn strip_mget(name: &[u8]) -> Option<&[u8]> {
+    begins(name, b"\r\n$4\r\nMGET\r\n", b"\r\n$4\r\nmget\r\n").then(|| &name[NAME_BYTES..])
 }
 
 /// The places of the commands in the table.
@@ -113,3 +113,5 @@ const MGET: u8 = table::place_of("mget") as u8;
 const MSET: u8 = table::place_of("mset") as u8;
 /// Where the key of `GET` and `SET` begins, with its length.
 const KEY_AT: usize = 13;
+/// The name of `MGET` or `MSET`, with its length and the line ends around it.
+const NAME_BYTES: usize = 12;
