@@ -261,6 +261,7 @@ pub(super) fn retry(turn: &mut Turn<'_>) {
     }
     turn.cluster.swept_at = turn.at;
     holds::sweep(turn);
+    turn.cluster.proposals.sweep(turn.at);
     let began = turn.at.minus_ms(limits::PEER_OPERATION_MS_MAX);
     for id in turn.cluster.operations.older_than(began) {
         let Some(op) = turn.op(id) else { continue };

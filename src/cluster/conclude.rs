@@ -107,15 +107,18 @@ fn unpin(turn: &mut Turn<'_>, id: OperationId) {
 pub(super) fn fail(turn: &mut Turn<'_>, id: OperationId, error: Error) {
     turn.cluster.groups.note_failure(id, error);
     with_command(turn, id, |turn, execute| {
-        let Some(head) = Head::from_bytes(&execute.framing) else { return };
-        let Some(op) = turn.op(id) else { return };
-        let reply = &mut op.write_state().reply;
-        reply.clear();
-        let framing = Framing { head, words: execute.words };
-        protocol::encode(&framing, execute.command.key.bytes, &Reply::Error(error), reply);
+        put_reply(turn, id, execute, &Reply::Error(error));
         turn.cluster.figures.failed += 1;
     });
     finish(turn, id);
+}
+
+/// Gives a request that is not executed its reply.
+pub(super) fn put_reply(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>, reply: &Reply<'_>) {
+    let Some((head, op)) = Head::from_bytes(&execute.framing).zip(turn.op(id)) else { return };
+    let output = &mut op.write_state().reply;
+    output.clear();
+    protocol::encode(&Framing { head, words: execute.words }, execute.command.key.bytes, reply, output);
 }
 
 /// Calls `with` with the command of a request, which is taken out meanwhile, so that the rest can be used. `None` if the request has

@@ -24,12 +24,13 @@ use super::drain::Drain;
 use super::links::{LinkId, Reach};
 use super::merge::{self, Fetched};
 use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
+use super::proposals::RankedSet;
 use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
 use super::{
-    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, readers, reads, refuse,
-    replicate, witnesses,
+    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, proposals, readers, reads,
+    refuse, replicate, witnesses,
 };
 use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
@@ -60,6 +61,8 @@ enum Outcome {
     Overtaken,
     /// It waits for a load, and has left its chain.
     Loading,
+    /// It keeps its place until the writes before it have their copies.
+    AfterCopies,
     Copy,
 }
 
@@ -88,7 +91,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     }
     // What is written goes to those as well who own it next, and may have to wait for its former coordinator.
     let is_only_mine = owners_count == 1 && !turn.cluster.is_changing() && !Claim::is_in(&command.verb);
-    let is_only_mine = is_only_mine && !turn.engine.may_await(command);
+    let is_only_mine = is_only_mine && !turn.engine.may_await(command) && !proposals::concern(turn, command);
     let is_only_mine = is_only_mine && !witnesses::are_away(turn, command);
     if (is_only_mine && Record::deleted_by(command).is_none() && !turn.engine.is_job_apart(command))
         || (is_plain_get(&command.verb) && reads::is_local(turn, command))
@@ -113,19 +116,38 @@ pub(super) fn take(
     framing: Head,
     words: &[u8],
 ) -> bool {
-    let has_claim = Claim::is_in(&command.verb) && holds::is_heeded(turn, origin, words);
     // The requests that fill the table may be waiting for just this holder.
-    if turn.cluster.operations.is_full() && !(has_claim && turn.cluster.operations.has_reserve()) {
+    if turn.cluster.operations.is_full() && !(has_claim(turn, origin, command, words) && turn.cluster.operations.has_reserve())
+    {
         return false;
     }
+    let id = insert(turn, origin, passage, command, framing, words);
+    advance(turn, id);
+    true
+}
+
+#[inline(always)]
+fn has_claim(turn: &Turn<'_>, origin: Origin, command: &Command<'_>, words: &[u8]) -> bool {
+    Claim::is_in(&command.verb) && holds::is_heeded(turn, origin, words)
+}
+
+/// Puts a request into its chain, where it waits for `try_again`.
+#[inline(always)]
+pub(super) fn insert(
+    turn: &mut Turn<'_>,
+    origin: Origin,
+    passage: Passage,
+    command: &Command<'_>,
+    framing: Head,
+    words: &[u8],
+) -> OperationId {
+    let has_claim = has_claim(turn, origin, command, words);
     let mut stored = turn.cluster.operations.spare();
     stored.keep(command, framing, words);
     let (hash, key_hash, effect) = (command.key.hash, command.key.whole_hash(), command.verb.effect());
     let is_first = has_claim && holds::goes_first(turn, key_hash, words);
     let new = NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first };
-    let id = turn.cluster.operations.insert(new, turn.at);
-    advance(turn, id);
-    true
+    turn.cluster.operations.insert(new, turn.at)
 }
 
 /// Goes on with what may have waited for something that has happened. Last of all, whatever came in.
@@ -295,7 +317,12 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
     if reads::may_be_coordinated_elsewhere(turn, hash) {
         return try_at_next_tick(turn, id);
     }
+    // A proposal is about no item, so no other node is read for it.
+    let is_proposal = matches!(holds::claim_of(turn, id), Some((_, Claim::Propose)));
     let Some(op) = turn.op(id) else { return };
+    if is_proposal {
+        op.scope = ReadScope::All;
+    }
     if op.scope == ReadScope::All || read_others(turn, id) {
         run_in_turn(turn, id);
     }
@@ -423,10 +450,31 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
         return run_claim(turn, id);
     }
     let outcome = with_command(turn, id, |turn, execute| match may_repeat(turn, id, &execute.command) {
-        true => execute_command(turn, id, execute),
+        true if execute.words.is_empty() => execute_command(turn, id, execute),
+        true => execute_by_rank(turn, id, execute),
         false => Outcome::Overtaken,
     });
     go_on(turn, id, outcome.unwrap_or(Outcome::Done));
+}
+
+/// Executes a command that may be a set of an MSET.
+fn execute_by_rank(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>) -> Outcome {
+    let Some(set) = RankedSet::of(execute) else { return execute_command(turn, id, execute) };
+    let outcome = match proposals::is_outranked(turn, set) {
+        // Its answer promises that the older value is gone, which holds once the write that outranks it has its copies.
+        true if turn.cluster.operations.has_writing(set.key_hash) => return Outcome::AfterCopies,
+        true => {
+            conclude::put_reply(turn, id, execute, &Reply::Ok);
+            Outcome::Done
+        }
+        false => execute_command(turn, id, execute),
+    };
+    match outcome {
+        Outcome::Busy => {}
+        Outcome::Copy => proposals::on_written(turn, set),
+        _ => proposals::on_unwritten(turn, set),
+    }
+    outcome
 }
 
 /// Whether another holder has the key of a request. The hold ends here once the holder's requests go to another node.
@@ -446,6 +494,7 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
     let execute = |turn: &mut Turn<'_>| with_command(turn, id, |turn, execute| execute_command(turn, id, execute));
     match holds::claim_of(turn, id) {
         None => holds::answer_lost(turn, id),
+        Some((token, Claim::Propose)) => proposals::answer(turn, id, token),
         Some((token, claim @ (Claim::Group | Claim::HeldGroup | Claim::OpenGroup))) => {
             let members = match claim {
                 Claim::OpenGroup => groups::admit_open(turn, id, token, reads::are_all_known),
@@ -482,6 +531,7 @@ fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
         Outcome::Busy => try_at_next_tick(turn, id),
         Outcome::Done => conclude::finish(turn, id),
         Outcome::Loading => {}
+        Outcome::AfterCopies => turn.cluster.operations.enter(id, OpState::Queued),
         Outcome::Overtaken => conclude::fail(turn, id, Error::Interrupted),
         Outcome::Copy => {
             turn.cluster.operations.enter(id, OpState::Writing { waiting: 0 });

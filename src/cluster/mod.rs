@@ -10,6 +10,7 @@
 //!                  groups        several keys of one routing hash   holds         keys that are kept for one holder
 //!                  conclude      the end of a request               refuse        commands that go back to their sender
 //!                  loads         misses that wait for an upstream   witnesses     misses that may be false
+//!                  msets         sets that wait for their rank      proposals     the rank of an MSET at a key
 //!   its copies     replicate     copies of one command              commit        writes that all owners have
 //!                  send_copy     whole, as changes, or in parts     receive_copy  the other side of that
 //!                  merge         a peer's version of a key
@@ -94,6 +95,7 @@ pub(crate) mod loads;
 mod merge;
 mod mistakes;
 mod mixed;
+pub(crate) mod msets;
 #[cfg(feature = "planted_faults")]
 pub mod near;
 #[cfg(not(feature = "planted_faults"))]
@@ -104,6 +106,7 @@ mod origin;
 mod output;
 mod outsiders;
 pub mod progress;
+mod proposals;
 mod readers;
 mod reads;
 mod receive_copy;
@@ -196,6 +199,8 @@ pub struct Cluster {
     outbox: Outbox,
     operations: Operations,
     holds: Holds,
+    msets: msets::Msets,
+    proposals: proposals::Proposals,
     groups: Groups,
     sharing: Sharing,
     readers: readers::Readers,
@@ -279,6 +284,8 @@ impl Cluster {
             figures: Figures::default(),
             operations: Operations::default(),
             holds: Holds::default(),
+            msets: Default::default(),
+            proposals: Default::default(),
             groups: Groups::default(),
             sharing: Sharing::default(),
             readers: readers::Readers::default(),

@@ -358,6 +358,11 @@ impl Operations {
         }
     }
 
+    /// The nearest earlier request of the same connection on the same key.
+    pub fn earlier(&self, id: OperationId) -> Option<OperationId> {
+        self.peek(id).filter(|op| op.earlier != NONE).map(|op| self.key_of(op.earlier))
+    }
+
     /// Whether a request may be forwarded over a link now, and then how many others it follows there.
     #[inline]
     pub fn may_forward(&self, id: OperationId, link: LinkId) -> Option<u32> {
@@ -420,6 +425,11 @@ impl Operations {
     /// The same for any key with a routing hash. O(requests).
     pub fn is_refetching_any(&self, hash: u64) -> bool {
         self.ops.iter().any(|(_, op)| op.hash == hash && matches!(op.state, OpState::Refetching { .. }))
+    }
+
+    /// Whether copies of a write of this key are under way.
+    pub fn has_writing(&self, hash: u64) -> bool {
+        self.chains.find(hash).is_some_and(|chain| chain.writing > 0)
     }
 
     /// The requests of a chain that have been executed here and whose copies are under way, in order.

@@ -23,7 +23,19 @@ pub enum Origin {
     Control(u64),
 }
 
+/// In the `connection` of a ticket: the request asks for a proposal, and `slot` numbers its MSET (`msets`). No connection has such an index.
+pub(super) const PROPOSAL: u32 = 1 << 30;
+
 impl Origin {
+    /// The serial number of the MSET, if the answer is a proposal for one.
+    #[inline]
+    pub(super) fn mset_serial(&self) -> Option<u32> {
+        match self {
+            Origin::Connection(ticket) if ticket.connection / PROPOSAL == 1 => Some(ticket.slot),
+            _ => None,
+        }
+    }
+
     /// Descriptor of the client's socket; 0 where it is not a client of this node.
     pub fn descriptor(&self) -> i32 {
         match self {

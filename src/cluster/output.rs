@@ -72,6 +72,14 @@ struct Finished {
     carried: Option<Box<Buffer>>,
 }
 
+/// The answer to a request for a proposal.
+pub(super) struct Proposed {
+    /// That of its MSET.
+    pub serial: u32,
+    /// `None` for an error.
+    pub number: Option<u64>,
+}
+
 /// Answers and requests on their way out of this core.
 #[derive(Default)]
 pub(super) struct Outbox {
@@ -81,12 +89,19 @@ pub(super) struct Outbox {
     bytes: Vec<u8>,
     /// Requests that another core of this node must go on with, in order.
     to_cores: VecDeque<(ShardId, OperationId)>,
+    /// Answers that stay in the cluster.
+    proposed: VecDeque<Proposed>,
 }
 
 impl Outbox {
     /// Whether there is none.
     pub(super) fn is_empty(&self) -> bool {
-        self.finished.is_empty() && self.to_cores.is_empty()
+        self.finished.is_empty() && self.to_cores.is_empty() && self.proposed.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn take_proposal(&mut self) -> Option<Proposed> {
+        self.proposed.pop_front()
     }
 
     /// Adds a request for another core.
@@ -112,6 +127,10 @@ impl Outbox {
     }
 
     fn push(&mut self, origin: Origin, is_frame: bool, reply: &mut Buffer) {
+        if origin.mset_serial().is_some() {
+            self.put_bytes(origin, &reply.bytes);
+            return reply.clear();
+        }
         let start = self.bytes.len();
         let carried = if reply.bodies.is_empty() && reply.bytes.len() <= CARRIED_BYTES_MIN {
             self.bytes.extend_from_slice(&reply.bytes);
@@ -126,10 +145,17 @@ impl Outbox {
     /// Adds a reply whose bytes are elsewhere.
     #[inline]
     pub(super) fn put_bytes(&mut self, origin: Origin, bytes: &[u8]) {
+        if let Some(serial) = origin.mset_serial() {
+            return self.proposed.push_back(Proposed { serial, number: number_in(bytes) });
+        }
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
         self.finished.push_back(Finished { origin, is_frame: false, bytes: start..self.bytes.len(), carried: None });
     }
+}
+
+fn number_in(answer: &[u8]) -> Option<u64> {
+    std::str::from_utf8(answer.strip_prefix(b":")?.strip_suffix(b"\r\n")?).ok()?.parse().ok()
 }
 
 /// What a core's part of the ring has for others, taken out at one moment. Kept and used again, so that nothing is allocated for it.

@@ -21,7 +21,7 @@ use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
     Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
-    mixed, near, readers, reads, reload, repair, serve, sharing, switch,
+    mixed, msets, near, readers, reads, reload, repair, serve, sharing, switch,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -278,6 +278,7 @@ impl Turn<'_> {
 
     /// Moves everything that has become ready to `outputs`, which must be empty.
     pub fn poll_output(&mut self, outputs: &mut Outputs) {
+        msets::take_proposals(self);
         outputs.stamp = self.stamp();
         self.cluster.links.poll_output(&mut outputs.links);
         std::mem::swap(&mut self.cluster.outbox, &mut outputs.outbox);
@@ -358,6 +359,7 @@ impl Turn<'_> {
         }
         near::tick(self);
         readers::tick(self);
+        msets::tick(self);
         answers::retry(self);
         commit::hint_timed_out(self);
         self.cluster.arrivals.tick(self.at);

@@ -20,6 +20,7 @@ mod membership;
 #[path = "../mock_upstream/mod.rs"]
 mod mock_upstream;
 mod moves;
+mod msets;
 mod near;
 mod operator;
 mod ordered;

@@ -17,7 +17,7 @@ use arrayvec::ArrayVec;
 use crate::arena::{Body, prefetch};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
-use crate::cluster::origin::Origin;
+use crate::cluster::origin::{Origin, PROPOSAL};
 use crate::cluster::view::PeerId;
 use crate::command::{Command, Effect, Value};
 use crate::peer::frame::{self, Execute, FrameError};
@@ -328,7 +328,7 @@ pub(super) enum Source {
 impl Source {
     pub(super) fn of(origin: &Origin, hops: u8) -> Self {
         match origin {
-            Origin::Connection(ticket) => Self::Connection(ticket.connection),
+            Origin::Connection(ticket) => Self::Connection(ticket.connection & !PROPOSAL),
             Origin::Core(core, ticket) => Self::Core(*core, ticket.descriptor),
             Origin::Peer(request) if hops > 1 => Self::PassedOn(request.connection),
             Origin::Peer(request) => Self::Peer(request.connection),
@@ -358,6 +358,12 @@ impl StoredCommand {
             Value::Bytes([]) => {}
             value => value.each_slice(|slice| self.bytes.extend_from_slice(slice)),
         }
+    }
+
+    /// Overwrites the words of its framing with as many others. They are the last bytes of the meta.
+    pub(in crate::cluster) fn replace_words(&mut self, words: &[u8]) {
+        debug_assert!(self.execute().is_ok_and(|execute| execute.words.len() == words.len()));
+        self.bytes[self.meta_bytes - words.len()..self.meta_bytes].copy_from_slice(words);
     }
 
     /// Asks the cache for the memory that `keep` writes a short command to.

@@ -95,6 +95,7 @@ const FORMS: [Form; 17] = [
 pub(super) const NO_COMMAND: u32 = u32::MAX;
 /// The one command whose answer is an array of those to its keys.
 const MGET: usize = place_of("mget") as usize;
+const MSET: usize = place_of("mset") as usize;
 /// The connection speaks RESP3.
 const RESP3: u8 = 1;
 /// Nothing is written.
@@ -195,6 +196,11 @@ impl Head {
     #[inline]
     pub(crate) fn has_more(self) -> bool {
         self.bits & MORE != 0
+    }
+
+    /// Whether it is of the last pair of `MSET`.
+    pub(crate) fn ends_mset(self) -> bool {
+        self.form == Form::Set && self.command() == MSET
     }
 
     /// Whether the command is refused for its arguments.

@@ -16,11 +16,12 @@ use super::client::{ClientState, Requester};
 use super::{direct, order, ordered, postponed, prefixes, preload, redis, scripts, waiting};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
+use crate::cluster::msets::{self, Taken};
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
 use crate::engine::{Admission, UPSTREAM_AWAY, is_wide};
 use crate::latency::Kind;
 use crate::observe::Client;
-use crate::protocol::{self, Framing, Head, Step};
+use crate::protocol::{self, Framing, Head, Step, resp};
 use crate::routing::Place;
 use crate::runtime::context::{Context, ControlRequest, OwnedControl};
 use crate::runtime::loads;
@@ -282,6 +283,12 @@ pub(super) fn place_in_ring(
     {
         return ControlFlow::Break(Outcome::Blocked);
     }
+    if let Head::Resp(head) = framing.head
+        && (head.has_more() || client.replies.is_midway)
+        && let Some(outcome) = submit_pair(client, requester, command, head, context)
+    {
+        return ControlFlow::Break(outcome);
+    }
     match context.place(command) {
         Some(place) => ControlFlow::Continue(place),
         None => ControlFlow::Break(submit(client, requester, command, framing, context)),
@@ -363,6 +370,37 @@ fn submit(
     if !turn.submit(origin, command, framing.head, framing.words) {
         return Outcome::Blocked;
     }
+    await_ring(client, command, framing, context)
+}
+
+/// Hands a pair of an `MSET` over. `None` for any other command, and with upstreams, which may undo the write that outranks a pair.
+#[inline(never)]
+fn submit_pair(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    head: resp::Head,
+    context: &mut Context,
+) -> Option<Outcome> {
+    let is_pair = matches!(command.verb, Verb::Store(_)) && (head.has_more() || head.ends_mset());
+    let mut turn = context.turn()?;
+    if !is_pair || turn.engine.has_upstreams() {
+        if std::mem::take(&mut client.replies.is_midway) {
+            msets::end(&mut turn, requester.id);
+        }
+        return None;
+    }
+    let taken = msets::submit(&mut turn, client.next_ticket(requester), command, head);
+    client.replies.is_midway = taken == Taken::Midway;
+    Some(match taken {
+        Taken::No => Outcome::Blocked,
+        Taken::Midway | Taken::Last => await_ring(client, command, &Framing { head: Head::Resp(head), words: b"" }, context),
+    })
+}
+
+/// The cluster has taken a command.
+#[inline(always)]
+fn await_ring(client: &mut ClientState, command: &Command<'_>, framing: &Framing<'_>, context: &mut Context) -> Outcome {
     client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
     let number = context.number_of(&command.verb, &framing.head);
     context.commands.count(number, false);

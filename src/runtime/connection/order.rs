@@ -4,7 +4,7 @@
 //!   lone node:  nothing to wait for, and the key's items are within reach --> executed at once
 //!               else, and all that follows --> staged --> the sequencer, when the earlier ones are answered
 //!               MSET, MGET, DEL and their relatives --> staged whole, however their bytes arrive; but see `snapshot`
-//!   ring:       a command that hands work on waits for the answers to earlier writes
+//!   ring:       a command that hands work on waits for the answers to earlier writes; the pairs of an MSET get a rank (`cluster::msets`)
 //! ```
 //!
 //! A lone node with upstreams keeps the order of each key only: its requests wait for their loads side by side.
@@ -14,6 +14,7 @@
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use crate::call::scripts::is_script;
+use crate::cluster::msets;
 use crate::command::{Call, Command, Verb};
 use crate::engine::{Statistics, is_wide};
 use crate::limits;
@@ -165,8 +166,11 @@ fn core_at(place: Place, context: &Context) -> ShardId {
 
 /// Some bytes of a client with staged requests have been handled. A command that cannot go on is submitted as far as it has come: it may be
 /// waiting for the answers to its own first keys, or for their memory.
-pub(super) fn end_receive(client: &mut ClientState, context: &Context) {
-    client.replies.is_midway &= !client.input.blocked && preview::is_between_keys(&client.session);
+pub(super) fn end_receive(client: &mut ClientState, requester: &Requester<'_>, context: &mut Context) {
+    if client.replies.is_midway && (client.input.blocked || !preview::is_between_keys(&client.session)) {
+        client.replies.is_midway = false;
+        context.turn().iter_mut().for_each(|turn| msets::end(turn, requester.id));
+    }
     client.staging.iter_mut().for_each(|staging| staging.count_held(context));
 }
 

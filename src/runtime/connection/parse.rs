@@ -74,8 +74,8 @@ pub(super) fn receive(
         }
     }
     context.mesh.sequencer.has_redis_clients |= client.session.is_resp();
-    if client.replies.awaited_keys_count() > 0 {
-        order::end_receive(client, context);
+    if client.replies.awaited_keys_count() > 0 || client.replies.is_midway {
+        order::end_receive(client, requester, context);
     }
     if !client.control_pending {
         client.replies.close_batch(output, bytes_start, bodies_start);

@@ -32,7 +32,7 @@ impl Request {
     pub(super) fn claiming(key: &KeyName, token: u64, claim: Claim, commands: Batch) -> Self {
         let writes = batch::calls(&commands.bytes).any(|(call, _)| call.writes);
         let call = Call { number: Call::EXEC, may_wait: true, writes, database: key.database, ..Call::default() };
-        Self { key: key.clone(), call, value: commands.bytes, words: claim.to_words(token) }
+        Self { key: key.clone(), call, value: commands.bytes, words: claim.to_words(token).into() }
     }
 
     /// A request without a claim.
@@ -59,6 +59,8 @@ pub(crate) enum Claim {
     OpenGroup,
     /// Wait for other holders, execute if the key has this version or that is [`ANY_VERSION`], and hold the key for [`KEPT_MS`].
     Keep { version: u64 },
+    /// Wait for holders, hold nothing, and answer with a number for the rank of an MSET (`cluster::proposals`).
+    Propose,
 }
 
 impl Claim {
@@ -81,12 +83,13 @@ impl Claim {
             b'G' => Self::HeldGroup,
             b'o' => Self::OpenGroup,
             b'k' => Self::Keep { version: number },
+            b'p' => Self::Propose,
             _ => return None,
         };
         Some((u64::from_le_bytes(*token), claim))
     }
 
-    fn to_words(self, token: u64) -> Vec<u8> {
+    pub(crate) fn to_words(self, token: u64) -> [u8; 17] {
         let (kind, number) = match self {
             Self::Hold { life_ms, room_bytes } => (b'h', u64::from(room_bytes) << 32 | u64::from(life_ms)),
             Self::FinishIf { version } => (b'i', version),
@@ -95,13 +98,17 @@ impl Claim {
             Self::HeldGroup => (b'G', 0),
             Self::OpenGroup => (b'o', 0),
             Self::Keep { version } => (b'k', version),
+            Self::Propose => (b'p', 0),
         };
-        [&[kind][..], &token.to_le_bytes(), &number.to_le_bytes()].concat()
+        let mut words = [kind; 17];
+        words[1..9].copy_from_slice(&token.to_le_bytes());
+        words[9..].copy_from_slice(&number.to_le_bytes());
+        words
     }
 
     /// Whether the request waits while another holder has its key. The others are refused: their senders hold greater keys.
     pub(crate) fn waits(self) -> bool {
-        matches!(self, Self::Hold { .. } | Self::Finish | Self::Group | Self::OpenGroup | Self::Keep { .. })
+        matches!(self, Self::Hold { .. } | Self::Finish | Self::Group | Self::OpenGroup | Self::Keep { .. } | Self::Propose)
     }
 
     /// Whether a node that ignores claims may execute the commands.
@@ -127,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_claims_stay_as_released() {
-        let released: [(Claim, &[u8]); 7] = [
+        let released: [(Claim, &[u8]); 8] = [
             (Claim::Hold { life_ms: 1, room_bytes: 2 }, b"h\x07\0\0\0\0\0\0\0\x01\0\0\0\x02\0\0\0"),
             (Claim::FinishIf { version: 3 }, b"i\x07\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0"),
             (Claim::Finish, b"f\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
@@ -135,6 +142,7 @@ mod tests {
             (Claim::HeldGroup, b"G\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
             (Claim::OpenGroup, b"o\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
             (Claim::Keep { version: 4 }, b"k\x07\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0"),
+            (Claim::Propose, b"p\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0"),
         ];
         for (claim, words) in released {
             assert_eq!(claim.to_words(7), words);
