@@ -13,11 +13,12 @@ use super::operations::{OpState, OperationId};
 use super::requests::{InFlight, Purpose};
 use super::{
     Mistake, Turn, conclude, conflicts, coordinate, drain, flush, forward, handoff, holds, mixed, near, records, repair,
-    replicate, send_copy, sharing,
+    replicate, send_copy, sharing, wakeups,
 };
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone, ReplyFlags, ReportFlags};
+use crate::peer::near::WAKEUPS_ID;
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -31,6 +32,10 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
     if frame.head.kind == Kind::GoAway {
         drain::on_go_away(turn, link);
         retry(turn);
+        return Ok(());
+    }
+    if frame.head.id == WAKEUPS_ID && frame.head.kind == Kind::Differ {
+        wakeups::on_wakeups(turn, frame);
         return Ok(());
     }
     if turn.cluster.links.is_draining(link) {
@@ -155,6 +160,7 @@ fn dispatch(
         Purpose::Fence(number, round) => return flush::on_answer(turn, number, round, frame),
         Purpose::Pending(sent) => return handoff::on_copied(turn, &sent, frame),
         Purpose::Repair => {}
+        Purpose::Subscription(key_hash) => wakeups::on_answer(turn, key_hash, Some(frame)),
         Purpose::Reader(number) => near::on_answer(turn, number, Some((frame, sent_at))),
         Purpose::Unsaved(link, list) => super::saving::on_answer(turn, link, &list, frame),
         Purpose::Runs(link) => conflicts::on_runs_answer(turn, link, frame.head.kind == Kind::Differ),
@@ -219,6 +225,7 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
             replicate::begin_anew(turn, attempt.id, Version::NONE)
         }
         Purpose::Refetch(..) => {}
+        Purpose::Subscription(key_hash) => wakeups::on_answer(turn, key_hash, None),
         Purpose::Reader(number) => near::on_answer(turn, number, None),
         Purpose::Copy(attempt, node) => replicate::on_copy_failed(turn, attempt, node),
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),

@@ -17,6 +17,7 @@
 //!   other nodes    serve         their requests                     answers       their responses, losses, retries
 //!                  leases        may this core answer alone         mixed         other releases, or other options
 //!   near caches    readers       who keeps copies of our keys       near          the copies that this core keeps
+//!   blocked pops   wakeups       changes of awaited keys
 //!   the ring       switch        a new view                         progress      nodes that have taken it over
 //!                  handoff/      hints and transfers                repair        anti-entropy
 //!                  flush         flush_all, in two rounds           drain         a planned stop
@@ -124,6 +125,7 @@ mod slots;
 mod switch;
 mod turn;
 pub mod view;
+pub(crate) mod wakeups;
 mod witnesses;
 
 pub(crate) use self::conflicts::Conflict;
@@ -205,6 +207,7 @@ pub struct Cluster {
     sharing: Sharing,
     readers: readers::Readers,
     near: near::Near,
+    wakeups: wakeups::Wakeups,
     flushes: Flushes,
     refused: Refused,
     /// Writes of which copies are under way.
@@ -290,6 +293,7 @@ impl Cluster {
             sharing: Sharing::default(),
             readers: readers::Readers::default(),
             near: near::Near::default(),
+            wakeups: Default::default(),
             flushes: Flushes::default(),
             refused: Refused::default(),
             writes: Writes::default(),
@@ -364,7 +368,7 @@ impl Cluster {
 
     /// Whether `poll_output` would give something.
     pub fn has_output(&self) -> bool {
-        self.links.has_output() || !self.outbox.is_empty()
+        self.links.has_output() || !self.outbox.is_empty() || self.wakeups.has_woken()
     }
 
     /// Whether items wait for the next millisecond to go to another node.

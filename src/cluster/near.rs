@@ -87,7 +87,7 @@ pub fn watch(turn: &mut Turn<'_>, key: &Key<'_>, grant: Option<Grant>) {
 }
 
 fn watch_own(turn: &mut Turn<'_>, key: &Key<'_>, grant: Option<Grant>) -> bool {
-    if !readers::takes_readers(turn, key.hash) {
+    if !turn.takes_readers(key.hash) {
         return false;
     }
     renew_own(turn);

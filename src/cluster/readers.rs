@@ -23,10 +23,10 @@ use super::links::LinkState;
 use super::mistakes::planted;
 use super::operations::OperationId;
 use super::view::PeerId;
-use super::{Cluster, Origin, PeerRequest, Turn, leases};
+use super::{Cluster, Origin, PeerRequest, Turn, leases, wakeups};
 use crate::buffer::Buffer;
 use crate::command::{Command, Effect, Value};
-use crate::engine::near::{Change, OWN_READER, ReaderId};
+use crate::engine::near::{Change, OWN_READER, OWN_SUBSCRIBER, ReaderId};
 use crate::key::Key;
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind};
@@ -197,7 +197,8 @@ pub(super) fn collect(turn: &mut Turn<'_>, writer: Option<OperationId>) {
 
 #[cold]
 fn collect_changes(turn: &mut Turn<'_>, writer: Option<OperationId>) {
-    let (changes, have_all_changed) = turn.engine.take_near_changes();
+    let (mut changes, have_all_changed) = turn.engine.take_near_changes();
+    wakeups::tell(turn, changes.extract_if(.., |change| change.reader >= OWN_SUBSCRIBER).collect());
     let writer = writer.and_then(|id| turn.op(id)).filter(|op| !op.effect.is_read()).map(|op| (op.key_hash, op.origin));
     let mut told = BTreeSet::new();
     for change in changes {
@@ -210,6 +211,7 @@ fn collect_changes(turn: &mut Turn<'_>, writer: Option<OperationId>) {
         }
     }
     if have_all_changed {
+        wakeups::end_all(turn);
         let ids: Vec<ReaderId> = turn.cluster.readers.sessions.keys().copied().collect();
         ids.into_iter().for_each(|id| begin_end(turn, id));
     }
@@ -293,15 +295,6 @@ fn poll_response(turn: &mut Turn<'_>, id: ReaderId) -> Option<(PeerRequest, Buff
     Some((from, response))
 }
 
-/// Whether this core takes readers of a routing hash.
-pub(super) fn takes_readers(turn: &mut Turn<'_>, hash: u64) -> bool {
-    let bucket = turn.bucket_of(hash);
-    turn.routes.core_of(hash) == turn.core
-        && turn.owners(bucket).first() == Some(&turn.me())
-        && !turn.is_draining()
-        && !turn.is_missing(hash)
-}
-
 /// How any other request is served.
 pub(super) type Serve = fn(&mut Turn<'_>, PeerRequest, &Frame<'_>, &mut Buffer) -> Result<(), FrameError>;
 
@@ -325,6 +318,9 @@ pub(super) fn serve(
         let response = serve_reader(turn, from, step, serial);
         response.into_iter().for_each(|mut response| output.append(&mut response));
         return Ok(());
+    }
+    if has_flag(wire::SUBSCRIPTION) {
+        return wakeups::serve(turn, from, frame, output);
     }
     if let Some(node) = from.node.filter(|_| has_flag(wire::HAS_READERS)) {
         turn.cluster.readers.others.insert(node, turn.at + BELIEVED_MS);
@@ -384,7 +380,7 @@ fn open(turn: &mut Turn<'_>, from: PeerRequest, serial: u64) -> Option<ReaderId>
         return None;
     }
     let readers = &mut turn.cluster.readers;
-    readers.last_id = readers.last_id.wrapping_add(1).max(OWN_READER + 1);
+    readers.last_id = ((readers.last_id + 1) % OWN_SUBSCRIBER).max(OWN_READER + 1);
     let (id, connection) = (readers.last_id, (from.connection, from.generation));
     let session = Session {
         serial,
@@ -432,7 +428,7 @@ fn poll(turn: &mut Turn<'_>, id: ReaderId, from: PeerRequest) -> Option<Buffer> 
 }
 
 fn watch(turn: &mut Turn<'_>, id: ReaderId, from: PeerRequest, key: &Key<'_>) -> Option<Buffer> {
-    if turn.cluster.readers.sessions.get(&id)?.is_ending || !takes_readers(turn, key.hash) {
+    if turn.cluster.readers.sessions.get(&id)?.is_ending || !turn.takes_readers(key.hash) {
         return None;
     }
     let life_ms = turn.engine.add_reader(key, id, turn.now);
@@ -471,6 +467,7 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
 
 /// Ends all sessions: this core may not coordinate their keys much longer.
 pub(super) fn end_all(turn: &mut Turn<'_>) {
+    wakeups::end_all(turn);
     if turn.cluster.readers.is_on {
         turn.engine.void_copies();
         collect(turn, None);

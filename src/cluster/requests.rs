@@ -27,6 +27,8 @@ use crate::version::Version;
 pub enum Purpose {
     /// The whole command.
     Forward(OperationId),
+    /// A wake-up for the key with this hash.
+    Subscription(u64),
     /// What a node has of the key.
     Read(Attempt, PeerId),
     /// What a node has of the key that is newer than what the command wrote.

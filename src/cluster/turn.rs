@@ -21,7 +21,7 @@ use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
     Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
-    mixed, msets, near, readers, reads, reload, repair, serve, sharing, switch,
+    mixed, msets, near, readers, reads, reload, repair, serve, sharing, switch, wakeups,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -253,6 +253,7 @@ impl Turn<'_> {
         self.cluster.links.note_trouble(node, why);
         self.cluster.leases.on_link_lost(link, &self.cluster.links, self.at);
         readers::on_link_lost(self, node);
+        wakeups::on_link_lost(self, link);
         self.cluster.progress.on_link_lost(link, was_up, self.at);
         handoff::on_link_lost(self, node, was_up);
         for purpose in self.cluster.requests.take_lost(link, |_| true) {
@@ -359,6 +360,7 @@ impl Turn<'_> {
         }
         near::tick(self);
         readers::tick(self);
+        wakeups::tick(self);
         msets::tick(self);
         answers::retry(self);
         commit::hint_timed_out(self);
@@ -485,6 +487,15 @@ impl Turn<'_> {
     #[inline]
     pub(super) fn is_missing(&self, hash: u64) -> bool {
         self.cluster.leases.is_missing(&self.cluster.links, hash, self.buckets())
+    }
+
+    /// Whether this core sees every change of the keys with a routing hash, and so can tell others of it.
+    pub(super) fn takes_readers(&mut self, hash: u64) -> bool {
+        let bucket = self.bucket_of(hash);
+        self.routes.core_of(hash) == self.core
+            && self.owners(bucket).first() == Some(&self.me())
+            && !self.is_draining()
+            && !self.is_missing(hash)
     }
 
     /// Keeps a hint that a node lacks this version of a plain key.

@@ -124,6 +124,9 @@ pub(crate) type ReaderId = u32;
 /// This process.
 pub(crate) const OWN_READER: ReaderId = 0;
 
+/// The same as one that only waits for a change. Greater numbers are subscribers of other nodes.
+pub(crate) const OWN_SUBSCRIBER: ReaderId = 1 << 31;
+
 /// A key that a reader must forget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Change {
@@ -250,14 +253,23 @@ impl Engine {
     /// Every reader must forget every key of this core.
     pub(crate) fn void_copies(&mut self) {
         self.end_own_lease();
-        self.clear_readers();
+        self.near.keys.clear();
+        self.charge_readers();
         self.near.have_all_changed = self.options.replication.is_some();
     }
 
-    /// Empties the table, in which nobody is interested any more.
+    /// Forgets the keys of those that keep copies: none of them is left. O(entries).
     pub(crate) fn clear_readers(&mut self) {
-        self.near.keys.clear();
+        self.near.keys.retain(|entry| entry.reader >= OWN_SUBSCRIBER);
         self.charge_readers();
+    }
+
+    /// Takes the keys of all subscribers out. O(entries).
+    pub(crate) fn take_subscriptions(&mut self) -> Vec<Change> {
+        let subscriptions = self.near.keys.iter().copied().filter(|entry| entry.reader >= OWN_SUBSCRIBER).collect();
+        self.near.keys.retain(|entry| entry.reader < OWN_SUBSCRIBER);
+        self.charge_readers();
+        subscriptions
     }
 
     /// The record at a location has changed, or is about to.

@@ -63,11 +63,13 @@ pub enum Feature {
     Ordered = 7,
     /// The copy of a long string may consist of the bytes that have changed.
     Patches = 8,
+    /// An owner tells the nodes whose clients wait for a key when that key changes.
+    Wakeups = 9,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
-    use Feature::{HeldKeys, Patches, Pins, PulledReplies, Readers, Records, Runs, Unsaved};
+    use Feature::{HeldKeys, Patches, Pins, PulledReplies, Readers, Records, Runs, Unsaved, Wakeups};
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
         | 1 << Readers as u8
@@ -76,6 +78,7 @@ const FEATURES: u64 = {
         | 1 << Records as u8
         | 1 << Pins as u8
         | 1 << Patches as u8
+        | 1 << Wakeups as u8
 };
 
 /// The part of its former life that a node has restored from disk.
@@ -462,5 +465,6 @@ mod tests {
         let appended = [&[0; 18][..], &[0xdb, 2, 1, 5, 5, 1]].concat();
         assert_eq!(bytes(&offer(Some((1, 5)))), [bytes(&offer(None)), appended].concat());
         assert_eq!((Feature::Patches as u8, offer(None).features >> 8 & 1), (8, 1));
+        assert_eq!((Feature::Wakeups as u8, offer(None).features >> 9 & 1), (9, 1));
     }
 }

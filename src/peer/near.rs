@@ -5,11 +5,14 @@
 //!   response:  DIFFER                          meta: | milliseconds u64 |       of a poll the lease, of a watch the life of the item
 //!                                              value: | hash of a key u64 | id of the request that wrote it u32 | again and again
 //!              REFUSED                         the session has ended, or the key is not coordinated there
+//!
+//!   subscription:  SYNC with the flag SUBSCRIPTION, meta: the key      answered by an empty DIFFER, or REFUSED
+//!   wake-ups:      such a response with the id WAKEUPS_ID, unasked     without a hash: all keys
 //! ```
 //!
-//! Only nodes with `Feature::Readers` get such requests. `Kind` is released, so they are no kind of their own.
+//! Only nodes with `Feature::Readers` or `Feature::Wakeups` get such requests. `Kind` is released, so they are no kind of their own.
 //!
-//! Lives here: layout, encoding, decoding. Not here: what they mean (`cluster::near`, `cluster::readers`).
+//! Lives here: layout, encoding, decoding. Not here: what they mean (`cluster::near`, `cluster::readers`, `cluster::wakeups`).
 
 use super::frame::{self, Frame, FrameError, Kind, Reader, Stamp};
 use crate::buffer::Buffer;
@@ -21,6 +24,10 @@ use crate::limits::INLINE_VALUE_BYTES_MAX;
 pub(crate) const READER: u8 = 128;
 /// Flag of a `Sync`: its sender has readers, whose leases rest on the one that it asks for.
 pub(crate) const HAS_READERS: u8 = 64;
+/// Flag of a `Sync`: it asks for a wake-up when a key changes.
+pub(crate) const SUBSCRIPTION: u8 = 32;
+/// The id of a response with wake-ups. No request has it.
+pub(crate) const WAKEUPS_ID: u32 = u32::MAX;
 
 /// What a reader asks.
 #[derive(Clone, Copy, Debug)]
@@ -111,7 +118,7 @@ mod tests {
         write_response(9, Stamp::default(), 295, forgets.into_iter(), &mut output);
         let expected = b"\x27\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\x03\0\0\0\0\0\0\0\xff\xff\xff\xff";
         assert_eq!((output.bytes[8], &output.bytes[frame::HEAD_BYTES..]), (0x89, &expected[..]));
-        assert_eq!((READER, HAS_READERS), (128, 64));
+        assert_eq!((READER, HAS_READERS, SUBSCRIPTION, WAKEUPS_ID), (128, 64, 32, u32::MAX));
     }
 
     #[test]

@@ -14,13 +14,14 @@ use std::net::SocketAddr;
 use crossbeam_channel::Sender;
 
 use super::connection::Connection;
+use super::context::OwnedTogether;
 use super::core::Core;
 use super::mesh::record::ReplyBytes;
 use super::peer_socket::{Peer, lose_link};
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
-use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs};
+use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs, wakeups};
 use crate::command::Value;
 use crate::peer::frame::{self, Kind, Stamp, ToldCode};
 use crate::protocol::{Framing, Head};
@@ -122,6 +123,9 @@ impl Core {
         let Some(mut turn) = self.context.turn() else { return };
         turn.tick();
         turn.poll_output(&mut outputs);
+        if let Some(hashes) = wakeups::take_woken(&mut turn) {
+            self.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
+        }
         // The control plane hears of a hold at once.
         self.publish_shard();
         let unsynced = self.note_ring_work();

@@ -329,7 +329,7 @@ pub enum OwnedTogether {
         is_error: bool,
     },
     /// Keys have come to be that somebody may wait for: hashes of whole keys. With a client's ticket: they may have, and the client gets an
-    /// empty answer when their waiters have been served.
+    /// empty answer when their waiters have been served. In a ring, no hash stands for all keys.
     Arrived {
         /// See [`crate::key::Key::whole_hash`].
         hashes: Vec<u64>,

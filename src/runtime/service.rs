@@ -141,7 +141,7 @@ pub struct Services {
     pub(crate) sequencer: std::sync::OnceLock<Arc<super::sequencer::Sequencer>>,
     /// The engines of the cores that are in the kernel.
     pub(crate) offers: std::sync::OnceLock<super::mesh::Offers>,
-    /// The counters of changed keys, for near caches and for awaited keys. Made with their first user.
+    /// The counters of changed keys, for near caches. Made with their first user.
     pub(crate) forgets: Arc<std::sync::OnceLock<Arc<crate::cluster::near::Forgets>>>,
     /// When the script on the transaction thread began, in Unix milliseconds; 0 while none runs.
     pub(crate) script_start_ms: AtomicU64,

@@ -179,6 +179,18 @@ impl Ring {
         status.split_once("VmRSS:").unwrap().1.split_whitespace().next().unwrap().parse::<usize>().unwrap() >> 10
     }
 
+    /// How often the threads of a node's cores have gone to sleep.
+    pub fn core_wakes_count(&self, node: usize) -> u64 {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.children[node].lock().unwrap().id())).unwrap();
+        let statuses = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("status")).ok());
+        let is_core =
+            |status: &String| status.strip_prefix("Name:\tpbcache-").is_some_and(|rest| rest.starts_with(char::is_numeric));
+        let count = |status: String| {
+            status.split_once("\nvoluntary_ctxt_switches:").unwrap().1.split_whitespace().next()?.parse::<u64>().ok()
+        };
+        statuses.filter(is_core).map(count).sum::<Option<u64>>().filter(|count| *count > 0).unwrap()
+    }
+
     /// kill -9.
     pub fn kill(&self, node: usize) {
         let mut child = self.children[node].lock().unwrap();

@@ -117,9 +117,52 @@ fn an_idle_key_is_not_looked_at_and_its_waiter_hears_of_a_push_at_another_node()
             let start = std::time::Instant::now();
             assert_eq!(clients[1].ask(&format!("RPUSH q{number} job")), "1");
             assert_eq!(worker.answer(), format!("q{number} job"));
-            assert!(start.elapsed() < Duration::from_secs(5), "only the look every 10 s has found it");
+            assert!(start.elapsed() < Duration::from_secs(5), "only the look every minute has found it");
         }
     });
+}
+
+/// Symptom: idle workers kept all cores of a ring awake. Cause: their keys were watched under leases of 300 ms. Cure: wake-ups need no lease.
+#[test]
+fn idle_waiters_let_a_ring_sleep() {
+    let ring = Ring::start(2, &["--cores", "1"]);
+    (0..2).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
+    let _workers: Vec<Redis> = (0..20).map(|number| Redis::waiting(&ring.id(0), &format!("BLPOP q{number} 0"))).collect();
+    // A core that keeps leases wakes a hundred times a second.
+    until(|| {
+        let before = [0, 1].map(|node| ring.core_wakes_count(node));
+        std::thread::sleep(Duration::from_secs(1));
+        (0..2).all(|node| ring.core_wakes_count(node) < before[node] + 30)
+    });
+}
+
+/// The key's owner knows of the waiter, and the node that takes its place does not.
+#[test]
+fn a_waiter_of_an_idle_key_is_served_whatever_becomes_of_its_owner() {
+    type Fate = fn(&mut Ring);
+    let fates: [(&str, Fate); 5] = [
+        ("flush", |ring| assert_eq!(Redis::connect(&ring.id(2)).ask("FLUSHALL"), "OK")),
+        ("pause", |ring| ring.signal(1, libc::SIGSTOP)),
+        ("kill", |ring| ring.kill(1)),
+        ("restart", |ring| {
+            ring.kill(1);
+            ring.restart(1);
+        }),
+        ("stop", |ring| ring.signal(1, libc::SIGTERM)),
+    ];
+    for (fate, befall) in fates {
+        let mut ring = Ring::start(3, &["--cores", "2", "--redundancy", "2"]);
+        (0..3).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
+        let workers: Vec<Redis> = (0..20).map(|number| Redis::waiting(&ring.id(0), &format!("BLPOP q{number} 0"))).collect();
+        std::thread::sleep(Duration::from_millis(300));
+        befall(&mut ring);
+        let (mut producer, start) = (Redis::connect(&ring.id(2)), std::time::Instant::now());
+        for (number, mut worker) in workers.into_iter().enumerate() {
+            until(|| producer.ask(&format!("RPUSH q{number} job")).parse::<u32>().is_ok());
+            assert_eq!(worker.answer(), format!("q{number} job"), "{fate}");
+        }
+        assert!(start.elapsed() < Duration::from_secs(15), "{fate}: only the look every minute has found them");
+    }
 }
 
 /// Symptom: a worker got a job before its data. Cause: a pipeline's writes went to their owners side by side. Cure: a push waits for them.

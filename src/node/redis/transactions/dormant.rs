@@ -1,70 +1,70 @@
 //! Awaited keys of a ring that need no looks, because their owner will tell when they change.
 //!
 //! ```text
-//!   active: a look each round --3 rounds--> watched at its owner, 1 more look --> dormant --the permit is void--> active
+//!   active: a look each round --3 rounds--> subscribed at its owner, 2 more looks --> dormant --a wake-up--> active
 //! ```
 //!
-//! A write of a watched key waits until this node has heard of it, so a busy queue is never watched. A round checks the permit of a dormant
-//! key in memory, and sends nothing. Where no permit can be had, as from an older release, the key stays active.
+//! A busy queue is never subscribed to. Where no subscription can be had, as from an older release, the wake-up comes at once.
 //!
-//! Lives here: which keys are due in a round. Not here: the look (`serving`), watches and permits (`cluster::near`).
+//! Lives here: which keys are due in a round. Not here: the look (`serving`), subscriptions (`cluster::wakeups`).
 
 use std::collections::HashMap;
 
-use super::Transactions;
-use crate::cluster::near::Grant;
-use crate::key::KeyName;
-use crate::runtime::near::Watch;
+use super::{Transactions, by_core};
+use crate::cluster::wakeups;
+use crate::key::{Key, KeyBuffer, KeyName};
+use crate::routing::Ticket;
+use crate::runtime::context::OwnedTogether;
+use crate::runtime::core::Core;
 
-/// The awaited keys of a node.
+/// The awaited keys of a node that are not dormant, each with its rounds since it was last known to change.
 #[derive(Default)]
-pub(super) struct Dormancy(HashMap<KeyName, Rounds>);
+pub(super) struct ActiveKeys(HashMap<KeyName, u32>);
 
-/// The rounds of one key since it was last known to change.
-#[derive(Default)]
-struct Rounds {
-    count: u64,
-    /// Of the watch, from `IDLE_ROUNDS` on.
-    grant: Grant,
-}
-
-impl Dormancy {
-    /// Keys have got their first waiter.
+impl ActiveKeys {
+    /// Keys have got their first waiter, or may have changed.
     pub fn add(&mut self, keys: &[KeyName]) {
-        self.0.extend(keys.iter().map(|key| (key.clone(), Rounds::default())));
+        self.0.extend(keys.iter().map(|key| (key.clone(), 0)));
     }
 
     /// Keys have lost their last waiter.
     pub fn remove(&mut self, keys: &[KeyName]) {
         keys.iter().for_each(|key| _ = self.0.remove(key));
     }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
-/// Begins a round, and returns the keys to look at. The look must follow at once: a watch tells only of later changes.
+/// Begins a round, and returns the keys to look at. The look must follow at once: a subscription tells only of later changes.
 pub(super) fn due_keys(transactions: &mut Transactions) -> Vec<KeyName> {
-    let (shared, mut dormancy) = (&transactions.cores.shared, std::mem::take(&mut transactions.dormancy));
-    let (forgets, at, mut due) = (shared.services.forgets.get_or_init(Default::default), shared.clock.at(), Vec::new());
-    for (key, rounds) in &mut dormancy.0 {
-        rounds.count += 1;
-        if rounds.count == IDLE_ROUNDS {
-            let (watch, database) = (Watch::new(&key.name, forgets.clone(), rounds.grant.clone()), key.database);
-            transactions.tell(transactions.core_of(key), move |core| watch.begin(database, &mut core.context));
-        } else if rounds.count > IDLE_ROUNDS + CONFIRMING_ROUNDS {
-            if rounds.grant.get().is_none_or(|permit| permit.check(forgets, at).is_err()) {
-                *rounds = Rounds::default();
-            } else if !rounds.count.is_multiple_of(DORMANT_ROUNDS) {
-                continue;
-            }
-        }
-        due.push(key.clone());
+    let (active, mut idle) = (&mut transactions.active_keys.0, Vec::new());
+    let due = active.keys().cloned().collect();
+    active.retain(|key, rounds_count| {
+        *rounds_count += 1;
+        idle.extend((*rounds_count == IDLE_ROUNDS).then(|| key.clone()));
+        *rounds_count < IDLE_ROUNDS + CONFIRMING_ROUNDS
+    });
+    for (core, keys) in by_core(idle.into_iter().map(|key| (transactions.core_of(&key), key))) {
+        transactions.tell(core, move |core| subscribe(core, &keys));
     }
-    transactions.dormancy = dormancy;
     due
 }
 
-/// Rounds after which a key is watched: 60 ms.
-const IDLE_ROUNDS: u64 = 3;
-/// Further rounds with a look, in case the first one behind the watch has failed.
-const CONFIRMING_ROUNDS: u64 = 1;
-/// A dormant key is looked at once in so many rounds, in case all of those have: 10 s.
-const DORMANT_ROUNDS: u64 = 500;
+fn subscribe(core: &mut Core, keys: &[KeyName]) {
+    let Some(mut turn) = core.context.turn() else {
+        // This core has not heard of the ring yet, so the keys stay active.
+        let hashes = keys.iter().map(KeyName::hash).collect();
+        return core.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
+    };
+    let mut buffer = KeyBuffer::new();
+    for name in keys {
+        Key::in_database(&name.name, name.database, &mut buffer).iter().for_each(|key| wakeups::subscribe(&mut turn, key));
+    }
+}
+
+/// Rounds after which a key is subscribed to: 60 ms.
+const IDLE_ROUNDS: u32 = 3;
+/// Further rounds with a look, in case the first one behind the subscription has failed.
+const CONFIRMING_ROUNDS: u32 = 1;

@@ -91,7 +91,7 @@ pub(in crate::node) fn start_with(
         answer_bytes_max: deferred::answer_bytes_max((options.memory_mb as usize) << 20, options.item_bytes_max as usize),
         watches: Watches::default(),
         waiters: Waiters::default(),
-        dormancy: Default::default(),
+        active_keys: Default::default(),
         refused: Default::default(),
         events: Vec::new(),
         channels: None,
@@ -124,7 +124,7 @@ struct Transactions {
     channels: Option<Sender<ControlRequest>>,
     guesses: scripts::guesses::Memory,
     waiters: Waiters,
-    dormancy: dormant::Dormancy,
+    active_keys: dormant::ActiveKeys,
     refused: put_back::Refused,
     /// When the awaited keys of a ring are looked at next.
     look_at: Instant,

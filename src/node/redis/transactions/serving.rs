@@ -52,7 +52,7 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
         Ran::Waits(patience_ms, nothing) => {
             let deadline = patience_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
             let keys = transactions.waiters.insert(Waiter { client, command, deadline, nothing });
-            transactions.dormancy.add(&keys);
+            transactions.active_keys.add(&keys);
             publish_counts(transactions);
             // The cores of a lone node began to await the keys when they took them back.
             if transactions.is_ring() {
@@ -65,6 +65,9 @@ fn try_first(transactions: &mut Transactions, client: Client, mut command: Block
 
 /// Serves the waiters of keys that have arrived on a core, and ends the holds there.
 pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, hashes: Vec<u64>) {
+    if transactions.is_ring() {
+        return handle_wakeups(transactions, core, hashes);
+    }
     for hash in hashes {
         serve(transactions, &transactions.waiters.keys_with(&[hash]));
         // The next push holds the key again, so the core's own clients and those of other cores get equal chances.
@@ -78,14 +81,24 @@ pub(super) fn handle_arrivals(transactions: &mut Transactions, core: ShardId, ha
     }
 }
 
+/// The same in a ring, where the keys may have changed; all of them, if none is named.
+fn handle_wakeups(transactions: &mut Transactions, core: ShardId, hashes: Vec<u64>) {
+    let keys = if hashes.is_empty() { transactions.waiters.keys() } else { transactions.waiters.keys_with(&hashes) };
+    transactions.active_keys.add(&keys);
+    serve(transactions, &keys);
+    // The core may have held them while its node was alone.
+    transactions
+        .tell(core.0.into(), move |core| hashes.into_iter().for_each(|hash| core.context.shard.engine.release_key(hash)));
+}
+
 /// Serves the waiters of all keys that are there.
 pub(super) fn serve_all(transactions: &mut Transactions) {
     serve(transactions, &transactions.waiters.keys());
 }
 
-/// Whether keys may change without a word: in a ring all, and on a lone node the stream of a group, which may be deleted or expire.
+/// Whether keys may change without a word: in a ring those that are not dormant, and on a lone node the stream of a group, which may be deleted or expire.
 pub(super) fn needs_looks(transactions: &Transactions) -> bool {
-    transactions.waiters.has_consumers() || (!transactions.waiters.is_empty() && transactions.is_ring())
+    if transactions.is_ring() { !transactions.active_keys.is_empty() } else { transactions.waiters.has_consumers() }
 }
 
 /// Serves the waiters of such keys.
@@ -147,7 +160,9 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
                 }
             }
             // Another node's client was faster. The next element is this waiter's, not that of one behind it.
-            _ if transactions.is_ring() && !command.is_foreign() => return,
+            _ if transactions.is_ring() && !command.is_foreign() => {
+                return transactions.active_keys.add(std::slice::from_ref(key));
+            }
             _ => {}
         }
         kind = transactions.waiters.behind(key, last).and_then(|_| kind_of(transactions, key));
@@ -204,7 +219,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
     for mut waiter in waiters {
         waiter.command.batch.swap_databases(places);
         let keys = transactions.waiters.insert(waiter);
-        transactions.dormancy.add(&keys);
+        transactions.active_keys.add(&keys);
         publish_counts(transactions);
         tell_engines(transactions, &keys, Engine::start_awaiting);
     }
@@ -212,7 +227,7 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
 
 pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
     let (waiter, keys) = transactions.waiters.remove(turn)?;
-    transactions.dormancy.remove(&keys);
+    transactions.active_keys.remove(&keys);
     publish_counts(transactions);
     tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)

@@ -114,11 +114,6 @@ impl Waiters {
         Some((waiter, keys))
     }
 
-    /// Whether nobody waits.
-    pub fn is_empty(&self) -> bool {
-        self.by_turn.is_empty()
-    }
-
     /// How many keys are awaited.
     pub fn keys_count(&self) -> usize {
         self.by_key.len()
