@@ -83,7 +83,7 @@ pub(crate) const COMMANDS: &[Definition] = &[
     Group::Connection.query("client|info", 2, QUIET, Query::Client(Client::Info)).tips("nondeterministic_output")
         .doc("6.2.0", "Tells of the connection."),
     Group::Connection.query("client|kill", -3, ADMIN, Query::Client(Client::Kill))
-        .syntax("(address|(ID id|TYPE type|USER username|ADDR address|LADDR address|SKIPME (YES|NO))...)")
+        .syntax("(address|(ID id|TYPE type|USER username|ADDR address|LADDR address|SKIPME (YES|NO)|MAXAGE maxage)...)")
         .doc("2.4.0", "Closes connections."),
     Group::Connection.query("client|list", -2, ADMIN, Query::Client(Client::List)).tips("nondeterministic_output")
         .syntax("[TYPE type|ID id...]").doc("2.4.0", "Tells of all connections."),

@@ -54,13 +54,26 @@ pub(super) struct Here<'e> {
     is_returned: bool,
     /// A script reads the answer, so no part of it can be written later.
     is_scripted: bool,
+    /// The client wants to hear when the keys change that its script reads.
+    is_tracked: bool,
 }
 
 impl<'e> Here<'e> {
     #[inline]
     pub(super) fn new(engine: &'e mut Engine, database: u8, now: Timestamp) -> Self {
         let (is_prepared, is_returned, is_scripted) = (false, false, false);
-        Self { engine, database, now, named: None, shown: None, refused: None, is_prepared, is_returned, is_scripted }
+        Self {
+            engine,
+            database,
+            now,
+            named: None,
+            shown: None,
+            refused: None,
+            is_prepared,
+            is_returned,
+            is_scripted,
+            is_tracked: false,
+        }
     }
 
     /// The key of a name.
@@ -186,7 +199,12 @@ impl Engine {
     ) -> Result<Done, Fault> {
         let (named, mut random) = (Some(key).filter(|_| call.database == 0), self.random);
         let mut runner = Runner { registry: self.registry, now, random: &mut random, events };
-        let done = runner.run(call, words, &mut Here { named, ..Here::new(self, call.database, now) }, answer);
+        let done = runner.run(
+            call,
+            words,
+            &mut Here { named, is_tracked: call.is_tracked, ..Here::new(self, call.database, now) },
+            answer,
+        );
         self.random = random;
         if call.is_tracked && !matches!(done, Err(Fault::Busy)) {
             self.note_reads(call, words);

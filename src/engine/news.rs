@@ -9,7 +9,8 @@
 use super::execute::Found;
 use super::segment::Location;
 use super::{Cursor, Engine, Invalidated, Wanted};
-use crate::call::{Event, batch};
+use crate::call::scripts::{Step, is_script};
+use crate::call::{Event, batch, flag};
 use crate::command::{Call, Command, Reply, StoreMode, Verb};
 use crate::key::{Key, KeyBuffer};
 use crate::limits;
@@ -168,11 +169,19 @@ impl Engine {
     /// Remembers who has read the keys of a command.
     pub(super) fn note_reads(&mut self, call: Call, words: &[u8]) {
         // In a ring the call may be one of another node's client.
-        if self.options.replication.is_some() {
+        if self.options.replication.is_some() || self.registry.spec(call.number).is_some_and(is_script) {
             return;
         }
         let (registry, reader) = (self.registry, self.listeners.reader());
         _ = batch::each_key(registry, call, words, |database, name| self.note_read(name, database, reader));
+    }
+
+    /// The same for one command of a script, whose other keys are not remembered.
+    #[cold]
+    pub(super) fn note_reads_of_step(&mut self, step: &Step<'_>, database: u8) {
+        if self.options.replication.is_none() && step.spec.flags & flag::READONLY != 0 {
+            step.each_key(|name| self.note_read(name, database, self.listeners.reader()));
+        }
     }
 
     /// Remembers that a client has read a key.

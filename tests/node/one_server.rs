@@ -414,3 +414,33 @@ fn a_start_that_has_resumed_only_one_log_leaves_the_ends_of_the_others() {
         assert!(client.ask(&format!("MGET{}", keys(16))) == vec![client.ask("GET k0"); 16].join(" "), "round {round}");
     }
 }
+
+/// Symptom: a client was told of keys that its script had only named or written. Cause: all keys of a script counted as read.
+#[test]
+fn a_script_tracks_the_keys_that_it_reads() {
+    for cores in [1, 4] {
+        let server = start(&format!("--cores {cores}"));
+        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+        let id = listener.ask("CLIENT ID");
+        listener.ask("SUBSCRIBE __redis__:invalidate");
+        assert_eq!(reader.ask(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
+        // On the core of the keys, and on the thread.
+        for read in ["KEYS[3]", "'{t}read'"] {
+            let script = format!("redis.call('set', KEYS[2], 1) return redis.call('exists', {read})");
+            assert_eq!(reader.call(&["EVAL", &script, "3", "{t}named", "{t}written", "{t}read"]), "0");
+            assert_eq!(writer.ask("SET {t}named 2; SET {t}written 2; SET {t}read 2; DEL {t}read"), "OK; OK; OK; 1");
+            assert_eq!(listener.answer(), "message __redis__:invalidate {t}read", "{cores} cores, {read}");
+        }
+    }
+}
+
+#[test]
+fn clients_are_killed_by_their_age() {
+    let server = start("--cores 2");
+    let [mut old, mut operator] = [(); 2].map(|()| connect(&server));
+    assert_eq!(old.ask("CLIENT KILL MAXAGE 0; CLIENT KILL MAXAGE 1000"), "ERR maxage should be greater than 0; 0");
+    std::thread::sleep(Duration::from_millis(2100));
+    let mut young = connect(&server);
+    assert_eq!([young.ask("PING"), operator.ask("CLIENT KILL MAXAGE 2"), young.ask("PING")], ["PONG", "1", "PONG"]);
+    assert_eq!(old.answer(), "closed");
+}

@@ -149,6 +149,15 @@ fn a_script_that_has_written_makes_its_core_busy_until_an_operator_ends_it() {
     for words in [&["GET", "k"][..], &["LLEN", "k"], &["EVAL", "return redis.call('get', 'k')", "0"]] {
         assert!(other.call(words).starts_with("BUSY Redis is busy running a script."), "{words:?}");
     }
+    // A command that is refused for one key writes none.
+    let core_of = |name: &str| Routes::new(2, 2).core_of(Key::named(name.as_bytes(), 0).unwrap().hash);
+    let free = (0..100).map(|number| format!("free{number}")).find(|name| core_of(name) != core_of("k")).unwrap();
+    assert_eq!(other.ask(&format!("MSET {free} 1 {free} 2")), "OK");
+    for command in [format!("MSET {free} 3 k 3"), format!("MSET k 3 {free} 3"), format!("DEL {free} k {free}")] {
+        assert!(other.ask(&command).starts_with("BUSY"), "{command}");
+        let answers = other.ask(&format!("{command}; GET {free}"));
+        assert!(answers.starts_with("BUSY") && answers.ends_with("; 2"), "{command}: {answers}");
+    }
     assert_eq!(post(port, "actions/kill_scripts", &serde_json::json!({})).status, 200);
     assert!(runner.answer().contains("executed in part"));
     assert_eq!(runner.ask("GET k"), "kept");

@@ -56,7 +56,10 @@ impl Engine {
         let mut runner = Runner { registry: self.registry, now, random: &mut random, events: Some(events) };
         Answer::new(answer, Protocol::Resp2).array(calls.clone().count());
         for (call, words) in calls {
-            let mut run = |engine: &mut Self| runner.run_among(call, words, &mut Here::new(engine, call.database, now), answer);
+            let mut run = |engine: &mut Self| {
+                let mut keys = Here { is_tracked: call.is_tracked, ..Here::new(engine, call.database, now) };
+                runner.run_among(call, words, &mut keys, answer);
+            };
             if call.writes && self.may_overdraw(call.database) {
                 self.overdraw(run);
             } else if self.may_refuse && call.writes && self.keeps_no_more(call, now) {

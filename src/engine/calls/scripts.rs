@@ -62,7 +62,11 @@ impl Host for Here<'_> {
         }
         let mut run = |engine: &mut Engine| run(&mut Here { named, is_scripted: true, ..Here::new(engine, database, now) });
         if step.spec.flags & flag::WRITE == 0 {
-            return run(self.engine);
+            let done = run(self.engine);
+            if self.is_tracked {
+                self.engine.note_reads_of_step(step, database);
+            }
+            return done;
         }
         let grows = step.spec.flags & flag::DENYOOM != 0;
         let call = Call { number: step.number, database, ..Call::default() };

@@ -178,7 +178,10 @@ pub(super) fn execute_at(
 ) -> Outcome {
     let is_ordered = order::applies(&framing.head, context);
     match place {
-        Place::Core(core) if context.mesh.shared.services.scripts.runs.is_busy(core.0) => {
+        Place::Core(core)
+            if context.mesh.shared.services.scripts.runs.is_busy(core.0)
+                && !(is_ordered && order::is_among_parts(client, &framing.head)) =>
+        {
             scripts::refuse_as_busy(client, command, framing, context, output)
         }
         _ if is_ordered && order::must_stage(client, place, &framing.head, context) => {

@@ -609,7 +609,9 @@ impl Connection {
     }
 
     pub(super) fn has_news_for_sequencer(&self) -> bool {
-        (self.ready_count() > 0 && !self.is_delayed()) || self.client().is_some_and(order::is_cut)
+        let is_given_up =
+            |client: &ClientState| order::is_cut(client) || client.staging.as_ref().is_some_and(|staging| staging.is_emptied());
+        (self.ready_count() > 0 && !self.is_delayed()) || self.client().is_some_and(is_given_up)
     }
 }
 

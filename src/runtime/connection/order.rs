@@ -13,7 +13,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use crate::call::scripts::is_script;
+use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::msets;
 use crate::command::{Call, Command, Verb};
 use crate::engine::{Statistics, is_wide};
@@ -60,6 +60,10 @@ impl Staging {
         (self.delayed_since, self.command_start) = (None, 0);
         self.count_held(context);
         batch
+    }
+
+    pub fn is_emptied(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.entries().is_empty())
     }
 
     fn count_held(&mut self, context: &Context) {
@@ -132,6 +136,9 @@ pub(super) fn stage(
     if is_long {
         client.replies.bar();
     }
+    if !client.replies.is_midway && framing.head.part().is_some() && context.mesh.shared.services.scripts.runs.has_busy() {
+        refuse_if_busy(client, context);
+    }
     match place {
         Place::Here => client.steering.1 = 0,
         Place::Core(core) => client.note_core(core),
@@ -139,6 +146,24 @@ pub(super) fn stage(
     context.shard.counters.requests_crossed += u64::from(place != Place::Here);
     (client.earlier, client.input.starved_since) = (Earlier::Staged, None);
     Outcome::Done
+}
+
+/// Whether a request is one of several keys of a command that has a single answer.
+pub(super) fn is_among_parts(client: &ClientState, head: &Head) -> bool {
+    head.part().is_some_and(|part| !part.last || client.replies.is_midway)
+}
+
+/// Refuses all keys of the command that was just staged, if a long script holds up the core of one.
+#[cold]
+fn refuse_if_busy(client: &mut ClientState, context: &mut Context) {
+    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref_mut() else { return };
+    let (parts, runs) = (&batch.entries()[*command_start..], &context.mesh.shared.services.scripts.runs);
+    if parts.iter().any(|part| runs.is_busy(part.core.0)) {
+        let line = format!("-{BUSY}\r\n");
+        parts.iter().for_each(|part| _ = client.replies.fill(part.ticket.slot, ReplyBytes::Inline(line.as_bytes())));
+        batch.truncate(*command_start);
+        context.commands.count_error(BUSY.as_bytes());
+    }
 }
 
 /// The request that was staged last is a command of a transaction.

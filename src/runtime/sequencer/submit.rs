@@ -39,6 +39,15 @@ impl Core {
             }
             let count = connection.ready_count();
             let Some(staging) = connection.staging() else { return false };
+            // Its requests were answered where they were staged.
+            if staging.is_emptied() {
+                staging
+                    .replace(None, &self.context)
+                    .into_iter()
+                    .for_each(|batch| self.context.mesh.sequencer.recycle(Use::Staged, batch));
+                self.to_flush.push(id);
+                any = true;
+            }
             any |= count > 0 && send(staging, count, &claims, &mut self.context);
             staging.batch.is_some()
         });

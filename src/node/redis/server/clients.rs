@@ -247,6 +247,12 @@ fn kill(node: &NodeState, own: i32, words: &[&[u8]], answer: &mut Answer<'_>) ->
                 let is_meant = is_of(value)?;
                 all.retain(is_meant);
             }
+            b"maxage" => {
+                let age_s = parse_integer(value).ok_or("ERR maxage is not an integer or out of range")?;
+                let age_s =
+                    u64::try_from(age_s).ok().filter(|age_s| *age_s > 0).ok_or("ERR maxage should be greater than 0")?;
+                all.retain(|client| client.age_s >= age_s);
+            }
             b"skipme" if value.eq_ignore_ascii_case(b"yes") => skips_own = true,
             b"skipme" if value.eq_ignore_ascii_case(b"no") => skips_own = false,
             _ => return Err(SYNTAX.into()),

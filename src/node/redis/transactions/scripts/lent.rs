@@ -8,7 +8,7 @@
 //!
 //! Lives here: these loans, and the script's room. Not here: how keys travel (`lone`), which are borrowed ahead (`guesses`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,6 +35,8 @@ struct Loans<'t> {
     allowance: Allowance,
     start: Timestamp,
     lesson: Option<&'t mut Lesson>,
+    /// The keys that were read, if the client tracks them.
+    read_keys: Option<BTreeSet<KeyName>>,
 }
 
 /// One run of an open script, from which the next ones learn.
@@ -82,8 +84,7 @@ pub fn execute(
     precedence: Precedence,
 ) -> Vec<u8> {
     let is_tracked = batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked);
-    // A client that tracks keys would hear of wrong guesses.
-    let mut lesson = if is_tracked { None } else { Lesson::begin(transactions, batch) };
+    let mut lesson = Lesson::begin(transactions, batch);
     if let Some(lesson) = &lesson {
         keys.extend(lesson.keys(lesson.rules.of_named(&lesson.named)).map(|key| with_core(transactions, key)));
     }
@@ -98,15 +99,13 @@ pub fn execute(
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
     let (start, start_ms) = (transactions.cores.shared.clock.now(), &transactions.cores.shared.services.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
-    let mut stage =
-        Stage::new(Loans { transactions, keys, allowance: Allowance::new(), start, lesson: lesson.as_mut() }, copies);
+    let (allowance, read_keys) = (Allowance::new(), is_tracked.then(BTreeSet::new));
+    let mut stage = Stage::new(Loans { transactions, keys, allowance, start, lesson: lesson.as_mut(), read_keys }, copies);
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
-    let Stage { source: Loans { keys, .. }, copies, .. } = stage;
+    let Stage { source: Loans { keys, read_keys, .. }, copies, .. } = stage;
     let mut notes = Notes::default();
-    if is_tracked {
-        notes.tracked.extend(keys.keys().cloned());
-    }
+    notes.tracked.extend(read_keys.into_iter().flatten());
     transactions.events.append(&mut events);
     transactions.tell_events();
     let is_whole = lone::give_back(transactions, &keys, copies.images, &notes);
@@ -131,6 +130,12 @@ impl Source for Loans<'_> {
         let is_new = || !named.contains(&key.name) && built.iter().all(|other| other.name != key.name);
         if key.database == *database && built.len() < guesses::KEYS_MAX && is_new() {
             built.push(Built { name: key.name.clone(), was_missed });
+        }
+    }
+
+    fn note_reads(&mut self, step: &Step<'_>, database: u8) {
+        if let Some(keys) = &mut self.read_keys {
+            step.each_key(|name| _ = keys.insert(KeyName { database, name: name.into() }));
         }
     }
 

@@ -43,6 +43,9 @@ trait Source {
     /// A command names a key, which may be missing.
     fn note_use(&mut self, _key: &KeyName, _is_missing: bool) {}
 
+    /// A command that only reads is about to run.
+    fn note_reads(&mut self, _step: &Step<'_>, _database: u8) {}
+
     /// Adds copies of these keys, and perhaps of others.
     fn bring(&mut self, keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault>;
 
@@ -214,6 +217,8 @@ impl<S: Source> Host for Stage<S> {
             }
             if step.spec.flags & flag::WRITE != 0 {
                 self.source.admit(step, database, &mut self.copies)?;
+            } else if step.spec.flags & flag::READONLY != 0 {
+                self.source.note_reads(step, database);
             }
             run(self.images(database))
         });
