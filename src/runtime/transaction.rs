@@ -40,7 +40,7 @@ impl Transaction {
     /// Adds a command. One beyond what a connection may queue is not kept, and the transaction fails.
     pub fn push(&mut self, call: Call, words: &[u8]) {
         if call.is_first {
-            (self.batch, self.count) = (Batch::default(), 0);
+            (self.batch, self.count) = (Batch { bytes: Vec::with_capacity(USUAL_BYTES) }, 0);
         }
         if self.batch.bytes.len() + words.len() <= limits::HELD_BYTES_MAX {
             self.batch.push(call, words);
@@ -106,8 +106,11 @@ pub fn key_of<'a>(context: &Context, calls: impl Iterator<Item = (Call, &'a [u8]
             note_key(call.database, b"-");
         }
         is_one &= found.is_ok() && !context.protocol.registry.is_question(call.number);
+        if !is_one {
+            return None;
+        }
     }
-    first.filter(|_| is_one).map(|(_, name)| name)
+    first.map(|(_, name)| name)
 }
 
 /// One of the keys of these commands, if this core of a ring's node may execute them at once, without a word to others: for each key by itself.
@@ -143,5 +146,7 @@ fn reach_of(context: &Context, call: Call, words: &[u8]) -> Reach {
 
 /// What is said of a transaction that is longer than a connection may queue.
 pub const TOO_LONG: &str = "EXECABORT Transaction discarded because it is longer than 8 MB.";
+/// Room for a transaction from its first command on, in bytes: the most that the allocator keeps in a thread's own cache.
+const USUAL_BYTES: usize = 1024;
 /// Memory for the postponed commands of a transaction, in bytes: about 18,000 `SELECT`s.
 const POSTPONED_BYTES_MAX: usize = 1 << 20;

@@ -37,6 +37,7 @@ pub(super) use self::claim::{Claim, claim};
 pub(crate) use self::commands::{ABORTED, ABORTED_COUNT};
 pub use self::gather::Gathered;
 pub(super) use self::last::LastCommand;
+pub(crate) use self::plain::queued_set;
 pub use self::tracks::Tracks;
 pub use self::wire::Args;
 

@@ -76,6 +76,14 @@ fn set(head: Head, item_bytes_max: u32, input: &[u8]) -> Parsed<'_> {
     fits.then_some((Request { set, ..request }, &rest[end..]))
 }
 
+/// The framed words of a queued command as a plain request, if they are those of a `SET` without options.
+#[inline]
+pub(crate) fn queued_set(words: &[u8], item_bytes_max: u32) -> Option<Request<'_>> {
+    let arguments = words.strip_prefix(b"$3\r\nSET\r\n").or_else(|| words.strip_prefix(b"$3\r\nset\r\n"))?;
+    let (request, rest) = set(Head::new(Form::Set, false, false).with(SET), item_bytes_max, arguments)?;
+    rest.is_empty().then_some(request)
+}
+
 /// The next key and value of an `MSET` that has `left` more words.
 #[inline(always)]
 fn pair<'a>(conversation: &mut Conversation, left: u32, item_bytes_max: u32, input: &'a [u8]) -> Parsed<'a> {

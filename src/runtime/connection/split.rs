@@ -22,10 +22,25 @@ use crate::call::{flag, monitor};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::Key;
 use crate::limits;
-use crate::protocol::{Framing, Head};
+use crate::protocol::{Framing, Head, plain, resp};
 use crate::runtime::context::Context;
 use crate::runtime::sequencer::Role;
 use crate::runtime::transaction::Transaction;
+
+/// One command of a transaction that is split.
+struct Part<'t> {
+    key_hash: u64,
+    role: Role,
+    set: Option<PlainSet<'t>>,
+}
+
+/// A `SET` that takes the plain way, in half of the instructions.
+struct PlainSet<'t> {
+    request: plain::Request<'t>,
+    key: Key<'t>,
+}
+
+type Parts<'t> = ArrayVec<Part<'t>, COMMANDS_MAX>;
 
 /// Stages the commands of a transaction without watches. False if it cannot be split, and then nothing has happened.
 pub(super) fn stage(
@@ -39,22 +54,47 @@ pub(super) fn stage(
     let is_usual = requester.identity.tracking.is_none()
         && !transaction.has_postponed()
         && matches!(framing.head, Head::Resp(head) if !head.is_quiet());
-    let Some(roles) = (is_usual && may_split(context)).then(|| roles_of(transaction, context)).flatten() else { return false };
+    let mut parts = Parts::new();
+    if !(is_usual && may_split(context)) || divide(transaction, context, &mut parts).is_none() {
+        return false;
+    }
     let mut length = ArrayVec::<u8, 16>::new();
-    _ = write!(length, "*{}\r\n", roles.len());
+    _ = write!(length, "*{}\r\n", parts.len());
     redis::count(&Reply::Encoded(&length), framing, context);
     client.answer(framing, b"", &Reply::Encoded(&length), output);
-    let registry = context.protocol.registry;
-    for ((call, words), role) in transaction.calls().zip(roles) {
-        _ = batch::each_key(registry, call, words, |database, name| {
-            let Some(key) = Key::named(name, database) else { return };
-            let is_heavy = registry.spec(call.number).is_none_or(|spec| spec.flags & flag::FAST == 0);
-            let command = Command { key, verb: Verb::Call(Call { is_heavy, ..call }), value: Value::Bytes(words) };
-            order::stage(client, requester, context.shard.route(key.hash), (&command, framing), false, context);
-            order::set_last_role(client, role);
-        });
+    for ((call, words), part) in transaction.calls().zip(&parts) {
+        if let Some(PlainSet { request, key }) = &part.set {
+            order::stage(
+                client,
+                requester,
+                context.shard.route(key.hash),
+                (&request.command(*key), &request.framing),
+                true,
+                context,
+            );
+        } else {
+            stage_call(client, requester, (call, words), framing, context);
+        }
+        order::set_last_role(client, part.role);
     }
     true
+}
+
+/// Stages a command that has one key.
+fn stage_call(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    (call, words): (Call, &[u8]),
+    framing: &Framing<'_>,
+    context: &mut Context,
+) {
+    let registry = context.protocol.registry;
+    _ = batch::each_key(registry, call, words, |database, name| {
+        let Some(key) = Key::named(name, database) else { return };
+        let is_heavy = registry.spec(call.number).is_none_or(|spec| spec.flags & flag::FAST == 0);
+        let command = Command { key, verb: Verb::Call(Call { is_heavy, ..call }), value: Value::Bytes(words) };
+        order::stage(client, requester, context.shard.route(key.hash), (&command, framing), false, context);
+    });
 }
 
 /// Whether no core would refuse a command, and nobody would see the commands one by one. A blocked move would: a core's part stops at a
@@ -68,26 +108,40 @@ fn may_split(context: &Context) -> bool {
         && !monitor::is_on()
 }
 
-/// The role of each command; `None` unless each has one key, and a short answer or a write.
-fn roles_of(transaction: &Transaction, context: &Context) -> Option<ArrayVec<Role, COMMANDS_MAX>> {
-    let (registry, mut bytes) = (context.protocol.registry, 0);
-    let (mut hashes, mut roles) = (ArrayVec::<u64, COMMANDS_MAX>::new(), ArrayVec::new());
+/// Adds a part for each command; `None` unless each has one key, and a short answer or a write.
+fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts<'t>) -> Option<()> {
+    let (mut bytes, mut repeats_key) = (0, false);
     for (call, words) in transaction.calls() {
         bytes += words.len();
-        let spec = registry.spec(call.number)?;
-        let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
-        let is_plain = is_short && !reach::may_reach(spec) && !registry.is_question(call.number);
-        let (mut keys_count, mut hash) = (0, None);
-        let found = batch::each_key(registry, call, words, |database, name| {
-            (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| key.whole_hash()));
-        });
-        let hash = hash.filter(|_| is_plain && found.is_ok() && keys_count == 1 && bytes <= limits::OUTPUT_TURN_BYTES_MAX)?;
-        roles.try_push(if hashes.contains(&hash) { Role::SameKey } else { Role::NewKey }).ok()?;
-        hashes.push(hash);
+        let set = plain_set(call, words, context);
+        let key_hash = set.as_ref().map(|set| set.key.whole_hash()).or_else(|| only_key_hash(call, words, context))?;
+        let role = if parts.iter().any(|part| part.key_hash == key_hash) { Role::SameKey } else { Role::NewKey };
+        repeats_key |= role == Role::SameKey;
+        parts.try_push(Part { key_hash, role, set }).ok()?;
     }
     // The second command on a key would end the hold that lets blocked clients go ahead of later ones.
-    let has_waiters = context.mesh.shared.services.awaited_keys_count.load(Relaxed) > 0;
-    (!(has_waiters && roles.contains(&Role::SameKey))).then_some(roles)
+    let ends_hold = repeats_key && context.mesh.shared.services.awaited_keys_count.load(Relaxed) > 0;
+    (bytes <= limits::OUTPUT_TURN_BYTES_MAX && !ends_hold).then_some(())
+}
+
+#[inline]
+fn plain_set<'t>(call: Call, words: &'t [u8], context: &Context) -> Option<PlainSet<'t>> {
+    let is_plain = call.database == 0 && !call.is_line && !context.mesh.shared.databases.pinned.has_prefixes();
+    let request = is_plain.then(|| resp::queued_set(words, context.protocol.item_bytes_max))??;
+    Some(PlainSet { request, key: Key::from_client_inline(request.name) })
+}
+
+/// The hash of the whole key of a command that may be a part.
+fn only_key_hash(call: Call, words: &[u8], context: &Context) -> Option<u64> {
+    let (registry, mut keys_count, mut hash) = (context.protocol.registry, 0, None);
+    let spec = registry.spec(call.number)?;
+    let is_short = spec.flags & flag::FAST != 0 || (call.writes && !LONG_WRITES.contains(&spec.name));
+    let found = batch::each_key(registry, call, words, |database, name| {
+        (keys_count, hash) = (keys_count + 1, Key::named(name, database).map(|key| key.whole_hash()));
+    });
+    hash.filter(|_| {
+        is_short && !reach::may_reach(spec) && !registry.is_question(call.number) && found.is_ok() && keys_count == 1
+    })
 }
 
 /// Reads that count as writes for their `STORE`. Only the thread bounds the answers of a whole transaction.
