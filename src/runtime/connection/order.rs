@@ -23,7 +23,7 @@ use crate::protocol::{Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::runtime::context::Context;
 use crate::runtime::mesh::record::{ReplyBytes, Request};
-use crate::runtime::sequencer::{Batch, Role};
+use crate::runtime::sequencer::{Batch, OrderFault, Role};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -81,7 +81,7 @@ pub(super) fn applies(head: &Head, context: &Context) -> bool {
 /// Whether this node orders the requests of Redis clients.
 #[inline(always)]
 pub(super) fn is_kept(context: &Context) -> bool {
-    context.shard.cluster.is_none() && !context.shard.engine.has_upstreams()
+    context.shard.cluster.is_none() && !context.shard.engine.has_upstreams() && !OrderFault::Unordered.is_planted()
 }
 
 /// Whether such a request may not take effect at once.

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use crate::limits;
 use crate::routing::ShardId;
 use crate::runtime::core::Core;
+use crate::runtime::sequencer::OrderFault;
 use crate::storage::Wish;
 
 /// The epochs of a node.
@@ -57,6 +58,7 @@ impl Core {
             return;
         };
         let takes_epochs = !*draining && shard.cluster.is_none() && !shard.engine.has_upstreams() && disk.takes_epochs(shard);
+        let takes_epochs = takes_epochs && !OrderFault::NoEpochs.is_planted();
         let before = epochs.confirmed();
         // The core whose sync completes an epoch wakes the others: a client of theirs may be waiting.
         if epochs.set_durable(shard.id, takes_epochs.then(|| disk.storage_mut().durable_epoch()))

@@ -25,9 +25,11 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 mod batch;
 mod execute;
+mod planted;
 mod submit;
 
 pub(super) use self::batch::{Batch, Role};
+pub(crate) use self::planted::OrderFault;
 use super::core::Core;
 use super::disk::epochs::Epochs;
 use super::mesh::CoreState;

@@ -201,6 +201,12 @@ impl Players {
 
     /// Plays a round and judges it.
     fn play(&mut self) -> Round {
+        let round = self.record();
+        assert!(round.has_order(), "seed {}: {round:?}", self.seed);
+        round
+    }
+
+    fn record(&mut self) -> Round {
         let sent = self.clients.each_mut().map(|client| {
             let commands: Vec<Command> = (0..=self.random.below(5)).map(|_| Command::draw(&mut self.random)).collect();
             client.send(&commands.iter().map(Command::requests).collect::<Vec<_>>().join("; "));
@@ -211,7 +217,6 @@ impl Players {
         };
         let pipelines = sent.into_iter().zip(&mut self.clients).map(answered).collect();
         let round = Round { start: self.state, pipelines, end: read_state(&mut self.reader) };
-        assert!(round.has_order(), "seed {}: {round:?}", self.seed);
         self.state = round.end;
         round
     }
@@ -257,15 +262,41 @@ fn a_crash_leaves_a_state_of_that_order() {
     for options in ["--cores 4 --durability everysec", "--cores 8 --durability everysec"] {
         let site = Site::new();
         for seed in 0..rounds_count() / 100 {
-            let run = site.start(options);
-            let mut players = Players::new(&run.server, seed);
-            // The second sync is one of a series of epochs for sure.
-            (0..2).for_each(|_| assert!(players.reader.ask("INCR syncs; WAITAOF 1 0 0").ends_with("1 0")));
-            let rounds: Vec<Round> = (0..5 + seed % 7).map(|_| players.play()).collect();
-            drop(run);
-            judge_folder(&site, options, &rounds);
+            judge_folder(&site, options, &play_and_crash(&site, options, seed));
         }
     }
+}
+
+fn play_and_crash(site: &Site, options: &str, seed: u64) -> Vec<Round> {
+    let run = site.start(options);
+    let mut players = Players::new(&run.server, seed);
+    // The second sync is one of a series of epochs for sure.
+    (0..2).for_each(|_| assert!(players.reader.ask("INCR syncs; WAITAOF 1 0 0").ends_with("1 0")));
+    (0..5 + seed % 7).map(|_| players.play()).collect()
+}
+
+#[test]
+fn a_node_that_keeps_no_order_or_ignores_watches_is_caught() {
+    for (fault, cores) in [("unordered", 4), ("unordered", 8), ("blind_watch", 4)] {
+        let site = Site::new();
+        site.switch(fault, true);
+        let run = site.start(&format!("--cores {cores}"));
+        let mut players = Players::new(&run.server, 13);
+        let caught = (0..20_000).find(|_| !players.record().has_order());
+        println!("{fault} on {cores} cores is caught in round {}", caught.expect(fault));
+    }
+}
+
+#[test]
+fn logs_that_end_by_themselves_are_caught() {
+    let (site, options) = (Site::new(), "--cores 8 --durability everysec");
+    site.switch("no_epochs", true);
+    let is_caught = |seed: &u64| {
+        let rounds = play_and_crash(&site, options, *seed);
+        let state = read_state(&mut connect(&site.start(options).server));
+        !rounds.iter().any(|round| round.passes(state))
+    };
+    println!("caught in crash {}", (0..200).find(is_caught).unwrap());
 }
 
 #[test]

@@ -18,6 +18,7 @@ use crate::call::images::Images;
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::routing::Reader;
+use crate::runtime::sequencer::OrderFault;
 
 /// The watched keys of all connections.
 #[derive(Default)]
@@ -57,6 +58,9 @@ pub(super) fn end<T>(
 
 /// Whether a watched key has changed. A lone node has lent the keys, so none can change meanwhile.
 pub(super) fn is_broken(transactions: &Transactions, images: &HashMap<u8, Images>, watched: &[(KeyName, u64)]) -> bool {
+    if OrderFault::BlindWatch.is_planted() {
+        return false;
+    }
     watched.iter().any(|(name, version)| version_in(images, name) != *version)
         || (!watched.is_empty() && was_written(transactions, &transactions.watches.ending))
 }

@@ -1,0 +1,31 @@
+//! Faults of the one order, which a test plants to see that the checker of histories catches them.
+//!
+//! A file with the fault's name in the folder `PBCACHE_DISK_SWITCHES` turns it on for the life of the process.
+//!
+//! Lives here: these switches. Not here: those of the disk (`disk::planted`), mistakes of a ring (`cluster::mistakes`).
+
+use std::path::Path;
+use std::sync::LazyLock;
+
+#[derive(Clone, Copy)]
+pub(crate) enum OrderFault {
+    /// Each core executes its requests when they come.
+    Unordered,
+    /// `EXEC` does not compare the watched keys.
+    BlindWatch,
+    /// Each log ends by itself.
+    NoEpochs,
+}
+
+impl OrderFault {
+    /// Always false in a build without `planted_faults`.
+    #[inline(always)]
+    pub fn is_planted(self) -> bool {
+        static SWITCHES: LazyLock<[bool; 3]> = LazyLock::new(|| {
+            let folder = std::env::var_os("PBCACHE_DISK_SWITCHES");
+            ["unordered", "blind_watch", "no_epochs"]
+                .map(|name| folder.as_ref().is_some_and(|folder| Path::new(folder).join(name).exists()))
+        });
+        cfg!(feature = "planted_faults") && SWITCHES[self as usize]
+    }
+}
