@@ -76,6 +76,9 @@ def main() -> None:
     parser.add_argument("--packages", type=Path, default=ROOT / "target/clients", metavar="FOLDER", help="default: target/clients")
     options = parser.parse_args()
     packages = options.packages.resolve()
+    chosen = [framework for framework in frameworks(packages) if options.only in (None, framework.name)]
+    if not chosen:
+        parser.error(f"--only takes one of {', '.join(framework.name for framework in frameworks(packages))}")
     if not (packages / "installed.json").exists():
         sys.exit(f"{packages} lacks the frameworks: run `tests/run clients` once, or give --packages")
     servers = [
@@ -84,7 +87,7 @@ def main() -> None:
     ]
 
     print("| jobs a second | pbcache | Redis | pbcache ÷ Redis (least–greatest) | pbcache's CPU a job | Redis's |\n|---|---|---|---|---|---|")
-    for framework in (framework for framework in frameworks(packages) if options.only in (None, framework.name)):
+    for framework in chosen:
         figures: tuple[list[Figures], list[Figures]] = [], []
         for number in range(options.rounds):
             for side in number % 2, 1 - number % 2:
