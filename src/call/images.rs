@@ -43,6 +43,8 @@ pub struct Images {
     pub(crate) saves_deletes: bool,
     /// The longest answer of the node that runs commands on these keys.
     pub(crate) answer_bytes_max: Option<usize>,
+    /// Keyspace events are off.
+    pub(crate) skips_events: bool,
 }
 
 /// A key whose writes an upstream takes.
@@ -275,6 +277,10 @@ impl Keys for Images {
 
     fn tells_changes(&self) -> bool {
         self.tells_changes
+    }
+
+    fn tells_events(&self) -> bool {
+        !self.skips_events
     }
 
     fn value_bytes_max(&self) -> usize {

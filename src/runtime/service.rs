@@ -145,6 +145,8 @@ pub struct Services {
     pub(crate) forgets: Arc<std::sync::OnceLock<Arc<crate::cluster::near::Forgets>>>,
     /// When the script on the transaction thread began, in Unix milliseconds; 0 while none runs.
     pub(crate) script_start_ms: AtomicU64,
+    /// Keyspace events are on.
+    pub(crate) wants_events: AtomicBool,
     /// The CPU to which each core is pinned.
     pub(crate) cpus: std::sync::OnceLock<Vec<Option<usize>>>,
     /// As `Config::is_embedded`.
@@ -190,6 +192,7 @@ impl Services {
             offers: Default::default(),
             forgets: Arc::default(),
             script_start_ms: AtomicU64::new(0),
+            wants_events: AtomicBool::new(false),
             cpus: Default::default(),
             is_embedded: false,
             is_closed_to_clients: false,

@@ -16,6 +16,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
@@ -369,6 +370,7 @@ impl Transactions {
             (images.database, images.now_ms) = (databases.number_of(*place), now.unix_ms);
             (images.jobs, images.subscribers) = (Some(services.jobs.clone()), Some(services.scripts.subscribers.clone()));
             (images.saves_deletes, images.answer_bytes_max) = (self.saves_deletes(), Some(self.answer_bytes_max));
+            images.skips_events = !services.wants_events.load(Relaxed);
         }
         let (mut answer, is_watch_broken) = (Vec::new(), transaction.is_some() && watches::is_broken(self, images, watched));
         let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };

@@ -4,6 +4,8 @@
 //!
 //! Lives here: getters, checks and setters. Not here: which setting has them (`table`).
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::table::POLICIES;
 use super::values::CLASSES;
 use crate::engine::Victims;
@@ -101,6 +103,7 @@ pub(super) fn notify(node: &mut NodeState, value: &str) {
     let classes = value.replace('A', CLASSES).into_bytes();
     let listens = classes.contains(&b'K') || classes.contains(&b'E');
     let reaps = listens && classes.contains(&b'x');
+    node.cores.shared.services.wants_events.store(listens, Relaxed);
     node.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
     node.cores.tell_channels(ChannelRequest::Notify { classes });
 }

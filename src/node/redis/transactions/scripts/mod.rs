@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Transactions, mixed};
 use crate::call::batch::{self, Batch, Runner};
@@ -145,6 +146,7 @@ impl<S: Source> Stage<S> {
     fn images(&mut self, database: u8) -> &mut Images {
         let images = self.copies.images.entry(database).or_default();
         images.saves_deletes = self.saves_deletes;
+        images.skips_events = !self.source.transactions().cores.shared.services.wants_events.load(Relaxed);
         images.subscribers.get_or_insert_with(|| self.scripts.subscribers.clone());
         images.answer_bytes_max = Some(self.source.transactions().answer_bytes_max);
         (images.database, images.now_ms) = (self.databases.number_of(database), self.now.unix_ms);
