@@ -147,6 +147,20 @@ pub(crate) fn end(turn: &mut Turn<'_>, connection: u32) {
     }
 }
 
+/// The connections whose MSET waits for further pairs.
+#[inline]
+pub(crate) fn open_connections(turn: &Turn<'_>) -> Vec<u32> {
+    turn.cluster.msets.open.keys().copied().collect()
+}
+
+/// A client has ended within its MSET. As in Redis, none of the keys is written.
+pub(crate) fn abandon(turn: &mut Turn<'_>, connection: u32) {
+    let Msets { waiting, open, .. } = &mut turn.cluster.msets;
+    let Some(mset) = open.remove(&connection).and_then(|serial| waiting.remove(&serial)) else { return };
+    mset.sets.into_iter().for_each(|id| conclude::finish(turn, id));
+    coordinate::advance_woken(turn);
+}
+
 /// Takes the proposals out of the answers that are about to leave, and sends the sets that have waited for them.
 #[inline]
 pub(super) fn take_proposals(turn: &mut Turn<'_>) {

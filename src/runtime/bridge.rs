@@ -21,7 +21,7 @@ use super::peer_socket::{Peer, lose_link};
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
-use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs, wakeups};
+use crate::cluster::{EncodedReply, Moved, OperationId, Origin, Output, Outputs, msets, wakeups};
 use crate::command::Value;
 use crate::peer::frame::{self, Kind, Stamp, ToldCode};
 use crate::protocol::{Framing, Head};
@@ -121,6 +121,11 @@ impl Core {
         self.context.read_at();
         let mut outputs = std::mem::take(&mut self.bridge.outputs);
         let Some(mut turn) = self.context.turn() else { return };
+        for id in msets::open_connections(&turn) {
+            if !self.connections.get(id as usize).is_some_and(Connection::may_go_on_with_command) {
+                msets::abandon(&mut turn, id);
+            }
+        }
         turn.tick();
         turn.poll_output(&mut outputs);
         if let Some(hashes) = wakeups::take_woken(&mut turn) {

@@ -3,7 +3,7 @@
 //! Lives here: their order. Not here: their answers (`transcripts`), MSET on a lone node (`node/one_server`).
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use super::ring::Ring;
 use super::waiting::stories::{Redis, until};
@@ -84,6 +84,18 @@ fn a_client_that_stalls_within_an_mset_holds_up_nobody() {
     let mut answer = [0; 5];
     stalled.read_exact(&mut answer).unwrap();
     assert_eq!((&answer, other.ask("MGET a b").as_str()), (b"+OK\r\n", "2 slow"));
+}
+
+/// Its first keys must not be written either when they have waited long, over what others have written since.
+#[test]
+fn a_client_that_ends_within_an_mset_writes_no_key() {
+    let ring = settled_ring("2");
+    let (mut cut, mut other) = (TcpStream::connect(ring.id(0)).unwrap(), Redis::connect(&ring.id(1)));
+    cut.write_all(b"*7\r\n$4\r\nMSET\r\n$1\r\na\r\n$3\r\ncut\r\n$1\r\nb\r\n$3\r\ncut\r\n").unwrap();
+    cut.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(other.ask("SET a later"), "OK");
+    assert_eq!(cut.read(&mut [0; 8]).unwrap(), 0);
+    assert_eq!(other.ask("MGET a b"), "later nil");
 }
 
 #[test]

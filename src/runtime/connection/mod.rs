@@ -603,6 +603,11 @@ impl Connection {
         self.held.is_none() && self.client().is_some_and(order::awaits_rest)
     }
 
+    /// Whether it has sent the first keys of a command, and may still send the others.
+    pub(super) fn may_go_on_with_command(&self) -> bool {
+        self.client().is_some_and(|client| client.replies.is_midway && !client.input.closing)
+    }
+
     /// Whether they wait for a claim or a disk.
     pub(super) fn is_delayed(&self) -> bool {
         self.client().and_then(|client| client.staging.as_ref()).is_some_and(|staging| staging.delayed_since.is_some())
