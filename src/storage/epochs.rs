@@ -20,6 +20,7 @@ use super::ask::Source;
 use super::errors::ReadError;
 use super::frame::Scanner;
 use super::framer::Position;
+use super::options::Syncing;
 use super::record::{EPOCH, Fields};
 use super::survey::{End, Layout};
 use crate::time::Monotonic;
@@ -98,13 +99,18 @@ impl Series {
         self.is_awaited |= position > self.confirmed.position;
     }
 
-    pub fn wish(&mut self, point: Point, now: Monotonic) -> Wish {
+    pub fn wish(&mut self, point: Point, syncing: Syncing, now: Monotonic) -> Wish {
+        // With `Always`, the writes that come during one sync share the next.
+        if self.end.is_some() || (syncing == Syncing::Always && !self.pending.is_empty()) {
+            return Wish::Never;
+        }
         let last = self.pending.back().map_or(self.confirmed, |ended| ended.point);
         if point != last {
             self.changed_since.get_or_insert(now);
         }
         match () {
             () if self.is_awaited || point.oldest > last.oldest => Wish::Now,
+            () if point != last && syncing == Syncing::Always => Wish::Now,
             () if point != last => Wish::Soon,
             () => Wish::Never,
         }

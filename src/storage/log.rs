@@ -193,7 +193,8 @@ impl Log {
             self.pace.earn(new_bytes + padding_bytes, &self.options);
         }
         self.set_mark(now);
-        if retires || (new_bytes > 0 && self.options.syncing == Syncing::Always) {
+        // In a series, the end of the epoch brings the sync.
+        if retires || (new_bytes > 0 && self.options.syncing == Syncing::Always && !self.has_open_series()) {
             self.sync_own();
         }
     }
@@ -522,14 +523,19 @@ impl Log {
 
     /// When this log wants the epoch to end; `None` if it has no series.
     pub(crate) fn epoch_wish(&mut self, now: Monotonic) -> Option<Wish> {
-        let point = self.point();
-        self.series.as_mut().map(|series| if series.end.is_some() { Wish::Never } else { series.wish(point, now) })
+        let (point, syncing) = (self.point(), self.options.syncing);
+        self.series.as_mut().map(|series| series.wish(point, syncing, now))
     }
 
     /// Whether the series needs turns, though no ask may be due.
     pub(crate) fn awaits_epoch(&self) -> bool {
         self.open_series().is_some_and(|series| series.is_waiting() || series.confirmed().oldest > self.mark.oldest)
             && self.broken.is_none()
+    }
+
+    /// Whether the log has a series that it has not begun to leave.
+    pub(crate) fn has_open_series(&self) -> bool {
+        self.open_series().is_some()
     }
 
     fn open_series(&self) -> Option<&Series> {

@@ -18,6 +18,8 @@ use crate::snapshots::tool;
 
 mod histories;
 
+const ALWAYS_ON_FOUR: &str = "--cores 4 --durability always";
+
 fn start(options: &str) -> Server {
     Server::start(&options.split(' ').collect::<Vec<_>>())
 }
@@ -369,6 +371,46 @@ fn a_crash_keeps_a_beginning_of_the_commands_on_all_cores() {
     }
 }
 
+/// Symptom: in `always`, a crash lost an element that a script moved between two cores, and kept a pipeline's write without an earlier
+/// one. Cause: each log was synced by itself. Cure: epochs.
+#[test]
+fn a_crash_in_always_keeps_a_beginning_of_the_unanswered_commands() {
+    let script = "redis.call('rpush',KEYS[2],redis.call('lpop',KEYS[1]))";
+    let moves: String = (0..8).map(|queue| array(&format!("EVAL {script} 2 q{queue} q{}", (queue + 1) % 8))).collect();
+    kill_during(ALWAYS_ON_FOUR, &moves, |client, round| {
+        let lengths = (0..8).map(|queue| client.ask(&format!("LLEN q{queue}")).parse::<usize>().unwrap());
+        assert_eq!(lengths.sum::<usize>(), if round == 0 { 0 } else { 16 }, "round {round}");
+        (0..8).for_each(|queue| assert!(client.ask(&format!("DEL q{queue}; RPUSH q{queue} a b")).ends_with('2')));
+    });
+    let increments: String = (0..16).map(|number| array(&format!("INCR k{number}"))).collect();
+    kill_during(ALWAYS_ON_FOUR, &increments, |client, _| {
+        let counts: Vec<u64> =
+            client.ask(&format!("MGET{}", keys(16))).split(' ').map(|count| count.parse().unwrap_or(0)).collect();
+        assert!(counts.is_sorted_by(|earlier, later| earlier >= later) && counts[0] <= counts[15] + 1, "{counts:?}");
+        client.ask(&mset(16, "0"));
+    });
+}
+
+#[test]
+fn in_always_a_write_syncs_all_logs_only_while_other_writes_span_cores() {
+    let site = Site::new();
+    let run = site.start(ALWAYS_ON_FOUR);
+    let mut client = connect(&run.server);
+    let syncs_of_writes = |client: &mut Redis| {
+        let before: u64 = run.stat("syncs").parse().unwrap();
+        (0..20).for_each(|number| assert_eq!(client.ask(&format!("SET k{number} 1")), "OK"));
+        (run.stat("syncs").parse::<u64>().unwrap() - before + 10) / 20
+    };
+    assert_eq!(syncs_of_writes(&mut client), 1);
+    assert_eq!(client.ask(&mset(16, "1")), "OK");
+    assert_eq!(syncs_of_writes(&mut client), 4);
+    std::thread::sleep(Duration::from_secs(10));
+    assert_eq!(syncs_of_writes(&mut client), 1);
+    assert_eq!(client.ask(&mset(16, "2")), "OK");
+    drop(run);
+    assert_eq!(connect(&site.start(ALWAYS_ON_FOUR).server).ask(&format!("MGET{}", keys(16))), ["2"; 16].join(" "));
+}
+
 /// A start goes back to the last epoch of all logs, so no write counts as synced before its epoch is in all of them.
 #[test]
 fn a_synced_write_outlives_a_crash_though_the_other_cores_are_idle() {
@@ -430,6 +472,28 @@ fn a_script_tracks_the_keys_that_it_reads() {
             assert_eq!(reader.call(&["EVAL", &script, "3", "{t}named", "{t}written", "{t}read"]), "0");
             assert_eq!(writer.ask("SET {t}named 2; SET {t}written 2; SET {t}read 2; DEL {t}read"), "OK; OK; OK; 1");
             assert_eq!(listener.answer(), "message __redis__:invalidate {t}read", "{cores} cores, {read}");
+        }
+    }
+}
+
+/// Symptom: on several cores, a client was not told of a key that its script had read and then written. Cause: the core noted the read
+/// behind the write.
+#[test]
+fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
+    for cores in [1, 4] {
+        let server = start(&format!("--cores {cores}"));
+        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+        let id = listener.ask("CLIENT ID");
+        listener.ask("SUBSCRIBE __redis__:invalidate");
+        assert_eq!(reader.ask(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
+        let script = "redis.call('get', '{t}first') redis.call('incr', '{t}first') redis.call('incr', '{t}second') \
+                      return redis.call('get', '{t}second')";
+        let transaction = "WATCH a b c; MULTI; GET {t}first; INCR {t}first; INCR {t}second; GET {t}second; EXEC";
+        for is_script in [true, false] {
+            _ = if is_script { reader.call(&["EVAL", script, "0"]) } else { reader.ask(transaction) };
+            assert_eq!(listener.answer(), "message __redis__:invalidate {t}first", "{cores} cores, {is_script}");
+            assert_eq!(writer.ask("SET {t}first 1; SET {t}second 1"), "OK; OK");
+            assert_eq!(listener.answer(), "message __redis__:invalidate {t}second", "{cores} cores, {is_script}");
         }
     }
 }

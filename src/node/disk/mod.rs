@@ -88,6 +88,11 @@ impl Persistence {
         self.published.node().settings.clone()
     }
 
+    /// The mode of the log, without a copy of the other settings.
+    pub(in crate::node) fn fsync(&self) -> Fsync {
+        self.published.node().settings.fsync
+    }
+
     /// Begins an order. The keeper's thread calls `done` at its end.
     pub fn order(&self, order: Order, done: impl FnOnce(Result<(), String>) + Send + 'static) -> Result<(), Refused> {
         if self.tasks.is_none() {

@@ -93,6 +93,11 @@ impl Held {
         self.stages.front().is_some_and(|(barrier, _)| barrier.fate(context) == Fate::Pending)
     }
 
+    /// Whether some of the output waits for the log of another core.
+    pub fn waits_for_other_core(&self, context: &Context) -> bool {
+        self.stages.iter().any(|(barrier, _)| barrier.core != context.shard.id)
+    }
+
     /// Whether the connection's next requests must wait.
     pub fn is_full(&self, context: &Context) -> bool {
         self.total_bytes + self.stages.len() * size_of::<(Barrier, Buffer)>() >= context.output_bytes_max()

@@ -308,9 +308,18 @@ impl Connection {
         }
     }
 
-    /// Whether so much output waits for the disk that no more requests are taken. The connection is flushed when some of it is durable.
+    /// Whether no more requests are taken, because much output waits for the disk, or a crash could keep them without the earlier ones.
+    /// The connection is flushed when some of the output is durable.
     pub(super) fn waits_for_disk(&self, context: &Context) -> bool {
-        self.held.as_ref().is_some_and(|held| held.is_full(context))
+        self.held.as_ref().is_some_and(|held| {
+            held.is_full(context) || (context.mesh.sequencer.epochs().lacks_series() && self.would_span_cores(context))
+        })
+    }
+
+    /// Whether a write on this core would now be a spanning one: see `disk::epochs`.
+    pub(super) fn would_span_cores(&self, context: &Context) -> bool {
+        self.client().is_some_and(|client| client.session.is_resp())
+            && self.held.as_ref().is_some_and(|held| held.waits_for_other_core(context))
     }
 
     /// Gives up everything that the core and other threads keep for this connection, because it ends or moves.

@@ -23,7 +23,7 @@ use crate::protocol::{Framing, Head};
 use crate::routing::{Place, ShardId};
 use crate::runtime::context::Context;
 use crate::runtime::mesh::record::{ReplyBytes, Request};
-use crate::runtime::sequencer::{Batch, OrderFault, Role};
+use crate::runtime::sequencer::{Batch, Entry, OrderFault, Role};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -156,14 +156,22 @@ pub(super) fn is_among_parts(client: &ClientState, head: &Head) -> bool {
 /// Refuses all keys of the command that was just staged, if a long script holds up the core of one.
 #[cold]
 fn refuse_if_busy(client: &mut ClientState, context: &mut Context) {
-    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref_mut() else { return };
-    let (parts, runs) = (&batch.entries()[*command_start..], &context.mesh.shared.services.scripts.runs);
-    if parts.iter().any(|part| runs.is_busy(part.core.0)) {
-        let line = format!("-{BUSY}\r\n");
-        parts.iter().for_each(|part| _ = client.replies.fill(part.ticket.slot, ReplyBytes::Inline(line.as_bytes())));
-        batch.truncate(*command_start);
+    let runs = &context.mesh.shared.services.scripts.runs;
+    if withdraw_command_if(client, |part| runs.is_busy(part.core.0), format!("-{BUSY}\r\n").as_bytes()) {
         context.commands.count_error(BUSY.as_bytes());
     }
+}
+
+/// Takes the command that was staged last out of the batch and answers it, if one of its keys is a reason. Returns whether one was.
+fn withdraw_command_if(client: &mut ClientState, is_reason: impl Fn(&Entry) -> bool, answer: &[u8]) -> bool {
+    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref_mut() else { return false };
+    let parts = &batch.entries()[*command_start..];
+    let has_reason = parts.iter().any(is_reason);
+    if has_reason {
+        parts.iter().for_each(|part| _ = client.replies.fill(part.ticket.slot, ReplyBytes::Inline(answer)));
+        batch.truncate(*command_start);
+    }
+    has_reason
 }
 
 /// The request that was staged last is a command of a transaction.
@@ -224,12 +232,7 @@ pub(super) fn is_cut(client: &ClientState) -> bool {
 /// Ends such a command. As in Redis, none of its keys is written.
 pub(super) fn drop_cut_command(client: &mut ClientState) {
     client.replies.is_midway = false;
-    let Some(Staging { batch: Some(batch), command_start, .. }) = client.staging.as_deref_mut() else { return };
-    let parts = &batch.entries()[*command_start..];
-    if parts.iter().any(|part| part.writes()) {
-        parts.iter().for_each(|part| _ = client.replies.fill(part.ticket.slot, ReplyBytes::Inline(b"")));
-        batch.truncate(*command_start);
-    }
+    withdraw_command_if(client, Entry::writes, b"");
 }
 
 /// Whether a command of a ring must wait for the answers before it. Requests for one key keep their order by themselves.

@@ -46,6 +46,9 @@ impl Core {
     #[inline(never)]
     pub(in crate::runtime) fn receive_holding(&mut self, id: u32, bytes: &[u8], output: &mut Buffer) -> Flow {
         let Some(connection) = self.connections.get_mut(id as usize) else { return Flow::Closing };
+        if !bytes.is_empty() && connection.would_span_cores(&self.context) {
+            self.context.mesh.sequencer.epochs().admit_spanning(self.context.at);
+        }
         if connection.waits_for_disk(&self.context) && !connection.waits_for_control() && !connection.is_closing() {
             connection.buffer(bytes, &self.context);
             return Flow::Blocked;

@@ -45,6 +45,8 @@ pub(super) struct DiskState {
     syncs: Vec<(u64, Synced)>,
     /// A caller of `when_synced_here`.
     own_sync: Option<(Position, Synced)>,
+    /// The last epoch that the log was told to be durable in all logs.
+    followed_epoch: Option<u64>,
     watcher: Option<Watcher>,
     /// A job has ended since the watcher was last called.
     has_progressed: bool,
@@ -167,7 +169,8 @@ impl Core {
     /// Whether `pull_disk` would find something.
     pub(super) fn has_news_of_disk(&self) -> bool {
         let worker = self.disk_state.as_ref().and_then(|state| state.worker.as_ref());
-        worker.is_some_and(Worker::has_finished) || (self.holding.is_on && self.watermarks().has_news())
+        worker.is_some_and(Worker::has_finished)
+            || (self.holding.is_on && (self.watermarks().has_news() || self.has_news_of_epochs()))
     }
 
     /// Takes the worker's results, and ends the waits that are over. Returns whether any may be.

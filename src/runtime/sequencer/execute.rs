@@ -8,8 +8,7 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Release;
 
-use super::batch::Entry;
-use super::{Batch, Role, Use};
+use super::{Batch, Entry, Role, Use};
 use crate::command::{Call, Reply, Verb};
 use crate::engine::{Gate, Prefetch};
 use crate::limits;

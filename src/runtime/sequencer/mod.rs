@@ -28,13 +28,14 @@ mod execute;
 mod planted;
 mod submit;
 
-pub(super) use self::batch::{Batch, Role};
+pub(super) use self::batch::{Batch, Entry, Role};
 pub(crate) use self::planted::OrderFault;
 use super::core::Core;
 use super::disk::epochs::Epochs;
 use super::mesh::CoreState;
 use crate::routing::ShardId;
 use crate::sync::lock;
+use crate::time::Monotonic;
 
 /// The state that all cores and the transaction thread share.
 pub(crate) struct Sequencer {
@@ -139,6 +140,11 @@ impl Sequencer {
         let mut claims = self.claims.write().unwrap_or_else(PoisonError::into_inner);
         claims.tasks.extend((0..cores.len() as u16).map(|core| Batch::of_task(ShardId(core), Box::new(task.clone()))));
         self.submit_tasks(&mut claims, cores);
+    }
+
+    /// See [`Epochs::admit_spanning`].
+    pub fn admit_spanning(&self, at: Monotonic) -> bool {
+        self.epochs.admit_spanning(at)
     }
 
     /// Whether such a task has not run on some core.

@@ -11,8 +11,7 @@
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::batch::Entry;
-use super::{Batch, Claims, Endpoint, Role, Sequencer, Use};
+use super::{Batch, Claims, Endpoint, Entry, Role, Sequencer, Use};
 use crate::engine::is_wide;
 use crate::limits;
 use crate::runtime::connection::Connection;
@@ -37,7 +36,7 @@ impl Core {
                 self.to_flush.push(id);
                 any = true;
             }
-            let count = connection.ready_count();
+            let (count, has_unsynced) = (connection.ready_count(), connection.held.is_some());
             let Some(staging) = connection.staging() else { return false };
             // Its requests were answered where they were staged.
             if staging.is_emptied() {
@@ -48,7 +47,7 @@ impl Core {
                 self.to_flush.push(id);
                 any = true;
             }
-            any |= count > 0 && send(staging, count, &claims, &mut self.context);
+            any |= count > 0 && send(staging, count, has_unsynced, &claims, &mut self.context);
             staging.batch.is_some()
         });
         let (endpoint, mut targets) = (&mut self.context.mesh.sequencer, CoreSet::default());
@@ -83,10 +82,17 @@ impl Core {
     }
 }
 
-/// Sends the first `count` requests of a connection on their way. False if they must wait.
-fn send(staging: &mut Staging, count: usize, claims: &Claims, context: &mut Context) -> bool {
+/// Sends the first `count` requests of a connection on their way. False if they must wait. `has_unsynced`: earlier answers wait for a disk.
+fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims, context: &mut Context) -> bool {
     let Some(batch) = &staging.batch else { return false };
     let (ready, rest) = batch.entries().split_at(count);
+    if context.shard.engine.holds_answers()
+        && spans_cores(ready, has_unsynced)
+        && !context.mesh.sequencer.epochs().admit_spanning(context.at)
+    {
+        staging.delayed_since.get_or_insert(context.at);
+        return false;
+    }
     if !hop(batch, ready, context) {
         let endpoint = &mut context.mesh.sequencer;
         let is_overdue = must_wait(ready, claims, &endpoint.shared);
@@ -108,6 +114,12 @@ fn send(staging: &mut Staging, count: usize, claims: &Claims, context: &mut Cont
     });
     staging.replace(kept, context).into_iter().for_each(|sent| context.mesh.sequencer.recycle(Use::Staged, sent));
     true
+}
+
+/// Whether a crash could keep one of these writes without an earlier one of their connection, unless the logs have epochs.
+fn spans_cores(ready: &[Entry], has_unsynced: bool) -> bool {
+    let mut cores = ready.iter().filter(|entry| entry.writes()).map(|entry| entry.core);
+    cores.next().is_some_and(|first| has_unsynced || cores.any(|core| core != first))
 }
 
 /// Sends a single request for another core through the mesh. False if it is none, or finds no room.

@@ -184,8 +184,8 @@ impl Disk {
     }
 
     /// Whether the log can be part of a series of epochs: a start could go back to any of them.
-    pub(crate) fn takes_epochs(&self, shard: &Shard) -> bool {
-        self.is_named && !self.is_rewriting() && !shard.engine.holds_answers() && !self.lacks_disk()
+    pub(crate) fn takes_epochs(&self) -> bool {
+        self.is_named && !self.is_rewriting() && !self.lacks_disk()
     }
 
     /// See [`Log::follow_epochs`].

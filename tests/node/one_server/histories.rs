@@ -5,13 +5,14 @@
 //! ```
 //!
 //! The order must keep that of each pipeline, and that of the rounds: strict serializability, as far as these clients can tell.
-//! The state after a crash or in a backup must lie on the way of such an order. `ONE_SERVER_ROUNDS` asks for more rounds.
+//! The state after a crash or in a backup must lie on the way of such an order, also if the crash comes within a round.
+//! `ONE_SERVER_ROUNDS` asks for more rounds.
 //!
 //! Lives here: the commands, their model, the search. Not here: single stories (`one_server`).
 
 use std::collections::HashSet;
 
-use super::{ALWAYS, connect, keys, start, tool};
+use super::{ALWAYS, ALWAYS_ON_FOUR, connect, keys, start, tool};
 use crate::folder::Site;
 use crate::queues::stories::Redis;
 use crate::random::Random;
@@ -184,6 +185,33 @@ impl Round {
     }
 }
 
+/// Whether some beginnings of the pipelines, merged into one order, lead from `start` to `end`. They have the answered commands.
+fn has_beginning(start: State, answered: &Call, pipelines: &[Vec<Command>], end: State) -> bool {
+    let (mut open, mut seen) = (vec![(vec![0; pipelines.len()], start)], HashSet::new());
+    while let Some((places, state)) = open.pop() {
+        if places[0] > 0 && state == end {
+            return true;
+        }
+        for (client, pipeline) in pipelines.iter().enumerate() {
+            let Some(command) = pipeline.get(places[client]) else { continue };
+            let (mut later, mut changed) = (places.clone(), state);
+            later[client] += 1;
+            let outcomes = match command {
+                _ if client == 0 && places[0] == 0 => {
+                    Vec::from_iter((answered.0.apply(&mut changed) == answered.1).then_some(changed))
+                }
+                _ => {
+                    command.apply(&mut changed);
+                    // A transaction with a watch may have failed.
+                    [changed].into_iter().chain(matches!(command, Command::Watch(..)).then_some(state)).collect()
+                }
+            };
+            open.extend(outcomes.into_iter().map(|state| (later.clone(), state)).filter(|next| seen.insert(next.clone())));
+        }
+    }
+    false
+}
+
 /// The clients of one node.
 struct Players {
     seed: u64,
@@ -206,12 +234,16 @@ impl Players {
         round
     }
 
-    fn record(&mut self) -> Round {
-        let sent = self.clients.each_mut().map(|client| {
+    fn send(&mut self) -> [Vec<Command>; CLIENTS_COUNT] {
+        self.clients.each_mut().map(|client| {
             let commands: Vec<Command> = (0..=self.random.below(5)).map(|_| Command::draw(&mut self.random)).collect();
             client.send(&commands.iter().map(Command::requests).collect::<Vec<_>>().join("; "));
             commands
-        });
+        })
+    }
+
+    fn record(&mut self) -> Round {
+        let sent = self.send();
         let answered = |(commands, client): (Vec<Command>, &mut Redis)| {
             commands.into_iter().map(|command| command.answered(client)).collect()
         };
@@ -255,6 +287,9 @@ fn the_commands_of_all_clients_have_one_order() {
 fn the_commands_have_one_order_with_a_log() {
     let site = Site::new();
     judge(&site.start("--cores 4 --durability everysec").server, 11);
+    let run = site.start(ALWAYS_ON_FOUR);
+    let mut players = Players::new(&run.server, 14);
+    (0..rounds_count() / 4).for_each(|_| drop(players.play()));
 }
 
 #[test]
@@ -273,6 +308,35 @@ fn play_and_crash(site: &Site, options: &str, seed: u64) -> Vec<Round> {
     // The second sync is one of a series of epochs for sure.
     (0..2).for_each(|_| assert!(players.reader.ask("INCR syncs; WAITAOF 1 0 0").ends_with("1 0")));
     (0..5 + seed % 7).map(|_| players.play()).collect()
+}
+
+/// Kills a node in `always` at the first answer of a round. Returns whether the next start has a beginning of that round.
+fn keeps_beginning_of_round(site: &Site, options: &str, seed: u64) -> bool {
+    let run = site.start(options);
+    let mut players = Players::new(&run.server, seed);
+    (0..seed % 3).for_each(|_| drop(players.play()));
+    let sent = players.send();
+    let answered = sent[0][0].clone().answered(&mut players.clients[0]);
+    drop(run);
+    has_beginning(players.state, &answered, &sent, read_state(&mut connect(&site.start(options).server)))
+}
+
+/// Symptom: in `always`, a crash tore an unanswered `MSET` or script. Cause: each log was synced by itself. Cure: epochs.
+#[test]
+fn a_crash_within_a_round_leaves_a_beginning_of_it() {
+    for options in [ALWAYS_ON_FOUR, "--cores 8 --durability always"] {
+        let site = Site::new();
+        (0..rounds_count() / 60)
+            .for_each(|seed| assert!(keeps_beginning_of_round(&site, options, seed), "{options}: seed {seed}"));
+    }
+}
+
+#[test]
+fn logs_that_are_synced_by_themselves_are_caught() {
+    let site = Site::new();
+    site.switch("no_epochs", true);
+    let caught = (0..500).find(|&seed| !keeps_beginning_of_round(&site, "--cores 8 --durability always", seed));
+    println!("caught in crash {}", caught.unwrap());
 }
 
 #[test]

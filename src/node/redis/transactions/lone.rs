@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::bounded;
 
 use super::blocking::Blocking;
+use super::tracked::TrackedReads;
 use super::{Precedence, Ran, Transactions, engines, out_of_memory, serving, version_in};
 use crate::call::batch::{self, Batch};
 use crate::call::images::{Bounds, Growth, Images};
@@ -35,7 +36,7 @@ pub(super) struct Notes {
     /// The client waits for these keys.
     pub awaited: HashSet<KeyName>,
     /// The client is to be told when these keys change.
-    pub tracked: HashSet<KeyName>,
+    pub tracked: TrackedReads,
     /// The key whose content has gone to the other key. It changes only when that one is durable.
     pub source: Option<KeyName>,
 }
@@ -101,13 +102,9 @@ pub(super) fn execute(
     };
     let ran = transactions.run_on(&mut images, batch, watched, transaction);
     let source = transaction.is_none().then(|| source_of_move(transactions, batch)).flatten();
-    let mut notes = Notes { source, ..Notes::default() };
+    let mut notes = Notes { source, tracked: TrackedReads::of(transactions.registry, batch), ..Notes::default() };
     if matches!(ran, Ran::Waits(..)) {
         notes.awaited.extend(Blocking::new(transactions.registry, batch.clone()).awaited_keys());
-    }
-    for (call, words) in batch::calls(&batch.bytes).filter(|(call, _)| call.is_tracked) {
-        let found = |database, name: &[u8]| _ = notes.tracked.insert(KeyName { database, name: name.into() });
-        _ = batch::each_key(transactions.registry, call, words, found);
     }
     transactions.tell_events();
     if give_back(transactions, keys, images, &notes) { ran } else { Ran::Answered(IN_PART.to_vec()) }
@@ -119,7 +116,7 @@ fn source_of_move(transactions: &Transactions, batch: &Batch) -> Option<KeyName>
     let (call, words) = batch::calls(&batch.bytes).next()?;
     let is_guarded = match transactions.registry.spec(call.number)?.name {
         "rename" | "renamenx" => true,
-        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove" => transactions.persistence.settings().fsync == Fsync::Always,
+        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove" => transactions.persistence.fsync() == Fsync::Always,
         _ => false,
     };
     let first = |words: &[&[u8]]| Some(KeyName { database: call.database, name: (*words.get(1)?).into() });
@@ -143,6 +140,9 @@ pub(super) fn borrow(
     let goes_first = |key: &&KeyName| precedence == Precedence::Newcomer && transactions.waiters.awaits(key);
     let mut awaited: Vec<KeyName> = keys.keys().filter(goes_first).cloned().collect();
     let mut patience = Patience::new();
+    if demand.writes || demand.has_script {
+        await_epochs(transactions, precedence);
+    }
     loop {
         if precedence == Precedence::Newcomer && needs_busy_core(transactions, keys) {
             return Err(format!("-{BUSY}\r\n").into_bytes());
@@ -161,6 +161,20 @@ pub(super) fn borrow(
             Err(Fault::Line(line)) => return Err(format!("-{line}\r\n").into_bytes()),
             Err(_) => return Err(out_of_memory()),
         }
+    }
+}
+
+/// Waits in `always` until the logs have epochs, without which a crash could keep a part of the request. A blocked client does not wait:
+/// a batch may be waiting for it, and its move is synced in two steps.
+fn await_epochs(transactions: &Transactions, precedence: Precedence) {
+    let Transactions { cores, persistence, .. } = transactions;
+    let Some(sequencer) = cores.shared.services.sequencer.get().filter(|_| persistence.fsync() == Fsync::Always) else {
+        return;
+    };
+    while !sequencer.admit_spanning(cores.shared.clock.at()) && precedence == Precedence::Newcomer {
+        let idle = (0..cores.inboxes.len()).filter(|&core| cores.inboxes[core].is_empty());
+        idle.for_each(|core| transactions.tell(core, |core| _ = core.run_batches_now()));
+        std::thread::sleep(ROOM_PAUSE);
     }
 }
 
@@ -289,22 +303,24 @@ fn return_keys(
         let changes = images.get_mut(&key.database).and_then(|images| images.take_changes(&key.name));
         let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();
         let saved = images.get_mut(&key.database).and_then(|images| images.saved.remove(&key.name));
-        (*core, (key.clone(), (image, changes, saved), notes.awaited.contains(key), notes.tracked.contains(key)))
+        (*core, (key.clone(), (image, changes, saved), notes.awaited.contains(key), notes.tracked.get(key)))
     });
-    let taken =
-        engines::ask(transactions, changes, move |engine, (key, (image, changes, saved), is_awaited, is_tracked), now| {
-            let has_value = image.value.is_some();
-            engine.set_writer(writer);
-            let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
-            engine.set_writer(-1);
-            if is_awaited {
-                engine.start_awaiting(key.hash());
-            }
-            if is_tracked {
-                engine.note_read(&key.name, key.database, reader);
-            }
-            (is_taken, saved.filter(|_| is_taken).and_then(|saved| engine.capture_returned(&key.name, saved, has_value)))
-        });
+    let taken = engines::ask(transactions, changes, move |engine, (key, (image, changes, saved), is_awaited, tracked), now| {
+        let has_value = image.value.is_some();
+        if tracked.is_read_before {
+            engine.note_read(&key.name, key.database, reader);
+        }
+        engine.set_writer(writer);
+        let is_taken = engine.take_back_changed(&key.name, key.database, image, changes.as_deref(), now).is_ok();
+        engine.set_writer(-1);
+        if is_awaited {
+            engine.start_awaiting(key.hash());
+        }
+        if tracked.is_read_behind {
+            engine.note_read(&key.name, key.database, reader);
+        }
+        (is_taken, saved.filter(|_| is_taken).and_then(|saved| engine.capture_returned(&key.name, saved, has_value)))
+    });
     let receipts = keys.values().zip(&taken).filter_map(|(core, (_, receipt))| Some((*core, (*receipt)?)));
     transactions.receipts.borrow_mut().extend(receipts);
     taken.iter().all(|(is_taken, _)| *is_taken)

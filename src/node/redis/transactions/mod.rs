@@ -39,6 +39,7 @@ use crate::protocol::Head;
 use crate::routing::{Routes, ShardId, Ticket};
 use crate::runtime::context::{ChannelRequest, ControlRequest, OwnedControl, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
+use crate::time::Timestamp;
 use crate::types::blocking;
 
 mod dormant;
@@ -52,6 +53,7 @@ mod readers;
 pub mod ring;
 mod scripts;
 mod serving;
+mod tracked;
 mod waiters;
 mod watches;
 
@@ -350,6 +352,15 @@ impl Transactions {
         has_unknown.then(|| format!("-{NOT_LOADED}\r\n").into_bytes())
     }
 
+    /// Gives the copies of a database the facts that any command needs. `place`: that of the database.
+    fn prepare(&self, images: &mut Images, place: u8, now: Timestamp) {
+        let services = &self.cores.shared.services;
+        (images.database, images.now_ms) = (self.cores.shared.databases.number_of(place), now.unix_ms);
+        images.subscribers.get_or_insert_with(|| services.scripts.subscribers.clone());
+        images.answer_bytes_max = Some(self.answer_bytes_max);
+        images.skips_events = !services.wants_events.load(Relaxed);
+    }
+
     /// Runs commands on copies of their keys.
     fn run_on(
         &mut self,
@@ -362,15 +373,11 @@ impl Transactions {
             return Ran::Answered(refusal);
         }
         let now = self.cores.shared.clock.now();
-        let databases = self.cores.shared.databases;
         // A command without keys, such as `PUBLISH`, has brought nothing of its database.
         batch::calls(&batch.bytes).for_each(|(call, _)| _ = images.entry(call.database).or_default());
         for (place, images) in images.iter_mut() {
-            let services = &self.cores.shared.services;
-            (images.database, images.now_ms) = (databases.number_of(*place), now.unix_ms);
-            (images.jobs, images.subscribers) = (Some(services.jobs.clone()), Some(services.scripts.subscribers.clone()));
-            (images.saves_deletes, images.answer_bytes_max) = (self.saves_deletes(), Some(self.answer_bytes_max));
-            images.skips_events = !services.wants_events.load(Relaxed);
+            (images.jobs, images.saves_deletes) = (Some(self.cores.shared.services.jobs.clone()), self.saves_deletes());
+            self.prepare(images, *place, now);
         }
         let (mut answer, is_watch_broken) = (Vec::new(), transaction.is_some() && watches::is_broken(self, images, watched));
         let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: Some(&mut self.events) };

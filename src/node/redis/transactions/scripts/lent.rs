@@ -8,12 +8,13 @@
 //!
 //! Lives here: these loans, and the script's room. Not here: how keys travel (`lone`), which are borrowed ahead (`guesses`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::lone::{self, Demand, Notes};
+use super::super::tracked::TrackedReads;
 use super::super::{Precedence, Transactions, engines, watches};
 use super::guesses::{self, Built, Rules};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
@@ -35,8 +36,8 @@ struct Loans<'t> {
     allowance: Allowance,
     start: Timestamp,
     lesson: Option<&'t mut Lesson>,
-    /// The keys that were read, if the client tracks them.
-    read_keys: Option<BTreeSet<KeyName>>,
+    /// `None` unless the client tracks its reads.
+    reads: Option<TrackedReads>,
 }
 
 /// One run of an open script, from which the next ones learn.
@@ -99,13 +100,12 @@ pub fn execute(
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
     let (start, start_ms) = (transactions.cores.shared.clock.now(), &transactions.cores.shared.services.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
-    let (allowance, read_keys) = (Allowance::new(), is_tracked.then(BTreeSet::new));
-    let mut stage = Stage::new(Loans { transactions, keys, allowance, start, lesson: lesson.as_mut(), read_keys }, copies);
+    let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
+    let mut stage = Stage::new(Loans { transactions, keys, allowance, start, lesson: lesson.as_mut(), reads }, copies);
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
-    let Stage { source: Loans { keys, read_keys, .. }, copies, .. } = stage;
-    let mut notes = Notes::default();
-    notes.tracked.extend(read_keys.into_iter().flatten());
+    let Stage { source: Loans { keys, reads, .. }, copies, .. } = stage;
+    let notes = Notes { tracked: reads.unwrap_or_default(), ..Notes::default() };
     transactions.events.append(&mut events);
     transactions.tell_events();
     let is_whole = lone::give_back(transactions, &keys, copies.images, &notes);
@@ -133,9 +133,9 @@ impl Source for Loans<'_> {
         }
     }
 
-    fn note_reads(&mut self, step: &Step<'_>, database: u8) {
-        if let Some(keys) = &mut self.read_keys {
-            step.each_key(|name| _ = keys.insert(KeyName { database, name: name.into() }));
+    fn note_step(&mut self, step: &Step<'_>, database: u8) {
+        if let Some(reads) = self.reads.as_mut().filter(|_| step.spec.flags & (flag::READONLY | flag::WRITE) != 0) {
+            step.each_key(|name| reads.note(database, name, step.spec.flags & flag::WRITE != 0));
         }
     }
 

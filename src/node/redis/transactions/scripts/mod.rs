@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use super::{Transactions, mixed};
 use crate::call::batch::{self, Batch, Runner};
@@ -44,8 +43,8 @@ trait Source {
     /// A command names a key, which may be missing.
     fn note_use(&mut self, _key: &KeyName, _is_missing: bool) {}
 
-    /// A command that only reads is about to run.
-    fn note_reads(&mut self, _step: &Step<'_>, _database: u8) {}
+    /// A command is about to run.
+    fn note_step(&mut self, _step: &Step<'_>, _database: u8) {}
 
     /// Adds copies of these keys, and perhaps of others.
     fn bring(&mut self, keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault>;
@@ -146,10 +145,7 @@ impl<S: Source> Stage<S> {
     fn images(&mut self, database: u8) -> &mut Images {
         let images = self.copies.images.entry(database).or_default();
         images.saves_deletes = self.saves_deletes;
-        images.skips_events = !self.source.transactions().cores.shared.services.wants_events.load(Relaxed);
-        images.subscribers.get_or_insert_with(|| self.scripts.subscribers.clone());
-        images.answer_bytes_max = Some(self.source.transactions().answer_bytes_max);
-        (images.database, images.now_ms) = (self.databases.number_of(database), self.now.unix_ms);
+        self.source.transactions().prepare(images, database, self.now);
         images
     }
 
@@ -219,9 +215,8 @@ impl<S: Source> Host for Stage<S> {
             }
             if step.spec.flags & flag::WRITE != 0 {
                 self.source.admit(step, database, &mut self.copies)?;
-            } else if step.spec.flags & flag::READONLY != 0 {
-                self.source.note_reads(step, database);
             }
+            self.source.note_step(step, database);
             run(self.images(database))
         });
         self.source.settle(&mut self.copies);
