@@ -450,7 +450,6 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
         return run_claim(turn, id);
     }
     let outcome = with_command(turn, id, |turn, execute| match may_repeat(turn, id, &execute.command) {
-        true if execute.words.is_empty() => execute_command(turn, id, execute),
         true => execute_by_rank(turn, id, execute),
         false => Outcome::Overtaken,
     });

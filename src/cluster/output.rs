@@ -155,7 +155,7 @@ impl Outbox {
 }
 
 fn number_in(answer: &[u8]) -> Option<u64> {
-    std::str::from_utf8(answer.strip_prefix(b":")?.strip_suffix(b"\r\n")?).ok()?.parse().ok()
+    crate::call::parse_integer(answer.strip_prefix(b":")?.strip_suffix(b"\r\n")?)?.try_into().ok()
 }
 
 /// What a core's part of the ring has for others, taken out at one moment. Kept and used again, so that nothing is allocated for it.

@@ -19,7 +19,7 @@ use super::{Turn, conclude, holds};
 use crate::command::{Command, Verb};
 use crate::limits;
 use crate::peer::frame::Execute;
-use crate::protocol::Head;
+use crate::protocol::{Head, resp};
 use crate::time::Monotonic;
 
 /// The place of an MSET in the order of all.
@@ -147,7 +147,7 @@ pub(super) fn answer(turn: &mut Turn<'_>, id: OperationId, token: u64) {
     };
     let reply = &mut op.write_state().reply;
     reply.clear();
-    [b":", itoa::Buffer::new().format(number).as_bytes(), b"\r\n"].into_iter().for_each(|bytes| reply.put(bytes));
+    resp::put_integer(number.try_into().unwrap_or(i64::MAX), reply);
     conclude::finish(turn, id);
 }
 

@@ -498,6 +498,35 @@ fn a_write_behind_a_read_in_one_request_invalidates_the_key() {
     }
 }
 
+/// Symptom: the answer to `PING` overtook the invalidation of a write that was answered before. Cause: invalidations travel over a thread.
+#[test]
+fn a_ping_is_answered_behind_the_invalidations_of_earlier_writes() {
+    for options in ["--cores 1", "--cores 4", "--cores 4 --io streams"] {
+        let server = start(options);
+        let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+        let id = listener.ask("CLIENT ID");
+        listener.ask("SUBSCRIBE __redis__:invalidate");
+        assert_eq!(reader.ask(&format!("CLIENT TRACKING ON REDIRECT {id}")), "OK");
+        for round in 0..600 {
+            let (key, writes) =
+                (format!("k{}", round % 8), ["INCR KEY", "MSET other 1 KEY 1", "SET other 1; RENAME other KEY"]);
+            reader.ask(&format!("GET {key}; PING"));
+            writer.ask(&writes[round % 3].replace("KEY", &key));
+            assert_eq!(listener.ask("PING 1"), format!("message __redis__:invalidate {key}"), "{options}: round {round}");
+            assert_eq!(listener.answer(), "pong 1");
+        }
+    }
+}
+
+#[test]
+fn bit_commands_check_the_options_of_an_absent_key() {
+    let server = start("--cores 1");
+    let (mut client, no_integer) = (connect(&server), "ERR value is not an integer or out of range");
+    assert_eq!(client.ask("BITCOUNT k 0 -1 BIT; BITPOS k 0 5 9; BITPOS k 1 5"), "0; 0; -1");
+    assert_eq!(client.ask("BITCOUNT k a b; BITPOS k 1 a"), [no_integer; 2].join("; "));
+    assert_eq!(client.ask("BITCOUNT k 0 1 WORD; BITPOS k 1 0 1 WORD"), ["ERR syntax error"; 2].join("; "));
+}
+
 #[test]
 fn clients_are_killed_by_their_age() {
     let server = start("--cores 2");

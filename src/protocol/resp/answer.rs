@@ -95,6 +95,7 @@ const FORMS: [Form; 17] = [
 pub(super) const NO_COMMAND: u32 = u32::MAX;
 /// The one command whose answer is an array of those to its keys.
 const MGET: usize = place_of("mget") as usize;
+const PING: usize = place_of("ping") as usize;
 const MSET: usize = place_of("mset") as usize;
 /// The connection speaks RESP3.
 const RESP3: u8 = 1;
@@ -167,6 +168,11 @@ impl Head {
     #[inline]
     pub fn command(self) -> usize {
         if self.bits & BEGINS != 0 { MGET } else { self.number as usize }
+    }
+
+    /// Whether it is of `PING`.
+    pub(crate) fn is_ping(self) -> bool {
+        self.command() == PING
     }
 
     /// Whether it is of a key of `TOUCH`, or of another command that tells only whether its key is there.

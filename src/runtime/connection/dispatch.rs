@@ -86,6 +86,9 @@ fn take_whole(
             prefixes::with_database(&databases.pinned, command, framing, run)
         }
         Step::Command { command, framing, .. } => execute(client, requester, command, framing, context, output),
+        Step::Reply { framing, .. } if redis::awaits_invalidations(client, requester, &framing.head, context) => {
+            Outcome::Blocked
+        }
         Step::Reply { reply, framing, .. } => {
             redis::count(reply, framing, context);
             client.answer(framing, b"", reply, output);
@@ -101,7 +104,7 @@ fn take_whole(
             Outcome::Blocked
         }
         Step::Control { control: Control::Channels(channels), .. }
-            if !channels.listens && redis::awaits_messages(client, requester, context) =>
+            if !channels.listens && client.listening.is_some() && redis::awaits_messages(client, requester, context) =>
         {
             Outcome::Blocked
         }

@@ -246,10 +246,23 @@ pub(super) fn pause(client: &mut ClientState, step: &Step<'_>, context: &Context
     client.paused
 }
 
-/// Lets the messages that are on their way reach a client before it ends a subscription. True if its command has to come again after them.
+/// Whether a request is the `PING` of a client that hears invalidations, and has to come again behind those of earlier writes.
+#[inline]
+pub(super) fn awaits_invalidations(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    head: &Head,
+    context: &mut Context,
+) -> bool {
+    (requester.identity.tracking.is_some() || requester.identity.is_target)
+        && matches!(head, Head::Resp(head) if head.is_ping())
+        && awaits_messages(client, requester, context)
+}
+
+/// Lets the messages that are on their way reach a client before its command. True if the command has to come again after them.
 #[cold]
 pub(super) fn awaits_messages(client: &mut ClientState, requester: &Requester<'_>, context: &mut Context) -> bool {
-    if std::mem::take(&mut client.has_given_way) || client.listening.is_none() {
+    if std::mem::take(&mut client.has_given_way) {
         return false;
     }
     if client.replies.is_empty() {

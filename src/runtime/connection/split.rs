@@ -112,7 +112,7 @@ fn may_split(context: &Context) -> bool {
 fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts<'t>) -> Option<()> {
     let (mut bytes, mut repeats_key) = (0, false);
     for (call, words) in transaction.calls() {
-        bytes += words.len();
+        bytes = Some(bytes + words.len()).filter(|bytes| *bytes <= limits::OUTPUT_TURN_BYTES_MAX)?;
         let set = plain_set(call, words, context);
         let key_hash = set.as_ref().map(|set| set.key.whole_hash()).or_else(|| only_key_hash(call, words, context))?;
         let role = if parts.iter().any(|part| part.key_hash == key_hash) { Role::SameKey } else { Role::NewKey };
@@ -121,7 +121,7 @@ fn divide<'t>(transaction: &'t Transaction, context: &Context, parts: &mut Parts
     }
     // The second command on a key would end the hold that lets blocked clients go ahead of later ones.
     let ends_hold = repeats_key && context.mesh.shared.services.awaited_keys_count.load(Relaxed) > 0;
-    (bytes <= limits::OUTPUT_TURN_BYTES_MAX && !ends_hold).then_some(())
+    (!ends_hold).then_some(())
 }
 
 #[inline]

@@ -97,20 +97,18 @@ fn parse_unit(word: Option<&&[u8]>) -> Result<bool, Fault> {
     }
 }
 
-/// Counts without looking at an absent key's options, as Redis does.
+/// `BITCOUNT key [first [last [BYTE|BIT]]]`. An absent key counts as empty, so its options are checked too.
 fn bitcount(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let count = match text(work.keys, words[1])? {
-        None => 0,
-        Some(text) => match words.len() {
-            2 => count(text.bytes),
-            3 => count_range(text.bytes, parse_integer(words[2]).ok_or(Fault::SYNTAX)?, -1, None)?,
-            4 | 5 => {
-                let first = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;
-                let last = parse_integer(words[3]).ok_or(Fault::NO_INTEGER)?;
-                count_range(text.bytes, first, last, words.get(4))?
-            }
-            _ => return Err(Fault::SYNTAX),
-        },
+    let bytes = text(work.keys, words[1])?.map_or(&[][..], |text| text.bytes);
+    let count = match words.len() {
+        2 => count(bytes),
+        3 => count_range(bytes, parse_integer(words[2]).ok_or(Fault::SYNTAX)?, -1, None)?,
+        4 | 5 => {
+            let first = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;
+            let last = parse_integer(words[3]).ok_or(Fault::NO_INTEGER)?;
+            count_range(bytes, first, last, words.get(4))?
+        }
+        _ => return Err(Fault::SYNTAX),
     };
     work.answer.integer(count as i64);
     Ok(Done::Answered)
@@ -143,10 +141,7 @@ fn bitpos(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         1 => true,
         _ => return Err(Fault::Line("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(text) = text(work.keys, words[1])? else {
-        work.answer.integer(if wanted { -1 } else { 0 });
-        return Ok(Done::Answered);
-    };
+    let text = text(work.keys, words[1])?;
     if words.len() > 6 {
         return Err(Fault::SYNTAX);
     }
@@ -154,6 +149,10 @@ fn bitpos(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let first = number(3, 0)?;
     let in_bits = parse_unit(words.get(5))?;
     let last = number(4, -1)?;
+    let Some(text) = text else {
+        work.answer.integer(if wanted { -1 } else { 0 });
+        return Ok(Done::Answered);
+    };
     let bits = 8 * text.bytes.len();
     let range = match in_bits {
         true => place(first, last, bits),

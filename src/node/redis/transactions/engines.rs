@@ -8,6 +8,7 @@ use super::{Transactions, by_core};
 use crate::engine::Engine;
 use crate::key::KeyName;
 use crate::routing::ShardId;
+use crate::runtime::context::ChannelRequest;
 use crate::runtime::core::Core;
 use crate::runtime::mesh::Visit;
 use crate::time::Timestamp;
@@ -45,7 +46,9 @@ pub(super) fn ask<S: Send + 'static, A: Default + Send + 'static>(
         }
         asked.push(transactions.cores.start(core, move |Core { context, .. }| {
             let answer = |(index, subject)| (index, question(&mut context.shard.engine, subject, context.now));
-            subjects.into_iter().map(answer).collect::<Vec<_>>()
+            let answers: Vec<_> = subjects.into_iter().map(answer).collect();
+            context.tell_news();
+            answers
         }));
     }
     for (index, answer) in asked.iter().filter_map(|answers| answers.recv().ok()).flatten() {
@@ -80,8 +83,13 @@ fn begin_visit(transactions: &Transactions, core: usize, now: Timestamp) -> Opti
     offers.visit(id, now).filter(|_| services.sequencer.get().is_some_and(|sequencer| !sequencer.is_pending(id)))
 }
 
-fn end_visit(transactions: &Transactions, core: usize, visit: Visit<'_>) {
+/// Invalidations are on their way before the writer has its answer. The core would send them later.
+fn end_visit(transactions: &Transactions, core: usize, mut visit: Visit<'_>) {
+    let changes = visit.engine().take_changes();
     if visit.end() {
         wake(transactions, core);
     }
+    changes
+        .into_iter()
+        .for_each(|changes| transactions.tell_channels(ShardId(core as u16), ChannelRequest::Changes { changes }));
 }

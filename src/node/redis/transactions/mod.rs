@@ -97,7 +97,7 @@ pub(in crate::node) fn start_with(
         active_keys: Default::default(),
         refused: Default::default(),
         events: Vec::new(),
-        channels: None,
+        channels: Default::default(),
         guesses: Default::default(),
         look_at: Instant::now(),
         asking: None,
@@ -123,8 +123,8 @@ struct Transactions {
     watches: Watches,
     /// What commands have told.
     events: Vec<Event>,
-    /// To the thread of channels, from the first event on.
-    channels: Option<Sender<ControlRequest>>,
+    /// To the thread of channels, from the first event or invalidation on.
+    channels: std::cell::OnceCell<Option<Sender<ControlRequest>>>,
     guesses: scripts::guesses::Memory,
     waiters: Waiters,
     active_keys: dormant::ActiveKeys,
@@ -279,15 +279,16 @@ impl Transactions {
         if monitor::is_on() {
             return self.tell(core.0.into(), move |core| core.context.tell_events(events));
         }
-        self.channels =
-            self.channels.take().or_else(|| self.cores.ask_one(core.0.into(), |core| core.context.channels.clone()));
-        let (control, framing) = (OwnedControl::Channels(ChannelRequest::Events { events }), Head::Text(Default::default()));
-        if let Some(channels) = &self.channels {
-            self.cores
-                .shared
-                .services
-                .channels
-                .send(channels, ControlRequest { core, ticket: Ticket::NOBODY, control, framing });
+        self.tell_channels(core, ChannelRequest::Events { events });
+    }
+
+    /// Sends a request to the thread of channels in the name of a core, whose engine this thread does not have just now.
+    fn tell_channels(&self, core: ShardId, request: ChannelRequest) {
+        let channels = self.channels.get_or_init(|| self.cores.ask_one(core.0.into(), |core| core.context.channels.clone()));
+        let (control, framing) = (OwnedControl::Channels(request), Head::Text(Default::default()));
+        if let Some(channels) = channels {
+            let request = ControlRequest { core, ticket: Ticket::NOBODY, control, framing };
+            self.cores.shared.services.channels.send(channels, request);
         }
     }
 
