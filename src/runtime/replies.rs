@@ -163,7 +163,7 @@ impl Replies {
     }
 
     /// Adds a slot for a reply that will come from elsewhere.
-    #[inline]
+    #[inline(always)]
     pub fn push_waiting(&mut self, sent: Option<Sent>, part: Option<Part>) {
         if self.waiting == 0 {
             self.awaited = [0; 4];

@@ -19,6 +19,7 @@ use crate::cluster::Origin;
 use crate::cluster::msets::{self, Taken};
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
 use crate::engine::{Admission, UPSTREAM_AWAY, is_wide};
+use crate::key::Key;
 use crate::latency::Kind;
 use crate::observe::Client;
 use crate::protocol::{self, Framing, Head, Step, resp};
@@ -188,11 +189,11 @@ pub(super) fn execute_at(
             scripts::refuse_as_busy(client, command, framing, context, output)
         }
         _ if is_ordered && order::must_stage(client, place, &framing.head, context) => {
-            order::stage(client, requester, place, (command, framing), false, context)
+            order::stage(client, requester, place, (command, framing), context)
         }
         Place::Here => execute_here(client, requester, command, framing, context, output),
         Place::Core(core) if direct::take_command(client, requester, core, command, framing, context, output) => Outcome::Done,
-        Place::Core(_) if is_ordered => order::stage(client, requester, place, (command, framing), false, context),
+        Place::Core(_) if is_ordered => order::stage(client, requester, place, (command, framing), context),
         Place::Core(core) => {
             let ticket = client.next_ticket(requester);
             if !context.mesh.request(core, ticket, Version::NONE, command, framing) {
@@ -460,4 +461,10 @@ pub(super) fn await_control(
 pub(super) fn sent(command: &Command<'_>, framing: &Framing<'_>, context: &Context) -> Sent {
     let kind = Kind::of(framing.head.door(), &command.verb);
     Sent { kind, hash: (command.key.hash >> 32) as u32, ns: context.ns }
+}
+
+/// The same for a plain request.
+#[inline(always)]
+pub(super) fn sent_plain(request: &protocol::plain::Request<'_>, key: &Key<'_>, context: &Context) -> Sent {
+    Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }
 }

@@ -17,15 +17,16 @@ use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::msets;
 use crate::command::{Call, Command, Verb};
 use crate::engine::{Statistics, is_wide};
+use crate::key::Key;
 use crate::limits;
 use crate::protocol::resp::{self, preview};
-use crate::protocol::{Framing, Head};
-use crate::routing::{Place, ShardId};
+use crate::protocol::{Framing, Head, plain};
+use crate::routing::{Place, ShardId, Ticket};
 use crate::runtime::context::Context;
-use crate::runtime::mesh::record::{ReplyBytes, Request};
+use crate::runtime::mesh::record::ReplyBytes;
+use crate::runtime::replies::Sent;
 use crate::runtime::sequencer::{Batch, Entry, OrderFault, Role};
 use crate::time::Monotonic;
-use crate::version::Version;
 
 /// The requests of a connection that have their reply slots, and are not submitted yet.
 #[derive(Default)]
@@ -114,13 +115,41 @@ pub(super) fn stage(
     requester: &Requester<'_>,
     place: Place,
     (command, framing): (&Command<'_>, &Framing<'_>),
-    is_plain: bool,
     context: &mut Context,
 ) -> Outcome {
     if goes_alone(client, &command.verb, context) {
         client.replies.bar();
         return Outcome::Blocked;
     }
+    let push = |batch: &mut Batch, core, ticket| batch.push(core, ticket, command, framing);
+    stage_with(client, requester, place, &framing.head, dispatch::sent(command, framing, context), context, push);
+    Outcome::Done
+}
+
+/// The same for a plain request.
+#[inline(never)]
+pub(super) fn stage_plain(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    place: Place,
+    request: &plain::Request<'_>,
+    key: &Key<'_>,
+    context: &mut Context,
+) {
+    let push = |batch: &mut Batch, core, ticket| batch.push_plain(core, ticket, request, key);
+    stage_with(client, requester, place, &request.framing.head, dispatch::sent_plain(request, key, context), context, push);
+}
+
+#[inline(always)]
+fn stage_with(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    place: Place,
+    head: &Head,
+    sent: Sent,
+    context: &mut Context,
+    push: impl FnOnce(&mut Batch, ShardId, Ticket),
+) {
     let (core, ticket) = (core_at(place, context), client.next_ticket(requester));
     let staging = client.staging.get_or_insert_default();
     let batch = staging.batch.get_or_insert_with(|| context.mesh.sequencer.open(requester.id));
@@ -128,15 +157,15 @@ pub(super) fn stage(
     if !was_midway {
         staging.command_start = batch.entries().len();
     }
-    batch.push(core, &Request { ticket, repeated_since: Version::NONE, command: *command, framing: *framing }, is_plain);
-    let has_more = matches!(framing.head, Head::Resp(head) if head.has_more() && (was_midway || begins_whole(head, context)));
+    push(batch, core, ticket);
+    let has_more = matches!(*head, Head::Resp(head) if head.has_more() && (was_midway || begins_whole(head, context)));
     let is_long = batch.bytes() >= limits::OUTPUT_TURN_BYTES_MAX;
     client.replies.is_midway = has_more && !(is_long && batch.bytes() >= command_bytes_max(context));
-    client.replies.push_waiting(Some(dispatch::sent(command, framing, context)), framing.head.part());
+    client.replies.push_waiting(Some(sent), head.part());
     if is_long {
         client.replies.bar();
     }
-    if !client.replies.is_midway && framing.head.part().is_some() && context.mesh.shared.services.scripts.runs.has_busy() {
+    if !client.replies.is_midway && head.part().is_some() && context.mesh.shared.services.scripts.runs.has_busy() {
         refuse_if_busy(client, context);
     }
     match place {
@@ -145,7 +174,6 @@ pub(super) fn stage(
     }
     context.shard.counters.requests_crossed += u64::from(place != Place::Here);
     (client.earlier, client.input.starved_since) = (Earlier::Staged, None);
-    Outcome::Done
 }
 
 /// Whether a request is one of several keys of a command that has a single answer.
@@ -232,7 +260,7 @@ pub(super) fn is_cut(client: &ClientState) -> bool {
 /// Ends such a command. As in Redis, none of its keys is written.
 pub(super) fn drop_cut_command(client: &mut ClientState) {
     client.replies.is_midway = false;
-    withdraw_command_if(client, Entry::writes, b"");
+    withdraw_command_if(client, |part| part.writes, b"");
 }
 
 /// Whether a command of a ring must wait for the answers before it. Requests for one key keep their order by themselves.

@@ -26,7 +26,6 @@ use crate::protocol::resp::preview;
 use crate::routing::Place;
 use crate::runtime::context::Context;
 use crate::runtime::mesh::ForeignPrefetch;
-use crate::runtime::replies::Sent;
 
 /// The key of each request of a batch, and the core of this node that it belongs to.
 pub(super) type Targets<'a> = ArrayVec<(Key<'a>, Place), BATCH_COMMANDS_MAX>;
@@ -113,7 +112,9 @@ fn take_batch(
     output_end: usize,
 ) -> usize {
     let mut targets = Targets::new();
-    prepare(context, batch, &mut targets);
+    let are_staged = client.replies.awaited_keys_count() > 0 && client.session.is_resp() && order::is_kept(context);
+    // The core that executes a staged request prefetches for it.
+    prepare(context, batch, batch.len() > 1 && !are_staged, &mut targets);
     for (index, (request, (key, place))) in batch.iter().zip(&targets).enumerate() {
         if output.total_bytes() >= output_end
             || client.replies.are_enough()
@@ -127,13 +128,13 @@ fn take_batch(
 
 /// Hashes and routes the keys. The index line of each is on its way while the next ones are hashed.
 #[inline(never)]
-pub(super) fn prepare<'a>(context: &Context, batch: &Batch<'a>, targets: &mut Targets<'a>) {
+pub(super) fn prepare<'a>(context: &Context, batch: &Batch<'a>, prefetches: bool, targets: &mut Targets<'a>) {
     let (shard, mut prefetch, mut foreign) = (&context.shard, Prefetch::default(), ForeignPrefetch::default());
     for request in batch {
         let key = Key::from_client_inline(request.name);
         let place = shard.route(key.hash);
         match place {
-            _ if batch.len() == 1 => {}
+            _ if !prefetches => {}
             Place::Here => shard.engine.prefetch_line(&key, &mut prefetch),
             Place::Core(core) => context.mesh.access.prefetch_line(core, &key, &mut foreign),
         }
@@ -162,7 +163,8 @@ fn take(
     }
     let is_ordered = order::applies(&request.framing.head, context);
     let stage = |client: &mut ClientState, context: &mut Context| {
-        order::stage(client, requester, place, (&request.command(*key), &request.framing), true, context)
+        order::stage_plain(client, requester, place, request, key, context);
+        Outcome::Done
     };
     match place {
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
@@ -183,7 +185,7 @@ fn take(
             Attempt::Hop if is_ordered => return stage(client, context),
             Attempt::Hop if context.mesh.request_plain(core, client.next_ticket(requester), request, key) => {
                 context.shard.counters.requests_crossed += 1;
-                client.await_core(core, Sent { kind: request.kind(), hash: (key.hash >> 32) as u32, ns: context.ns }, None);
+                client.await_core(core, dispatch::sent_plain(request, key, context), None);
                 return Outcome::Done;
             }
             Attempt::Hop | Attempt::AsCommand => {}

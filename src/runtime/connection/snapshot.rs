@@ -99,7 +99,7 @@ fn read(
     output: &mut Buffer,
 ) -> Option<()> {
     let (mut targets, standpoint) = (Targets::new(), direct::standpoint(context));
-    prepare(context, batch, &mut targets);
+    prepare(context, batch, batch.len() > 1, &mut targets);
     for (request, (key, place)) in batch.iter().zip(&targets) {
         let found = match *place {
             Place::Here => {

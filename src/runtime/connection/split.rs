@@ -64,14 +64,7 @@ pub(super) fn stage(
     client.answer(framing, b"", &Reply::Encoded(&length), output);
     for ((call, words), part) in transaction.calls().zip(&parts) {
         if let Some(PlainSet { request, key }) = &part.set {
-            order::stage(
-                client,
-                requester,
-                context.shard.route(key.hash),
-                (&request.command(*key), &request.framing),
-                true,
-                context,
-            );
+            order::stage_plain(client, requester, context.shard.route(key.hash), request, key, context);
         } else {
             stage_call(client, requester, (call, words), framing, context);
         }
@@ -93,7 +86,7 @@ fn stage_call(
         let Some(key) = Key::named(name, database) else { return };
         let is_heavy = registry.spec(call.number).is_none_or(|spec| spec.flags & flag::FAST == 0);
         let command = Command { key, verb: Verb::Call(Call { is_heavy, ..call }), value: Value::Bytes(words) };
-        order::stage(client, requester, context.shard.route(key.hash), (&command, framing), false, context);
+        order::stage(client, requester, context.shard.route(key.hash), (&command, framing), context);
     });
 }
 

@@ -36,6 +36,7 @@ pub(crate) struct Batch {
     /// One of its requests may write, once the batch is submitted.
     pub(super) writes: bool,
     entries: Vec<Entry>,
+    details: Vec<Details>,
     /// Key, words and value of each entry, then the short replies.
     bytes: Vec<u8>,
     /// Length of the values that lie in the arena.
@@ -45,24 +46,32 @@ pub(crate) struct Batch {
 
 type Task = Box<dyn FnOnce(&mut Core) + Send + Sync>;
 
-/// One request without its bytes.
-#[derive(Clone)]
+/// One request without its bytes. It is written twice and read on another core, so all that a plain one lacks is in `Details`.
+#[derive(Clone, Copy)]
 pub(crate) struct Entry {
     pub core: ShardId,
     pub ticket: Ticket,
-    pub verb: Verb,
     /// The routing hash of its key.
     pub hash: u64,
+    pub writes: bool,
     /// It has waited for as long as a request may, and fails where it would have to wait again.
     pub is_overdue: bool,
     pub role: Role,
-    /// It has come as a `plain::Request`.
-    is_plain: bool,
     head: Head,
     encoding: Encoding,
     has_hash_tag: bool,
     start: u32,
     key_bytes: u32,
+    /// Of its key, words and value together.
+    total_bytes: u32,
+    /// `PLAIN` if it has come as a `plain::Request`.
+    details_index: u32,
+}
+
+/// The rest of a request that is not plain.
+#[derive(Clone)]
+struct Details {
+    verb: Verb,
     words_bytes: u32,
     value: Stored,
 }
@@ -79,7 +88,7 @@ pub(crate) enum Role {
 
 #[derive(Clone)]
 enum Stored {
-    Bytes(u32),
+    Bytes,
     Body(Arc<Body>),
     Dropped(usize),
 }
@@ -94,7 +103,7 @@ struct Reply {
 
 impl Batch {
     pub(super) fn new(source: ShardId) -> Self {
-        let (starved_since, task, entries, bytes, replies) = Default::default();
+        let (starved_since, task, entries, details, bytes, replies) = Default::default();
         Self {
             source,
             target: source,
@@ -103,6 +112,7 @@ impl Batch {
             task,
             writes: false,
             entries,
+            details,
             bytes,
             body_bytes: 0,
             replies,
@@ -115,54 +125,61 @@ impl Batch {
 
     /// Adds a copy of a request for a key of `core`.
     #[inline]
-    pub fn push(&mut self, core: ShardId, request: &Request<'_>, is_plain: bool) {
-        let &Request { ticket, command: Command { key, verb, value }, framing: Framing { head, words }, .. } = request;
-        let start = self.bytes.len() as u32;
-        self.bytes.extend_from_slice(key.bytes);
-        self.bytes.extend_from_slice(words);
-        let value = match value {
+    pub fn push(&mut self, core: ShardId, ticket: Ticket, command: &Command<'_>, framing: &Framing<'_>) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(command.key.bytes);
+        self.bytes.extend_from_slice(framing.words);
+        let value = match command.value {
             Value::Body(body) => Stored::Body(body.clone()),
             Value::Dropped { bytes } => Stored::Dropped(bytes),
             value => {
                 value.each_slice(|slice| self.bytes.extend_from_slice(slice));
-                Stored::Bytes(value.len() as u32)
+                Stored::Bytes
             }
         };
-        let Key { hash, encoding, has_hash_tag, .. } = key;
-        let (key_bytes, words_bytes) = (key.bytes.len() as u32, words.len() as u32);
-        self.add(Entry {
-            core,
-            ticket,
-            verb,
-            hash,
-            is_overdue: false,
-            role: Role::Alone,
-            is_plain,
-            head,
-            encoding,
-            has_hash_tag,
-            start,
-            key_bytes,
-            words_bytes,
-            value,
-        });
+        let details_index = self.add_details(Details { verb: command.verb, words_bytes: framing.words.len() as u32, value });
+        let entry = Entry::plain(core, ticket, &command.key, framing.head, start..self.bytes.len());
+        self.entries.push(Entry { writes: !command.verb.effect().is_read(), details_index, ..entry });
+    }
+
+    /// The same for a plain request, which in RESP has no words, flags or expiry.
+    #[inline(always)]
+    pub fn push_plain(&mut self, core: ShardId, ticket: Ticket, request: &plain::Request<'_>, key: &Key<'_>) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key.bytes);
+        request.set.iter().for_each(|set| self.bytes.extend_from_slice(set.value));
+        let entry = Entry::plain(core, ticket, key, request.framing.head, start..self.bytes.len());
+        self.entries.push(Entry { writes: request.set.is_some(), ..entry });
     }
 
     /// Adds a copy of another batch's request.
-    #[inline]
+    #[inline(always)]
     pub(super) fn push_from(&mut self, other: &Self, entry: &Entry, is_overdue: bool) {
         let start = self.bytes.len() as u32;
-        self.writes = self.writes || entry.writes();
+        self.writes |= entry.writes;
         self.bytes.extend_from_slice(&other.bytes[entry.range()]);
-        self.add(Entry { start, is_overdue, ..entry.clone() });
+        let details_index = other.details(entry).map_or(PLAIN, |details| self.add_details(details.clone()));
+        self.entries.push(Entry { start, is_overdue, details_index, ..*entry });
     }
 
     #[inline]
-    fn add(&mut self, entry: Entry) {
-        if let Stored::Body(body) = &entry.value {
+    fn add_details(&mut self, details: Details) -> u32 {
+        if let Stored::Body(body) = &details.value {
             self.body_bytes += body.len();
         }
-        self.entries.push(entry);
+        self.details.push(details);
+        self.details.len() as u32 - 1
+    }
+
+    #[inline(always)]
+    fn details(&self, entry: &Entry) -> Option<&Details> {
+        self.details.get(entry.details_index as usize)
+    }
+
+    /// `None` for a plain request.
+    #[inline]
+    pub(super) fn verb(&self, entry: &Entry) -> Option<&Verb> {
+        self.details(entry).map(|details| &details.verb)
     }
 
     #[inline]
@@ -181,23 +198,32 @@ impl Batch {
 
     #[inline]
     pub(super) fn request<'a>(&'a self, entry: &'a Entry) -> Request<'a> {
-        let key = self.key(entry);
-        let (words, value) = self.bytes[entry.range()][key.bytes.len()..].split_at(entry.words_bytes as usize);
-        let value = match &entry.value {
-            Stored::Bytes(_) => Value::Bytes(value),
+        let (key, ticket, repeated_since) = (self.key(entry), entry.ticket, Version::NONE);
+        let Some(details) = self.details(entry) else {
+            let request = self.as_plain(entry);
+            return Request { ticket, repeated_since, command: request.command(key), framing: request.framing };
+        };
+        let (words, value) = self.bytes[entry.range()][key.bytes.len()..].split_at(details.words_bytes as usize);
+        let value = match &details.value {
+            Stored::Bytes => Value::Bytes(value),
             Stored::Body(body) => Value::Body(body),
             &Stored::Dropped(bytes) => Value::Dropped { bytes },
         };
-        let (command, framing) = (Command { key, verb: entry.verb, value }, Framing { head: entry.head, words });
-        Request { ticket: entry.ticket, repeated_since: Version::NONE, command, framing }
+        let (command, framing) = (Command { key, verb: details.verb, value }, Framing { head: entry.head, words });
+        Request { ticket, repeated_since, command, framing }
     }
 
-    /// The same for a plain request, which in RESP has no words, flags or expiry.
+    /// The same if it is plain.
     #[inline]
     pub(super) fn plain_request(&self, entry: &Entry) -> Option<plain::Request<'_>> {
-        let (name, value) = entry.is_plain.then(|| self.bytes[entry.range()].split_at(entry.key_bytes as usize))?;
-        let set = matches!(entry.verb, Verb::Store(_)).then_some(Set { value, client_flags: 0, exptime: Exptime::NEVER });
-        Some(plain::Request { name, set, framing: Framing { head: entry.head, words: b"" } })
+        (entry.details_index == PLAIN).then(|| self.as_plain(entry))
+    }
+
+    #[inline(always)]
+    fn as_plain(&self, entry: &Entry) -> plain::Request<'_> {
+        let (name, value) = self.bytes[entry.range()].split_at(entry.key_bytes as usize);
+        let set = entry.writes.then_some(Set { value, client_flags: 0, exptime: Exptime::NEVER });
+        plain::Request { name, set, framing: Framing { head: entry.head, words: b"" } }
     }
 
     #[inline]
@@ -229,29 +255,53 @@ impl Batch {
     /// The memory of the requests, with their values in the arena.
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.entries.len() * size_of::<Entry>() + self.bytes.len() + self.body_bytes
+        size_of_val(&self.entries[..]) + size_of_val(&self.details[..]) + self.bytes.len() + self.body_bytes
     }
 
     pub(super) fn capacity_bytes(&self) -> usize {
-        self.entries.capacity() * size_of::<Entry>() + self.bytes.capacity() + self.replies.capacity() * size_of::<Reply>()
+        self.entries.capacity() * size_of::<Entry>()
+            + self.details.capacity() * size_of::<Details>()
+            + self.bytes.capacity()
+            + self.replies.capacity() * size_of::<Reply>()
     }
 
     pub(super) fn clear(&mut self) {
         (self.starved_since, self.done_count, self.body_bytes, self.writes) = (None, 0, 0, false);
         self.entries.clear();
+        self.details.clear();
         self.bytes.clear();
         self.replies.clear();
     }
 }
 
 impl Entry {
-    pub fn writes(&self) -> bool {
-        !self.verb.effect().is_read()
+    /// A plain read whose bytes lie in this range.
+    #[inline(always)]
+    fn plain(core: ShardId, ticket: Ticket, key: &Key<'_>, head: Head, range: Range<usize>) -> Self {
+        Self {
+            core,
+            ticket,
+            hash: key.hash,
+            writes: false,
+            is_overdue: false,
+            role: Role::Alone,
+            head,
+            encoding: key.encoding,
+            has_hash_tag: key.has_hash_tag,
+            start: range.start as u32,
+            key_bytes: key.bytes.len() as u32,
+            total_bytes: range.len() as u32,
+            details_index: PLAIN,
+        }
     }
 
     #[inline]
     fn range(&self) -> Range<usize> {
-        let value_bytes = if let Stored::Bytes(bytes) = self.value { bytes } else { 0 };
-        self.start as usize..(self.start + self.key_bytes + self.words_bytes + value_bytes) as usize
+        self.start as usize..(self.start + self.total_bytes) as usize
     }
 }
+
+/// In place of an index of `Batch::details`.
+const PLAIN: u32 = u32::MAX;
+
+const _: () = assert!(size_of::<Entry>() <= 64);

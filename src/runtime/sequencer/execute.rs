@@ -150,7 +150,7 @@ impl Core {
         let mut borrowed = (!shard.observer.is_on()).then(|| mesh.access.borrow(target, now))??;
         let mut batch = sequencer.take_only(target, shard.id)?;
         let is_short = batch.entries().len() <= BORROWED_COUNT_MAX;
-        while let Some(entry) = batch.entries().get(batch.done_count).filter(|entry| is_short && is_quick(entry)) {
+        while let Some(entry) = batch.entries().get(batch.done_count).filter(|entry| is_short && is_quick(batch.verb(entry))) {
             let (engine, counters, request) = (borrowed.engine(), &mut shard.counters, batch.request(entry));
             let (command, mut has_failed) = (&request.command, false);
             scratch.clear();
@@ -198,8 +198,8 @@ impl Core {
 }
 
 /// Whether a request may run on a borrowed engine, whose owner may be waiting for it.
-fn is_quick(entry: &Entry) -> bool {
-    !matches!(entry.verb, Verb::Call(call) if call.is_unusual() || call.is_heavy || call.number == Call::EXEC)
+fn is_quick(verb: Option<&Verb>) -> bool {
+    !matches!(verb, Some(Verb::Call(call)) if call.is_unusual() || call.is_heavy || call.number == Call::EXEC)
 }
 
 /// The longest batch that runs on a borrowed engine: about ten microseconds. A longer one is worth a wake-up.

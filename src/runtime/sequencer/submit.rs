@@ -95,7 +95,7 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
     }
     if !hop(batch, ready, context) {
         let endpoint = &mut context.mesh.sequencer;
-        let is_overdue = must_wait(ready, claims, &endpoint.shared);
+        let is_overdue = must_wait(batch, ready, claims, &endpoint.shared);
         // A transaction waits on, because only a part of it would fail.
         let mut waits_on = || {
             context.at < *staging.delayed_since.get_or_insert(context.at) + limits::STARVED_MS_MAX
@@ -118,7 +118,7 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
 
 /// Whether a crash could keep one of these writes without an earlier one of their connection, unless the logs have epochs.
 fn spans_cores(ready: &[Entry], has_unsynced: bool) -> bool {
-    let mut cores = ready.iter().filter(|entry| entry.writes()).map(|entry| entry.core);
+    let mut cores = ready.iter().filter(|entry| entry.writes).map(|entry| entry.core);
     cores.next().is_some_and(|first| has_unsynced || cores.any(|core| core != first))
 }
 
@@ -128,16 +128,19 @@ fn hop(batch: &Batch, ready: &[Entry], context: &mut Context) -> bool {
     if entry.core == context.shard.id {
         return false;
     }
+    let plain = batch.plain_request(entry);
+    if plain.is_some_and(|request| context.mesh.request_plain(entry.core, entry.ticket, &request, &batch.key(entry))) {
+        return true;
+    }
     let Request { ticket, repeated_since, command, framing } = batch.request(entry);
-    batch.plain_request(entry).is_some_and(|request| context.mesh.request_plain(entry.core, ticket, &request, &command.key))
-        || context.mesh.request(entry.core, ticket, repeated_since, &command, &framing)
+    context.mesh.request(entry.core, ticket, repeated_since, &command, &framing)
 }
 
 /// Whether a request would be `Busy` at its core, and so hold up all Redis clients there. One with several keys may name any.
-fn must_wait(entries: &[Entry], claims: &Claims, sequencer: &Sequencer) -> bool {
+fn must_wait(batch: &Batch, entries: &[Entry], claims: &Claims, sequencer: &Sequencer) -> bool {
     entries.iter().any(|entry| {
-        (!claims.hashes.is_empty() && (is_wide(&entry.verb) || claims.hashes.contains(&entry.hash)))
-            || (sequencer.signals(entry.core).is_behind.load(Relaxed) && entry.writes())
+        (!claims.hashes.is_empty() && (batch.verb(entry).is_some_and(is_wide) || claims.hashes.contains(&entry.hash)))
+            || (sequencer.signals(entry.core).is_behind.load(Relaxed) && entry.writes)
     })
 }
 
