@@ -59,13 +59,13 @@ impl Epochs {
     /// Asks for a series on behalf of a spanning write in `always`, and tells whether that write may go on.
     /// A core or a disk that keeps the series from beginning holds writes up once, not each of them.
     pub fn admit_spanning(&self, at: Monotonic) -> bool {
-        self.wanted_until_ms.fetch_max(at.ms() + SERIES_KEPT_MS, SeqCst);
-        if !self.lacks_series() {
+        let was_wanted = at.ms() < self.wanted_until_ms.fetch_max(at.ms() + SERIES_KEPT_MS, SeqCst);
+        let may_go_on = !self.lacks_series();
+        if may_go_on || !was_wanted {
             self.awaited_until_ms.store(0, Relaxed);
-            return true;
         }
-        let awaited = self.awaited_until_ms.compare_exchange(0, at.ms() + limits::LOG_BEHIND_MS_MAX, Relaxed, Relaxed);
-        awaited.is_err_and(|until_ms| at.ms() > until_ms)
+        let begin_wait = || self.awaited_until_ms.compare_exchange(0, at.ms() + limits::LOG_BEHIND_MS_MAX, Relaxed, Relaxed);
+        may_go_on || begin_wait().is_err_and(|until_ms| at.ms() > until_ms)
     }
 
     fn is_wanted(&self, at: Monotonic) -> bool {
@@ -75,7 +75,6 @@ impl Epochs {
     /// Whether the series may end in place of this epoch. Either a spanning write sees that it lacks one, or this call sees that write.
     fn may_end_series(&self, epoch: u64, at: Monotonic) -> bool {
         self.first_common.fetch_max(epoch, SeqCst);
-        self.awaited_until_ms.store(0, Relaxed);
         !self.is_wanted(at)
     }
 

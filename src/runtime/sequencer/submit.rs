@@ -90,7 +90,11 @@ fn send(staging: &mut Staging, count: usize, has_unsynced: bool, claims: &Claims
         && spans_cores(ready, has_unsynced)
         && !context.mesh.sequencer.epochs().admit_spanning(context.at)
     {
-        staging.delayed_since.get_or_insert(context.at);
+        // The log that lacks a series asks for the epoch, and its core may be asleep.
+        if staging.delayed_since.is_none() {
+            staging.delayed_since = Some(context.at);
+            context.mesh.shared.cores.iter().for_each(|core| core.ring_doorbell());
+        }
         return false;
     }
     if !hop(batch, ready, context) {
