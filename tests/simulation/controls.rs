@@ -71,7 +71,7 @@ fn a_flush_that_waits_for_nobody_is_caught() {
 
 #[test]
 fn a_tombstone_that_goes_early_is_caught() {
-    is_caught("nothing-lost", 43, |_| {}, |plan| plan.reap_early = true);
+    is_caught("nothing-lost", 58, |_| {}, |plan| plan.reap_early = true);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn views_that_differ_by_a_rounding_are_caught() {
 
 #[test]
 fn requests_that_overtake_each_other_are_caught() {
-    law_sees("connection-order", 4, Mistake::OrderIgnored);
+    law_sees("connection-order", 12, Mistake::OrderIgnored);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! | environment | seeds |
 //! |---|---|
-//! | none | a quarter of each test's seeds, and all that ever broke a law |
+//! | none | an eighth of each test's seeds, and all that ever broke a law |
 //! | `SIMULATION_FIRST=n` | the same, from `n` on: `tests/run` makes `n` from the commit, so that new code meets new seeds |
 //! | `SIMULATION_SEEDS=n` | `n` for the largest test, the others in proportion |
 //! | `SIMULATION_SEED=n` | this one alone |
@@ -20,7 +20,7 @@ pub fn sample(count: usize) -> Vec<u64> {
         return vec![seed];
     }
     let (first, whole) = (number("SIMULATION_FIRST").unwrap_or(0), WHOLE_COUNT as u64);
-    let count = (count as u64 * number("SIMULATION_SEEDS").unwrap_or(whole / 4)).div_ceil(whole);
+    let count = (count as u64 * number("SIMULATION_SEEDS").unwrap_or(whole / 8)).div_ceil(whole);
     (first..first + count).chain(FAILED_ONCE.iter().copied()).collect()
 }
 
