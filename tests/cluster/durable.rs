@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::changing::settled;
 use super::ring::{Ring, value_of};
+use super::waiting::stories::Redis;
 
 /// Three joined nodes with two copies, and a folder each.
 struct DurableRing {
@@ -146,4 +147,18 @@ fn a_join_goes_on_after_all_nodes_were_killed() {
     assert_eq!(nodes.ring.member(0, 3)["state"], "normal");
     nodes.ring.kill(0);
     nodes.ring.expect_all(&[3], &keys);
+}
+
+#[test]
+fn with_a_log_one_mset_wins_as_a_whole_and_idle_waiters_are_woken() {
+    let DurableRing { ring, .. } = &DurableRing::start("msets", "always");
+    let workers: Vec<Redis> =
+        (0..12).map(|number| Redis::waiting(&ring.id(number % 3), &format!("BLPOP q{number} 0"))).collect();
+    super::msets::race(ring, 16, 100);
+    // Their keys go idle meanwhile.
+    std::thread::sleep(Duration::from_secs(2));
+    for (number, mut worker) in workers.into_iter().enumerate() {
+        assert_eq!(Redis::connect(&ring.id((number + 1) % 3)).ask(&format!("RPUSH q{number} job")), "1");
+        assert_eq!(worker.answer(), format!("q{number} job"));
+    }
 }

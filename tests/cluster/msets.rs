@@ -18,27 +18,31 @@ fn mset<'k>(keys: impl Iterator<Item = &'k String>, value: &str) -> String {
     keys.fold("MSET".into(), |command, key| format!("{command} {key} {value}"))
 }
 
+/// Four clients send MSETs of so many keys at once, each in another order.
+pub fn race(ring: &Ring, count: usize, rounds_count: usize) {
+    let mut writers = [0, 1, 2, 0].map(|node| Redis::connect(&ring.id(node)));
+    let mut reader = Redis::connect(&ring.id(1));
+    let keys: Vec<String> = (0..count).map(|number| format!("k{number}")).collect();
+    for round in 0..rounds_count {
+        let orders = |index: usize| keys.iter().cycle().skip(index * count / 4).take(count);
+        let commands = [0, 1, 2, 3].map(|index| mset(orders(index), &format!("{round}.{index}")));
+        writers.iter_mut().zip(&commands).for_each(|(writer, command)| writer.send(command));
+        writers.iter_mut().for_each(|writer| assert_eq!(writer.answer(), "OK"));
+        let values = reader.ask(&format!("MGET {}", keys.join(" ")));
+        let first = values.split(' ').next().unwrap();
+        assert!(first.starts_with(&format!("{round}.")), "round {round} has left {values}");
+        assert!(values.split(' ').all(|value| value == first), "{values}");
+    }
+}
+
 /// Symptom: two MSETs at once left a mixture for good. Cause: each key took the set that came last. Cure: all keys go by the MSETs' ranks.
 #[test]
 fn of_msets_at_once_one_wins_as_a_whole() {
     for copies in ["1", "2"] {
+        println!("{copies} copies");
         let ring = settled_ring(copies);
-        let mut writers = [0, 1, 2, 0].map(|node| Redis::connect(&ring.id(node)));
-        let mut reader = Redis::connect(&ring.id(1));
         // The last size needs more reply slots than a pipeline gets.
-        for (count, rounds) in [(2, 150), (16, 150), (600, 5)] {
-            let keys: Vec<String> = (0..count).map(|number| format!("k{number}")).collect();
-            for round in 0..rounds {
-                let orders = |index: usize| keys.iter().cycle().skip(index * count / 4).take(count);
-                let commands = [0, 1, 2, 3].map(|index| mset(orders(index), &format!("{round}.{index}")));
-                writers.iter_mut().zip(&commands).for_each(|(writer, command)| writer.send(command));
-                writers.iter_mut().for_each(|writer| assert_eq!(writer.answer(), "OK"));
-                let values = reader.ask(&format!("MGET {}", keys.join(" ")));
-                let first = values.split(' ').next().unwrap();
-                assert!(first.starts_with(&format!("{round}.")), "round {round} has left {values}");
-                assert!(values.split(' ').all(|value| value == first), "{copies} copies: {values}");
-            }
-        }
+        [(2, 150), (16, 150), (600, 5)].into_iter().for_each(|(count, rounds_count)| race(&ring, count, rounds_count));
     }
 }
 
