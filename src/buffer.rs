@@ -6,6 +6,7 @@
 //! ```
 //!
 //! Lives here: the byte vector and the list of large bodies between its bytes. Not here: sockets, connections.
+//! Unsafe lives here: pieces are written into the reserved room of the vector.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -61,6 +62,32 @@ impl Buffer {
     #[inline(always)]
     pub fn put(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Appends three pieces behind one test for room, the short ones without a call. For the replies to gets, where five calls of `put`
+    /// took a tenth of the time.
+    #[inline(always)]
+    pub(crate) fn put_three(&mut self, first: &[u8], second: &[u8], third: &[u8]) {
+        let bytes = first.len() + second.len() + third.len();
+        self.bytes.reserve(bytes);
+        let length = self.bytes.len();
+        // SAFETY: the room behind `length` is reserved for all three, and no piece can lie in it. The copies initialise it.
+        unsafe {
+            let end = copy(first, self.bytes.as_mut_ptr().add(length));
+            copy(third, copy(second, end));
+            self.bytes.set_len(length + bytes);
+        }
+    }
+
+    /// Appends a value and the bytes that end it.
+    #[inline(always)]
+    pub(crate) fn put_ended(&mut self, value: Value<'_>, end: &[u8]) {
+        if let Value::Bytes(bytes) = value {
+            return self.put_three(bytes, end, b"");
+        }
+        self.bytes.reserve(value.copied_bytes() + end.len());
+        self.put_long(value);
+        self.put(end);
     }
 
     /// Appends a value; a large one without copying it. A dropped one has no bytes.
@@ -170,9 +197,45 @@ impl Buffer {
     }
 }
 
+/// Copies bytes, up to 32 of them in two moves that may overlap. Returns the end of the copy.
+///
+/// # Safety
+/// - `target` has room for the bytes, and lies elsewhere.
+#[inline(always)]
+unsafe fn copy(source: &[u8], target: *mut u8) -> *mut u8 {
+    let (start, length) = (source.as_ptr(), source.len());
+    // SAFETY: the caller's promise; each arm below moves at most `length` bytes from either end.
+    let both_ends = |bytes: usize| unsafe {
+        start.copy_to_nonoverlapping(target, bytes);
+        start.add(length - bytes).copy_to_nonoverlapping(target.add(length - bytes), bytes);
+    };
+    match length {
+        // SAFETY: the caller's promise.
+        33.. => unsafe { start.copy_to_nonoverlapping(target, length) },
+        16.. => both_ends(16),
+        8.. => both_ends(8),
+        4.. => both_ends(4),
+        2.. => both_ends(2),
+        1 => both_ends(1),
+        0 => {}
+    }
+    target.wrapping_add(length)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn three_pieces_of_any_length_are_appended_as_by_three_puts() {
+        let bytes: Vec<u8> = (1..=120).collect();
+        for length in 0..40 {
+            let pieces = [&bytes[..length], &bytes[40..80 - length], &bytes[80..][..length * 7 % 40]];
+            let mut output = Buffer { bytes: vec![0; length % 3], bodies: Vec::new() };
+            output.put_three(pieces[0], pieces[1], pieces[2]);
+            assert_eq!(output.bytes, [vec![0; length % 3], pieces.concat()].concat());
+        }
+    }
 
     #[test]
     fn numbers_are_printed_in_decimal() {

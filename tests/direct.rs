@@ -144,8 +144,8 @@ fn a_request_that_overtakes_one_for_its_key_is_caught() {
     assert_eq!(planted.join().unwrap(), [false; 2]);
 }
 
-#[test]
-fn a_direct_get_of_each_protocol_needs_no_turn_of_the_owner_and_allocates_nothing() {
+/// The allocations of 99 direct gets of each kind. The owner has no turn meanwhile.
+fn allocations_of_direct_gets() -> [u64; 7] {
     let mut pair = Pair::new();
     let ([key, long, absent], id) = (pair.foreign_keys(), pair.connect());
     pair.ask(id, &format!("set {key} 0 0 5\r\nhello\r\nset {long} 0 0 16000\r\n{}hello\r\n", "v".repeat(15995)));
@@ -163,7 +163,7 @@ fn a_direct_get_of_each_protocol_needs_no_turn_of_the_owner_and_allocates_nothin
         (format!("*3\r\n$4\r\nMGET\r\n$16\r\n{absent}\r\n$16\r\n{key}\r\n").into_bytes(), "$-1\r\n$5\r\nhello\r\n"),
         (format!("GET /{key} HTTP/1.1\r\nHost: localhost\r\n\r\n").into_bytes(), "\r\n\r\nhello"),
     ];
-    for (request, end) in requests {
+    requests.map(|(request, end)| {
         let (id, mut output, mut before) = (pair.connect(), Buffer::with_capacity(1 << 16), 0);
         // The first request of a connection tells its protocol, and takes the general way.
         pair.asker.receive(id, &request, &mut output);
@@ -178,8 +178,31 @@ fn a_direct_get_of_each_protocol_needs_no_turn_of_the_owner_and_allocates_nothin
             pair.asker.receive(id, &request, &mut output);
             assert!(output.bytes.ends_with(end.as_bytes()), "{}", String::from_utf8_lossy(&request));
         }
-        assert_eq!(counting::allocations(), before, "{}", String::from_utf8_lossy(&request));
-    }
+        counting::allocations() - before
+    })
+}
+
+#[test]
+fn a_direct_get_of_each_protocol_needs_no_turn_of_the_owner_and_allocates_nothing() {
+    assert_eq!(allocations_of_direct_gets(), [0; 7]);
+    let planted = std::thread::spawn(|| {
+        DirectMistake::ReadAllocates.plant();
+        allocations_of_direct_gets()
+    });
+    assert_ne!(planted.join().unwrap(), [0; 7]);
+}
+
+/// The keys of a batch are looked up before its first request is executed.
+#[test]
+fn a_get_sees_the_write_of_its_own_batch_without_a_hop() {
+    let mut pair = Pair::new();
+    let ([key, new], id, mut output) = (pair.foreign_keys(), pair.connect(), Buffer::default());
+    pair.ask(id, &format!("set {key} 0 0 3\r\nold\r\n"));
+    testing::publish_shard(&mut pair.owner);
+    let requests = format!("set {key} 0 0 3\r\nnew\r\nset {new} 0 0 1\r\n1\r\nget {key}\r\nget {new}\r\n");
+    testing::offering(&mut pair.owner, || pair.asker.receive(id, requests.as_bytes(), &mut output));
+    let expected = format!("STORED\r\nSTORED\r\nVALUE {key} 0 3\r\nnew\r\nEND\r\nVALUE {new} 0 1\r\n1\r\nEND\r\n");
+    assert_eq!(String::from_utf8(output.flatten()).unwrap(), expected);
 }
 
 /// Symptom: one store that was `Busy` held up every request of its core for up to 5 s. Cause: it stayed at the head of the queue.

@@ -397,6 +397,11 @@ impl<'a> PlainRecord<'a> {
         self.value.len() == set.value.len() && u32_at(self.header, 12) & (FLAGS_BIT | TYPE_BIT) == fields
     }
 
+    #[inline(always)]
+    pub fn value(&self) -> &'a [u8] {
+        self.value
+    }
+
     /// Where the value lies in the record.
     #[inline(always)]
     pub fn value_range(&self) -> Range<usize> {
@@ -617,11 +622,14 @@ fn marks(stamp: Stamp, code: u16) -> u16 {
 }
 
 /// 14 bits for a span of seconds: 2 for the length of a step, 12 to count steps.
-#[inline]
+#[inline(always)]
 fn code_of(seconds: u32) -> u16 {
-    if seconds < SCALE_STEPS {
-        return seconds as u16;
-    }
+    if seconds < SCALE_STEPS { seconds as u16 } else { coarse_code_of(seconds) }
+}
+
+/// The same beyond the steps of one second.
+#[inline]
+fn coarse_code_of(seconds: u32) -> u16 {
     let (mut start, mut scale) = (SCALE_STEPS, 1);
     while scale < SCALES_MAX && seconds - start >= SCALE_STEPS << SCALE_SHIFTS[scale] {
         start += SCALE_STEPS << SCALE_SHIFTS[scale];

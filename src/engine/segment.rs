@@ -215,7 +215,7 @@ impl Log {
     /// See [`prefetch_record`].
     #[inline]
     pub fn prefetch(&self, location: Location) {
-        prefetch_record(self.base, location);
+        prefetch_record(self.base.as_ptr(), location);
     }
 
     /// The first of `bytes` bytes at a location, all of which lie in its segment.
@@ -521,6 +521,9 @@ impl Log {
         let Content::Segment(segment) = extent.content else { unreachable!("only segments are drained") };
         self.owner[segment.index() as usize] = 0;
         self.segments_count -= 1;
+        if DirectMistake::ReuseWaits.is_planted() {
+            return std::mem::forget(segment);
+        }
         self.free.push(segment);
     }
 
@@ -868,8 +871,8 @@ fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
 /// Into the second level: 48 lines of 16 keys are more than the first can wait for at once (24 on Zen 4), and then the asking
 /// itself stalls. A batch of 16 takes 89 ns a key so, 114 ns with the first level, at 10 million items.
 #[inline]
-pub(super) fn prefetch_record(base: NonNull<u8>, location: Location) {
-    let address = base.as_ptr().wrapping_add(location.0 as usize * UNIT_BYTES);
+pub(super) fn prefetch_record(base: *const u8, location: Location) {
+    let address = base.wrapping_add(location.0 as usize * UNIT_BYTES);
     AHEAD_BYTES.into_iter().for_each(|bytes| arena::prefetch_far(address.wrapping_add(bytes)));
 }
 

@@ -102,6 +102,12 @@ impl Observer {
         self.switch();
     }
 
+    /// Whether a sample is due, and nothing else is noted: a command may be recorded ahead of its execution, with any reply.
+    #[inline]
+    pub(crate) fn only_samples(&self) -> bool {
+        self.on && !(self.detail || self.asks_writers || self.events.wants(ABOUT_ITEMS))
+    }
+
     /// Whether it matters what a command is about to come upon.
     #[inline]
     pub fn wants_glance(&self) -> bool {

@@ -415,10 +415,8 @@ pub(super) fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut 
     let mut front = [0; HEADER_BYTES + 4];
     front[..HEADER_BYTES].copy_from_slice(&header(head, 0, (4, key.len()), total_bytes, item.cas));
     front[HEADER_BYTES..].copy_from_slice(&item.client_flags.to_be_bytes());
-    output.bytes.reserve(front.len() + key.len() + item.value.copied_bytes());
-    output.put(&front);
-    output.put(key);
-    output.put_value(item.value);
+    output.put_three(&front, key, b"");
+    output.put_ended(item.value, b"");
 }
 
 /// Writes one packet of extras, key and value.

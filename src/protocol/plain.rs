@@ -89,7 +89,8 @@ impl<'a> Request<'a> {
     pub fn encode_hit(&self, item: &Item<'_>, output: &mut Buffer) {
         match self.framing.head {
             Head::Text(head) => text::encode_item(head, self.name, item, output),
-            Head::Meta(head) => meta::encode_item(head, self.framing.words, self.name, item, output),
+            // A copy, or the item would be put into memory for the other protocols too.
+            Head::Meta(head) => meta::encode_item(head, self.framing.words, self.name, &{ *item }, output),
             Head::Binary(head) => binary::encode_item(head, self.name, item, output),
             Head::Resp(head) => resp::encode_value(head, item.value, output),
             Head::Http(_) => unreachable!("no request of HTTP is plain"),
@@ -108,7 +109,7 @@ pub(super) fn put_length(length: usize, output: &mut Buffer) {
     let zeros = usize::from(length < 100) + usize::from(length < 10);
     let line = (u64::from(digits) | u64::from_le_bytes(*b"000\r\n\0\0\0")) >> (8 * zeros);
     let end = output.bytes.len() + b"000\r\n".len() - zeros;
-    output.put(&line.to_le_bytes());
+    output.put_three(&line.to_le_bytes(), b"", b"");
     output.bytes.truncate(end);
 }
 

@@ -611,13 +611,10 @@ pub(super) fn encode(head: Head, key: &[u8], reply: &Reply<'_>, output: &mut Buf
 #[inline(always)]
 pub(super) fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut Buffer) {
     const END: &[u8] = b"\r\nEND\r\n";
-    output.bytes.reserve(b"VALUE ".len() + key.len() + NUMBERS_BYTES_MAX + item.value.copied_bytes() + END.len());
-    output.put(b"VALUE ");
-    output.put(key);
     if item.client_flags == 0 {
-        output.put(b" 0 ");
+        output.put_three(b"VALUE ", key, b" 0 ");
     } else {
-        output.bytes.push(b' ');
+        output.put_three(b"VALUE ", key, b" ");
         output.put_number(item.client_flags.into());
         output.bytes.push(b' ');
     }
@@ -629,8 +626,7 @@ pub(super) fn encode_item(head: Head, key: &[u8], item: &Item<'_>, output: &mut 
     } else {
         put_length(item.value.len(), output);
     }
-    output.put_value(item.value);
-    if head.end { output.put(END) } else { output.put(LINE_END) }
+    output.put_ended(item.value, if head.end { END } else { LINE_END });
 }
 
 /// Every reply but a value.
@@ -703,8 +699,6 @@ fn error_line(error: Error) -> &'static str {
     }
 }
 
-/// Longest ` flags length cas\r\n` behind the key of a value.
-const NUMBERS_BYTES_MAX: usize = 1 + 10 + 1 + 10 + 1 + 20 + 2;
 /// Words of a line that are told apart: `cas` with `noreply`, and one too many.
 const WORDS_MAX: usize = 7;
 

@@ -354,11 +354,11 @@ impl Core {
             };
             match shard.route(key.hash) {
                 Place::Here => shard.engine.prefetch_line(&key, &mut prefetch),
-                Place::Core(core) => self.context.mesh.access.prefetch_line(core, &key, &mut foreign),
+                Place::Core(core) => foreign.add(&self.context.mesh.access, core, &key),
             }
         }
         shard.engine.prefetch_items(&mut prefetch);
-        foreign.prefetch_items();
+        foreign.prefetch_items(&self.context.mesh.access);
     }
 
     /// Moves the due replies of a connection to `output`.

@@ -13,7 +13,7 @@ use crate::protocol::plain::Request;
 use crate::protocol::{self, Head};
 use crate::time::Timestamp;
 
-/// Executes a request and writes its reply. The observer sees nothing of it: the caller has made sure that it is off.
+/// Executes a request and writes its reply. The observer sees nothing of it: the caller has made sure that it is off, or has its sample.
 #[inline(always)]
 pub(super) fn execute(
     request: &Request<'_>,

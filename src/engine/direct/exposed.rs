@@ -11,13 +11,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize};
 
 use super::seqlock::Seqlock;
 use super::uses::Uses;
 use crate::arena::Arena;
 use crate::engine::hasher::Hasher;
 use crate::engine::index::IndexView;
+use crate::key::Key;
 use crate::routing::bits;
 use crate::sync::Padded;
 use crate::time::{Monotonic, Timestamp};
@@ -26,6 +27,8 @@ use crate::version::Version;
 /// One shard as its readers have it. Keeps the memory of index and items mapped, also beyond the end of the engine.
 pub(crate) struct Exposed {
     pub(super) arena: Arc<Arena>,
+    /// The start of the arena's segments, beside the other words that a read needs. Never changes; an atomic may be shared.
+    segments_base: AtomicPtr<u8>,
     /// Length of the arena's segments together.
     pub(super) segments_bytes: usize,
     pub(super) index: IndexView,
@@ -92,6 +95,7 @@ impl Exposed {
         let stripes = Box::new(std::array::from_fn(|_| Seqlock::default()));
         let segments_bytes = arena.segments_count() as usize * arena.segment_bytes();
         let exposed = Self {
+            segments_base: arena.base().as_ptr().into(),
             arena,
             segments_bytes,
             index,
@@ -103,6 +107,11 @@ impl Exposed {
         };
         exposed.close_gate();
         exposed
+    }
+
+    #[inline]
+    pub(super) fn segments_base(&self) -> *const u8 {
+        self.segments_base.load(Relaxed)
     }
 
     #[inline]
@@ -138,6 +147,20 @@ impl Exposed {
             view: head.view.load(Relaxed).checked_sub(1).map(|stamp| stamp as u32),
             knows_misses: head.knows_misses.load(Relaxed),
         }
+    }
+
+    /// Whether a reader has the shard's view, and no planned flush is due. As `rules`, in fewer loads.
+    #[inline(always)]
+    pub(super) fn admits(&self, view: Option<u32>, now: Timestamp) -> bool {
+        // No flush is stored as 0, which wraps to the end of time.
+        self.head.view.load(Relaxed) == view.map_or(0, |stamp| u64::from(stamp) + 1)
+            && now.unix_ms < self.head.flush_at_ms.load(Relaxed).wrapping_sub(1)
+    }
+
+    /// The fence of a key. As `rules`, in one load.
+    #[inline(always)]
+    pub(super) fn floor_of(&self, key: &Key<'_>) -> Version {
+        Version::from_bits(if key.has_hash_tag { &self.head.tagged_fence } else { &self.head.fence }.load(Relaxed))
     }
 
     /// The end of the leases under which this shard's copies are the newest.

@@ -1,6 +1,6 @@
 //! Faults that a test injects into direct reads, to see that the test of a law catches them.
 //!
-//! Lives here: their names, and which one a thread has. Not here: the places that ask (`exposed`, `direct`, `runtime::connection::direct`).
+//! Lives here: their names, and which one a thread has. Not here: the places that ask (`direct`, `index`, `segment`, `runtime::connection::direct`).
 
 /// One broken rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +17,10 @@ pub enum DirectMistake {
     UsesLost,
     /// A request overtakes an earlier one of its connection for the same key.
     Overtakes,
+    /// A drained segment is kept for a reader that may have stopped in it.
+    ReuseWaits,
+    /// A read makes the memory for a long item anew.
+    ReadAllocates,
 }
 
 #[cfg(feature = "planted_faults")]

@@ -32,7 +32,7 @@ mod uses;
 pub(crate) use exposed::Exposed;
 use exposed::{Rules, StripeSet};
 pub use mistakes::DirectMistake;
-pub(crate) use reader::{Attempt, Reader, Standpoint, prefetch_item, prefetch_line};
+pub(crate) use reader::{Attempt, Lookup, Reader, Standpoint, prefetch_line};
 
 /// The writer's state of a shard that other cores read.
 pub(super) struct Direct {

@@ -2,26 +2,28 @@
 //!
 //! ```text
 //!   gate and stripe are open --> copy the index line --> copy the record --> both unchanged? --> judge the copy --> hit or miss
-//!                                                        in any doubt: `None`, and the request goes to the owner
+//!   `------------------ a `Lookup` -----------------'    in any doubt: `None`, and the request goes to the owner
 //! ```
 //!
 //! The reader holds no reference into the shard, so the writer never waits and reuses memory at once. Bytes that are not yet validated
-//! serve only as addresses and lengths, which are checked against the mapping.
+//! serve only as addresses and lengths, which are checked against the mapping. A read takes effect when it is validated, so its lookup may
+//! be made ahead of earlier requests.
 //!
 //! Lives here: the steps of a read. Not here: the writer's duties (`direct`), the order of a connection's requests (`runtime`).
 //! Unsafe lives here: records and pages are copied while their owner may write to them.
 
-use super::exposed::{Exposed, Rules};
+use super::DirectMistake;
+use super::exposed::Exposed;
 use super::seqlock::Sequence;
 use crate::arena::{self, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES};
 use crate::call::Kind;
 use crate::command::{Item, Value};
 use crate::engine::index::Slot;
-use crate::engine::item::{self, EXTENT_ID_BYTES, Record, UNIT_BYTES};
+use crate::engine::item::{self, EXTENT_ID_BYTES, PlainRecord, Record, UNIT_BYTES};
 use crate::engine::segment::{self, Location};
 use crate::key::Key;
 use crate::sync::{copy_racy, load_racy};
-use crate::time::{Monotonic, Seconds, Timestamp};
+use crate::time::{Expiry, Monotonic, Seconds, Timestamp};
 
 /// The clocks and the view of the core that reads.
 #[derive(Clone, Copy)]
@@ -36,14 +38,27 @@ pub(crate) struct Standpoint {
 #[derive(Default)]
 pub(crate) struct Reader {
     front: Front,
-    /// A record that is longer than that.
+    long: Long,
+}
+
+/// The first bytes of a record, and perhaps some behind it: the lines that are prefetched, with a key of 16 bytes and a value of 100.
+type Front = [[u8; 16]; 9];
+
+/// The memory for an item that is longer than its front.
+#[derive(Default)]
+struct Long {
     record: Vec<u8>,
     /// A value that lies in pages, in one piece.
     joined: Vec<u8>,
 }
 
-/// The first bytes of a record, and perhaps some behind it: the lines that are prefetched, with a key of 16 bytes and a value of 100.
-type Front = [[u8; 16]; 9];
+/// The parts of an `Item` that a read finds. They fit into registers, as a whole item does not.
+struct Hit<'a> {
+    value: &'a [u8],
+    client_flags: u32,
+    expiry: Expiry,
+    cas: u64,
+}
 
 /// A read that has begun and is not validated yet.
 #[derive(Clone, Copy)]
@@ -51,55 +66,87 @@ pub(crate) struct Attempt {
     gate: Sequence,
     stripe: Sequence,
     hash: u64,
-    rules: Rules,
     lines_count: usize,
+}
+
+/// A read that has searched the index.
+#[derive(Clone, Copy)]
+pub(crate) struct Lookup {
+    pub attempt: Attempt,
+    /// The slot that has the key's tag.
+    slot: Option<Slot>,
 }
 
 impl Reader {
     /// Its memory: at most that of the longest record and of the longest value in pages, twice each.
     pub fn bytes(&self) -> usize {
-        self.record.capacity() + self.joined.capacity()
+        self.long.record.capacity() + self.long.joined.capacity()
     }
 
     /// The item of a stored key: `Some(None)` for a miss, `None` in doubt. Never waits, and allocates only for a longer item than ever.
     #[inline(always)]
     pub fn get(&mut self, shard: &Exposed, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
-        self.get_kept(shard, key, standpoint, |_| {})
+        self.finish(shard, &Attempt::begin(shard, shard.hasher.hash(key))?.search(shard)?, key, standpoint)
     }
 
-    /// As `get`. `keep` gets the attempt, by which the read can be validated again.
+    /// The rest of `get`, any time after the lookup of its key.
     #[inline(always)]
-    pub fn get_kept(
+    pub fn finish(
         &mut self,
         shard: &Exposed,
+        lookup: &Lookup,
         key: &Key<'_>,
         standpoint: Standpoint,
-        keep: impl FnOnce(Attempt),
     ) -> Option<Option<Item<'_>>> {
-        let attempt = Attempt::begin(shard, key, standpoint)?;
-        keep(attempt);
-        self.finish(shard, attempt, attempt.search(shard)?, key, standpoint.now.seconds())
-    }
-
-    /// The rest of `get`, after any time.
-    #[inline(always)]
-    pub(super) fn finish(
-        &mut self,
-        shard: &Exposed,
-        attempt: Attempt,
-        slot: Option<Slot>,
-        key: &Key<'_>,
-        now: Seconds,
-    ) -> Option<Option<Item<'_>>> {
-        let Some(slot) = slot else {
-            return (attempt.rules.knows_misses && attempt.is_valid(shard)).then_some(None);
+        if !is_readable(shard, standpoint) {
+            return None;
+        }
+        let (attempt, now) = (&lookup.attempt, standpoint.now.seconds());
+        let Some(slot) = lookup.slot else {
+            return (shard.rules().knows_misses && attempt.is_valid(shard)).then_some(None);
         };
-        let bytes = copy_record(shard, slot.location(), &mut self.front, &mut self.record)?;
+        let source = Source::at(shard, slot.location())?;
+        // SAFETY: a source has the bytes of a front.
+        self.front = unsafe { load_racy(source.start) };
+        let floor = shard.floor_of(key);
         if !attempt.is_valid(shard) {
             return None;
         }
-        let record = Record::new(bytes);
-        let floor = if key.has_hash_tag { attempt.rules.tagged_fence } else { attempt.rules.fence };
+        let front = self.front.as_flattened();
+        let Hit { value, client_flags, expiry, cas } = match PlainRecord::of(front, key.bytes, now, floor) {
+            Some(record) => Hit::of(&record, now),
+            None => self.long.read(shard, lookup, front, key, now)?,
+        };
+        let is_noted = slot.is_saturated() && item::is_use_noted(front, now);
+        let item = Item {
+            value: Value::Bytes(value),
+            client_flags,
+            expiry,
+            remaining_s: expiry.remaining(now),
+            ..Item::with_cas(cas)
+        };
+        (is_noted || shard.uses.push(attempt.hash)).then_some(Some(item))
+    }
+}
+
+impl Long {
+    /// A string that is not whole in its validated front, or is not plain.
+    #[inline(never)]
+    fn read(&mut self, shard: &Exposed, lookup: &Lookup, front: &[u8], key: &Key<'_>, now: Seconds) -> Option<Hit<'_>> {
+        let (attempt, source) = (&lookup.attempt, Source::at(shard, lookup.slot?.location())?);
+        let bytes = item::size_by_header(front).unwrap_or_else(|_| item::size(front));
+        // A collection is not worth the copy.
+        if bytes > source.left_bytes.min(shard.arena.segment_bytes()) || item::kind_of(front) != Kind::STRING {
+            return None;
+        }
+        if DirectMistake::ReadAllocates.is_planted() {
+            *self = Self::default();
+        }
+        self.record.clear();
+        // SAFETY: the source has so many bytes.
+        unsafe { append_racy(source.start, bytes, &mut self.record) };
+        let floor = shard.floor_of(key);
+        let record = attempt.is_valid(shard).then(|| Record::new(&self.record))?;
         if !is_ordinary(record, now) || record.version() < floor || !item::is_same_key(record.key(), key.bytes) {
             return None;
         }
@@ -108,43 +155,30 @@ impl Reader {
             copy_pages(shard, &value[EXTENT_ID_BYTES..], &mut self.joined)?;
             value = attempt.is_valid(shard).then_some(&self.joined)?;
         }
-        let is_noted = slot.is_saturated() && item::is_use_noted(bytes, now);
-        if !is_noted && !shard.uses.push(attempt.hash) {
-            return None;
-        }
-        let (value, client_flags, expiry) = (Value::Bytes(value), record.client_flags(), record.expiry());
-        Some(Some(Item {
-            value,
-            client_flags,
-            expiry,
-            remaining_s: expiry.remaining(now),
-            ..Item::with_cas(record.version().bits())
-        }))
+        Some(Hit { value, client_flags: record.client_flags(), expiry: record.expiry(), cas: record.version().bits() })
+    }
+}
+
+impl<'a> Hit<'a> {
+    #[inline(always)]
+    fn of(record: &PlainRecord<'a>, now: Seconds) -> Self {
+        let Item { client_flags, expiry, cas, .. } = record.item(now);
+        Self { value: record.value(), client_flags, expiry, cas }
     }
 }
 
 impl Attempt {
-    /// `None` unless the shard may be read now.
+    /// `None` while the key with this hash of the index may be changing.
     #[inline(always)]
-    pub(super) fn begin(shard: &Exposed, key: &Key<'_>, standpoint: Standpoint) -> Option<Self> {
-        let (gate, rules, hash) = (shard.gate().begin()?, shard.rules(), shard.hasher.hash(key));
-        if rules.view != standpoint.view || rules.flush_at.is_some_and(|at| at <= standpoint.now) {
-            return None;
-        }
-        if rules.view.is_some() {
-            shard.note_read();
-            if standpoint.at >= shard.lease_end() {
-                return None;
-            }
-        }
-        let stripe = shard.stripe(hash).begin()?;
-        Some(Self { gate, stripe, hash, rules, lines_count: shard.lines_count() })
+    pub fn begin(shard: &Exposed, hash: u64) -> Option<Self> {
+        let (gate, stripe) = (shard.gate().begin()?, shard.stripe(hash).begin()?);
+        Some(Self { gate, stripe, hash, lines_count: shard.lines_count() })
     }
 
-    /// The slot that has the key's tag, if there is one.
+    /// `None` where the copies of the index make no chain.
     #[inline(always)]
-    pub(super) fn search(&self, shard: &Exposed) -> Option<Option<Slot>> {
-        shard.index.first_match(self.hash, self.lines_count)
+    pub fn search(self, shard: &Exposed) -> Option<Lookup> {
+        Some(Lookup { attempt: self, slot: shard.index.first_match(self.hash, self.lines_count)? })
     }
 
     #[inline(always)]
@@ -154,7 +188,35 @@ impl Attempt {
     }
 }
 
-/// Asks the cache for the index line and the stripe of a key. Returns its hash, for `prefetch_item`.
+impl Lookup {
+    /// Searches for a hash of `prefetch_line`, and asks the cache for the record.
+    #[inline(always)]
+    pub fn ahead(shard: &Exposed, hash: u64) -> Option<Self> {
+        let lookup = Attempt::begin(shard, hash)?.search(shard)?;
+        if let Some(slot) = lookup.slot {
+            segment::prefetch_record(shard.segments_base(), slot.location());
+        }
+        Some(lookup)
+    }
+}
+
+/// A place among the segments of an arena, with at least the bytes of a `Front` behind it. The shard keeps them mapped.
+#[derive(Clone, Copy)]
+struct Source {
+    start: *const u8,
+    left_bytes: usize,
+}
+
+impl Source {
+    #[inline(always)]
+    fn at(shard: &Exposed, location: Location) -> Option<Self> {
+        let offset = location.0 as usize * UNIT_BYTES;
+        let left_bytes = shard.segments_bytes.checked_sub(offset).filter(|left| *left >= size_of::<Front>())?;
+        Some(Self { start: shard.segments_base().wrapping_add(offset), left_bytes })
+    }
+}
+
+/// Asks the cache for the index line and the stripe of a key. Returns its hash, for a [`Lookup`].
 #[inline(always)]
 pub(crate) fn prefetch_line(shard: &Exposed, key: &Key<'_>) -> u64 {
     let hash = shard.hasher.hash(key);
@@ -163,11 +225,15 @@ pub(crate) fn prefetch_line(shard: &Exposed, key: &Key<'_>) -> u64 {
     hash
 }
 
-/// Asks the cache for the record that the index may have for a hash.
-#[inline]
-pub(crate) fn prefetch_item(shard: &Exposed, hash: u64) {
-    if let Some(Some(slot)) = shard.index.first_match(hash, shard.lines_count()) {
-        segment::prefetch_record(shard.arena.base(), slot.location());
+/// Whether the shard's rules let this reader answer. Valid only under an unchanged gate.
+#[inline(always)]
+fn is_readable(shard: &Exposed, standpoint: Standpoint) -> bool {
+    if !shard.admits(standpoint.view, standpoint.now) {
+        return false;
+    }
+    standpoint.view.is_none() || {
+        shard.note_read();
+        standpoint.at < shard.lease_end()
     }
 }
 
@@ -177,29 +243,6 @@ fn is_ordinary(record: Record<'_>, now: Seconds) -> bool {
     !(record.is_tombstone() || record.stale() || record.token_sent() || record.cas_override().is_some())
         && record.typing().kind == Kind::STRING
         && !record.expiry().expired(Seconds(now.0.saturating_add(1)))
-}
-
-/// Copies what may be the record of a string. `None` if it is none, or would leave the segments.
-#[inline(always)]
-fn copy_record<'a>(shard: &Exposed, location: Location, front: &'a mut Front, long: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-    let offset = location.0 as usize * UNIT_BYTES;
-    let left_bytes = shard.segments_bytes.checked_sub(offset).filter(|left| *left >= size_of::<Front>())?;
-    let source = shard.arena.base().as_ptr().wrapping_add(offset);
-    // SAFETY: the bytes lie among the segments of the arena, which `shard` keeps mapped.
-    *front = unsafe { load_racy(source) };
-    let front = front.as_flattened();
-    let bytes = item::size_by_header(front).unwrap_or_else(|_| item::size(front));
-    if let Some(record) = front.get(..bytes) {
-        return Some(record);
-    }
-    // A collection is not worth the copy.
-    if bytes > left_bytes.min(shard.arena.segment_bytes()) || item::kind_of(front) != Kind::STRING {
-        return None;
-    }
-    long.clear();
-    // SAFETY: as above.
-    unsafe { append_racy(source, bytes, long) };
-    Some(long)
 }
 
 /// Joins the value for which `table` stands in a validated record. `None` for a value of another form, which only its owner can find.

@@ -40,7 +40,7 @@ struct Stopped {
     name: String,
     before: Option<Shown>,
     attempt: Attempt,
-    slot: Option<Option<crate::engine::index::Slot>>,
+    lookup: Option<Lookup>,
 }
 
 fn shown(item: Item<'_>) -> Shown {
@@ -83,14 +83,14 @@ impl Bench {
     fn begin(&mut self, name: String) -> Option<Stopped> {
         let before = self.peek(&name);
         self.engine.publish(None);
-        let attempt = Attempt::begin(&self.shard, &Key::new(name.as_bytes()), self.standpoint)?;
-        Some(Stopped { name, before, attempt, slot: None })
+        let attempt = Attempt::begin(&self.shard, self.shard.hasher.hash(&Key::new(name.as_bytes())))?;
+        Some(Stopped { name, before, attempt, lookup: None })
     }
 
     fn finish(&mut self, stopped: &Stopped) -> Option<Option<Shown>> {
-        let slot = stopped.slot.or_else(|| stopped.attempt.search(&self.shard))?;
+        let lookup = stopped.lookup.or_else(|| stopped.attempt.search(&self.shard))?;
         let key = Key::new(stopped.name.as_bytes());
-        Some(self.reader.finish(&self.shard, stopped.attempt, slot, &key, self.standpoint.now.seconds())?.map(shown))
+        Some(self.reader.finish(&self.shard, &lookup, &key, self.standpoint)?.map(shown))
     }
 
     /// One of all the ways in which a string changes, with its record or in place.
@@ -137,7 +137,7 @@ fn check_stopped_reads(seed: u64, steps: usize, may_flush: bool) -> usize {
         let name = format!("key{}", random.below(24));
         match random.below(16) {
             0..4 => stopped.extend(bench.begin(name)),
-            4..6 => stopped.iter_mut().for_each(|read| read.slot = read.slot.or_else(|| read.attempt.search(&bench.shard))),
+            4..6 => stopped.iter_mut().for_each(|read| read.lookup = read.lookup.or_else(|| read.attempt.search(&bench.shard))),
             6..10 if !stopped.is_empty() => {
                 let read = stopped.swap_remove(random.below(stopped.len() as u64) as usize);
                 let Some(found) = bench.finish(&read) else { continue };
@@ -318,13 +318,11 @@ fn in_a_ring_a_read_needs_the_view_the_leases_and_the_copies() {
     assert!(is_caught(DirectMistake::OpenedEarly, ring_law));
 }
 
-#[test]
-#[cfg_attr(miri, ignore = "thousands of stores take long there")]
-fn a_stopped_reader_delays_no_store_and_keeps_no_memory() {
+fn stopped_reader_law() {
     let mut bench = Bench::new(1 << 20);
     bench.set("old", &[1; 9000]);
     let mut stopped = bench.begin("old".into()).unwrap();
-    stopped.slot = stopped.attempt.search(&bench.shard);
+    stopped.lookup = stopped.attempt.search(&bench.shard);
     (0..10_000).for_each(|number| bench.set(&format!("f{number}"), &vec![2; if number % 10 == 0 { 9000 } else { 200 }]));
     bench.engine.publish(None);
     assert!(bench.engine.arena.used_bytes() <= 1 << 20 && bench.peek("old").is_none());
@@ -332,13 +330,20 @@ fn a_stopped_reader_delays_no_store_and_keeps_no_memory() {
 }
 
 #[test]
+#[cfg_attr(miri, ignore = "thousands of stores take long there")]
+fn a_stopped_reader_delays_no_store_and_keeps_no_memory() {
+    stopped_reader_law();
+    assert!(is_caught(DirectMistake::ReuseWaits, stopped_reader_law));
+}
+
+#[test]
 fn a_reader_outlives_the_engine() {
     let mut bench = Bench::new(1 << 20);
     bench.set("a", b"0");
     let Stopped { attempt, .. } = bench.begin("a".into()).unwrap();
-    let Bench { engine, shard, mut reader, .. } = bench;
+    let Bench { engine, shard, mut reader, standpoint } = bench;
     drop(engine);
-    assert!(reader.finish(&shard, attempt, attempt.search(&shard).unwrap(), &Key::new(b"a"), START.seconds()).is_none());
+    assert!(reader.finish(&shard, &attempt.search(&shard).unwrap(), &Key::new(b"a"), standpoint).is_none());
 }
 
 /// Misses of a look-aside cache under a skewed load, whose gets are direct or the owner's.

@@ -271,11 +271,9 @@ pub(in crate::protocol) fn encode(head: Head, words: &[u8], reply: &Reply<'_>, o
 #[inline(always)]
 pub(in crate::protocol) fn encode_value(head: Head, value: Value<'_>, output: &mut Buffer) {
     begin_array(head, output);
-    output.bytes.reserve(LENGTH_BYTES_MAX + value.copied_bytes());
-    output.put(b"$");
+    output.bytes.push(b'$');
     put_length(value.len(), output);
-    output.put_value(value);
-    output.put(LINE_END);
+    output.put_ended(value, LINE_END);
 }
 
 #[inline(always)]
@@ -463,8 +461,6 @@ pub fn put_map(head: Head, pairs: usize, output: &mut Buffer) {
 }
 
 pub(super) const LINE_END: &[u8] = b"\r\n";
-/// Bytes around a value: its length and two line ends.
-const LENGTH_BYTES_MAX: usize = 16;
 /// How much of what it does not know Redis shows.
 const SHOWN_BYTES_MAX: usize = 128;
 /// First words of errors of other doors, which clients of this one would take for codes.

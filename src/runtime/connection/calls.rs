@@ -74,11 +74,11 @@ fn plan<'a>(session: &mut Session, mut input: &'a [u8], context: &Context, batch
         let place = shard.route(command.key.hash);
         match place {
             Place::Here => shard.engine.prefetch_line(&command.key, &mut prefetch),
-            Place::Core(core) => context.mesh.access.prefetch_line(core, &command.key, &mut foreign),
+            Place::Core(core) => foreign.add(&context.mesh.access, core, &command.key),
         }
         batch.push((command, consumed, place));
         input = &input[consumed..];
     }
     shard.engine.prefetch_items(&mut prefetch);
-    foreign.prefetch_items();
+    foreign.prefetch_items(&context.mesh.access);
 }

@@ -9,7 +9,7 @@ use super::client::{ClientState, Requester};
 use super::redis;
 use crate::buffer::Buffer;
 use crate::command::{Command, Get, Reply, Verb};
-use crate::engine::direct::{DirectMistake, Standpoint};
+use crate::engine::direct::{DirectMistake, Lookup, Standpoint};
 use crate::key::{Encoding, Key, KeyBuffer};
 use crate::latency::Kind;
 use crate::observe::{Client, ItemBefore};
@@ -27,13 +27,14 @@ pub(super) enum Attempt {
     Hop,
 }
 
-/// Tries a plain request.
-#[inline(never)]
+/// Tries a plain request. `lookup` is its key in the index of `core`.
+#[inline(always)]
 pub(super) fn take_plain(
     client: &mut ClientState,
     core: ShardId,
     request: &Request<'_>,
     key: &Key<'_>,
+    lookup: Option<&Lookup>,
     context: &mut Context,
     output: &mut Buffer,
 ) -> Attempt {
@@ -42,13 +43,12 @@ pub(super) fn take_plain(
     }
     let (standpoint, access, counters) = (standpoint(context), &mut context.mesh.access, &mut context.shard.counters);
     let (target, stash_start) = client.replies.target(output);
-    if request.set.is_none()
-        && matches!(key.encoding, Encoding::Plain)
-        && let Some(found) = access.read(core, key, standpoint)
+    if is_read(request, key)
+        && let Some(found) = lookup.and_then(|lookup| access.finish(core, lookup, key, standpoint))
     {
         plain::answer_get(request, found.as_ref(), counters, target);
     } else {
-        match borrow_for_plain(core, request, key, context, target) {
+        match read_again_or_borrow(core, request, key, context, target) {
             Attempt::Answered => {}
             attempt => return attempt,
         }
@@ -59,16 +59,23 @@ pub(super) fn take_plain(
     Attempt::Answered
 }
 
-/// Apart, so that the way of a direct read stays short enough to be inlined whole.
+/// Apart, so that the usual read stays short. A lookup fails where an earlier request of its batch has written the key.
 #[inline(never)]
-fn borrow_for_plain(
+fn read_again_or_borrow(
     core: ShardId,
     request: &Request<'_>,
     key: &Key<'_>,
     context: &mut Context,
     output: &mut Buffer,
 ) -> Attempt {
+    let standpoint = standpoint(context);
     let Context { mesh, shard, now, .. } = context;
+    if is_read(request, key)
+        && let Some(found) = mesh.access.read(core, key, standpoint)
+    {
+        plain::answer_get(request, found.as_ref(), &mut shard.counters, output);
+        return Attempt::Answered;
+    }
     let Some(mut borrowed) = mesh.access.borrow(core, *now) else { return Attempt::Hop };
     if plain::execute_on(borrowed.engine(), request, key, *now, &mut shard.counters, output).is_err() {
         return Attempt::AsCommand;
@@ -76,6 +83,12 @@ fn borrow_for_plain(
     drop(borrowed);
     mesh.access.counts.borrowed += 1;
     Attempt::Answered
+}
+
+/// Whether a direct read may answer the request.
+#[inline(always)]
+fn is_read(request: &Request<'_>, key: &Key<'_>) -> bool {
+    request.set.is_none() && matches!(key.encoding, Encoding::Plain)
 }
 
 /// Tries any command. False if it must hop, and then it has had no effect.

@@ -39,6 +39,7 @@ mod routed;
 mod scripts;
 mod snapshot;
 mod split;
+mod targets;
 pub(crate) mod waiting;
 
 use self::client::{ClientState, Requester};

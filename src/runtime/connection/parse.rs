@@ -187,7 +187,7 @@ fn run_batches(
             }
         }
         let output_end = output_start + context.output_bytes_max();
-        if takes_shortcuts(client, context) {
+        if takes_shortcuts(client, context) || samples_plainly(client, context) {
             let start = *at;
             let mut outcome = plain::run(client, requester, input, at, context, output, output_end);
             if matches!(outcome, Outcome::Done) && input.get(*at) == Some(&b'*') {
@@ -254,6 +254,15 @@ pub(super) fn is_unusual(client: &ClientState, context: &Context) -> bool {
 #[inline(always)]
 pub(super) fn takes_shortcuts(client: &ClientState, context: &Context) -> bool {
     !(context.shard.observer.is_on() || client.control_pending || is_unusual(client, context))
+}
+
+/// Whether the loop of plain requests may run although a sample for the top keys is due: it takes that sample itself. Not in a ring,
+/// where the key may be another node's, and not for a Redis client, whose other loops take none.
+#[inline(always)]
+fn samples_plainly(client: &ClientState, context: &Context) -> bool {
+    context.shard.observer.only_samples()
+        && context.shard.cluster.is_none()
+        && !(client.control_pending || client.session.is_resp())
 }
 
 /// Executes one step that was planned in `input`, or sends it on its way.

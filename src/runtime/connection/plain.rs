@@ -1,7 +1,7 @@
 //! A client's plain gets and sets, in batches.
 //!
 //! ```text
-//!   parse up to 16 --> hash, route, prefetch index lines --> prefetch items --> execute here, `direct`, or send to the key's core
+//!   parse up to 16 --> hash, route, prefetch (`targets`) --> execute here, `direct`, or send to the key's core
 //! ```
 //!
 //! The same as `parse` and `dispatch` do for any request, in about half of the instructions. A request whose item is not plain is
@@ -11,24 +11,20 @@
 
 use std::ops::ControlFlow;
 
-use arrayvec::ArrayVec;
-
 use super::client::{ClientState, Requester};
 use super::direct::{self, Attempt};
 use super::dispatch::{self, Outcome};
+use super::targets::{Target, Targets};
 use super::{order, snapshot};
 use crate::buffer::Buffer;
-use crate::engine::Prefetch;
+use crate::command::Reply;
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
+use crate::observe::{Client, ItemBefore};
 use crate::protocol::plain::{self, Batch, Request};
 use crate::protocol::resp::preview;
 use crate::routing::Place;
 use crate::runtime::context::Context;
-use crate::runtime::mesh::ForeignPrefetch;
-
-/// The key of each request of a batch, and the core of this node that it belongs to.
-pub(super) type Targets<'a> = ArrayVec<(Key<'a>, Place), BATCH_COMMANDS_MAX>;
 
 /// Executes the plain requests from `at` on and moves `at` behind them. Blocks when the output has `output_end` bytes.
 #[inline]
@@ -84,6 +80,9 @@ pub(super) fn run_allowed(
         // The next round begins with an `MGET`, unless one has just failed.
         let next_mget = takes_snapshots.then(|| batch.iter().position(snapshot::begins)).flatten().filter(|&index| index > 0);
         batch.truncate(next_mget.unwrap_or(count));
+        if context.shard.observer.is_on() {
+            sample(&batch, context);
+        }
         let taken = take_batch(client, requester, &batch, context, output, output_end);
         if taken < count {
             // Parsed again up to the request that must wait, so that no request needs a mark of its own.
@@ -101,6 +100,18 @@ pub(super) fn run_allowed(
     }
 }
 
+/// Shows requests to the observer, until it has its sample.
+#[cold]
+fn sample(batch: &Batch<'_>, context: &mut Context) {
+    let observer = &mut context.shard.observer;
+    for request in batch {
+        if observer.is_on() {
+            let command = request.command(Key::from_client(request.name));
+            observer.record(&command, Client::default(), ItemBefore::default(), &Reply::Ok, context.now);
+        }
+    }
+}
+
 /// Returns how many requests were taken before one had to wait.
 #[inline(never)]
 fn take_batch(
@@ -111,37 +122,20 @@ fn take_batch(
     output: &mut Buffer,
     output_end: usize,
 ) -> usize {
-    let mut targets = Targets::new();
+    let mut targets = Targets::default();
     let are_staged = client.replies.awaited_keys_count() > 0 && client.session.is_resp() && order::is_kept(context);
     // The core that executes a staged request prefetches for it.
-    prepare(context, batch, batch.len() > 1 && !are_staged, &mut targets);
-    for (index, (request, (key, place))) in batch.iter().zip(&targets).enumerate() {
+    targets.prepare(context, batch, !are_staged);
+    for (index, request) in batch.iter().enumerate() {
+        let target = targets.advance(index, &context.mesh.access);
         if output.total_bytes() >= output_end
             || client.replies.are_enough()
-            || matches!(take(client, requester, request, key, *place, context, output), Outcome::Blocked)
+            || matches!(take(client, requester, request, target, context, output), Outcome::Blocked)
         {
             return index;
         }
     }
     batch.len()
-}
-
-/// Hashes and routes the keys. The index line of each is on its way while the next ones are hashed.
-#[inline(never)]
-pub(super) fn prepare<'a>(context: &Context, batch: &Batch<'a>, prefetches: bool, targets: &mut Targets<'a>) {
-    let (shard, mut prefetch, mut foreign) = (&context.shard, Prefetch::default(), ForeignPrefetch::default());
-    for request in batch {
-        let key = Key::from_client_inline(request.name);
-        let place = shard.route(key.hash);
-        match place {
-            _ if !prefetches => {}
-            Place::Here => shard.engine.prefetch_line(&key, &mut prefetch),
-            Place::Core(core) => context.mesh.access.prefetch_line(core, &key, &mut foreign),
-        }
-        targets.push((key, place));
-    }
-    shard.engine.prefetch_items(&mut prefetch);
-    foreign.prefetch_items();
 }
 
 /// Executes one request, or sends it on its way.
@@ -150,14 +144,14 @@ fn take(
     client: &mut ClientState,
     requester: &Requester<'_>,
     request: &Request<'_>,
-    key: &Key<'_>,
-    mut place: Place,
+    target: &Target<'_>,
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
+    let (key, mut place, mut lookup) = (&target.key, target.place, target.lookup.as_ref());
     if context.shard.cluster.is_some() {
         match dispatch::place_in_ring(client, requester, &request.command(*key), &request.framing, context) {
-            ControlFlow::Continue(in_ring) => place = in_ring,
+            ControlFlow::Continue(in_ring) => (place, lookup) = (in_ring, lookup.filter(|_| in_ring == place)),
             ControlFlow::Break(outcome) => return outcome,
         }
     }
@@ -180,7 +174,7 @@ fn take(
                 return Outcome::Done;
             }
         }
-        Place::Core(core) => match direct::take_plain(client, core, request, key, context, output) {
+        Place::Core(core) => match direct::take_plain(client, core, request, key, lookup, context, output) {
             Attempt::Answered => return Outcome::Done,
             Attempt::Hop if is_ordered => return stage(client, context),
             Attempt::Hop if context.mesh.request_plain(core, client.next_ticket(requester), request, key) => {

@@ -10,7 +10,7 @@
 //! Lives here: this attempt. Not here: one direct read (`engine::direct`), the way of staged keys (`order`).
 
 use super::client::ClientState;
-use super::plain::{Targets, prepare};
+use super::targets::{Target, Targets};
 use super::{direct, order};
 use crate::buffer::Buffer;
 use crate::command::Reply;
@@ -98,9 +98,10 @@ fn read(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Option<()> {
-    let (mut targets, standpoint) = (Targets::new(), direct::standpoint(context));
-    prepare(context, batch, batch.len() > 1, &mut targets);
-    for (request, (key, place)) in batch.iter().zip(&targets) {
+    let (mut targets, standpoint) = (Targets::default(), direct::standpoint(context));
+    targets.prepare(context, batch, true);
+    for (index, request) in batch.iter().enumerate() {
+        let Target { key, place, lookup, .. } = targets.advance(index, &context.mesh.access);
         let found = match *place {
             Place::Here => {
                 client.steering.1 = 0;
@@ -109,7 +110,7 @@ fn read(
             Place::Core(core) if matches!(key.encoding, Encoding::Plain) => {
                 client.note_core(core);
                 progress.crossed_count += 1;
-                context.mesh.access.read_more(core, key, standpoint)?
+                context.mesh.access.finish_more(core, lookup.as_ref()?, key, standpoint)?
             }
             Place::Core(_) => return None,
         };

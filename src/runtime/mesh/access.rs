@@ -22,7 +22,7 @@ use super::signals::CoreSet;
 use super::visits::Offers;
 use crate::command::Item;
 use crate::engine::Engine;
-use crate::engine::direct::{self, Attempt, Exposed, Reader, Standpoint};
+use crate::engine::direct::{self, Attempt, Exposed, Lookup, Reader, Standpoint};
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::routing::ShardId;
@@ -46,7 +46,7 @@ pub(crate) struct Access {
     shards: Arc<[OnceLock<Arc<Exposed>>]>,
     engines: Offers,
     reader: Reader,
-    /// The reads of one command, from `read_more` to `end_reads`.
+    /// The reads of one command, from `finish_more` to `end_reads`.
     reads: Vec<Read>,
     offers: bool,
     /// Cores whose engines need a tick after a loan.
@@ -68,10 +68,12 @@ struct Read {
 
 /// The keys of a batch whose index lines in other shards are on their way into the cache.
 #[derive(Default)]
-pub(crate) struct ForeignPrefetch<'a>(ArrayVec<Probe<'a>, BATCH_COMMANDS_MAX>);
+pub(crate) struct ForeignPrefetch(ArrayVec<Probe, BATCH_COMMANDS_MAX>);
 
-struct Probe<'a> {
-    shard: &'a Exposed,
+/// A key whose index line in another shard is on its way into the cache.
+#[derive(Clone, Copy)]
+pub(crate) struct Probe {
+    core: ShardId,
     hash: u64,
 }
 
@@ -143,11 +145,31 @@ impl Access {
         Some(found)
     }
 
-    /// As `read` for one of several keys, and not counted.
+    /// As `read`, for a key that was looked up on this core.
     #[inline(always)]
-    pub fn read_more(&mut self, core: ShardId, key: &Key<'_>, standpoint: Standpoint) -> Option<Option<Item<'_>>> {
-        let shard = self.shards[usize::from(core.0)].get()?;
-        self.reader.get_kept(shard, key, standpoint, |attempt| self.reads.push(Read { core, attempt }))
+    pub fn finish(
+        &mut self,
+        core: ShardId,
+        lookup: &Lookup,
+        key: &Key<'_>,
+        standpoint: Standpoint,
+    ) -> Option<Option<Item<'_>>> {
+        let found = self.reader.finish(self.shards[usize::from(core.0)].get()?, lookup, key, standpoint)?;
+        self.counts.read += 1;
+        Some(found)
+    }
+
+    /// As `finish` for one of several keys, and not counted.
+    #[inline(always)]
+    pub fn finish_more(
+        &mut self,
+        core: ShardId,
+        lookup: &Lookup,
+        key: &Key<'_>,
+        standpoint: Standpoint,
+    ) -> Option<Option<Item<'_>>> {
+        self.reads.push(Read { core, attempt: lookup.attempt });
+        self.reader.finish(self.shards[usize::from(core.0)].get()?, lookup, key, standpoint)
     }
 
     /// Whether all their cores are quiet, and the items are unchanged after that.
@@ -166,20 +188,30 @@ impl Access {
         Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
     }
 
-    /// Asks the cache for the index line of a key of another core.
+    /// Asks the cache for the index line of a key of another core. `None` if that core is not read directly.
     #[inline(always)]
-    pub fn prefetch_line<'a>(&'a self, core: ShardId, key: &Key<'_>, ForeignPrefetch(probes): &mut ForeignPrefetch<'a>) {
-        if let Some(shard) = self.shards[usize::from(core.0)].get() {
-            probes.push(Probe { shard, hash: direct::prefetch_line(shard, key) });
-        }
+    pub fn prefetch_line(&self, core: ShardId, key: &Key<'_>) -> Option<Probe> {
+        Some(Probe { core, hash: direct::prefetch_line(self.shards[usize::from(core.0)].get()?, key) })
+    }
+
+    /// Searches that line, and asks the cache for the item. `None` while the key may be changing.
+    #[inline(always)]
+    pub fn look_up(&self, probe: Probe) -> Option<Lookup> {
+        Lookup::ahead(self.shards[usize::from(probe.core.0)].get()?, probe.hash)
     }
 }
 
-impl ForeignPrefetch<'_> {
+impl ForeignPrefetch {
+    /// Asks the cache for the index line of a key of another core.
+    #[inline(always)]
+    pub fn add(&mut self, access: &Access, core: ShardId, key: &Key<'_>) {
+        self.0.extend(access.prefetch_line(core, key));
+    }
+
     /// Asks the cache for the items that those lines point to.
     #[inline]
-    pub fn prefetch_items(&self) {
-        self.0.iter().for_each(|probe| direct::prefetch_item(probe.shard, probe.hash));
+    pub fn prefetch_items(&self, access: &Access) {
+        self.0.iter().for_each(|&probe| _ = access.look_up(probe));
     }
 }
 

@@ -23,8 +23,7 @@ pub mod record;
 mod signals;
 mod visits;
 
-use self::access::Access;
-pub(crate) use self::access::{AccessCounts, Crossing, ForeignPrefetch};
+pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Probe};
 use self::record::{Handover, Reader, Writer};
 use self::signals::Announced;
 pub(super) use self::signals::CoreSet;
