@@ -867,7 +867,6 @@ fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
 
 /// Asks the cache for the first lines of a record: with header, key and a value of 100 bytes they are three.
 /// Reading the length first would pay only from values of about 400 bytes on.
-///
 /// Into the second level: 48 lines of 16 keys are more than the first can wait for at once (24 on Zen 4), and then the asking
 /// itself stalls. A batch of 16 takes 89 ns a key so, 114 ns with the first level, at 10 million items.
 #[inline]
