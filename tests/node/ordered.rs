@@ -82,8 +82,10 @@ fn no_other_way_leads_an_ordered_key_into_the_cache() {
         "SORT list GET *",
         "WATCH list lock:a",
     ];
+    // Many times, for a command that is a sample of the top keys does not take the way of plain requests.
+    let later_key = ["MSET list 1 lock:a 2"; 50];
     for command in
-        mixed.into_iter().chain(["UNWATCH; MULTI; SET b 1; SET lock:a 1; EXEC", "BLPOP list lock:a 0", "MSET list 1 lock:a 2"])
+        mixed.into_iter().chain(["UNWATCH; MULTI; SET b 1; SET lock:a 1; EXEC", "BLPOP list lock:a 0"]).chain(later_key)
     {
         is_refused(&mut cache, command, "CROSSSLOT");
     }

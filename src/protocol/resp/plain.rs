@@ -34,6 +34,10 @@ impl Parser for Resp {
                 let (count, name) = split_count(input)?;
                 // An `MSET` of a single key has no parts, and is left to the general parser.
                 if begins(name, b"\r\n$4\r\nMSET\r\n", b"\r\n$4\r\nmset\r\n") && count > 2 && count.is_multiple_of(2) {
+                    // A later key may be ordered, and the general parser refuses that before the first pair is stored.
+                    if session.options.numbers.ordered.is_on() {
+                        return None;
+                    }
                     session.last = LastCommand::row(MSET.into());
                     return pair(conversation, count, session.options.item_bytes_max, &name[NAME_BYTES..]);
                 }
