@@ -273,13 +273,12 @@ impl Index {
         *word = slot.with_hash_of(Slot(*word)).0;
     }
 
-    /// Counts a use: once 3 are counted, nothing is written.
+    /// Counts a use: once 3 are counted, nothing is written. The stripe stays open, for no bit changes that leads a reader to its item.
     #[inline(always)]
     pub fn touch(&mut self, place: IndexPlace, fetched: bool) {
         let word = self.line(place.line).0[place.slot as usize];
         let Slot(slot) = Slot(word).used(fetched);
         if slot != word {
-            self.close_stripe(place.stripe.into());
             self.line_mut(place.line).0[place.slot as usize] = slot;
         }
     }

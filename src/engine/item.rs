@@ -415,12 +415,6 @@ impl<'a> PlainRecord<'a> {
         let (client_flags, expiry) = (self.client_flags, self.expiry());
         Item { client_flags, expiry, remaining_s: expiry.remaining(now), ..Item::with_cas(u64_at(self.header, 0)) }
     }
-
-    /// See [`is_use_noted`].
-    #[inline(always)]
-    pub fn is_use_noted(&self, now: Seconds) -> bool {
-        is_use_noted(self.header, now)
-    }
 }
 
 /// Compares keys of 8 to 32 bytes in two pieces that may overlap: a call of `memcmp` costs more than the comparison.
@@ -598,6 +592,15 @@ pub(super) fn set_token_sent(record: &mut [u8]) {
 pub(super) fn used(record: &mut [u8], now: Seconds) {
     let marks = u16::from(record[16]) & ((1 << TIME_SHIFT) - 1) | use_code(record, now) << TIME_SHIFT;
     record[16..18].copy_from_slice(&marks.to_le_bytes());
+}
+
+/// The same, but writes only when the second has changed, so that a hot item's line stays clean. It needs no closed stripe: a direct read
+/// shows no time of use, and the marks beside it keep their value.
+#[inline(always)]
+pub(super) fn note_use(record: &mut [u8], now: Seconds) {
+    if !is_use_noted(record, now) {
+        used(record, now);
+    }
 }
 
 /// Whether a use at `now` would change nothing in a header.

@@ -29,15 +29,15 @@ impl Engine {
             return if self.has_upstream(key.bytes) { Err(NotPlain) } else { Ok(None) };
         };
         let (location, now) = (slot.location(), now.seconds());
-        let record = PlainRecord::of(self.log.rest(location), key.bytes, now, self.floor_of(key)).ok_or(NotPlain)?;
+        let floor = self.floor_of(key);
+        let bytes = self.log.room_mut(location, self.log.rest(location).len());
+        let record = PlainRecord::of(bytes, key.bytes, now, floor).ok_or(NotPlain)?;
         let (item, value) = (record.item(now), record.value_range());
-        if !record.is_use_noted(now) {
-            item::used(self.log.header_mut(location), now);
-        }
+        item::note_use(bytes, now);
         if !slot.is_saturated() {
             self.index.touch(place, true);
         }
-        Ok(Some(Item { value: Value::Bytes(&self.log.front(location, value.end)[value.start..]), ..item }))
+        Ok(Some(Item { value: Value::Bytes(&bytes[value]), ..item }))
     }
 
     /// Stores an item and returns its version.

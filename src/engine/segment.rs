@@ -258,12 +258,10 @@ impl Log {
         self.front_mut(location, item::HEADER_BYTES)
     }
 
-    /// Notes a use of a record. Writes only when the second has changed, so that a hot item's line stays clean.
+    /// Notes a use of a record.
     #[inline(always)]
     pub fn note_use(&mut self, location: Location, now: Seconds) {
-        if !item::is_use_noted(self.front(location, item::HEADER_BYTES), now) {
-            item::used(self.header_mut(location), now);
-        }
+        item::note_use(self.room_mut(location, item::HEADER_BYTES), now);
     }
 
     /// The bytes of a record that is there, to change without changing its length.
@@ -280,7 +278,7 @@ impl Log {
         unsafe { std::slice::from_raw_parts(self.pointer(location, bytes), bytes) }
     }
 
-    /// The first bytes of a record that is there, to change. Every change in place comes this way, which turns other cores' readers away.
+    /// The first bytes of a record that is there, to change. This turns other cores' readers away, as every change but a use must.
     #[inline(always)]
     pub fn front_mut(&mut self, location: Location, bytes: usize) -> &mut [u8] {
         if self.exposed.is_some() {
@@ -302,7 +300,7 @@ impl Log {
         self.front(location, self.segment_mask + 1 - ((location.0 as usize * UNIT_BYTES) & self.segment_mask))
     }
 
-    /// Room that `append` gave, to be filled with a record of exactly `bytes`. No slot may name it yet.
+    /// Room that `append` gave, to be filled with a record of exactly `bytes`. Once a slot names it, only `item::note_use` may change it.
     #[inline]
     pub fn room_mut(&mut self, location: Location, bytes: usize) -> &mut [u8] {
         // SAFETY: in bounds (asserted in `pointer`), ours alone, and `&mut self` makes this the only reference.

@@ -7,6 +7,7 @@
 //!
 //! Index and log close a stripe before every write of theirs, and only the runtime opens stripes, between two commands. So no read
 //! sees the inside of a transaction or a script, nor a write that could still vanish, and a forgotten opening costs only speed.
+//! Counting a use closes nothing: a read is right with any mixture of the old and the new bytes.
 //!
 //! Lives here: when stripes and gate open, and the uses that readers report. In reading order: `seqlock`, `exposed`, `reader`, `uses`.
 //! Not here: the choice between a read and a message (`runtime::connection::direct`).
@@ -176,8 +177,6 @@ impl Engine {
                 break;
             }
         }
-        drop(hashes);
-        self.publish_writes();
     }
 
     /// Whether another core may execute commands here while the owner is in the kernel: none leaves work behind that only the owner's

@@ -337,6 +337,20 @@ fn a_stopped_reader_delays_no_store_and_keeps_no_memory() {
 }
 
 #[test]
+fn a_use_turns_no_reader_away() {
+    let mut bench = Bench::new(1 << 20);
+    bench.set("a", b"0");
+    let (stopped, key) = (bench.begin("a".into()).unwrap(), Key::new(b"a"));
+    let later = |seconds: u64| Timestamp { unix_ms: START.unix_ms + 1000 * seconds };
+    assert!(bench.read("a").is_some());
+    bench.engine.count_uses(later(1));
+    assert!(matches!(bench.engine.get_plain(&key, later(2)), Ok(Some(_))));
+    bench.standpoint.now = later(3);
+    assert!(matches!(bench.run("a", Verb::Get(Get::default()), b""), Reply::Item(_)));
+    assert_eq!(bench.finish(&stopped), Some(stopped.before.clone()));
+}
+
+#[test]
 fn a_reader_outlives_the_engine() {
     let mut bench = Bench::new(1 << 20);
     bench.set("a", b"0");
