@@ -44,7 +44,8 @@ pub(super) fn take_plain(
     let (standpoint, access, counters) = (standpoint(context), &mut context.mesh.access, &mut context.shard.counters);
     let (target, stash_start) = client.replies.target(output);
     if is_read(request, key)
-        && let Some(found) = lookup.and_then(|lookup| access.finish(core, lookup, key, standpoint))
+        && let Some(lookup) = lookup
+        && let Some(found) = access.finish(core, lookup, key, standpoint)
     {
         plain::answer_get(request, found.as_ref(), counters, target);
     } else {

@@ -21,6 +21,7 @@ use crate::command::Reply;
 use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::observe::{Client, ItemBefore};
+use crate::protocol::Head;
 use crate::protocol::plain::{self, Batch, Request};
 use crate::protocol::resp::preview;
 use crate::routing::Place;
@@ -83,6 +84,13 @@ pub(super) fn run_allowed(
         if context.shard.observer.is_on() {
             sample(&batch, context);
         }
+        let is_resp = batch.first().is_some_and(|request| matches!(request.framing.head, Head::Resp(_)));
+        let take_batch = match (context.shard.routes.cores_count() == 1, is_resp) {
+            (true, true) => take_batch::<true, true>,
+            (true, false) => take_batch::<true, false>,
+            (false, true) => take_batch::<false, true>,
+            (false, false) => take_batch::<false, false>,
+        };
         let taken = take_batch(client, requester, &batch, context, output, output_end);
         if taken < count {
             // Parsed again up to the request that must wait, so that no request needs a mark of its own.
@@ -112,9 +120,10 @@ fn sample(batch: &Batch<'_>, context: &mut Context) {
     }
 }
 
-/// Returns how many requests were taken before one had to wait.
+/// Returns how many requests were taken before one had to wait. A node of one core and a memcached client get loops without the branches
+/// that they never take: those cost registers.
 #[inline(never)]
-fn take_batch(
+fn take_batch<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
     client: &mut ClientState,
     requester: &Requester<'_>,
     batch: &Batch<'_>,
@@ -123,14 +132,14 @@ fn take_batch(
     output_end: usize,
 ) -> usize {
     let mut targets = Targets::default();
-    let are_staged = client.replies.awaited_keys_count() > 0 && client.session.is_resp() && order::is_kept(context);
+    let are_staged = IS_RESP && client.replies.awaited_keys_count() > 0 && order::is_kept(context);
     // The core that executes a staged request prefetches for it.
     targets.prepare(context, batch, !are_staged);
     for (index, request) in batch.iter().enumerate() {
-        let target = targets.advance(index, &context.mesh.access);
+        let target = if HAS_ONE_CORE { targets.get(index) } else { targets.advance(index, &context.mesh.access) };
         if output.total_bytes() >= output_end
             || client.replies.are_enough()
-            || matches!(take(client, requester, request, target, context, output), Outcome::Blocked)
+            || matches!(take::<HAS_ONE_CORE, IS_RESP>(client, requester, request, target, context, output), Outcome::Blocked)
         {
             return index;
         }
@@ -140,7 +149,7 @@ fn take_batch(
 
 /// Executes one request, or sends it on its way.
 #[inline(always)]
-fn take(
+fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
     client: &mut ClientState,
     requester: &Requester<'_>,
     request: &Request<'_>,
@@ -155,7 +164,8 @@ fn take(
             ControlFlow::Break(outcome) => return outcome,
         }
     }
-    let is_ordered = order::applies(&request.framing.head, context);
+    let place = if HAS_ONE_CORE { Place::Here } else { place };
+    let is_ordered = IS_RESP && order::is_kept(context);
     let stage = |client: &mut ClientState, context: &mut Context| {
         order::stage_plain(client, requester, place, request, key, context);
         Outcome::Done
@@ -164,7 +174,7 @@ fn take(
         Place::Core(_) if context.mesh.shared.services.scripts.runs.has_busy() => {}
         _ if is_ordered && order::must_stage(client, place, &request.framing.head, context) => return stage(client, context),
         // The answers of an `MSET` must be gathered.
-        _ if request.framing.head.part().is_some() => {}
+        _ if IS_RESP && request.framing.head.part().is_some() => {}
         Place::Here => {
             let (target, stash_start) = client.replies.target(output);
             if crate::runtime::plain::execute(request, key, context, target).is_ok() {

@@ -65,6 +65,12 @@ impl<'a> Targets<'a> {
         if let Some(ahead) = self.all.get_mut(index + LOOKUPS_AHEAD) {
             ahead.look_up(access);
         }
+        self.get(index)
+    }
+
+    /// The target of a request, where no key is another core's.
+    #[inline(always)]
+    pub fn get(&self, index: usize) -> &Target<'a> {
         &self.all[index]
     }
 }
