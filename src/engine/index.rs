@@ -13,7 +13,7 @@
 //! A ghost tells that an item was evicted lately, or expired while it was in use: 22 + 16 bits of its hash, when, and where from,
 //! in a slot that nobody needs. It never answers for an item and gives way to any.
 //!
-//! Where other cores read the index (`view`), every change of a chain first closes its stripe: see `direct`.
+//! Where other cores read the index (`view`), a change of a chain first closes its stripe, unless it only counts a use: see `direct`.
 //!
 //! Lives here: chains, growth. Not here: the bits of a line and its slots (`line`), item bytes (`item`), victims (`eviction`).
 //! Tags in a line follow Swiss tables, linear hashing is Litwin's (1980), the ghost is that of S3-FIFO (SOSP'23).

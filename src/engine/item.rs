@@ -594,7 +594,7 @@ pub(super) fn used(record: &mut [u8], now: Seconds) {
     record[16..18].copy_from_slice(&marks.to_le_bytes());
 }
 
-/// The same, but writes only when the second has changed, so that a hot item's line stays clean. It needs no closed stripe: a direct read
+/// Notes a use, and writes only when the second has changed, so that a hot item's line stays clean. It needs no closed stripe: a direct read
 /// shows no time of use, and the marks beside it keep their value.
 #[inline(always)]
 pub(super) fn note_use(record: &mut [u8], now: Seconds) {

@@ -5,9 +5,9 @@
 //!   a flush, a deleted record, lent keys, a change of the ring      close the gate: all reads go to the owner
 //! ```
 //!
-//! Index and log close a stripe before every write of theirs, and only the runtime opens stripes, between two commands. So no read
-//! sees the inside of a transaction or a script, nor a write that could still vanish, and a forgotten opening costs only speed.
-//! Counting a use closes nothing: a read is right with any mixture of the old and the new bytes.
+//! Index and log close a stripe before each write that could change a read's answer, and only the runtime opens stripes, between two commands.
+//! So no read sees the inside of a transaction or a script, nor a write that could still vanish, and a forgotten opening costs only speed.
+//! The count of a use changes no answer, with any mixture of the old and the new bytes, so it closes nothing.
 //!
 //! Lives here: when stripes and gate open, and the uses that readers report. In reading order: `seqlock`, `exposed`, `reader`, `uses`.
 //! Not here: the choice between a read and a message (`runtime::connection::direct`).
