@@ -37,6 +37,8 @@ struct Lease {
     missing_at: Monotonic,
     /// The view under which it last granted a lease.
     granted_under: Option<Arc<View>>,
+    /// When the latest lease that it granted was asked for. Unlike `until`, this outlasts the link.
+    granted_from: Monotonic,
 }
 
 /// Leases of a core.
@@ -106,6 +108,16 @@ impl Leases {
         self.lease(link).map_or(Monotonic::LONG_AGO, |lease| lease.until)
     }
 
+    /// When the latest lease of the core at the other end of a link began, also if it has ended.
+    pub(super) fn granted_from(&self, link: LinkId) -> Monotonic {
+        self.lease(link).map_or(Monotonic::LONG_AGO, |lease| lease.granted_from)
+    }
+
+    /// Whether the core at the other end of a link has announced that it holds something newer of this hash.
+    pub(super) fn has_announced(&self, link: LinkId, hash: u64) -> bool {
+        self.lease(link).is_some_and(|lease| lease.missing_keys.contains_key(&hash))
+    }
+
     /// Whether the core at the other end of a link may hold something newer of this hash than we do.
     pub(super) fn may_be_stale(&self, link: LinkId, hash: u64, at: Monotonic) -> bool {
         self.lease(link).is_none_or(|lease| lease.until <= at || lease.missing_keys.contains_key(&hash))
@@ -115,6 +127,7 @@ impl Leases {
     pub(super) fn granted(&mut self, link: LinkId, links: &Links, sent_at: Monotonic, at: Monotonic) {
         let lease = self.lease_mut(link);
         lease.until = lease.until.max(sent_at + limits::PEER_LEASE_MS);
+        lease.granted_from = lease.granted_from.max(sent_at);
         let granted_under = &mut self.leases[link.0 as usize].granted_under;
         // All cores share the count of references.
         if granted_under.as_ref().is_none_or(|view| !Arc::ptr_eq(view, &self.view)) {
@@ -179,8 +192,7 @@ impl Leases {
     /// Whether any node has said that it has something newer of this hash.
     #[inline]
     pub(super) fn is_missing(&self, links: &Links, hash: u64, buckets: u32) -> bool {
-        let has = |link| self.lease(link).is_some_and(|lease| lease.missing_keys.contains_key(&hash));
-        self.missing_count > 0 && links.others().any(|node| has(links.link_of(node, hash, buckets)))
+        self.missing_count > 0 && links.others().any(|node| self.has_announced(links.link_of(node, hash, buckets), hash))
     }
 
     /// Keys that are missing here, once for each peer that has announced them.

@@ -191,4 +191,7 @@ pub enum Mistake {
     /// The end of a transfer cleans a partition that an older item has made dirty again meanwhile.
     #[cfg(feature = "planted_faults")]
     LateMarksCleaned,
+    /// An owner that has stood still builds on its copy, though it has heard no other node since.
+    #[cfg(feature = "planted_faults")]
+    StandstillTrusted,
 }

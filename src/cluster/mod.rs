@@ -122,6 +122,7 @@ mod send_copy;
 mod serve;
 mod sharing;
 mod slots;
+mod standstill;
 mod switch;
 mod turn;
 pub mod view;
@@ -226,6 +227,7 @@ pub struct Cluster {
     restored: Restored,
     confirmations: Confirmations,
     splits: Splits,
+    standstill: standstill::Standstill,
     waiting: awaited::Waiting,
     departures: departures::Departures,
     cache: OwnersCache,
@@ -309,6 +311,7 @@ impl Cluster {
             restored: Restored::default(),
             confirmations: Confirmations::default(),
             splits: Splits::default(),
+            standstill: Default::default(),
             waiting: Default::default(),
             departures: Default::default(),
             cache: OwnersCache::default(),

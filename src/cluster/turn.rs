@@ -21,7 +21,7 @@ use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
     Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
-    mixed, msets, near, readers, reads, reload, repair, serve, sharing, switch, wakeups,
+    mixed, msets, near, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -244,6 +244,7 @@ impl Turn<'_> {
             }
             _ => why,
         };
+        standstill::notice(self);
         conflicts::on_link_lost(self, link);
         let (until, was_given_up) = (self.cluster.links.may_execute_until(link), self.cluster.links.is_given_up(link));
         let was_up = down(&mut self.cluster.links, link, self.at);
@@ -331,6 +332,7 @@ impl Turn<'_> {
         if self.at < self.cluster.ticked_at + TICK_MS {
             return;
         }
+        standstill::notice(self);
         conflicts::tick(self);
         self.cluster.hints.note_evicted(self.engine.evicted_count());
         let passed_ms = self.at - self.cluster.ticked_at;

@@ -11,9 +11,10 @@
 //! ```
 //!
 //! An owner that has started empty needs no witness for a copy that was written since the last change of the ring. A stand-in always needs one,
-//! also for its own writes: owners that return while it is down would not know of them.
+//! also for its own writes: owners that return while it is down would not know of them. An owner that has stood still needs one anew, unless
+//! all of them were given up before; the node that stood in for it counts too.
 //!
-//! Lives here: this rule. Not here: the reads of peers (`reads`), leases (`leases`), the refusal (`outsiders`).
+//! Lives here: this rule. Not here: the reads of peers (`reads`), leases (`leases`), standstills (`standstill`), the refusal (`outsiders`).
 
 use super::conclude::{with_command, with_plain_key};
 use super::mistakes::planted;
@@ -41,9 +42,15 @@ pub(super) fn are_away_for(turn: &mut Turn<'_>, id: OperationId) -> bool {
     may_be_away(turn) && with_command(turn, id, |turn, execute| lacks(turn, &execute.command)) == Some(Some(true))
 }
 
+/// Whether this core can have keys that need a witness.
+#[inline(always)]
+pub(super) fn are_needed(turn: &Turn<'_>) -> bool {
+    turn.engine.has_precious() || turn.engine.has_writing_upstreams()
+}
+
 #[inline(always)]
 fn may_be_away(turn: &Turn<'_>) -> bool {
-    (turn.engine.has_precious() || turn.engine.has_writing_upstreams()) && !turn.cluster.leases.all_peers_up(turn.at)
+    are_needed(turn) && !turn.cluster.leases.all_peers_up(turn.at)
 }
 
 /// Whether a command's write depends on the stored value.
@@ -64,6 +71,9 @@ fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> boo
     }
     let (bucket, buckets, is_owner) = (turn.bucket_of(key.hash), turn.buckets(), turn.owns(turn.me(), key.hash));
     let version = turn.engine.copy_of(key, turn.now).map(|copy| copy.version).unwrap_or_default();
+    if is_owner && may_have_missed_writes(turn, key.hash, answered) {
+        return true;
+    }
     let Cluster { view, links, leases, handoffs, .. } = &*turn.cluster;
     if is_owner && version.max(turn.engine.record_deleted_at(key)) > handoffs.inherited_through() {
         return false;
@@ -74,4 +84,15 @@ fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> boo
         answered.contains(&node) || (is_owner && leases.has_vouched(links.link_of(node, key.hash, buckets), bucket, key.hash))
     };
     witnesses.peek().is_some() && !witnesses.any(has_told)
+}
+
+/// Whether this owner has stood still, and none of the nodes that took the copies of a key meanwhile has been heard since.
+fn may_have_missed_writes(turn: &Turn<'_>, hash: u64, answered: &[PeerId]) -> bool {
+    let Cluster { view, links, leases, standstill, .. } = &*turn.cluster;
+    let link_of = |node: PeerId| links.link_of(node, hash, turn.buckets());
+    let takers = || view.ranking(turn.bucket_of(hash)).filter(|&node| node != view.me).take(view.ring.redundancy());
+    let has_told = |node: PeerId| {
+        answered.contains(&node) || (standstill.has_heard(link_of(node), leases) && !leases.has_announced(link_of(node), hash))
+    };
+    takers().any(|node| standstill.awaits(link_of(node), leases)) && !takers().any(has_told)
 }

@@ -27,9 +27,7 @@ use super::{Cluster, PeerRequest, Turn};
 use crate::buffer::Buffer;
 use crate::command::{Replica, Value};
 use crate::key::Key;
-use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind};
-use crate::time::Monotonic;
 use crate::version::Version;
 
 mod absences;
@@ -49,7 +47,6 @@ pub(super) struct Splits {
     runs: Runs,
     /// The clock when this core last went on after it had stood still.
     woke: Version,
-    looked_at: Monotonic,
     /// Writes of this core in an absence that a copy or a later write may have replaced, by the whole hash of the key.
     own: HashMap<u64, OwnWrite, ahash::RandomState>,
     /// The latest version of another node that this core has taken, in an absence or with its own bits, by the whole hash of the key.
@@ -117,7 +114,6 @@ pub(super) fn on_response(turn: &mut Turn<'_>, link: LinkId, theirs: Version) {
 
 /// A link is lost, or could not be made.
 pub(super) fn on_link_lost(turn: &mut Turn<'_>, link: LinkId) {
-    notice_standstill(turn);
     let is_renewed = planted!(turn.cluster.options, AbsenceRenewed);
     let Cluster { view, links, splits, .. } = &mut *turn.cluster;
     let node = links.link(link).node;
@@ -133,7 +129,6 @@ pub(super) fn on_link_lost(turn: &mut Turn<'_>, link: LinkId) {
 
 /// Sends runs, and forgets what is old.
 pub(super) fn tick(turn: &mut Turn<'_>) {
-    notice_standstill(turn);
     runs::tick(turn);
     records::tick(turn);
     let Cluster { view, links, splits, .. } = &mut *turn.cluster;
@@ -149,13 +144,11 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     }
 }
 
-fn notice_standstill(turn: &mut Turn<'_>) {
-    let is_ignored = planted!(turn.cluster.options, StandstillIgnored);
-    let splits = &mut turn.cluster.splits;
-    if turn.at >= splits.looked_at + limits::PEER_LEASE_MS && !is_ignored {
-        splits.woke = turn.engine.clock();
+/// This core has not run for as long as a lease lasts.
+pub(super) fn on_standstill(turn: &mut Turn<'_>) {
+    if !planted!(turn.cluster.options, StandstillIgnored) {
+        turn.cluster.splits.woke = turn.engine.clock();
     }
-    splits.looked_at = turn.at;
 }
 
 /// Whether this core may be standing in for another one.

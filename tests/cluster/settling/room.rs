@@ -1,6 +1,7 @@
 //! Rings of real nodes whose items may not be evicted: receivers without room or disk, owners that are down, and readiness after a restart.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::{readyz, until};
 use crate::changing::settled;
@@ -154,6 +155,30 @@ fn no_command_builds_on_a_kept_key_while_its_owner_is_down() {
     settled(&ring, &[0, 1]);
     assert!(absent[2..].iter().all(|key| ask(&mut client, &["LLEN", key]) == ["2"]));
     assert_eq!([ask(&mut client, &["GET", &absent[1]]), ask(&mut client, &["RPUSH", key, "c"])], [["7"], ["3"]]);
+}
+
+/// Symptom: an RPUSH replaced one that was acknowledged while its node stood still. Cause: that node trusted its copy when the other owner was down.
+#[test]
+fn no_command_builds_on_a_kept_key_at_an_owner_that_has_stood_still_while_the_other_is_down() {
+    let root = Root::new("standstill");
+    let mut ring = Ring::found(&[&KEPT[..], &["--redundancy", "2", "--durability", "always", &root.option()]].concat());
+    ring.join(0, &[]);
+    settled(&ring, &[1, 0]);
+    assert_eq!(count(&mut kept_client(&ring, 0), 40, &["RPUSH", "a"], "1"), 40);
+    ring.signal(1, libc::SIGSTOP);
+    until("it is down", || ring.member(0, 1)["reach"] == "away");
+    std::thread::sleep(Duration::from_millis(1500));
+    assert_eq!(count(&mut kept_client(&ring, 0), 40, &["RPUSH", "b"], "2"), 40);
+    ring.kill(0);
+    ring.signal(1, libc::SIGCONT);
+    let mut client = kept_client(&ring, 1);
+    for key in 0..40 {
+        client.send(&request(&["RPUSH", &format!("k{key}"), "c"]));
+        assert!(client.read_line().starts_with("-CLUSTERDOWN"), "k{key}");
+    }
+    ring.restart(0);
+    settled(&ring, &[0, 1]);
+    assert_eq!(count(&mut client, 40, &["RPUSH", "c"], "3"), 40);
 }
 
 /// Symptom: a rolling restart that waited for `/readyz` kept 14 % of the items. Cause: the probe passed before the node had its items.

@@ -31,8 +31,12 @@ fn kept_ring(random: &mut Random, mistake: Option<Mistake>) -> Story {
     plan.cores = (0..=nodes).map(|_| 1 + random.below(2) as u16).collect();
     plan.skew_ms.push(0);
     let mut world = World::new(plan, random.draw());
-    world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
+    keep_all(&mut world);
     Story::of_world(world)
+}
+
+fn keep_all(world: &mut World) {
+    world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
 }
 
 /// Lets time pass, at most so many milliseconds, until no change is under way. False if one still is.
@@ -143,6 +147,68 @@ fn no_loss_of_power_costs_an_append() {
 #[test]
 fn a_command_that_builds_on_a_false_miss_is_caught() {
     seeds::first_that_breaks("appends-stay", 0, |seed| !run_appends(seed, Some(Mistake::FalseMissTrusted)).is_empty());
+}
+
+/// The owner of a key stands still while the next node acknowledges `<set>`, and that node loses its power before the owner goes on.
+/// Returns the owner's answer to an append, and the value when the other node is back.
+fn append_after_a_standstill(nodes: usize, redundancy: usize, mistake: Option<Mistake>) -> (String, String) {
+    let mut story = kept_nodes_with_logs(nodes, redundancy, mistake);
+    let owner = story.world.owners_of("key")[0];
+    assert_eq!(story.ask(owner, "set key 0 0 5\r\n<old>\r\n"), "STORED");
+    story.pause(1000);
+    story.world.nodes[owner].paused_until = story.world.now + 5000;
+    let other = story.world.owners_of("key").get(1).copied().unwrap_or(1 - owner.min(1));
+    assert_eq!(story.ask(other, "set key 0 0 5\r\n<set>\r\n"), "STORED");
+    // The simulator tells even a paused node of a broken link, so the standstill must be long enough by then.
+    story.pause(2000);
+    let folder = story.world.cut_power(other);
+    story.pause(6000);
+    let answer = story.ask(owner, "append key 0 0 5\r\n<end>\r\n");
+    story.world.start_from(other, folder);
+    story.pause(3000);
+    assert_eq!(story.ask(owner, "append key 0 0 1\r\n.\r\n"), "STORED");
+    (answer, story.ask(owner, "get key\r\n").lines().nth(1).unwrap().into())
+}
+
+fn kept_nodes_with_logs(nodes: usize, redundancy: usize, mistake: Option<Mistake>) -> Story {
+    let mut world = World::new(plan_of(vec![1; nodes], redundancy, mistake), 1);
+    keep_all(&mut world);
+    (0..nodes).for_each(|node| world.start_from(node, Folder::new(Syncing::Always, node as u64)));
+    Story::of_world(world)
+}
+
+/// Symptom: an append replaced an acknowledged write of a kept key. Cause: an owner that had stood still trusted its copy, while the only node
+/// with the newer one was down. Cure: it needs a witness anew.
+#[test]
+fn an_owner_that_has_stood_still_builds_on_no_copy_that_may_be_old() {
+    for redundancy in [1, 2] {
+        let (answer, value) = append_after_a_standstill(2, redundancy, None);
+        assert!(answer.starts_with("SERVER_ERROR no node"), "{answer}");
+        assert_eq!(value, "<set>.");
+        assert_eq!(append_after_a_standstill(2, redundancy, Some(Mistake::StandstillTrusted)).1, "<old><end>.");
+    }
+    assert_eq!(append_after_a_standstill(3, 2, None), ("STORED".into(), "<set><end>.".into()), "the stand-in is a witness");
+}
+
+#[test]
+fn a_standstill_refuses_nothing_if_the_other_owner_died_before_it_or_well_after() {
+    for dies_before in [true, false] {
+        let mut story = kept_nodes_with_logs(2, 2, None);
+        assert_eq!(story.ask(0, "set key 0 0 1\r\n1\r\n"), "STORED");
+        story.pause(1000);
+        if dies_before {
+            story.world.crash(1);
+            assert_eq!(story.ask(0, "incr key 0\r\n"), "1");
+        }
+        story.pause(3000);
+        story.world.nodes[0].paused_until = story.world.now + 5000;
+        story.pause(8000);
+        if !dies_before {
+            story.world.crash(1);
+        }
+        story.pause(5000);
+        assert_eq!(story.ask(0, "incr key 1\r\n"), "2", "{dies_before}");
+    }
 }
 
 /// With one copy, the items of a node that leaves have nowhere else to go than to their next owner.
