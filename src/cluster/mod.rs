@@ -39,6 +39,7 @@
 //! Lives here: the options, and the state of a core's part of the ring as a whole. Not here: frames and handshakes (`peer`), who owns what
 //! (`placement`), sockets (`runtime`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use self::commit::{Uncommitted, Writes};
@@ -228,6 +229,8 @@ pub struct Cluster {
     confirmations: Confirmations,
     splits: Splits,
     standstill: standstill::Standstill,
+    /// Keys to save once more when all members are up: see `saving`.
+    resaves: BTreeSet<Arc<[u8]>>,
     waiting: awaited::Waiting,
     departures: departures::Departures,
     cache: OwnersCache,
@@ -312,6 +315,7 @@ impl Cluster {
             confirmations: Confirmations::default(),
             splits: Splits::default(),
             standstill: Default::default(),
+            resaves: BTreeSet::new(),
             waiting: Default::default(),
             departures: Default::default(),
             cache: OwnersCache::default(),

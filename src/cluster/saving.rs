@@ -19,7 +19,7 @@ use super::links::{Fit, LinkId};
 use super::mistakes::planted;
 use super::operations::Passage;
 use super::requests::{Purpose, Request};
-use super::{PeerRequest, Turn, awaited, groups, reads, replicate};
+use super::{Cluster, PeerRequest, Turn, awaited, groups, reads, replicate};
 use crate::buffer::Buffer;
 use crate::command::{Command, Store, StoreMode, Value, Verb};
 use crate::engine::{Batch, Update};
@@ -183,11 +183,21 @@ fn send_again(turn: &mut Turn<'_>, link: LinkId, change: &Update) {
 }
 
 /// Has the ring save its present value of each key whose batch was under way while this node stood still. An empty append does that at
-/// whichever node coordinates the key, after it has read the others.
+/// whichever node coordinates the key, after it has read the others. It may be refused for want of a witness while a member is down, so it is
+/// sent once more when all are up.
 fn save_overlapped(turn: &mut Turn<'_>) {
-    while turn.cluster.operations.len() < READS_MAX
-        && let Some(stored) = turn.engine.unsaved().and_then(|unsaved| unsaved.overlapped.pop())
-    {
+    let Cluster { resaves, links, leases, .. } = &*turn.cluster;
+    let are_all_up = leases.all_peers_up(turn.at);
+    // An idle core asks for no leases.
+    if !resaves.is_empty() && !links.others().any(|node| links.is_lost(node)) {
+        turn.cluster.active_now(turn.at);
+    }
+    while turn.cluster.operations.len() < READS_MAX {
+        let overlapped = turn.engine.unsaved().and_then(|unsaved| unsaved.overlapped.pop());
+        let Some(stored) = overlapped.or_else(|| are_all_up.then(|| turn.cluster.resaves.pop_first())?) else { return };
+        if !are_all_up {
+            turn.cluster.resaves.insert(stored.clone());
+        }
         let Some(key) = Key::named(database_of(&stored).1, 0) else { continue };
         let verb = Verb::Store(Store { mode: StoreMode::Append, ..Store::default() });
         let command = Command { key, verb, value: Value::EMPTY };

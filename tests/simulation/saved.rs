@@ -363,6 +363,35 @@ fn a_stand_in_does_not_build_on_a_key_whose_owner_may_have_an_unsaved_write() {
     }
 }
 
+/// Symptom: the source kept the value of a late call. Cause: the order to save the key again was refused while its owner was away. Cure: it is
+/// repeated when all members are up.
+#[test]
+fn the_key_of_a_late_call_is_saved_again_when_its_owner_is_back() {
+    let mut story = Story::of_nodes(2, 1, None);
+    story.world.nodes.iter_mut().flat_map(|node| &mut node.cores).for_each(equip(Mode::Behind));
+    let owner = story.world.owners_of("u1")[0];
+    let saves_within = |story: &mut Story, ms: u64| {
+        let mut values = Vec::new();
+        for _ in 0..ms / STEP_MS {
+            story.pause(STEP_MS);
+            for (node, core) in running_cores(&story.world) {
+                for batch in story.world.with_turn(node, core, |turn| turn.poll_saves()) {
+                    values.extend(batch.changes.iter().map(|change| change.value.as_deref().unwrap().to_vec()));
+                    story.world.with_turn(node, core, |turn| turn.engine.handle_batch(&batch, &[Outcome::Done], turn.now));
+                }
+            }
+        }
+        values
+    };
+    assert_eq!(story.ask(owner, "set u1 0 0 3\r\nnew\r\n"), "STORED");
+    assert_eq!(saves_within(&mut story, 1000), [b"new"]);
+    story.world.nodes[owner].paused_until = story.world.now + 4000;
+    assert_eq!(story.ask(1 - owner, "get u1\r\n"), "END");
+    story.world.with_turn(1 - owner, 0, |turn| turn.engine.plant_late_call(b"u1"));
+    assert!(saves_within(&mut story, 2000).is_empty());
+    assert_eq!(saves_within(&mut story, 6000), [b"new"]);
+}
+
 #[test]
 fn a_write_goes_to_its_upstream_only_when_the_other_owner_has_it() {
     for is_cut in [false, true] {

@@ -47,6 +47,12 @@ impl Engine {
         self.unsaved.as_deref_mut()
     }
 
+    /// Acts as if a call with a write of this stored key had ended during a standstill.
+    #[cfg(feature = "planted_faults")]
+    pub fn plant_late_call(&mut self, key: &[u8]) {
+        self.unsaved().into_iter().for_each(|unsaved| unsaved.overlapped.push(key.into()));
+    }
+
     /// Whether entries or answers wait for a time.
     pub(crate) fn is_saving(&self) -> bool {
         self.unsaved.as_ref().is_some_and(|unsaved| unsaved.is_busy())
