@@ -18,6 +18,7 @@ use super::context::Context;
 use super::core::Core;
 use super::mesh::Shared;
 use super::mesh::record::ReplyBytes;
+use super::upstreams::Refusal;
 use crate::buffer::Buffer;
 use crate::cluster::{self, Origin};
 use crate::command::Command;
@@ -97,7 +98,8 @@ impl Core {
     }
 
     fn attend(&mut self, loading: &mut Loading) -> bool {
-        let Context { shard, now, at, .. } = &mut self.context;
+        let Context { shard, now, at, mesh, .. } = &mut self.context;
+        shard.engine.note_load_answers(|rule| mesh.shared.services.upstreams.answers_count(rule));
         loading.unstored.retain(|key| !loads::store(shard, key, *now, *at));
         for (id, fetched) in loading.results.try_iter().take(RESULTS_PER_TURN_MAX) {
             loading.unstored.extend(loads::handle_loaded(shard, id, fetched, *now, *at));
@@ -141,8 +143,9 @@ impl Core {
                     shared.cores[core].ring_doorbell();
                 }
             });
-            if queued.is_err() {
-                loads::handle_loaded(shard, id, Fetched::Failed, *now, *at);
+            if let Err(refusal) = queued {
+                let fetched = if refusal == Refusal::Full { Fetched::Shed } else { Fetched::Failed };
+                loads::handle_loaded(shard, id, fetched, *now, *at);
             }
         }
     }

@@ -30,7 +30,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use self::asynchronous::{Task, from_async};
-pub(crate) use self::rule::{Rule, Rules, WhenAway, WriteMode};
+pub(crate) use self::rule::{Rule, Rules, WriteMode};
 
 /// The source of the keys with one prefix.
 ///

@@ -34,6 +34,8 @@ pub(crate) struct Rule {
     /// Most keys that wait for a thread; as many changes may wait beside them.
     pub queue: u32,
     pub away: WhenAway,
+    /// `away=miss` was named, so it also holds for a read that meets a backlog at an upstream that works.
+    pub misses_in_backlog: bool,
     pub write: WriteMode,
     /// `Cache-Control` of an HTTP answer decides the life of its value.
     pub obeys_cache_control: bool,
@@ -72,6 +74,7 @@ impl Rule {
             threads: 8,
             queue: 1024,
             away: WhenAway::Miss,
+            misses_in_backlog: false,
             write: WriteMode::No,
             obeys_cache_control: true,
             sends_empty_steps: false,
@@ -108,6 +111,7 @@ impl Rule {
         if rule.write != WriteMode::No && !names_away {
             rule.away = WhenAway::Error;
         }
+        rule.misses_in_backlog = names_away && rule.away == WhenAway::Miss;
         if rule.call_ms < rule.timeout_ms {
             return Err(format!("has call_ms={} below timeout_ms={}; raise call_ms", rule.call_ms, rule.timeout_ms));
         }
@@ -147,6 +151,11 @@ impl Rule {
         Ok(())
     }
 
+    /// Whether a read without a value gets an error, and not a miss. `is_backlog`: only time or room was lacking, and the upstream works.
+    pub fn gives_error(&self, is_backlog: bool) -> bool {
+        self.away == WhenAway::Error || (is_backlog && !self.misses_in_backlog)
+    }
+
     /// The prefix as one printable word.
     pub fn name(&self) -> String {
         const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'=').add(b',').add(b'"').add(b'\\');
@@ -162,8 +171,11 @@ impl fmt::Display for Rule {
         write!(
             formatter,
             "{name}/ttl={ttl_s}/stale={stale_s}/stale_if_away={stale_if_away_s}/absent={absent_s}/timeout_ms={timeout_ms}\
-             /call_ms={call_ms}/threads={threads}/queue={queue}/away={away}/write={write}/cache_control={cache_control}"
+             /call_ms={call_ms}/threads={threads}/queue={queue}/write={write}/cache_control={cache_control}"
         )?;
+        if self.away == WhenAway::Error || self.misses_in_backlog {
+            write!(formatter, "/away={away}")?;
+        }
         formatter.write_str(if self.sends_empty_steps { "/empty_steps=send" } else { "" })?;
         formatter.write_str(if self.stores_only_values { "/stores=values" } else { "" })
     }

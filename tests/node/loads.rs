@@ -3,6 +3,8 @@
 //! Lives here: what loads, what a waiting read sees, and the life of a value, on one core, on four, and on the other I/O back end.
 //! Not here: the sources themselves, exact times and the laws (`simulation`), rings (`cluster`).
 
+use std::sync::{Arc, Mutex};
+
 use pbcache::upstream::{Failure, Loaded, Upstream};
 
 use crate::asking;
@@ -214,6 +216,49 @@ fn a_wait_ends_and_the_load_fills_the_cache_all_the_same() {
         until(|| number(&mut resp, "EXISTS u:a\r\n") == 1);
         assert_eq!(mock.calls().len(), 1);
     });
+}
+
+/// Symptom: under a burst, keys of a healthy source read as nil. Cause: every wait that ended was a miss. Cure: it is an error while the
+/// source answers other keys.
+#[test]
+fn a_key_is_not_absent_for_lack_of_time_while_its_source_answers() {
+    let (mock, gate) = (MockUpstream::start(), Arc::new(Mutex::new(())));
+    let (_closed, held) = (gate.lock().unwrap(), gate.clone());
+    mock.script(move |call, _| {
+        if call.key.ends_with("slow") {
+            drop(held.lock());
+        }
+        Ok(false)
+    });
+    let [plain, named] = ["a:", "b:/away=miss"].map(|rule| mock.option(&format!("{rule}/timeout_ms=4000/call_ms=600000")));
+    let server = Server::start(&["--cores", "4", "--memory_size", "64", "--upstream", &plain, "--upstream", &named]);
+    let mut clients = ["a", "b"].map(|prefix| {
+        let mut client = redis(&server);
+        mock.put(&format!("{prefix}:quick"), "1");
+        client.send(format!("GET {prefix}:slow\r\n"));
+        mock.await_count("GET", &format!("{prefix}:slow"), 1);
+        redis(&server).ask(format!("GET {prefix}:quick\r\n"), "$1\r\n1\r\n");
+        client
+    });
+    assert!(clients[0].line().starts_with("-UPSTREAMAWAY"));
+    assert_eq!(clients[1].line(), "$-1");
+    clients[0].send("GET a:slow\r\n");
+    assert!(clients[0].line().starts_with("-UPSTREAMAWAY"), "a later read of the same load");
+}
+
+#[test]
+fn a_full_queue_gives_an_error_until_the_source_has_let_a_read_wait_in_vain() {
+    let mock = MockUpstream::start();
+    mock.close_gate();
+    let upstream = mock.option("u:/timeout_ms=4000/call_ms=600000/threads=1/queue=1");
+    let server = Server::start(&["--cores", "1", "--memory_size", "64", "--upstream", &upstream]);
+    let mut client = redis(&server);
+    client.send("GET u:running\r\n");
+    mock.await_count("GET", "u:running", 1);
+    client.send("GET u:queued\r\nGET u:shed\r\n");
+    assert_eq!([client.line(), client.line()], ["$-1", "$-1"]);
+    assert!(client.line().starts_with("-UPSTREAMAWAY"));
+    client.ask("GET u:shed\r\n", "$-1\r\n");
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::engine::{Engine, Merge, item};
 use crate::key::{Key, KeyBuffer, database_of};
 use crate::limits;
 use crate::time::{Expiry, Monotonic, Timestamp};
-use crate::upstream::{Rule, WhenAway, WriteMode};
+use crate::upstream::{Rule, WriteMode};
 use crate::version::Version;
 
 /// What a load has brought, as an item.
@@ -60,6 +60,8 @@ pub(crate) struct Ended {
     rule: usize,
     /// `None` if the load has failed.
     fill: Option<Arc<Fill>>,
+    /// It has failed only for a backlog: its upstream works.
+    is_backlog: bool,
     /// The value as commands of the registry see it, from the first of them on.
     images: Option<Images>,
 }
@@ -83,11 +85,11 @@ impl Fill {
 
 impl Ended {
     pub(super) fn filled(rule: usize, fill: Arc<Fill>, waiters: Vec<Waiter>) -> Self {
-        Self { fill: Some(fill), ..Self::failed(rule, waiters) }
+        Self { fill: Some(fill), ..Self::late(rule, false, waiters) }
     }
 
-    pub(super) fn failed(rule: usize, waiters: Vec<Waiter>) -> Self {
-        Self { waiters, rule, fill: None, images: None }
+    pub(super) fn late(rule: usize, is_backlog: bool, waiters: Vec<Waiter>) -> Self {
+        Self { waiters, rule, fill: None, is_backlog, images: None }
     }
 }
 
@@ -107,6 +109,7 @@ impl Engine {
         let mut waiters = table.take_waiters(id);
         let is_current = self.current_load(&key) == Some(id) && self.may_load(&key);
         let mut load = self.loads.as_mut()?.table.remove(id)?;
+        let is_backlog = matches!(fetched, Fetched::Shed) && !self.loads.as_ref()?.paces[rule].is_silent();
         load.fill = self.fill_of(&load, fetched, at).map(Arc::new);
         let fill = load.fill.clone();
         let is_lasting = fill.as_ref().is_some_and(|fill| fill.life.is_lasting);
@@ -118,7 +121,7 @@ impl Engine {
             waiters.extend(self.load_again(&load, late, at));
         }
         let loads = self.loads.as_deref_mut()?;
-        loads.ended.extend((!waiters.is_empty()).then_some(Ended { waiters, rule, fill, images: None }));
+        loads.ended.extend((!waiters.is_empty()).then_some(Ended { waiters, rule, fill, is_backlog, images: None }));
         if must_store {
             loads.table.insert(id, load);
         } else if is_current && !is_fleeting {
@@ -190,7 +193,7 @@ impl Engine {
                 };
                 return self.execute(&Command { verb, ..command }, now);
             }
-            if waiter.asker.wants_error || loads.rules[ended.rule].away == WhenAway::Error {
+            if waiter.asker.wants_error || loads.rules[ended.rule].gives_error(ended.is_backlog) {
                 return Reply::Error(Error::Line(UPSTREAM_AWAY));
             }
         }
@@ -227,7 +230,7 @@ impl Engine {
             }
             Fetched::Value { kind, bytes, client_flags, terms } => (Some(kind), bytes, client_flags, terms),
             Fetched::Absent { ttl_s } => absent(ttl_s),
-            Fetched::Failed => return None,
+            Fetched::Failed | Fetched::Shed => return None,
         };
         if limits::item_total_bytes(load.key.len(), bytes.len()) > self.options.item_bytes_max as usize {
             return None;

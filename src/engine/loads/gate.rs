@@ -20,7 +20,7 @@
 use super::fill::Ended;
 use super::life::State;
 use super::planted;
-use super::table::LoadId;
+use super::table::{Load, LoadId};
 use super::waiter::{Request, Waiter};
 use crate::call::flag;
 use crate::call::unknown::needs_any_type;
@@ -29,7 +29,7 @@ use crate::engine::Engine;
 use crate::key::{Key, KeyBuffer};
 use crate::limits;
 use crate::time::{Monotonic, Timestamp};
-use crate::upstream::{Rule, WhenAway, WriteMode};
+use crate::upstream::{Rule, WriteMode};
 use crate::version::Version;
 
 /// What becomes of a request.
@@ -156,10 +156,12 @@ impl Engine {
         // Without an entry, a write through has timed out and is still under way: nobody knows the key's value.
         let has_entry = !may_load && self.change_of(key.bytes).is_some();
         let Some(loads) = self.loads.as_deref_mut().filter(|_| !has_entry) else { return Admission::Now };
-        let wants_error = request.asker.wants_error || loads.rules[rule].away == WhenAway::Error;
-        let failed = if wants_error { Admission::Refused } else { Admission::Now };
+        let failed = |rule: &Rule, is_backlog: bool| match request.asker.wants_error || rule.gives_error(is_backlog) {
+            true => Admission::Refused,
+            false => Admission::Now,
+        };
         if !may_load {
-            return failed;
+            return failed(&loads.rules[rule], false);
         }
         if loads.table.ending(key.bytes, fence).is_some_and(|ending| at < ending.reads_until) {
             loads.count(rule).absent += 1;
@@ -170,8 +172,8 @@ impl Engine {
         let has_room = is_stale || loads.table.has_room(request);
         let id = if has_room { current.or_else(|| self.begin_load(key.bytes, rule, at)) } else { None };
         let Some(loads) = self.loads.as_deref_mut() else { return Admission::Now };
-        match id.and_then(|id| Some((id, loads.table.get(id)?))) {
-            _ if is_stale => {}
+        let is_backlog = match id.and_then(|id| Some((id, loads.table.get(id)?))) {
+            _ if is_stale => false,
             Some((id, load)) if load.fill.is_some() || at < load.deadline => {
                 let touch = if let Verb::Get(get) = request.command.verb { get.touch } else { None };
                 match (load.fill.clone(), touch) {
@@ -186,11 +188,17 @@ impl Engine {
                 self.note_waiting_reader(&request.command);
                 return Admission::Kept;
             }
-            Some(_) => loads.count(rule).timeouts += 1,
-            None => loads.count(rule).shed += 1,
-        }
+            Some((_, &mut Load { answers_before, .. })) => {
+                loads.count(rule).timeouts += 1;
+                loads.paces[rule].has_answered_since(answers_before)
+            }
+            None => {
+                loads.count(rule).shed += 1;
+                !loads.paces[rule].is_silent()
+            }
+        };
         if state == State::Absent {
-            return failed;
+            return failed(&loads.rules[rule], is_backlog);
         }
         loads.count(rule).stale += 1;
         loads.shows_old = true;

@@ -12,8 +12,8 @@
 //! Rule 3: a plain set waits for no load, unless an earlier command on its key waits for its turn. Nor does a delete that stays in the cache.
 //!
 //! Lives here: the words of this folder, and which rule a key has. In reading order: `gate` (which command waits), `table` (loads and
-//! absences), `waiter`, `fill` (the end of a load), `life` (old values). Not here: the threads that load (`runtime::upstreams`), a ring's
-//! part (`cluster::loads`), bytes of answers (`shard::loads`).
+//! absences), `waiter`, `fill` (the end of a load), `pace` (backlogs), `life` (old values). Not here: the threads that load
+//! (`runtime::upstreams`), a ring's part (`cluster::loads`), bytes of answers (`shard::loads`).
 //! One load a key follows groupcache's `singleflight`; the two stale times follow RFC 5861.
 
 use super::Engine;
@@ -25,14 +25,16 @@ use crate::upstream::Rules;
 mod fill;
 mod gate;
 mod life;
+mod pace;
 mod table;
 mod waiter;
 
 pub(crate) use self::fill::{Ended, Storing};
 pub(crate) use self::gate::{Admission, is_wide};
 use self::life::Sight;
+use self::pace::Pace;
 pub(crate) use self::table::LoadId;
-use self::table::Table;
+use self::table::{Overdue, Table};
 pub(crate) use self::waiter::{Asker, Request};
 
 /// The loads of one core.
@@ -41,6 +43,8 @@ pub(super) struct Loads {
     /// By rule, since they were last taken.
     counts: Box<[LoadCounts]>,
     has_counts: bool,
+    /// By rule.
+    paces: Box<[Pace]>,
     table: Table,
     /// What the running command sees of old values.
     sight: Sight,
@@ -73,6 +77,8 @@ pub(crate) enum Fetched {
     },
     /// The source has not told.
     Failed,
+    /// The source was not asked, because its queue is full.
+    Shed,
 }
 
 /// The bounds that a source sets to the life of a value.
@@ -169,6 +175,7 @@ impl Engine {
             Box::new(Loads {
                 counts: vec![LoadCounts::default(); rules.len()].into(),
                 has_counts: false,
+                paces: vec![Pace::default(); rules.len()].into(),
                 rules,
                 table: Table::default(),
                 sight: Sight::Write,
@@ -230,8 +237,16 @@ impl Engine {
 
     /// The next load that is to be handed to an upstream, with the index of its rule and the client's name of its key.
     pub(crate) fn poll_load(&mut self) -> Option<(LoadId, usize, Vec<u8>)> {
-        let (id, load) = self.loads.as_mut()?.table.poll_start()?;
+        let Loads { table, paces, .. } = self.loads.as_deref_mut()?;
+        let (id, load) = table.poll_start()?;
+        load.answers_before = paces[load.rule].answers_count;
         Some((id, load.rule, database_of(&load.key).1.to_vec()))
+    }
+
+    /// Takes the number of loads that the upstream of each rule has answered so far, while this core has loads under way.
+    pub(crate) fn note_load_answers(&mut self, count_of: impl Fn(usize) -> u64) {
+        let Some(loads) = self.loads.as_deref_mut().filter(|loads| !loads.table.is_idle()) else { return };
+        loads.paces.iter_mut().enumerate().for_each(|(rule, pace)| pace.answers_count = count_of(rule));
     }
 
     /// Gives the counts of each rule since the last call.
@@ -255,9 +270,10 @@ impl Engine {
     /// Ends the waits that have lasted too long.
     pub(crate) fn expire_loads(&mut self, at: Monotonic) {
         let Some(loads) = self.loads.as_deref_mut() else { return };
-        for (rule, waiters) in loads.table.expire(at) {
+        for Overdue { rule, answers_before, waiters } in loads.table.expire(at) {
             loads.count(rule).timeouts += waiters.len() as u64;
-            loads.ended.push(Ended::failed(rule, waiters));
+            loads.paces[rule].note_timeout(answers_before);
+            loads.ended.push(Ended::late(rule, loads.paces[rule].has_answered_since(answers_before), waiters));
         }
     }
 }

@@ -43,7 +43,16 @@ pub(super) struct Load {
     pub fill: Option<Arc<Fill>>,
     /// Waiters that were there before the upstream was asked.
     pub early_count: usize,
+    /// Loads that its upstream had answered by then: see `pace`.
+    pub answers_before: u64,
     waiters: Vec<Waiter>,
+}
+
+/// The waiters of a load whose time is over.
+pub(super) struct Overdue {
+    pub rule: usize,
+    pub answers_before: u64,
+    pub waiters: Vec<Waiter>,
 }
 
 /// How the last load of a key has ended, without a value.
@@ -117,8 +126,9 @@ impl Table {
         }
         self.last_id.0 += 1;
         let (id, waiters) = (self.last_id, Vec::new());
-        let (is_needed, touch, fill, early_count) = (false, None, None, 0);
-        self.insert(id, Load { key: key.into(), rule, version, deadline, end, is_needed, touch, fill, early_count, waiters });
+        let (key, is_needed, touch, fill, early_count, answers_before) = (key.into(), false, None, None, 0, 0);
+        let load = Load { key, rule, version, deadline, end, is_needed, touch, fill, early_count, answers_before, waiters };
+        self.insert(id, load);
         self.starts.push_back(id);
         Some(id)
     }
@@ -180,7 +190,7 @@ impl Table {
         self.endings.clear();
     }
 
-    pub fn poll_start(&mut self) -> Option<(LoadId, &Load)> {
+    pub fn poll_start(&mut self) -> Option<(LoadId, &mut Load)> {
         let id = std::iter::from_fn(|| self.starts.pop_front()).find(|id| self.loads.contains_key(id))?;
         let load = self.loads.get_mut(&id)?;
         load.early_count = load.waiters.len();
@@ -195,8 +205,8 @@ impl Table {
         self.loads.is_empty() && self.queues.is_empty()
     }
 
-    /// Gives the waiters of the loads that are overdue, with the rule, and forgets loads that will hardly end.
-    pub fn expire(&mut self, at: Monotonic) -> Vec<(usize, Vec<Waiter>)> {
+    /// Gives the waiters of the loads that are overdue, and forgets loads that will hardly end.
+    pub fn expire(&mut self, at: Monotonic) -> Vec<Overdue> {
         let mut late = Vec::new();
         if at < self.next_deadline {
             return late;
@@ -205,7 +215,11 @@ impl Table {
         for id in overdue {
             let waiters = self.take_waiters(id);
             let Some(load) = self.loads.get(&id) else { continue };
-            late.extend((!waiters.is_empty()).then_some((load.rule, waiters)));
+            late.extend((!waiters.is_empty()).then_some(Overdue {
+                rule: load.rule,
+                answers_before: load.answers_before,
+                waiters,
+            }));
             if load.end <= at {
                 self.remove(id);
             } else if self.queues.contains_key(&load.key) {

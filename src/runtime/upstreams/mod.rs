@@ -26,6 +26,7 @@ mod sources;
 mod web;
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -140,6 +141,11 @@ impl Upstreams {
     #[cfg(test)]
     pub fn is_away(&self, rule: usize) -> bool {
         self.pools()[rule].report().away_for.is_some()
+    }
+
+    /// Loads that the upstream has answered so far, with a value or with its absence. Takes no lock.
+    pub fn answers_count(&self, rule: usize) -> u64 {
+        self.pools()[rule].answers_count.load(Ordering::Relaxed)
     }
 
     /// Most keys or changes that the upstream takes in one call.

@@ -10,6 +10,7 @@
 //! Lives here: threads, deadlines, counters. Not here: batches (`jobs`), when a source is away (`health`), the sources.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
@@ -31,6 +32,8 @@ pub(super) struct Pool {
     /// The source's address, without secrets.
     shown: String,
     pub upstream: Arc<dyn Upstream>,
+    /// The sum of `loads_found` and `loads_absent`, for the cores to read without the lock.
+    pub answers_count: AtomicU64,
     item_bytes_max: usize,
     state: Mutex<State>,
     has_jobs: Condvar,
@@ -138,6 +141,7 @@ impl Pool {
             mark,
             shown,
             upstream,
+            answers_count: AtomicU64::new(0),
             item_bytes_max,
             state: Mutex::default(),
             has_jobs: Condvar::new(),
@@ -296,6 +300,7 @@ impl Pool {
             }
             state.counters.loaded_bytes += result.as_ref().map_or(0, Loaded::size) as u64;
         }
+        self.answers_count.store(state.counters.loads_found + state.counters.loads_absent, Ordering::Relaxed);
         self.finish(state, call, results);
     }
 

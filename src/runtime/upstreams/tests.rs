@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use super::*;
 use crate::runtime::saving::Lease;
-use crate::upstream::{Change, Task, Upstream, WhenAway, from_async};
+use crate::upstream::{Change, Task, Upstream, from_async};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -274,10 +274,10 @@ fn a_rule_reads_what_it_prints_and_the_longest_prefix_wins() {
 }
 
 #[test]
-fn a_failed_load_is_an_error_where_clients_write() {
-    let away =
-        ["k", "k/write=through", "k/write=behind", "k/away=miss/write=behind"].map(|text| Rule::parse(text).unwrap().away);
-    assert_eq!(away, [WhenAway::Miss, WhenAway::Error, WhenAway::Error, WhenAway::Miss]);
+fn a_failed_load_is_an_error_where_clients_write_and_a_backlog_unless_misses_are_asked_for() {
+    let rules = ["k", "k/write=through", "k/write=behind", "k/away=miss/write=behind"].map(|text| Rule::parse(text).unwrap());
+    assert_eq!(rules.each_ref().map(|rule| rule.gives_error(false)), [false, true, true, false]);
+    assert_eq!(rules.each_ref().map(|rule| rule.gives_error(true)), [true, true, true, false]);
 }
 
 #[test]
