@@ -74,6 +74,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
     let ordered = ordered::prepare(keeper.config(), plan.as_ref(), &shared)?;
+    shared.services.set_may_have_other_ring(plan.as_ref().is_some_and(|plan| plan.expects_call()));
     scripts.apply(&shared.services.scripts.runs);
     jobs.apply(&shared, &options);
     shared.services.crossing.get_or_init(|| crossing);

@@ -127,6 +127,8 @@ pub struct Services {
     is_filled: AtomicBool,
     /// Somebody has asked for that in vain.
     is_fill_awaited: AtomicBool,
+    /// The node has just founded a ring, and an earlier one of which it is a member may still call.
+    may_have_other_ring: AtomicBool,
     /// Why the disk does not work now, as a sentence for the admin page.
     pub(crate) disk_trouble: Mutex<Option<String>>,
     /// See `Doorbell::outlive_core`.
@@ -182,6 +184,7 @@ impl Services {
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             is_filled: AtomicBool::new(false),
+            may_have_other_ring: AtomicBool::new(false),
             is_fill_awaited: AtomicBool::new(false),
             disk_trouble: Mutex::default(),
             doorbells: Mutex::default(),
@@ -223,6 +226,19 @@ impl Services {
             self.is_fill_awaited.store(true, Release);
         }
         is_filled
+    }
+
+    pub(crate) fn set_may_have_other_ring(&self, may: bool) {
+        self.may_have_other_ring.store(may, Release);
+    }
+
+    pub(crate) fn may_have_other_ring(&self) -> bool {
+        self.may_have_other_ring.load(Acquire)
+    }
+
+    /// Whether other nodes may have items for this one that it has not received since its start.
+    pub(super) fn lacks_share(&self, is_in_ring: bool) -> bool {
+        self.may_have_other_ring() || (is_in_ring && !self.is_filled())
     }
 
     pub(crate) fn is_fill_awaited(&self) -> bool {

@@ -141,6 +141,33 @@ fn a_founder_that_is_started_again_finds_its_ring() {
     ring.expect_all(&[0], &keys);
 }
 
+/// Symptom: a rolling restart went on while the founder was still an empty ring of its own. Cause: only "settled" waited for the others' call.
+/// Cure: "ready" does too.
+#[test]
+fn a_founder_that_is_started_again_is_ready_only_with_its_items() {
+    let admin = (PORT + 1).to_string();
+    let options = [&TWO_COPIES[..], &["--admin_ip", "{ip}", "--admin_port", &admin]].concat();
+    let mut ring = Ring::found(&options);
+    let host = ring.id(0).replace(&format!(":{PORT}"), "");
+    until("a founder that nobody calls is ready", || readyz(&host).contains(" 200 "));
+    ring.join(0, &[]);
+    let keys = fill(&ring, 1);
+    settled(&ring, &[1]);
+    ring.kill(0);
+    // No call comes before the probes.
+    ring.signal(1, libc::SIGSTOP);
+    ring.restart(0);
+    let answers = [ring.connect(0).line("GET /_/readyz HTTP/1.0\r\n\r\n"), readyz(&host)];
+    ring.signal(1, libc::SIGCONT);
+    assert!(
+        answers.iter().all(|answer| answer.contains(" 503 ")) && answers[1].contains("may belong to a ring"),
+        "{answers:?}"
+    );
+    until("ready in its former ring", || ring.operate(0, &["wait", "ready", "5"]).1 == 0);
+    ring.kill(1);
+    ring.expect_all(&[0], &keys);
+}
+
 /// Symptom: `ring leave` right after a crash left one copy of everything. Cause: the links had not noticed yet. Cure: all owners are asked first.
 #[test]
 fn no_node_leaves_right_after_another_has_failed() {

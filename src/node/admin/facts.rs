@@ -129,6 +129,9 @@ impl Facts {
         if self.shared.leaving.load(Ordering::Acquire) {
             reasons.push("the node is about to end".into());
         }
+        if self.shared.services.may_have_other_ring() {
+            reasons.push("the node has just started alone, and may belong to a ring that runs already".into());
+        }
         if readiness::is_awaiting(&self.shared, &self.published) {
             reasons.push(
                 "the node has not received its share of the ring's items; 'pbcache ring status' shows the progress".into(),

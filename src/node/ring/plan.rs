@@ -62,6 +62,11 @@ impl RingPlan {
         Caller { identity: identity.clone(), key: *key, source: *source, arena: arena.clone(), patience: exchange::PATIENCE }
     }
 
+    /// Whether this node founds a ring, though an earlier one of which it is a member may still call.
+    pub(in crate::node) fn expects_call(&self) -> bool {
+        self.begun.as_ref().is_some_and(|begun| members::expects_call(&begun.table, 0))
+    }
+
     /// What the actor of the member table is started with; `arena` is what items may have in a ring.
     pub fn begin(&self, options: &Options, arena: (Arc<Arena>, usize)) -> Option<members::MembersConfig> {
         let JoinedTable { me, table, seeds } = self.begun.clone()?;

@@ -1,7 +1,8 @@
 //! The first condition of "ready": since its start, this node has received the items that the reachable members have for it.
 //!
 //! A rolling restart that goes on earlier stops the node with the other copy of these items. The condition holds for good once it has held:
-//! a join, a leave or a dead member takes no running node from its load balancer.
+//! a join, a leave or a dead member takes no running node from its load balancer. A node that has just founded a ring with copies does not
+//! know yet whether there are such members (`members::founder`).
 //!
 //! Lives here: the wait for that moment. Not here: the other conditions (`refusals`, `groups`, `admin::facts`), "settled" (`settling`).
 
@@ -41,7 +42,7 @@ pub(in crate::node) fn is_awaiting(shared: &Shared, published: &RingState) -> bo
 
 /// Whether the node has had its share. It looks for it from now on.
 pub(in crate::node) fn ask_filled(shared: &Shared, published: &RingState) -> bool {
-    published.view().is_none() || shared.services.ask_filled()
+    !shared.services.may_have_other_ring() && (published.view().is_none() || shared.services.ask_filled())
 }
 
 /// Waits a moment for a node that lacks nothing, and only has not found that out yet. Returns whether it has had its share.

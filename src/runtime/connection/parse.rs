@@ -47,7 +47,7 @@ pub(super) fn receive(
     let undecided = client.session.is_fresh();
     if undecided || client.http.applies {
         client.session.set_moment(context.now.seconds().0, context.mesh.shared.leaving.load(Relaxed));
-        client.session.lacks_share = context.shard.cluster.is_some() && !context.mesh.shared.services.is_filled();
+        client.session.lacks_share = context.mesh.shared.services.lacks_share(context.shard.cluster.is_some());
     }
     let output_start = output.total_bytes();
     let (bytes_start, bodies_start) = (output.bytes.len(), output.bodies.len());

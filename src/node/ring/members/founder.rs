@@ -4,7 +4,7 @@
 //!   it founds a second ring --> the others tell their table to each owner that is away, once a second --> it finds itself there, and joins them
 //! ```
 //!
-//! Else it would call its empty ring settled, and the nodes that are restarted after it would join that one.
+//! Else it would call itself ready and its empty ring settled, and the nodes that are restarted after it would join that one.
 //!
 //! Lives here: whom the others call, and when a founder gives its ring up. Not here: the new start (`process`).
 
@@ -16,7 +16,7 @@ use crate::runtime::mesh::Shared;
 
 /// How often owners that are away are told the table, in milliseconds.
 pub(super) const CALL_MS: u64 = 1000;
-/// How long a founder expects such a call before its ring is settled, in milliseconds.
+/// How long a founder expects such a call before it is ready and its ring settled, in milliseconds.
 const EXPECTED_MS: u64 = 3 * CALL_MS;
 /// How long it obeys one, in milliseconds: later it may have items and clients of its own.
 const OBEYED_MS: u64 = 60_000;
@@ -33,7 +33,7 @@ pub(super) fn absent_owners(view: &View, shared: &Shared, heard: impl Fn(&NodeId
 }
 
 /// Whether a ring is so new that an earlier one may still call. With one copy a restart loses the node's items in any case.
-pub(super) fn expects_call(table: &Table, age_ms: u64) -> bool {
+pub(in crate::node::ring) fn expects_call(table: &Table, age_ms: u64) -> bool {
     age_ms < EXPECTED_MS && table.records().len() == 1 && table.ring().redundancy > 1
 }
 

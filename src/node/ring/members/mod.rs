@@ -35,6 +35,7 @@ use crossbeam_channel::{Receiver, Sender, never, select};
 use self::addresses::{Places, Resolved};
 pub use self::change_log::LogLine;
 pub use self::folder::{FILE_NAME, read_file, save};
+pub(super) use self::founder::expects_call;
 use self::fronts::Fronts;
 use self::questions::{Asker, Surveyed};
 pub(crate) use self::questions::{SURVEYS_MAX, reply};
@@ -515,6 +516,7 @@ impl Members {
     /// What is to be done now and then.
     fn look(&mut self) {
         let at = self.cores.shared.clock.at();
+        self.cores.shared.services.set_may_have_other_ring(self.may_have_other_ring());
         if self.left_at.is_some_and(|left_at| at >= left_at + LINGER_MS) {
             log::info!("this node has left the ring");
             self.left_at = Some(Monotonic::NEVER);
@@ -581,6 +583,12 @@ impl Members {
             log::error!("{node} {why}");
         }
         self.obstacles = found;
+    }
+
+    /// Whether a ring of which this node is a member may still call, or has called.
+    fn may_have_other_ring(&self) -> bool {
+        let age_ms = self.cores.shared.clock.at() - self.began_at;
+        expects_call(&self.begin.table, age_ms) || self.published.removed_by().is_some()
     }
 
     /// Tells the table to owners that are away: one of them may run again and know nobody.

@@ -11,7 +11,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::{Members, OnStatus, founder};
+use super::{Members, OnStatus};
 use crate::membership::codec;
 use crate::membership::gossip::Reach;
 use crate::membership::table::Record;
@@ -189,8 +189,7 @@ fn refuse(asker: Asker) {
 /// Figures have come for somebody who asks.
 pub(super) fn surveyed(members: &mut Members, Surveyed { asker, mut survey, mut standing }: Surveyed) {
     members.surveys_count -= 1;
-    let age_ms = members.cores.shared.clock.at() - members.began_at;
-    if founder::expects_call(&members.begin.table, age_ms) || members.published.removed_by().is_some() {
+    if members.may_have_other_ring() {
         standing.wait_for(format!("{} has just started, and may belong to a ring that runs already", members.begin.me));
         survey.is_settled = false;
     }
