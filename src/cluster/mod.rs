@@ -16,6 +16,7 @@
 //!                  merge         a peer's version of a key
 //!   other nodes    serve         their requests                     answers       their responses, losses, retries
 //!                  leases        may this core answer alone         mixed         other releases, or other options
+//!                  standstill    times in which this core did not run
 //!   near caches    readers       who keeps copies of our keys       near          the copies that this core keeps
 //!   blocked pops   wakeups       changes of awaited keys
 //!   the ring       switch        a new view                         progress      nodes that have taken it over
