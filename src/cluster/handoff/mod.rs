@@ -447,10 +447,12 @@ fn on_source_lost(turn: &mut Turn<'_>, node: PeerId) {
     replace_source(turn, node, &lacking);
 }
 
-/// Nodes that do not have everything that they are to own, but for one.
+/// Nodes that may not have everything that they are to own, but for one. While data moves, that is all of them: no write waits for its copy to a
+/// next owner, so a lost coordinator can take such copies with it after that owner has called itself whole.
 fn lacking(turn: &Turn<'_>, but: PeerId) -> Vec<PeerId> {
     let cluster = &*turn.cluster;
-    let lacks = |node: &PeerId| *node != but && !cluster.progress.is_node_whole(&cluster.links, *node);
+    let is_moving = cluster.view.target.as_ref().is_some_and(|target| target.is_moving);
+    let lacks = |node: &PeerId| *node != but && (is_moving || !cluster.progress.is_node_whole(&cluster.links, *node));
     cluster.links.everyone().iter().copied().filter(lacks).collect()
 }
 

@@ -245,6 +245,13 @@ fn the_laws_hold_for_any_features_together() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run(seed, None));
 }
 
+/// Symptom: a joiner kept an old value that the other owners had replaced. Cause: the coordinator died with the copy for it, when it was whole
+/// already. Cure: while data moves, the others bring the share of a lost node to every next owner again.
+#[test]
+fn a_next_owner_gets_the_writes_whose_copies_died_with_their_coordinator() {
+    assert_eq!(run(5_200_383, None), [""; 0]);
+}
+
 /// Symptom: an old value came back at an owner. Cause: its successor had expired before it was saved, and went without a tombstone when it was.
 /// Cure: it leaves one.
 #[test]
