@@ -28,6 +28,10 @@ pub(in crate::node) fn digest(cores: &Cores) -> String {
         let Rule { ttl_s, stale_s, stale_if_away_s, absent_s, away, write, obeys_cache_control, .. } = report.rule;
         let modes = (away as u8, write as u8, obeys_cache_control);
         text += &format!("{} {} {ttl_s} {stale_s} {stale_if_away_s} {absent_s} {modes:?}\n", report.rule.name(), report.source);
+        // A line of its own keeps the digest of all other rules equal to that of earlier releases.
+        if report.rule.misses_in_backlog {
+            text += "away=miss\n";
+        }
     }
     if text.is_empty() { text } else { blake3::hash(text.as_bytes()).to_string() }
 }

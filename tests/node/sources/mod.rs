@@ -210,14 +210,17 @@ fn figures_are_shown_in_all_protocols_and_secrets_nowhere() {
 
 #[test]
 fn ring_status_names_the_members_whose_upstreams_differ() {
-    let mock = MockUpstream::start();
-    let first = Cache::start(&format!("--node_id first --upstream {}", mock.option("k/threads=1")));
-    let join = |id: &str, rule| {
-        Cache::start(&format!("--node_id {id} --join {} --upstream {}", first.server.address(), mock.option(rule)))
-    };
-    let _others = [join("same", "k/threads=2"), join("other", "k/ttl=5")];
-    let check = |line: &String| assert!(line.starts_with("the upstreams of other differ from those of first;"), "{line}");
-    until(|| first.differing().inspect(check).is_some());
+    // A named `away=miss` answers a backlog with a miss, and the default with an error.
+    for other_rule in ["k/ttl=5", "k/away=miss"] {
+        let mock = MockUpstream::start();
+        let first = Cache::start(&format!("--node_id first --upstream {}", mock.option("k/threads=1")));
+        let join = |id: &str, rule| {
+            Cache::start(&format!("--node_id {id} --join {} --upstream {}", first.server.address(), mock.option(rule)))
+        };
+        let _others = [join("same", "k/threads=2"), join("other", other_rule)];
+        let check = |line: &String| assert!(line.starts_with("the upstreams of other differ from those of first;"), "{line}");
+        until(|| first.differing().inspect(check).is_some());
+    }
 }
 
 /// Options for writes behind, with a log in this folder.
