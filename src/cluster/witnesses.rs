@@ -70,10 +70,10 @@ fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> boo
         return false;
     }
     let (bucket, buckets, is_owner) = (turn.bucket_of(key.hash), turn.buckets(), turn.owns(turn.me(), key.hash));
-    let version = turn.engine.copy_of(key, turn.now).map(|copy| copy.version).unwrap_or_default();
     if is_owner && may_have_missed_writes(turn, key.hash, answered) {
         return true;
     }
+    let version = turn.engine.copy_of(key, turn.now).map(|copy| copy.version).unwrap_or_default();
     let Cluster { view, links, leases, handoffs, .. } = &*turn.cluster;
     if is_owner && version.max(turn.engine.record_deleted_at(key)) > handoffs.inherited_through() {
         return false;

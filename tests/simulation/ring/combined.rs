@@ -19,12 +19,12 @@
 
 use std::panic::AssertUnwindSafe;
 
-use pbcache::call::databases::{Databases, Properties};
 use pbcache::cluster::Mistake;
 use pbcache::engine::Mode;
 use pbcache::ordered;
 use pbcache::storage::Syncing;
 
+use super::room::keep_all;
 use super::{FAULTS, Fault, ROLES, Role, Tables, begin_change, end_changes, fault, growing, hold, node_with, pins};
 use crate::clients::Clients;
 use crate::ordered::Groups;
@@ -117,7 +117,7 @@ impl Run {
         }
         let mut world = World::new(plan, seed);
         if features.is_kept {
-            world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
+            keep_all(&mut world);
         }
         (world.outfit.syncing, world.outfit.saving) = (features.syncing.clone(), features.has_upstream.then_some(Mode::Behind));
         (0..world.nodes.len()).for_each(|node| world.furnish(node));

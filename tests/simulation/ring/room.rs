@@ -35,7 +35,7 @@ fn kept_ring(random: &mut Random, mistake: Option<Mistake>) -> Story {
     Story::of_world(world)
 }
 
-fn keep_all(world: &mut World) {
+pub(super) fn keep_all(world: &mut World) {
     world.keep(Box::leak(Box::new(Databases::with([(0, Properties { is_together: false, is_kept: true })]))));
 }
 

@@ -21,16 +21,16 @@ const EXPECTED_MS: u64 = 3 * CALL_MS;
 /// How long it obeys one, in milliseconds: later it may have items and clients of its own.
 const OBEYED_MS: u64 = 60_000;
 
-/// The addresses of the owners that a link or gossip has lost, or that lack whole partitions. A founder that is back at once takes the
+/// The addresses of the members that a link or gossip has lost, or that lack whole partitions. A founder that is back at once takes the
 /// handshakes of its former ring, so only its empty memory shows before gossip suspects it.
-pub(super) fn absent_owners(view: &View, shared: &Shared, heard: impl Fn(&NodeId) -> Reach) -> Vec<String> {
+pub(super) fn members_to_call(view: &View, shared: &Shared, heard: impl Fn(&NodeId) -> Reach) -> Vec<String> {
     let boards: Vec<_> = shared.cores.iter().map(|core| core.board.read()).collect();
-    let is_absent = |node: &&Node| {
+    let is_called = |node: &&Node| {
         let links = || boards.iter().filter_map(|core| core.peers.get(node.peer.index()));
         let is_lost = links().any(|peer| peer.links_away > 0) && links().all(|peer| peer.links_up == 0);
         is_lost || links().any(|peer| peer.dirty > 0) || matches!(heard(&node.entry.id), Reach::Suspect | Reach::Down)
     };
-    view.nodes.iter().filter(is_absent).map(|node| node.entry.address.clone()).collect()
+    view.nodes.iter().filter(is_called).map(|node| node.entry.address.clone()).collect()
 }
 
 /// Whether a ring is so new that an earlier one may still call. With one copy a restart loses the node's items in any case.

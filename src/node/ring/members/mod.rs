@@ -597,9 +597,9 @@ impl Members {
         else {
             return;
         };
-        let absent = founder::absent_owners(view, &self.cores.shared, |id| self.heard(id));
+        let addresses = founder::members_to_call(view, &self.cores.shared, |id| self.heard(id));
         self.called_at = at;
-        absent.into_iter().for_each(|address| self.compare(address));
+        addresses.into_iter().for_each(|address| self.compare(address));
     }
 
     /// Writes the next record of this node, if it is time for one.
