@@ -8,7 +8,7 @@
 //!
 //! A coordinator that dies while its copies are under way leaves some owners with the new item and some with the old one, and none that
 //! knows. So a node that has taken such a copy, and is not told in time that it is committed, keeps hints for the other
-//! owners.
+//! owners. A next owner counts as one of them: no client waits for its copy, but the write is uncommitted until that has arrived.
 //!
 //! Lives here: both lists. Not here: copies (`replicate`), hints (`handoff`).
 //! After the commit point that Viewstamped Replication (MIT-CSAIL-TR-2012-021, 4.1) sends along with what comes next.
@@ -23,10 +23,10 @@ use crate::limits;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-/// Writes that this core coordinates, while copies of them are under way to more than one node.
+/// Writes that this core coordinates, while copies of them are under way to more than one node. Each copy to a next owner has an entry of its own.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
-    /// Version and whether it has ended; versions rise, and the first has not ended.
+    /// Version and whether it has ended; versions never fall, and the first has not ended.
     under_way: VecDeque<(Version, bool)>,
 }
 
@@ -37,14 +37,21 @@ impl Writes {
         self.under_way.insert(index, (version, false));
     }
 
-    /// They have arrived, or hints say where not.
+    /// They have arrived, or hints say where not. Ends one `begin` of this version.
     pub(super) fn end(&mut self, version: Version) {
-        if let Ok(index) = self.under_way.binary_search_by_key(&version, |&(version, _)| version) {
-            self.under_way[index].1 = true;
+        let first = self.under_way.partition_point(|&(before, _)| before < version);
+        let mut entries = self.under_way.range_mut(first..).take_while(|(other, _)| *other == version);
+        if let Some((_, ended)) = entries.find(|(_, ended)| !ended) {
+            *ended = true;
         }
         while self.under_way.front().is_some_and(|&(_, ended)| ended) {
             self.under_way.pop_front();
         }
+    }
+
+    /// Whether everything has ended.
+    pub(super) fn is_empty(&self) -> bool {
+        self.under_way.is_empty()
     }
 
     /// The version up to which everything has ended, where `clock` is the greatest that was given.
@@ -168,7 +175,7 @@ pub(super) fn committed_through(turn: &Turn<'_>) -> Version {
     turn.cluster.writes.committed_through(turn.engine.clock())
 }
 
-/// Keeps hints for the owners that may lack a copy, where its coordinator has not said in time that it is committed.
+/// Keeps hints for the present and next owners that may lack a copy, where its coordinator has not said in time that it is committed.
 pub(super) fn hint_timed_out(turn: &mut Turn<'_>) {
     while let Some((version, key, source)) = turn.cluster.uncommitted.timed_out(turn.at) {
         let key = Key::new(&key);
@@ -176,8 +183,9 @@ pub(super) fn hint_timed_out(turn: &mut Turn<'_>) {
             // Something newer has come, with hints of its own where they are needed.
             continue;
         }
-        let (owners, me) = (turn.owners(turn.bucket_of(key.hash)), turn.me());
-        for &owner in owners.iter().filter(|&&owner| owner != me && owner != source) {
+        let (bucket, me) = (turn.bucket_of(key.hash), turn.me());
+        let owners = turn.owners(bucket).into_iter().chain(turn.cluster.view.pending(bucket));
+        for owner in owners.filter(|&owner| owner != me && owner != source) {
             turn.hint(owner, &key, version);
         }
     }
@@ -224,6 +232,16 @@ mod tests {
         assert_eq!(writes.committed_through(v(50)), v(39));
         writes.end(v(40));
         writes.end(v(40));
+        assert_eq!(writes.committed_through(v(50)), v(50));
+    }
+
+    #[test]
+    fn a_version_is_committed_when_it_has_ended_as_often_as_it_began() {
+        let mut writes = Writes::default();
+        [31, 35, 35, 35].into_iter().for_each(|version| writes.begin(v(version)));
+        [35, 35, 31].into_iter().for_each(|version| writes.end(v(version)));
+        assert_eq!(writes.committed_through(v(50)), v(34));
+        writes.end(v(35));
         assert_eq!(writes.committed_through(v(50)), v(50));
     }
 

@@ -389,9 +389,9 @@ impl Cluster {
         self.active_at = at;
     }
 
-    /// Whether something that came from other nodes is not done with: copies that may be under way to others, old items to be purged.
+    /// Whether a write is uncommitted, here or at its coordinator, or old items are still to be purged.
     pub fn is_dropping(&self) -> bool {
-        self.has_leftovers(Monotonic::NEVER)
+        !self.writes.is_empty() || self.has_leftovers(Monotonic::NEVER)
     }
 
     /// Whether there will be anything to do with such by this time.

@@ -16,8 +16,8 @@ use super::merge::{self, Fetched};
 use super::operations::{Attempt, Conflict, OpState, OperationId};
 use super::requests::{Purpose, SentItem};
 use super::send_copy::{self, Destination};
-use super::view::PeerId;
-use super::{Ack, Cluster, Mistake, Turn, commit};
+use super::view::{Owners, PeerId};
+use super::{Ack, Cluster, Mistake, Turn, commit, handoff};
 use crate::command::{Command, Error, Verb};
 use crate::limits;
 use crate::peer::frame::{self, Along, Frame, FrameError, PutDone};
@@ -34,6 +34,7 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId) {
     let hash = op.hash;
     let (failed, before) = (op.write_state().failed.clone(), op.write_state().missing.len());
     let Choice { chosen, missing, is_unsure } = choose(turn, hash, &failed);
+    let pending = next_owners(turn, hash);
     with_command(turn, id, |turn, execute| {
         let Some(op) = turn.op(id) else { return };
         let write = op.write_state();
@@ -44,14 +45,14 @@ pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId) {
         (write.missing, write.is_unsure) = (missing.clone(), is_unsure);
         let (version, placed) = (write.version, write.placed.clone());
         hint(turn, &execute.command, version, &missing);
-        if chosen.len() > 1 {
+        if !chosen.is_empty() && chosen.len() + pending.len() > 1 {
             commit::track(turn, id, version);
         }
         let forgotten = turn.is_planted(Mistake::CopiesForgotten);
         for (node, link) in chosen.into_iter().filter(|(node, _)| !placed.contains(node) && !forgotten) {
             put(turn, id, (node, link, true), &execute.command, &missing);
         }
-        copy_to_pending(turn, id, &execute.command);
+        copy_to_pending(turn, id, &execute.command, &pending);
     });
     let counts_pending = turn.is_planted(Mistake::PendingCounts) && turn.cluster.view.target.is_some();
     let early = turn.cluster.options.ack == Ack::One || turn.is_planted(Mistake::AckBeforeCopies) || counts_pending;
@@ -176,21 +177,28 @@ fn put_whole(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId) {
     }
 }
 
-/// Sends what the command wrote to those that own its key next. It counts for nothing, and nobody waits for it: what does not arrive becomes a
-/// hint.
-fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
-    if turn.cluster.view.target.is_none() || turn.is_planted(Mistake::PendingForgotten) {
+/// The other nodes that own a hash next, and do not now.
+fn next_owners(turn: &Turn<'_>, hash: u64) -> Owners {
+    if turn.cluster.view.target.is_none() {
+        return Owners::new();
+    }
+    turn.cluster.view.pending(turn.bucket_of(hash)).into_iter().filter(|&node| node != turn.me()).collect()
+}
+
+/// Sends what the command wrote to those that own its key next. No client waits for such a copy, but the write stays uncommitted until the copy
+/// has arrived or become a hint.
+fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, pending: &[PeerId]) {
+    if pending.is_empty() || turn.is_planted(Mistake::PendingForgotten) {
         return;
     }
-    let pending = turn.cluster.view.pending(turn.bucket_of(command.key.hash));
     let Some(op) = turn.op(id) else { return };
     let write = op.write_state();
     if write.sent_to_pending == write.version {
         return;
     }
     write.sent_to_pending = write.version;
-    let (hash, now, me) = (command.key.hash, turn.now, turn.me());
-    for node in pending.into_iter().filter(|&node| node != me) {
+    let (hash, now) = (command.key.hash, turn.now);
+    for &node in pending {
         let reach = turn.reach(node, hash);
         let partition = turn.partition_of(hash);
         with_plain_key(command, |key| {
@@ -200,9 +208,9 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) 
             };
             let to = Destination::new(node, link, Along::default()).with_base(true);
             let sent = |version| Purpose::Pending(SentItem { node, key: key.bytes.into(), version, generation: 0 });
-            if send_copy::send(turn, key, to, sent).is_some() {
+            if let Some(version) = send_copy::send(turn, key, to, sent) {
                 turn.cluster.figures.copies_sent += 1;
-                turn.cluster.handoffs.add_copy(node);
+                handoff::begin_copy(turn, node, version);
             }
         });
     }

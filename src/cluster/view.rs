@@ -352,9 +352,14 @@ impl View {
         next.iter().map(|&index| target.peers[usize::from(index.0)]).filter(|&peer| !owns(peer)).collect()
     }
 
+    /// The next layout, once data moves to it.
+    pub(super) fn moving_target(&self) -> Option<&TargetLayout> {
+        self.target.as_ref().filter(|target| target.is_moving)
+    }
+
     /// Whether the change that moves data now makes this node the first owner of a bucket.
     pub(super) fn is_first_next(&self, bucket: u32) -> bool {
-        let Some(target) = self.target.as_ref().filter(|target| target.is_moving) else { return false };
+        let Some(target) = self.moving_target() else { return false };
         let first = self.ring.owners_of(bucket).first().map(|&index| self.peer(index));
         let next = target.ring.owners_of(bucket).first().map(|&index| target.peers[usize::from(index.0)]);
         next == Some(self.me) && first != next
@@ -372,7 +377,7 @@ impl View {
 
     /// Whether what this node has counts for nothing: it owns nothing, and no data moves to it.
     pub fn owns_nothing(&self) -> bool {
-        self.me_index.is_none() && !self.target.as_ref().is_some_and(|target| target.is_moving && target.has(self.me))
+        self.me_index.is_none() && !self.moving_target().is_some_and(|target| target.has(self.me))
     }
 
     /// `owns_nothing`, as release 0.1.0 named it.
@@ -395,7 +400,7 @@ impl View {
     /// Whether a node may lack something of what it owns now, when this view comes behind `before`. A node that merely comes takes from
     /// others and gives nothing to them. Where everything was brought to the new owners before, nobody lacks anything.
     pub fn may_gain(&self, before: &View, peer: PeerId) -> bool {
-        let was_moved = before.target.as_ref().is_some_and(|target| target.is_moving && target.ring.view() == self.ring.view());
+        let was_moved = before.moving_target().is_some_and(|target| target.ring.view() == self.ring.view());
         !was_moved && gains(&before.ring, &self.ring, self.id_of(peer))
     }
 
@@ -406,9 +411,8 @@ impl View {
 
     /// Whether a node must be brought what it will own and does not now, when this view comes behind `before`: the data moves from here on.
     pub fn must_fill(&self, before: &View, peer: PeerId) -> bool {
-        let Some(target) = self.target.as_ref().filter(|target| target.is_moving) else { return false };
-        let goes_on =
-            before.target.as_ref().is_some_and(|earlier| earlier.is_moving && earlier.ring.view() == target.ring.view());
+        let Some(target) = self.moving_target() else { return false };
+        let goes_on = before.moving_target().is_some_and(|earlier| earlier.ring.view() == target.ring.view());
         let goes_on = goes_on && before.ring.view() == self.ring.view();
         !goes_on && gains(&self.ring, &target.ring, self.id_of(peer))
     }

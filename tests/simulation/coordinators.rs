@@ -10,6 +10,7 @@ use std::sync::Arc;
 use pbcache::cluster::Mistake;
 use pbcache::cluster::view::{Entry, Plan};
 use pbcache::key::routing_hash;
+use pbcache::limits;
 use pbcache::placement::Member;
 
 use super::stories::{Story, plan_of};
@@ -36,23 +37,35 @@ impl World {
     }
 }
 
+/// How far a change is that gives nearly everything to one node.
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Announced,
+    Moving,
+    Ended,
+}
+
 impl World {
-    /// Everybody hears that a node will own nearly everything.
-    fn favour_next(&mut self, node: usize) {
-        for hearer in 0..self.nodes.len() {
-            let view = self.nodes[hearer].cores[0].cluster.as_ref().unwrap().view.clone();
-            let entries: Vec<_> = view.nodes.iter().map(|node| node.entry.clone()).collect();
-            let members = |favoured: Option<usize>| {
-                let weight = |entry: &Entry| if favoured.map(id) == Some(entry.id.clone()) { 60_000 } else { entry.weight };
-                let member = |entry: &Entry| Member { id: entry.id.clone(), weight: weight(entry), zone: entry.zone.clone() };
-                entries.iter().map(member).collect::<Vec<_>>()
-            };
-            let (buckets, copies) = (self.plan.buckets, self.plan.redundancy);
-            let (serving, target) = (members(None), Some((members(Some(node)), false)));
-            let plan = Plan { entries: entries.clone(), buckets, redundancy: copies, redundancy_next: copies, serving, target };
-            let next = Arc::new(view.next_planned(&plan).unwrap());
-            self.with_turn(hearer, 0, |turn| turn.handle_view(next));
-        }
+    /// A node hears of a phase of the change that favours `heir`.
+    fn hear_of_favour(&mut self, hearer: usize, heir: usize, phase: Phase) {
+        let view = self.nodes[hearer].cores[0].cluster.as_ref().unwrap().view.clone();
+        let entries: Vec<_> = view.nodes.iter().map(|node| node.entry.clone()).collect();
+        let members = |is_favoured: bool| {
+            let weight = |entry: &Entry| if is_favoured && entry.id == id(heir) { 60_000 } else { entry.weight };
+            let member = |entry: &Entry| Member { id: entry.id.clone(), weight: weight(entry), zone: entry.zone.clone() };
+            entries.iter().map(member).collect::<Vec<_>>()
+        };
+        let (buckets, copies) = (self.plan.buckets, self.plan.redundancy);
+        let serving = members(phase == Phase::Ended);
+        let target = (phase != Phase::Ended).then(|| (members(true), phase == Phase::Moving));
+        let plan = Plan { entries: entries.clone(), buckets, redundancy: copies, redundancy_next: copies, serving, target };
+        let next = Arc::new(view.next_planned(&plan).unwrap());
+        self.with_turn(hearer, 0, |turn| turn.handle_view(next));
+    }
+
+    /// Everybody hears of it.
+    fn favour(&mut self, heir: usize, phase: Phase) {
+        (0..self.nodes.len()).for_each(|hearer| self.hear_of_favour(hearer, heir, phase));
     }
 }
 
@@ -125,6 +138,86 @@ fn an_owner_passes_on_a_copy_that_nobody_has_settled() {
         story.value_at(third, "k").unwrap()
     };
     assert_eq!([tell(None), tell(Some(Mistake::AllCommitted))], ["new", "old"]);
+}
+
+/// Three nodes with two copies, and the data of `k` has moved to the node that did not own it. The owners had `old` before the change, or got it
+/// during it. Returns the owners, and that node last.
+fn moved_to_the_third(was_set_before: bool, mistake: Option<Mistake>) -> (Story, [usize; 3]) {
+    let mut plan = plan_of(vec![1; 3], 2, mistake);
+    plan.unowned_kept_ms = limits::UNOWNED_KEPT_MS;
+    let mut story = Story::of_plan(plan);
+    let [first, second] = story.world.owners_of("k")[..] else { panic!("two owners") };
+    let heir = 3 - first - second;
+    if was_set_before {
+        story.ask(first, "set k 0 0 3\r\nold\r\n");
+    }
+    for phase in [Phase::Announced, Phase::Moving] {
+        story.world.favour(heir, phase);
+        story.pause(1000);
+    }
+    story.ask(first, "set k 0 0 3\r\nold\r\n");
+    for _ in 0..20 {
+        story.pause(50);
+        (0..3).for_each(|node| _ = story.ask(node, "get k\r\n"));
+    }
+    (story, [first, second, heir])
+}
+
+/// `owners-agree`: no write waits for its copy to a next owner, so a coordinator can die with that copy after it has answered. The other owner
+/// passes the write on, also if it had nothing to transfer, or if the change ends before it notices the death.
+#[test]
+fn an_owner_passes_on_a_copy_that_a_next_owner_may_lack() {
+    let tell = |was_set_before, ends_first, mistake| {
+        let (mut story, [first, second, heir]) = moved_to_the_third(was_set_before, mistake);
+        story.world.delay_all(Way::Questions((first, 0), heir), 60_000);
+        assert_eq!(story.ask(first, "set k 0 0 3\r\nnew\r\n"), "STORED");
+        // A coordinator that had called the write committed would have said so by now.
+        for _ in 0..5 {
+            story.pause(50);
+            story.ask(first, "get k\r\n");
+        }
+        assert_eq!([second, heir].map(|node| story.value_at(node, "k").unwrap()), ["new", "old"]);
+        if ends_first {
+            [second, heir].into_iter().for_each(|hearer| story.world.hear_of_favour(hearer, heir, Phase::Ended));
+        }
+        story.world.crash(first);
+        story.pause(20_000);
+        story.value_at(heir, "k").unwrap()
+    };
+    for ends_first in [false, true] {
+        assert_eq!([tell(true, ends_first, None), tell(false, ends_first, None)], ["new", "new"], "ends first: {ends_first}");
+        // An owner that has made a transfer repeats it for a lost node, which hides the mistake.
+        assert_eq!(tell(false, ends_first, Some(Mistake::AllCommitted)), "old", "ends first: {ends_first}");
+    }
+}
+
+/// The others take all writes of a node that stops for committed, so it must not finish while a copy to a next owner may still be lost.
+#[test]
+fn a_node_that_stops_waits_for_its_copies_to_next_owners() {
+    let (mut story, [first, _, heir]) = moved_to_the_third(false, None);
+    story.world.delay_all(Way::Questions((first, 0), heir), 100);
+    assert_eq!(story.ask(first, "set k 0 0 3\r\nnew\r\n"), "STORED");
+    for expected in [false, true] {
+        let mut has_finished = None;
+        story.world.with_turn(first, 0, |turn| has_finished = Some(turn.has_finished()));
+        assert_eq!(has_finished, Some(expected));
+        story.pause(200);
+    }
+}
+
+/// Copies to a next owner that arrive must not leave their writes uncommitted: each would become a hint, and be sent twice.
+#[test]
+fn a_copy_that_reaches_a_next_owner_is_not_passed_on() {
+    let (mut story, [first, second, heir]) = moved_to_the_third(false, None);
+    let hints_count = |story: &Story| -> u64 {
+        let cluster = story.world.nodes[second].cores[0].cluster.as_ref().unwrap();
+        cluster.links.others().map(|node| cluster.hints.target(node).account().created).sum()
+    };
+    let before = hints_count(&story);
+    (0..20).for_each(|number| story.send(first, number, "set k 0 0 3\r\nnew\r\n"));
+    story.pause(5000);
+    assert_eq!(story.value_at(heir, "k").unwrap(), "new");
+    assert_eq!(hints_count(&story), before);
 }
 
 /// A node is killed and starts again at once, while its links are still broken. It owns its keys as soon as it has asked the others: they must
@@ -232,7 +325,7 @@ fn a_write_waits_for_the_owners_of_now_while_there_are_next_ones() {
         let heir = 3 - first - second;
         story.ask(first, "set k 0 0 3\r\nold\r\n");
         story.pause(500);
-        story.world.favour_next(heir);
+        story.world.favour(heir, Phase::Announced);
         story.pause(500);
         for other in [second, heir] {
             story.world.delay_all(Way::Questions((first, 0), other), 300);

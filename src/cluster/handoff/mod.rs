@@ -146,11 +146,6 @@ impl Handoffs {
     pub(super) fn has_copies(&self, node: PeerId) -> bool {
         self[node].copies > 0
     }
-
-    /// Counts such a copy, until `on_copied` or `on_copy_lost`.
-    pub(super) fn add_copy(&mut self, node: PeerId) {
-        self[node].copies += 1;
-    }
 }
 
 impl Index<PeerId> for Handoffs {
@@ -379,7 +374,7 @@ fn add_tail(turn: &mut Turn<'_>, node: PeerId, tail: Tail) {
 /// This core has loaded items of a former life, in which it `has_lost` some. Its part in a change of the ring begins again.
 pub(super) fn on_restored(turn: &mut Turn<'_>, has_lost: bool) {
     let view = turn.cluster.view.clone();
-    if view.target.as_ref().is_some_and(|target| target.is_moving) {
+    if view.moving_target().is_some() {
         view.others().filter(|&node| view.will_gain(node)).for_each(|node| on_gain(turn, node, &view));
     }
     let handoffs = &mut turn.cluster.handoffs;
@@ -447,11 +442,11 @@ fn on_source_lost(turn: &mut Turn<'_>, node: PeerId) {
     replace_source(turn, node, &lacking);
 }
 
-/// Nodes that may not have everything that they are to own, but for one. While data moves, that is all of them: no write waits for its copy to a
-/// next owner, so a lost coordinator can take such copies with it after that owner has called itself whole.
+/// Nodes that may not have everything that they are to own, but for one. While data moves, that is all of them: only its coordinator
+/// has the hint for a write that could not reach a next owner, which may have called itself whole before.
 fn lacking(turn: &Turn<'_>, but: PeerId) -> Vec<PeerId> {
     let cluster = &*turn.cluster;
-    let is_moving = cluster.view.target.as_ref().is_some_and(|target| target.is_moving);
+    let is_moving = cluster.view.moving_target().is_some();
     let lacks = |node: &PeerId| *node != but && (is_moving || !cluster.progress.is_node_whole(&cluster.links, *node));
     cluster.links.everyone().iter().copied().filter(lacks).collect()
 }
@@ -619,11 +614,22 @@ fn hint_gaining(turn: &mut Turn<'_>, node: PeerId, key: &[u8], hint: Hint) {
     }
 }
 
+/// Counts a copy to a next owner and keeps its write uncommitted, until `on_copied` or `on_copy_lost`.
+pub(super) fn begin_copy(turn: &mut Turn<'_>, node: PeerId, version: Version) {
+    turn.cluster.handoffs[node].copies += 1;
+    turn.cluster.writes.begin(version);
+}
+
+fn end_copy(turn: &mut Turn<'_>, sent: &SentItem) {
+    turn.cluster.handoffs[sent.node].copies -= 1;
+    turn.cluster.writes.end(sent.version);
+}
+
 /// A copy of what a node owns next has arrived, or not: then it gets it later.
 pub(super) fn on_copied(turn: &mut Turn<'_>, sent: &SentItem, frame: &Frame<'_>) -> Result<(), FrameError> {
     match PutDone::of(frame, turn.horizon())? {
         PutDone::Busy | PutDone::Lacks => on_copy_lost(turn, sent),
-        PutDone::Taken | PutDone::Kept(_) => turn.cluster.handoffs[sent.node].copies -= 1,
+        PutDone::Taken | PutDone::Kept(_) => end_copy(turn, sent),
     }
     Ok(())
 }
@@ -631,7 +637,7 @@ pub(super) fn on_copied(turn: &mut Turn<'_>, sent: &SentItem, frame: &Frame<'_>)
 /// A copy of what a node owns next has not arrived.
 pub(super) fn on_copy_lost(turn: &mut Turn<'_>, sent: &SentItem) {
     let &SentItem { node, ref key, version, .. } = sent;
-    turn.cluster.handoffs[node].copies -= 1;
+    end_copy(turn, sent);
     if turn.cluster.view.has(node) {
         let partition = turn.partition_of(routing_hash(key));
         turn.cluster.hints.add(node, key, version, partition, turn.now);
