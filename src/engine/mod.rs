@@ -480,6 +480,12 @@ impl Engine {
         self.advance(self.now);
     }
 
+    /// As `flush`, whatever time the next command has. Threads read the clock at different moments, so that command might come "before"
+    /// a flush that names its own time: it would see the old items, and lose its write.
+    pub(crate) fn flush_now(&mut self) {
+        self.flush(self.now);
+    }
+
     /// Work in the background: expiry, eviction ahead of need, giving segments back that the arena wants, index growth.
     /// Touches at most about `budget` items. Returns whether more remains to be done at once.
     pub fn tick(&mut self, now: Timestamp, budget: u32) -> bool {

@@ -137,7 +137,8 @@ impl NodeState {
         let is_of_ring = self.ring.view().is_some();
         self.planned_flush = (at > now).then_some(PlannedFlush { at, is_of_ring });
         let flushed = match is_of_ring {
-            false => self.cores.tell_all(move |core| core.context.shard.engine.flush(at)),
+            false if at > now => self.cores.tell_all(move |core| core.context.shard.engine.flush(at)),
+            false => self.cores.tell_all(|core| core.context.shard.engine.flush_now()),
             true => at > now || ring::flush(&self.cores),
         };
         if at <= now {

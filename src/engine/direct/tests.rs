@@ -221,6 +221,19 @@ fn flush_law() {
     }
 }
 
+/// Symptom: a command behind `FLUSHALL` saw an old key. Cause: the flush was planned for the time of the control thread, which may be
+/// ahead of a core's. Cure: it names no time.
+#[test]
+fn a_flush_at_once_comes_before_a_command_with_an_earlier_time() {
+    let mut bench = Bench::new(1 << 20);
+    bench.set("old", b"0");
+    bench.engine.tick(START.plus_ms(1), 1);
+    bench.engine.flush_now();
+    assert_eq!(bench.engine.version_of_name(b"old", 0, START), 0);
+    bench.set("new", b"1");
+    assert_ne!(bench.engine.version_of_name(b"new", 0, START.plus_ms(2)), 0);
+}
+
 #[test]
 fn no_read_sees_a_flushed_item() {
     flush_law();

@@ -335,10 +335,7 @@ impl Keyspace {
         }
         if !self.has_others(database)? {
             let is_flushed = match self.is_alone() {
-                true => self.cores.tell_all(|core| {
-                    let now = core.context.now;
-                    core.context.shard.engine.flush(now);
-                }),
+                true => self.cores.tell_all(|core| core.context.shard.engine.flush_now()),
                 false => ring::flush(&self.cores),
             };
             return if is_flushed { Ok(()) } else { Err("ERR not everything could be flushed; flush again".into()) };
