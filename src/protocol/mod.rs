@@ -324,6 +324,11 @@ impl Head {
         if let Head::Resp(head) = self { head.as_part() } else { None }
     }
 
+    /// Whether `CLIENT REPLY` has turned its answer off.
+    pub(crate) fn is_muted(&self) -> bool {
+        matches!(self, Head::Resp(head) if head.is_quiet())
+    }
+
     /// Whether it is of a meta command.
     #[inline]
     pub fn is_meta(&self) -> bool {

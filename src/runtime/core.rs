@@ -420,9 +420,9 @@ impl Core {
                     if let Some(connection) = self.connections.get_mut(ticket.connection as usize)
                         && connection.generation == ticket.generation
                     {
-                        connection.control_answered(close);
+                        let reply = connection.end_control(bytes, close);
                         self.hold_for_control(ticket.connection);
-                        self.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
+                        self.place(ticket, reply);
                     }
                 }
                 ToCore::Reply { ticket, bytes } => {

@@ -187,10 +187,15 @@ pub(crate) fn hard_limit_bytes(output: &OutputLimit, memory_bytes: usize) -> u64
 
 /// What `PUBLISH` and `SPUBLISH` say.
 pub fn said(call: Call, words: &[u8]) -> ChannelRequest {
+    publication(call, words, true)
+}
+
+/// As `said`, for a client that may have turned replies off.
+pub(super) fn publication(call: Call, words: &[u8], is_answered: bool) -> ChannelRequest {
     with_words(words, call.is_line, |words| {
         let word = |at: usize| words.get(at).copied().unwrap_or(b"").into();
         let is_sharded = words.first().is_some_and(|name| name.len() > b"publish".len());
-        ChannelRequest::Publish { is_sharded, channel: word(1), message: word(2), is_answered: true }
+        ChannelRequest::Publish { is_sharded, channel: word(1), message: word(2), is_answered }
     })
 }
 

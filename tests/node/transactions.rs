@@ -7,6 +7,7 @@ use crate::queues::stories::Redis;
 use crate::server::Server;
 
 mod postponed;
+mod quiet;
 
 #[test]
 fn commands_about_the_connection_take_effect_with_their_transaction() {
@@ -16,6 +17,14 @@ fn commands_about_the_connection_take_effect_with_their_transaction() {
     }
     let site = Site::new();
     postponed::tell(&site.start(ALWAYS).server.address().to_string());
+}
+
+#[test]
+fn a_client_that_has_turned_replies_off_gets_none() {
+    for options in ["--cores 1", "--cores 4", "--cores 2 --io streams"] {
+        let server = Server::start(&options.split(' ').collect::<Vec<_>>());
+        quiet::tell(&server.address().to_string());
+    }
 }
 
 #[test]

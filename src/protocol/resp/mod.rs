@@ -828,10 +828,12 @@ fn perform<'a>(
     (request, is_line): (&'a [u8], bool),
     consumed: usize,
 ) -> Step<'a> {
-    let quiet = conversation.take_quiet();
+    let (was_off, quiet) = (conversation.quiet == Quiet::Yes, conversation.take_quiet());
     let options = session.options;
     let call = &mut Call { words, count, value, request, is_line, options, conversation: &mut conversation };
     let action = (row.plan)(call);
+    // `RESET` turns replies on, its own included.
+    let quiet = if was_off { conversation.quiet == Quiet::Yes } else { quiet };
     if conversation.queue == Queue::No {
         conversation.tracks = conversation.tracks.behind();
     }

@@ -17,7 +17,7 @@ use crate::key::Key;
 use crate::limits;
 use crate::protocol::plain;
 use crate::protocol::resp::Part;
-use crate::protocol::{self, Framing, Session, Step};
+use crate::protocol::{self, Framing, Head, Session, Step};
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::client::Identity;
 use crate::runtime::context::{ChannelRequest, Context};
@@ -71,6 +71,8 @@ pub(super) struct ClientState {
     pub pushes: Pushes,
     /// Scope and time of its last request to the control plane.
     pub control_request: (Scope, u64),
+    /// `CLIENT REPLY` has turned the answer to that request off. Other threads do not look at that.
+    pub is_control_quiet: bool,
 }
 
 /// The connection that a request came over: the parts of `Connection` that are lent to a client's code.
@@ -109,6 +111,7 @@ impl ClientState {
             listening: None,
             pushes: Pushes::default(),
             control_request: (Scope::Nothing, 0),
+            is_control_quiet: false,
         }
     }
 
@@ -202,6 +205,16 @@ impl ClientState {
         Ticket { connection: id, generation, slot: self.replies.next_slot(), descriptor }
     }
 
+    /// A request has gone to another thread: the next slot waits for its answer, and nothing is parsed meanwhile.
+    pub fn await_thread(&mut self, head: &Head, scope: Scope, context: &mut Context) {
+        if let Head::Resp(head) = head {
+            context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
+        }
+        self.replies.push_waiting(None, None);
+        (self.control_pending, self.control_request, self.input.starved_since) = (true, (scope, context.ns), None);
+        self.is_control_quiet = head.is_muted();
+    }
+
     /// A request has gone to another core: the next slot waits for its reply.
     #[inline]
     pub fn await_core(&mut self, core: ShardId, sent: Sent, part: Option<Part>) {
@@ -242,7 +255,7 @@ impl ClientState {
     pub fn push_part(&mut self, bytes: Vec<u8>) {
         debug_assert!(self.control_pending);
         self.dumping = true;
-        self.replies.push_part(bytes);
+        self.replies.push_part(if self.is_control_quiet { Vec::new() } else { bytes });
     }
 
     /// The control plane has answered: the barrier is lifted.

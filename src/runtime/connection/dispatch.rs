@@ -444,15 +444,9 @@ pub(super) fn await_control(
     context: &mut Context,
 ) -> Outcome {
     let ticket = client.next_ticket(requester);
-    if let Head::Resp(head) = framing.head {
-        context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
-    }
     (client.key_wait, client.has_given_way) = (waiting::KeyWait::of(&control, ticket), false);
-    client.input.starved_since = None;
-    client.control_request = (control.scope(), context.ns);
+    client.await_thread(&framing.head, control.scope(), context);
     context.ask(ControlRequest { core: context.shard.id, ticket, control, framing: framing.head });
-    client.replies.push_waiting(None, None);
-    client.control_pending = true;
     Outcome::Done
 }
 

@@ -496,6 +496,13 @@ impl Connection {
         }
     }
 
+    /// As `control_answered`. Returns as much of the answer as the client wants, for its slot.
+    pub(super) fn end_control(&mut self, answer: Vec<u8>, close: bool) -> ReplyBytes<'static> {
+        self.control_answered(close);
+        let bytes = if self.client().is_some_and(|client| client.is_control_quiet) { Vec::new() } else { answer };
+        ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() }))
+    }
+
     /// Begins memcached's `watch`: the client's input is ignored from here on.
     pub fn start_watching(&mut self, context: &Context) {
         if let Some(client) = self.client_mut() {

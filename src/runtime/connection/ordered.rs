@@ -39,8 +39,6 @@ pub(super) struct Memory {
     written: u64,
     written_at: Option<Monotonic>,
     watched: Option<transactions::Watched>,
-    /// The answer to the running task is not wanted.
-    is_quiet: bool,
 }
 
 /// One request, with all that is needed to answer it.

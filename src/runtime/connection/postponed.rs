@@ -67,7 +67,7 @@ pub(super) fn begin(
         return Outcome::Blocked;
     }
     let commands = client.transaction.as_mut().map(|transaction| transaction.take_postponed()).unwrap_or_default();
-    let is_quiet = matches!(framing.head, Head::Resp(head) if head.is_quiet());
+    let is_quiet = framing.head.is_muted();
     // Only the answer tells whether the transaction has succeeded.
     let loud = Framing { head: Head::Resp(resp::Head::raw()), words: b"" };
     let (mut answer, slot) = (Buffer::default(), client.replies.next_slot());

@@ -65,9 +65,11 @@ pub(super) fn execute(
             return Some(Outcome::Blocked);
         }
         context.tell_news();
-        let ticket = client.next_ticket(requester);
-        context.tell_channels(ticket, listening::said(call, words));
-        client.replies.push_waiting(None, None);
+        let is_answered = !framing.head.is_muted();
+        context.tell_channels(client.next_ticket(requester), listening::publication(call, words, is_answered));
+        if is_answered {
+            client.replies.push_waiting(None, None);
+        }
         return Some(Outcome::Done);
     }
     if call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach) {

@@ -102,9 +102,9 @@ pub(crate) fn deliver(core: &mut Core, ticket: Ticket, bytes: Vec<u8>) -> Result
     if let Some(wait) = connection.client().and_then(|client| client.key_wait).filter(|_| bytes.starts_with(b"-")) {
         core.context.commands.fail(wait.number.into());
     }
-    connection.control_answered(false);
+    let reply = connection.end_control(bytes, false);
     core.hold_for_control(ticket.connection);
-    core.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes, bodies: Vec::new() })));
+    core.place(ticket, reply);
     Ok(())
 }
 
@@ -131,7 +131,7 @@ pub(super) fn bound_input(client: &mut ClientState, context: &Context, output: &
     if client.input.bytes.len() > if is_crowded { limits::INPUT_PAUSE_BYTES } else { INPUT_BYTES_MAX } {
         withdraw(client, context);
         client.control_answered(false);
-        client.replies.fill(ticket.slot, ReplyBytes::Inline(TOO_MUCH_INPUT));
+        client.replies.fill(ticket.slot, ReplyBytes::Inline(if client.is_control_quiet { b"" } else { TOO_MUCH_INPUT }));
         client.replies.flush(output);
     }
 }

@@ -4,7 +4,6 @@
 //! client's socket (`waiting`).
 
 use super::Request;
-use crate::buffer::Buffer;
 use crate::call::batch::Batch;
 use crate::call::homes::Home;
 use crate::call::{Protocol, parse_integer};
@@ -18,7 +17,6 @@ use crate::runtime::connection::dispatch::Outcome;
 use crate::runtime::connection::waiting::{self, KeyWait};
 use crate::runtime::core::Core;
 use crate::runtime::disk::watermarks::Scope;
-use crate::runtime::mesh::record::ReplyBytes;
 use crate::runtime::ordered::Ordered;
 use crate::time::Monotonic;
 use crate::types::blocking::Blocking;
@@ -106,12 +104,11 @@ pub(super) fn begin(request: &mut Request<'_, '_>, task: Task) -> Outcome {
         return Outcome::Blocked;
     };
     handle.order(move |thread| thread.keyspace.begin(asker, task));
-    if let Head::Resp(head) = framing.head {
-        client.ordered.get_or_insert_default().is_quiet = head.is_quiet();
-        context.commands.count(context.protocol.registry.specs().len() + head.command(), false);
+    if let Head::Resp(_) = framing.head {
+        // A wait is withdrawn from the ordered thread only for a client with this state.
+        client.ordered.get_or_insert_default();
     }
-    client.replies.push_waiting(None, None);
-    (client.control_pending, client.control_request, client.input.starved_since) = (true, (Scope::Nothing, context.ns), None);
+    client.await_thread(&framing.head, Scope::Nothing, context);
     Outcome::Done
 }
 
@@ -123,16 +120,12 @@ pub(crate) fn unblock(handle: &Ordered, (core, ticket): (ShardId, Ticket), waite
 /// Runs on the core of the client.
 pub(crate) fn hear(core: &mut Core, Client { ticket, .. }: Client, notice: Notice) {
     let connection = core.connection_of((core.id(), ticket.connection, ticket.generation));
-    let mut memory = connection.and_then(Connection::client_mut).and_then(|client| client.ordered.as_deref_mut());
-    let is_quiet = match notice {
-        Notice::Parked => return waiting::park(core, ticket),
-        Notice::Published(events) => return core.context.tell_events(events),
-        _ => memory.as_mut().is_some_and(|memory| std::mem::take(&mut memory.is_quiet)),
-    };
-    let shown = |bytes| if is_quiet { Vec::new() } else { bytes };
+    let memory = connection.and_then(Connection::client_mut).and_then(|client| client.ordered.as_deref_mut());
     let bytes = match (notice, memory) {
+        (Notice::Parked, _) => return waiting::park(core, ticket),
+        (Notice::Published(events), _) => return core.context.tell_events(events),
         (Notice::Served(answer, home, command), _) => {
-            let undo = waiting::deliver(core, ticket, shown(answer)).err().and_then(|answer| command.undo(&answer));
+            let undo = waiting::deliver(core, ticket, answer).err().and_then(|answer| command.undo(&answer));
             if let (Some(undo), Some(handle)) = (undo, core.shared().services.ordered.get()) {
                 let client = Client { core: core.id(), ticket };
                 handle.order(move |thread| thread.keyspace.begin(client, Task::PutBack(home, undo)));
@@ -158,8 +151,8 @@ pub(crate) fn hear(core: &mut Core, Client { ticket, .. }: Client, notice: Notic
         _ => return,
     };
     if let Some(connection) = core.connection_of((core.id(), ticket.connection, ticket.generation)) {
-        connection.control_answered(false);
-        core.place(ticket, ReplyBytes::Carried(Box::new(Buffer { bytes: shown(bytes), bodies: Vec::new() })));
+        let reply = connection.end_control(bytes, false);
+        core.place(ticket, reply);
     }
 }
 
