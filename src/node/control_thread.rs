@@ -21,6 +21,7 @@ use super::ring::members::RingState;
 use super::start::heap::Heap;
 use super::state::NodeState;
 use crate::command::Reply;
+use crate::protocol::Head;
 use crate::runtime::context::{ControlRequest, OwnedControl};
 
 /// The state of the control thread.
@@ -92,6 +93,11 @@ impl Control {
     fn answer(&mut self, request: &ControlRequest) -> Response {
         match &request.control {
             OwnedControl::Server(question) => dispatch::answer(&mut self.node, &mut self.redis, question, request),
+            OwnedControl::FlushAll { .. }
+                if matches!(request.framing, Head::Resp(_)) && dispatch::flush_all(&self.redis, request) =>
+            {
+                Response::Later
+            }
             _ => self.memcached.answer(&mut self.node, request),
         }
     }

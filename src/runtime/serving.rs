@@ -37,7 +37,7 @@ impl Core {
     /// Shows this core's finished writes to direct readers. Must precede all output that may tell of a change in the ring.
     #[inline]
     pub(crate) fn publish_shard(&mut self) {
-        if self.has_peers() {
+        if self.has_peers() && !self.context.mesh.sequencer.is_locked {
             let ring = self.context.turn().map(|mut turn| turn.ring_state());
             self.context.shard.engine.publish(ring);
         }

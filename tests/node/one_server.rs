@@ -17,11 +17,18 @@ use crate::server::{Client, Server};
 use crate::snapshots::tool;
 
 mod histories;
+mod whole_keyspace;
 
 const ALWAYS_ON_FOUR: &str = "--cores 4 --durability always";
 
 fn start(options: &str) -> Server {
     Server::start(&options.split(' ').collect::<Vec<_>>())
+}
+
+/// A node with two cores, and the address of each.
+fn start_with_shard_ports() -> (Server, [String; 2]) {
+    let base = crate::ports::free_ports(2);
+    (start(&format!("--cores 2 --shard_ports {base}")), [0, 1].map(|core| format!("127.0.0.1:{}", base + core)))
 }
 
 fn connect(server: &Server) -> Redis {

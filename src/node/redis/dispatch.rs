@@ -10,6 +10,7 @@
 use super::definitions::query_of;
 use super::server::cluster::{self, Sight};
 use super::server::{self, absent, clients, commands, config, info, persistence, slow};
+use super::transactions::global;
 use super::{Done, RedisState, jobs, orders, refused, sample, syncs, unknown, written};
 use crate::call::Answer;
 use crate::call::query::{Keyspace, Query, Script};
@@ -84,18 +85,39 @@ pub(in crate::node) fn answer(
         }
         // One step of SCAN on a lone node is short.
         Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
-            if let Err(refusal) = allow(node, query) {
-                return refused(&refusal);
-            }
-            let has_slots = query != Keyspace::FlushDb && node.cores.shared.databases.number_of(question.database) == 0;
-            let sight = Sight::of(node, redis, Some(ticket.descriptor)).ok().filter(|_| has_slots);
-            let keyspace = redis.keyspace.clone();
-            on_worker(redis, question, request, move |place, words, answer| {
-                keyspace.execute(query, place, sight.map(|sight| sight.own_slots()), &words[1..], answer)
-            })
+            allow(node, query).map_or_else(|refusal| refused(&refusal), |()| walk(node, redis, query, question, request))
         }
         _ => Response::Text(answer_now(node, redis, question)),
     }
+}
+
+/// Lets a Redis client's `FLUSHALL` take effect at one instant. False if the control thread is to flush the cores one by one.
+pub(in crate::node) fn flush_all(redis: &RedisState, request: &ControlRequest) -> bool {
+    let question = OwnedQuestion { name: "flushall", words: vec![b"flushall".into()], is_resp3: false, database: 0 };
+    orders::under_lock(redis, &question, request).map(|order| orders::pass_on(&redis.keyspace.cores, order)).is_some()
+}
+
+/// Lets a worker answer a command about all keys, or pass it on if it is short enough for the global lock.
+fn walk(
+    node: &NodeState,
+    redis: &mut RedisState,
+    query: Keyspace,
+    question: &OwnedQuestion,
+    request: &ControlRequest,
+) -> Response {
+    let has_slots = query != Keyspace::FlushDb && node.cores.shared.databases.number_of(question.database) == 0;
+    let sight = Sight::of(node, redis, Some(request.ticket.descriptor)).ok().filter(|_| has_slots);
+    let order = orders::under_lock(redis, question, request).filter(|_| query != Keyspace::RandomKey);
+    let (keyspace, database) = (redis.keyspace.clone(), question.database);
+    let cores = keyspace.cores.clone();
+    let walk = answering(redis, question, request, move |place, words, answer| {
+        keyspace.execute(query, place, sight.map(|sight| sight.own_slots()), &words[1..], answer)
+    });
+    redis.workers.run(move || match order.filter(|_| global::is_short(query, database, &cores)) {
+        Some(order) => orders::pass_on(&cores, order),
+        None => walk(),
+    });
+    Response::Later
 }
 
 /// Lets a worker answer from the place of the client's database and all words.
@@ -105,13 +127,24 @@ fn on_worker(
     request: &ControlRequest,
     write: impl FnOnce(u8, &[&[u8]], &mut Answer<'_>) -> Done + Send + 'static,
 ) -> Response {
+    let job = answering(redis, question, request, write);
+    redis.workers.run(job);
+    Response::Later
+}
+
+/// The job of such a worker.
+fn answering<W: FnOnce(u8, &[&[u8]], &mut Answer<'_>) -> Done + Send + 'static>(
+    redis: &RedisState,
+    question: &OwnedQuestion,
+    request: &ControlRequest,
+    write: W,
+) -> impl FnOnce() + Send + use<W> {
     let (cores, question) = (redis.keyspace.cores.clone(), question.clone());
     let ControlRequest { core, ticket, framing, .. } = *request;
-    redis.workers.run(move || {
+    move || {
         let bytes = written(&question, |words, answer| write(question.database, words, answer));
         reply_to(&cores, core, ticket, framing, &Reply::Text(&bytes), false);
-    });
-    Response::Later
+    }
 }
 
 /// Answers on this thread, and without a client.

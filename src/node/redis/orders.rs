@@ -1,4 +1,5 @@
-//! Commands that the control thread checks and the thread of transactions carries out: MOVE, COPY, SWAPDB, CLIENT PAUSE and UNBLOCK.
+//! Commands that the control thread checks and the thread of transactions carries out: MOVE, COPY, SWAPDB, CLIENT PAUSE and UNBLOCK,
+//! and on a lone node those about all keys.
 //!
 //! ```text
 //!   control thread --order--> the client's core --its news, then the order--> thread of transactions --answer--> core
@@ -10,14 +11,17 @@
 //! Lives here: from the words to an order. Not here: its effect (`transactions`).
 
 use super::server::clients;
+use super::transactions::global;
 use super::{NO_INTEGER, RedisState, Refusal, SYNTAX, refused};
 use crate::call;
 use crate::call::query::Order;
+use crate::command::Call;
 use crate::key::KeyName;
-use crate::node::control::Response;
+use crate::node::control::{Cores, Response};
 use crate::node::state::NodeState;
 use crate::runtime::context::{Carry, ControlRequest, OwnedControl, OwnedQuestion, OwnedTogether, Pause};
 use crate::runtime::core::{Core, ToCore};
+use crate::types::blocking::batch_of;
 
 /// Sends an order on its way, or refuses it.
 pub(super) fn hand_over(
@@ -36,18 +40,36 @@ pub(super) fn hand_over(
         Order::Unpause => Ok(Some(OwnedTogether::Pause { pause: Pause::No, patience_ms: 0 })),
         Order::Unblock => clients::unblock(node, &words[2..]),
     };
-    let order = match order {
-        Ok(Some(order)) if has_ordered(node, &order) => return refused(ORDERED),
-        Ok(Some(order)) => ControlRequest { control: OwnedControl::Together(order), ..*request },
-        Ok(None) => return Response::line(":0"),
-        Err(refusal) => return refused(&refusal),
-    };
-    let pass_on = move |core: &mut Core| {
+    match order {
+        Ok(Some(order)) if has_ordered(node, &order) => refused(ORDERED),
+        Ok(Some(order)) => {
+            pass_on(&node.cores, ControlRequest { control: OwnedControl::Together(order), ..*request });
+            Response::Later
+        }
+        Ok(None) => Response::line(":0"),
+        Err(refusal) => refused(&refusal),
+    }
+}
+
+/// The order to answer a command about all keys under the global lock. `None` where there is no such lock.
+pub(super) fn under_lock(redis: &RedisState, question: &OwnedQuestion, request: &ControlRequest) -> Option<ControlRequest> {
+    let (keyspace, &OwnedQuestion { name, is_resp3, database, .. }) = (&redis.keyspace, question);
+    let is_ordered = keyspace.cores.shared.databases.ordered.has(database);
+    let number =
+        redis.registry.find(name).filter(|_| keyspace.is_alone() && !is_ordered && global::is_possible(&keyspace.cores))?;
+    let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
+    let batch = batch_of(Call { number, is_resp3, database, ..Call::default() }, &words);
+    Some(ControlRequest { control: OwnedControl::Together(OwnedTogether::Call { batch, may_wait: false }), ..*request })
+}
+
+/// Sends an order to the thread of transactions, behind the news of its client's core.
+pub(super) fn pass_on(cores: &Cores, order: ControlRequest) {
+    let core = order.core.0.into();
+    let ask = move |core: &mut Core| {
         core.context.tell_news();
         core.context.ask(order);
     };
-    node.cores.send(request.core.0.into(), ToCore::Run(Box::new(pass_on)));
-    Response::Later
+    cores.send(core, ToCore::Run(Box::new(ask)));
 }
 
 /// Whether an order would take keys into an ordered database, or out of one.

@@ -8,6 +8,7 @@
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use crate::arena::Body;
 use crate::buffer::Buffer;
@@ -33,6 +34,8 @@ pub(crate) struct Batch {
     pub(super) done_count: usize,
     /// In place of requests: see `Sequencer::run_everywhere`.
     pub(super) task: Option<AssertUnwindSafe<Task>>,
+    /// In place of requests: whether a global lock is still held.
+    pub(super) lock: Option<Arc<AtomicBool>>,
     /// One of its requests may write, once the batch is submitted.
     pub(super) writes: bool,
     entries: Vec<Entry>,
@@ -110,6 +113,7 @@ impl Batch {
             starved_since,
             done_count: 0,
             task,
+            lock: None,
             writes: false,
             entries,
             details,
@@ -121,6 +125,10 @@ impl Batch {
 
     pub(super) fn of_task(core: ShardId, task: Task) -> Self {
         Self { task: Some(AssertUnwindSafe(task)), ..Self::new(core) }
+    }
+
+    pub(super) fn of_lock(core: ShardId, is_held: Arc<AtomicBool>) -> Self {
+        Self { lock: Some(is_held), writes: true, ..Self::new(core) }
     }
 
     /// Adds a copy of a request for a key of `core`.
@@ -267,6 +275,7 @@ impl Batch {
 
     pub(super) fn clear(&mut self) {
         (self.starved_since, self.done_count, self.body_bytes, self.writes) = (None, 0, 0, false);
+        self.lock = None;
         self.entries.clear();
         self.details.clear();
         self.bytes.clear();

@@ -1,7 +1,7 @@
 //! The execution of submitted batches: by the core of their keys, or by their sender on that core's engine while it is in the kernel.
 //!
-//! A request that is `Busy` holds up all batches behind it. Claims and a slow disk are waited out before the submission, so two short
-//! causes remain: memory that another core is about to free, and a key whose blocked clients are being served.
+//! A request that is `Busy` holds up all batches behind it. Claims and a slow disk are waited out before the submission, so three short
+//! causes remain: memory that another core is about to free, a key whose blocked clients are being served, and a `global` lock.
 //!
 //! Lives here: these two ways, and the way of the replies. Not here: the effect of one request (`serving`), the loan (`mesh::access`).
 
@@ -51,9 +51,10 @@ impl Core {
         !self.context.mesh.sequencer.is_pending(self.id()) || self.run_pending()
     }
 
-    /// As `run_batches`, ahead of blocked clients: the thread that would serve them is waiting for this.
+    /// As `run_batches`, ahead of blocked clients: the thread that would serve them is waiting for this. A global lock is that
+    /// thread's own, so it counts as the end.
     pub(crate) fn run_batches_now(&mut self) -> bool {
-        while !self.run_batches() {
+        while !self.run_batches() && !self.context.mesh.sequencer.is_locked {
             let Context { mesh, shard, .. } = &mut self.context;
             let Some(batch) = mesh.sequencer.running.front() else { break };
             let command = batch.request(&batch.entries()[batch.done_count]).command;
@@ -86,6 +87,9 @@ impl Core {
         if let Some(AssertUnwindSafe(task)) = batch.task.take() {
             task(self);
             self.context.mesh.sequencer.shared.tasks_count.fetch_sub(1, Release);
+        }
+        if batch.lock.as_ref().is_some_and(|is_held| self.stops_at(is_held)) {
+            return false;
         }
         let start = batch.done_count;
         while let Some(entry) = batch.entries().get(batch.done_count) {

@@ -13,7 +13,7 @@
 //! So a submission takes effect when it enters the queues, though each core executes its part later and alone. That needs one message each
 //! way, and no key stays locked. A request that has nothing to wait for never comes here, and neither does one of another protocol.
 //!
-//! Lives here: the queues, the claims, and one core's end of them. In reading order: `batch`, `submit`, `execute`. Not here: which requests
+//! Lives here: the queues, the claims, and one core's end of them. In reading order: `batch`, `submit`, `execute`, `global`. Not here: which requests
 //! come (`connection::order`).
 //! After Calvin (Thomson et al., SIGMOD 2012), with the lazy execution of Faleiro et al. (SIGMOD 2014).
 
@@ -25,10 +25,12 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 mod batch;
 mod execute;
+mod global;
 mod planted;
 mod submit;
 
 pub(super) use self::batch::{Batch, Entry, Role};
+pub(crate) use self::global::GlobalLock;
 pub(crate) use self::planted::OrderFault;
 use super::core::Core;
 use super::disk::epochs::Epochs;
@@ -85,6 +87,8 @@ pub(crate) struct Endpoint {
     shared: Arc<Sequencer>,
     /// A Redis client has sent this core something since the last epoch.
     pub(super) has_redis_clients: bool,
+    /// The first of `running` is a global lock.
+    pub(super) is_locked: bool,
     /// Connections that may have requests to submit.
     staged: Vec<u32>,
     /// The parts of the submission that is being made.
@@ -206,6 +210,7 @@ impl Endpoint {
             id,
             shared,
             has_redis_clients: false,
+            is_locked: false,
             staged,
             outgoing,
             running,

@@ -15,15 +15,17 @@ pub(crate) enum OrderFault {
     BlindWatch,
     /// Each log ends by itself.
     NoEpochs,
+    /// Commands about all keys reach the cores one by one.
+    NoGlobalLock,
 }
 
 impl OrderFault {
     /// Always false in a build without `planted_faults`.
     #[inline(always)]
     pub fn is_planted(self) -> bool {
-        static SWITCHES: LazyLock<[bool; 3]> = LazyLock::new(|| {
+        static SWITCHES: LazyLock<[bool; 4]> = LazyLock::new(|| {
             let folder = std::env::var_os("PBCACHE_DISK_SWITCHES");
-            ["unordered", "blind_watch", "no_epochs"]
+            ["unordered", "blind_watch", "no_epochs", "no_global_lock"]
                 .map(|name| folder.as_ref().is_some_and(|folder| Path::new(folder).join(name).exists()))
         });
         cfg!(feature = "planted_faults") && SWITCHES[self as usize]

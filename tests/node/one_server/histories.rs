@@ -49,6 +49,14 @@ enum Command {
     Pop(usize),
     /// The same with a move to the next queue.
     Move(usize),
+    /// `DBSIZE`.
+    Count,
+    /// `KEYS`, without the queues.
+    Names,
+    /// `FLUSHALL`, or `FLUSHDB`.
+    Flush(&'static str),
+    /// A transaction that sets the first key, counts all, and sets the second.
+    CountBetween(usize, usize, u64),
 }
 
 /// A command with its answer.
@@ -61,7 +69,7 @@ impl Command {
         let other = (key + 1 + random.below(KEYS_COUNT as u64 - 1) as usize) % KEYS_COUNT;
         let several = (0..2 + random.below(5) as usize).map(|step| (key + step) % KEYS_COUNT).collect();
         let queue = key % QUEUES_COUNT;
-        match random.below(27) {
+        match random.below(31) {
             0..5 => Self::Set(key, value),
             5..9 => Self::Get(key),
             9 => Self::Increment(key),
@@ -74,7 +82,11 @@ impl Command {
             20 => Self::Watch(key, other, value),
             21 => Self::Push(queue),
             22 | 23 => Self::Pop(queue),
-            _ => Self::Move(queue),
+            24 => Self::Move(queue),
+            27 => Self::Count,
+            28 => Self::Names,
+            29 => Self::Flush(random.pick(&["FLUSHALL", "FLUSHDB"])),
+            _ => Self::CountBetween(key, other, value),
         }
     }
 
@@ -96,6 +108,10 @@ impl Command {
             Self::Push(queue) => format!("RPUSH q{queue} job"),
             Self::Pop(queue) => format!("BLPOP q{queue} 0.001"),
             Self::Move(queue) => format!("BRPOPLPUSH q{queue} q{} 0.001", (queue + 1) % QUEUES_COUNT),
+            Self::Count => "DBSIZE".into(),
+            Self::Names => "KEYS k*".into(),
+            Self::Flush(name) => (*name).into(),
+            Self::CountBetween(key, other, value) => format!("MULTI; SET k{key} {value}; DBSIZE; SET k{other} {value}; EXEC"),
         }
     }
 
@@ -112,7 +128,20 @@ impl Command {
     /// The answer of one server.
     fn apply(&self, State { values: state, lengths }: &mut State) -> String {
         let show = |value: Option<u64>| value.map_or("nil".into(), |value| value.to_string());
+        let queues_count = lengths.iter().filter(|length| **length > 0).count();
         match *self {
+            Self::Count => return (state.iter().flatten().count() + queues_count).to_string(),
+            Self::Names => {
+                let present = (0..KEYS_COUNT).filter(|&key| state[key].is_some());
+                return present.map(|key| format!("k{key}")).collect::<Vec<_>>().join(" ");
+            }
+            Self::Flush(_) => (*state, *lengths) = Default::default(),
+            Self::CountBetween(key, other, value) => {
+                state[key] = Some(value);
+                let count = state.iter().flatten().count() + queues_count;
+                state[other] = Some(value);
+                return format!("OK {count} OK");
+            }
             Self::Get(key) => return show(state[key]),
             Self::GetAll(ref keys) => return keys.iter().map(|&key| show(state[key])).collect::<Vec<_>>().join(" "),
             Self::Delete(ref keys) => return keys.iter().filter(|&&key| state[key].take().is_some()).count().to_string(),
@@ -243,6 +272,10 @@ impl Players {
     }
 
     fn record(&mut self) -> Round {
+        // Beside a key of another database, `FLUSHDB` deletes key by key.
+        if self.random.one_in(4) {
+            assert_eq!(self.reader.ask("SELECT 1; SET other 1; SELECT 0"), "OK; OK; OK");
+        }
         let sent = self.send();
         let answered = |(commands, client): (Vec<Command>, &mut Redis)| {
             commands.into_iter().map(|command| command.answered(client)).collect()
@@ -306,7 +339,7 @@ fn play_and_crash(site: &Site, options: &str, seed: u64) -> Vec<Round> {
     let run = site.start(options);
     let mut players = Players::new(&run.server, seed);
     // The second sync is one of a series of epochs for sure.
-    (0..2).for_each(|_| assert!(players.reader.ask("INCR syncs; WAITAOF 1 0 0").ends_with("1 0")));
+    (0..2).for_each(|_| assert!(players.reader.ask("SELECT 1; INCR syncs; SELECT 0; WAITAOF 1 0 0").ends_with("1 0")));
     (0..5 + seed % 7).map(|_| players.play()).collect()
 }
 
@@ -340,8 +373,8 @@ fn logs_that_are_synced_by_themselves_are_caught() {
 }
 
 #[test]
-fn a_node_that_keeps_no_order_or_ignores_watches_is_caught() {
-    for (fault, cores) in [("unordered", 4), ("unordered", 8), ("blind_watch", 4)] {
+fn a_node_that_keeps_no_order_or_ignores_watches_or_the_global_lock_is_caught() {
+    for (fault, cores) in [("unordered", 4), ("unordered", 8), ("blind_watch", 4), ("no_global_lock", 4)] {
         let site = Site::new();
         site.switch(fault, true);
         let run = site.start(&format!("--cores {cores}"));

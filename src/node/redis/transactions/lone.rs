@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::bounded;
+use crossbeam_channel::{RecvTimeoutError, bounded};
 
 use super::blocking::Blocking;
 use super::tracked::TrackedReads;
@@ -145,7 +145,7 @@ pub(super) fn borrow(
     }
     loop {
         if precedence == Precedence::Newcomer && needs_busy_core(transactions, keys) {
-            return Err(format!("-{BUSY}\r\n").into_bytes());
+            return Err(busy());
         }
         let (images, room) = lend(transactions, keys, demand, precedence);
         // The news of such a key is queued behind this request. The key stays held until then, so it is served here once at most.
@@ -183,6 +183,11 @@ pub(super) fn needs_busy_core(transactions: &Transactions, keys: &BTreeMap<KeyNa
     keys.values().any(|&core| transactions.cores.shared.services.scripts.runs.is_busy(core as u16))
 }
 
+/// The answer to a command that needs such a core.
+pub(super) fn busy() -> Vec<u8> {
+    format!("-{BUSY}\r\n").into_bytes()
+}
+
 /// Keeps keys out of the sequencer until `give_back`, and waits for the batches that it has taken before.
 fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedence: Precedence) {
     let Some(sequencer) = transactions.cores.shared.services.sequencer.get() else { return };
@@ -194,15 +199,31 @@ fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedenc
         Precedence::Undo => may_overtake,
         Precedence::Newcomer | Precedence::Reader | Precedence::Admitted => false,
     };
-    let mut pending: BTreeSet<usize> =
-        keys.values().copied().filter(|&core| !is_overtaken(core) && sequencer.is_pending(ShardId(core as u16))).collect();
+    let pending = keys.values().copied().filter(|&core| !is_overtaken(core) && sequencer.is_pending(ShardId(core as u16)));
+    await_batches(transactions, pending.collect(), || false);
+}
+
+/// Waits until these cores have executed the batches that were submitted so far. False if it `gives_up` on a core that is silent.
+pub(super) fn await_batches(transactions: &Transactions, mut pending: BTreeSet<usize>, gives_up: impl Fn() -> bool) -> bool {
     while !pending.is_empty() {
         let asked: Vec<_> = pending.iter().map(|&core| (core, transactions.cores.start(core, Core::run_batches_now))).collect();
-        pending = asked.into_iter().filter(|(_, is_done)| is_done.recv() == Ok(false)).map(|(core, _)| core).collect();
+        for (core, is_done) in asked {
+            let answer = loop {
+                match is_done.recv_timeout(SILENCE_LOOK) {
+                    Err(RecvTimeoutError::Timeout) if gives_up() => return false,
+                    Err(RecvTimeoutError::Timeout) => {}
+                    answer => break answer,
+                }
+            };
+            if answer != Ok(false) {
+                pending.remove(&core);
+            }
+        }
         if !pending.is_empty() {
             std::thread::sleep(ROOM_PAUSE);
         }
     }
+    true
 }
 
 /// Has the cores lend the keys, and make room with the same message: each core once for each database that grows.
@@ -331,6 +352,8 @@ pub(super) const IN_PART: &[u8] =
     b"-ERR a key could not be stored, so the command was executed in part; raise --memory_size\r\n";
 /// Longest wait for a slow disk: that of a command on one core.
 const DISK_PATIENCE: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
+/// Time between two looks at the reason for a core's silence.
+const SILENCE_LOOK: Duration = Duration::from_millis(20);
 /// Pause in which the cores give memory back for a command that found none.
 const ROOM_PAUSE: Duration = Duration::from_millis(1);
 /// Such pauses before the command is refused. All commands on several cores wait meanwhile.

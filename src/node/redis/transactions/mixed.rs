@@ -5,15 +5,15 @@
 //!   *3\r\n  +OK\r\n    :1\r\n     $1\r\n1\r\n
 //! ```
 //!
-//! In their order, each run of commands on keys as one. Between the runs others may come: the control plane asks the cores, and could not while
-//! their keys are held. What is watched is looked at before the first of them.
+//! In their order, each run of commands on keys as one. The keys go back between the runs, because the control plane asks the cores. On a
+//! lone node the `global` lock keeps other Redis clients out meanwhile. Watched keys are looked at before the first run.
 //!
 //! Lives here: where a transaction is cut, and its answer put together. Not here: how a run takes effect (`transactions`), what the node answers
 //! (`node::redis`).
 
 use crossbeam_channel::bounded;
 
-use super::{Precedence, Ran, Transactions, lone};
+use super::{Precedence, Ran, Transactions, global, lone};
 use crate::call::batch::{self, Batch};
 use crate::call::{Answer, Protocol};
 use crate::command::{Call, Question};
@@ -28,18 +28,36 @@ pub(super) fn execute(
     watched: &[(KeyName, u64)],
     protocol: Protocol,
 ) -> Vec<u8> {
-    let registry = transactions.registry;
-    if !batch::calls(&batch.bytes).any(|(call, _)| registry.is_question(call.number)) {
+    if !asks_node(transactions, batch) {
         return run(transactions, batch, watched, protocol, Precedence::Newcomer);
     }
-    let precedence = match transactions.is_ring() {
-        true => Precedence::Newcomer,
-        false => match lone::admit(transactions, batch) {
-            Ok(()) => Precedence::Admitted,
-            Err(answer) => return answer,
-        },
-    };
-    let mut answer = Vec::new();
+    if transactions.is_ring() {
+        return run_in_parts(transactions, batch, watched, protocol, Precedence::Newcomer);
+    }
+    let lock =
+        lone::admit(transactions, batch).and_then(|()| match global::is_wanted_by(transactions, batch, !watched.is_empty()) {
+            true => global::lock(transactions, batch),
+            false => Ok(None),
+        });
+    match lock {
+        Ok(_lock) => run_in_parts(transactions, batch, watched, protocol, Precedence::Admitted),
+        Err(refusal) => refusal,
+    }
+}
+
+/// Whether one of these commands is about no key.
+pub(super) fn asks_node(transactions: &Transactions, batch: &Batch) -> bool {
+    batch::calls(&batch.bytes).any(|(call, _)| transactions.registry.is_question(call.number))
+}
+
+fn run_in_parts(
+    transactions: &mut Transactions,
+    batch: &Batch,
+    watched: &[(KeyName, u64)],
+    protocol: Protocol,
+    precedence: Precedence,
+) -> Vec<u8> {
+    let (registry, mut answer) = (transactions.registry, Vec::new());
     Answer::new(&mut answer, protocol).array(batch::calls(&batch.bytes).count());
     let (mut calls, mut watched) = (batch::calls(&batch.bytes).peekable(), watched);
     let mut is_first = true;

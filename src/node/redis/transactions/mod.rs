@@ -12,7 +12,7 @@
 //! such, never comes here: its core executes it. Cores never wait for this thread; only commands on keys that are lent do.
 //!
 //! Lives here: the order of requests. Not here: keys of a lone node (`lone`) and of a ring (`ring`), waiting clients (`serving`), watched keys
-//! (`watches`), scripts (`scripts`), what the commands do (`types`).
+//! (`watches`), scripts (`scripts`), all keys at once (`global`), what the commands do (`types`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -44,6 +44,7 @@ use crate::types::blocking;
 
 mod dormant;
 mod engines;
+pub(super) mod global;
 mod lone;
 mod mixed;
 mod others;
@@ -207,6 +208,7 @@ impl Transactions {
         self.receipts.get_mut().clear();
         let bytes = match request {
             OwnedTogether::Call { batch, may_wait: true } => return serving::begin(self, client, batch),
+            OwnedTogether::Call { batch, .. } if mixed::asks_node(self, &batch) => global::answer(self, &batch),
             OwnedTogether::Call { batch, .. } => {
                 let (Ran::Answered(bytes) | Ran::Waits(_, bytes)) = self.execute(&batch, &[], None, Precedence::Newcomer);
                 bytes

@@ -1,0 +1,64 @@
+//! Commands about all keys beside blocked clients, long scripts and many keys.
+//!
+//! Lives here: these stories. Not here: their place in the order of all commands (`histories`).
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use super::{connect, mset, start, start_with_shard_ports};
+use crate::queues::stories::{Redis, until};
+
+/// Symptom: `FLUSHALL` left a part of an `MSET`, and `DBSIZE` counted one. Cause: they reached the cores one by one. Cure: the global lock.
+#[test]
+fn a_flush_takes_all_keys_of_an_mset_or_none() {
+    let (server, is_done) = (start("--cores 4"), AtomicBool::new(false));
+    let counts = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut writer = connect(&server);
+            std::iter::repeat(mset(16, "v")).take_while(|_| !is_done.load(SeqCst)).for_each(|mset| _ = writer.ask(&mset));
+        });
+        let mut client = connect(&server);
+        let flushes = ["FLUSHALL", "FLUSHDB", "SELECT 1; SET other 1; SELECT 0; FLUSHDB"].into_iter().cycle();
+        let counts: Vec<String> = flushes.take(300).map(|flush| client.ask(&format!("{flush}; DBSIZE"))).collect();
+        is_done.store(true, SeqCst);
+        counts
+    });
+    counts.iter().for_each(|count| assert!(count.ends_with("OK; 0") || count.ends_with("OK; 16"), "{count}"));
+}
+
+#[test]
+fn a_flush_does_not_take_the_element_of_a_blocked_client() {
+    let server = start("--cores 4");
+    let (address, mut flusher, mut producer) = (server.address().to_string(), connect(&server), connect(&server));
+    for round in 0..100 {
+        let mut worker = Redis::waiting(&address, &format!("BLPOP q{round} 0"));
+        flusher.send("FLUSHALL; FLUSHDB");
+        assert_eq!(producer.ask(&format!("RPUSH q{round} job")), "1");
+        assert_eq!([worker.answer(), flusher.answer(), flusher.answer()], [&format!("q{round} job"), "OK", "OK"]);
+    }
+}
+
+#[test]
+fn a_flush_that_meets_a_long_script_is_refused_whole_and_lets_the_others_go_on() {
+    let (_server, addresses) = start_with_shard_ports();
+    let [mut runner, mut client] = addresses.map(|address| Redis::connect(&address));
+    assert_eq!(client.ask(&format!("{}; CONFIG SET busy-reply-threshold 500", mset(8, "v"))), "OK; OK");
+    runner.send_words(&["EVAL", "while true do end", "0"]);
+    std::thread::sleep(Duration::from_millis(200));
+    let answer = client.ask("FLUSHALL");
+    until(|| client.ask("SCRIPT KILL") == "OK");
+    assert!(runner.answer().starts_with("ERR Script killed"));
+    // A machine without a free CPU may begin the script behind the flush.
+    let count = client.ask("DBSIZE");
+    assert!((answer.starts_with("BUSY") && count == "8") || (answer == "OK" && count == "0"), "{answer}: {count}");
+}
+
+#[test]
+fn walks_over_more_keys_than_the_lock_allows_are_answered() {
+    let server = start("--cores 2 -m 64");
+    let mut client = connect(&server);
+    assert_eq!(client.ask(&format!("{}; SELECT 1; SET other 1; SELECT 0", mset(20_000, "v"))), "OK; OK; OK; OK");
+    assert_eq!(client.ask("DBSIZE; KEYS k19999; MULTI; DEL k0; DBSIZE; EXEC"), "20000; k19999; OK; QUEUED; QUEUED; 1 19999");
+    assert_eq!(client.ask("FLUSHDB; DBSIZE; SELECT 1; DBSIZE"), "OK; 0; OK; 1");
+}
