@@ -157,7 +157,7 @@ impl Runner<'_> {
             let answer = Answer::within(answer, protocol, Bound::shared(spec, start, bytes_max));
             let Self { registry, now, random, events } = self;
             let mut work = Work { keys, answer, now: *now, random, events: events.as_deref_mut(), registry };
-            let done = (spec.run)(&mut work, words);
+            let done = work.run(spec, words);
             if work.answer.close() || done.is_err() { done } else { bound::replace_cut(spec, start, &mut work.answer) }
         });
         if !matches!(done, Ok(Done::Answered)) {

@@ -45,6 +45,8 @@ pub struct Images {
     pub(crate) answer_bytes_max: Option<usize>,
     /// Keyspace events are off.
     pub(crate) skips_events: bool,
+    /// See [`Keys::tells_new_keys`].
+    pub(crate) tells_new_keys: bool,
 }
 
 /// A key whose writes an upstream takes.
@@ -281,6 +283,10 @@ impl Keys for Images {
 
     fn tells_events(&self) -> bool {
         !self.skips_events
+    }
+
+    fn tells_new_keys(&self) -> bool {
+        self.tells_new_keys
     }
 
     fn value_bytes_max(&self) -> usize {

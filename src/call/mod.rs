@@ -15,6 +15,7 @@
 
 use std::any::Any;
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::ops::Range;
 
 pub(crate) mod absent;
@@ -295,6 +296,11 @@ pub trait Keys {
         true
     }
 
+    /// Whether anybody listens to the event `new`, which costs two more looks at each key of a write.
+    fn tells_new_keys(&self) -> bool {
+        false
+    }
+
     /// Length of the longest value that `put` takes, in bytes. Asked before a value is made that a client names the length of.
     fn value_bytes_max(&self) -> usize {
         limits::ITEM_BYTES_MAX
@@ -415,6 +421,32 @@ pub struct Work<'w> {
 }
 
 impl Work<'_> {
+    /// Runs a command whose arity is checked.
+    #[inline(always)]
+    pub(crate) fn run(&mut self, spec: &Spec, words: &[&[u8]]) -> Result<Done, Fault> {
+        match self.events.is_some() && spec.flags & flag::WRITE != 0 && self.keys.tells_new_keys() {
+            true => self.run_telling_new_keys(spec, words),
+            false => (spec.run)(self, words),
+        }
+    }
+
+    /// As `run`, with an event for each key that the command creates, ahead of its own events.
+    #[cold]
+    fn run_telling_new_keys(&mut self, spec: &Spec, words: &[&[u8]]) -> Result<Done, Fault> {
+        let (mut absent, mut seen) = (Vec::new(), HashSet::<_, ahash::RandomState>::default());
+        let note = |at: usize| absent.extend(Some(words[at]).filter(|key| self.keys.peek(key).is_none() && seen.insert(*key)));
+        // The command itself refuses a wrong number of keys.
+        _ = spec.each_key(words.len(), |at| words[at], note);
+        let start = self.events.as_ref().map_or(0, |events| events.len());
+        let done = (spec.run)(self, words)?;
+        let database = self.keys.database();
+        let created = absent.into_iter().filter(|key| self.keys.peek(key).is_some());
+        if let Some(events) = &mut self.events {
+            events.splice(start..start, created.map(|key| Event { class: b'n', name: "new", database, key: key.into() }));
+        }
+        Ok(done)
+    }
+
     /// Ends the answer with its long part, if it has one.
     #[inline]
     pub(crate) fn finish(&mut self, rest: Option<Box<dyn Source>>) -> Done {

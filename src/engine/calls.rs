@@ -695,6 +695,10 @@ impl Keys for Here<'_> {
         self.engine.listeners.wants_events()
     }
 
+    fn tells_new_keys(&self) -> bool {
+        self.engine.listeners.wants_new_keys
+    }
+
     fn value_bytes_max(&self) -> usize {
         (self.engine.options.item_bytes_max as usize).saturating_sub(limits::item_total_bytes(limits::KEY_BYTES_MAX, 0))
     }

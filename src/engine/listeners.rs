@@ -32,6 +32,8 @@ pub(super) struct Listeners {
     /// Events or invalidations are wanted, and not muted.
     is_active: bool,
     wants_events: bool,
+    /// The event `new` is among those.
+    pub wants_new_keys: bool,
     events: Vec<Event>,
     /// `None` while no client tracks keys.
     readers: Option<Box<Readers>>,

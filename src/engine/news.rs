@@ -12,7 +12,7 @@ use super::{Cursor, Engine, Invalidated, Wanted};
 use crate::call::scripts::{Step, is_script};
 use crate::call::{Event, batch, flag};
 use crate::command::{Call, Command, Reply, StoreMode, Verb};
-use crate::key::{Key, KeyBuffer};
+use crate::key::{Key, KeyBuffer, database_of};
 use crate::limits;
 use crate::routing::Reader;
 use crate::time::{Exptime, Timestamp};
@@ -30,6 +30,11 @@ impl Engine {
     pub fn listen(&mut self, listens: bool, reaps: bool) {
         self.listeners.want_events(listens);
         self.reaping = reaps.then(Reaping::default);
+    }
+
+    /// Turns the event `new` on or off.
+    pub(crate) fn listen_to_new_keys(&mut self, listens: bool) {
+        self.listeners.wants_new_keys = listens;
     }
 
     /// Sets the keys for which clients want invalidations.
@@ -111,6 +116,7 @@ impl Engine {
         match &command.verb {
             Verb::Get(get) if get.touch.is_some() || get.vivify.is_some() => self.listeners.invalidate(command.key.bytes),
             Verb::Store(_) | Verb::Delete(_) | Verb::Arithmetic(_) | Verb::Touch(_) if self.listeners.is_active() => {
+                let was_absent = self.listeners.wants_new_keys && self.is_absent(&command.key, now);
                 let reply = match self.run_plain(command, now) {
                     Reply::Stored(item) => Reply::Stored(item),
                     Reply::Number { number, item, created } => Reply::Number { number, item, created },
@@ -123,12 +129,20 @@ impl Engine {
                     // Nothing else comes of a write.
                     _ => Reply::NotFound,
                 };
+                if was_absent && matches!(reply, Reply::Stored(_) | Reply::Number { .. }) {
+                    self.listeners.notify(b'n', "new", command.key.bytes, self.numbers);
+                }
                 self.tell_write(command, &reply);
                 return reply;
             }
             _ => {}
         }
         self.run_plain(command, now)
+    }
+
+    fn is_absent(&mut self, key: &Key<'_>, now: Timestamp) -> bool {
+        let (database, name) = database_of(key.bytes);
+        self.kind_of_name(name, database, now).is_none()
     }
 
     /// Tells what a write has done, in the words that Redis has for its own.

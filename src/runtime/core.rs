@@ -563,6 +563,7 @@ impl Core {
         has_records
             || !self.inbox.is_empty()
             || self.has_news_of_sequencer()
+            || self.context.mesh.must_catch_up()
             || self.has_news_for_nodes()
             || self.has_news_of_disk()
             || self.has_lane_work()

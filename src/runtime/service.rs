@@ -149,6 +149,8 @@ pub struct Services {
     pub(crate) script_start_ms: AtomicU64,
     /// Keyspace events are on.
     pub(crate) wants_events: AtomicBool,
+    /// The event `new` is among them.
+    pub(crate) wants_new_keys: AtomicBool,
     /// The CPU to which each core is pinned.
     pub(crate) cpus: std::sync::OnceLock<Vec<Option<usize>>>,
     /// As `Config::is_embedded`.
@@ -196,6 +198,7 @@ impl Services {
             forgets: Arc::default(),
             script_start_ms: AtomicU64::new(0),
             wants_events: AtomicBool::new(false),
+            wants_new_keys: AtomicBool::new(false),
             cpus: Default::default(),
             is_embedded: false,
             is_closed_to_clients: false,

@@ -24,6 +24,8 @@ pub struct Transaction {
     count: u32,
     /// Keys are watched.
     pub watches: bool,
+    /// It publishes.
+    pub(super) has_messages: bool,
     postponed: Vec<Postponed>,
     postponed_bytes: usize,
 }
@@ -40,8 +42,9 @@ impl Transaction {
     /// Adds a command. One beyond what a connection may queue is not kept, and the transaction fails.
     pub fn push(&mut self, call: Call, words: &[u8]) {
         if call.is_first {
-            (self.batch, self.count) = (Batch { bytes: Vec::with_capacity(USUAL_BYTES) }, 0);
+            (self.batch, self.count, self.has_messages) = (Batch { bytes: Vec::with_capacity(USUAL_BYTES) }, 0, false);
         }
+        self.has_messages |= call.is_message;
         if self.batch.bytes.len() + words.len() <= limits::HELD_BYTES_MAX {
             self.batch.push(call, words);
             self.count += 1;

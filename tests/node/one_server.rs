@@ -17,6 +17,7 @@ use crate::server::{Client, Server};
 use crate::snapshots::tool;
 
 mod histories;
+mod messages;
 mod whole_keyspace;
 
 const ALWAYS_ON_FOUR: &str = "--cores 4 --durability always";

@@ -22,6 +22,8 @@ pub(super) struct Input {
     pub held: usize,
     /// Since when the next request waits for memory.
     pub starved_since: Option<Monotonic>,
+    /// The turn in which a client's last bytes came, by `Context::ns`.
+    pub received_ns: u64,
     /// See `Flow::Blocked`.
     pub blocked: bool,
     /// See `Flow::Closing`.

@@ -22,6 +22,7 @@ pub(super) mod held;
 mod http;
 mod input;
 pub(super) mod inside;
+mod messages;
 pub(crate) mod monitor;
 mod node;
 pub(super) mod order;

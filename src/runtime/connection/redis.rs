@@ -11,7 +11,7 @@
 
 use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
-use super::{Connection, Conversation, gate, monitor, records, routed, scripts, split};
+use super::{Connection, Conversation, gate, messages, monitor, records, routed, scripts, split};
 use crate::buffer::Buffer;
 use crate::call::scripts::is_script;
 use crate::call::words::with_words;
@@ -25,7 +25,7 @@ use crate::protocol::{Framing, Head, Step};
 use crate::routing::Place;
 use crate::runtime::client;
 use crate::runtime::context::{ChannelRequest, Context, OwnedControl, OwnedTogether, Pause};
-use crate::runtime::listening::{self, Listening, Message};
+use crate::runtime::listening::{Listening, Message};
 use crate::runtime::settings::{OutputLimit, Settings};
 use crate::runtime::sys;
 use crate::runtime::tracking::{self, Tracking};
@@ -59,18 +59,7 @@ pub(super) fn execute(
         context.shard.engine.set_reader((context.shard.id, requester.id, requester.generation));
     }
     if call.is_message {
-        // A subscriber may read what this client has written before, and has heard its scripts by then.
-        if context.mesh.shared.services.channels.is_full() || client.replies.awaited_keys_count() > 0 {
-            client.replies.bar();
-            return Some(Outcome::Blocked);
-        }
-        context.tell_news();
-        let is_answered = !framing.head.is_muted();
-        context.tell_channels(client.next_ticket(requester), listening::publication(call, words, is_answered));
-        if is_answered {
-            client.replies.push_waiting(None, None);
-        }
-        return Some(Outcome::Done);
+        return Some(messages::publish(client, requester, (call, words), &framing.head, context));
     }
     if call.has_more_keys && context.protocol.registry.spec(call.number).is_some_and(batch::reach::may_reach) {
         return scripts::execute(client, requester, (call, words), command, framing, context, output);
@@ -310,6 +299,10 @@ pub(super) fn execute_transaction(
         client.answer(framing, b"", &reply, output);
         return Outcome::Done;
     };
+    if transaction.has_messages && messages::await_subscribers(client, batch::calls(&batch.bytes), context) {
+        client.transaction = Some(transaction);
+        return Outcome::Blocked;
+    }
     let name = match context.shard.cluster.is_some() {
         _ if watches => None,
         true if requester.identity.tracking.is_some() => None,

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 mod access;
+mod catch_up;
 mod offer;
 pub mod queue;
 pub mod record;
@@ -24,6 +25,7 @@ mod signals;
 mod visits;
 
 pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Probe};
+use self::catch_up::CatchUp;
 use self::record::{Handover, Reader, Writer};
 use self::signals::Announced;
 pub(super) use self::signals::CoreSet;
@@ -150,6 +152,7 @@ pub struct Mesh {
     pub(super) sequencer: Endpoint,
     /// Memory that this core holds because there are others: copies of their items, parked requests, spare stashes.
     pub(super) held_bytes: usize,
+    catch_up: CatchUp,
     /// Per core.
     announced: Arc<[Announced]>,
     /// Peers whose queues may hold records for this core.
@@ -193,7 +196,8 @@ impl Mesh {
         let sequencer = shared.services.sequencer.get_or_init(|| Arc::new(Sequencer::new(cores)));
         ids.zip(peers)
             .zip(Access::of_node(cores, shared.services.offers.get_or_init(|| Offers::new(cores)).clone()))
-            .map(|((id, peers), access)| Mesh {
+            .zip(CatchUp::of_node(cores))
+            .map(|(((id, peers), access), catch_up)| Mesh {
                 id,
                 next_nudged: 0,
                 peers: peers.into(),
@@ -202,6 +206,7 @@ impl Mesh {
                 access,
                 sequencer: Endpoint::new(id, sequencer.clone()),
                 held_bytes: 0,
+                catch_up,
                 announced: announced.clone(),
                 senders: CoreSet::default(),
                 touched: CoreSet::default(),
@@ -326,6 +331,25 @@ impl Mesh {
     /// Has the next `publish` wake a core, if it sleeps.
     pub(super) fn wake_later(&mut self, core: usize) {
         self.access.to_wake.insert(core);
+    }
+
+    /// See [`CatchUp::is_done`].
+    pub(super) fn have_caught_up(&mut self, until_ns: u64) -> bool {
+        self.catch_up.is_done(until_ns, &self.shared, &mut self.access.to_wake)
+    }
+
+    /// See [`CatchUp::is_asked`].
+    #[inline]
+    pub(super) fn must_catch_up(&self) -> bool {
+        self.catch_up.is_asked()
+    }
+
+    /// Tells the cores that wait for it how far this one has read its input. At the end of a turn, before `publish`.
+    #[inline]
+    pub(super) fn catch_up(&mut self) {
+        if self.catch_up.is_asked() {
+            self.catch_up.end_turn(&self.shared, &mut self.access.to_wake);
+        }
     }
 
     /// As [`CoreState::prepare_to_wait`], and asks to be woken for room too if requests wait for that.

@@ -305,6 +305,7 @@ impl Pump {
             self.idle_ticks = 0;
             self.core.context.end_turn();
         }
+        self.core.context.mesh.catch_up();
         self.has_messaged = self.core.context.mesh.has_unpublished();
         self.uring.publish_buffers();
         self.wake_others();

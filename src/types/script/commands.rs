@@ -145,7 +145,7 @@ impl Caller<'_> {
         let done = host.execute(step, &mut |keys| {
             let answer = Answer::within(reply, *protocol, Bound::own(spec, bytes_max));
             let mut work = Work { keys, answer, now: *now, random, events: events.as_deref_mut(), registry };
-            let done = (spec.run)(&mut work, words);
+            let done = work.run(spec, words);
             if !work.answer.close() {
                 watch.end(Stop::Ended(Ending::OutOfMemory));
             }

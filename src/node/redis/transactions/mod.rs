@@ -362,6 +362,7 @@ impl Transactions {
         images.subscribers.get_or_insert_with(|| services.scripts.subscribers.clone());
         images.answer_bytes_max = Some(self.answer_bytes_max);
         images.skips_events = !services.wants_events.load(Relaxed);
+        images.tells_new_keys = services.wants_new_keys.load(Relaxed);
     }
 
     /// Runs commands on copies of their keys.

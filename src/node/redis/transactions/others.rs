@@ -50,6 +50,7 @@ pub fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
                 let database = transactions.cores.shared.databases.number_of(key.database);
                 Event { class: b'g', name, database, key: key.name.clone() }
             };
+            transactions.events.push(Event { class: b'n', ..event("new", &carry.to) });
             transactions.events.extend((!carry.copies).then(|| event("move_from", &carry.from)));
             transactions.events.push(event(if carry.copies { "copy_to" } else { "move_to" }, &carry.to));
             b":1\r\n".to_vec()

@@ -103,8 +103,13 @@ pub(super) fn notify(node: &mut NodeState, value: &str) {
     let classes = value.replace('A', CLASSES).into_bytes();
     let listens = classes.contains(&b'K') || classes.contains(&b'E');
     let reaps = listens && classes.contains(&b'x');
+    let tells_new_keys = listens && classes.contains(&b'n');
     node.cores.shared.services.wants_events.store(listens, Relaxed);
-    node.cores.tell_all(move |core| core.context.shard.engine.listen(listens, reaps));
+    node.cores.shared.services.wants_new_keys.store(tells_new_keys, Relaxed);
+    node.cores.tell_all(move |core| {
+        core.context.shard.engine.listen(listens, reaps);
+        core.context.shard.engine.listen_to_new_keys(tells_new_keys);
+    });
     node.cores.tell_channels(ChannelRequest::Notify { classes });
 }
 

@@ -1,0 +1,86 @@
+//! A core's wait until all others have read the requests that came before its own.
+//!
+//! ```text
+//!   core 0: PUBLISH has come at t --asks--> core 1: notes the time, polls its sockets, takes a turn --"read up to >= t"--> core 0
+//! ```
+//!
+//! A core that lacks a CPU, or runs a long command, leaves its sockets unread while the others go on. That matters where a client does not
+//! wait for its answer: Celery sends `SUBSCRIBE`, queues a task on another connection, and would miss the message of its end.
+//!
+//! Lives here: the question and its answer. Not here: which commands wait (`connection::messages`).
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use super::Shared;
+use super::signals::{Announced, CoreSet};
+
+/// One core's part in these waits.
+pub(super) struct CatchUp {
+    own: usize,
+    /// Per core.
+    marks: Arc<[Mark]>,
+    /// The cores that get their answer at the end of the next turn.
+    poll: Option<Poll>,
+    /// Per core: the latest time that this one has asked it about.
+    asked_ns: Box<[u64]>,
+}
+
+#[derive(Default)]
+struct Mark {
+    askers: Announced,
+    /// The core has handled the input that arrived before this time.
+    read_until_ns: AtomicU64,
+}
+
+struct Poll {
+    askers: CoreSet,
+    start_ns: u64,
+}
+
+impl CatchUp {
+    /// The part of each core of a node.
+    pub fn of_node(cores_count: usize) -> impl Iterator<Item = Self> {
+        let marks: Arc<[Mark]> = (0..cores_count).map(|_| Mark::default()).collect();
+        (0..cores_count).map(move |own| Self { own, marks: marks.clone(), poll: None, asked_ns: vec![0; cores_count].into() })
+    }
+
+    /// Whether the other cores have handled the input that arrived before this time. Asks those that have not; they wake this core.
+    pub fn is_done(&mut self, until_ns: u64, shared: &Shared, to_wake: &mut CoreSet) -> bool {
+        let mut is_done = true;
+        for (core, (state, mark)) in shared.cores.iter().zip(self.marks.iter()).enumerate() {
+            // With `--io streams`, a turn polls no socket.
+            let has_input = core != self.own && state.connections.load(Relaxed) > 0 && state.uring_fd.load(Relaxed) > 0;
+            if !has_input || mark.read_until_ns.load(Acquire) >= until_ns || shared.services.scripts.runs.is_busy(core as u16) {
+                continue;
+            }
+            is_done = false;
+            if self.asked_ns[core] < until_ns {
+                self.asked_ns[core] = until_ns;
+                mark.askers.add(self.own);
+                to_wake.insert(core);
+            }
+        }
+        is_done
+    }
+
+    /// Whether another core waits for this one's next turn.
+    #[inline]
+    pub fn is_asked(&self) -> bool {
+        self.poll.is_some() || !self.marks[self.own].askers.is_empty()
+    }
+
+    /// Answers the cores that asked before this turn's input was collected, and notes those that have asked since.
+    #[cold]
+    pub fn end_turn(&mut self, shared: &Shared, to_wake: &mut CoreSet) {
+        let mark = &self.marks[self.own];
+        if let Some(Poll { askers, start_ns }) = self.poll.take() {
+            mark.read_until_ns.store(start_ns, Release);
+            askers.members().for_each(|core| to_wake.insert(core));
+        }
+        let mut askers = CoreSet::default();
+        mark.askers.take_into(&mut askers);
+        self.poll = (!askers.is_empty()).then(|| Poll { askers, start_ns: shared.clock.ns() });
+    }
+}

@@ -1,0 +1,56 @@
+//! Messages and keyspace events on several cores.
+//!
+//! Lives here: a subscriber whose core is held up, and the event `new`. Not here: the order of scripts' messages (`one_server`).
+
+use std::time::Duration;
+
+use super::{connect, start, start_with_shard_ports};
+use crate::queues::stories::Redis;
+
+/// Symptom: Celery waited for a result without end. Cause: it does not wait for the answer to `SUBSCRIBE`, which lay unread at one core
+/// while another published. Cure: a message without a subscriber waits until all cores have read their input.
+#[test]
+fn a_message_does_not_overtake_an_unanswered_subscription() {
+    let (_server, addresses) = start_with_shard_ports();
+    let [mut runner, mut subscriber, mut publisher] = [0, 0, 1].map(|core| Redis::connect(&addresses[core]));
+    [&mut runner, &mut subscriber].into_iter().for_each(|client| assert_eq!(client.ask("PING"), "PONG"));
+    for (subscribe, publish, message) in [
+        ("SUBSCRIBE a", "PUBLISH a done", "message a done"),
+        ("SSUBSCRIBE a", "SPUBLISH a done", "smessage a done"),
+        ("PSUBSCRIBE b*", "MULTI; PUBLISH b done; EXEC", "pmessage b* b done"),
+    ] {
+        runner.send_words(&["EVAL", "local start = os.clock() while os.clock() - start < 0.3 do end", "0"]);
+        std::thread::sleep(Duration::from_millis(50));
+        subscriber.send(subscribe);
+        assert!(publisher.ask(publish).ends_with('1'), "{publish}");
+        assert!(subscriber.answer().starts_with(&subscribe.to_lowercase()));
+        assert_eq!([subscriber.answer(), runner.answer()], [message, "nil"]);
+    }
+    assert_eq!(publisher.ask(&["PUBLISH nobody 1"; 1000].join("; ")), ["0"; 1000].join("; "));
+}
+
+#[test]
+fn a_key_that_is_created_has_the_event_new_ahead_of_its_others() {
+    let stories = [
+        ("SET a 1; SET a 2; SET a 3 NX; SET b 1 XX", "new a, set a, set a"),
+        ("INCR b; INCR b", "new b, incrby b, incrby b"),
+        ("RPUSH c x y; RPUSH c z; LPUSHX d x; INCR c", "new c, rpush c, rpush c"),
+        ("RENAME c d; COPY d e", "new d, rename_from c, rename_to d, new e, copy_to e"),
+        ("MULTI; SET f 1; DEL f; SADD f m; SET a 4; EXEC", "new f, set f, del f, new f, sadd f, set a"),
+        ("EVAL return({redis.call('set',ARGV[1],1),redis.call('set','a',5)}) 0 g", "new g, set g, set a"),
+        ("MOVE g 1", "new g, move_from g, move_to g"),
+        ("CONFIG SET notify-keyspace-events EA; SET h 1", "set h"),
+    ];
+    for options in ["--cores 1", "--cores 4"] {
+        let server = start(options);
+        let (mut client, mut subscriber) = (connect(&server), connect(&server));
+        assert_eq!(client.ask("CONFIG SET notify-keyspace-events EAn"), "OK");
+        subscriber.ask("PSUBSCRIBE *");
+        for (commands, expected) in stories {
+            commands.split("; ").chain(["PUBLISH end now"]).for_each(|command| _ = client.ask(command));
+            let event = |message: String| Some(message.split_once("__:")?.1.to_string());
+            let events: Vec<String> = std::iter::repeat_with(|| subscriber.answer()).map_while(event).collect();
+            assert_eq!(events.join(", "), expected, "{options}: {commands}");
+        }
+    }
+}
