@@ -108,7 +108,10 @@ impl Trackers {
         for Invalidated { key, readers, writer } in &changes {
             let is_own = |tracker: &Tracker| tracker.skips_own && tracker.descriptor == *writer;
             for reader in readers {
-                if let Some(tracker) = self.clients.get(reader).filter(|tracker| !is_own(tracker)) {
+                // A client that has gone over to prefixes hears of the key by those.
+                if let Some(tracker) =
+                    self.clients.get(reader).filter(|tracker| !is_own(tracker) && tracker.prefixes.is_empty())
+                {
                     self.send(*reader, tracker.target, Some(vec![key.name.clone()]));
                 }
             }

@@ -30,6 +30,19 @@ fn a_message_does_not_overtake_an_unanswered_subscription() {
 }
 
 #[test]
+fn a_client_that_goes_over_to_prefixes_hears_of_a_key_once() {
+    let server = start("--cores 4");
+    let [mut reader, mut writer, mut listener] = [(); 3].map(|()| connect(&server));
+    let track = format!("CLIENT TRACKING ON REDIRECT {}", listener.ask("CLIENT ID"));
+    listener.ask("SUBSCRIBE __redis__:invalidate");
+    // The other reader keeps the cores from forgetting the reads.
+    assert_eq!(writer.ask("CLIENT TRACKING ON"), "OK");
+    assert_eq!(reader.ask(&format!("{track}; GET k; CLIENT TRACKING OFF; {track} BCAST")), "OK; nil; OK; OK");
+    assert_eq!(writer.ask("INCR k"), "1");
+    assert_eq!([listener.ask("PING 1"), listener.answer()], ["message __redis__:invalidate k", "pong 1"]);
+}
+
+#[test]
 fn a_key_that_is_created_has_the_event_new_ahead_of_its_others() {
     let stories = [
         ("SET a 1; SET a 2; SET a 3 NX; SET b 1 XX", "new a, set a, set a"),
