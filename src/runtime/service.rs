@@ -117,6 +117,8 @@ pub struct Services {
     pub(crate) users: Arc<Users>,
     /// Keys that clients wait for, as with `BLPOP`.
     pub(crate) awaited_keys_count: AtomicUsize,
+    /// Those of them that are the stream of a waiting consumer.
+    pub(crate) consumed_keys_count: AtomicUsize,
     /// Clients that wait in `BLMOVE` or `BRPOPLPUSH`.
     pub(crate) blocked_moves_count: AtomicUsize,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
@@ -182,6 +184,7 @@ impl Services {
             settings: Settings::default(),
             users,
             awaited_keys_count: AtomicUsize::new(0),
+            consumed_keys_count: AtomicUsize::new(0),
             blocked_moves_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),

@@ -25,13 +25,13 @@ fn a_command_that_waits_counts_once_and_so_do_its_keys() {
         assert_eq!(admin.ask("XGROUP CREATE s g $ MKSTREAM"), "OK");
         one.send("BLPOP a b 0");
         other.send("XREADGROUP GROUP g c BLOCK 0 STREAMS s >");
-        until(|| admin.ask("INFO clients").contains("total_blocking_keys:3\r"));
+        until(|| admin.ask("INFO clients").contains("total_blocking_keys:3\r\ntotal_blocking_keys_on_nokey:1\r"));
         assert_eq!(admin.ask("RPUSH b job; XGROUP DESTROY s g"), "1; 1");
         assert_eq!(one.answer(), "b job");
         assert!(other.answer().starts_with("NOGROUP"));
         assert_eq!(one.ask("BLPOP a 0.01"), "nil");
         assert_eq!(["blpop", "xreadgroup"].map(|name| counts(&mut admin, name)), [[2, 0], [1, 1]]);
-        until(|| admin.ask("INFO clients").contains("total_blocking_keys:0\r"));
+        until(|| admin.ask("INFO clients").contains("total_blocking_keys:0\r\ntotal_blocking_keys_on_nokey:0\r"));
     }
 }
 

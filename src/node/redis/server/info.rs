@@ -198,6 +198,7 @@ fn client_lines(figures: &Figures<'_>) -> Lines {
         ("blocked_clients", clients::blocked(figures.node).to_string()),
         ("tracking_clients", clients::tracking(figures.node).to_string()),
         ("total_blocking_keys", figures.node.cores.shared.services.awaited_keys_count.load(Relaxed).to_string()),
+        ("total_blocking_keys_on_nokey", figures.node.cores.shared.services.consumed_keys_count.load(Relaxed).to_string()),
     ])
 }
 

@@ -237,6 +237,7 @@ pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Wait
 fn publish_counts(transactions: &Transactions) {
     let services = &transactions.cores.shared.services;
     services.awaited_keys_count.store(transactions.waiters.keys_count(), Relaxed);
+    services.consumed_keys_count.store(transactions.waiters.consumed_keys_count(), Relaxed);
     services.blocked_moves_count.store(transactions.waiters.moves_count(), Relaxed);
 }
 

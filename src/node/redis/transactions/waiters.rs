@@ -29,6 +29,8 @@ pub(super) struct Waiters {
     readers: HashMap<KeyName, BTreeSet<(Want, Turn)>>,
     /// How many waiters read for a group.
     consumers_count: usize,
+    /// The streams that they wait for.
+    consumed_keys_count: usize,
     moves_count: usize,
     by_client: HashMap<Reader, Turn>,
     deadlines: BTreeSet<(Instant, Turn)>,
@@ -81,7 +83,12 @@ impl Waiters {
         });
         let wants = waiter.command.wants();
         self.consumers_count += usize::from(matches!(wants.first(), Some((_, Want::Group(_)))));
-        wants.into_iter().for_each(|(key, want)| _ = self.readers.entry(key).or_default().insert((want, self.last)));
+        for (key, want) in wants {
+            let readers = self.readers.entry(key).or_default();
+            let had_consumer = has_consumer(readers);
+            readers.insert((want, self.last));
+            self.consumed_keys_count += usize::from(!had_consumer && has_consumer(readers));
+        }
         self.by_client.insert(waiter.client.reader(), self.last);
         self.deadlines.extend(waiter.deadline.map(|deadline| (deadline, self.last)));
         self.by_turn.insert(self.last, waiter);
@@ -99,7 +106,11 @@ impl Waiters {
         let wants = waiter.command.wants();
         self.consumers_count -= usize::from(matches!(wants.first(), Some((_, Want::Group(_)))));
         for (key, want) in wants {
-            if self.readers.get_mut(&key).is_some_and(|readers| readers.remove(&(want, turn)) && readers.is_empty()) {
+            let Some(readers) = self.readers.get_mut(&key) else { continue };
+            let had_consumer = has_consumer(readers);
+            readers.remove(&(want, turn));
+            self.consumed_keys_count -= usize::from(had_consumer && !has_consumer(readers));
+            if readers.is_empty() {
                 self.readers.remove(&key);
             }
         }
@@ -117,6 +128,11 @@ impl Waiters {
     /// How many keys are awaited.
     pub fn keys_count(&self) -> usize {
         self.by_key.len()
+    }
+
+    /// How many of them a consumer of a group awaits.
+    pub fn consumed_keys_count(&self) -> usize {
+        self.consumed_keys_count
     }
 
     /// How many waiters move an element to another key.
@@ -159,7 +175,7 @@ impl Waiters {
 
     /// The streams that such clients wait for.
     pub fn keys_of_consumers(&self) -> Vec<KeyName> {
-        let consumed = self.readers.iter().filter(|(_, readers)| matches!(readers.last(), Some((Want::Group(_), _))));
+        let consumed = self.readers.iter().filter(|(_, readers)| has_consumer(readers));
         consumed.map(|(key, _)| key.clone()).collect()
     }
 
@@ -182,4 +198,9 @@ impl Waiters {
     pub fn next_deadline(&self) -> Option<(Instant, Turn)> {
         self.deadlines.first().copied()
     }
+}
+
+/// Whether one of a stream's readers is the consumer of a group. Those are sorted last.
+fn has_consumer(readers: &BTreeSet<(Want, Turn)>) -> bool {
+    matches!(readers.last(), Some((Want::Group(_), _)))
 }
