@@ -17,6 +17,7 @@ use crate::server::{Client, Server};
 use crate::snapshots::tool;
 
 mod histories;
+mod in_place;
 mod messages;
 mod whole_keyspace;
 

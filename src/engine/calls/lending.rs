@@ -80,14 +80,24 @@ impl Lent {
 }
 
 impl Engine {
+    /// Lets every command on a key wait, by its whole hash, until as many calls of `end_reservation`.
+    pub(crate) fn reserve(&mut self, hash: u64, database: u8) {
+        self.close_gate();
+        self.lent.claims.entry(hash).or_default().loans += 1;
+        *self.lent.loans_counts.entry(database).or_default() += 1;
+    }
+
+    pub(crate) fn end_reservation(&mut self, hash: u64, database: u8) {
+        self.lent.reduce(hash, |claim| claim.loans = claim.loans.saturating_sub(1));
+        self.lent.loans_counts.entry(database).and_modify(|count| *count = count.saturating_sub(1));
+    }
+
     /// Gives what a key has to a command that works on several cores. Until `take_back`, every other command on it waits.
     pub fn lend(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<images::Value> {
         let mut buffer = KeyBuffer::new();
         let key = Key::in_database(name, database, &mut buffer)?;
         self.advance(now);
-        self.close_gate();
-        self.lent.claims.entry(key.whole_hash()).or_default().loans += 1;
-        *self.lent.loans_counts.entry(database).or_default() += 1;
+        self.reserve(key.whole_hash(), database);
         self.note_loan(&key);
         self.begin_writing();
         let mut here = Here::new(self, database, now);
@@ -124,8 +134,7 @@ impl Engine {
     ) -> Result<(), Fault> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = Key::in_database(name, database, &mut buffer) else { return Ok(()) };
-        self.lent.reduce(key.whole_hash(), |claim| claim.loans = claim.loans.saturating_sub(1));
-        self.lent.loans_counts.entry(database).and_modify(|count| *count = count.saturating_sub(1));
+        self.end_reservation(key.whole_hash(), database);
         let mut here = Here::new(self, database, now);
         match image {
             images::Image { is_changed: false, value: Some(images::Value { form: images::Form::Large(large), .. }) } => {

@@ -22,6 +22,30 @@ impl Engine {
     pub(crate) fn share_scripts(&mut self, scripts: Arc<Scripts>) {
         self.scripts = scripts;
     }
+
+    /// Whether a script of another thread may run its commands here one by one, with turns of the owner between them. A log would get a part
+    /// of the script in such a turn, and eviction could take a key that the script has seen.
+    pub(crate) fn takes_steps(&self, database: u8) -> bool {
+        let has_room = self.arena.used_bytes() + self.overdraft_bytes_max() <= self.arena.limit_bytes();
+        has_room && !self.has_journal() && !self.bounds(database).is_tight
+    }
+
+    /// Executes one such command for the client with this descriptor. Its keys are reserved.
+    pub(crate) fn run_step(
+        &mut self,
+        step: &Step<'_>,
+        database: u8,
+        writer: i32,
+        now: Timestamp,
+        run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>,
+    ) -> Result<Done, Fault> {
+        self.advance(now);
+        self.set_writer(writer);
+        let done = Here::new(self, database, now).execute(step, run);
+        self.set_writer(-1);
+        self.trim_joined();
+        done
+    }
 }
 
 impl unknown::SavedKeys for Here<'_> {

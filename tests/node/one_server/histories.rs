@@ -92,7 +92,12 @@ impl Command {
 
     fn requests(&self) -> String {
         let words = |keys: &[usize], behind: &str| keys.iter().map(|key| format!(" k{key}{behind}")).collect::<String>();
-        let copy = |source, target| format!("EVAL return(redis.call('set',{target},redis.call('get',{source})or(0)))");
+        // No other client may see the first write.
+        let copy = |source, target| {
+            format!(
+                "EVAL return({{redis.call('set',{target},-1),redis.call('set',{target},redis.call('get',{source})or(0))}})[2]"
+            )
+        };
         match self {
             Self::Set(key, value) => format!("SET k{key} {value}"),
             Self::Get(key) => format!("GET k{key}"),

@@ -293,6 +293,10 @@ fn stats(figures: &Figures<'_>) -> Lines {
         ("records_deleted", records.iter().map(|(deleted, _)| deleted).sum::<u64>().to_string()),
         ("records_unswept", records.iter().map(|(_, unswept)| unswept).sum::<u64>().to_string()),
         ("total_error_replies", errors(figures).values().sum::<u64>().to_string()),
+        (
+            "script_calls_without_copies",
+            figures.node.cores.shared.services.scripts.tally.in_place_count.load(Relaxed).to_string(),
+        ),
         ("cross_node_commands", cross_node.executed.load(Ordering::Relaxed).to_string()),
         ("cross_node_commands_in_part", cross_node.in_part.load(Ordering::Relaxed).to_string()),
     ])

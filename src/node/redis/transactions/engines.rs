@@ -31,15 +31,9 @@ pub(super) fn ask<S: Send + 'static, A: Default + Send + 'static>(
 ) -> Vec<A> {
     let mut answers: Vec<A> = std::iter::repeat_with(A::default).take(subjects.len()).collect();
     let (now, mut asked) = (transactions.cores.shared.clock.now(), Vec::new());
-    let mut may_yield = transactions.cores.inboxes.len() > 1;
+    let mut may_yield = true;
     for (core, subjects) in by_core(subjects.enumerate().map(|(index, (core, subject))| (core, (index, subject)))) {
-        let mut visit = begin_visit(transactions, core, now);
-        // This thread's wake-up may have taken the CPU of the core, which is about to sleep.
-        if visit.is_none() && std::mem::take(&mut may_yield) {
-            std::thread::yield_now();
-            visit = begin_visit(transactions, core, now);
-        }
-        if let Some(mut visit) = visit {
+        if let Some(mut visit) = visit(transactions, core, now, &mut may_yield) {
             subjects.into_iter().for_each(|(index, subject)| answers[index] = question(visit.engine(), subject, now));
             end_visit(transactions, core, visit);
             continue;
@@ -74,6 +68,20 @@ pub(super) fn tell(transactions: &Transactions, hashes: impl Iterator<Item = (us
 /// Gives a core a turn. Its doorbell alone would miss one that is between its last turn and its sleep.
 pub(super) fn wake(transactions: &Transactions, core: usize) {
     transactions.tell(core, |_| {});
+}
+
+/// The engine of a core that is in the kernel. `may_yield` allows a second attempt, and is false after that.
+pub(super) fn visit<'t>(
+    transactions: &'t Transactions,
+    core: usize,
+    now: Timestamp,
+    may_yield: &mut bool,
+) -> Option<Visit<'t>> {
+    begin_visit(transactions, core, now).or_else(|| {
+        // This thread's wake-up may have taken the CPU of the core, which is about to sleep.
+        (transactions.cores.inboxes.len() > 1 && std::mem::take(may_yield)).then(std::thread::yield_now)?;
+        begin_visit(transactions, core, now)
+    })
 }
 
 fn begin_visit(transactions: &Transactions, core: usize, now: Timestamp) -> Option<Visit<'_>> {

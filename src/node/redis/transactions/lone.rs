@@ -319,7 +319,7 @@ fn return_keys(
     notes: &Notes,
 ) -> bool {
     let reader = transactions.asking.map(|client| client.reader()).unwrap_or_default();
-    let writer = transactions.asking.map_or(-1, |client| client.ticket.descriptor);
+    let writer = transactions.writer();
     let changes = keys.iter().map(|(key, core)| {
         let changes = images.get_mut(&key.database).and_then(|images| images.take_changes(&key.name));
         let image = images.get_mut(&key.database).and_then(|images| images.take_out(&key.name)).unwrap_or_default();

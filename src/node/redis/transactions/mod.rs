@@ -126,7 +126,7 @@ struct Transactions {
     events: Vec<Event>,
     /// To the thread of channels, from the first event or invalidation on.
     channels: std::cell::OnceCell<Option<Sender<ControlRequest>>>,
-    guesses: scripts::guesses::Memory,
+    guesses: std::cell::RefCell<scripts::guesses::Memory>,
     waiters: Waiters,
     active_keys: dormant::ActiveKeys,
     refused: put_back::Refused,
@@ -195,6 +195,11 @@ impl Transactions {
     /// See `Images::saves_deletes`.
     fn saves_deletes(&self) -> bool {
         crate::node::control::saving::takes_writes(&self.cores) && self.is_ring()
+    }
+
+    /// The descriptor of the client that asks, by which engines name the writer of a key.
+    fn writer(&self) -> i32 {
+        self.asking.map_or(-1, |client| client.ticket.descriptor)
     }
 
     fn is_ring(&self) -> bool {
@@ -317,6 +322,12 @@ impl Transactions {
         keys
     }
 
+    fn keys_with_watched(&self, batch: &Batch, watched: &[(KeyName, u64)]) -> BTreeMap<KeyName, usize> {
+        let mut keys = self.keys_of(batch);
+        keys.extend(watched.iter().map(|(name, _)| (name.clone(), self.core_of(name))));
+        keys
+    }
+
     /// Executes a command, or a transaction, whose answers are an array in this protocol.
     fn execute(
         &mut self,
@@ -325,15 +336,14 @@ impl Transactions {
         transaction: Option<Protocol>,
         precedence: Precedence,
     ) -> Ran {
-        let mut keys = self.keys_of(batch);
-        watched.iter().for_each(|(name, _)| _ = keys.insert(name.clone(), self.core_of(name)));
         let reach = reach::of_batch(self.registry, &self.cores.shared.services.scripts, batch);
         if !self.is_ring() {
             return match reach {
-                Some(_) => Ran::Answered(scripts::lent::execute(self, keys, batch, watched, transaction, precedence)),
-                None => lone::execute(self, &keys, batch, watched, transaction, precedence),
+                Some(_) => Ran::Answered(scripts::lent::execute(self, batch, watched, transaction, precedence)),
+                None => lone::execute(self, &self.keys_with_watched(batch, watched), batch, watched, transaction, precedence),
             };
         }
+        let keys = self.keys_with_watched(batch, watched);
         if precedence == Precedence::Newcomer {
             let awaited: Vec<KeyName> = keys.keys().filter(|key| self.waiters.awaits(key)).cloned().collect();
             serving::serve(self, &awaited);

@@ -162,7 +162,7 @@ impl Held<'_, '_, '_, '_> {
         {
             return Err(Fault::Text(String::from_utf8_lossy(ring::REFUSED[1..].trim_ascii_end()).into()));
         }
-        self.allowance.charge(&key.name, 0);
+        self.allowance.charge(Allowance::cost_of(&key.name, 0));
         self.keys.insert(key);
         Ok(())
     }
@@ -194,7 +194,7 @@ impl Source for Held<'_, '_, '_, '_> {
         self.allowance.check()?;
         keys.iter().try_for_each(|key| self.reach(key.clone()))?;
         let images = complete(self.session.copy(&keys));
-        self.allowance.charge_all(&images);
+        self.allowance.charge(Allowance::cost_of_all(&images));
         copies.add(keys.iter(), images);
         self.go_on()
     }

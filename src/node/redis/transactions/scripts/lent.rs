@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   borrow KEYS --> run --a key is missing--> its core lends it --> run on --> give all back
+//!   a script alone: run `in_place` --a core is at work--> borrow KEYS, and on as above
 //! ```
 //!
 //! A long structure is lent itself, so a command costs the same whatever its length, and what a script has written stays even if it is ended.
@@ -17,12 +18,13 @@ use super::super::lone::{self, Demand, Notes};
 use super::super::tracked::TrackedReads;
 use super::super::{Precedence, Transactions, engines, watches};
 use super::guesses::{self, Built, Rules};
+use super::in_place::{Attempt, Reservations};
 use super::{Allowance, COPIES_BYTES_MAX, Copies, Source, Stage, aborted};
 use crate::call::batch::{self, Batch};
 use crate::call::images::Growth;
 use crate::call::scripts::{BUSY, Reach, Request, Script, Step, is_script};
 use crate::call::words::with_words;
-use crate::call::{Content, Fault, Keys as _, Protocol, Random, flag};
+use crate::call::{Content, Done, Fault, Keys, Protocol, Random, flag};
 use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
 use crate::limits;
@@ -35,9 +37,12 @@ struct Loans<'t> {
     keys: BTreeMap<KeyName, usize>,
     allowance: Allowance,
     start: Timestamp,
-    lesson: Option<&'t mut Lesson>,
+    /// `None` too while the script runs in place.
+    lesson: Option<Lesson>,
     /// `None` unless the client tracks its reads.
     reads: Option<TrackedReads>,
+    reservations: Reservations,
+    batch: &'t Batch,
 }
 
 /// One run of an open script, from which the next ones learn.
@@ -52,21 +57,30 @@ struct Lesson {
 
 impl Lesson {
     /// Of the first command, if that is such a script.
-    fn begin(transactions: &mut Transactions, batch: &Batch) -> Option<Self> {
+    fn begin(transactions: &Transactions, batch: &Batch) -> Option<Self> {
         let (registry, (call, words)) = (transactions.registry, batch::calls(&batch.bytes).next()?);
         registry.spec(call.number).filter(|spec| is_script(spec))?;
         with_words(words, call.is_line, |words| {
             let request = Request::of(words).ok().filter(|request| request.keys.len() <= guesses::KEYS_MAX)?;
             let id_if_open = |script: &Arc<Script>| (script.reach != Reach::Closed).then_some(script.id);
             let script = transactions.cores.shared.services.scripts.with(registry, request.source, id_if_open).ok()??;
-            let (rules, named) = (transactions.guesses.take(script), request.keys.iter().map(|&name| name.into()).collect());
+            let (rules, named) =
+                (transactions.guesses.borrow_mut().take(script), request.keys.iter().map(|&name| name.into()).collect());
             Some(Self { script, database: call.database, rules, named, built: Vec::new() })
         })
     }
 
-    fn end(mut self, transactions: &mut Transactions) {
-        self.rules.learn(&self.named, &self.built);
-        transactions.guesses.put(self.script, self.rules);
+    /// A run whose commands went in place has not shown all its keys, and teaches nothing.
+    fn end(mut self, transactions: &Transactions, is_whole: bool) {
+        if is_whole {
+            self.rules.learn(&self.named, &self.built);
+        }
+        transactions.guesses.borrow_mut().put(self.script, self.rules);
+    }
+
+    /// The keys that the script will probably build from `KEYS`.
+    fn guesses(&self) -> impl Iterator<Item = KeyName> {
+        self.keys(self.rules.of_named(&self.named))
     }
 
     /// The keys with these names, as far as keys can have them.
@@ -75,25 +89,25 @@ impl Lesson {
     }
 }
 
-/// Executes a command or a transaction that names these keys, and may reach others. Gives its answer.
+/// Executes a command or a transaction that may reach keys which it has not named. Gives its answer.
 pub fn execute(
     transactions: &mut Transactions,
-    mut keys: BTreeMap<KeyName, usize>,
     batch: &Batch,
     watched: &[(KeyName, u64)],
     transaction: Option<Protocol>,
     precedence: Precedence,
 ) -> Vec<u8> {
     let is_tracked = batch::calls(&batch.bytes).any(|(call, _)| call.is_tracked);
-    let mut lesson = Lesson::begin(transactions, batch);
-    if let Some(lesson) = &lesson {
-        keys.extend(lesson.keys(lesson.rules.of_named(&lesson.named)).map(|key| with_core(transactions, key)));
-    }
-    let demand = Demand { has_script: true, ..Demand::of(transactions.registry, batch) };
-    let mut copies = Copies::default();
-    match lone::borrow(transactions, &keys, &demand, precedence) {
-        Ok(images) => copies.add(keys.keys(), images),
-        Err(answer) => return answer,
+    let (mut keys, mut lesson, mut copies) = (BTreeMap::new(), None, Copies::default());
+    let begins_in_place = transaction.is_none() && !is_tracked && may_begin_in_place(transactions, batch);
+    if !begins_in_place {
+        (keys, lesson) = (transactions.keys_with_watched(batch, watched), Lesson::begin(transactions, batch));
+        keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| with_core(transactions, key)));
+        let demand = Demand { has_script: true, ..Demand::of(transactions.registry, batch) };
+        match lone::borrow(transactions, &keys, &demand, precedence) {
+            Ok(images) => copies.add(keys.keys(), images),
+            Err(answer) => return answer,
+        }
     }
     let is_broken = watches::is_broken(transactions, &copies.images, watched);
     let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
@@ -101,18 +115,32 @@ pub fn execute(
     let (start, start_ms) = (transactions.cores.shared.clock.now(), &transactions.cores.shared.services.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
     let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
-    let mut stage = Stage::new(Loans { transactions, keys, allowance, start, lesson: lesson.as_mut(), reads }, copies);
+    let reservations = Reservations::new(begins_in_place);
+    let loans = Loans { transactions, keys, allowance, start, lesson, reads, reservations, batch };
+    let mut stage = Stage { now: start, ..Stage::new(loans, copies) };
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
-    let Stage { source: Loans { keys, reads, .. }, copies, .. } = stage;
+    let Stage { source: Loans { keys, lesson, reads, reservations, .. }, copies, .. } = stage;
     let notes = Notes { tracked: reads.unwrap_or_default(), ..Notes::default() };
     transactions.events.append(&mut events);
     transactions.tell_events();
+    let has_run_in_place = reservations.has_any();
+    reservations.release(transactions);
     let is_whole = lone::give_back(transactions, &keys, copies.images, &notes);
     if let Some(lesson) = lesson {
-        lesson.end(transactions);
+        lesson.end(transactions, !has_run_in_place);
     }
     if is_whole { answer } else { lone::IN_PART.to_vec() }
+}
+
+/// Whether a command is a script that has nothing to wait for before it begins: no log, no upstream, no long script, no blocked client.
+fn may_begin_in_place(transactions: &Transactions, batch: &Batch) -> bool {
+    let Transactions { cores, registry, persistence, waiters, .. } = transactions;
+    batch::calls(&batch.bytes).all(|(call, _)| registry.spec(call.number).is_some_and(is_script))
+        && !persistence.has_log()
+        && cores.shared.services.upstreams.rules().is_empty()
+        && !cores.shared.services.scripts.runs.has_busy()
+        && (waiters.keys_count() == 0 || !transactions.keys_of(batch).keys().any(|key| waiters.awaits(key)))
 }
 
 fn with_core(transactions: &Transactions, key: KeyName) -> (KeyName, usize) {
@@ -120,13 +148,52 @@ fn with_core(transactions: &Transactions, key: KeyName) -> (KeyName, usize) {
     (key, core)
 }
 
+impl Loans<'_> {
+    /// Those of these keys that have no copy yet, each with its core.
+    fn missing(&self, keys: impl Iterator<Item = KeyName>) -> BTreeMap<KeyName, usize> {
+        keys.filter(|key| !self.keys.contains_key(key)).map(|key| with_core(self.transactions, key)).collect()
+    }
+
+    /// Adds copies of such keys. Returns their cost against an `Allowance`.
+    fn borrow(&mut self, keys: BTreeMap<KeyName, usize>, copies: &mut Copies) -> usize {
+        let demand = Demand { growth: Growth::default(), writes: false, has_script: true, moment: Some(self.start) };
+        let (images, _) = lone::lend(self.transactions, &keys, &demand, Precedence::Admitted);
+        let cost_bytes = Allowance::cost_of_all(&images);
+        self.reservations.note_copies(keys.keys());
+        copies.add(keys.keys(), images);
+        self.keys.extend(keys);
+        cost_bytes
+    }
+}
+
 impl Source for Loans<'_> {
     fn transactions(&self) -> &Transactions {
         self.transactions
     }
 
+    fn execute_in_place(
+        &mut self,
+        step: &Step<'_>,
+        database: u8,
+        copies: &mut Copies,
+        run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>,
+    ) -> Option<Result<Done, Fault>> {
+        match self.reservations.execute(self.transactions, step, database, self.start, run) {
+            Attempt::Done(done) => Some(done),
+            Attempt::NotThis => None,
+            Attempt::NoMore => {
+                // As at the start of any other script: in one round, and free of charge.
+                self.lesson = Lesson::begin(self.transactions, self.batch);
+                let guesses = self.lesson.iter().flat_map(Lesson::guesses);
+                let keys = self.missing(self.transactions.keys_of(self.batch).into_keys().chain(guesses));
+                self.borrow(keys, copies);
+                None
+            }
+        }
+    }
+
     fn note_use(&mut self, key: &KeyName, was_missed: bool) {
-        let Some(Lesson { database, named, built, .. }) = self.lesson else { return };
+        let Some(Lesson { database, named, built, .. }) = &mut self.lesson else { return };
         let is_new = || !named.contains(&key.name) && built.iter().all(|other| other.name != key.name);
         if key.database == *database && built.len() < guesses::KEYS_MAX && is_new() {
             built.push(Built { name: key.name.clone(), was_missed });
@@ -141,19 +208,15 @@ impl Source for Loans<'_> {
 
     fn bring(&mut self, mut keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault> {
         self.allowance.check()?;
-        if let Some((lesson, first)) = self.lesson.as_deref().zip(keys.first().cloned()) {
+        if let Some((lesson, first)) = self.lesson.as_ref().zip(keys.first().cloned()) {
             keys.extend(lesson.keys(lesson.rules.of_missed(&first.name)));
         }
-        let missing = keys.into_iter().filter(|key| !self.keys.contains_key(key));
-        let keys: BTreeMap<KeyName, usize> = missing.map(|key| with_core(self.transactions, key)).collect();
+        let keys = self.missing(keys.into_iter());
         if lone::needs_busy_core(self.transactions, &keys) {
             return Err(Fault::Line(BUSY));
         }
-        let demand = Demand { growth: Growth::default(), writes: false, has_script: true, moment: Some(self.start) };
-        let (images, _) = lone::lend(self.transactions, &keys, &demand, Precedence::Admitted);
-        self.allowance.charge_all(&images);
-        copies.add(keys.keys(), images);
-        self.keys.extend(keys);
+        let cost_bytes = self.borrow(keys, copies);
+        self.allowance.charge(cost_bytes);
         Ok(())
     }
 

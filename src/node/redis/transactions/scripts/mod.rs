@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   redis.call --> Stage --+-- lone node: its keys are lent at their first command, and all go back at the end     `lent`
+//!                          |              or they are reserved, and the command runs on their engine               `in_place`
 //!                          +-- ring: the command goes to the coordinator of its key, which stays held              `held`
 //!                          +-- KEYS, SCAN, INFO: the control plane is asked                                        `walks`
 //! ```
@@ -28,6 +29,7 @@ use crate::time::Timestamp;
 
 pub(super) mod guesses;
 pub(super) mod held;
+mod in_place;
 pub(super) mod lent;
 mod walks;
 
@@ -38,6 +40,17 @@ trait Source {
     /// Executes a command where its keys lie, and gives its answer. `None` if it is to run on copies.
     fn forward(&mut self, _call: Call, _words: &[&[u8]]) -> Result<Option<Vec<u8>>, Fault> {
         Ok(None)
+    }
+
+    /// Runs a command on the engine of its keys. `None` if it is to run on copies.
+    fn execute_in_place(
+        &mut self,
+        _step: &Step<'_>,
+        _database: u8,
+        _copies: &mut Copies,
+        _run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>,
+    ) -> Option<Result<Done, Fault>> {
+        None
     }
 
     /// A command names a key, which may be missing.
@@ -209,6 +222,9 @@ impl<S: Source> Host for Stage<S> {
 
     fn execute(&mut self, step: &Step<'_>, run: &mut dyn FnMut(&mut dyn Keys) -> Result<Done, Fault>) -> Result<Done, Fault> {
         let database = self.database_of(step);
+        if let Some(done) = self.source.execute_in_place(step, database, &mut self.copies, run) {
+            return done;
+        }
         let done = self.bring_keys_of(step, database).and_then(|()| {
             if let Some(images) = self.copies.images.get(&database).filter(|images| !images.saved.is_empty()) {
                 crate::call::unknown::check(step.spec, step.words, images)?;
@@ -323,14 +339,18 @@ impl Allowance {
         if self.bytes_left == 0 { Err(Fault::Line(TOO_MANY)) } else { Ok(()) }
     }
 
-    /// Counts a key, and its value if that is a copy.
-    fn charge(&mut self, name: &[u8], value_bytes: usize) {
-        self.bytes_left = self.bytes_left.saturating_sub(KEY_COST_BYTES + 4 * name.len() + value_bytes);
+    fn charge(&mut self, cost_bytes: usize) {
+        self.bytes_left = self.bytes_left.saturating_sub(cost_bytes);
     }
 
-    /// Counts keys that were brought.
-    fn charge_all(&mut self, images: &HashMap<u8, Images>) {
-        images.values().flat_map(Images::iter).for_each(|(name, image)| self.charge(name, image.copied_bytes()));
+    /// The memory of a key, with its value if that is a copy.
+    fn cost_of(name: &[u8], value_bytes: usize) -> usize {
+        KEY_COST_BYTES + 4 * name.len() + value_bytes
+    }
+
+    /// The memory of keys that were brought.
+    fn cost_of_all(images: &HashMap<u8, Images>) -> usize {
+        images.values().flat_map(Images::iter).map(|(name, image)| Self::cost_of(name, image.copied_bytes())).sum()
     }
 }
 
