@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What do commands on the keys of several cores cost beside redis-server?
 
-valkey-benchmark 9 sends MSET and MGET of 10 keys, and transactions of 5 SETs. The keys are drawn from 100,000, and values have 100 bytes.
+valkey-benchmark 9 sends MSET and MGET of 10 keys, and transactions of 5 writes. The keys are drawn from 100,000, and values have 100 bytes.
 The two servers take turns, on CPUs as in `other_clients.py`.
 
 Unit: the server's CPU time per command or transaction. Prints a Markdown table, in about two minutes.
@@ -19,6 +19,7 @@ LOADS = {
     "MSET of 10 keys": "MSET" + f" {PAIR}" * 10,
     "MGET of 10 keys": "MGET" + f" {KEY}" * 10,
     "MULTI of 5 SETs": "MULTI ;" + f" SET {PAIR} ;" * 5 + " EXEC",
+    "MULTI of 5 other writes": f"MULTI ; INCR n{KEY} ; HSET h{KEY} f 1 ; SADD s{KEY} m ; ZADD z{KEY} 1 m ; SETEX e{KEY} 999 v ; EXEC",
 }
 
 
