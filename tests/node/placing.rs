@@ -77,7 +77,8 @@ fn a_full_node_refuses_a_script_before_its_first_write_and_lets_a_queue_shrink()
 
 #[test]
 fn a_script_may_not_copy_the_whole_node() {
-    let server = Server::start(&["--cores", "2", "--memory_size", "200"]);
+    // On the engines of sleeping cores it would need no copies.
+    let server = Server::start(&["--cores", "2", "--memory_size", "200", "--crossing", "read"]);
     let mut client = connect(&server);
     (0..80).for_each(|key| assert_eq!(client.ask(&format!("SETRANGE big{key} 999999 x")), "1000000"));
     let answer = eval(&mut client, "for key = 0, 79 do redis.call('strlen', 'big' .. key) end", &[], &[]);
