@@ -19,6 +19,7 @@ use crate::snapshots::tool;
 mod histories;
 mod in_place;
 mod messages;
+mod same_answers;
 mod whole_keyspace;
 
 const ALWAYS_ON_FOUR: &str = "--cores 4 --durability always";

@@ -190,7 +190,7 @@ impl ClientState {
     /// Keeps bytes for a later turn.
     pub fn buffer(&mut self, bytes: &[u8], context: &Context) {
         self.input.keep(bytes);
-        self.input.received_ns = if bytes.is_empty() { self.input.received_ns } else { context.ns };
+        self.input.note_receipt(bytes, context);
         self.count_held(context);
     }
 

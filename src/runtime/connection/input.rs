@@ -51,6 +51,14 @@ impl Input {
         self.needed = 0;
     }
 
+    /// Notes the turn in which these bytes have come, if there are any.
+    #[inline(always)]
+    pub fn note_receipt(&mut self, bytes: &[u8], context: &Context) {
+        if !bytes.is_empty() {
+            self.received_ns = context.ns;
+        }
+    }
+
     /// No more bytes will come. A blocked conversation handles its kept bytes before it closes.
     pub fn end(&mut self) {
         self.ended = true;

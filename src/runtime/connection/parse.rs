@@ -44,7 +44,7 @@ pub(super) fn receive(
         return receive_pending(client, fresh, context, output);
     }
     client.input.blocked = false;
-    client.input.received_ns = if fresh.is_empty() { client.input.received_ns } else { context.ns };
+    client.input.note_receipt(fresh, context);
     let undecided = client.session.is_fresh();
     if undecided || client.http.applies {
         client.session.set_moment(context.now.seconds().0, context.mesh.shared.leaving.load(Relaxed));

@@ -22,7 +22,7 @@ use crate::call::{flag, monitor};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::Key;
 use crate::limits;
-use crate::protocol::{Framing, Head, plain, resp};
+use crate::protocol::{Framing, plain, resp};
 use crate::runtime::context::Context;
 use crate::runtime::sequencer::Role;
 use crate::runtime::transaction::Transaction;
@@ -51,9 +51,7 @@ pub(super) fn stage(
     context: &mut Context,
     output: &mut Buffer,
 ) -> bool {
-    let is_usual = requester.identity.tracking.is_none()
-        && !transaction.has_postponed()
-        && matches!(framing.head, Head::Resp(head) if !head.is_quiet());
+    let is_usual = requester.identity.tracking.is_none() && !transaction.has_postponed() && !framing.head.is_muted();
     let mut parts = Parts::new();
     if !(is_usual && may_split(context)) || divide(transaction, context, &mut parts).is_none() {
         return false;

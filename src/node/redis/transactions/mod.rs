@@ -308,15 +308,19 @@ impl Transactions {
         self.routes.core_of(name.routing_hash()).0.into()
     }
 
+    /// A key as an entry of the map of `keys_of`.
+    fn with_core(&self, name: KeyName) -> (KeyName, usize) {
+        let core = self.core_of(&name);
+        (name, core)
+    }
+
     /// The keys that the commands of a batch name, each once, with the core that has it.
     fn keys_of(&self, batch: &Batch) -> BTreeMap<KeyName, usize> {
         let mut keys = BTreeMap::new();
         for (call, words) in batch::calls(&batch.bytes) {
             // A command whose keys cannot be told says so when it is run.
             _ = batch::each_key(self.registry, call, words, |database, name| {
-                let name = KeyName { database, name: name.into() };
-                let core = self.core_of(&name);
-                keys.insert(name, core);
+                keys.extend([self.with_core(KeyName { database, name: name.into() })]);
             });
         }
         keys
@@ -324,7 +328,7 @@ impl Transactions {
 
     fn keys_with_watched(&self, batch: &Batch, watched: &[(KeyName, u64)]) -> BTreeMap<KeyName, usize> {
         let mut keys = self.keys_of(batch);
-        keys.extend(watched.iter().map(|(name, _)| (name.clone(), self.core_of(name))));
+        keys.extend(watched.iter().map(|(name, _)| self.with_core(name.clone())));
         keys
     }
 

@@ -27,9 +27,7 @@ pub(super) struct Waiters {
     by_key: HashMap<u64, HashMap<KeyName, BTreeSet<Turn>>>,
     /// Those of `by_key` that read streams.
     readers: HashMap<KeyName, BTreeSet<(Want, Turn)>>,
-    /// How many waiters read for a group.
-    consumers_count: usize,
-    /// The streams that they wait for.
+    /// The streams that consumers of groups wait for.
     consumed_keys_count: usize,
     moves_count: usize,
     by_client: HashMap<Reader, Turn>,
@@ -81,9 +79,7 @@ impl Waiters {
             let turns = self.by_key.entry(key.hash()).or_default().entry(key.clone()).or_default();
             turns.insert(self.last) && turns.len() == 1
         });
-        let wants = waiter.command.wants();
-        self.consumers_count += usize::from(matches!(wants.first(), Some((_, Want::Group(_)))));
-        for (key, want) in wants {
+        for (key, want) in waiter.command.wants() {
             let readers = self.readers.entry(key).or_default();
             let had_consumer = has_consumer(readers);
             readers.insert((want, self.last));
@@ -103,9 +99,7 @@ impl Waiters {
         if let Some(deadline) = waiter.deadline {
             self.deadlines.remove(&(deadline, turn));
         }
-        let wants = waiter.command.wants();
-        self.consumers_count -= usize::from(matches!(wants.first(), Some((_, Want::Group(_)))));
-        for (key, want) in wants {
+        for (key, want) in waiter.command.wants() {
             let Some(readers) = self.readers.get_mut(&key) else { continue };
             let had_consumer = has_consumer(readers);
             readers.remove(&(want, turn));
@@ -170,7 +164,7 @@ impl Waiters {
 
     /// Whether a client waits as the consumer of a group.
     pub fn has_consumers(&self) -> bool {
-        self.consumers_count > 0
+        self.consumed_keys_count > 0
     }
 
     /// The streams that such clients wait for.

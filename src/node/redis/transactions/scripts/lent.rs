@@ -102,7 +102,7 @@ pub fn execute(
     let begins_in_place = transaction.is_none() && !is_tracked && may_begin_in_place(transactions, batch);
     if !begins_in_place {
         (keys, lesson) = (transactions.keys_with_watched(batch, watched), Lesson::begin(transactions, batch));
-        keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| with_core(transactions, key)));
+        keys.extend(lesson.iter().flat_map(Lesson::guesses).map(|key| transactions.with_core(key)));
         let demand = Demand { has_script: true, ..Demand::of(transactions.registry, batch) };
         match lone::borrow(transactions, &keys, &demand, precedence) {
             Ok(images) => copies.add(keys.keys(), images),
@@ -143,15 +143,10 @@ fn may_begin_in_place(transactions: &Transactions, batch: &Batch) -> bool {
         && (waiters.keys_count() == 0 || !transactions.keys_of(batch).keys().any(|key| waiters.awaits(key)))
 }
 
-fn with_core(transactions: &Transactions, key: KeyName) -> (KeyName, usize) {
-    let core = transactions.core_of(&key);
-    (key, core)
-}
-
 impl Loans<'_> {
     /// Those of these keys that have no copy yet, each with its core.
     fn missing(&self, keys: impl Iterator<Item = KeyName>) -> BTreeMap<KeyName, usize> {
-        keys.filter(|key| !self.keys.contains_key(key)).map(|key| with_core(self.transactions, key)).collect()
+        keys.filter(|key| !self.keys.contains_key(key)).map(|key| self.transactions.with_core(key)).collect()
     }
 
     /// Adds copies of such keys. Returns their cost against an `Allowance`.
