@@ -477,8 +477,8 @@ pub const GOSSIP_RECORD_BYTES_MAX: usize = 400;
 pub const DISK_BLOCK_BYTES: usize = 4096;
 /// Longest frame of a log or a snapshot, in bytes. Part of the format.
 pub const DISK_FRAME_BYTES_MAX: usize = 256 << 10;
-/// Full frames that may wait for the disk before writes wait. With the open frame, the one being written and cleaning's read, a log takes
-/// 2.5 MiB beside [`CORE_BYTES`].
+/// Full frames that may wait for the disk before writes wait. With the open frame, those being written and cleaning's read, a log takes
+/// 3.5 MiB beside [`CORE_BYTES`].
 pub const DISK_QUEUED_FRAMES_MAX: usize = 4;
 /// One read of recovery or cleaning, in bytes.
 pub const DISK_READ_BYTES: usize = 1 << 20;
@@ -489,6 +489,8 @@ pub const DISK_RETRY_MS: u64 = 1000;
 pub const LOG_BYTES_MIN: u64 = 8 << 20;
 /// Largest file of a log, in bytes.
 pub const LOG_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Size up to which one core's log grows for the sake of a rewrite from memory, in bytes: a start reads all of it.
+pub const LOG_REWRITTEN_BYTES_MAX: u64 = 256 << 20;
 /// Longest wait of a record for its write with `everysec`, in milliseconds: the loss at `kill -9`.
 pub const LOG_WRITE_MS: u64 = 10;
 /// Longest wait of a record for its sync with `everysec`, in milliseconds: the loss at a power failure.

@@ -129,6 +129,7 @@ impl Blocks {
     }
 
     /// Cuts the end off, or adds zeros.
+    #[inline]
     pub(super) fn resize(&mut self, length: usize) {
         assert!(length <= self.capacity());
         self.bytes.resize(self.start + length, 0);

@@ -2,6 +2,8 @@
 //!
 //! No older file exists, so a delete needs no record once its file is cleaned.
 //!
+//! A log that is mostly dead is *rewritten* instead: the caller appends all that memory holds, and all closed files are given up unread.
+//!
 //! Lives here: the walk through a file ([`Sweep`]), and when the next one is due ([`Pace`]). Not here: whether a record holds (`shard`).
 
 use super::ask::{Action, Blocks, Request};
@@ -12,6 +14,7 @@ use super::options::LogOptions;
 use super::pieces::Joiner;
 use super::record::Records;
 use super::stock::SPARES_COUNT;
+use crate::limits::LOG_REWRITTEN_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -114,6 +117,8 @@ pub(super) struct Pace {
     /// `live_bytes` is too low.
     credit_bytes: u64,
     shortage: Option<Shortage>,
+    /// The log may be rewritten, so a small one may grow until that pays.
+    pub may_rewrite: bool,
 }
 
 /// The log has no room: cleaning gets one round to make some.
@@ -126,7 +131,7 @@ struct Shortage {
 
 impl Pace {
     pub fn new(log_bytes: u64, options: &LogOptions) -> Self {
-        Self { live_bytes: 0, is_told: false, credit_bytes: log_bytes + options.file_bytes, shortage: None }
+        Self { live_bytes: 0, is_told: false, credit_bytes: log_bytes + options.file_bytes, shortage: None, may_rewrite: false }
     }
 
     /// The files behind which writes wait. The rest of the bound is for the open file, the spares, the queue and cleaning's own appends.
@@ -168,13 +173,43 @@ impl Pace {
         if let Some(shortage) = &self.shortage {
             return next < shortage.end;
         }
+        self.is_told && self.credit_bytes > 0 && unswept_bytes > self.goal_bytes(options)
+    }
+
+    /// Whether the closed files are to be given up unread now. A rewrite frees nothing before its end, so it needs room.
+    pub fn is_rewrite_due(&self, unswept_bytes: u64, options: &LogOptions) -> bool {
+        self.may_rewrite
+            && !self.is_short()
+            && self.is_due(0, unswept_bytes, options)
+            && unswept_bytes / REWRITE_FACTOR_MIN >= self.live_bytes
+    }
+
+    /// How many of the files that a rewrite has given up will be needed before the next one.
+    pub fn reused_count(&self, unswept_bytes: u64, options: &LogOptions) -> usize {
+        let bytes = self.rewrite_goal_bytes(options).filter(|_| !self.is_short()).unwrap_or(0);
+        (bytes.saturating_sub(unswept_bytes) / options.file_bytes) as usize
+    }
+
+    /// The size of the closed files from which on a small log is rewritten; `None` for a log that is too large for that.
+    fn rewrite_goal_bytes(&self, options: &LogOptions) -> Option<u64> {
+        let bytes_max = LOG_REWRITTEN_BYTES_MAX.min(Self::closed_bytes_max(options) / 2);
+        let is_small = self.may_rewrite && self.live_bytes <= bytes_max / REWRITE_FACTOR_MIN;
+        is_small.then(|| (self.live_bytes * REWRITE_FACTOR).min(bytes_max))
+    }
+
+    /// The size of the closed files from which on the log is cleaned.
+    fn goal_bytes(&self, options: &LogOptions) -> u64 {
         // With the files that are open, spare or retired, the log takes 2.25 times its live bytes. A log of few files takes more.
         let ample_bytes = (self.live_bytes / 4).saturating_mul(9).saturating_sub((SPARES_COUNT + 2) * options.file_bytes);
         let least_bytes = self.live_bytes.saturating_mul(2).max(options.file_bytes);
         let goal_bytes = ample_bytes.max(least_bytes).min(Self::closed_bytes_max(options) / 16 * 15);
-        self.is_told && self.credit_bytes > 0 && unswept_bytes > goal_bytes
+        goal_bytes.max(self.rewrite_goal_bytes(options).unwrap_or(0))
     }
 }
 
 /// A log of 1.25 times its live bytes appends 2.8 bytes again for each new one under zipf (simulated); this leaves room above that.
 const CREDIT_PER_BYTE: u64 = 4;
+/// A small log grows to so many times its live bytes. Its rewrite then adds a seventh to the writes.
+const REWRITE_FACTOR: u64 = 8;
+/// Below this factor a rewrite appends more than cleaning does.
+const REWRITE_FACTOR_MIN: u64 = 4;

@@ -58,13 +58,15 @@ pub(super) struct Framer {
     queue: VecDeque<Queued>,
     queued_bytes: usize,
     free: Vec<Blocks>,
+    /// Memory for several frames in one write; `None` until a disk has fallen behind, and during that write.
+    joined: Option<Blocks>,
 }
 
 impl Framer {
     pub fn new(frame_bytes: usize) -> Self {
         let mut open = Blocks::with_capacity(frame_bytes);
         open.resize(HEADER_BYTES);
-        Self { frame_bytes, open, ended: None, queue: VecDeque::new(), queued_bytes: 0, free: Vec::new() }
+        Self { frame_bytes, open, ended: None, queue: VecDeque::new(), queued_bytes: 0, free: Vec::new(), joined: None }
     }
 
     pub fn has_room(&self) -> bool {
@@ -81,8 +83,16 @@ impl Framer {
     }
 
     /// Returns the bytes of the record.
-    #[inline]
+    #[inline(always)]
     pub fn append(&mut self, record: &Record<'_>) -> usize {
+        match record.as_plain() {
+            Some(plain) if self.fits(plain.value.len()) => plain.encode(&mut self.open),
+            _ => self.append_any(record),
+        }
+    }
+
+    #[inline(never)]
+    fn append_any(&mut self, record: &Record<'_>) -> usize {
         let value = record.value();
         let value_bytes = value.len();
         if !self.fits(value_bytes) && !self.make_room(value_bytes) {
@@ -150,9 +160,33 @@ impl Framer {
         Some(Frame { blocks, mark: None })
     }
 
-    /// Takes back the buffer of a frame that is written. Enough are kept for a full queue and one write.
+    /// Whether one more frame fits into the write of these.
+    pub fn may_join(&self, frames: &Blocks) -> bool {
+        frames.len() + self.frame_bytes <= self.joined_bytes()
+    }
+
+    /// The frames of one write, with one more behind them.
+    pub fn join(&mut self, mut frames: Blocks, next: Blocks) -> Blocks {
+        if frames.capacity() < self.joined_bytes() {
+            let mut joined = self.joined.take().unwrap_or_else(|| Blocks::with_capacity(self.joined_bytes()));
+            joined.resize(0);
+            joined.put(&frames);
+            self.recycle(std::mem::replace(&mut frames, joined));
+        }
+        frames.put(&next);
+        self.recycle(next);
+        frames
+    }
+
+    fn joined_bytes(&self) -> usize {
+        DISK_QUEUED_FRAMES_MAX * self.frame_bytes
+    }
+
+    /// Takes back the buffer of frames that are written. Enough are kept for a full queue and one write.
     pub fn recycle(&mut self, blocks: Blocks) {
-        if self.free.len() <= DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.frame_bytes {
+        if blocks.capacity() >= self.joined_bytes() {
+            self.joined = Some(blocks);
+        } else if self.free.len() <= DISK_QUEUED_FRAMES_MAX && blocks.capacity() >= self.frame_bytes {
             self.free.push(blocks);
         }
     }

@@ -44,6 +44,8 @@ pub struct Log {
     sweeps_below: u64,
     /// The value of `swept` when the caller began to hold files.
     held: Option<u64>,
+    /// A rewrite is under way, and will replace the files below this one.
+    rewrites_below: Option<u64>,
     /// Files from this one on are being copied.
     pinned: Option<u64>,
     /// Where that copy ends, if not with the log.
@@ -103,6 +105,8 @@ pub struct LogStatus {
     pub delayed_syncs_count: u64,
     /// Files that were cleaned.
     pub cleaned_files_count: u64,
+    /// Times that all closed files were given up unread.
+    pub rewrites_count: u64,
     /// Asks that have failed.
     pub faults_count: u64,
     /// Bytes that wait in memory to be written.
@@ -139,6 +143,7 @@ impl Log {
             swept: oldest,
             sweeps_below: 0,
             held: None,
+            rewrites_below: None,
             pinned: None,
             copy_end: None,
             was_full_at_pin: false,
@@ -162,7 +167,7 @@ impl Log {
     }
 
     /// Adds a record to the open turn, and returns the position of that turn. The caller bounds the memory by [`Self::has_buffer`].
-    #[inline]
+    #[inline(always)]
     pub fn append(&mut self, record: &Record<'_>) -> Position {
         self.turn_bytes += if self.broken.is_none() { self.framer.append(record) as u64 } else { 1 };
         Position(self.mark.position.0 + 1)
@@ -404,6 +409,44 @@ impl Log {
         }
     }
 
+    /// Whether rewrites may begin. They need a caller that answers [`Self::wants_rewrite`], and more free space than cleaning does.
+    pub(crate) fn allow_rewrites(&mut self, allows: bool) {
+        self.pace.may_rewrite = allows;
+    }
+
+    /// The bytes of the records in the open turn.
+    pub(crate) fn turn_bytes(&self) -> u64 {
+        self.turn_bytes
+    }
+
+    /// Whether the caller is to begin a rewrite: to append again all that memory holds.
+    pub(crate) fn wants_rewrite(&self) -> bool {
+        let is_between_sweeps = self.sweep.stage() == Stage::Idle && !self.sweep.is_joining() && self.held.is_none();
+        self.pace.is_rewrite_due(self.closed_bytes, &self.options)
+            && is_between_sweeps
+            && self.rewrites_below.is_none()
+            && self.next_to_sweep() >= self.sweeps_below
+    }
+
+    /// Every change that memory has had so far is appended, and the rewrite of its items follows.
+    pub(crate) fn begin_rewrite(&mut self) {
+        self.rewrites_below = self.closed.back().map(|file| file.head.sequence + 1);
+    }
+
+    /// Whether a rewrite is under way. It ends by itself when the log lacks room, because cleaning frees files one by one.
+    pub(crate) fn has_rewrite(&self) -> bool {
+        self.rewrites_below.is_some()
+    }
+
+    /// All of the rewrite is appended: the files from before it end with this turn.
+    pub(crate) fn end_rewrite(&mut self) {
+        let Some(end) = self.rewrites_below.take() else { return };
+        while self.next_to_sweep() < end {
+            self.end_sweep();
+        }
+        self.counts.rewrites_count += 1;
+    }
+
     /// While `holds`, the file that is being cleaned goes on counting, and all later ones: the caller has yet to append some of its records.
     pub fn hold_files(&mut self, holds: bool) {
         self.held = holds.then(|| self.held.unwrap_or(self.swept));
@@ -616,7 +659,9 @@ impl Log {
                 self.framer.cut();
             }
             let syncs = is_urgent && !planted!(self.options, DurableAtWritten);
-            if let Some(request) = self.tail.poll_frame(&mut self.framer, syncs) {
+            // The place of a copy's end is that behind a write.
+            let last_serial = self.copy_end.filter(|end| end.place.is_none()).map_or(u64::MAX, |end| end.serial);
+            if let Some(request) = self.tail.poll_frames(&mut self.framer, syncs, last_serial) {
                 self.note_copy_place();
                 return Some((Lane::Write, request));
             }
@@ -632,7 +677,8 @@ impl Log {
             return None;
         }
         let released = if planted!(self.options, ReuseBeforeHead) { self.swept } else { self.released() };
-        let demand = Demand { sequence: self.tail.begun(), released, is_urgent: self.tail.needs_file() };
+        let kept_count = self.pace.reused_count(self.closed_bytes, &self.options).max(1);
+        let demand = Demand { sequence: self.tail.begun(), released, is_urgent: self.tail.needs_file(), kept_count };
         self.stock.poll(demand, &self.options, now)
     }
 
@@ -640,7 +686,7 @@ impl Log {
         let file = self.closed.front()?;
         let next = file.head.sequence;
         // Each swept file may have filled a new one: at the bound, it is given up before the next is begun.
-        let waits = self.pace.is_short() && self.is_releasing();
+        let waits = (self.pace.is_short() && self.is_releasing()) || self.has_rewrite() || self.wants_rewrite();
         if self.sweep.stage() == Stage::Idle
             && !waits
             && (next < self.sweeps_below || self.pace.is_due(next, self.closed_bytes, &self.options))
@@ -687,6 +733,7 @@ impl Log {
         let bound = is_at_bound.then_some(Trouble::Bound { disk_bytes: self.options.disk_bytes });
         let full = self.stock.trouble().filter(|trouble| matches!(trouble, Trouble::Full { .. }));
         self.pace.set_shortage(full.cloned().or(bound), self.next_to_sweep() + self.closed.len() as u64);
+        self.rewrites_below.take_if(|_| self.pace.is_short());
     }
 
     fn end_sweep(&mut self) {

@@ -108,6 +108,19 @@ impl<'a> Record<'a> {
         }
     }
 
+    /// The parts of an item that needs no further field.
+    #[inline(always)]
+    pub(super) fn as_plain(&self) -> Option<Plain<'a>> {
+        let Self::Item { replica, uses: 0 } = self else { return None };
+        let Replica { key, value: Value::Bytes(value), client_flags, version, cas_override: None, expiry, typing, .. } =
+            *replica
+        else {
+            return None;
+        };
+        let has_marks = replica.stale || replica.token_sent || replica.tombstone || typing != Typing::default();
+        (!has_marks).then_some(Plain { key: key.bytes, value, client_flags, version, expiry })
+    }
+
     /// Writes all but the value, [`FIELDS_BYTES_MAX`] at most. [`close`] fills the length in.
     #[inline]
     pub(super) fn encode_fields(&self, output: &mut Blocks) {
@@ -188,6 +201,43 @@ impl<'a> Record<'a> {
             NOTE => Self::Note { topic: fields.u8()?, version, bytes: fields.0 },
             _ => return None,
         })
+    }
+}
+
+/// An item without marks, type or uses: nearly every record of a busy log.
+#[derive(Clone, Copy)]
+pub(super) struct Plain<'a> {
+    key: &'a [u8],
+    pub value: &'a [u8],
+    client_flags: u32,
+    version: Version,
+    expiry: Expiry,
+}
+
+impl Plain<'_> {
+    /// Writes the bytes of [`Record::encode_fields`] and the value, in three pieces. Returns their length.
+    #[inline(always)]
+    pub fn encode(self, output: &mut Blocks) -> usize {
+        let (mut fields, mut end, mut marks) = ([0; PLAIN_FIELDS_BYTES_MAX], OPENING_BYTES + 1, 0);
+        for (mark, is_there, field) in
+            [(HAS_EXPIRY, self.expiry != Expiry::NEVER, self.expiry.0), (HAS_FLAGS, self.client_flags != 0, self.client_flags)]
+        {
+            if is_there {
+                fields[end..end + 4].copy_from_slice(&field.to_le_bytes());
+                (end, marks) = (end + 4, marks | mark);
+            }
+        }
+        fields[end..end + 2].copy_from_slice(&(self.key.len() as u16).to_le_bytes());
+        let (start, bytes) = (output.len(), end + 2 + self.key.len() + self.value.len());
+        fields[..4].copy_from_slice(&((bytes - 4) as u32 | u32::from(ITEM) << 24).to_le_bytes());
+        fields[4..OPENING_BYTES].copy_from_slice(&self.version.bits().to_le_bytes());
+        fields[OPENING_BYTES] = marks;
+        // A fixed length is stored without a call of `memcpy`.
+        output.put(&fields);
+        output.resize(start + end + 2);
+        output.put(self.key);
+        output.put(self.value);
+        bytes
     }
 }
 
@@ -349,6 +399,8 @@ impl<'a> Fields<'a> {
 pub(super) const OPENING_BYTES: usize = 12;
 /// A bound of a record without its value, also within a `LONG`.
 pub(super) const FIELDS_BYTES_MAX: usize = ITEM_KEY_BYTES_MAX + 64;
+/// The opening, marks, expiry, client flags, and the length of the key.
+const PLAIN_FIELDS_BYTES_MAX: usize = OPENING_BYTES + 11;
 
 pub(super) const ITEM: u8 = 1;
 pub(super) const CHANGE: u8 = 2;
@@ -370,3 +422,34 @@ const HAS_USES: u8 = 16;
 const STALE: u8 = 32;
 const TOKEN_SENT: u8 = 64;
 const TOMBSTONE: u8 = 128;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plain_item_has_the_bytes_of_any_other() {
+        for (client_flags, expiry, value) in [(0, 0, ""), (7, 0, "v"), (0, 9, "value"), (u32::MAX, u32::MAX, "longer value")] {
+            let replica = Replica {
+                key: Key::new(b"k"),
+                value: Value::Bytes(value.as_bytes()),
+                client_flags,
+                version: Version::from_bits(0x0102_0304_0506_0708),
+                cas_override: None,
+                expiry: Expiry(expiry),
+                stale: false,
+                token_sent: false,
+                tombstone: false,
+                typing: Typing::default(),
+            };
+            let record = Record::Item { replica, uses: 0 };
+            let (mut plain, mut general) = (Blocks::with_capacity(4096), Blocks::with_capacity(4096));
+            assert_eq!(record.as_plain().unwrap().encode(&mut plain), plain.len());
+            record.encode_fields(&mut general);
+            general.put(value.as_bytes());
+            close(0, &mut general);
+            assert_eq!(plain[..], general[..]);
+            assert!(Record::Item { replica: Replica { stale: true, ..replica }, uses: 0 }.as_plain().is_none());
+        }
+    }
+}

@@ -38,6 +38,8 @@ pub(super) struct Demand {
     pub released: u64,
     /// Writing stands still until a file is ready.
     pub is_urgent: bool,
+    /// So many reusable files are kept for later, at least 1.
+    pub kept_count: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -123,8 +125,7 @@ impl Stock {
         let (sequence, action) = match free(0) {
             Some(file) if file.bytes != options.file_bytes => (file.sequence, Action::Remove),
             Some(file) if is_short => (file.sequence, Action::Rename { target: options.path(next) }),
-            // One is kept for the next need.
-            Some(file) if free(1).is_some() => (file.sequence, Action::Remove),
+            Some(file) if free(demand.kept_count).is_some() => (file.sequence, Action::Remove),
             None if is_short => (next, Action::Create { bytes: options.file_bytes }),
             _ => return None,
         };

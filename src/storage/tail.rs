@@ -18,7 +18,7 @@ use super::ask::{Action, Request};
 use super::errors::{Fault, Trouble};
 use super::file::{File, Head};
 use super::frame::Header;
-use super::framer::{Framer, Mark};
+use super::framer::{Frame, Framer, Mark};
 use super::mistakes::planted;
 use super::options::LogOptions;
 use crate::limits::DISK_RETRY_MS;
@@ -151,23 +151,42 @@ impl Tail {
         self.durable = self.syncing.take().unwrap_or(self.durable);
     }
 
-    /// Writes the next frame of the queue. With `is_urgent` the write is its own sync, if nothing before it needs one.
-    pub fn poll_frame(&mut self, framer: &mut Framer, is_urgent: bool) -> Option<Request> {
-        if self.offset + framer.next_bytes()? as u64 > self.file.head.file_bytes {
+    /// Writes the frames at the front of the queue, up to the turn `last_serial`. Several share one write, or a busy core would write one
+    /// frame a turn. With `is_urgent` the write is its own sync, if nothing before it needs one.
+    pub fn poll_frames(&mut self, framer: &mut Framer, is_urgent: bool, last_serial: u64) -> Option<Request> {
+        if !self.has_room_for(framer.next_bytes()?) {
             self.end_file();
             return None;
         }
-        let mut frame = framer.pop()?;
-        let (mark, ends_turn) = (frame.mark.unwrap_or(self.written.mark), frame.mark.is_some());
-        let (number, synced, offset) = (self.written.frames, self.durable.frames, self.offset);
-        let header = Header { number, synced, oldest: mark.oldest, clock: mark.clock, ends_turn };
-        header.stamp(&self.file.head, offset, &mut frame.blocks);
+        let (offset, mut progress) = (self.offset, self.written);
+        let Frame { mut blocks, mut mark } = self.stamp(framer.pop()?, &mut progress);
+        while progress.mark.serial < last_serial
+            && framer.next_bytes().is_some_and(|bytes| self.has_room_for(bytes) && framer.may_join(&blocks))
+            && let Some(frame) = framer.pop()
+        {
+            let frame = self.stamp(frame, &mut progress);
+            (blocks, mark) = (framer.join(blocks, frame.blocks), frame.mark);
+        }
+        let sync = is_urgent && mark.is_some() && self.durable.frames == self.written.frames;
+        self.writing = Some(progress);
+        Some((self.file.path.clone(), Action::Write { offset, blocks, sync }))
+    }
+
+    fn has_room_for(&self, frame_bytes: usize) -> bool {
+        self.offset + frame_bytes as u64 <= self.file.head.file_bytes
+    }
+
+    /// Gives a frame its header and its place behind `progress`, which then includes it.
+    fn stamp(&mut self, mut frame: Frame, progress: &mut Progress) -> Frame {
+        let (mark, number) = (frame.mark.unwrap_or(progress.mark), progress.frames);
+        let ends_turn = frame.mark.is_some();
+        let header = Header { number, synced: self.durable.frames, oldest: mark.oldest, clock: mark.clock, ends_turn };
+        header.stamp(&self.file.head, self.offset, &mut frame.blocks);
         self.offset += frame.blocks.len() as u64;
         self.file.frames_count += 1;
-        let turn_end = if mark.position > self.written.mark.position { number + 1 } else { self.written.turn_end };
-        self.writing = Some(Progress { frames: number + 1, turn_end, mark });
-        let sync = is_urgent && ends_turn && synced == number;
-        Some((self.file.path.clone(), Action::Write { offset, blocks: frame.blocks, sync }))
+        let turn_end = if mark.position > progress.mark.position { number + 1 } else { progress.turn_end };
+        *progress = Progress { frames: number + 1, turn_end, mark };
+        frame
     }
 
     /// Repeats a failed write, or takes a step towards the next file. The files up to `prepared` exist durably.

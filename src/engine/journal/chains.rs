@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Cleaning drops an item whose key has a newer version, unless a chain says that patches build on it. A string may be patched only once this
-//! log has it whole: so not during the pass that begins a log, and never in an ordered database, whose followers may be of older releases.
+//! log has it whole: so not during a pass that begins or rewrites it, and never in an ordered database, whose followers may be of older releases.
 //!
 //! Lives here: the chains, and patches on their way into the log and back. Not here: the bytes of a patch (`deltas::patches`).
 

@@ -145,6 +145,10 @@ pub enum JournalMistake {
     NoVersionLimit,
     /// Each record is a turn of its own.
     TurnSplit,
+    /// A long string is logged by patches while its last whole copy is about to be given up.
+    PatchesDuringRewrite,
+    /// An item that a start has found twice counts as such after a rewrite, too.
+    DuplicatesOutliveRewrite,
 }
 
 /// Whether an engine has a planted mistake: constantly false without the feature.
@@ -277,6 +281,11 @@ impl Engine {
         (journal.gate, journal.entries) = (Gate::Open, Entries::default());
         journal.chains = chains::Chains::default();
         self.end_copy(Target::Log);
+    }
+
+    /// Whether long strings may be logged by their patches. The end of a pass over all items allows it again.
+    pub(crate) fn allow_patches(&mut self, allows: bool) {
+        self.journal.chains.is_on = allows;
     }
 
     pub(crate) fn hold_answers(&mut self, holds: bool) {

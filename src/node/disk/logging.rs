@@ -22,10 +22,12 @@ use super::shares::Shares;
 use super::state::{Generation, LOG_FOLDER, Layout};
 use super::status::{CoreFigures, LogStatus};
 use super::{Fsync, Persistence, Refused};
+use crate::limits;
 use crate::node::control::Cores;
 use crate::node::control::units;
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::disk::reserve::Reserve;
+use crate::runtime::sys::free_bytes;
 use crate::shard::{Disk, Shard};
 use crate::storage::{Log, LogOptions, Syncing, Trouble};
 
@@ -103,16 +105,19 @@ impl LogPlan {
         Disk::new(shard, log, self.syncing)
     }
 
-    /// Gives a core its log. The core publishes the figures, and wakes the keeper when trouble begins or its share is outdated.
+    /// Gives a core its log. The core publishes the figures, and wakes the keeper when trouble begins, or its share or the free space is outdated.
     pub fn attach(self, core: &mut Core, disk: Disk) {
         let (mut had_trouble, mut told_bytes) = (false, core.context.shard.engine.live_bytes());
+        let mut told_written_bytes = 0;
         core.attach_disk(Box::new(disk));
         core.watch_disk(Box::new(move |disk, shard| {
             self.handle.published.update(Some(disk), shard);
             let has_trouble = disk.storage().trouble().is_some();
             let live_bytes = shard.engine.live_bytes();
-            if (has_trouble && !had_trouble) || self.shares.is_outdated(told_bytes, live_bytes) {
-                told_bytes = live_bytes;
+            let written_bytes = disk.storage().status().written_bytes;
+            let has_grown = written_bytes.abs_diff(told_written_bytes) >= SPACE_LOOK_BYTES;
+            if (has_trouble && !had_trouble) || has_grown || self.shares.is_outdated(told_bytes, live_bytes) {
+                (told_bytes, told_written_bytes) = (live_bytes, written_bytes);
                 self.handle.send(|_| ());
             }
             had_trouble = has_trouble;
@@ -224,7 +229,12 @@ fn sync_log(keeper: &Keeper) -> Result<(), String> {
 /// Looks at the logs and takes the next step. Returns the time until the next look.
 pub(super) fn tend_log(keeper: &mut Keeper) -> Option<Duration> {
     let (shares, live_bytes) = (keeper.logging.shares.filter(|_| keeper.logging.is_on)?, keeper.handle.published.live_bytes());
-    on_disks(keeper, move |disk, shard| disk.storage_mut().set_disk_bytes(shares.of(shard.id.0, &live_bytes)));
+    let needed_bytes = live_bytes.iter().map(|bytes| bytes + limits::LOG_REWRITTEN_BYTES_MAX).sum();
+    let is_roomy = keeper.config.options.data_dir.as_deref().and_then(free_bytes) >= Some(needed_bytes);
+    on_disks(keeper, move |disk, shard| {
+        disk.storage_mut().set_disk_bytes(shares.of(shard.id.0, &live_bytes));
+        disk.allow_rewrites(is_roomy);
+    });
     // Older figures may be those of an earlier generation.
     if !keeper.handle.published.refresh() {
         return Some(TROUBLE_LOOK);
@@ -404,3 +414,5 @@ const PASS_LOOK: Duration = Duration::from_millis(20);
 const TROUBLE_LOOK: Duration = Duration::from_millis(250);
 /// Each new generation is a pass over all memory.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
+/// A core has the free space checked whenever it has written so many bytes.
+const SPACE_LOOK_BYTES: u64 = 64 << 20;

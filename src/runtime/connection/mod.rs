@@ -543,6 +543,11 @@ impl Connection {
         self.client().is_some_and(|client| client.replies.awaits_any() && client.replies.are_enough())
     }
 
+    /// Whether a client's next command has been `Busy` on this core.
+    pub(super) fn is_starved(&self) -> bool {
+        self.client().is_some_and(|client| client.input.starved_since.is_some())
+    }
+
     /// Scope and time of its last request to the control plane.
     pub(super) fn control_request(&self) -> Option<(Scope, u64)> {
         Some(self.client()?.control_request)

@@ -86,7 +86,10 @@ impl Pump {
 
     /// Whether a conversation is blocked by something whose end wakes nobody.
     fn has_blocked_without_news(&self) -> bool {
-        self.blocked.iter().any(|&id| !self.core.connections.get(id as usize).is_some_and(Connection::waits_for_replies))
+        // The disk's completions and its tick end the wait for it.
+        let waits_for_disk = self.transfers.is_ticking && self.core.context.shard.engine.waits_for_disk();
+        let has_news = |connection: &Connection| connection.waits_for_replies() || (waits_for_disk && connection.is_starved());
+        self.blocked.iter().any(|&id| !self.core.connections.get(id as usize).is_some_and(has_news))
     }
 
     /// Submits, and spins for the next request of the program that the node lives in. Returns whether there is work.

@@ -49,6 +49,7 @@ use crate::runtime::steering::Steering;
 use crate::runtime::tls::Layer;
 use crate::runtime::tls::records::Records;
 use crate::runtime::uring::{Completion, Kind, Mark, Uring};
+use crate::time::Monotonic;
 
 /// Output of a turn that is sent before the turn goes on, in bytes: many connections with long replies do not make it grow. Smaller
 /// values (32 KiB) were tried for the cache's sake and gained nothing: the client wakes earlier and batches less.
@@ -152,6 +153,8 @@ pub struct Pump {
     senders: Vec<u32>,
     /// Connections that could not go on.
     blocked: Vec<u32>,
+    /// When those were last tried that may wait for the disk.
+    retried_all_at: Monotonic,
     /// Connections whose long answer waits for its next piece from another node.
     starved: Vec<u32>,
     /// Listeners whose accept has failed for want of descriptors or memory; armed again by the next sweep.
@@ -212,6 +215,7 @@ impl Pump {
             burst_bytes: 0,
             senders: Vec::new(),
             blocked: Vec::new(),
+            retried_all_at: Monotonic::LONG_AGO,
             starved: Vec::new(),
             resting: Vec::new(),
             closers: Vec::new(),

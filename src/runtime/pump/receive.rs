@@ -235,7 +235,17 @@ impl Pump {
     pub(super) fn retry_blocked(&mut self) -> bool {
         let mut more_replies = false;
         let mut blocked = std::mem::take(&mut self.blocked);
+        // Each try parses and prefetches a batch again. A few are needed, to end a wait that is too long.
+        let at = self.core.context.at;
+        let spares_waiters = self.core.context.shard.engine.waits_for_disk() && at < self.retried_all_at + STARVED_RETRY_MS;
+        if !spares_waiters {
+            self.retried_all_at = at;
+        }
         for id in blocked.drain(..) {
+            if spares_waiters && self.core.connections.get(id as usize).is_some_and(Connection::is_starved) {
+                self.blocked.push(id);
+                continue;
+            }
             let Some(socket) = self.sockets[id as usize].as_mut() else { continue };
             // With a second range of the output, both would be copied to a backlog.
             if socket.has_full_output() {
@@ -258,3 +268,6 @@ impl Pump {
         more_replies
     }
 }
+
+/// While the disk is behind, a command that waits is tried again after so many milliseconds.
+const STARVED_RETRY_MS: u64 = 5;

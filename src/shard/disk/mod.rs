@@ -1,7 +1,7 @@
 //! The log of one shard: joins its engine and its storage, which do not know each other. Pure.
 //!
 //! ```text
-//!   end_turn:   journal --> Log::append      then a slice of the first pass, or of cleaning      Log::end_turn
+//!   end_turn:   journal --> Log::append      then a slice of the first pass, of a rewrite, or of cleaning      Log::end_turn
 //!   poll, told: the runtime does what the log asks --> durable position, and whether writes may go on --> engine
 //! ```
 //!
@@ -38,6 +38,8 @@ pub struct Disk {
     synced: u64,
     /// Structures whose copy lies in the file that is being cleaned.
     copier: Copier,
+    /// A pass that replaces all closed files.
+    rewrite: Option<Box<Saver>>,
     duplicates: Duplicates,
     is_named: bool,
     refuses_writes: bool,
@@ -83,6 +85,7 @@ impl Disk {
             turns: VecDeque::new(),
             synced: 0,
             copier: Copier::new(Target::Log),
+            rewrite: None,
             duplicates: Duplicates::default(),
             is_named: true,
             refuses_writes: false,
@@ -123,17 +126,24 @@ impl Disk {
             return false;
         }
         let (log, splits, clock) = (&mut self.log, is_planted!(shard.engine, TurnSplit), shard.engine.clock());
-        let count = shard.engine.drain_journal(now, |noted| {
-            log.append(&record(noted));
-            if splits {
-                log.end_turn(clock, at);
-            }
-        });
+        let count = shard.engine.drain_journal(
+            now,
+            // Inlined, a plain string goes from its entry to the frame without becoming a `Record`.
+            #[inline(always)]
+            |noted| {
+                log.append(&record(noted));
+                if splits {
+                    log.end_turn(clock, at);
+                }
+            },
+        );
         let position = shard.engine.journal_position();
         // Asked before the own work fills the buffers, so that clients get their share of a slow disk.
         let gate = self.gate();
         self.log.set_live_bytes(shard.engine.live_bytes() + shard.engine.unsaved_bytes() as u64);
-        let has_passed = self.has_work() && self.work(shard, now, count);
+        // A rewrite keeps pace with the clients even on a slow disk: until its end, long strings are logged whole.
+        let keeps_pace = self.rewrite.is_some() && count > 0;
+        let has_passed = (keeps_pace || self.has_work()) && self.work(shard, now, count);
         self.log.end_turn(shard.engine.clock(), at);
         if has_passed {
             self.stage = Stage::Syncing(self.log.appended());
@@ -204,6 +214,11 @@ impl Disk {
     pub fn set_named(&mut self, shard: &mut Shard, is_named: bool) {
         self.is_named = is_named;
         self.publish(shard);
+    }
+
+    /// Says whether the disk has room for a small log to grow until a rewrite from memory pays. Until then it is only cleaned.
+    pub fn allow_rewrites(&mut self, allows: bool) {
+        self.log.allow_rewrites(allows);
     }
 
     /// Refuses writes although this log works, or takes them again.
@@ -288,7 +303,8 @@ impl Disk {
     }
 
     fn has_work(&self) -> bool {
-        (matches!(self.stage, Stage::Passing(_)) || !self.copier.is_empty() || self.log.wants_cleaning())
+        let is_rewriting = self.rewrite.is_some() || self.log.wants_rewrite();
+        (matches!(self.stage, Stage::Passing(_)) || !self.copier.is_empty() || self.log.wants_cleaning() || is_rewriting)
             && self.log.has_buffer()
             && !self.log.trouble().is_some_and(|trouble| trouble.is_final())
     }
@@ -299,8 +315,12 @@ impl Disk {
         if let Stage::Passing(saver) = &mut self.stage {
             return saver.step(shard, now, batches * BATCH_BYTES, &mut |record| _ = self.log.append(&record));
         }
+        if self.rewrite.is_some() || self.log.wants_rewrite() {
+            self.rewrite_slice(shard, now, (batches * BATCH_BYTES).max(self.log.turn_bytes() as usize));
+            return false;
+        }
         let was_holding = !self.copier.is_empty();
-        while batches > 0 && self.has_work() {
+        while batches > 0 && self.has_work() && !self.log.wants_rewrite() {
             if self.copier.is_empty() {
                 self.clean_batch(shard, now);
                 batches -= 1;
@@ -317,6 +337,28 @@ impl Disk {
             }
         }
         false
+    }
+
+    /// Begins a rewrite, appends about so many bytes of it, and ends it when all are there. It is the pass of a new log, behind the old files.
+    fn rewrite_slice(&mut self, shard: &mut Shard, now: Timestamp, bytes: usize) {
+        let mut saver = self.rewrite.take().unwrap_or_else(|| {
+            self.log.begin_rewrite();
+            // The pass leaves newer versions to the journal, so no patch may build on a copy in the old files.
+            shard.engine.allow_patches(is_planted!(shard.engine, PatchesDuringRewrite));
+            Box::new(Saver::for_log(shard))
+        });
+        if !self.log.has_rewrite() {
+            shard.engine.end_copy(Target::Log);
+            return shard.engine.allow_patches(true);
+        }
+        if !saver.step(shard, now, bytes, &mut |record| self.log.append_again(&record)) {
+            return self.rewrite = Some(saver);
+        }
+        self.log.end_rewrite();
+        // Cleaning would drop the only record that such an item has now.
+        if !is_planted!(shard.engine, DuplicatesOutliveRewrite) {
+            self.duplicates = Duplicates::default();
+        }
     }
 
     /// Appends again what still holds of some of the oldest records. Nothing is older, so deletes and changes end here.

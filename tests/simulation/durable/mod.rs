@@ -12,6 +12,7 @@
 mod commands;
 mod node;
 mod records;
+mod rewrites;
 mod stories;
 
 use pbcache::call::images::Images;
@@ -46,13 +47,17 @@ fn run(seed: u64, mistake: Option<JournalMistake>) -> Result<(), Breach> {
 }
 
 fn run_writes(seed: u64, mistake: Option<JournalMistake>, write: Write) -> Result<(), Breach> {
+    run_on(Setup { mistake, ..Setup::default() }, seed, write).map(drop)
+}
+
+/// Returns the number of rewrites of the log.
+fn run_on(setup: Setup, seed: u64, write: Write) -> Result<u64, Breach> {
     let evicts = seed % 4 == 3;
     let setup = Setup {
         syncing: if seed % 3 == 2 { Syncing::EverySecond } else { Syncing::Always },
         memory_bytes: if evicts { 768 << 10 } else { 32 << 20 },
         has_tombstones: seed % 5 == 4,
-        mistake,
-        ..Setup::default()
+        ..setup
     };
     let mut run = Run {
         node: Node::new(setup),
@@ -66,15 +71,17 @@ fn run_writes(seed: u64, mistake: Option<JournalMistake>, write: Write) -> Resul
     run.node.shard.engine.observe(Version::first_at(node::START.plus_ms(seed % 2 * 60_000)));
     run.node.ask("SET k0 first");
     run.node.sync();
+    let mut rewrites_count = 0;
     for _ in 0..5 {
         run.latest = run.node.state();
         run.turns = vec![(0, run.latest.clone())];
         for _ in 0..run.random.below(160) {
             run.turn()?;
         }
+        rewrites_count += run.node.disk.storage().status().rewrites_count;
         run.crash()?;
     }
-    Ok(())
+    Ok(rewrites_count)
 }
 
 impl Run {

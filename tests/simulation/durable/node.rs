@@ -34,6 +34,7 @@ pub struct Setup {
     pub databases: &'static Databases,
     pub eviction_disabled: bool,
     pub has_tombstones: bool,
+    pub may_rewrite: bool,
     pub mistake: Option<JournalMistake>,
 }
 
@@ -48,6 +49,7 @@ impl Default for Setup {
             databases: Databases::plain(),
             eviction_disabled: false,
             has_tombstones: false,
+            may_rewrite: false,
             mistake: None,
         }
     }
@@ -159,6 +161,7 @@ impl Node {
     pub fn turn(&mut self, asks_max: u64) {
         let at = Monotonic::from_ms(self.now.unix_ms);
         self.shard.engine.tick(self.now, 64);
+        self.disk.allow_rewrites(self.setup.may_rewrite);
         self.disk.end_turn(&mut self.shard, self.now, at);
         for _ in 0..asks_max {
             let Some(mut ask) = self.disk.poll(at) else { return };
