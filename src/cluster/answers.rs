@@ -9,15 +9,16 @@
 //! Lives here: which answer leads where. Not here: what a request does then (`coordinate`, `forward`, `replicate`, `handoff`, `flush`).
 
 use super::links::LinkId;
-use super::operations::{OpState, OperationId};
+use super::operations::{Attempt, OpState, OperationId};
 use super::requests::{InFlight, Purpose};
+use super::view::PeerId;
 use super::{
-    Mistake, Turn, conclude, conflicts, coordinate, drain, flush, forward, handoff, holds, mixed, near, records, repair,
-    replicate, send_copy, sharing, wakeups,
+    Mistake, Turn, conclude, conflicts, coordinate, drain, flush, forward, handoff, holds, mixed, near, plain_reads, records,
+    repair, replicate, send_copy, sharing, wakeups,
 };
 use crate::command::{Error, Value};
 use crate::limits;
-use crate::peer::frame::{self, Frame, FrameError, Kind, PutDone, ReplyFlags, ReportFlags};
+use crate::peer::frame::{self, Frame, FrameError, Kind, Outcome, Outcomes, PutDone, ReplyFlags, ReportFlags};
 use crate::peer::near::WAKEUPS_ID;
 use crate::time::Monotonic;
 use crate::version::Version;
@@ -37,6 +38,9 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
     if frame.head.id == WAKEUPS_ID && frame.head.kind == Kind::Differ {
         wakeups::on_wakeups(turn, frame);
         return Ok(());
+    }
+    if frame.head.kind != Kind::Replies {
+        plain_reads::promote_request(turn.cluster, link, frame.head.id);
     }
     if turn.cluster.links.is_draining(link) {
         return respond_late(turn, link, frame);
@@ -109,19 +113,26 @@ fn reply_in_part(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result
 fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
     let Value::Bytes(mut replies) = frame.value else { return Err(FrameError("replies beyond their bounds")) };
     let mut ahead = replies;
-    while let Ok(Some((id, _))) = frame::read_reply(&mut ahead)
-        && let Some(&Purpose::Forward(operation)) = turn.cluster.requests.purpose(link, id)
-    {
-        turn.cluster.operations.prefetch(operation);
+    while let Ok(Some((id, _))) = frame::read_reply(&mut ahead) {
+        match turn.cluster.requests.purpose(link, id) {
+            Some(&Purpose::PlainRead(index)) => turn.cluster.plain_reads.prefetch(index),
+            Some(&Purpose::Forward(operation)) => turn.cluster.operations.prefetch(operation),
+            _ => break,
+        }
     }
     while let Some((id, bytes)) = frame::read_reply(&mut replies)? {
         // Before it counts as answered: else its request is lost with the link.
-        let Some(Purpose::Forward(operation)) = turn.cluster.requests.purpose(link, id) else {
-            return Err(FrameError("a reply to what is no command"));
-        };
-        let operation = *operation;
-        turn.cluster.answered(link, id, turn.at);
-        sharing::conclude(turn, operation, |turn, id| forward::on_short_reply(turn, id, bytes));
+        match turn.cluster.requests.purpose(link, id) {
+            Some(&Purpose::PlainRead(index)) => {
+                turn.cluster.answered(link, id, turn.at);
+                plain_reads::answer(turn.cluster, index, bytes);
+            }
+            Some(&Purpose::Forward(operation)) => {
+                turn.cluster.answered(link, id, turn.at);
+                sharing::conclude(turn, operation, |turn, id| forward::on_short_reply(turn, id, bytes));
+            }
+            _ => return Err(FrameError("a reply to what is no command")),
+        }
     }
     Ok(())
 }
@@ -156,9 +167,11 @@ fn dispatch(
         }),
         Purpose::Read(attempt, node) => return coordinate::on_found(turn, attempt, node, frame),
         Purpose::Refetch(attempt, node) => return replicate::on_refetched(turn, attempt, node, frame),
-        Purpose::Copy(attempt, node) => return replicate::on_copy_answer(turn, attempt, node, frame),
+        Purpose::Copy(attempt, node) => replicate::on_copy_answer(turn, attempt, node, Outcome::of(frame, turn.horizon())?),
+        Purpose::Copies(node, attempts) => return on_copies_answer(turn, node, attempts, frame),
         Purpose::Fence(number, round) => return flush::on_answer(turn, number, round, frame),
         Purpose::Pending(sent) => return handoff::on_copied(turn, &sent, frame),
+        Purpose::PlainRead(_) => debug_assert!(false, "promoted by `respond`"),
         Purpose::Repair => {}
         Purpose::Subscription(key_hash) => wakeups::on_answer(turn, key_hash, Some(frame)),
         Purpose::Reader(number) => near::on_answer(turn, number, Some((frame, sent_at))),
@@ -185,6 +198,16 @@ fn dispatch(
     Ok(())
 }
 
+/// The answer to several copies. Their requests have left the cache during the round trip, and are prefetched together.
+fn on_copies_answer(turn: &mut Turn<'_>, node: PeerId, attempts: Vec<Attempt>, frame: &Frame<'_>) -> Result<(), FrameError> {
+    let Outcomes(outcomes) = Outcomes::of(frame, attempts.len(), turn.horizon())?;
+    attempts.iter().for_each(|attempt| turn.cluster.operations.prefetch(attempt.id));
+    attempts.iter().for_each(|attempt| turn.cluster.operations.prefetch_write(attempt.id));
+    attempts.iter().zip(outcomes).for_each(|(&attempt, outcome)| replicate::on_copy_answer(turn, attempt, node, outcome));
+    turn.cluster.requests.recycle(attempts);
+    Ok(())
+}
+
 /// Whether an answer can be read, before it counts as one: else its request is lost with the link, as all that is under way there.
 fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
     let horizon = turn.horizon();
@@ -192,6 +215,7 @@ fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
         Some(Purpose::Copy(..) | Purpose::Pending(_) | Purpose::Replay(_) | Purpose::Part(_)) => {
             return PutDone::of(frame, horizon).map(drop);
         }
+        Some(Purpose::Copies(_, attempts)) => return Outcomes::of(frame, attempts.len(), horizon).map(drop),
         Some(Purpose::Digests(_, partitions)) => return frame::differing(frame, partitions.len()).map(drop),
         Some(Purpose::Versions(_, list)) => return frame::differing(frame, list.len()).map(drop),
         Some(Purpose::Stream(_)) => return frame::refused_copies(frame, horizon).map(drop),
@@ -225,9 +249,13 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
             replicate::begin_anew(turn, attempt.id, Version::NONE)
         }
         Purpose::Refetch(..) => {}
+        Purpose::PlainRead(_) => debug_assert!(false, "promoted before a link is given up"),
         Purpose::Subscription(key_hash) => wakeups::on_answer(turn, key_hash, None),
         Purpose::Reader(number) => near::on_answer(turn, number, None),
         Purpose::Copy(attempt, node) => replicate::on_copy_failed(turn, attempt, node),
+        Purpose::Copies(node, attempts) => {
+            attempts.into_iter().for_each(|attempt| replicate::on_copy_failed(turn, attempt, node))
+        }
         Purpose::Fence(number, round) => flush::on_failed(turn, number, round),
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),
         Purpose::Repair | Purpose::Sync | Purpose::Digests(..) | Purpose::Unsaved(..) => {}
@@ -267,6 +295,7 @@ pub(super) fn retry(turn: &mut Turn<'_>) {
         return;
     }
     turn.cluster.swept_at = turn.at;
+    plain_reads::promote_all(turn.cluster);
     holds::sweep(turn);
     turn.cluster.proposals.sweep(turn.at);
     let began = turn.at.minus_ms(limits::PEER_OPERATION_MS_MAX);

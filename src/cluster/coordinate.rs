@@ -20,6 +20,7 @@
 //! After Dynamo (SOSP'07, 4.5 and 4.6), with one coordinator a key: the first of its ranking that is there.
 
 use super::conclude::{self, with_command, with_plain_key};
+use super::cross_core::{self, Way};
 use super::drain::Drain;
 use super::links::{LinkId, Reach};
 use super::merge::{self, Fetched};
@@ -29,11 +30,12 @@ use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
 use super::{
-    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, proposals, readers, reads,
-    refuse, replicate, witnesses,
+    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, plain_reads, proposals,
+    readers, reads, refuse, replicate, witnesses,
 };
 use crate::call::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
+use crate::key::Encoding;
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{self, FoundFlags, Frame, FrameError};
@@ -116,14 +118,61 @@ pub(super) fn take(
     framing: Head,
     words: &[u8],
 ) -> bool {
+    if let Origin::Connection(ticket) = origin
+        && is_plain_get(&command.verb)
+        && words.is_empty()
+        && let Direction::Node(link) = direct_anywhere(turn, command.key.hash, 0, true)
+        && plain_reads::send(turn, ticket, command, framing, link)
+    {
+        return true;
+    }
     // The requests that fill the table may be waiting for just this holder.
     if turn.cluster.operations.is_full() && !(has_claim(turn, origin, command, words) && turn.cluster.operations.has_reserve())
     {
         return false;
     }
     let id = insert(turn, origin, passage, command, framing, words);
-    advance(turn, id);
+    if !matches!(command.verb, Verb::Get(_)) && passage.repeated_since.is_none() && may_run_at_once(turn, id, command) {
+        run_at_once(turn, id, &frame::Execute { command: *command, framing: framing.to_bytes(), words });
+    } else {
+        advance(turn, id);
+    }
     true
+}
+
+/// Whether `advance` would execute a new request without a wait or a question: the usual write in a calm ring.
+#[inline]
+fn may_run_at_once(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bool {
+    let cluster = &*turn.cluster;
+    let is_calm =
+        cluster.drain == Drain::No && !cluster.is_changing() && cluster.holds.is_empty() && !cluster.requests.is_full();
+    let is_simple = !matches!(command.verb, Verb::Call(call) if call.has_more_keys) && !Claim::is_in(&command.verb);
+    is_calm
+        && is_simple
+        && turn.routes.core_of(command.key.hash) == turn.core
+        && cluster.operations.is_alone(id)
+        && command.key.encoding == Encoding::Plain
+        && match command.verb.needs_present() {
+            true => reads::is_known(turn, &command.key),
+            false => reads::is_current(turn, command.key.hash),
+        }
+        && !witnesses::are_away(turn, command)
+}
+
+/// The steps of `advance` for such a request, without decoding its command for each.
+fn run_at_once(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>) {
+    turn.cluster.active_now(turn.at);
+    let known_until = turn.cluster.leases.all_until();
+    let Some(op) = turn.op(id) else { return };
+    (op.scope, op.known_until) = (ReadScope::All, known_until);
+    match execute_by_rank(turn, id, execute) {
+        Outcome::Copy => {
+            readers::collect(turn, Some(id));
+            turn.cluster.operations.enter(id, OpState::Writing { waiting: 0 });
+            replicate::copy_command(turn, id, &execute.command);
+        }
+        outcome => go_on(turn, id, outcome),
+    }
 }
 
 #[inline(always)]
@@ -144,7 +193,11 @@ pub(super) fn insert(
     let has_claim = has_claim(turn, origin, command, words);
     let mut stored = turn.cluster.operations.spare();
     stored.keep(command, framing, words);
-    let (hash, key_hash, effect) = (command.key.hash, command.key.whole_hash(), command.verb.effect());
+    let (hash, key_hash) = (command.key.hash, command.key.whole_hash());
+    // A client's proposal may be repeated after a lost link, as its set may.
+    let is_proposal = has_claim && passage.hops == 0 && matches!(Claim::from_words(words), Some((_, Claim::Propose)));
+    let effect = if is_proposal { Effect::Write } else { command.verb.effect() };
+    plain_reads::promote_key(turn.cluster, key_hash);
     let is_first = has_claim && holds::goes_first(turn, key_hash, words);
     let new = NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first };
     turn.cluster.operations.insert(new, turn.at)
@@ -211,7 +264,7 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
     if at < op.not_before {
         return turn.cluster.operations.park(id);
     }
-    let (hash, hops) = (op.hash, op.hops);
+    let (hash, hops, is_shareable) = (op.hash, op.hops, cross_core::is_shareable(op));
     if let (Origin::Peer(from), false, follows, key_hash) = (op.origin, op.may_be_executed, op.follows, op.key_hash) {
         // It was on its way to another node when the one before it was refused.
         let is_refused = follows && refuse::follows_refused(turn, from, follows, key_hash);
@@ -227,14 +280,16 @@ fn advance(turn: &mut Turn<'_>, id: OperationId) {
         Ahead::Stalled => turn.cluster.operations.stall(id, None),
         // Its next hop is its last, and would execute it beside the key's new coordinator.
         Ahead::Link(link) if hops + 1 == HOPS_MAX && !leads_over(turn, hash, link) => {}
+        Ahead::Link(link) if core != turn.core && !cross_core::may_follow(turn, hash, is_shareable, link) => {}
         Ahead::Link(link) => forward::send(turn, id, link),
+        Ahead::Core(_) if cross_core::needs_direct_links(turn) => {}
         Ahead::Core(core) => move_to(turn, id, core),
         Ahead::Here => {
             if core == turn.core && matches!(direct(turn, hash, hops), Direction::Me) {
                 coordinate(turn, id);
             }
         }
-        Ahead::Nobody => match direct(turn, hash, hops) {
+        Ahead::Nobody => match direct_anywhere(turn, hash, hops, is_shareable) {
             Direction::Later => turn.cluster.operations.park(id),
             Direction::Node(link) => forward::send(turn, id, link),
             Direction::Me if core == turn.core => coordinate(turn, id),
@@ -256,10 +311,6 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
         return Direction::Me;
     }
     let (bucket, buckets, at) = (turn.bucket_of(hash), turn.buckets(), turn.at);
-    // What came before it over the same connection may still be under way on the core that has the key here: it goes there too, and behind that.
-    if turn.routes.core_of(hash) != turn.core && turn.cluster.progress.was_first(bucket) {
-        return Direction::Me;
-    }
     // Most of the time the first owner is another node, and there.
     let Cluster { cache, view, links, .. } = &mut *turn.cluster;
     let first = cache.recall(&view.ring, bucket).first().map(|&index| view.peer(index));
@@ -270,6 +321,27 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
         return Direction::Node(link);
     }
     direct_by_ranking(turn, hash)
+}
+
+/// As `direct`, also on a core that does not have the key. `Me` is then the core that has it.
+#[inline(always)]
+fn direct_anywhere(turn: &mut Turn<'_>, hash: u64, hops: u8, is_shareable: bool) -> Direction {
+    if turn.routes.core_of(hash) == turn.core {
+        return direct(turn, hash, hops);
+    }
+    let bucket = turn.bucket_of(hash);
+    // The key's core knows best where a peer's read belongs. And what came before a request over the same connection may still be under
+    // way there: it goes there too, and behind that.
+    if hops > 0 || turn.cluster.progress.was_first(bucket) {
+        return Direction::Me;
+    }
+    let Cluster { cache, view, .. } = &mut *turn.cluster;
+    let first = cache.recall(&view.ring, bucket).first().map(|&index| view.peer(index));
+    match first.map_or(Way::Direct, |first| cross_core::choose(turn, hash, is_shareable, first)) {
+        Way::Direct => direct(turn, hash, 0),
+        Way::Shared(link) => Direction::Node(link),
+        Way::Hop => Direction::Me,
+    }
 }
 
 /// The first owner is this node, or cannot be reached.

@@ -12,8 +12,10 @@
 use super::links::LinkId;
 use super::mistakes::planted;
 use super::operations::{OpState, OperationId};
-use super::requests::Forward;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conclude, holds, leases, mixed, outsiders, refuse, sharing};
+use super::requests::{Forward, Purpose};
+use super::{
+    Cluster, Mistake, Origin, PeerRequest, Turn, conclude, cross_core, holds, leases, mixed, outsiders, refuse, sharing,
+};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
 use crate::command::{Call, Effect, Error, Value, Verb};
@@ -79,14 +81,18 @@ pub(super) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
         _ => None,
     };
     let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
-    requests.execute(links, (link, id), command, moment);
+    requests.execute(links, link, Purpose::Forward(id), command, moment);
     sharing::on_forwarded(turn, id, ahead_count);
 }
 
 /// The node that a command was sent to has answered, or has refused it.
 pub(super) fn on_reply(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) {
     let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return };
-    if frame.head.kind != Kind::Reply {
+    if let OpState::Forwarded { link } = op.state()
+        && frame.head.kind != Kind::Reply
+    {
+        let hash = op.hash;
+        cross_core::on_refused(turn, hash, link);
         if RefusedFlags::OVERTAKEN.is_in(&frame.head) && turn.cluster.operations.is_read_before_writes(id) {
             return end_overtaken(turn, id);
         }

@@ -19,8 +19,11 @@
 //! promised (`leases`), sockets.
 
 mod capacity;
+mod send_buffer;
+mod state;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrayvec::ArrayVec;
@@ -29,72 +32,21 @@ use super::view::{PeerId, View};
 use crate::buffer::Buffer;
 use crate::key;
 use crate::limits;
-use crate::peer::agreement::Agreement;
-use crate::peer::frame::{OpenBatch, VALUE_BYTES_SLACK};
+use crate::peer::agreement::{Agreement, Feature};
+use crate::peer::frame::VALUE_BYTES_SLACK;
 use crate::peer::handshake::Identity;
 use crate::routing::ShardId;
 use crate::time::Monotonic;
 
 pub(super) use self::capacity::{Capacity, Fit};
+pub(super) use self::send_buffer::SendBuffer;
+pub use self::state::{LinkState, Reach};
 
 old_paths!(cluster::links);
 
 /// One of this core's links: an index into its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LinkId(pub u32);
-
-/// Where a link stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LinkState {
-    /// Never needed so far.
-    Idle,
-    /// Being made for the first time, since this millisecond: requests wait for it.
-    Connecting(Monotonic),
-    /// There.
-    Up,
-    /// Away. Tried again after this millisecond, when something is to be sent.
-    Down(Monotonic),
-    /// Away, and being made again since this millisecond.
-    Probing(Monotonic),
-    /// Its node is about to end, or not in the ring any more. What was sent is answered until this millisecond, and nothing else goes there.
-    Draining(Monotonic),
-    /// Its node is not in the ring any more.
-    Removed,
-}
-
-impl LinkState {
-    /// Whether the other side is taken to be away.
-    pub fn is_away(self) -> bool {
-        matches!(self, Self::Down(_) | Self::Probing(_) | Self::Draining(_) | Self::Removed)
-    }
-
-    /// Whether what was sent may have arrived, and is answered.
-    pub(super) fn is_open(self) -> bool {
-        matches!(self, Self::Up | Self::Draining(_))
-    }
-}
-
-/// Whether requests may go to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// They may.
-    There(LinkId),
-    /// How many cores it has is not known yet: its first link is being made.
-    Unknown,
-    /// It is away.
-    Away,
-}
-
-impl Reach {
-    /// The link that requests may go over.
-    #[inline]
-    pub fn link(self) -> Option<LinkId> {
-        match self {
-            Self::There(link) => Some(link),
-            Self::Unknown | Self::Away => None,
-        }
-    }
-}
 
 /// What says that a node may be there although a link to it is away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +70,10 @@ pub struct Link {
     outgoing: SendBuffer,
     /// Of its last handshake, if the other node has other commands than this one.
     other_tables: Option<Arc<Agreement>>,
+    /// By its last handshake, the other core takes `Feature::BatchedCopies`.
+    takes_batched_copies: bool,
+    /// From then on, reads of other cores' keys may go over it: see `cross_core`.
+    shares_from: Monotonic,
     /// It stands in `LinkOutputs::ready`.
     is_ready: bool,
     /// See `Links::set_relaying`.
@@ -154,6 +110,8 @@ impl Link {
             outstanding: 0,
             outgoing: SendBuffer::default(),
             other_tables: None,
+            takes_batched_copies: false,
+            shares_from: Monotonic::NEVER,
             is_ready: false,
             is_relaying: false,
             heard_at: Monotonic::LONG_AGO,
@@ -180,14 +138,6 @@ impl Link {
             _ => self.reconnecting_since = at + 1,
         }
     }
-}
-
-/// What waits to be sent over a link.
-#[derive(Default)]
-pub(super) struct SendBuffer {
-    pub(super) output: Buffer,
-    /// The last frame of the output, if commands may be added to it.
-    pub(super) batch: Option<OpenBatch>,
 }
 
 /// What is known of a node.
@@ -247,6 +197,8 @@ pub struct Links {
     own: ShardId,
     own_cores: u16,
     links: Vec<Link>,
+    /// Those that were ever made, in order. A tick looks at no others: most cores of other nodes are never called.
+    used: Vec<LinkId>,
     /// By `PeerId`.
     nodes: Vec<Node>,
     outputs: LinkOutputs,
@@ -262,6 +214,7 @@ impl Links {
             own,
             own_cores,
             links: Vec::new(),
+            used: Vec::new(),
             nodes: Vec::new(),
             outputs: LinkOutputs::default(),
             lost: 0,
@@ -286,7 +239,7 @@ impl Links {
             self.ensure(node, 1);
         }
         // A batch says under which view it was sent.
-        self.links.iter_mut().for_each(|link| link.outgoing.batch = None);
+        self.links.iter_mut().for_each(|link| _ = link.outgoing.in_order());
     }
 
     /// A node is not in the ring any more: nothing is known of it, and its links are to be closed by `close`, or by `drain` first.
@@ -383,7 +336,10 @@ impl Links {
 
     /// The same for a link of ours. Before `Turn::handle_link_up`, which sends what has waited.
     pub fn handle_link_agreement(&mut self, link: LinkId, identity: &Identity, agreement: &Arc<Agreement>) {
-        self.links[link.0 as usize].other_tables = (!agreement.has_equal_tables()).then(|| agreement.clone());
+        let target = &mut self.links[link.0 as usize];
+        target.other_tables = (!agreement.has_equal_tables()).then(|| agreement.clone());
+        target.takes_batched_copies = agreement.has(Feature::BatchedCopies);
+        target.shares_from = if agreement.has(Feature::SharedLinks) { Monotonic::LONG_AGO } else { Monotonic::NEVER };
         self.handle_agreement(self.link(link).node, identity, agreement);
     }
 
@@ -391,6 +347,28 @@ impl Links {
     #[inline]
     pub(super) fn other_tables(&self, link: LinkId) -> Option<&Agreement> {
         self.link(link).other_tables.as_deref()
+    }
+
+    /// Whether copies of new writes may share a frame. Before a handshake, the other node may be of any release.
+    #[inline]
+    pub(super) fn takes_batched_copies(&self, link: LinkId) -> bool {
+        self.link(link).state == LinkState::Up && self.link(link).takes_batched_copies
+    }
+
+    /// Whether a read of another core's key may go over a link now. The link is made in the background.
+    #[inline]
+    pub(super) fn may_share(&mut self, link: LinkId, at: Monotonic) -> bool {
+        if self.link(link).state != LinkState::Up {
+            self.need(link, at);
+            self.probe(link, at);
+            return false;
+        }
+        at >= self.link(link).shares_from
+    }
+
+    pub(super) fn pause_sharing(&mut self, link: LinkId, until: Monotonic) {
+        let link = &mut self.links[link.0 as usize];
+        link.shares_from = link.shares_from.max(until);
     }
 
     /// Whether a node takes a frame with a value of this length.
@@ -515,12 +493,11 @@ impl Links {
     }
 
     /// Tries a link again that is away, if its pause is over.
-    fn probe(&mut self, link: LinkId, at: Monotonic) {
+    pub(super) fn probe(&mut self, link: LinkId, at: Monotonic) {
         if let LinkState::Down(until) = self.link(link).state
             && until <= at
         {
-            self.links[link.0 as usize].state = LinkState::Probing(at);
-            self.outputs.dial.push_back(link);
+            self.dial(link, LinkState::Probing(at));
         }
     }
 
@@ -559,8 +536,19 @@ impl Links {
     }
 
     fn connect(&mut self, link: LinkId, at: Monotonic) {
-        self.links[link.0 as usize].state = LinkState::Connecting(at);
+        self.dial(link, LinkState::Connecting(at));
+    }
+
+    fn dial(&mut self, link: LinkId, state: LinkState) {
+        self.links[link.0 as usize].state = state;
         self.outputs.dial.push_back(link);
+        self.note_used(link);
+    }
+
+    fn note_used(&mut self, link: LinkId) {
+        if let Err(index) = self.used.binary_search_by_key(&link.0, |used| used.0) {
+            self.used.insert(index, link);
+        }
     }
 
     /// Makes a link if it was never needed.
@@ -616,6 +604,12 @@ impl Links {
         &mut target.outgoing
     }
 
+    /// The output of a link, for an addition to a request that waits there.
+    #[inline]
+    pub(super) fn outgoing(&mut self, link: LinkId) -> &mut SendBuffer {
+        &mut self.links[link.0 as usize].outgoing
+    }
+
     /// A request that went over a link was answered.
     #[inline]
     pub(super) fn answered(&mut self, link: LinkId, at: Monotonic) {
@@ -637,8 +631,8 @@ impl Links {
     pub fn take_output(&mut self, link: LinkId, output: &mut Buffer) {
         let link = &mut self.links[link.0 as usize];
         if matches!(link.state, LinkState::Up | LinkState::Draining(_)) {
-            (link.is_ready, link.outgoing.batch) = (false, None);
-            output.append(&mut link.outgoing.output);
+            link.is_ready = false;
+            link.outgoing.take(output);
         }
     }
 
@@ -650,12 +644,26 @@ impl Links {
 
     /// The links to the cores of a node whose part of the ring overlaps ours.
     pub(super) fn overlapping(&self, node: PeerId) -> impl Iterator<Item = LinkId> + '_ {
-        let known = self.node(node);
-        let cores = u32::from(known.cores.unwrap_or(1));
+        self.overlap(node).map(move |core| self.node(node).links[core as usize])
+    }
+
+    /// The numbers of those cores.
+    #[inline]
+    fn overlap(&self, node: PeerId) -> Range<u32> {
+        let cores = u32::from(self.node(node).cores.unwrap_or(1));
         let (own, own_cores) = (u32::from(self.own.0), u32::from(self.own_cores));
-        let first = own * cores / own_cores;
-        let last = ((own + 1) * cores - 1) / own_cores;
-        (first..=last).map(|core| known.links[core as usize])
+        if cores == own_cores { own..own + 1 } else { own * cores / own_cores..((own + 1) * cores).div_ceil(own_cores) }
+    }
+
+    /// A link to an overlapping core of the same node: this very link, if it is one.
+    #[inline]
+    pub(super) fn own_link_for(&self, link: LinkId) -> LinkId {
+        let (core, node) = (u32::from(self.link(link).core), self.link(link).node);
+        match self.overlap(node) {
+            own if own.contains(&core) => link,
+            own if own.len() == 1 => self.node(node).links[own.start as usize],
+            own => self.node(node).links[(own.start + core % own.len() as u32) as usize],
+        }
     }
 
     /// Whether a node is taken to be away, as far as this link is concerned, and has not just made contact.
@@ -667,6 +675,7 @@ impl Links {
     /// A handshake has succeeded.
     pub(super) fn up(&mut self, link: LinkId, at: Monotonic) {
         self.set_relaying(link, false);
+        self.note_used(link);
         let target = &mut self.links[link.0 as usize];
         target.state = LinkState::Up;
         self.nodes[target.node.index()].refusal = None;
@@ -675,7 +684,7 @@ impl Links {
         (target.backoff_ms, target.reconnecting) = (limits::PEER_BACKOFF_MS_MIN, None);
         target.contact_ignored_ms = limits::PEER_CONTACT_IGNORED_MS_MIN;
         // What waited for the link stood in `ready` before there was anything to send it over.
-        target.is_ready |= !target.outgoing.output.bytes.is_empty();
+        target.is_ready |= !target.outgoing.is_empty();
         if target.is_ready && !self.outputs.ready.contains(&link) {
             self.outputs.ready.push_back(link);
         }
@@ -720,8 +729,8 @@ impl Links {
             target.contact_ignored_ms = (2 * target.contact_ignored_ms).min(limits::PEER_CONTACT_IGNORED_MS_MAX);
         }
         target.backoff_ms = (2 * target.backoff_ms).min(limits::PEER_BACKOFF_MS_MAX);
-        (target.outstanding, target.is_ready, target.outgoing.batch) = (0, false, None);
-        target.outgoing.output.clear();
+        (target.outstanding, target.is_ready) = (0, false);
+        target.outgoing.clear();
         let node = target.node;
         self.nodes[node.index()].lost = true;
         self.nodes[node.index()].refusal.take_if(|(_, refused_at)| at >= *refused_at + REFUSAL_KEPT_MS);
@@ -753,7 +762,7 @@ impl Links {
             LinkState::Draining(until) => (link.outstanding == 0 && !link.is_relaying) || at >= until,
             LinkState::Idle | LinkState::Down(_) | LinkState::Removed => false,
         };
-        self.ids().filter(|&link| is_timed_out(self.link(link))).take(16).collect()
+        self.used.iter().copied().filter(|&link| is_timed_out(self.link(link))).take(16).collect()
     }
 
     /// A link is given up, whatever its socket says.
@@ -791,7 +800,7 @@ impl Links {
             }
         }
         let silent = |link: &Link| link.outstanding > 0 && at >= link.heard_at + limits::PEER_PING_MS;
-        let silent = self.ids().filter(|&link| self.is_heartbeat_due(link, at) && silent(self.link(link)));
+        let silent = self.used.iter().copied().filter(|&link| self.is_heartbeat_due(link, at) && silent(self.link(link)));
         let silent: ArrayVec<LinkId, 16> = silent.filter(|link| !due.contains(link)).take(16).collect();
         due.extend(silent);
         due.iter().for_each(|link| self.links[link.0 as usize].pinged_at = at);
@@ -818,9 +827,8 @@ impl Links {
 
     /// Whether a link is being made, or is to be closed soon.
     pub(super) fn is_turning(&self) -> bool {
-        self.links
-            .iter()
-            .any(|link| matches!(link.state, LinkState::Connecting(_) | LinkState::Probing(_) | LinkState::Draining(_)))
+        let mut states = self.used.iter().map(|&link| self.link(link).state);
+        states.any(|state| matches!(state, LinkState::Connecting(_) | LinkState::Probing(_) | LinkState::Draining(_)))
     }
 }
 

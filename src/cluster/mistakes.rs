@@ -194,4 +194,7 @@ pub enum Mistake {
     /// An owner that has stood still builds on its copy, though it has heard no other node since.
     #[cfg(feature = "planted_faults")]
     StandstillTrusted,
+    /// A read of another core's key is served though that core takes its sender for away, or has not heard of a flush.
+    #[cfg(feature = "planted_faults")]
+    OtherCoreTrusted,
 }

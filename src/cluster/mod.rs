@@ -11,6 +11,7 @@
 //!                  conclude      the end of a request               refuse        commands that go back to their sender
 //!                  loads         misses that wait for an upstream   witnesses     misses that may be false
 //!                  msets         sets that wait for their rank      proposals     the rank of an MSET at a key
+//!                  cross_core    keys of other cores and nodes      plain_reads   gets without an operation
 //!   its copies     replicate     copies of one command              commit        writes that all owners have
 //!                  send_copy     whole, as changes, or in parts     receive_copy  the other side of that
 //!                  merge         a peer's version of a key
@@ -83,6 +84,10 @@ mod conclude;
 mod confirmations;
 mod conflicts;
 mod coordinate;
+#[cfg(feature = "planted_faults")]
+pub mod cross_core;
+#[cfg(not(feature = "planted_faults"))]
+pub(crate) mod cross_core;
 mod departures;
 mod drain;
 mod flush;
@@ -108,6 +113,7 @@ mod operations;
 mod origin;
 mod output;
 mod outsiders;
+mod plain_reads;
 pub mod progress;
 mod proposals;
 mod readers;
@@ -203,6 +209,7 @@ pub struct Cluster {
     pub figures: Figures,
     outbox: Outbox,
     operations: Operations,
+    plain_reads: plain_reads::PlainReads,
     holds: Holds,
     msets: msets::Msets,
     proposals: proposals::Proposals,
@@ -292,6 +299,7 @@ impl Cluster {
             outbox: Outbox::default(),
             figures: Figures::default(),
             operations: Operations::default(),
+            plain_reads: Default::default(),
             holds: Holds::default(),
             msets: Default::default(),
             proposals: Default::default(),
@@ -434,7 +442,7 @@ impl Cluster {
 
     /// Requests under way.
     pub fn operations(&self) -> usize {
-        self.operations.len() + self.flushes.len() + self.waiting.len()
+        self.operations.len() + self.plain_reads.len() + self.flushes.len() + self.waiting.len()
     }
 
     /// Sends a request to another node.

@@ -17,7 +17,7 @@ use super::operations::{OperationId, Passage};
 use super::origin::PROPOSAL;
 use super::proposals::Rank;
 use super::{Origin, Turn, conclude, coordinate};
-use crate::command::{Call, Command, Effect, Reply, Value, Verb};
+use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::database_of;
 use crate::limits;
 use crate::protocol::{Head, resp};
@@ -128,8 +128,6 @@ fn ask_for_proposal(turn: &mut Turn<'_>, serial: u32, ticket: Ticket, pair: &Com
         operations.remove(id);
         return skip_set(turn, earlier);
     }
-    // It may be repeated after a lost link, as its set may.
-    operations.get(id).into_iter().for_each(|op| op.effect = Effect::Write);
     turn.cluster.msets.waiting.entry(serial).and_modify(|mset| mset.unanswered_count += 1);
     coordinate::try_again(turn, id);
 }

@@ -42,6 +42,13 @@ pub(super) struct Near {
     own_ends_at: Monotonic,
 }
 
+impl Near {
+    #[inline]
+    pub(super) fn has_sessions(&self) -> bool {
+        !self.sessions.is_empty()
+    }
+}
+
 struct Session {
     serial: u64,
     lease: Arc<Lease>,

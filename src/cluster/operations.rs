@@ -21,7 +21,7 @@ use std::collections::HashMap;
 use self::chains::{Chain, Chains};
 use self::operation::{Class, NONE, Source, WriteState};
 use super::links::LinkId;
-use super::slots::Slots;
+use super::slots::{Slots, prefetch_whole};
 use crate::command::Effect;
 use crate::key::Key;
 use crate::limits;
@@ -39,7 +39,7 @@ pub(super) use self::operation::{Conflict, NewOperation, OpState, Operation, Pas
 const SPARE_MAX: usize = 1024;
 const SPARE_BYTES_MAX: usize = 2048;
 /// Emptied write states kept, and the room that the reply of each may have.
-const SPARE_WRITES_MAX: usize = 256;
+const SPARE_WRITES_MAX: usize = 1024;
 const SPARE_REPLY_BYTES_MAX: usize = 256;
 /// Requests of other sources that a new one walks past, at most. Then its chain enters the map, and stays there until it is empty.
 const WALK_MAX: usize = 16;
@@ -144,6 +144,7 @@ impl Operations {
     pub fn get_for_write(&mut self, id: OperationId) -> Option<&mut Operation> {
         let op = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial)?;
         op.write_state = op.write_state.take().or_else(|| self.spare_writes.pop());
+        self.spare_writes.last().into_iter().for_each(|next| prefetch_whole::<WriteState>(&**next));
         Some(op)
     }
 
@@ -153,6 +154,14 @@ impl Operations {
         self.ops.prefetch(id.index as usize);
         if let Some(op) = self.ops.get(id.index as usize) {
             self.chains.prefetch(op.chain, op.key_hash);
+        }
+    }
+
+    /// The same for the write state of a request that is in the cache.
+    #[inline]
+    pub fn prefetch_write(&self, id: OperationId) {
+        if let Some(write) = self.ops.get(id.index as usize).and_then(|op| op.write_state.as_deref()) {
+            prefetch_whole(write);
         }
     }
 
@@ -392,6 +401,12 @@ impl Operations {
     /// Whether a request keeps its place and waits for the next tick.
     pub fn asks_later(&self, id: OperationId) -> bool {
         self.ops.get(id.index as usize).is_some_and(|op| op.is_parked && op.state == OpState::Queued)
+    }
+
+    /// Whether a request is the only one on its key.
+    #[inline]
+    pub fn is_alone(&self, id: OperationId) -> bool {
+        self.peek(id).is_some_and(|op| op.before == NONE && op.next == NONE)
     }
 
     /// Whether no request came behind this one on its key.

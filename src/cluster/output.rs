@@ -17,7 +17,7 @@ use super::operations::OperationId;
 use super::origin::{Origin, PeerRequest};
 use crate::buffer::Buffer;
 use crate::command::Value;
-use crate::peer::frame::{self, Kind, Stamp};
+use crate::peer::frame::{self, Kind, OpenReplies, Stamp};
 use crate::routing::ShardId;
 
 /// Something that leaves the cluster.
@@ -47,6 +47,13 @@ impl<'a> EncodedReply<'a> {
     /// The bytes, or where they are many, the buffer that they are in.
     pub fn into_parts(self) -> (&'a [u8], Option<Box<Buffer>>) {
         (self.bytes, self.carried)
+    }
+
+    /// As `write_response`. A short reply shares the frame of the ones just before it.
+    pub(crate) fn write_among(self, request: PeerRequest, replies: &mut OpenReplies, output: &mut Buffer) {
+        if self.is_frame || self.carried.is_some() || !replies.push_bytes(output, request.id, self.stamp, self.bytes) {
+            self.write_response(request, output);
+        }
     }
 
     /// Writes the response to a request of a peer.

@@ -29,7 +29,7 @@ use crate::command::{Command, Effect, Value};
 use crate::engine::near::{Change, OWN_READER, OWN_SUBSCRIBER, ReaderId};
 use crate::key::Key;
 use crate::limits;
-use crate::peer::frame::{self, Frame, FrameError, Kind};
+use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, PutsFlags};
 use crate::peer::near::{self as wire, Forget, Step};
 use crate::time::Monotonic;
 
@@ -98,6 +98,8 @@ enum Scope {
     All,
     /// Those about a routing hash.
     Hash(u64),
+    /// The answer to several copies. No wait has this scope; those of all hashes hold it back.
+    AnyKey,
     /// Those that would let a node that has started again answer alone.
     Node(PeerId),
 }
@@ -141,6 +143,13 @@ impl Waits {
         is_blocked(&self.open, scope, self.last_number)
     }
 
+    /// Whether a wait holds back the answer about one of the keys of a `Puts`.
+    fn blocks_a_copy(&self, frame: &Frame<'_>, horizon: Horizon) -> bool {
+        let Value::Bytes(mut list) = frame.value else { return false };
+        let mut copies = std::iter::from_fn(|| frame::read_copy(&mut list, horizon).ok()?);
+        !self.open.is_empty() && copies.any(|(put, _)| self.blocks(Scope::Hash(put.replica.key.hash)))
+    }
+
     fn hold(&mut self, scope: Scope, origin: Origin, is_frame: bool, bytes: Buffer) {
         self.held.push(Held { scope, through: self.last_number, origin, is_frame, bytes });
     }
@@ -149,7 +158,11 @@ impl Waits {
 /// Whether a wait up to this number holds back the answers of a scope.
 fn is_blocked(open: &BTreeSet<(Scope, u64)>, scope: Scope, through: u64) -> bool {
     let has = |scope| open.range((scope, 0)..=(scope, through)).next().is_some();
-    has(scope) || (matches!(scope, Scope::Hash(_)) && has(Scope::All))
+    match scope {
+        Scope::Hash(_) => has(scope) || has(Scope::All),
+        Scope::AnyKey => open.range(..(Scope::AnyKey, 0)).any(|&(_, number)| number <= through),
+        Scope::All | Scope::Node(_) => has(scope),
+    }
 }
 
 /// Lets the answers go whose waits have ended.
@@ -295,9 +308,6 @@ fn poll_response(turn: &mut Turn<'_>, id: ReaderId) -> Option<(PeerRequest, Buff
     Some((from, response))
 }
 
-/// How any other request is served.
-pub(super) type Serve = fn(&mut Turn<'_>, PeerRequest, &Frame<'_>, &mut Buffer) -> Result<(), FrameError>;
-
 /// Whether a request must pass `serve`.
 #[inline]
 pub(super) fn concern(turn: &Turn<'_>, frame: &Frame<'_>) -> bool {
@@ -310,7 +320,7 @@ pub(super) fn serve(
     from: PeerRequest,
     frame: &Frame<'_>,
     output: &mut Buffer,
-    others: Serve,
+    others: impl FnOnce(&mut Turn<'_>, PeerRequest, &Frame<'_>, &mut Buffer) -> Result<(), FrameError>,
 ) -> Result<(), FrameError> {
     let has_flag = |flag: u8| frame.head.kind == Kind::Sync && frame.head.flags & flag != 0;
     if has_flag(wire::READER) {
@@ -329,6 +339,7 @@ pub(super) fn serve(
     let scope = match (frame.head.kind, from.node) {
         _ if !turn.cluster.readers.is_on => return others(turn, from, frame, output),
         (Kind::Put, _) => Scope::Hash(frame::read_replica(frame.meta, frame.value, horizon)?.replica.key.hash),
+        (Kind::Puts, _) if PutsFlags::NEW.is_in(&frame.head) => Scope::AnyKey,
         (Kind::Change, _) => Scope::Hash(frame::read_change(frame.meta, frame.value, horizon)?.1.replica.key.hash),
         (Kind::Part, _) => Scope::Hash(frame::read_part(frame.meta, horizon)?.1.replica.key.hash),
         (Kind::Fence, _) => Scope::All,
@@ -344,7 +355,8 @@ pub(super) fn serve(
     others(turn, from, frame, &mut response)?;
     collect(turn, None);
     let waits = &mut turn.cluster.readers.waits;
-    if waits.blocks(scope) && !response.bytes.is_empty() && !planted!(turn.cluster.options, CopyNotHeld) {
+    let is_blocked = if scope == Scope::AnyKey { waits.blocks_a_copy(frame, horizon) } else { waits.blocks(scope) };
+    if is_blocked && !response.bytes.is_empty() && !planted!(turn.cluster.options, CopyNotHeld) {
         waits.hold(scope, Origin::Peer(from), true, response);
     } else {
         output.append(&mut response);

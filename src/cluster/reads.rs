@@ -16,7 +16,7 @@ use super::operations::{OperationId, READ_PEERS_MAX, ReadScope};
 use super::requests::Purpose;
 use super::send_copy::{self, Destination};
 use super::view::PeerId;
-use super::{Cluster, Mistake, Turn, commit};
+use super::{Cluster, Mistake, Turn, commit, cross_core};
 use crate::command::Command;
 use crate::engine::direct::RingState;
 use crate::key::Key;
@@ -48,6 +48,7 @@ pub(super) fn ring_state(turn: &mut Turn<'_>) -> RingState {
     RingState {
         view: cluster.view.stamp(),
         lease_end: if is_calm { cluster.leases.all_until() } else { Monotonic::LONG_AGO },
+        peers_up_until: cross_core::standing(turn).peers_up_until,
         committed: commit::committed_through(turn),
         knows_misses: cluster.view.ring.redundancy() == 1 || has_lost_nothing(turn),
     }
@@ -65,7 +66,7 @@ pub(super) fn are_all_known(turn: &mut Turn<'_>, hash: u64, database: u8) -> boo
 }
 
 /// Whether this core is the first owner of a routing hash, and the items that it has are the newest.
-fn is_current(turn: &mut Turn<'_>, hash: u64) -> bool {
+pub(super) fn is_current(turn: &mut Turn<'_>, hash: u64) -> bool {
     let bucket = turn.bucket_of(hash);
     turn.owners(bucket).first() == Some(&turn.me())
         && turn.cluster.leases.has_all(turn.at)

@@ -8,6 +8,8 @@
 //!
 //! Lives here: the four frames, and the consequences of a copy that is taken. Not here: the sending side (`send_copy`), the merge (`merge`).
 
+use arrayvec::ArrayVec;
+
 use super::conflicts;
 use super::handoff::transfer;
 use super::merge::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked};
@@ -17,7 +19,7 @@ use crate::buffer::Buffer;
 use crate::command::Value;
 use crate::engine::{Added, Arrival, Merge};
 use crate::limits;
-use crate::peer::frame::{self, Frame, FrameError, Kind, PartFlags, Put, PutDone, PutDoneFlags};
+use crate::peer::frame::{self, Frame, FrameError, Kind, Outcome, Outcomes, PartFlags, Put, PutDone, PutDoneFlags};
 use crate::time::Monotonic;
 
 /// Copies that arrive in parts and are not whole yet.
@@ -118,6 +120,48 @@ pub(super) fn serve_part(
     Ok(())
 }
 
+/// The small copies of several new writes. Their items are prefetched together.
+pub(super) fn serve_new_puts(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
+    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let (horizon, mut outcomes, mut waits) = (turn.horizon(), Outcomes::default(), false);
+    while !list.is_empty() {
+        let mut some = ArrayVec::<Put<'_>, { limits::BATCH_COMMANDS_MAX }>::new();
+        while !some.is_full()
+            && let Some((put, _)) = frame::read_copy(&mut list, horizon)?
+        {
+            turn.cluster.operations.prefetch_key(&put.replica.key);
+            some.push(put);
+        }
+        if some.len() > outcomes.0.remaining_capacity() {
+            return Err(TOO_MANY);
+        }
+        if some.len() > 1 {
+            turn.engine.prepare(some.iter().map(|put| &put.replica.key));
+        }
+        for put in some.drain(..) {
+            waits |= waits_for_sync(turn, frame, &put);
+            outcomes.0.push(take_new_copy(turn, from, frame, put));
+        }
+    }
+    respond(turn, from, (Kind::PutsDone, 0), (!waits).then_some(output), |meta| outcomes.write(meta));
+    Ok(())
+}
+
+#[inline]
+fn take_new_copy(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, put: Put<'_>) -> Outcome {
+    if turn.routes.core_of(put.replica.key.hash) != turn.core {
+        return Outcome::REFUSED;
+    }
+    let refused_before = turn.engine.refused_count();
+    let done = take_copy(turn, from, &frame.head, put, 0, merge_whole);
+    Outcome { done, flags: refusal_flags(turn, done == PutDone::Busy, is_full(turn, frame, refused_before)) }
+}
+
 /// Several small copies that this node lacks.
 pub(super) fn serve_puts(
     turn: &mut Turn<'_>,
@@ -129,7 +173,7 @@ pub(super) fn serve_puts(
     let (horizon, refused_before, mut refused, mut count) = (turn.horizon(), turn.engine.refused_count(), 0u64, 0);
     while let Some((put, uses)) = frame::read_copy(&mut list, horizon)? {
         if count == frame::COPIES_COUNT_MAX {
-            return Err(FrameError("more copies than an answer can tell of"));
+            return Err(TOO_MANY);
         }
         let is_here = turn.routes.core_of(put.replica.key.hash) == turn.core;
         if !is_here || take_copy(turn, from, &frame.head, put, uses, merge_whole) == PutDone::Busy {
@@ -308,5 +352,6 @@ fn respond(
     confirmations::send_after_sync(turn, from, response);
 }
 
+const TOO_MANY: FrameError = FrameError("more copies than an answer can tell of");
 /// Copies that may come in parts at the same time. Their memory is charged as it is used.
 const ARRIVING_MAX: usize = 64;

@@ -20,7 +20,7 @@ use super::view::{Owners, PeerId};
 use super::{Ack, Cluster, Mistake, Turn, commit, handoff};
 use crate::command::{Command, Error, Verb};
 use crate::limits;
-use crate::peer::frame::{self, Along, Frame, FrameError, PutDone};
+use crate::peer::frame::{Along, Frame, FrameError, Outcome, PutDone, PutDoneFlags};
 use crate::placement::REDUNDANCY_MAX;
 use crate::protocol::Head;
 use crate::types::holding::claim::NOT_COPIED;
@@ -29,31 +29,48 @@ use crate::version::Version;
 
 /// Sends what the command wrote to the nodes that are to have it and do not.
 pub(super) fn copy(turn: &mut Turn<'_>, id: OperationId) {
+    let is_unsure = with_command(turn, id, |turn, execute| send_copies(turn, id, &execute.command));
+    await_copies(turn, id, is_unsure == Some(true));
+}
+
+/// The same where the command is at hand.
+#[inline]
+pub(super) fn copy_command(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) {
+    let is_unsure = send_copies(turn, id, command);
+    await_copies(turn, id, is_unsure);
+}
+
+/// Returns `Choice::is_unsure`.
+fn send_copies(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bool {
     conclude::pin(turn, id);
-    let Some(op) = turn.op(id) else { return };
-    let hash = op.hash;
-    let (failed, before) = (op.write_state().failed.clone(), op.write_state().missing.len());
+    let Some(op) = turn.op(id) else { return false };
+    let (hash, write) = (op.hash, op.write_state());
+    let failed = if write.failed.is_empty() { Vec::new() } else { write.failed.to_vec() };
     let Choice { chosen, missing, is_unsure } = choose(turn, hash, &failed);
     let pending = next_owners(turn, hash);
-    with_command(turn, id, |turn, execute| {
-        let Some(op) = turn.op(id) else { return };
-        let write = op.write_state();
-        // Who has a copy already hears of the owners that have gone since.
-        if missing.len() != before {
-            write.placed.clear();
-        }
-        (write.missing, write.is_unsure) = (missing.clone(), is_unsure);
-        let (version, placed) = (write.version, write.placed.clone());
-        hint(turn, &execute.command, version, &missing);
-        if !chosen.is_empty() && chosen.len() + pending.len() > 1 {
-            commit::track(turn, id, version);
-        }
-        let forgotten = turn.is_planted(Mistake::CopiesForgotten);
-        for (node, link) in chosen.into_iter().filter(|(node, _)| !placed.contains(node) && !forgotten) {
-            put(turn, id, (node, link, true), &execute.command, &missing);
-        }
-        copy_to_pending(turn, id, &execute.command, &pending);
-    });
+    let Some(op) = turn.op(id) else { return false };
+    let write = op.write_state();
+    // Who has a copy already hears of the owners that have gone since.
+    if missing.len() != write.missing.len() {
+        write.placed.clear();
+    }
+    (write.missing, write.is_unsure) = (missing.clone(), is_unsure);
+    let (version, placed) = (write.version, write.placed.clone());
+    hint(turn, command, version, &missing);
+    if !chosen.is_empty() && chosen.len() + pending.len() > 1 {
+        commit::track(turn, id, version);
+    }
+    let forgotten = turn.is_planted(Mistake::CopiesForgotten);
+    for &(node, link) in chosen.iter().filter(|(node, _)| !placed.contains(node) && !forgotten) {
+        put(turn, id, (node, link, true), command, &missing);
+    }
+    copy_to_pending(turn, id, command, &pending);
+    is_unsure
+}
+
+/// Answers a request whose copies were sent, or ends it, as far as it need not wait for them.
+#[inline]
+fn await_copies(turn: &mut Turn<'_>, id: OperationId, is_unsure: bool) {
     let counts_pending = turn.is_planted(Mistake::PendingCounts) && turn.cluster.view.target.is_some();
     let early = turn.cluster.options.ack == Ack::One || turn.is_planted(Mistake::AckBeforeCopies) || counts_pending;
     if early {
@@ -217,21 +234,19 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, 
 }
 
 /// A node has answered to a copy.
-pub(super) fn on_copy_answer(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, frame: &Frame<'_>) -> Result<(), FrameError> {
-    let done = PutDone::of(frame, turn.horizon())?;
-    let Some(op) = turn.cluster.operations.at(attempt) else { return Ok(()) };
+pub(super) fn on_copy_answer(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, outcome: Outcome) {
+    let Some(op) = turn.cluster.operations.at(attempt) else { return };
     let version = op.write_state().version;
-    match done {
+    match outcome.done {
         PutDone::Taken => placed(turn, attempt, node),
         PutDone::Kept(other) if other <= version => placed(turn, attempt, node),
         PutDone::Kept(other) => lost_to(turn, attempt, node, other),
         PutDone::Busy => {
-            op.write_state().has_met_full |= frame::is_full(frame);
+            op.write_state().has_met_full |= outcome.flags.contains(PutDoneFlags::FULL);
             on_copy_failed(turn, attempt, node);
         }
         PutDone::Lacks => put_whole(turn, attempt, node),
     }
-    Ok(())
 }
 
 /// Counts an answer to a copy. False if nobody waits for it any more.

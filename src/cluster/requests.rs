@@ -15,10 +15,10 @@ use super::operations::{Attempt, OperationId};
 use super::slots::Slots;
 use super::view::PeerId;
 use crate::call::batch;
-use crate::command::{Call, Value};
+use crate::command::{Call, Replica, Value};
 use crate::limits;
 use crate::peer::agreement::Agreement;
-use crate::peer::frame::{self, ExecuteFlags, Kind, OpenBatch, Stamp};
+use crate::peer::frame::{self, Along, ExecuteFlags, Kind, OpenBatch, OpenCopies, Stamp};
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -27,6 +27,8 @@ use crate::version::Version;
 pub enum Purpose {
     /// The whole command.
     Forward(OperationId),
+    /// A get without an operation, by its index in `plain_reads`.
+    PlainRead(u16),
     /// A wake-up for the key with this hash.
     Subscription(u64),
     /// What a node has of the key.
@@ -35,6 +37,8 @@ pub enum Purpose {
     Refetch(Attempt, PeerId),
     /// A copy of what a command wrote.
     Copy(Attempt, PeerId),
+    /// Several such copies in one frame.
+    Copies(PeerId, Vec<Attempt>),
     /// A copy for a node that owns the key next: nobody waits for it.
     Pending(SentItem),
     /// A copy for a node whose own was older.
@@ -99,7 +103,7 @@ pub struct SentCopies {
 
 /// A request under way.
 pub(super) struct InFlight {
-    link: LinkId,
+    pub(super) link: LinkId,
     /// When it was sent.
     pub(super) sent_at: Monotonic,
     /// How many were sent before it.
@@ -179,6 +183,15 @@ pub(super) struct Forward<'a> {
     pub(super) value: Value<'a>,
 }
 
+/// The copy of a write that a client waits for.
+#[derive(Clone, Copy)]
+pub(super) struct NewCopy<'a> {
+    pub(super) link: LinkId,
+    pub(super) attempt: Attempt,
+    pub(super) replica: &'a Replica<'a>,
+    pub(super) along: Along<'a>,
+}
+
 /// All requests of a core that are not answered.
 #[derive(Default)]
 pub struct Requests {
@@ -186,6 +199,8 @@ pub struct Requests {
     /// Bytes of these requests, and whether they are too many, until they are half as many.
     bytes: usize,
     is_full: bool,
+    /// Emptied lists of `Purpose::Copies`.
+    spare_lists: Vec<Vec<Attempt>>,
     /// Requests sent since start.
     pub sent: u64,
 }
@@ -216,34 +231,64 @@ impl Requests {
     pub(super) fn send(&mut self, links: &mut Links, request: Request<'_>, moment: Moment, meta: impl FnOnce(&mut Vec<u8>)) {
         let Request { link, kind, flags, hops, value, purpose } = request;
         let (id, target) = self.expect(links, link, purpose, moment.at);
-        let before = target.output.bytes.len();
-        frame::write(&mut target.output, (kind, flags, hops, id), moment.stamp, value, meta);
-        let bytes = target.output.bytes.len() - before;
+        let output = target.in_order();
+        let before = output.bytes.len();
+        frame::write(output, (kind, flags, hops, id), moment.stamp, value, meta);
+        let bytes = output.bytes.len() - before;
         self.charge(id, bytes);
     }
 
-    /// Sends a command, in one frame with those just before it that go the same way.
+    /// Sends the small copy of a write, in one frame with those just before it. The link takes such frames.
+    #[inline]
+    pub(super) fn copy(&mut self, links: &mut Links, copy: NewCopy<'_>, moment: Moment) {
+        let NewCopy { link, attempt, replica, along } = copy;
+        let (target, copy_bytes) = (links.outgoing(link), frame::copy_bytes_max(replica, along));
+        let before = target.frames.bytes.len();
+        if !target.copies.is_some_and(|open| open.takes(&target.frames, moment.stamp, copy_bytes)) {
+            let attempts = self.spare_lists.pop().unwrap_or_else(|| Vec::with_capacity(frame::BATCH_COUNT_MAX));
+            let purpose = Purpose::Copies(links.link(link).node, attempts);
+            let (id, target) = self.expect(links, link, purpose, moment.at);
+            target.copies = Some(OpenCopies::begin(&mut target.frames, id, moment.stamp));
+        }
+        let SendBuffer { frames, copies: Some(open), .. } = links.outgoing(link) else { return };
+        open.push(frames, moment.stamp, replica, along);
+        if let Some(InFlight { purpose: Purpose::Copies(_, attempts), .. }) = self.in_flight.get_mut(open.id as usize) {
+            attempts.push(attempt);
+        }
+        self.charge(open.id, frames.bytes.len() - before);
+    }
+
+    /// Keeps the list of a `Purpose::Copies` for the next one.
+    pub(super) fn recycle(&mut self, mut attempts: Vec<Attempt>) {
+        if self.spare_lists.len() < SPARE_LISTS_MAX {
+            attempts.clear();
+            self.spare_lists.push(attempts);
+        }
+    }
+
+    /// Sends a command, in one frame with those just before it that go the same way. Returns the id of its request.
     #[inline]
     pub(super) fn execute(
         &mut self,
         links: &mut Links,
-        (link, id): (LinkId, OperationId),
+        link: LinkId,
+        purpose: Purpose,
         command: Forward<'_>,
         moment: Moment,
-    ) {
+    ) -> u32 {
         let Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value } = command;
         let translated = links.other_tables(link).and_then(|agreement| translate(agreement, meta, value));
         let (meta, value) = translated.as_ref().map_or((meta, value), |(meta, words)| (meta, Value::Bytes(words)));
         let is_plain = repeated_since.is_none() && passed_on.is_none();
         let heard_ms = links.heard_clock(link);
-        let (id, target) = self.expect(links, link, Purpose::Forward(id), moment.at);
+        let (id, target) = self.expect(links, link, purpose, moment.at);
         let life = (life_ms.min(limits::PEER_LEASE_MS) / frame::LIFE_UNIT_MS) as u8;
         let (heard_ms, life) = heard_ms.map_or((0, 0), |heard_ms| (heard_ms, life));
         let stamp = Stamp { heard_ms, life, ..moment.stamp };
-        let (before, output) = (target.output.bytes.len(), &mut target.output);
+        let before = target.frames.bytes.len() + target.commands.bytes.len();
         match value {
             Value::Bytes(value) if is_plain && frame::element_bytes(meta, value) <= BATCHED_BYTES_MAX => {
-                let element_bytes = frame::element_bytes(meta, value);
+                let (element_bytes, output) = (frame::element_bytes(meta, value), &mut target.commands);
                 let batch = match &mut target.batch {
                     Some(batch) if batch.takes(output, hops, stamp, element_bytes) => batch,
                     closed => closed.insert(OpenBatch::begin(output, hops, stamp)),
@@ -254,7 +299,7 @@ impl Requests {
                 let flags = ExecuteFlags::FOLLOWS.when(follows)
                     | ExecuteFlags::REPEATED.when(repeated_since.is_some())
                     | ExecuteFlags::PASSED_ON.when(passed_on.is_some());
-                frame::write(output, (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
+                frame::write(target.in_order(), (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
                     if repeated_since.is_some() {
                         frame::write_version(repeated_since, output);
                     }
@@ -265,8 +310,9 @@ impl Requests {
                 });
             }
         }
-        let bytes = target.output.bytes.len() - before;
+        let bytes = target.frames.bytes.len() + target.commands.bytes.len() - before;
         self.charge(id, bytes);
+        id
     }
 
     /// Makes room for a request that is about to be written: its id, and where it goes.
@@ -277,11 +323,11 @@ impl Requests {
         (id, links.expect(link, at))
     }
 
-    /// Counts the bytes of a request that was just written.
+    /// Counts the bytes that were just written for a request.
     #[inline]
     fn charge(&mut self, id: u32, bytes: usize) {
         let Some(in_flight) = self.in_flight.get_mut(id as usize) else { return };
-        in_flight.bytes = bytes;
+        in_flight.bytes += bytes;
         self.bytes += bytes;
         self.is_full |= self.bytes >= limits::PEER_OUTSTANDING_BYTES_MAX;
     }
@@ -296,6 +342,10 @@ impl Requests {
     #[inline]
     pub(super) fn purpose(&self, link: LinkId, id: u32) -> Option<&Purpose> {
         self.in_flight.get(id as usize).filter(|in_flight| in_flight.link == link).map(|in_flight| &in_flight.purpose)
+    }
+
+    pub(super) fn get_mut(&mut self, id: u32) -> Option<&mut InFlight> {
+        self.in_flight.get_mut(id as usize)
     }
 
     /// The request that a response answers; `None` if there is none, which no peer of ours does.
@@ -342,3 +392,5 @@ fn translate(agreement: &Agreement, meta: &[u8], value: Value<'_>) -> Option<(Ve
 
 /// Commands longer than this travel in a frame of their own, in bytes.
 const BATCHED_BYTES_MAX: usize = 2 << 10;
+/// Lists of attempts that are kept, of 768 bytes each.
+const SPARE_LISTS_MAX: usize = 64;

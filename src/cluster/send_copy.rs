@@ -1,6 +1,7 @@
 //! How a copy gets to another node: whole, as what has changed in it, or part by part.
 //!
 //! ```text
+//!   a new write of up to 2 KiB        PUTS                 the whole, with others
 //!   up to 5 KiB, or no structure      PUT                  the whole
 //!   a changed structure or string     CHANGE v7 -> v8      what has changed            there is something else: LACKS
 //!   all of a structure                PART, first          is it wanted?               KEPT: no
@@ -23,7 +24,7 @@ use std::collections::BTreeSet;
 use arrayvec::ArrayVec;
 
 use super::links::{Fit, LinkId, Reach};
-use super::requests::{Moment, Purpose, Request};
+use super::requests::{Moment, NewCopy, Purpose, Request};
 use super::view::PeerId;
 use super::{Cluster, PeerRequest, Turn, commit};
 use crate::call;
@@ -238,6 +239,15 @@ fn put(
     moment: Moment,
     purpose: Purpose,
 ) -> Option<Version> {
+    let is_small = matches!(replica.value, Value::Bytes(value) if value.len() <= frame::SMALL_VALUE_BYTES_MAX);
+    if let Purpose::Copy(attempt, _) = purpose
+        && is_small
+        && !to.is_marked
+        && cluster.links.takes_batched_copies(to.link)
+    {
+        cluster.requests.copy(&mut cluster.links, NewCopy { link: to.link, attempt, replica, along: to.along }, moment);
+        return Some(replica.version);
+    }
     let request = Request::with_value(to.link, Kind::Put, replica.value, purpose);
     let request = request.with_flags(to.uses).replayed_if(to.is_replayed);
     cluster.send(request, moment, |output| frame::write_marked(replica, to.along, to.is_marked, output));

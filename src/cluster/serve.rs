@@ -13,6 +13,7 @@ use std::borrow::Cow;
 
 use arrayvec::ArrayVec;
 
+use super::cross_core::{self, OtherCores};
 use super::drain::Drain;
 use super::handoff::{self, purge, transfer};
 use super::links::{Fit, Reach};
@@ -25,22 +26,38 @@ use super::{
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Reply, Value, Verb};
-use crate::key::KeyBuffer;
+use crate::key::{Encoding, KeyBuffer};
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
-    self, Along, BeginFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, ReportFlags,
+    self, Along, BeginFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, PutsFlags,
+    ReportFlags,
 };
 use crate::protocol::{self, Framing, Head};
-use crate::routing::Place;
+use crate::routing::{Place, ShardId};
 use crate::time::Monotonic;
+use crate::types::holding::claim::Claim;
 use crate::version::Version;
+
+/// The means to answer the commands of one frame.
+struct Responder<'a> {
+    others: &'a mut dyn OtherCores,
+    output: &'a mut Buffer,
+    /// `None` for a command that has come alone.
+    replies: Option<OpenReplies>,
+}
 
 /// Handles a request of a peer; what can be answered at once goes to `output`.
 ///
 /// # Errors
 /// It cannot be read.
-pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
+pub(super) fn serve(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    others: &mut dyn OtherCores,
+    output: &mut Buffer,
+) -> Result<(), FrameError> {
     let is_patient = turn.is_planted(Mistake::DeadlineIgnored);
     let from = PeerRequest { deadline: if is_patient { Monotonic::NEVER } else { from.deadline }, ..from };
     match frame.head.kind {
@@ -53,10 +70,11 @@ pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, o
             let execute = frame::read_execute(meta, frame.value)?;
             let follows = ExecuteFlags::FOLLOWS.is_in(&frame.head);
             let passage = Passage { follows, repeated_since, ..passage_of(turn, from, frame) };
-            serve_command(turn, from, passage, &execute, (output, None))
+            serve_command(turn, from, passage, &execute, &mut Responder { others, output, replies: None })
         }
-        Kind::Batch => serve_batch(turn, from, frame, output),
+        Kind::Batch => serve_batch(turn, from, frame, &mut Responder { others, output, replies: Some(OpenReplies::default()) }),
         Kind::Put => receive_copy::serve_put(turn, from, frame, output),
+        Kind::Puts if PutsFlags::NEW.is_in(&frame.head) => receive_copy::serve_new_puts(turn, from, frame, output),
         Kind::Puts => receive_copy::serve_puts(turn, from, frame, output),
         Kind::Change => receive_copy::serve_change(turn, from, frame, output),
         Kind::Part => receive_copy::serve_part(turn, from, frame, output),
@@ -135,9 +153,14 @@ fn serve_missing(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outp
 }
 
 /// Several commands: what they need is fetched for some of them at once, before the first is executed.
-fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
+fn serve_batch(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    frame: &Frame<'_>,
+    responder: &mut Responder<'_>,
+) -> Result<(), FrameError> {
     let Value::Bytes(mut batch) = frame.value else { return Err(FrameError("a batch beyond its bounds")) };
-    let (mut replies, passage) = (OpenReplies::default(), passage_of(turn, from, frame));
+    let passage = passage_of(turn, from, frame);
     for _ in 0..=frame::BATCH_COUNT_MAX / limits::BATCH_COMMANDS_MAX {
         let mut some = ArrayVec::<Element<'_>, { limits::BATCH_COMMANDS_MAX }>::new();
         frame::read_elements(&mut batch, &mut some)?;
@@ -145,14 +168,27 @@ fn serve_batch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
             return Ok(());
         }
         if some.len() > 1 {
-            turn.engine.prepare(some.iter().map(|element| &element.execute.command.key));
+            prefetch(turn, &some, responder.others);
         }
         for &Element { id, follows, ref execute } in &some {
             let passage = Passage { follows, ..passage };
-            serve_command(turn, PeerRequest { id, ..from }, passage, execute, (output, Some(&mut replies)))?;
+            serve_command(turn, PeerRequest { id, ..from }, passage, execute, responder)?;
         }
     }
     Err(FrameError("a batch beyond its bounds"))
+}
+
+/// Asks the cache for the items of some commands, on whichever core they are.
+#[inline]
+fn prefetch(turn: &mut Turn<'_>, elements: &[Element<'_>], others: &dyn OtherCores) {
+    let (routes, own) = (turn.routes, turn.core);
+    let keys = elements.iter().map(|element| &element.execute.command.key);
+    if routes.cores_count() == 1 {
+        return turn.engine.prepare(keys);
+    }
+    let keys = keys.map(|key| (routes.core_of(key.hash), key));
+    others.prefetch(&mut keys.clone().filter(|(core, _)| *core != own));
+    turn.engine.prepare(keys.filter_map(|(core, key)| (core == own).then_some(key)));
 }
 
 /// The way of a frame's commands, as far as its head tells it.
@@ -169,11 +205,11 @@ fn serve_command(
     from: PeerRequest,
     passage: Passage,
     execute: &Execute<'_>,
-    (output, replies): (&mut Buffer, Option<&mut OpenReplies>),
+    responder: &mut Responder<'_>,
 ) -> Result<(), FrameError> {
     match execute.command.verb {
-        Verb::Call(call) => serve_call(turn, from, passage, (execute, call), (output, replies)),
-        _ => serve_execute(turn, from, passage, execute, (output, replies)),
+        Verb::Call(call) => serve_call(turn, from, passage, (execute, call), responder),
+        _ => serve_execute(turn, from, passage, execute, responder),
     }
 }
 
@@ -184,14 +220,14 @@ fn serve_call(
     from: PeerRequest,
     passage: Passage,
     (execute, call): (&Execute<'_>, Call),
-    (output, replies): (&mut Buffer, Option<&mut OpenReplies>),
+    responder: &mut Responder<'_>,
 ) -> Result<(), FrameError> {
     let Command { key, value, .. } = execute.command;
     let words = match value {
         Value::Bytes(words) => Cow::Borrowed(words),
         Value::Dropped { bytes } => {
             let error = if bytes > turn.engine.item_bytes_max() as usize { Error::TooLarge } else { Error::OutOfMemory };
-            return fail(turn, from, execute, error, output);
+            return fail(turn, from, execute, error, responder.output);
         }
         words => Cow::Owned(words.to_vec()),
     };
@@ -200,10 +236,12 @@ fn serve_call(
         Call::EXEC => batch::by_name(registry, &words).ok().map(|words| (Call::EXEC, words)),
         _ => batch::number_by_name(registry, call, &words).map(|number| (number, Cow::Borrowed(&*words))),
     };
-    let Some((number, words)) = named else { return fail(turn, from, execute, Error::Line(batch::NOT_SHARED), output) };
+    let Some((number, words)) = named else {
+        return fail(turn, from, execute, Error::Line(batch::NOT_SHARED), responder.output);
+    };
     let value = if let Cow::Owned(words) = &words { Value::Bytes(words) } else { value };
     let command = Command { key, verb: Verb::Call(Call { number, ..call }), value };
-    serve_execute(turn, from, passage, &Execute { command, ..*execute }, (output, replies))
+    serve_execute(turn, from, passage, &Execute { command, ..*execute }, responder)
 }
 
 /// Answers a command with an error, without executing it.
@@ -227,30 +265,35 @@ fn serve_execute(
     from: PeerRequest,
     passage: Passage,
     execute: &Execute<'_>,
-    (output, replies): (&mut Buffer, Option<&mut OpenReplies>),
+    responder: &mut Responder<'_>,
 ) -> Result<(), FrameError> {
     let head = Head::from_bytes(&execute.framing).ok_or(FrameError("a framing of no protocol"))?;
     let command = &execute.command;
     // Who sent it has given it up by then, and perhaps had it executed elsewhere.
     let is_pure = command.verb.effect() == Effect::Pure;
     let too_late = !is_pure && turn.at >= from.deadline;
+    let core = turn.routes.core_of(command.key.hash);
+    let is_for_any_core = || is_pure && !passage.has_other_view && !Claim::is_in(&command.verb);
     if too_late
         || (passage.has_other_view && !is_pure && is_early(turn, passage, command.key.hash))
         || turn.cluster.drain != Drain::No
-        || turn.routes.core_of(command.key.hash) != turn.core
+        || (core != turn.core && !(is_for_any_core() && cross_core::is_informed(turn, core, responder.others)))
         || follows_refused(turn, from, passage.follows, command.key.whole_hash())
     {
-        refuse_key(turn, from, command.key.whole_hash(), output);
+        refuse_key(turn, from, command.key.whole_hash(), responder.output);
         return Ok(());
     }
     turn.cluster.figures.served += 1;
     let framing = Framing { head, words: execute.words };
-    if passage.repeated_since.is_none()
-        && coordinate::place(turn, command) == Some(Place::Here)
-        && (get_plain(turn, command, &framing) || execute_here(turn, command, &framing))
-    {
-        let (stamp, reply) = (turn.stamp(), &mut turn.cluster.scratch);
-        if !replies.is_some_and(|replies| replies.push(output, from.id, stamp, reply)) {
+    let is_answered = passage.repeated_since.is_none()
+        && match coordinate::place(turn, command) {
+            Some(Place::Here) => get_plain(turn, command, &framing) || execute_here(turn, command, &framing),
+            Some(Place::Core(core)) => read_directly(turn, core, command, &framing, responder.others),
+            None => false,
+        };
+    if is_answered {
+        let (stamp, reply, Responder { output, replies, .. }) = (turn.stamp(), &mut turn.cluster.scratch, responder);
+        if !replies.as_mut().is_some_and(|replies| replies.push(output, from.id, stamp, reply)) {
             frame::write_reply(output, from.id, stamp, reply);
         }
         reply.clear();
@@ -259,7 +302,7 @@ fn serve_execute(
     let deadline = if is_pure { Monotonic::NEVER } else { passage.deadline };
     let passage = Passage { hops: passage.hops.clamp(1, coordinate::HOPS_MAX), deadline, ..passage };
     if !coordinate::take(turn, Origin::Peer(from), passage, command, head, execute.words) {
-        refuse_key(turn, from, command.key.whole_hash(), output);
+        refuse_key(turn, from, command.key.whole_hash(), responder.output);
     }
     Ok(())
 }
@@ -296,6 +339,25 @@ fn get_plain(turn: &mut Turn<'_>, command: &Command<'_>, framing: &Framing<'_>) 
         return false;
     }
     let Ok(item) = turn.engine.get_plain(&command.key, turn.now) else { return false };
+    let reply = item.map_or(Reply::NotFound, Reply::Item);
+    turn.counters.record(&Verb::Get(Get::default()), &reply);
+    protocol::encode(framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
+    true
+}
+
+/// As `get_plain`, from the memory of another core.
+#[inline]
+fn read_directly(
+    turn: &mut Turn<'_>,
+    core: ShardId,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    others: &mut dyn OtherCores,
+) -> bool {
+    if !coordinate::is_plain_get(&command.verb) || command.key.encoding != Encoding::Plain || turn.observer.is_on() {
+        return false;
+    }
+    let Some(item) = others.read(core, &command.key) else { return false };
     let reply = item.map_or(Reply::NotFound, Reply::Item);
     turn.counters.record(&Verb::Get(Get::default()), &reply);
     protocol::encode(framing, command.key.bytes, &reply, &mut turn.cluster.scratch);

@@ -63,11 +63,7 @@ impl<T> Slots<T> {
     /// Asks the cache for every line of a slot. Any index is allowed.
     #[inline(always)]
     pub fn prefetch(&self, index: usize) {
-        let (start, size) = (self.entries.as_ptr().wrapping_add(index).cast::<u8>(), size_of::<Option<T>>());
-        for line in 0..size.div_ceil(LINE_BYTES) {
-            prefetch(start.wrapping_add(line * LINE_BYTES));
-        }
-        prefetch(start.wrapping_add(size - 1));
+        prefetch_whole(self.entries.as_ptr().wrapping_add(index));
     }
 
     /// All entries, in the order of their indexes.
@@ -96,6 +92,16 @@ impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, index: usize) -> &mut T {
         self.get_mut(index).expect("a slot in use")
     }
+}
+
+/// Asks the cache for every line of a value. Any address is allowed.
+#[inline(always)]
+pub(super) fn prefetch_whole<T>(value: *const T) {
+    let start = value.cast::<u8>();
+    for line in 0..size_of::<T>().div_ceil(LINE_BYTES) {
+        prefetch(start.wrapping_add(line * LINE_BYTES));
+    }
+    prefetch(start.wrapping_add(size_of::<T>() - 1));
 }
 
 const LINE_BYTES: usize = 64;

@@ -10,18 +10,19 @@
 
 use std::sync::Arc;
 
+use super::cross_core::{OtherCores, Unpublished};
 use super::drain::{self, Drain};
 use super::handoff::{self, TICK_MS, purge, replay};
 use super::links::{Known, LinkId, LinkState, Links, Reach};
 use super::mistakes::planted;
 use super::operations::{Moved, OpState, Operation, OperationId, Passage};
 use super::origin::{Origin, PeerRequest};
-use super::output::Outputs;
+use super::output::{Outbox, Outputs};
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
     Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
-    mixed, msets, near, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
+    mixed, msets, near, plain_reads, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -135,6 +136,7 @@ impl Turn<'_> {
     /// key without asking. While nodes differ in their views, a key may have two coordinators, as in a partition: a read may be stale, and
     /// of two writes the later one stays. What was acknowledged is not lost, if a node that goes leaves another copy behind.
     pub fn handle_view(&mut self, view: Arc<View>) {
+        plain_reads::promote_all(self.cluster);
         readers::on_view(self);
         switch::install(self, view);
         answers::retry(self);
@@ -177,6 +179,32 @@ impl Turn<'_> {
     /// # Errors
     /// It cannot be read: the connection must end.
     pub fn handle_request(&mut self, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
+        self.serve(from, frame, &mut Unpublished, output)
+    }
+
+    /// `serve`, for the simulator.
+    ///
+    /// # Errors
+    /// As `handle_request`.
+    #[cfg(feature = "planted_faults")]
+    pub fn handle_request_among(
+        &mut self,
+        from: PeerRequest,
+        frame: &Frame<'_>,
+        others: &mut dyn OtherCores,
+        output: &mut Buffer,
+    ) -> Result<(), FrameError> {
+        self.serve(from, frame, others, output)
+    }
+
+    /// As `handle_request`, with reads of the keys of other cores.
+    pub(crate) fn serve(
+        &mut self,
+        from: PeerRequest,
+        frame: &Frame<'_>,
+        others: &mut dyn OtherCores,
+        output: &mut Buffer,
+    ) -> Result<(), FrameError> {
         self.observe_head(&frame.head);
         let from = PeerRequest { node: from.node.filter(|&node| self.cluster.view.has(node)), ..from };
         if let Some(node) = from.node {
@@ -186,8 +214,10 @@ impl Turn<'_> {
             }
         }
         let result = match readers::concern(self, frame) {
-            true => readers::serve(self, from, frame, output, serve::serve),
-            false => serve::serve(self, from, frame, output),
+            true => readers::serve(self, from, frame, output, |turn, from, frame, output| {
+                serve::serve(turn, from, frame, others, output)
+            }),
+            false => serve::serve(self, from, frame, others, output),
         };
         coordinate::advance_woken(self);
         result
@@ -231,6 +261,7 @@ impl Turn<'_> {
 
     /// `down` changes its state.
     fn lose_link(&mut self, link: LinkId, why: &str, down: fn(&mut Links, LinkId, Monotonic) -> bool) {
+        plain_reads::promote_all(self.cluster);
         let (node, state) = (self.cluster.links.link(link).node, self.cluster.links.link(link).state);
         let why = match state {
             LinkState::Removed => return,
@@ -307,11 +338,26 @@ impl Turn<'_> {
         self.cluster.outbox.put_back(core, id, &mut outputs.outbox);
     }
 
+    /// The other core has taken a command: its memory is used again when the request ends.
+    pub(crate) fn keep_moved(&mut self, id: OperationId, moved: Moved) {
+        conclude::restore_command(self, id, moved.stored);
+    }
+
     /// The other core has answered a request that it was given.
     pub fn handle_moved(&mut self, id: OperationId, reply: &mut Buffer) {
+        self.end_moved(id, |outbox, origin| outbox.put(origin, reply));
+    }
+
+    /// The same for a short reply.
+    pub(crate) fn handle_moved_bytes(&mut self, id: OperationId, reply: &[u8]) {
+        self.end_moved(id, |outbox, origin| outbox.put_bytes(origin, reply));
+    }
+
+    #[inline]
+    fn end_moved(&mut self, id: OperationId, answer: impl FnOnce(&mut Outbox, Origin)) {
         let Some(op) = self.op(id) else { return };
         let origin = op.origin;
-        self.cluster.outbox.put(origin, reply);
+        answer(&mut self.cluster.outbox, origin);
         conclude::end(self, id);
         coordinate::advance_woken(self);
     }

@@ -65,11 +65,17 @@ pub enum Feature {
     Patches = 8,
     /// An owner tells the nodes whose clients wait for a key when that key changes.
     Wakeups = 9,
+    /// Any core serves a pure read, or refuses it for the key's core.
+    SharedLinks = 10,
+    /// Copies of new writes share a frame and its answer, and so do replies that were not ready at once.
+    BatchedCopies = 11,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
-    use Feature::{HeldKeys, Patches, Pins, PulledReplies, Readers, Records, Runs, Unsaved, Wakeups};
+    use Feature::{
+        BatchedCopies, HeldKeys, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks, Unsaved, Wakeups,
+    };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
         | 1 << Readers as u8
@@ -79,6 +85,8 @@ const FEATURES: u64 = {
         | 1 << Pins as u8
         | 1 << Patches as u8
         | 1 << Wakeups as u8
+        | 1 << SharedLinks as u8
+        | 1 << BatchedCopies as u8
 };
 
 /// The part of its former life that a node has restored from disk.

@@ -18,7 +18,7 @@
 use std::sync::Arc;
 
 use super::agreement::{Agreement, Offer};
-use super::frame::{self, Frame, FrameError, HEAD_BYTES, Head, Horizon, Kind};
+use super::frame::{self, Frame, FrameError, HEAD_BYTES, Head, Horizon, Kind, OpenReplies};
 use super::handshake::{Accepting, Connecting, Identity, Local, Progress};
 use crate::arena::{Arena, Body};
 use crate::buffer::Buffer;
@@ -32,6 +32,8 @@ pub struct Stream {
     agreement: Option<Arc<Agreement>>,
     /// What is to be sent.
     pub output: Buffer,
+    /// The last frame of `output`, if replies may be added.
+    pub(crate) replies: OpenReplies,
 }
 
 enum Stage {
@@ -61,7 +63,7 @@ impl Stream {
 
     fn new(stage: Stage, value_bytes_max: usize) -> Self {
         let decoder = Decoder { value_bytes_max, ..Decoder::default() };
-        Self { stage, decoder, agreement: None, output: Buffer::default() }
+        Self { stage, decoder, agreement: None, output: Buffer::default(), replies: OpenReplies::default() }
     }
 
     /// The connection is made: says hello.
@@ -90,6 +92,7 @@ impl Stream {
         if let Some(agreement) = self.agreement.as_ref().filter(|_| !self.output.bodies.is_empty()) {
             frame::cut_replies(&mut self.output, agreement.value_bytes_max().unwrap_or(frame::VALUE_BYTES_SLACK));
         }
+        self.replies = OpenReplies::default();
         output.append(&mut self.output);
     }
 

@@ -294,8 +294,10 @@ impl Core {
                     return;
                 }
                 let Some(peer) = connection.peer() else { return };
-                peer.answer(|output| answer.write_response(request, output));
-                self.to_flush.push(request.connection);
+                peer.respond(request, answer);
+                if self.to_flush.last() != Some(&request.connection) {
+                    self.to_flush.push(request.connection);
+                }
             }
             Origin::Control(number) => {
                 if let Some(index) = self.bridge.waiters.iter().position(|(waiter, _)| *waiter == number) {
@@ -353,15 +355,19 @@ impl Core {
         let moved = self.context.turn()?.take_moved(id)?;
         let execute = moved.stored.execute().ok()?;
         let framing = Framing { head: Head::from_bytes(&execute.framing)?, words: execute.words };
-        let taken = self.context.mesh.request(core, moved.ticket, moved.repeated_since, &execute.command, &framing);
-        (!taken).then_some(moved)
+        if !self.context.mesh.request(core, moved.ticket, moved.repeated_since, &execute.command, &framing) {
+            return Some(moved);
+        }
+        self.context.turn()?.keep_moved(id, moved);
+        None
     }
 
     /// Another core has answered a request that it was given.
     pub(super) fn moved_answered(&mut self, id: OperationId, bytes: ReplyBytes<'_>) {
-        let mut reply = bytes.into_buffer();
-        if let Some(mut turn) = self.context.turn() {
-            turn.handle_moved(id, &mut reply);
+        let Some(mut turn) = self.context.turn() else { return };
+        match bytes {
+            ReplyBytes::Inline(reply) => turn.handle_moved_bytes(id, reply),
+            ReplyBytes::Carried(mut reply) => turn.handle_moved(id, &mut reply),
         }
     }
 }

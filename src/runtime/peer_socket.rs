@@ -20,6 +20,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::connection::Flow;
 use super::context::{Context, MembersRequest};
+use super::mesh::ReadsForPeers;
 use super::sys;
 use super::tls::nodes::Upgrade;
 use super::tls::records::Records;
@@ -28,8 +29,9 @@ use crate::buffer::Buffer;
 use crate::call::Fault;
 use crate::cluster::links::LinkId;
 use crate::cluster::view::PeerId;
-use crate::cluster::{PeerRequest, Turn};
+use crate::cluster::{EncodedReply, PeerRequest, Turn};
 use crate::command::Value;
+use crate::engine::direct::Standpoint;
 use crate::limits;
 use crate::peer::agreement::{Feature, Offer};
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, MemberVerb, Stamp, ToldCode};
@@ -376,7 +378,8 @@ impl Peer {
                         incarnation: identity.incarnation,
                         deadline,
                     };
-                    turn.handle_request(from, frame, output).map(|()| true)
+                    let standpoint = Standpoint { now: turn.now, at: turn.at, view: Some(turn.cluster.view.stamp()) };
+                    turn.serve(from, frame, &mut ReadsForPeers { access: &mut mesh.access, standpoint }, output).map(|()| true)
                 }
                 Side::Outbound(link) if relay::is_step(frame) => {
                     on_relayed(&mut turn, *link, relay, frame, arena).map(|()| true)
@@ -460,6 +463,14 @@ impl Peer {
     /// Adds an answer that has become ready, to be flushed.
     pub fn answer(&mut self, write: impl FnOnce(&mut Buffer)) {
         write(&mut self.stream.output);
+    }
+
+    /// The same for the response to a request.
+    pub(super) fn respond(&mut self, request: PeerRequest, answer: EncodedReply<'_>) {
+        match self.stream.agreement().is_some_and(|agreement| agreement.has(Feature::BatchedCopies)) {
+            true => answer.write_among(request, &mut self.stream.replies, &mut self.stream.output),
+            false => answer.write_response(request, &mut self.stream.output),
+        }
     }
 }
 

@@ -221,7 +221,8 @@ impl Core {
     #[inline(always)]
     pub(super) fn execute_plain(&mut self, request: &plain::Request<'_>, key: &Key<'_>) -> bool {
         let Self { context, scratch, .. } = self;
-        if context.shard.cluster.is_some() || context.shard.observer.is_on() {
+        let needs_ring = context.shard.cluster.is_some() && context.place(&request.command(*key)) != Some(Place::Here);
+        if needs_ring || context.shard.observer.is_on() {
             return false;
         }
         scratch.clear();
@@ -252,12 +253,13 @@ impl Core {
             tracking::watch_call(context, call, command.value, (core, ticket.connection, ticket.generation));
         }
         let is_repeated = repeated_since.is_some();
+        // One that the ring passes on was counted when the ring took it.
+        let is_counted = OperationId::of_ticket(*ticket).is_some();
         if context.shard.cluster.is_some() && (is_repeated || context.place(command) != Some(Place::Here)) {
             let origin = if core == context.shard.id { Origin::Connection(*ticket) } else { Origin::Core(core, *ticket) };
             let Some(mut turn) = context.turn() else { return Served::Busy };
             let is_taken = turn.submit_repeated(origin, *repeated_since, command, framing.head, framing.words);
-            // One that the ring passes on was counted when the ring took it.
-            if is_taken && OperationId::of_ticket(*ticket).is_none() {
+            if is_taken && !is_counted {
                 context.commands.count(context.number_of(&command.verb, &framing.head), false);
             }
             self.note_ring_work();
@@ -290,7 +292,9 @@ impl Core {
             reply = Reply::Error(context.starvation());
         }
         *starved_since = None;
-        context.commands.count(number, reply.is_error());
+        if !is_counted {
+            context.commands.count(number, reply.is_error());
+        }
         self.scratch.clear();
         protocol::encode(framing, command.key.bytes, &reply, &mut self.scratch);
         if let Verb::Call(Call { is_heavy: true, is_line, .. }) = command.verb {

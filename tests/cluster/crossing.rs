@@ -1,7 +1,8 @@
-//! Direct reads between the cores of a ring's nodes.
+//! Requests that cross between the cores of a ring's nodes.
 //!
-//! Lives here: that they happen, and are fresh. Not here: their conditions one by one (`engine::direct`), faults at random (`torture`).
+//! Lives here: that direct reads happen and are fresh, the order of a pipeline, the number of links. Not here: their conditions one by one (`engine::direct`), faults at random (`torture`).
 
+use crate::changing::settled;
 use crate::ring::{Client, Ring};
 
 const CORES: usize = 4;
@@ -38,4 +39,46 @@ fn a_direct_read_shows_the_last_write_through_any_node_and_after_a_restart() {
     ring.restart(2);
     let mut clients = connect(&ring, 3);
     (25..40).for_each(|round| write_and_read(&mut clients, round));
+}
+
+/// A pipeline that writes, reads and deletes many keys, and its answer.
+fn pipeline(round: usize) -> (String, String) {
+    let keys = (0..200).map(|number| format!("key{number}"));
+    keys.map(|key| {
+        let value = format!("{round:04}");
+        let hit = format!("VALUE {key} 0 4\r\n{value}\r\nEND\r\n");
+        let request =
+            format!("get {key}\r\nset {key} 0 0 4\r\n{value}\r\nget {key}\r\nget {key}\r\ndelete {key}\r\nget {key}\r\n");
+        (request, format!("END\r\nSTORED\r\n{hit}{hit}DELETED\r\nEND\r\n"))
+    })
+    .unzip()
+}
+
+fn send_pipelines(ring: &Ring, nodes_count: usize) {
+    for round in 0..nodes_count * 8 {
+        let (mut client, (request, answer)) = (ring.connect(round % nodes_count), pipeline(round));
+        client.send(request.as_bytes());
+        assert_eq!(String::from_utf8(client.read_bytes(answer.len())).unwrap(), answer, "round {round}");
+    }
+}
+
+/// Reads and writes of one key take different ways.
+#[test]
+fn a_pipeline_keeps_its_order_between_nodes_with_unequal_cores() {
+    let mut ring = Ring::found(&["--cores", "4", "--redundancy", "2"]);
+    for cores in ["1", "3"] {
+        ring.options_of_all(&["--cores", cores, "--redundancy", "2"]);
+        ring.join(0, &[]);
+    }
+    settled(&ring, &[0, 1, 2]);
+    send_pipelines(&ring, 3);
+}
+
+#[test]
+fn a_core_has_one_link_to_each_other_node_however_many_cores_that_has() {
+    let ring = Ring::start(3, &["--cores", "8"]);
+    send_pipelines(&ring, 3);
+    // 32 for two nodes and both directions, and some for the first contact. Links to all cores would be 256.
+    let count = ring.connected_sockets_count(0);
+    assert!((32..=72).contains(&count), "{count}");
 }

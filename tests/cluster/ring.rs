@@ -191,6 +191,16 @@ impl Ring {
         statuses.filter(is_core).map(count).sum::<Option<u64>>().filter(|count| *count > 0).unwrap()
     }
 
+    /// The established TCP connections of a node.
+    pub fn connected_sockets_count(&self, node: usize) -> usize {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.children[node].lock().unwrap().id())).unwrap();
+        let targets: Vec<_> = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok()).collect();
+        let is_own = |inode: &str| targets.contains(&format!("socket:[{inode}]").into());
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+        rows.filter(|columns| columns[3] == "01" && is_own(columns[9])).count()
+    }
+
     /// kill -9.
     pub fn kill(&self, node: usize) {
         let mut child = self.children[node].lock().unwrap();

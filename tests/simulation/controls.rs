@@ -33,6 +33,11 @@ fn law_sees(law: &str, seed: u64, mistake: Mistake) {
     is_caught(law, seed, |_| {}, |plan| plan.mistake = Some(mistake));
 }
 
+/// The same with a link between any two cores, for a rare mistake whose noted seed needs that.
+fn law_sees_with_direct_links(law: &str, seed: u64, mistake: Mistake) {
+    is_caught(law, seed, |plan| plan.has_direct_links = true, |plan| plan.mistake = Some(mistake));
+}
+
 #[test]
 fn an_answer_before_the_copies_is_caught() {
     law_sees("versions-rise", 688, Mistake::AckBeforeCopies);
@@ -86,7 +91,7 @@ fn doubt_that_is_not_felt_is_caught() {
 
 #[test]
 fn lists_that_are_not_heeded_are_caught() {
-    law_sees("versions-rise", 352, Mistake::MissingIgnored);
+    law_sees_with_direct_links("versions-rise", 352, Mistake::MissingIgnored);
 }
 
 #[test]
@@ -111,17 +116,17 @@ fn a_command_that_is_executed_late_is_caught() {
 
 #[test]
 fn a_command_that_is_repeated_over_what_others_wrote_is_caught() {
-    law_sees("connection-order", 776, Mistake::RepeatedBlindly);
+    law_sees_with_direct_links("connection-order", 776, Mistake::RepeatedBlindly);
 }
 
 #[test]
 fn a_read_that_is_repeated_behind_later_writes_is_caught() {
-    law_sees("written-there", 522, Mistake::ReadsRepeated);
+    law_sees_with_direct_links("written-there", 522, Mistake::ReadsRepeated);
 }
 
 #[test]
 fn a_command_that_follows_a_refused_one_is_caught() {
-    law_sees("connection-order", 596, Mistake::RefusalForgotten);
+    law_sees_with_direct_links("connection-order", 596, Mistake::RefusalForgotten);
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod saved;
 mod scripts;
 mod seeds;
 mod several;
+mod shared_links;
 mod stop;
 mod stories;
 mod streams;
@@ -96,6 +97,7 @@ fn plan(seed: u64) -> (Plan, bool) {
         reap_early: false,
         expires_without_trace: false,
         views_differ: false,
+        has_direct_links: false,
         ack: if seed % 8 == 5 { Ack::One } else { Ack::Live },
         typed: seed % 2 == 1,
         mistake_of_several: None,

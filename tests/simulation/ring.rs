@@ -580,13 +580,16 @@ fn the_laws_hold_after_a_fault_in_every_change() {
 
 /// A planted mistake must be caught by the law that is there for it, on a seed that breaks none without it.
 fn is_caught(law: &str, seed: u64, mistake: Mistake) {
+    // The noted seed of this rare one needs a link between any two cores.
+    let is_direct = mistake == Mistake::OtherViewHeard;
     let breaks = |seed: u64| {
-        run_calm(seed, |plan| (plan.mistake, plan.repair_ms) = (Some(mistake), 0))
+        run_calm(seed, |plan| (plan.mistake, plan.repair_ms, plan.has_direct_links) = (Some(mistake), 0, is_direct))
             .iter()
             .any(|sentence| sentence.starts_with(law))
     };
     let seed = seeds::first_that_breaks(law, seed, breaks);
-    assert!(run_calm(seed, |_| {}).is_empty(), "seed {seed} breaks a law without the mistake, too");
+    let without = run_calm(seed, |plan| plan.has_direct_links = is_direct);
+    assert!(without.is_empty(), "seed {seed} breaks a law without the mistake, too");
 }
 
 #[test]

@@ -42,6 +42,7 @@ pub fn plan_of(cores: Vec<u16>, redundancy: usize, mistake: Option<Mistake>) -> 
         reap_early: false,
         expires_without_trace: false,
         views_differ: false,
+        has_direct_links: false,
         ack: Ack::Live,
         typed: false,
         mistake_of_several: None,

@@ -12,6 +12,7 @@
 //! Lives here: the machinery. Not here: what clients do (`clients`), what must hold (`laws`), which faults come (`main`).
 
 pub mod disks;
+mod other_cores;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -89,6 +90,8 @@ pub struct Plan {
     pub expires_without_trace: bool,
     pub views_differ: bool,
     pub ack: Ack,
+    /// Each core has a link to every core and sends its copies one by one, as towards nodes of 0.7.10.
+    pub has_direct_links: bool,
     /// Clients use types, and transactions.
     pub typed: bool,
     /// A planted one of those transactions.
@@ -452,9 +455,8 @@ impl World {
             Origin::Connection(ticket) => self.answer(ticket, body(answer)),
             Origin::Core(core, ticket) => self.answer_core(node, core, ticket, body(answer)),
             Origin::Peer(request) => {
-                let mut output = Buffer::default();
+                let (mut output, connection) = (Buffer::default(), request.connection as usize);
                 answer.write_response(request, &mut output);
-                let connection = request.connection as usize;
                 if self.connections[connection].generation == request.generation {
                     if let Some(stream) = &mut self.connections[connection].streams[1] {
                         stream.output.append(&mut output);
@@ -508,8 +510,7 @@ impl World {
                 self.execute(node, usize::from(target.0), origin, command, framing);
             }
             Some(Place::Here) => {
-                let now = self.clock(node);
-                let mut output = Buffer::default();
+                let (now, mut output) = (self.clock(node), Buffer::default());
                 let reply = self.nodes[node].cores[core].engine.execute(command, now);
                 let reply = if let Reply::Busy = reply { Reply::Error(pbcache::command::Error::OutOfMemory) } else { reply };
                 protocol::encode(framing, command.key.bytes, &reply, &mut output);
@@ -722,7 +723,8 @@ impl World {
                     let id = frame.head.id;
                     let incarnation = self.connections[connection].incarnations[0];
                     let from = PeerRequest { connection: connection as u32, generation, id, node, incarnation, deadline };
-                    self.with_turn(target.0, core, |turn| turn.handle_request(from, frame, output))?;
+                    let mut others = other_cores::Standings::of(self, target.0);
+                    self.with_turn(target.0, core, |turn| turn.handle_request_among(from, frame, &mut others, output))?;
                 }
             }
             if self.is_evil(source.0) {
@@ -748,7 +750,7 @@ impl World {
         if kind == Put && frame.meta[0] & EXEMPT != 0 {
             return;
         }
-        if KINDS.contains(&kind) && self.random.below(50) == 0 {
+        if (KINDS.contains(&kind) || (kind == Puts && frame::PutsFlags::NEW.is_in(&frame.head))) && self.random.below(50) == 0 {
             let soon = self.random.below(2) == 0;
             let at = self.now + self.random.below(if soon { 10 } else { 900 });
             let (mut bytes, stamp) = (Buffer::default(), Stamp { clock, fence, sent_ms, heard_ms, life, view });

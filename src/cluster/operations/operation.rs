@@ -360,6 +360,13 @@ impl StoredCommand {
         }
     }
 
+    /// The same for a command without a value, as it travels.
+    pub(in crate::cluster) fn keep_meta(&mut self, meta: &[u8]) {
+        self.clear();
+        self.bytes.extend_from_slice(meta);
+        self.meta_bytes = meta.len();
+    }
+
     /// Overwrites the words of its framing with as many others. They are the last bytes of the meta.
     pub(in crate::cluster) fn replace_words(&mut self, words: &[u8]) {
         debug_assert!(self.execute().is_ok_and(|execute| execute.words.len() == words.len()));

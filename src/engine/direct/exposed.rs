@@ -53,6 +53,7 @@ struct Head {
     flush_at_ms: AtomicU64,
     view: AtomicU64,
     lease_end_ms: AtomicU64,
+    peers_up_until_ms: AtomicU64,
 }
 
 /// The seqlocks that were closed since the last `take_closed`. Only the writer uses it: atomics, because index and log both hold it.
@@ -141,10 +142,10 @@ impl Exposed {
     pub(super) fn rules(&self) -> Rules {
         let head = &*self.head;
         Rules {
-            fence: Version::from_bits(head.fence.load(Relaxed)),
+            fence: self.fence(),
             tagged_fence: Version::from_bits(head.tagged_fence.load(Relaxed)),
             flush_at: head.flush_at_ms.load(Relaxed).checked_sub(1).map(|unix_ms| Timestamp { unix_ms }),
-            view: head.view.load(Relaxed).checked_sub(1).map(|stamp| stamp as u32),
+            view: self.view(),
             knows_misses: head.knows_misses.load(Relaxed),
         }
     }
@@ -167,6 +168,24 @@ impl Exposed {
     #[inline]
     pub(super) fn lease_end(&self) -> Monotonic {
         Monotonic::from_ms(self.head.lease_end_ms.load(Relaxed))
+    }
+
+    /// See `RingState::peers_up_until`.
+    #[inline]
+    pub fn peers_up_until(&self) -> Monotonic {
+        Monotonic::from_ms(self.head.peers_up_until_ms.load(Relaxed))
+    }
+
+    /// The stamp of the ring's view that was published last; `None` on a lone node.
+    #[inline]
+    pub fn view(&self) -> Option<u32> {
+        self.head.view.load(Relaxed).checked_sub(1).map(|stamp| stamp as u32)
+    }
+
+    /// The fence that was published last.
+    #[inline]
+    pub fn fence(&self) -> Version {
+        Version::from_bits(self.head.fence.load(Relaxed))
     }
 
     #[inline]
@@ -222,6 +241,12 @@ impl Exposed {
     pub(super) fn set_lease_end(&self, end: Monotonic) {
         if end != self.lease_end() {
             self.head.lease_end_ms.store(end.ms(), Relaxed);
+        }
+    }
+
+    pub(super) fn set_peers_up_until(&self, end: Monotonic) {
+        if end != self.peers_up_until() {
+            self.head.peers_up_until_ms.store(end.ms(), Relaxed);
         }
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct RingState {
     pub view: u32,
     /// Until then no other node has anything newer; long ago if one may have.
     pub lease_end: Monotonic,
+    /// Until then it has the leases of all peers, and takes none for away.
+    pub peers_up_until: Monotonic,
     /// Writes up to this version have reached their copies.
     pub committed: Version,
     /// No other node has a key that this one lacks.
@@ -117,6 +119,7 @@ impl Engine {
         };
         let Some(direct) = &mut self.direct else { return };
         direct.exposed.set_lease_end(ring.map_or(Monotonic::LONG_AGO, |ring| ring.lease_end));
+        direct.exposed.set_peers_up_until(ring.map_or(Monotonic::LONG_AGO, |ring| ring.peers_up_until));
         direct.exposed.set_rules(rules);
         if !may_open {
             direct.exposed.close_gate();

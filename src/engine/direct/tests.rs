@@ -309,7 +309,9 @@ fn no_read_sees_a_write_that_is_not_durable() {
 fn ring_law() {
     let mut bench = Bench::new(1 << 20);
     ["a", "b"].into_iter().for_each(|name| bench.set(name, b"0"));
-    let ring = RingState { view: 7, lease_end: Monotonic::from_ms(1001), committed: bench.engine.clock(), knows_misses: false };
+    let lease_end = Monotonic::from_ms(1001);
+    let ring =
+        RingState { view: 7, lease_end, peers_up_until: lease_end, committed: bench.engine.clock(), knows_misses: false };
     bench.engine.publish(Some(ring));
     assert_eq!(bench.read("a"), None, "the reader has another view");
     bench.standpoint.view = Some(7);

@@ -1,4 +1,4 @@
-//! Several commands in one frame, and several replies: one head, one look at the clock and one check of the view for all of them.
+//! Several commands in one frame, several replies, or several copies: one head, one look at the clock and one check of the view for all of them.
 //!
 //! ```text
 //!   value of a BATCH:    | id | meta bytes | follows, value bytes | meta of an EXECUTE | value |  again and again
@@ -14,9 +14,10 @@
 use arrayvec::ArrayVec;
 
 use super::commands::{VERB_PLAIN_GET, read_behind_verb};
-use super::{Execute, FrameError, HEAD_BYTES, Kind, Reader, Stamp, read_execute, write};
+use super::copies::{COPIES_COUNT_MAX, write_copy};
+use super::{Along, Execute, FrameError, HEAD_BYTES, Kind, PutsFlags, Reader, Stamp, read_execute, write};
 use crate::buffer::Buffer;
-use crate::command::{Get, Value, Verb};
+use crate::command::{Get, Replica, Value, Verb};
 use crate::limits::INLINE_VALUE_BYTES_MAX;
 
 /// Bytes in front of each command of a batch.
@@ -31,6 +32,7 @@ pub const BATCH_COUNT_MAX: usize = 64;
 const ELEMENT_FOLLOWS: u16 = 1 << 15;
 
 const _: () = assert!(BATCH_BYTES_MAX < ELEMENT_FOLLOWS as usize);
+const _: () = assert!(BATCH_COUNT_MAX <= COPIES_COUNT_MAX);
 
 /// The frame at the end of what waits to be sent, while something may be added to it.
 #[derive(Clone, Copy, Debug)]
@@ -42,9 +44,10 @@ struct OpenFrame {
 }
 
 impl OpenFrame {
-    fn begin(output: &mut Buffer, (kind, hops): (Kind, u8), stamp: Stamp) -> Self {
+    /// `head` is as for `write`.
+    fn begin(output: &mut Buffer, head: (Kind, u8, u8, u32), stamp: Stamp) -> Self {
         let start = output.bytes.len();
-        write(output, (kind, 0, hops, 0), stamp, Value::EMPTY, |_| {});
+        write(output, head, stamp, Value::EMPTY, |_| {});
         Self { start, count: 0, sent_ms: stamp.sent_ms, view: stamp.view }
     }
 
@@ -83,7 +86,7 @@ pub struct OpenBatch {
 impl OpenBatch {
     /// Begins a batch without commands behind what is there.
     pub fn begin(output: &mut Buffer, hops: u8, stamp: Stamp) -> Self {
-        Self { frame: OpenFrame::begin(output, (Kind::Batch, hops), stamp), hops, life: stamp.life }
+        Self { frame: OpenFrame::begin(output, (Kind::Batch, 0, hops, 0), stamp), hops, life: stamp.life }
     }
 
     /// Whether a command of this length may be added: nothing else was written since, and the batch is not full.
@@ -107,6 +110,34 @@ impl OpenBatch {
         if !value.is_empty() {
             bytes.extend_from_slice(value);
         }
+        self.frame.mend(output, stamp);
+    }
+}
+
+/// A `Puts` of new writes that is open.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenCopies {
+    frame: OpenFrame,
+    /// That of the frame: all its copies are one request.
+    pub id: u32,
+}
+
+impl OpenCopies {
+    /// Begins a frame without copies behind what is there.
+    pub fn begin(output: &mut Buffer, id: u32, stamp: Stamp) -> Self {
+        Self { frame: OpenFrame::begin(output, (Kind::Puts, PutsFlags::NEW.bits(), 0, id), stamp), id }
+    }
+
+    /// Whether a copy of this length may be added: nothing else was written since, and the frame is not full.
+    #[inline]
+    pub fn takes(&self, output: &Buffer, stamp: Stamp, copy_bytes: usize) -> bool {
+        self.frame.takes(output, stamp, copy_bytes)
+    }
+
+    /// Adds a copy whose value is small.
+    #[inline]
+    pub fn push(&mut self, output: &mut Buffer, stamp: Stamp, replica: &Replica<'_>, along: Along<'_>) {
+        write_copy(replica, along, 0, &mut output.bytes);
         self.frame.mend(output, stamp);
     }
 }
@@ -163,21 +194,27 @@ impl OpenReplies {
     /// Adds a reply: to the open frame, or to a new one behind what is there. False if it is too long for one; then nothing is written.
     #[inline]
     pub fn push(&mut self, output: &mut Buffer, id: u32, stamp: Stamp, reply: &Buffer) -> bool {
-        let element_bytes = REPLY_HEAD_BYTES + reply.bytes.len();
-        if element_bytes > BATCH_BYTES_MAX / 4 || !reply.bodies.is_empty() {
+        reply.bodies.is_empty() && self.push_bytes(output, id, stamp, &reply.bytes)
+    }
+
+    /// The same for a reply that is in one piece.
+    #[inline]
+    pub(crate) fn push_bytes(&mut self, output: &mut Buffer, id: u32, stamp: Stamp, reply: &[u8]) -> bool {
+        let element_bytes = REPLY_HEAD_BYTES + reply.len();
+        if element_bytes > BATCH_BYTES_MAX / 4 {
             return false;
         }
         let frame = match &mut self.0 {
             Some(frame) if frame.takes(output, stamp, element_bytes) => frame,
-            closed => closed.insert(OpenFrame::begin(output, (Kind::Replies, 0), stamp)),
+            closed => closed.insert(OpenFrame::begin(output, (Kind::Replies, 0, 0, 0), stamp)),
         };
         let bytes = &mut output.bytes;
         let mut head = [0; REPLY_HEAD_BYTES];
         head[..4].copy_from_slice(&id.to_le_bytes());
-        head[4..].copy_from_slice(&(reply.bytes.len() as u16).to_le_bytes());
+        head[4..].copy_from_slice(&(reply.len() as u16).to_le_bytes());
         bytes.reserve(element_bytes);
         bytes.extend_from_slice(&head);
-        bytes.extend_from_slice(&reply.bytes);
+        bytes.extend_from_slice(reply);
         frame.mend(output, stamp);
         true
     }

@@ -1,10 +1,10 @@
-//! Copies that do not go one in each frame: several small ones with one answer, for a node that lacks much; what has changed in a long one;
-//! and a long one part by part.
+//! Copies that do not go one in each frame: several small ones with one answer, what has changed in a long one, and a long one part by part.
 //!
 //! ```text
 //!   value of a PUTS:       | meta bytes | value bytes | uses | meta of a PUT | value |  again and again, `COPIES_COUNT_MAX` at most
 //!                           0            2             4      5
 //!   meta of a PUTS_DONE:   | one bit for each copy that there was no memory for |                          8 bytes, the first copy lowest
+//!   the same, to new ones: | one bit for each copy that was not taken | flags and meta of a PUT_DONE |   the latter once for each bit
 //!
 //!   meta of a CHANGE:      | base: version 8 | meta of a PUT |     value: changes since then, as the type of the copy has them
 //!   meta of a PART:        | length of all parts 8 | meta of a PUT |     value: changes that add a part to those before it
@@ -12,7 +12,9 @@
 //!
 //! Lives here: these lists. Not here: what one copy says (`frame`), which copies go together (`cluster::handoff::transfer`).
 
-use super::{Along, Frame, FrameError, Horizon, Kind, Put, PutDone, Reader, read_replica, write_replica};
+use arrayvec::ArrayVec;
+
+use super::{Along, Frame, FrameError, Horizon, Kind, Put, PutDone, PutDoneFlags, Reader, read_replica, write_replica};
 use crate::command::{Replica, Value};
 use crate::limits::INLINE_VALUE_BYTES_MAX;
 use crate::version::Version;
@@ -25,6 +27,8 @@ pub const SMALL_VALUE_BYTES_MAX: usize = 2 << 10;
 const COPY_HEAD_BYTES: usize = 5;
 /// What a copy may take beside its key and value: all that is said of it without other owners.
 const COPY_BYTES_SLACK: usize = 64;
+/// Bytes of the meta of a `PutDone`.
+const PUT_DONE_BYTES: usize = 9;
 
 /// The copies of one frame, while more may be added.
 #[derive(Debug, Default)]
@@ -36,27 +40,90 @@ pub struct Copies {
 impl Copies {
     /// Whether this one is sure to fit.
     pub fn has_room(&self, replica: &Replica<'_>) -> bool {
-        let bytes = COPY_HEAD_BYTES + COPY_BYTES_SLACK + replica.key.bytes.len() + replica.value.len();
-        self.count < COPIES_COUNT_MAX && self.list.len() + bytes <= INLINE_VALUE_BYTES_MAX
+        self.count < COPIES_COUNT_MAX && self.list.len() + copy_bytes_max(replica, Along::default()) <= INLINE_VALUE_BYTES_MAX
     }
 
     /// Adds a copy whose value is small, and how often it is used.
     pub fn push(&mut self, replica: &Replica<'_>, along: Along<'_>, uses: u8) {
-        let Value::Bytes(value) = replica.value else { return debug_assert!(false, "a long value among small ones") };
-        let start = self.list.len();
-        self.list.extend_from_slice(&[0; COPY_HEAD_BYTES]);
-        write_replica(replica, along, &mut self.list);
-        let meta_bytes = (self.list.len() - start - COPY_HEAD_BYTES) as u16;
-        self.list.extend_from_slice(value);
-        self.list[start..start + 2].copy_from_slice(&meta_bytes.to_le_bytes());
-        self.list[start + 2..start + 4].copy_from_slice(&(value.len() as u16).to_le_bytes());
-        self.list[start + 4] = uses;
+        write_copy(replica, along, uses, &mut self.list);
         self.count += 1;
     }
 
     /// The value of the frame.
     pub fn bytes(&self) -> &[u8] {
         &self.list
+    }
+}
+
+/// The most bytes that a copy takes among others.
+#[inline]
+pub(crate) fn copy_bytes_max(replica: &Replica<'_>, along: Along<'_>) -> usize {
+    COPY_HEAD_BYTES + COPY_BYTES_SLACK + size_of_val(along.missing) + replica.key.bytes.len() + replica.value.len()
+}
+
+/// Appends a copy whose value is small to the value of a `Puts`.
+#[inline]
+pub(super) fn write_copy(replica: &Replica<'_>, along: Along<'_>, uses: u8, list: &mut Vec<u8>) {
+    let Value::Bytes(value) = replica.value else { return debug_assert!(false, "a long value among small ones") };
+    let start = list.len();
+    list.extend_from_slice(&[0; COPY_HEAD_BYTES]);
+    write_replica(replica, along, list);
+    let meta_bytes = (list.len() - start - COPY_HEAD_BYTES) as u16;
+    list.extend_from_slice(value);
+    list[start..start + 2].copy_from_slice(&meta_bytes.to_le_bytes());
+    list[start + 2..start + 4].copy_from_slice(&(value.len() as u16).to_le_bytes());
+    list[start + 4] = uses;
+}
+
+/// The fate of one copy at its receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    pub done: PutDone,
+    pub flags: PutDoneFlags,
+}
+
+/// The outcomes of the copies of a `Puts` of new writes, in their order.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Outcomes(pub ArrayVec<Outcome, COPIES_COUNT_MAX>);
+
+impl Outcome {
+    pub const TAKEN: Self = Self { done: PutDone::Taken, flags: PutDoneFlags::NONE };
+    /// Of a copy that its node has refused, and that may come again.
+    pub const REFUSED: Self = Self { done: PutDone::Busy, flags: PutDoneFlags::NONE };
+
+    /// The outcome that the response to a `Put`, a `Change` or a `Part` tells.
+    pub fn of(response: &Frame<'_>, horizon: Horizon) -> Result<Self, FrameError> {
+        Ok(Self { done: PutDone::of(response, horizon)?, flags: PutDoneFlags::FULL.when(super::is_full(response)) })
+    }
+}
+
+impl Outcomes {
+    /// Writes the meta of the `PutsDone`.
+    pub fn write(&self, output: &mut Vec<u8>) {
+        let untaken = || self.0.iter().enumerate().filter(|(_, outcome)| outcome.done != PutDone::Taken);
+        output.extend_from_slice(&untaken().fold(0u64, |bits, (index, _)| bits | 1 << index).to_le_bytes());
+        for (_, outcome) in untaken() {
+            output.push(outcome.flags.bits());
+            outcome.done.write(output);
+        }
+    }
+
+    /// Reads the response to so many copies. One of another kind refuses them all.
+    pub fn of(response: &Frame<'_>, count: usize, horizon: Horizon) -> Result<Self, FrameError> {
+        let count = count.min(COPIES_COUNT_MAX);
+        if response.head.kind != Kind::PutsDone {
+            return Ok(Self(std::iter::repeat_n(Outcome::REFUSED, count).collect()));
+        }
+        let (mut reader, mut outcomes) = (Reader(response.meta), Self::default());
+        let untaken = reader.u64()?;
+        for index in 0..count {
+            outcomes.0.push(match untaken >> index & 1 {
+                0 => Outcome::TAKEN,
+                _ => Outcome { flags: PutDoneFlags(reader.u8()?), done: PutDone::read(reader.take(PUT_DONE_BYTES)?, horizon)? },
+            });
+        }
+        reader.end()?;
+        Ok(outcomes)
     }
 }
 
@@ -128,9 +195,10 @@ const _: () = assert!(SMALL_VALUE_BYTES_MAX <= u16::MAX as usize);
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::buffer::Buffer;
     use crate::key::Key;
     use crate::limits::ITEM_KEY_BYTES_MAX;
-    use crate::peer::frame::{read_version_of, write_version_of};
+    use crate::peer::frame::{Head, Stamp, read_version_of, write, write_version_of};
     use crate::time::{Expiry, Timestamp};
 
     fn replica<'a>(key: &'a [u8], value: &'a [u8]) -> Replica<'a> {
@@ -166,6 +234,29 @@ mod tests {
         assert!(read_copy(&mut rest, now).unwrap().is_none());
         let one = copies.bytes().len() / count;
         (1..one).for_each(|end| assert!(read_copy(&mut &copies.bytes()[..end], now).is_err(), "cut at {end}"));
+    }
+
+    #[test]
+    fn the_outcomes_of_new_copies_have_their_released_bytes_and_cut_ones_are_refused() {
+        let horizon = Horizon::at(Timestamp { unix_ms: 1 << 40 });
+        let kept = Outcome { done: PutDone::Kept(Version::from_bits(9)), ..Outcome::TAKEN };
+        let full = Outcome { flags: PutDoneFlags::FULL, ..Outcome::REFUSED };
+        let (outcomes, mut meta) = (Outcomes([Outcome::TAKEN, kept, Outcome::TAKEN, full].into_iter().collect()), Vec::new());
+        outcomes.write(&mut meta);
+        assert_eq!(
+            meta,
+            [&[0b1010, 0, 0, 0, 0, 0, 0, 0][..], &[0, 1, 9, 0, 0, 0, 0, 0, 0, 0], &[1, 2, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
+        );
+        let read = |kind, meta: &[u8], count| {
+            let mut bytes = Buffer::default();
+            write(&mut bytes, (kind, 0, 0, 1), Stamp::default(), Value::EMPTY, |_| {});
+            let head = Head::read(bytes.bytes.first_chunk().unwrap(), 0, horizon).unwrap();
+            Outcomes::of(&Frame { head, meta, value: Value::EMPTY }, count, horizon)
+        };
+        assert_eq!(read(Kind::PutsDone, &meta, 4), Ok(outcomes));
+        (0..meta.len()).for_each(|end| assert!(read(Kind::PutsDone, &meta[..end], 4).is_err(), "cut at {end}"));
+        assert!(read(Kind::PutsDone, &meta, 3).is_err(), "an outcome too many");
+        assert_eq!(read(Kind::Refused, b"", 2).unwrap().0[..], [Outcome::REFUSED; 2]);
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //!   DONE       lease                     clean  settled  gave all  whole      dropped
 //!   FOUND      lease      authoritative  clean  settled  gave all  whole      dropped    apart
 //!   PUT        count of uses ..
+//!   PUTS       new
 //!   PART       first      last           count of uses ..
 //!   PUT_DONE   full       disk
 //!   PUTS_DONE  full       disk
@@ -126,6 +127,12 @@ flags! {
         AUTHORITATIVE = 2,
         /// The value is too long for this frame, and comes in parts.
         APART = 128,
+    }
+
+    /// Flags of a `Puts`.
+    struct PutsFlags {
+        /// The copies are of new writes, and the answer tells what became of each. Sent only with `Feature::BatchedCopies`.
+        NEW = 1,
     }
 
     /// Flags of a `Part`. See also [`part_uses`].

@@ -36,20 +36,21 @@ use crate::placement::REDUNDANCY_MAX;
 use crate::time::{Expiry, Exptime, Monotonic, Timestamp};
 use crate::version::Version;
 
-pub(crate) use batch::read_elements;
 pub use batch::{BATCH_COUNT_MAX, Element, OpenBatch, OpenReplies, element_bytes, read_element, read_reply};
+pub(crate) use batch::{OpenCopies, read_elements};
 pub use commands::{Execute, FRAMING_BYTES, read_execute, write_execute};
 pub(crate) use commands::{call_of, renumber_call};
 pub use copies::{
     COPIES_COUNT_MAX, Copies, PART_BYTES, SMALL_VALUE_BYTES_MAX, read_change, read_copy, read_part, refused_copies,
     write_change, write_part,
 };
+pub(crate) use copies::{Outcome, Outcomes, copy_bytes_max};
 pub use digests::{
     DIGESTS_COUNT_MAX, Digest, VERSIONS_BYTES_MAX, differing, read_digest, read_version_of, write_digest, write_version_of,
 };
 pub use flags::{
-    BeginFlags, ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, RefusedFlags, ReplyFlags, ReportFlags, VersionsFlags,
-    part_uses,
+    BeginFlags, ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, PutsFlags, RefusedFlags, ReplyFlags, ReportFlags,
+    VersionsFlags, part_uses,
 };
 
 old_paths!(peer::frame);
@@ -110,7 +111,7 @@ kinds! {
     Missing = 9,
     /// To the control plane: who is in the ring, or what an operator asks. Meta: a `MemberVerb`.
     Members = 10,
-    /// Take copies of several small items, which the receiver lacks.
+    /// Take copies of several small items.
     Puts = 11,
     /// Digests of partitions, of what sender and receiver both own: which differ?
     Digests = 12,

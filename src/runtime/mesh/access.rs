@@ -20,6 +20,7 @@ use arrayvec::ArrayVec;
 use super::offer::{Audience, Loan};
 use super::signals::CoreSet;
 use super::visits::Offers;
+use crate::cluster::cross_core::{OtherCores, Standing};
 use crate::command::Item;
 use crate::engine::Engine;
 use crate::engine::direct::{self, Attempt, Exposed, Lookup, Reader, Standpoint};
@@ -75,6 +76,12 @@ pub(crate) struct ForeignPrefetch(ArrayVec<Probe, BATCH_COMMANDS_MAX>);
 pub(crate) struct Probe {
     core: ShardId,
     hash: u64,
+}
+
+/// The other shards, for the commands of one frame of another node.
+pub(crate) struct ReadsForPeers<'a> {
+    pub access: &'a mut Access,
+    pub standpoint: Standpoint,
 }
 
 /// Another core's engine, until this is dropped.
@@ -198,6 +205,24 @@ impl Access {
     #[inline(always)]
     pub fn look_up(&self, probe: Probe) -> Option<Lookup> {
         Lookup::ahead(self.shards[usize::from(probe.core.0)].get()?, probe.hash)
+    }
+}
+
+impl OtherCores for ReadsForPeers<'_> {
+    #[inline]
+    fn standing(&self, core: ShardId) -> Option<Standing> {
+        let shard = self.access.shards[usize::from(core.0)].get()?;
+        Some(Standing { view: shard.view()?, fence: shard.fence(), peers_up_until: shard.peers_up_until() })
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = (ShardId, &Key<'_>)>) {
+        let mut prefetch = ForeignPrefetch::default();
+        keys.take(BATCH_COMMANDS_MAX).for_each(|(core, key)| prefetch.add(self.access, core, key));
+        prefetch.prefetch_items(self.access);
+    }
+
+    fn read(&mut self, core: ShardId, key: &Key<'_>) -> Option<Option<Item<'_>>> {
+        self.access.reader.get(self.access.shards[usize::from(core.0)].get()?, key, self.standpoint)
     }
 }
 

@@ -24,7 +24,7 @@ pub mod record;
 mod signals;
 mod visits;
 
-pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Probe};
+pub(crate) use self::access::{Access, AccessCounts, Crossing, ForeignPrefetch, Probe, ReadsForPeers};
 use self::catch_up::CatchUp;
 use self::record::{Handover, Reader, Writer};
 use self::signals::Announced;

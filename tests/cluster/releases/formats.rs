@@ -76,7 +76,12 @@ fn features_keep_their_bits() {
         [Feature::Readers, Feature::Runs, Feature::Unsaved, Feature::Records, Feature::Pins].map(|feature| feature as u8),
         [2, 3, 4, 5, 6]
     );
-    assert_eq!(Offer::new(types::built_in(), 1 << 20).features & 0xff, 0b111_1111);
+    assert_eq!(
+        [Feature::Patches, Feature::Wakeups, Feature::SharedLinks, Feature::BatchedCopies].map(|feature| feature as u8),
+        [8, 9, 10, 11]
+    );
+    assert_eq!(Offer::new(types::built_in(), 1 << 20).features & 0xfff, 0b1111_0111_1111);
+    assert_eq!(frame::PutsFlags::NEW.bits(), 1);
 }
 
 #[test]

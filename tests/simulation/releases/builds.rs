@@ -15,7 +15,7 @@ use pbcache::cluster::links::LinkId;
 use pbcache::cluster::view::PeerId;
 use pbcache::cluster::{Origin, Turn};
 use pbcache::command::{Call, Command, Value, Verb};
-use pbcache::peer::agreement::{Agreement, Offer, protocol_6};
+use pbcache::peer::agreement::{Agreement, Feature, Offer, protocol_6};
 use pbcache::peer::frame::{self, Frame, Horizon, Kind};
 use pbcache::peer::handshake::{Identity, Local, NONCE_BYTES};
 use pbcache::peer::stream::Stream;
@@ -115,7 +115,10 @@ impl World {
     }
 
     fn offer(&self, node: usize) -> Option<Arc<Offer>> {
-        let (offer, shard) = (Offer::clone(self.build(node).offer.as_ref()?), &self.nodes[node].cores[0]);
+        let (mut offer, shard) = (Offer::clone(self.build(node).offer.as_ref()?), &self.nodes[node].cores[0]);
+        if self.plan.has_direct_links {
+            offer.features &= !(1 << Feature::SharedLinks as u8 | 1 << Feature::BatchedCopies as u8);
+        }
         Some(Arc::new(offer.with_disk(shard.cluster.as_ref()?.kept(), shard.engine.has_journal())))
     }
 
