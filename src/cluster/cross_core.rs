@@ -12,11 +12,11 @@
 //!
 //! Lives here: the choice of the way, and the receiver's conditions. Not here: the hop (`coordinate`), the direct read (`engine::direct`).
 
-use super::Turn;
-use super::links::LinkId;
+use super::links::{LinkId, LinkState};
 use super::mistakes::planted;
 use super::operations::Operation;
 use super::view::PeerId;
+use super::{Cluster, Turn};
 use crate::command::{Effect, Item};
 use crate::key::Key;
 use crate::peer::agreement::Feature;
@@ -108,6 +108,15 @@ pub(super) fn may_follow(turn: &Turn<'_>, hash: u64, is_shareable: bool, link: L
 #[inline]
 pub(super) fn needs_direct_links(turn: &Turn<'_>) -> bool {
     turn.cluster.near.has_sessions()
+}
+
+/// Whether a link is down and is not tried again, because an own link that is up has its requests now. Its node is not away.
+pub(crate) fn is_replaced(cluster: &Cluster, id: LinkId) -> bool {
+    let (links, link) = (&cluster.links, cluster.links.link(id));
+    matches!(link.state, LinkState::Down(_))
+        && !cluster.near.has_sessions()
+        && links.agreement(link.node).is_some_and(|agreement| agreement.has(Feature::SharedLinks))
+        && links.link(links.own_link_for(id)).state == LinkState::Up
 }
 
 /// A node has refused a request. If that was for another of its cores, the next reads would fare no better.

@@ -4,6 +4,7 @@
 
 use super::survey::{dirty_count, link_state};
 use crate::cluster::Figures;
+use crate::cluster::cross_core::is_replaced;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::LinkState;
 use crate::cluster::view::{PeerId, View};
@@ -245,12 +246,12 @@ fn snapshot(core: &mut Core) -> Option<Snapshot> {
             }
         })
         .collect();
-    for link in cluster.links.ids() {
-        let link = cluster.links.link(link);
+    for id in cluster.links.ids() {
+        let link = cluster.links.link(id);
         let Some(index) = view.nodes.iter().position(|node| node.peer == link.node) else { continue };
         let node = &mut nodes[index];
         node.up += u32::from(link.state == LinkState::Up);
-        node.away += u32::from(link.state.is_away());
+        node.away += u32::from(link.state.is_away() && !is_replaced(cluster, id));
         node.waiting += link.outstanding;
     }
     Some(Snapshot {
