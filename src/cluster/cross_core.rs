@@ -79,8 +79,7 @@ pub fn standing(turn: &Turn<'_>) -> Standing {
 /// Chooses the way of a request whose key has this first owner.
 #[inline]
 pub(super) fn choose(turn: &mut Turn<'_>, hash: u64, is_shareable: bool, owner: PeerId) -> Way {
-    let has_feature = turn.cluster.links.agreement(owner).is_some_and(|agreement| agreement.has(Feature::SharedLinks));
-    if !has_feature || needs_direct_links(turn) {
+    if !has_shared_links(turn.cluster, owner) || needs_direct_links(turn) {
         return Way::Direct;
     }
     let (buckets, links) = (turn.buckets(), &mut turn.cluster.links);
@@ -110,13 +109,14 @@ pub(super) fn needs_direct_links(turn: &Turn<'_>) -> bool {
     turn.cluster.near.has_sessions()
 }
 
-/// Whether a link is down and is not tried again, because an own link that is up has its requests now. Its node is not away.
-pub(crate) fn is_replaced(cluster: &Cluster, id: LinkId) -> bool {
+/// Whether reports count a link as away. One that is down is never tried again once an own link has its requests, though its node is there.
+pub(crate) fn counts_as_away(cluster: &Cluster, id: LinkId) -> bool {
     let (links, link) = (&cluster.links, cluster.links.link(id));
-    matches!(link.state, LinkState::Down(_))
+    let is_replaced = matches!(link.state, LinkState::Down(_))
         && !cluster.near.has_sessions()
-        && links.agreement(link.node).is_some_and(|agreement| agreement.has(Feature::SharedLinks))
-        && links.link(links.own_link_for(id)).state == LinkState::Up
+        && has_shared_links(cluster, link.node)
+        && links.link(links.own_link_for(id)).state == LinkState::Up;
+    link.state.is_away() && !is_replaced
 }
 
 /// A node has refused a request. If that was for another of its cores, the next reads would fare no better.
@@ -141,6 +141,11 @@ pub(super) fn is_informed(turn: &Turn<'_>, core: ShardId, others: &dyn OtherCore
 #[inline]
 pub(super) fn is_shareable(op: &Operation) -> bool {
     op.effect == Effect::Pure && !op.has_claim
+}
+
+#[inline]
+fn has_shared_links(cluster: &Cluster, node: PeerId) -> bool {
+    cluster.links.agreement(node).is_some_and(|agreement| agreement.has(Feature::SharedLinks))
 }
 
 /// Whether the core at the other end of a link does not have the keys of a hash.

@@ -145,7 +145,7 @@ impl Waits {
 
     /// Whether a wait holds back the answer about one of the keys of a `Puts`.
     fn blocks_a_copy(&self, frame: &Frame<'_>, horizon: Horizon) -> bool {
-        let Value::Bytes(mut list) = frame.value else { return false };
+        let Ok(mut list) = frame.list() else { return false };
         let mut copies = std::iter::from_fn(|| frame::read_copy(&mut list, horizon).ok()?);
         !self.open.is_empty() && copies.any(|(put, _)| self.blocks(Scope::Hash(put.replica.key.hash)))
     }

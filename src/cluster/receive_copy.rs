@@ -127,7 +127,7 @@ pub(super) fn serve_new_puts(
     frame: &Frame<'_>,
     output: &mut Buffer,
 ) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     let (horizon, mut outcomes, mut waits) = (turn.horizon(), Outcomes::default(), false);
     while !list.is_empty() {
         let mut some = ArrayVec::<Put<'_>, { limits::BATCH_COMMANDS_MAX }>::new();
@@ -169,7 +169,7 @@ pub(super) fn serve_puts(
     frame: &Frame<'_>,
     output: &mut Buffer,
 ) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     let (horizon, refused_before, mut refused, mut count) = (turn.horizon(), turn.engine.refused_count(), 0u64, 0);
     while let Some((put, uses)) = frame::read_copy(&mut list, horizon)? {
         if count == frame::COPIES_COUNT_MAX {

@@ -348,7 +348,7 @@ pub(super) fn serve_digests(
     frame: &Frame<'_>,
     output: &mut Buffer,
 ) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     let (through, mut digests) = (frame::read_version(frame.meta, turn.horizon())?, Vec::new());
     while let Some(digest) = frame::read_digest(&mut list)? {
         digests.push(digest);
@@ -374,7 +374,7 @@ pub(super) fn serve_versions(
     frame: &Frame<'_>,
     output: &mut Buffer,
 ) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     let (horizon, now) = (turn.horizon(), turn.now);
     let through = frame::read_version(frame.meta, horizon)?;
     let keeps_all = VersionsFlags::KEEPS_ALL.is_in(&frame.head) && turn.engine.evicted_count() == 0;

@@ -136,7 +136,7 @@ pub(super) fn is_question(frame: &Frame<'_>) -> bool {
 
 /// Another node asks about its watched entries.
 pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     let mut states = Vec::new();
     while let Some((key, version)) = frame::read_version_of(&mut list, turn.horizon())? {
         let is_here = turn.routes.core_of(key.hash) == turn.core;

@@ -108,7 +108,7 @@ pub(super) fn serve(
 /// Partitions that a node is about to send whole: answered when what is old there is purged. Nothing is purged for one that is not in the ring
 /// any more: it may end before it has sent what is newer.
 fn serve_begin(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let Value::Bytes(list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let list = frame.list()?;
     let flags = BeginFlags::of(&frame.head);
     let is_understood = !flags.contains(BeginFlags::SHARED) || turn.shares_view(&frame.head);
     if !is_understood || !purge::queue(turn, from, flags, list)? {
@@ -121,7 +121,7 @@ fn serve_begin(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
 
 /// Partitions of which a node has purged what it had.
 fn serve_purged(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     while let Some(partition) = frame::read_partition(&mut list, turn.horizon())? {
         if let Some(node) = from.node {
             transfer::send_again(turn, node, partition.number);

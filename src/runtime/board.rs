@@ -182,7 +182,7 @@ impl Snapshot {
             let link = cluster.links.link(id);
             let Some(peer) = self.peers.get_mut(link.node.index()) else { continue };
             peer.links_up += u64::from(link.state == crate::cluster::links::LinkState::Up);
-            peer.links_away += u64::from(link.state.is_away() && !crate::cluster::cross_core::is_replaced(cluster, id));
+            peer.links_away += u64::from(crate::cluster::cross_core::counts_as_away(cluster, id));
             peer.waiting += u64::from(link.outstanding);
         }
         for peer in &mut self.peers {

@@ -1,7 +1,7 @@
 //! A conversation with a core of another node: handshake, then frames in both directions.
 //!
 //! ```text
-//!   accepted:  first byte 0xb5 --> Called  --handshake--> Inbound:  frames are requests  --> Turn::handle_request  --> responses, in any order
+//!   accepted:  first byte 0xb5 --> Called  --handshake--> Inbound:  frames are requests  --> Turn::serve           --> responses, in any order
 //!   made:      connected       --> Calling --handshake--> Outbound: frames are responses --> Turn::handle_response
 //! ```
 //!

@@ -225,7 +225,7 @@ pub(super) fn has_runs(frame: &Frame<'_>) -> bool {
 
 /// Another node tells what it has written in the place of this one.
 pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let Value::Bytes(mut list) = frame.value else { return Err(FrameError("a list beyond its bounds")) };
+    let mut list = frame.list()?;
     while let Some((key, run)) = Run::read(&mut list, turn.horizon())? {
         if let Some(sender) = from.node.filter(|_| turn.routes.core_of(key.hash) == turn.core) {
             judge(turn, sender, &key, run);

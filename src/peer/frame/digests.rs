@@ -13,7 +13,6 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Frame, FrameError, Horizon, Kind, Reader, read_key};
-use crate::command::Value;
 use crate::key::{Key, PARTITIONS_COUNT};
 use crate::limits::{INLINE_VALUE_BYTES_MAX, ITEM_KEY_BYTES_MAX};
 use crate::version::Version;
@@ -85,7 +84,7 @@ pub fn read_version_of<'a>(list: &mut &'a [u8], horizon: Horizon) -> Result<Opti
 
 /// Places in a list of this length that its receiver has named: none where it had no time to compare.
 pub fn differing(response: &Frame<'_>, count: usize) -> Result<Vec<u32>, FrameError> {
-    let Value::Bytes(list) = response.value else { return Err(FrameError("a list beyond its bounds")) };
+    let list = response.list()?;
     if response.head.kind != Kind::Differ {
         return Ok(Vec::new());
     }

@@ -256,6 +256,15 @@ pub struct Frame<'a> {
     pub value: Value<'a>,
 }
 
+impl<'a> Frame<'a> {
+    /// The value as a list. A sender keeps a list so short that it arrives in one piece.
+    #[inline]
+    pub(crate) fn list(&self) -> Result<&'a [u8], FrameError> {
+        let Value::Bytes(list) = self.value else { return Err(FrameError("a list beyond its bounds")) };
+        Ok(list)
+    }
+}
+
 /// Why a link must end: the other side is broken, or no pbcache of this version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameError(pub &'static str);

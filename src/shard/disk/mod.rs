@@ -302,9 +302,16 @@ impl Disk {
         }
     }
 
+    /// Whether a rewrite is under way or due.
+    fn has_rewrite_work(&self) -> bool {
+        self.rewrite.is_some() || self.log.wants_rewrite()
+    }
+
     fn has_work(&self) -> bool {
-        let is_rewriting = self.rewrite.is_some() || self.log.wants_rewrite();
-        (matches!(self.stage, Stage::Passing(_)) || !self.copier.is_empty() || self.log.wants_cleaning() || is_rewriting)
+        (matches!(self.stage, Stage::Passing(_))
+            || !self.copier.is_empty()
+            || self.log.wants_cleaning()
+            || self.has_rewrite_work())
             && self.log.has_buffer()
             && !self.log.trouble().is_some_and(|trouble| trouble.is_final())
     }
@@ -315,7 +322,7 @@ impl Disk {
         if let Stage::Passing(saver) = &mut self.stage {
             return saver.step(shard, now, batches * BATCH_BYTES, &mut |record| _ = self.log.append(&record));
         }
-        if self.rewrite.is_some() || self.log.wants_rewrite() {
+        if self.has_rewrite_work() {
             self.rewrite_slice(shard, now, (batches * BATCH_BYTES).max(self.log.turn_bytes() as usize));
             return false;
         }
