@@ -10,9 +10,9 @@
 //! copies use those anyway. With a link to every core, a turn's requests fall apart into as many sends. That way stays for nodes without
 //! `Feature::SharedLinks`, and while a core watches keys.
 //!
-//! Lives here: the choice of the way, and the receiver's conditions. Not here: the hop (`coordinate`), the direct read (`engine::direct`).
+//! Lives here: the choice of the way, the receiver's conditions, the end of other links. Not here: the hop (`coordinate`), the direct read (`engine::direct`).
 
-use super::links::{LinkId, LinkState};
+use super::links::{Link, LinkId, LinkState};
 use super::mistakes::planted;
 use super::operations::Operation;
 use super::view::PeerId;
@@ -109,14 +109,26 @@ pub(super) fn needs_direct_links(turn: &Turn<'_>) -> bool {
     turn.cluster.near.has_sessions()
 }
 
-/// Whether reports count a link as away. One that is down is never tried again once an own link has its requests, though its node is there.
-pub(crate) fn counts_as_away(cluster: &Cluster, id: LinkId) -> bool {
-    let (links, link) = (&cluster.links, cluster.links.link(id));
-    let is_replaced = matches!(link.state, LinkState::Down(_))
-        && !cluster.near.has_sessions()
-        && has_shared_links(cluster, link.node)
-        && links.link(links.own_link_for(id)).state == LinkState::Up;
-    link.state.is_away() && !is_replaced
+/// Gives up the links to other cores that own links have replaced. The first contact with a node, a flush and near caches make such links.
+/// One that is down would never be tried again, and its node would count as partly away for ever.
+pub(super) fn release_replaced(turn: &mut Turn<'_>) {
+    if needs_direct_links(turn) {
+        return;
+    }
+    let (cluster, at) = (&*turn.cluster, turn.at);
+    let links = &cluster.links;
+    let is_replaced = |&(id, link): &(LinkId, &Link)| {
+        let own = links.own_link_for(id);
+        own != id
+            && has_shared_links(cluster, link.node)
+            && match link.state {
+                LinkState::Up => links.silent_since(id).is_some_and(|since| at >= since + SILENT_MS_MAX),
+                LinkState::Down(_) => links.link(own).state == LinkState::Up && at >= links.may_execute_until(id),
+                _ => false,
+            }
+    };
+    let replaced: Vec<LinkId> = links.used().filter(is_replaced).map(|(id, _)| id).collect();
+    replaced.into_iter().for_each(|link| turn.cluster.links.release(link));
 }
 
 /// A node has refused a request. If that was for another of its cores, the next reads would fare no better.
@@ -157,3 +169,5 @@ fn is_shared(turn: &Turn<'_>, hash: u64, link: LinkId) -> bool {
 
 /// After a refusal, reads hop for so many milliseconds: long enough for the other core to get its leases.
 const SHARING_PAUSE_MS: u64 = 50;
+/// A link to another core is closed after so many milliseconds of silence. Holds end much sooner, and a subscriber asks every second.
+const SILENT_MS_MAX: u64 = 60_000;

@@ -44,10 +44,12 @@ struct Lease {
 /// Leases of a core.
 pub struct Leases {
     view: Arc<View>,
-    /// By link.
-    leases: Vec<Lease>,
+    /// By link; most links never get one.
+    leases: Vec<Option<Box<Lease>>>,
     /// Until when the leases of all live peers are valid: until then none of them holds something newer than we do.
     all_until: Monotonic,
+    /// The link whose lease ends then, if one does. A grant over another link changes nothing, so it costs no walk over all nodes.
+    first_to_end: Option<LinkId>,
     /// When that was last computed, no peer was away.
     all_peers_up: bool,
     /// Keys that others have announced as missing here, and how many they may be.
@@ -67,6 +69,7 @@ impl Leases {
             view,
             leases: Vec::new(),
             all_until: if nodes == 1 { Monotonic::NEVER } else { Monotonic::LONG_AGO },
+            first_to_end: None,
             all_peers_up: nodes == 1,
             missing_count: 0,
             missing_max,
@@ -76,15 +79,19 @@ impl Leases {
     }
 
     fn lease(&self, link: LinkId) -> Option<&Lease> {
-        self.leases.get(link.0 as usize)
+        self.leases.get(link.0 as usize)?.as_deref()
+    }
+
+    fn known_lease_mut(&mut self, link: LinkId) -> Option<&mut Lease> {
+        self.leases.get_mut(link.0 as usize)?.as_deref_mut()
     }
 
     fn lease_mut(&mut self, link: LinkId) -> &mut Lease {
         let index = link.0 as usize;
         if index >= self.leases.len() {
-            self.leases.resize_with(index + 1, Lease::default);
+            self.leases.resize_with(index + 1, || None);
         }
-        &mut self.leases[index]
+        self.leases[index].get_or_insert_default()
     }
 
     /// Whether we hold leases of all live peers: none of them has something newer than we do.
@@ -125,15 +132,17 @@ impl Leases {
 
     /// A lease was granted over a link; it was asked for at `sent_at`, and counts from then.
     pub(super) fn granted(&mut self, link: LinkId, links: &Links, sent_at: Monotonic, at: Monotonic) {
+        let view = Arc::as_ptr(&self.view);
         let lease = self.lease_mut(link);
         lease.until = lease.until.max(sent_at + limits::PEER_LEASE_MS);
         lease.granted_from = lease.granted_from.max(sent_at);
-        let granted_under = &mut self.leases[link.0 as usize].granted_under;
         // All cores share the count of references.
-        if granted_under.as_ref().is_none_or(|view| !Arc::ptr_eq(view, &self.view)) {
-            *granted_under = Some(self.view.clone());
+        if lease.granted_under.as_ref().map(Arc::as_ptr) != Some(view) {
+            self.lease_mut(link).granted_under = Some(self.view.clone());
         }
-        self.recompute(links, at);
+        if self.first_to_end.is_none_or(|first| first == link || links.is_given_up(first)) {
+            self.recompute(links, at);
+        }
     }
 
     /// Whether the core at the other end of a link has ever said, while this node owned a bucket, that it has nothing newer of this hash.
@@ -144,19 +153,21 @@ impl Leases {
 
     /// The core at the other end of a link holds something for us, or must say anew that it does not.
     pub(super) fn end(&mut self, link: LinkId) {
-        self.lease_mut(link).until = Monotonic::LONG_AGO;
+        if let Some(lease) = self.known_lease_mut(link) {
+            lease.until = Monotonic::LONG_AGO;
+        }
         self.suspend();
     }
 
     /// A link is lost, and its lease with it.
     pub(super) fn on_link_lost(&mut self, link: LinkId, links: &Links, at: Monotonic) {
-        self.lease_mut(link).until = Monotonic::LONG_AGO;
+        self.end(link);
         self.recompute(links, at);
     }
 
     /// Another node may hold something newer, though nothing is known of it.
     pub(super) fn suspend(&mut self) {
-        self.all_until = Monotonic::LONG_AGO;
+        (self.all_until, self.first_to_end) = (Monotonic::LONG_AGO, None);
     }
 
     /// A node has another view: what its cores have promised is void.
@@ -174,19 +185,21 @@ impl Leases {
 
     /// Computes again until when the leases of all live peers are valid.
     pub(super) fn recompute(&mut self, links: &Links, at: Monotonic) {
-        let (mut until, mut all_peers_up) = (Monotonic::NEVER, true);
+        let (mut until, mut first_to_end, mut all_peers_up) = (Monotonic::NEVER, None, true);
         for link in links.others().flat_map(|node| links.overlapping(node)) {
             match links.is_given_up(link) {
                 true => all_peers_up = false,
-                false => until = until.min(self.until(link)),
+                // Of equal ones the last, because grants come in about the order of the links.
+                false if self.until(link) <= until => (until, first_to_end) = (self.until(link), Some(link)),
+                false => {}
             }
-        }
-        self.all_peers_up = all_peers_up;
-        if at < self.removed_until {
-            until = Monotonic::LONG_AGO;
         }
         // With everybody away there is no lease to end it: look again soon.
         self.all_until = until.min(at + limits::PEER_LEASE_MS);
+        (self.first_to_end, self.all_peers_up) = (first_to_end, all_peers_up);
+        if at < self.removed_until {
+            self.suspend();
+        }
     }
 
     /// Whether any node has said that it has something newer of this hash.
@@ -247,7 +260,7 @@ impl Leases {
 
     /// The core at the other end of a link was asked at `sent_at`, and has nothing for us any more.
     pub(super) fn forget_all_missing(&mut self, link: LinkId, sent_at: Monotonic) {
-        let lease = self.lease_mut(link);
+        let Some(lease) = self.known_lease_mut(link) else { return };
         // What it has announced since, it has announced later.
         if sent_at > lease.missing_at {
             let forgotten = std::mem::take(&mut lease.missing_keys).len();
@@ -282,7 +295,7 @@ impl Leases {
     pub(super) fn handle_view(&mut self, view: Arc<View>) {
         self.granted_at.resize(view.peers_count(), Monotonic::LONG_AGO);
         self.view = view;
-        self.leases.iter_mut().for_each(|lease| lease.until = Monotonic::LONG_AGO);
+        self.leases.iter_mut().flatten().for_each(|lease| lease.until = Monotonic::LONG_AGO);
         self.all_peers_up = false;
         self.suspend();
     }

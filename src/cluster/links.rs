@@ -8,6 +8,7 @@
 //!
 //!   node ends:      Up --what was sent--> Draining --all answered, or too late--> Down
 //!   node has left:  Up --commands under way--> Draining --all answered, or too late--> Removed          anything else --> Removed
+//!   not needed:     Up, long silent --> Idle          Down --> Idle                                     only links to other cores: `cross_core`
 //! ```
 //!
 //! Liveness lives here and nowhere else; who owns what never changes by it. A node that makes contact is tried again at once.
@@ -19,6 +20,7 @@
 //! promised (`leases`), sockets.
 
 mod capacity;
+mod link;
 mod send_buffer;
 mod state;
 
@@ -39,6 +41,8 @@ use crate::routing::ShardId;
 use crate::time::Monotonic;
 
 pub(super) use self::capacity::{Capacity, Fit};
+pub use self::link::Link;
+use self::link::{Activity, Sign};
 pub(super) use self::send_buffer::SendBuffer;
 pub use self::state::{LinkState, Reach};
 
@@ -47,98 +51,6 @@ old_paths!(cluster::links);
 /// One of this core's links: an index into its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LinkId(pub u32);
-
-/// What says that a node may be there although a link to it is away.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sign {
-    /// The link has just broken; it was not silent.
-    Break,
-    /// The node has made contact.
-    Contact,
-}
-
-/// A link to one core of another node.
-pub struct Link {
-    /// The node.
-    pub node: PeerId,
-    /// Which of its cores.
-    pub core: u16,
-    /// Where it stands.
-    pub state: LinkState,
-    /// Requests under way.
-    pub outstanding: u32,
-    outgoing: SendBuffer,
-    /// Of its last handshake, if the other node has other commands than this one.
-    other_tables: Option<Arc<Agreement>>,
-    /// By its last handshake, the other core takes `Feature::BatchedCopies`.
-    takes_batched_copies: bool,
-    /// From then on, reads of other cores' keys may go over it: see `cross_core`.
-    shares_from: Monotonic,
-    /// It stands in `LinkOutputs::ready`.
-    is_ready: bool,
-    /// See `Links::set_relaying`.
-    is_relaying: bool,
-    /// When something was last heard, or expected from.
-    heard_at: Monotonic,
-    /// What the other core's clock said when it was last heard, and when that was; 0 before.
-    their_ms: u32,
-    their_ms_at: Monotonic,
-    /// When it was last asked because commands wait for its clock.
-    clock_requested_at: Monotonic,
-    pinged_at: Monotonic,
-    backoff_ms: u64,
-    /// It is away, but its node may be there: until it is up or has failed, nobody stands in for it.
-    reconnecting: Option<Sign>,
-    /// When that was seen.
-    reconnecting_since: Monotonic,
-    /// Until this time, contact from the node does not trigger a reconnect: the last attempt failed. The next time, for
-    /// `contact_ignored_ms`.
-    contact_ignored_until: Monotonic,
-    contact_ignored_ms: u64,
-    /// When it was last made, and how often in a row it broke soon after that.
-    up_at: Monotonic,
-    short_lives: u32,
-}
-
-impl Link {
-    /// Never needed so far.
-    fn new(node: PeerId, core: u16) -> Self {
-        Self {
-            node,
-            core,
-            state: LinkState::Idle,
-            outstanding: 0,
-            outgoing: SendBuffer::default(),
-            other_tables: None,
-            takes_batched_copies: false,
-            shares_from: Monotonic::NEVER,
-            is_ready: false,
-            is_relaying: false,
-            heard_at: Monotonic::LONG_AGO,
-            their_ms: 0,
-            their_ms_at: Monotonic::LONG_AGO,
-            clock_requested_at: Monotonic::LONG_AGO,
-            pinged_at: Monotonic::LONG_AGO,
-            backoff_ms: limits::PEER_BACKOFF_MS_MIN,
-            reconnecting: None,
-            reconnecting_since: Monotonic::LONG_AGO,
-            contact_ignored_until: Monotonic::LONG_AGO,
-            contact_ignored_ms: limits::PEER_CONTACT_IGNORED_MS_MIN,
-            up_at: Monotonic::LONG_AGO,
-            short_lives: 0,
-        }
-    }
-
-    /// Its node may be there: nobody stands in for it until the next try has ended, which may begin at once.
-    fn reconnect(&mut self, sign: Sign, at: Monotonic) {
-        (self.reconnecting, self.reconnecting_since) = (Some(sign), at);
-        match &mut self.state {
-            LinkState::Down(until) => *until = Monotonic::LONG_AGO,
-            // That began before, if only in the same millisecond.
-            _ => self.reconnecting_since = at + 1,
-        }
-    }
-}
 
 /// What is known of a node.
 #[derive(Default)]
@@ -197,8 +109,10 @@ pub struct Links {
     own: ShardId,
     own_cores: u16,
     links: Vec<Link>,
-    /// Those that were ever made, in order. A tick looks at no others: most cores of other nodes are never called.
+    /// Those that were dialled, in order. A tick looks at no others: most cores of other nodes are never called.
     used: Vec<LinkId>,
+    /// Stands for the activity of the other links.
+    unused: Box<Activity>,
     /// By `PeerId`.
     nodes: Vec<Node>,
     outputs: LinkOutputs,
@@ -215,6 +129,7 @@ impl Links {
             own_cores,
             links: Vec::new(),
             used: Vec::new(),
+            unused: Activity::boxed(),
             nodes: Vec::new(),
             outputs: LinkOutputs::default(),
             lost: 0,
@@ -239,7 +154,9 @@ impl Links {
             self.ensure(node, 1);
         }
         // A batch says under which view it was sent.
-        self.links.iter_mut().for_each(|link| _ = link.outgoing.in_order());
+        for &link in &self.used {
+            self.links[link.0 as usize].activity_mut().outgoing.in_order();
+        }
     }
 
     /// A node is not in the ring any more: nothing is known of it, and its links are to be closed by `close`, or by `drain` first.
@@ -258,8 +175,26 @@ impl Links {
             self.hang_up(link);
         }
         self.down(link, at);
-        self.links[link.0 as usize].state = LinkState::Removed;
+        self.reset(link, LinkState::Removed);
         self.outputs.dial.retain(|&dial| dial != link);
+    }
+
+    /// Closes a link that is up or down, and has nothing under way. It is made again when it is needed.
+    pub(super) fn release(&mut self, link: LinkId) {
+        if self.link(link).state == LinkState::Up {
+            self.hang_up(link);
+        }
+        self.reset(link, LinkState::Idle);
+        let node = &mut self.nodes[self.links[link.0 as usize].node.index()];
+        node.lost = node.links.iter().any(|link| self.links[link.0 as usize].state.is_away());
+    }
+
+    fn reset(&mut self, link: LinkId, state: LinkState) {
+        let target = &mut self.links[link.0 as usize];
+        *target = Link { state, ..Link::new(target.node, target.core) };
+        if let Ok(index) = self.used.binary_search_by_key(&link.0, |used| used.0) {
+            self.used.remove(index);
+        }
     }
 
     /// So many commands are under way over a link to a node that is not in the ring any more: they are still answered.
@@ -301,6 +236,16 @@ impl Links {
         &self.links[link.0 as usize]
     }
 
+    #[inline(always)]
+    fn activity(&self, link: LinkId) -> &Activity {
+        self.link(link).activity.as_ref().unwrap_or(&self.unused)
+    }
+
+    #[inline(always)]
+    fn activity_mut(&mut self, link: LinkId) -> &mut Activity {
+        self.links[link.0 as usize].activity_mut()
+    }
+
     /// What is known of a node.
     #[inline]
     pub fn node(&self, node: PeerId) -> &Node {
@@ -336,7 +281,7 @@ impl Links {
 
     /// The same for a link of ours. Before `Turn::handle_link_up`, which sends what has waited.
     pub fn handle_link_agreement(&mut self, link: LinkId, identity: &Identity, agreement: &Arc<Agreement>) {
-        let target = &mut self.links[link.0 as usize];
+        let target = self.activity_mut(link);
         target.other_tables = (!agreement.has_equal_tables()).then(|| agreement.clone());
         target.takes_batched_copies = agreement.has(Feature::BatchedCopies);
         target.shares_from = if agreement.has(Feature::SharedLinks) { Monotonic::LONG_AGO } else { Monotonic::NEVER };
@@ -346,13 +291,13 @@ impl Links {
     /// The agreement of a link over which commands need other numbers, or some cannot go.
     #[inline]
     pub(super) fn other_tables(&self, link: LinkId) -> Option<&Agreement> {
-        self.link(link).other_tables.as_deref()
+        self.activity(link).other_tables.as_deref()
     }
 
     /// Whether copies of new writes may share a frame. Before a handshake, the other node may be of any release.
     #[inline]
     pub(super) fn takes_batched_copies(&self, link: LinkId) -> bool {
-        self.link(link).state == LinkState::Up && self.link(link).takes_batched_copies
+        self.link(link).state == LinkState::Up && self.activity(link).takes_batched_copies
     }
 
     /// Whether a read of another core's key may go over a link now. The link is made in the background.
@@ -363,11 +308,11 @@ impl Links {
             self.probe(link, at);
             return false;
         }
-        at >= self.link(link).shares_from
+        at >= self.activity(link).shares_from
     }
 
     pub(super) fn pause_sharing(&mut self, link: LinkId, until: Monotonic) {
-        let link = &mut self.links[link.0 as usize];
+        let link = self.activity_mut(link);
         link.shares_from = link.shares_from.max(until);
     }
 
@@ -418,6 +363,11 @@ impl Links {
         (0..self.links.len() as u32).map(LinkId)
     }
 
+    /// The links that were dialled, and not released since: all others of the view's nodes are idle.
+    pub(crate) fn used(&self) -> impl Iterator<Item = (LinkId, &Link)> {
+        self.used.iter().map(|&link| (link, self.link(link)))
+    }
+
     /// The links to the cores of a node.
     pub(super) fn of_node(&self, node: PeerId) -> &[LinkId] {
         &self.node(node).links
@@ -446,7 +396,7 @@ impl Links {
             LinkState::Draining(_) | LinkState::Removed => Reach::Away,
             LinkState::Down(_) | LinkState::Probing(_) => {
                 self.probe(link, at);
-                if self.link(link).reconnecting.is_some() { Reach::Unknown } else { Reach::Away }
+                if self.link(link).is_reconnecting() { Reach::Unknown } else { Reach::Away }
             }
         }
     }
@@ -479,8 +429,8 @@ impl Links {
     /// Whether a link that is away leads to a node that may be there; it is tried then.
     pub(super) fn probe_unsure(&mut self, at: Monotonic) -> bool {
         let is_unsure =
-            |link: &Link| link.reconnecting.is_some() && matches!(link.state, LinkState::Down(_) | LinkState::Probing(_));
-        let unsure: Vec<LinkId> = self.ids().filter(|&link| is_unsure(self.link(link))).collect();
+            |link: &Link| link.is_reconnecting() && matches!(link.state, LinkState::Down(_) | LinkState::Probing(_));
+        let unsure: Vec<LinkId> = self.used.iter().copied().filter(|&link| is_unsure(self.link(link))).collect();
         unsure.iter().for_each(|&link| self.probe(link, at));
         !unsure.is_empty()
     }
@@ -511,8 +461,8 @@ impl Links {
     /// Somebody is there again. Where most others were away, it was this node that was cut off, and they have gone on without it: all are tried
     /// at once, and nothing is answered as if they were away meanwhile. Returns whether there were such.
     pub(super) fn reconnect_all(&mut self, at: Monotonic) -> bool {
-        let is_away = |links: &Self, node: PeerId| links.node(node).links.iter().any(|&link| links.link(link).state.is_away());
-        let away: Vec<PeerId> = self.others().filter(|&node| is_away(self, node)).collect();
+        let is_away = |node: &Node| node.lost && node.links.iter().any(|&link| self.link(link).state.is_away());
+        let away: Vec<PeerId> = self.others().filter(|&node| is_away(self.node(node))).collect();
         let is_cut_off = 2 * away.len() > self.others().count();
         is_cut_off && away.into_iter().fold(false, |any, node| self.reconnect_now(node, at) | any)
     }
@@ -527,7 +477,9 @@ impl Links {
         for &link in &node.links {
             let link = &mut self.links[link.0 as usize];
             node.lost |= link.state.is_away();
-            if link.state.is_away() && at >= link.contact_ignored_until && link.reconnecting != Some(Sign::Contact) {
+            let heeds =
+                |activity: &Activity| at >= activity.contact_ignored_until && activity.reconnecting != Some(Sign::Contact);
+            if link.state.is_away() && heeds(link.activity_mut()) {
                 link.reconnect(Sign::Contact, at);
                 any = true;
             }
@@ -562,21 +514,20 @@ impl Links {
     /// Whether the other core's clock was heard so lately that it may execute a command when that arrives.
     #[inline]
     pub(super) fn may_execute(&self, link: LinkId, at: Monotonic) -> bool {
-        let link = self.link(link);
-        link.state == LinkState::Up && link.their_ms_at > Monotonic::LONG_AGO && at < link.their_ms_at + limits::PEER_FRESH_MS
+        let heard_at = self.activity(link).their_ms_at;
+        self.link(link).state == LinkState::Up && heard_at > Monotonic::LONG_AGO && at < heard_at + limits::PEER_FRESH_MS
     }
 
     /// From when on the other core executes none of the commands that were sent over a link so far.
     pub(super) fn may_execute_until(&self, link: LinkId) -> Monotonic {
-        self.link(link).their_ms_at + limits::PEER_LEASE_MS + LEASE_SLACK_MS
+        self.activity(link).their_ms_at + limits::PEER_LEASE_MS + LEASE_SLACK_MS
     }
 
     /// Whether a core whose clock is wanted is to be asked for it: it was not just now.
     pub(super) fn may_request_clock(&mut self, link: LinkId, at: Monotonic) -> bool {
-        let link = &mut self.links[link.0 as usize];
-        let asks = link.state == LinkState::Up && at >= link.clock_requested_at + ASK_PAUSE_MS;
+        let asks = self.link(link).state == LinkState::Up && at >= self.activity(link).clock_requested_at + ASK_PAUSE_MS;
         if asks {
-            link.clock_requested_at = at;
+            self.activity_mut(link).clock_requested_at = at;
         }
         asks
     }
@@ -584,7 +535,7 @@ impl Links {
     /// What the clock of the other core said when it was last heard, if it was.
     #[inline]
     pub(super) fn heard_clock(&self, link: LinkId) -> Option<u32> {
-        let link = self.link(link);
+        let link = self.activity(link);
         (link.their_ms_at > Monotonic::LONG_AGO).then_some(link.their_ms)
     }
 
@@ -593,44 +544,47 @@ impl Links {
     pub(super) fn expect(&mut self, link: LinkId, at: Monotonic) -> &mut SendBuffer {
         self.need(link, at);
         let target = &mut self.links[link.0 as usize];
-        if target.outstanding == 0 {
-            target.heard_at = at;
-        }
+        let is_first = target.outstanding == 0;
         target.outstanding += 1;
-        if !target.is_ready {
-            target.is_ready = true;
+        let activity = target.activity_mut();
+        if is_first {
+            activity.heard_at = at;
+        }
+        if !activity.is_ready {
+            activity.is_ready = true;
             self.outputs.ready.push_back(link);
         }
-        &mut target.outgoing
+        &mut activity.outgoing
     }
 
     /// The output of a link, for an addition to a request that waits there.
     #[inline]
     pub(super) fn outgoing(&mut self, link: LinkId) -> &mut SendBuffer {
-        &mut self.links[link.0 as usize].outgoing
+        &mut self.activity_mut(link).outgoing
     }
 
     /// A request that went over a link was answered.
     #[inline]
     pub(super) fn answered(&mut self, link: LinkId, at: Monotonic) {
         let link = &mut self.links[link.0 as usize];
-        (link.outstanding, link.heard_at) = (link.outstanding - 1, at);
+        link.outstanding -= 1;
+        link.activity_mut().heard_at = at;
     }
 
     /// An answer comes over a link that is not whole yet.
     pub(crate) fn goes_on(&mut self, link: LinkId, at: Monotonic) {
-        self.links[link.0 as usize].heard_at = at;
+        self.activity_mut(link).heard_at = at;
     }
 
     /// Whether long answers still come over a link: it is not drained before they have.
     pub(crate) fn set_relaying(&mut self, link: LinkId, is_relaying: bool) {
-        self.links[link.0 as usize].is_relaying = is_relaying;
+        self.activity_mut(link).is_relaying = is_relaying;
     }
 
     /// Takes the output of a link that is up.
     pub fn take_output(&mut self, link: LinkId, output: &mut Buffer) {
-        let link = &mut self.links[link.0 as usize];
-        if matches!(link.state, LinkState::Up | LinkState::Draining(_)) {
+        if self.link(link).state.is_open() {
+            let link = self.activity_mut(link);
             link.is_ready = false;
             link.outgoing.take(output);
         }
@@ -638,7 +592,7 @@ impl Links {
 
     /// Something has come over a link of ours, where the other core's clock said `their_ms`.
     pub(super) fn note_clock(&mut self, link: LinkId, their_ms: u32, at: Monotonic) {
-        let link = &mut self.links[link.0 as usize];
+        let link = self.activity_mut(link);
         (link.their_ms, link.their_ms_at) = (their_ms, at);
     }
 
@@ -666,10 +620,16 @@ impl Links {
         }
     }
 
+    /// When something last came over a link; `None` while an answer is awaited.
+    pub(super) fn silent_since(&self, link: LinkId) -> Option<Monotonic> {
+        let Activity { their_ms_at, up_at, is_relaying, .. } = *self.activity(link);
+        (self.link(link).outstanding == 0 && !is_relaying).then(|| their_ms_at.max(up_at))
+    }
+
     /// Whether a node is taken to be away, as far as this link is concerned, and has not just made contact.
     pub fn is_given_up(&self, link: LinkId) -> bool {
         let link = self.link(link);
-        link.state.is_away() && link.reconnecting.is_none()
+        link.state.is_away() && !link.is_reconnecting()
     }
 
     /// A handshake has succeeded.
@@ -679,6 +639,7 @@ impl Links {
         let target = &mut self.links[link.0 as usize];
         target.state = LinkState::Up;
         self.nodes[target.node.index()].refusal = None;
+        let target = target.activity_mut();
         (target.heard_at, target.pinged_at, target.up_at) = (at, at, at);
         (target.their_ms_at, target.clock_requested_at) = (Monotonic::LONG_AGO, at);
         (target.backoff_ms, target.reconnecting) = (limits::PEER_BACKOFF_MS_MIN, None);
@@ -698,7 +659,11 @@ impl Links {
         known.has_ended &= known.incarnation == identity.incarnation;
         if lost_memory {
             // That its former life could not be reached says nothing about this one.
-            known.links.iter().for_each(|link| self.links[link.0 as usize].contact_ignored_until = Monotonic::LONG_AGO);
+            for link in &known.links {
+                if let Some(activity) = &mut self.links[link.0 as usize].activity {
+                    activity.contact_ignored_until = Monotonic::LONG_AGO;
+                }
+            }
         }
         (known.incarnation, known.view, known.cores) = (identity.incarnation, identity.view, Some(identity.cores));
         known.trouble.clear();
@@ -717,21 +682,24 @@ impl Links {
 
     /// A link is lost or could not be made. Returns whether it was open: what was under way may have arrived.
     pub(super) fn down(&mut self, link: LinkId, at: Monotonic) -> bool {
-        let target = &mut self.links[link.0 as usize];
-        let (was_up, was_open) = (target.state == LinkState::Up, target.state.is_open());
-        let since = if let LinkState::Probing(since) = target.state { since } else { at };
-        target.state = LinkState::Down(at + target.backoff_ms);
+        self.note_used(link);
+        let Link { node, state, .. } = *self.link(link);
+        let (was_up, was_open) = (state == LinkState::Up, state.is_open());
+        let since = if let LinkState::Probing(since) = state { since } else { at };
+        let target = self.activity_mut(link);
+        let mut retry_at = at + target.backoff_ms;
         if target.reconnecting.is_some() && since < target.reconnecting_since {
             // Tried before the node made contact: that it failed means nothing. It is tried again.
-            target.state = LinkState::Down(at);
+            retry_at = at;
         } else if target.reconnecting.take() == Some(Sign::Contact) {
             target.contact_ignored_until = at + target.contact_ignored_ms;
             target.contact_ignored_ms = (2 * target.contact_ignored_ms).min(limits::PEER_CONTACT_IGNORED_MS_MAX);
         }
         target.backoff_ms = (2 * target.backoff_ms).min(limits::PEER_BACKOFF_MS_MAX);
-        (target.outstanding, target.is_ready) = (0, false);
+        target.is_ready = false;
         target.outgoing.clear();
-        let node = target.node;
+        let target = &mut self.links[link.0 as usize];
+        (target.state, target.outstanding) = (LinkState::Down(retry_at), 0);
         self.nodes[node.index()].lost = true;
         self.nodes[node.index()].refusal.take_if(|(_, refused_at)| at >= *refused_at + REFUSAL_KEPT_MS);
         self.lost += u64::from(was_up);
@@ -742,10 +710,10 @@ impl Links {
     /// A link has ended that was not silent: as if its node had made contact, for it may be there all the same, and answer others. Where the
     /// process has died, the next try says so within a round trip. Not for ever where a link breaks whenever it is made. Returns as `down` does.
     pub(super) fn broken(&mut self, link: LinkId, at: Monotonic) -> bool {
-        let target = &mut self.links[link.0 as usize];
-        let was_up = target.state == LinkState::Up;
+        let Link { node, state, .. } = *self.link(link);
+        let target = self.activity_mut(link);
         target.short_lives = if at >= target.up_at + SHORT_LIFE_MS { 0 } else { target.short_lives + 1 };
-        let tries_again = was_up && target.short_lives <= SHORT_LIVES_MAX && !self.nodes[target.node.index()].has_ended;
+        let tries_again = state == LinkState::Up && target.short_lives <= SHORT_LIVES_MAX && !self.node(node).has_ended;
         let was_open = self.down(link, at);
         if tries_again {
             self.links[link.0 as usize].reconnect(Sign::Break, at);
@@ -756,13 +724,13 @@ impl Links {
 
     /// Links that have timed out: silent, not made in time, or drained. Their sockets are to be closed, and `down` called.
     pub(super) fn timed_out(&mut self, at: Monotonic) -> ArrayVec<LinkId, 16> {
-        let is_timed_out = |link: &Link| match link.state {
+        let is_timed_out = |(id, link): &(LinkId, &Link)| match link.state {
             LinkState::Connecting(since) | LinkState::Probing(since) => at - since > limits::PEER_CONNECT_MS_MAX,
-            LinkState::Up => link.outstanding > 0 && at - link.heard_at > limits::PEER_SILENCE_MS_MAX,
-            LinkState::Draining(until) => (link.outstanding == 0 && !link.is_relaying) || at >= until,
+            LinkState::Up => link.outstanding > 0 && at - self.activity(*id).heard_at > limits::PEER_SILENCE_MS_MAX,
+            LinkState::Draining(until) => (link.outstanding == 0 && !self.activity(*id).is_relaying) || at >= until,
             LinkState::Idle | LinkState::Down(_) | LinkState::Removed => false,
         };
-        self.used.iter().copied().filter(|&link| is_timed_out(self.link(link))).take(16).collect()
+        self.used().filter(is_timed_out).map(|(id, _)| id).take(16).collect()
     }
 
     /// A link is given up, whatever its socket says.
@@ -783,8 +751,10 @@ impl Links {
 
     /// Does not count so many milliseconds of the silence of all links.
     pub(super) fn forgive_silence(&mut self, ms: u64, at: Monotonic) {
-        for link in &mut self.links {
-            link.heard_at = at.min(link.heard_at + ms);
+        for &link in &self.used {
+            let link = &mut self.links[link.0 as usize];
+            let activity = link.activity_mut();
+            activity.heard_at = at.min(activity.heard_at + ms);
             if let LinkState::Connecting(since) | LinkState::Probing(since) = &mut link.state {
                 *since = at.min(*since + ms);
             }
@@ -799,23 +769,23 @@ impl Links {
                 due.extend(self.overlapping(node).filter(|&link| self.is_heartbeat_due(link, at)));
             }
         }
-        let silent = |link: &Link| link.outstanding > 0 && at >= link.heard_at + limits::PEER_PING_MS;
-        let silent = self.used.iter().copied().filter(|&link| self.is_heartbeat_due(link, at) && silent(self.link(link)));
+        let is_silent = |link| self.link(link).outstanding > 0 && at >= self.activity(link).heard_at + limits::PEER_PING_MS;
+        let silent = self.used.iter().copied().filter(|&link| is_silent(link) && self.is_heartbeat_due(link, at));
         let silent: ArrayVec<LinkId, 16> = silent.filter(|link| !due.contains(link)).take(16).collect();
         due.extend(silent);
-        due.iter().for_each(|link| self.links[link.0 as usize].pinged_at = at);
+        due.iter().for_each(|&link| self.activity_mut(link).pinged_at = at);
         due
     }
 
     fn is_heartbeat_due(&self, link: LinkId, at: Monotonic) -> bool {
-        self.link(link).state == LinkState::Up && at >= self.link(link).pinged_at + limits::PEER_PING_MS
+        self.link(link).state == LinkState::Up && at >= self.activity(link).pinged_at + limits::PEER_PING_MS
     }
 
     /// Makes the links that overlap with us, where they were never needed: for a core that wants leases.
     pub fn connect_overlapping(&mut self, at: Monotonic) {
         for &node in self.everyone().iter() {
-            let overlapping: Vec<LinkId> = self.overlapping(node).collect();
-            for link in overlapping {
+            for core in self.overlap(node) {
+                let link = self.node(node).links[core as usize];
                 match self.link(link).state {
                     LinkState::Idle => self.connect(link, at),
                     LinkState::Down(_) => self.probe(link, at),
@@ -827,8 +797,8 @@ impl Links {
 
     /// Whether a link is being made, or is to be closed soon.
     pub(super) fn is_turning(&self) -> bool {
-        let mut states = self.used.iter().map(|&link| self.link(link).state);
-        states.any(|state| matches!(state, LinkState::Connecting(_) | LinkState::Probing(_) | LinkState::Draining(_)))
+        self.used()
+            .any(|(_, link)| matches!(link.state, LinkState::Connecting(_) | LinkState::Probing(_) | LinkState::Draining(_)))
     }
 }
 

@@ -30,6 +30,8 @@ use crate::time::Monotonic;
 pub struct Progress {
     /// By link: the flags of its last report under this view.
     reports: Vec<ReportFlags>,
+    /// All overlapping links are known to report `GAVE_ALL`. Each granted lease asks for that, and must not cost a walk over all nodes.
+    have_all_given: bool,
     /// Requests that were coordinated here when the view changed.
     unsettled: Vec<OperationId>,
     /// Writes that were on their last hop then. They may reach the former coordinator after it has said that it has settled.
@@ -48,6 +50,7 @@ impl Progress {
     /// Another view counts: nobody has reported under it.
     pub(super) fn on_view(&mut self, before: Arc<View>, operations: &Operations, at: Monotonic) {
         self.reports.fill(ReportFlags::NONE);
+        self.have_all_given = false;
         self.unsettled.extend(operations.coordinated());
         self.passed_on = operations.passed_on();
         // Of those with the same owners, one stands for all.
@@ -74,6 +77,7 @@ impl Progress {
             self.reports.resize(index + 1, ReportFlags::NONE);
         }
         self.reports[index] = flags;
+        self.have_all_given &= flags.contains(ReportFlags::GAVE_ALL);
     }
 
     /// A link is lost, and what came over it counts no more.
@@ -83,7 +87,7 @@ impl Progress {
             self.lost.push((Some(link), at));
         }
         if let Some(flags) = self.reports.get_mut(link.0 as usize) {
-            *flags = ReportFlags::NONE;
+            (*flags, self.have_all_given) = (ReportFlags::NONE, false);
         }
     }
 
@@ -96,6 +100,8 @@ impl Progress {
     pub(super) fn on_lost_memory(&mut self, at: Monotonic) {
         self.lost.retain(|(lost, _)| lost.is_some());
         self.lost.push((None, at));
+        // It may have other cores now.
+        self.have_all_given = false;
     }
 
     fn says(&self, link: LinkId, flag: ReportFlags) -> bool {
@@ -131,7 +137,7 @@ impl Progress {
 
     /// Whether this core has all that it is to own.
     pub(super) fn is_whole(&self, links: &Links) -> bool {
-        self.lost.is_empty() && self.all_say(links, ReportFlags::GAVE_ALL)
+        self.lost.is_empty() && (self.have_all_given || self.all_say(links, ReportFlags::GAVE_ALL))
     }
 
     /// By now everybody knows of a node that was lost, and says so if there is something to bring in its place.
@@ -142,6 +148,10 @@ impl Progress {
 
     /// What this core reports.
     pub(super) fn flags(&mut self, links: &Links, operations: &mut Operations) -> ReportFlags {
+        if !self.have_all_given {
+            let mut overlapping = links.others().flat_map(|node| links.overlapping(node));
+            self.have_all_given = overlapping.all(|link| self.says(link, ReportFlags::GAVE_ALL));
+        }
         ReportFlags::SETTLED.when(self.is_settled(operations)) | ReportFlags::WHOLE.when(self.is_whole(links))
     }
 

@@ -21,8 +21,8 @@ use super::output::{Outbox, Outputs};
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
-    Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, flush, kept, leases, ledger, loads,
-    mixed, msets, near, plain_reads, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
+    Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, cross_core, flush, kept, leases, ledger,
+    loads, mixed, msets, near, plain_reads, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -394,6 +394,7 @@ impl Turn<'_> {
             }
             self.lose_link(link, "it does not answer", Links::down);
         }
+        cross_core::release_replaced(self);
         let active = self.cluster.is_changing() || self.at < self.cluster.active_at + limits::PEER_ACTIVE_MS;
         if active {
             self.cluster.links.connect_overlapping(self.at);

@@ -178,11 +178,10 @@ impl Snapshot {
                 ..PeerFigures::default()
             };
         }
-        for id in cluster.links.ids() {
-            let link = cluster.links.link(id);
+        for (_, link) in cluster.links.used() {
             let Some(peer) = self.peers.get_mut(link.node.index()) else { continue };
             peer.links_up += u64::from(link.state == crate::cluster::links::LinkState::Up);
-            peer.links_away += u64::from(crate::cluster::cross_core::counts_as_away(cluster, id));
+            peer.links_away += u64::from(link.state.is_away());
             peer.waiting += u64::from(link.outstanding);
         }
         for peer in &mut self.peers {

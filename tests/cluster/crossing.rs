@@ -4,6 +4,7 @@
 
 use crate::changing::settled;
 use crate::ring::{Client, Ring};
+use crate::settling::until;
 
 const CORES: usize = 4;
 
@@ -72,6 +73,20 @@ fn a_pipeline_keeps_its_order_between_nodes_with_unequal_cores() {
     }
     settled(&ring, &[0, 1, 2]);
     send_pipelines(&ring, 3);
+}
+
+#[test]
+fn the_links_of_a_flush_do_not_stay_away_after_a_restart() {
+    let mut ring = Ring::start(2, &["--cores", "4", "--redundancy", "2"]);
+    let mut client = ring.connect(0);
+    assert_eq!(client.line("flush_all\r\n"), "OK");
+    ring.kill(1);
+    ring.restart(1);
+    until("no link is away", || {
+        let is_settled = client.settled(1) == "yes";
+        is_settled && client.stats("peers").iter().all(|(name, value)| !name.ends_with(":links_away") || value == "0")
+    });
+    assert_eq!(client.line("flush_all\r\n"), "OK");
 }
 
 #[test]

@@ -13,6 +13,7 @@
 mod combined;
 mod pins;
 mod room;
+mod size;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

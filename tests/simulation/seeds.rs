@@ -37,6 +37,6 @@ pub fn first_that_breaks(law: &str, noted: u64, breaks: impl Fn(u64) -> bool) ->
     seed
 }
 
-fn number(name: &str) -> Option<u64> {
+pub fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
 }

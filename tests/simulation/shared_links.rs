@@ -1,7 +1,8 @@
-//! Stories of requests that share a link or a frame: reads of another core's keys, and copies in one batch.
+//! Stories of requests that share a link or a frame: reads of another core's keys, copies in one batch, and the links that are not needed.
 //!
 //! Lives here: these stories. Not here: the same ways under random faults (`main`), between real nodes (`tests/cluster/crossing.rs`).
 
+use pbcache::cluster::links::LinkState;
 use pbcache::cluster::{Mistake, Origin};
 use pbcache::key::Key;
 use pbcache::protocol::{Session, Step};
@@ -34,6 +35,59 @@ fn a_core_that_has_missed_a_flush_is_not_read_by_another() {
     };
     assert_eq!(tell(None), "END");
     assert!(tell(Some(Mistake::OtherCoreTrusted)).contains("old"));
+}
+
+/// The states of the links from one core of node 0 to the cores of node 1.
+fn states(story: &Story, core: usize) -> Vec<LinkState> {
+    let links = &story.world.nodes[0].cores[core].cluster.as_ref().unwrap().links;
+    links.ids().map(|link| links.link(link).state).collect()
+}
+
+/// Two nodes of three cores. A flush at node 0 has linked its core 0 to all cores of the other.
+fn flushed_story() -> Story {
+    let mut story = Story::of_plan(plan_of(vec![3, 3], 2, None));
+    story.world.stir();
+    story.pause(200);
+    story.world.flush(0, (0, 0), 0);
+    story.pause(200);
+    assert_eq!(states(&story, 0), [LinkState::Up; 3]);
+    story
+}
+
+/// Symptom: `links_away` stayed above 0 after a node had returned. Cause: nothing tried a link to another core again, once an own link had its
+/// requests. Cure: such a link is released.
+#[test]
+fn no_link_stays_away_when_its_node_is_back() {
+    let mut story = flushed_story();
+    story.world.crash(1);
+    story.pause(1000);
+    assert!(states(&story, 0).into_iter().all(LinkState::is_away));
+    story.world.restart(1);
+    story.world.stir();
+    story.pause(2000);
+    assert_eq!(states(&story, 0), [LinkState::Up, LinkState::Idle, LinkState::Idle]);
+    assert!(!states(&story, 2).into_iter().any(LinkState::is_away));
+}
+
+#[test]
+fn links_to_other_cores_are_closed_after_a_minute_of_silence_and_made_again_for_a_flush() {
+    let mut story = flushed_story();
+    let key = keys_on(&story, 2).remove(0);
+    assert_eq!(story.ask(1, &format!("set {key} 0 0 1\r\nx\r\n")), "STORED");
+    story.pause(58_000);
+    assert_eq!(states(&story, 0), [LinkState::Up; 3]);
+    story.pause(4000);
+    for core in 0..3 {
+        let up: Vec<bool> = states(&story, core).into_iter().map(|state| state == LinkState::Up).collect();
+        assert_eq!(up, [core == 0, core == 1, core == 2]);
+    }
+    assert_eq!(story.world.nodes[0].cores[0].cluster.as_ref().unwrap().links.lost, 0);
+    let fence = |story: &Story| story.world.nodes[1].cores[2].engine.fence();
+    let before = fence(&story);
+    story.world.flush(0, (0, 0), 0);
+    story.pause(200);
+    assert!(fence(&story) > before);
+    assert_eq!(states(&story, 0), [LinkState::Up; 3]);
 }
 
 #[test]

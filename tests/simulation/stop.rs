@@ -50,7 +50,7 @@ impl World {
 }
 
 /// A node ends: it finishes what it has begun, tells the others, and waits for them.
-fn end(world: &mut World, clients: &mut Clients, node: usize) {
+pub(super) fn end(world: &mut World, clients: &mut Clients, node: usize) {
     let (deadline, mut told) = (world.now + END_MS_MAX, BTreeSet::new());
     let step = |world: &mut World, clients: &mut Clients| {
         let next = world.now + 2;

@@ -8,7 +8,7 @@ use crate::time::Monotonic;
 /// Where a link stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkState {
-    /// Never needed so far.
+    /// Never needed so far, or not for long.
     Idle,
     /// Being made for the first time, since this millisecond: requests wait for it.
     Connecting(Monotonic),

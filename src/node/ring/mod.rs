@@ -84,7 +84,7 @@ pub fn looks_settled(cores: &Cores) -> (bool, bool) {
 /// Whether this node has its share from all members that are there. A front node has no share and gets no leases: it needs a link to an owner.
 pub(super) fn has_share(cores: &Cores) -> bool {
     holds_on_all(cores, |cluster, at| match cluster.view.owns_nothing() {
-        true => cluster.links.ids().any(|link| cluster.links.link(link).state == LinkState::Up),
+        true => cluster.links.used().any(|(_, link)| link.state == LinkState::Up),
         false => cluster.leases.has_all(at),
     })
 }

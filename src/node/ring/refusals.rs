@@ -107,7 +107,7 @@ impl Refusals {
             let Turn { cluster, at, .. } = core.context.turn()?;
             cluster.active_now(at);
             let links = &cluster.links;
-            let is_up = links.ids().map(|link| links.link(link)).any(|link| link.node == node && link.state == LinkState::Up);
+            let is_up = links.used().any(|(_, link)| link.node == node && link.state == LinkState::Up);
             (!is_up).then(|| links.refusal(node).map(String::from))
         };
         for _ in 1..LINK_LOOKS {

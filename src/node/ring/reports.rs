@@ -4,7 +4,6 @@
 
 use super::survey::{dirty_count, link_state};
 use crate::cluster::Figures;
-use crate::cluster::cross_core::counts_as_away;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::LinkState;
 use crate::cluster::view::{PeerId, View};
@@ -246,12 +245,11 @@ fn snapshot(core: &mut Core) -> Option<Snapshot> {
             }
         })
         .collect();
-    for id in cluster.links.ids() {
-        let link = cluster.links.link(id);
+    for (_, link) in cluster.links.used() {
         let Some(index) = view.nodes.iter().position(|node| node.peer == link.node) else { continue };
         let node = &mut nodes[index];
         node.up += u32::from(link.state == LinkState::Up);
-        node.away += u32::from(counts_as_away(cluster, id));
+        node.away += u32::from(link.state.is_away());
         node.waiting += link.outstanding;
     }
     Some(Snapshot {

@@ -93,9 +93,9 @@ fn memlock_limit(cores: u16) -> u64 {
 pub fn allow_links(cores: u16, connections: u32, others_count: usize) {
     static WARNED_FILES: AtomicU64 = AtomicU64::new(0);
     let Some((_, hard)) = limit_of(libc::RLIMIT_NOFILE) else { return };
-    // Each core has a link to each core of each other node, both ways. Only a handshake tells the cores of another node, so this count
-    // assumes equal nodes, and the soft limit goes as far as it may.
-    let links = 2 * u64::from(cores).pow(2) * others_count as u64;
+    // Each core has a link to each other node, both ways, and for a minute two more: of the first contact and of a flush. Near caches and
+    // unequal nodes take more, so the soft limit goes as far as it may.
+    let links = 2 * (3 * u64::from(cores) - 2) * others_count as u64;
     let files = files_count(cores, connections) + links;
     _ = raise(libc::RLIMIT_NOFILE, hard);
     if raise(libc::RLIMIT_NOFILE, files).is_err() && WARNED_FILES.fetch_max(files, Ordering::Relaxed) < files {
