@@ -770,4 +770,4 @@ impl Keys for Here<'_> {
 /// Longest buffer for joining the pieces of a value that is kept for the next command, in bytes.
 const JOINED_KEPT_BYTES_MAX: usize = 256 << 10;
 /// What the index takes for an item, on average: see the head of `engine`.
-const SLOT_BYTES: usize = 11;
+pub(super) const SLOT_BYTES: usize = 11;

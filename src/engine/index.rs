@@ -468,7 +468,18 @@ impl Index {
     /// Whether there are more items than the lines should hold.
     #[inline]
     pub fn crowded(&self) -> bool {
-        self.live > self.count * LIVE_PER_LINE
+        self.live > self.capacity()
+    }
+
+    /// The items that the lines should hold at most.
+    #[inline]
+    pub fn capacity(&self) -> usize {
+        self.count * LIVE_PER_LINE
+    }
+
+    /// Whether one line less would do.
+    pub fn has_spare_line(&self) -> bool {
+        self.count > LINES_MIN && self.live + LIVE_PER_LINE <= self.capacity()
     }
 
     /// Splits one line. False when no memory could be had for the new one. `hash_of` finds the hash of a live slot's item.

@@ -18,7 +18,7 @@ use super::segment::{self, Location, Queue};
 use super::write::{Source, Write};
 use crate::arena::{Body, PAGE_BYTES, pages_bytes};
 use crate::call::Kind;
-use crate::command::Value;
+use crate::command::{Replica, Value};
 use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
@@ -121,6 +121,38 @@ impl Engine {
         self.write_value(write, form, &shape, (target, need.queue));
         self.link(write, target);
         Ok(version)
+    }
+
+    /// `put` of most records of a start: a short string of a new key, for which there is room at once. False if nothing was written.
+    #[inline(always)]
+    pub(super) fn put_new_string(&mut self, replica: &Replica<'_>, hash: u64) -> bool {
+        let Replica { key, value: Value::Bytes(value), client_flags, cas_override, version, expiry, typing, .. } = *replica
+        else {
+            return false;
+        };
+        if replica.tombstone
+            || typing.kind != Kind::STRING
+            || value.len() >= PAGE_BYTES
+            || self.index.first_match(hash).is_some()
+        {
+            return false;
+        }
+        let (key_bytes, value_bytes, type_field) = (key.bytes.len(), value.len(), TypeField::new(typing, key.bytes.len()));
+        let shape = Shape { key_bytes, value_bytes, client_flags, cas_override, extended: false, tombstone: false, type_field };
+        let write = Write::new(key.bytes, hash, None, Source::New(replica.value)).like(replica);
+        let (group, record_bytes) = (self.log.group_of(expiry, self.now.seconds()), shape.record_bytes());
+        let need = Need { queue: self.queue_for(&write), group, record_bytes, pages: 0, more_bytes: 0 };
+        if !self.has_room(&need) || (self.may_refuse && !self.index.has_vacancy(hash)) {
+            return false;
+        }
+        self.overtake_load(key.bytes);
+        self.last_version = self.last_version.max(version);
+        let target = self.log.append(need.queue, group, record_bytes, expiry, version);
+        let record = self.log.room_mut(target, record_bytes);
+        shape.write(record, key.bytes, Stamp { version, expiry, stale: replica.stale, token_sent: replica.token_sent });
+        record[shape.value_offset()..][..value_bytes].copy_from_slice(value);
+        self.link(&write, target);
+        true
     }
 
     /// Room for a record. That of a collection may lie among older ones: of a new one, only while nobody is evicted for being old.

@@ -105,20 +105,17 @@ impl Engine {
     /// Merges some lines where there are far too many, but not during a walk: it would miss items that move behind it.
     fn shrink_index(&mut self, now: Timestamp) -> bool {
         let walked = self.walked.is_some_and(|at| now.unix_ms.saturating_sub(at.unix_ms) < WALK_PAUSE_MS);
-        let hasher = self.index.hasher();
-        for _ in 0..MERGES_MAX {
-            if walked || self.crawl.is_under_way() || !self.index.is_sparse() {
-                return false;
-            }
-            let (log, index) = (&self.log, &mut self.index);
-            if !index.shrink(|location| hasher.hash(&Key::new(log.record(location).key()))) {
-                return false;
-            }
-        }
-        true
+        let may_shrink = !(walked || self.crawl.is_under_way() || self.is_presized());
+        may_shrink && (0..MERGES_MAX).all(|_| self.index.is_sparse() && self.merge_line())
     }
 
-    fn split_line(&mut self) -> bool {
+    pub(super) fn merge_line(&mut self) -> bool {
+        let (log, index) = (&self.log, &mut self.index);
+        let hasher = index.hasher();
+        index.shrink(|location| hasher.hash(&Key::new(log.record(location).key())))
+    }
+
+    pub(super) fn split_line(&mut self) -> bool {
         let (log, index) = (&self.log, &mut self.index);
         let hasher = index.hasher();
         index.grow(|location| hasher.hash(&Key::new(log.record(location).key())))

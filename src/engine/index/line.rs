@@ -157,18 +157,21 @@ pub(super) fn link_of(line: &Line) -> Option<u32> {
 }
 
 /// A slot that a live one may take: an empty one, or else the oldest ghost.
+#[inline]
 pub(super) fn vacancy(line: &Line, epoch: u64) -> Option<usize> {
+    // An empty slot is all zeros. A loop would end at a slot that no branch predictor can know.
+    match matches(line, EMPTY) {
+        0 => oldest_ghost(line, epoch),
+        empty => Some(empty.trailing_zeros() as usize),
+    }
+}
+
+fn oldest_ghost(line: &Line, epoch: u64) -> Option<usize> {
     let mut oldest: Option<(u64, usize)> = None;
-    for (at, &word) in line.0.iter().enumerate() {
-        match word & KIND_MASK {
-            EMPTY => return Some(at),
-            GHOST => {
-                let age = ghost_age(word, epoch);
-                if oldest.is_none_or(|(most, _)| age > most) {
-                    oldest = Some((age, at));
-                }
-            }
-            _ => {}
+    for (at, &word) in line.0.iter().enumerate().filter(|(_, word)| *word & KIND_MASK == GHOST) {
+        let age = ghost_age(word, epoch);
+        if oldest.is_none_or(|(most, _)| age > most) {
+            oldest = Some((age, at));
         }
     }
     oldest.map(|(_, at)| at)

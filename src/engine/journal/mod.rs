@@ -10,7 +10,7 @@
 //! that is absent from memory is absent from the log: a delete that misses, `FLUSHDB` and a purge need no record of their own.
 //!
 //! Lives here: positions, which replies wait for one, and whether writes may go on. In reading order: `entries`, `structures`, `chains`,
-//! `saving`, `restoring`. Not here: bytes and files (`storage`), who joins both (`shard::Disk`).
+//! `saving`, `restoring`, `presizing`. Not here: bytes and files (`storage`), who joins both (`shard::Disk`).
 
 use std::collections::HashMap;
 
@@ -24,6 +24,7 @@ use crate::version::Version;
 
 mod chains;
 mod entries;
+mod presizing;
 mod restoring;
 mod saving;
 mod structures;
@@ -50,6 +51,7 @@ pub(super) struct Journal {
     pub is_following: bool,
     /// A start is loading: only evictions are entered.
     is_loading: bool,
+    presizing: presizing::Presizing,
     holds_answers: bool,
     gate: Gate,
     entries: Entries,

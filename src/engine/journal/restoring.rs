@@ -77,6 +77,9 @@ impl Engine {
     /// Gives a key an item or a tombstone.
     #[inline]
     pub(crate) fn restore_item(&mut self, replica: &Replica<'_>) -> Restored {
+        if replica.value.len() > limits::INLINE_VALUE_BYTES_MAX {
+            self.end_presizing_for(replica.value.len());
+        }
         let (has_expired, is_alone) = (replica.expiry.expired(self.now.seconds()), self.options.replication.is_none());
         if has_expired && !replica.tombstone && !is_alone {
             return self.restore_item(&self.tombstone(replica.key, replica.version, self.now));
@@ -106,6 +109,14 @@ impl Engine {
         let hash = self.index.hash(&replica.key);
         // A version that patches have made is no second copy in the log.
         let was_patched = self.journal.chains.end(replica.key.bytes);
+        if self.put_new_string(replica, hash) {
+            return Some(Restored::Taken);
+        }
+        self.put_any_restored(replica, hash, was_patched)
+    }
+
+    #[inline(never)]
+    fn put_any_restored(&mut self, replica: &Replica<'_>, hash: u64, was_patched: bool) -> Option<Restored> {
         for _ in 0..TRIES_MAX {
             let here =
                 self.locate(hash, replica.key.bytes, self.now.seconds()).map(|(place, location)| Found { place, location });
@@ -140,6 +151,7 @@ impl Engine {
     /// Gives a key the structure that was read from the copy of this name.
     pub(crate) fn restore_structure(&mut self, replica: &Replica<'_>, large: Box<dyn Large>, copy: Version) -> Restored {
         self.forget(&replica.key, self.now);
+        self.end_presizing_for(large.footprint_bytes());
         let merged = self.overdraw(|engine| engine.keep_structure(replica, large, engine.now));
         let Some(found) = self.structure_at(&replica.key, replica.version).filter(|_| merged == Merge::Taken) else {
             return self.skip(&replica.key);

@@ -127,12 +127,10 @@ where
                     return Ok(None);
                 }
                 let (read_bytes, part_bytes) = reader.progress();
-                self.published.core(shard).loading = Loading {
-                    read_bytes: before_bytes + read_bytes,
-                    total_bytes: before_bytes + part_bytes * u64::from(old_cores.end() - old_core + 1),
-                    items: shard.engine.statistics().items_count,
-                    elapsed_ms: 0,
-                };
+                let total_bytes = before_bytes + part_bytes * u64::from(old_cores.end() - old_core + 1);
+                let (read_bytes, items) = (before_bytes + read_bytes, shard.engine.statistics().items_count);
+                shard.engine.presize_index(read_bytes, total_bytes);
+                self.published.core(shard).loading = Loading { read_bytes, total_bytes, items, elapsed_ms: 0 };
             }
             before_bytes += reader.progress().1;
             let recovered = reader.finish();
