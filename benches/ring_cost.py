@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """What does a ring of three nodes cost beside a standalone node with as many cores, and beside three memcached behind twemproxy?
 
-loadgen sends all requests to one node, with 16 in flight on each connection, 100,000 keys and values of 100 bytes. The systems of a row
+loadgen sends all requests to one node, with 16 in flight on each connection, 100,000 keys and values of 100 bytes. With `--clients`, it
+also spreads them over all nodes, as a Redis cluster client does, and sends each to the owner of its key. The systems of a row
 take turns for rounds of 1 s, on CPUs as in `other_clients.py`: all processes of a system share those of one server.
 
 Unit: the CPU time of all processes of a system per request, and their submissions to io_uring. Prints a Markdown table in two minutes.
@@ -36,10 +37,12 @@ class Cost(NamedTuple):
 
 
 class System(NamedTuple):
-    """Clients talk to the first of the servers."""
-
     name: str
     servers: list[Server]
+    targets_count: int = 1
+    """Clients talk to so many of the servers."""
+    routing: str = ""
+    """The option by which loadgen chooses among them."""
 
     def spent(self) -> Cost:
         return Cost(sum(server.cpu_ns() for server in self.servers), sum(submissions_count(server) for server in self.servers))
@@ -86,7 +89,8 @@ class Bench(NamedTuple):
         """Runs loadgen, and returns the number of its requests."""
         with tempfile.NamedTemporaryFile() as report:
             spread = f"--threads {self.layout.client_threads} --connections {self.layout.connections}"
-            fixed = f"run --target 127.0.0.1:{system.servers[0].port} --shared --depth {self.options.depth} --warm_up {WARM_UP_S}"
+            targets = " ".join(f"--target 127.0.0.1:{server.port}" for server in system.servers[:system.targets_count])
+            fixed = f"run {targets} {system.routing} --shared --depth {self.options.depth} --warm_up {WARM_UP_S}"
             Client(self.options.loadgen, self.layout).run(f"{fixed} {spread} {arguments}", "--json", report.name)
             totals = json.loads(Path(report.name).read_text())["totals"]
         if totals["refusals"]:
@@ -151,6 +155,7 @@ def main() -> None:
     parser.add_argument("loadgen", type=program_path)
     parser.add_argument("--before", type=program_path, metavar="PROGRAM", help="an older pbcache, whose rings run too")
     parser.add_argument("--twemproxy", type=program_path, metavar="PROGRAM", help="nutcracker; without it, no proxy runs")
+    parser.add_argument("--clients", action="store_true", help="more rows: clients of all nodes, without and with the placement")
     parser.add_argument("--memcached", default="memcached", metavar="PROGRAM", help="behind the proxy; default: memcached")
     parser.add_argument("--loads", nargs="+", choices=MIXES, default=list(MIXES), metavar="LOAD", help="'90 %% gets', gets or sets")
     parser.add_argument("--rounds", type=int, choices=range(1, 100), default=5, metavar="COUNT", help="default: 5")
@@ -164,6 +169,8 @@ def main() -> None:
             rings.append(bench.ring(name, options.pbcache, copies))
             rings += [bench.ring(f"{name}, before", options.before, copies)] if options.before else []
         systems = [System("standalone", [bench.node(options.pbcache, free_ports(1)[0])]), *rings]
+        for way, routing in [("all nodes", ""), ("owners", "--ring_aware")] if options.clients else []:
+            systems += [System(f"{ring.name}, {way}", ring.servers, NODES_COUNT, routing) for ring in rings]
         systems += [bench.proxy()] if options.twemproxy else []
         for system in systems:
             bench.load(system, "--duration 0.2")

@@ -7,7 +7,7 @@
 //! The share is counted out, not drawn. A node moves a connection after 64 requests in a row to one other core, and at 7 of 8 on two
 //! cores chance would give such a streak once in 40,000 requests.
 //!
-//! Lives here: the share, and the choice of a key. Not here: the server's map (`shards`), the law of the keys (`work::keys`).
+//! Lives here: the share, and the choice of a key. Not here: the maps of cores and nodes (`shards`, `ring`), the law of the keys (`work::keys`).
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use crate::ring::RingMap;
 use crate::shards::ShardMap;
 use crate::work::Work;
 use crate::work::mix::{Kind, Subject};
@@ -42,12 +43,21 @@ pub enum Side {
     Other,
 }
 
-/// The core of each key of a work.
+/// The rule that gives each key to one of the targets.
+#[derive(Clone)]
+pub enum Placement {
+    /// The targets are the cores of one server.
+    Cores(ShardMap),
+    /// The targets are the nodes of a ring.
+    Nodes(RingMap),
+}
+
+/// The target of each key of a work.
 #[derive(Clone)]
 pub struct Owners {
-    map: ShardMap,
-    /// The cores of the first keys. A key of one's own takes as many draws as there are cores, so a draw must not cost a hash.
-    cores: Arc<[u16]>,
+    placement: Placement,
+    /// The targets of the first keys. A key of one's own takes as many draws as there are targets, so a draw must not cost a hash.
+    targets: Arc<[u16]>,
 }
 
 impl Crossing {
@@ -76,21 +86,24 @@ impl Crossing {
 }
 
 impl Owners {
-    pub fn new(map: ShardMap, work: &Work) -> Self {
-        let (unlisted, mut key) = (Self { map, cores: Arc::new([]) }, Vec::new());
+    pub fn new(placement: Placement, work: &Work) -> Self {
+        let (unlisted, mut key) = (Self { placement, targets: Arc::new([]) }, Vec::new());
         let listed_count = if work.trace.is_some() { 0 } else { work.keys.count.min(LISTED_KEYS_MAX) };
-        Self { map, cores: (0..listed_count).map(|index| unlisted.core_of(index, work, &mut key) as u16).collect() }
+        Self { targets: (0..listed_count).map(|index| unlisted.target_of(index, work, &mut key) as u16).collect(), ..unlisted }
     }
 
-    /// The core that owns the key of an index. `key` is scratch.
+    /// The target that owns the key of an index. `key` is scratch.
     #[inline]
-    pub fn core_of(&self, index: u32, work: &Work, key: &mut Vec<u8>) -> usize {
-        if let Some(core) = self.cores.get(index as usize) {
-            return usize::from(*core);
+    pub fn target_of(&self, index: u32, work: &Work, key: &mut Vec<u8>) -> usize {
+        if let Some(target) = self.targets.get(index as usize) {
+            return usize::from(*target);
         }
         key.clear();
         work.write_key(index, key);
-        self.map.core_of(key) as usize
+        match &self.placement {
+            Placement::Cores(map) => map.core_of(key) as usize,
+            Placement::Nodes(map) => map.node_of(key),
+        }
     }
 }
 

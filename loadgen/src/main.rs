@@ -29,6 +29,7 @@ mod presets;
 mod pump;
 mod puts;
 mod report;
+mod ring;
 mod run;
 mod server;
 mod session;

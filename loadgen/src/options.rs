@@ -175,6 +175,9 @@ pub struct Run {
     /// HOST:PORT or unix:PATH, repeatable
     #[arg(long = "target", value_name = "SERVER", default_value = "127.0.0.1:11211", help_heading = "Load")]
     pub target: Vec<Target>,
+    /// Send each key to the node of a ring that coordinates it. The topic `loops` tells of it.
+    #[arg(long = "ring_aware", hide = true, conflicts_with_all = ["shard_aware", "crossing"])]
+    pub ring_aware: bool,
     /// Open loop: requests per second, whatever the answers take
     #[arg(long = "rate", value_name = "NUMBER", value_parser = positive, help_heading = "Load")]
     pub rate: Option<f64>,
@@ -599,7 +602,7 @@ impl LoadOptions {
             verify: !self.no_verify,
             churn: self.churn,
             spin: self.spin,
-            shards: None,
+            placement: None,
             crossing: self.crossing,
         })
     }

@@ -65,6 +65,9 @@ fn measure_work(
     if options.load.picks_by_core() {
         client.use_shard_ports()?;
     }
+    if options.ring_aware {
+        client.use_ring()?;
+    }
     let session = Session::open(&client, &work, ledger)?;
     // Each phase by itself: a long measurement of misses must not hide that no key was stored.
     let (mut invalid, mut unjudged) = (None, None);

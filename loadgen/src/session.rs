@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 
 use crate::access::{Access, Link};
 use crate::arrivals::Arrival;
-use crate::crossing::{Crossing, Owners};
+use crate::crossing::{Crossing, Owners, Placement};
 use crate::doors::{Door, Protocol, raw::Raw};
 use crate::lane::Setup;
-use crate::shards::{self, ShardMap};
+use crate::ring::RingMap;
+use crate::shards;
 use crate::stats::{self, Stats};
 use crate::tally::{Interval, Tally, merge_interval};
 use crate::target::Target;
@@ -48,9 +49,9 @@ pub struct Client {
     pub churn: u64,
     /// Open loop: poll shortly before a request is due.
     pub spin: bool,
-    /// Which core of the server owns a key; then `targets` are the cores' ports, in order.
-    pub shards: Option<ShardMap>,
-    /// With `shards`: the shares of the keys that are sent to another core than their own. Without it, none is.
+    /// Which of the `targets` owns a key, if the client knows that.
+    pub placement: Option<Placement>,
+    /// With `placement`: the shares of the keys that are sent to another core than their own. Without it, none is.
     pub crossing: Option<Crossing>,
 }
 
@@ -99,7 +100,14 @@ impl Client {
         if map.cores == 1 && self.crossing.is_some_and(|crossing| crossing != Crossing::default()) {
             return Err(format!("{} has one core, so no key can cross: start it with more --cores", self.targets[0]));
         }
-        (self.shards, self.targets) = (Some(map), targets);
+        (self.placement, self.targets) = (Some(Placement::Cores(map)), targets);
+        Ok(())
+    }
+
+    /// Asks each target, as a node of a ring, only for the keys that it coordinates.
+    pub fn use_ring(&mut self) -> Result<(), String> {
+        let map = RingMap::discover(&self.targets, |target, words| self.stats(target, words))?;
+        self.placement = Some(Placement::Nodes(map));
         Ok(())
     }
 }
@@ -110,7 +118,7 @@ impl Session {
         if client.crossing.is_some() {
             Crossing::check(work)?;
         }
-        let owners = client.shards.map(|map| Owners::new(map, work));
+        let owners = client.placement.clone().map(|placement| Owners::new(placement, work));
         let (told, messages) = channel();
         let threads_count = client.threads.clamp(1, client.connections.max(1));
         let mut threads = Vec::new();

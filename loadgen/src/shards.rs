@@ -26,10 +26,14 @@ impl ShardMap {
     /// The core that owns a key.
     #[inline]
     pub fn core_of(&self, key: &[u8]) -> u32 {
-        let hash = xxh3_64_with_seed(routing_part(key), SEED);
-        let bucket = (hash as u128 * self.buckets as u128) >> 64;
-        (bucket as u64 * self.cores as u64 / self.buckets as u64) as u32
+        (u64::from(bucket_of(key, self.buckets)) * self.cores as u64 / self.buckets as u64) as u32
     }
+}
+
+/// The bucket of a key, in a ring of so many.
+#[inline]
+pub fn bucket_of(key: &[u8], buckets: u32) -> u32 {
+    ((u128::from(xxh3_64_with_seed(routing_part(key), SEED)) * u128::from(buckets)) >> 64) as u32
 }
 
 /// Asks the one server for its map, and for the ports of its cores in their order.

@@ -89,6 +89,7 @@ const TOPICS: [(&str, &[Line]); 9] = [
             ("--shard_aware", "asks a pbcache node for the map of its cores, and each core for its own keys"),
             ("--crossing 7/8", "the same, but 7 of 8 keys of a connection belong to other cores"),
             ("--crossing get:0,set:7/8", "only sets cross; `set` stands for every command but get"),
+            ("--ring_aware", "with each node of a pbcache ring as a --target: asks each node for its own keys"),
         ],
     ),
     (

@@ -20,6 +20,10 @@ struct Node {
 
 impl Node {
     fn start() -> Self {
+        Self::with("")
+    }
+
+    fn with(options: &str) -> Self {
         let program = program();
         for _ in 0..20 {
             let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
@@ -27,7 +31,7 @@ impl Node {
                 format!("--ip 127.0.0.1 --cores 2 --memory_size 64 --port {port} --shard_ports {}", port.saturating_add(1));
             let mut node = Command::new(&program);
             node.args(["--admin_port", "0", "--redis_port", &port.saturating_add(3).to_string()]);
-            node.args(line.split_whitespace()).stdout(Stdio::piped()).stderr(Stdio::null());
+            node.args(line.split_whitespace()).args(options.split_whitespace()).stdout(Stdio::piped()).stderr(Stdio::null());
             let mut child = node.spawn().expect("the node starts");
             let mut said = String::new();
             BufReader::new(child.stdout.take().unwrap()).read_line(&mut said).unwrap();
@@ -83,12 +87,17 @@ fn run(port: u16, more: &str) -> Value {
     value
 }
 
-/// Sum over the cores of a figure of `stats shards`.
-fn over_cores(port: u16, name: &str) -> u64 {
+fn stats(port: u16, words: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.write_all(b"stats shards\r\nquit\r\n").unwrap();
+    stream.write_all(format!("stats {words}\r\nquit\r\n").as_bytes()).unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
+    text
+}
+
+/// Sum over the cores of a figure of `stats shards`.
+fn over_cores(port: u16, name: &str) -> u64 {
+    let text = stats(port, "shards");
     let values = text.lines().filter_map(|line| line.strip_prefix("STAT ")?.split_once(&format!(":{name} ")));
     values.map(|(_, value)| value.trim().parse::<u64>().unwrap()).sum()
 }
@@ -105,6 +114,32 @@ fn a_client_that_knows_the_cores_never_crosses_them() {
         assert!(report["totals"]["requests"].as_u64().unwrap() > 100);
         assert_eq!(over_cores(node.port, "crossed") - before, 0, "{protocol}");
     }
+}
+
+#[test]
+fn a_client_that_knows_the_ring_needs_no_second_node() {
+    let first = Node::start();
+    let second = Node::with(&format!("--join 127.0.0.1:{}", first.port));
+    let ports = [first.port, second.port];
+    let has_joined =
+        |port| stats(port, "handoff wait 1").contains("settled yes") && stats(port, "ring").contains("STAT nodes 2");
+    assert!((0..60).any(|_| ports.into_iter().all(has_joined)));
+    let forwarded = || {
+        let count =
+            |port| stats(port, "peers").split("commands_forwarded").nth(1)?.split_whitespace().next()?.parse::<u64>().ok();
+        ports.map(|port| count(port).unwrap())
+    };
+    let both = format!("--target 127.0.0.1:{} --depth 4", second.port);
+    run(first.port, &both);
+    let before = forwarded();
+    assert!(before.iter().all(|count| *count > 100), "{before:?}");
+    let report = run(first.port, &format!("{both} --ring_aware --no_load"));
+    assert!(report["totals"]["requests"].as_u64().unwrap() > 100);
+    assert_eq!(forwarded(), before);
+
+    let line = format!("run --target 127.0.0.1:{} --ring_aware", first.port);
+    let output = Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split(' ')).output().unwrap();
+    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("needs every node as a --target"));
 }
 
 #[test]

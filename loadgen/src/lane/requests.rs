@@ -133,12 +133,12 @@ impl Lane {
     #[inline]
     fn pick_again(&mut self, number: usize) -> u32 {
         let Some(owners) = &self.setup.owners else { return self.picker.pick(&mut self.rng) };
-        let core = self.connections[number].target;
+        let target = self.connections[number].target;
         let mut index = 0;
         // Few keys may leave a side without any: then the key goes to a wrong core, which knows what to do.
         for _ in 0..PICKS_MAX {
             index = self.picker.pick(&mut self.rng);
-            if (owners.core_of(index, &self.setup.work, &mut self.key) == core) == (self.side == Side::Own) {
+            if (owners.target_of(index, &self.setup.work, &mut self.key) == target) == (self.side == Side::Own) {
                 break;
             }
         }

@@ -119,7 +119,7 @@ impl<'a> Stage<'a> {
             verify: true,
             churn: 0,
             spin: false,
-            shards: None,
+            placement: None,
             crossing: cell.crossing,
         };
         let index = self.running.iter().position(|running| running.setup == *setup).unwrap_or(self.running.len());
