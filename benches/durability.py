@@ -60,6 +60,10 @@ class Server:
             client.sendall(line.encode() + b"\r\n")
             return client.recv(1 << 16).decode()
 
+    def storage(self, name: str) -> int:
+        """A figure of `stats storage`."""
+        return int(self.ask("stats storage").split(f"STAT {name} ")[1].split()[0])
+
     def written_bytes(self) -> int:
         """As the kernel counts them, with the zeros of new files."""
         return int(Path(f"/proc/{self.process.pid}/io").read_text().split("\nwrite_bytes:")[1].split()[0])
@@ -155,22 +159,32 @@ def always(bench: Bench) -> None:
     servers, seconds = {"always": bench.durable("always", bench.folder()), "redis": bench.redis("always")}, bench.options.seconds
     rounds = [{name: server.sets("", seconds)["rate"] for name, server in servers.items()} for _ in range(bench.options.rounds)]
     compare("SETs per second", rounds, "always", "redis", "at least 2")
+    syncs = servers["always"].storage("syncs")
+    requests = servers["always"].sets("", seconds)["requests"]
+    print(f"SETs in one sync, of 50 clients: {requests / (servers['always'].storage('syncs') - syncs):.1f}")
     sync = sync_seconds(bench.folder())
     print(f"one synced write: {sync * 1e6:,.0f} us, which allows 50 clients at most {50 / sync:,.0f} SETs per second")
-    # Writers have keys of their own. A node without a disk shows what sharing the CPUs with them costs.
-    gets, sets = "--no_load --keys 10000 --ratio get:1 --connections 8 --rate 10000", "--key_size 20 --connections 8 --rate 2000"
+    # Writers have keys of their own. A node without a disk is read at the same time: a stall that both have is the machine's.
+    gets, sets = "--no_load --keys 10000 --ratio get:1 --connections 8 --rate 5000", "--key_size 20 --connections 8 --rate 2000"
+    control = bench.node()
+    control.fill(10_000)
+
+    def p99(server: Server) -> float:
+        return float(server.load(gets, seconds)["all"]["quantiles"]["p99"])
+
     for name, server in {**servers, "none": bench.node()}.items():
         server.fill(10_000)
         rounds = []
         for _ in range(bench.options.rounds):
-            alone = server.load(gets, seconds)
             with ThreadPoolExecutor() as pool:
+                alone = list(pool.map(p99, [server, control]))[0]
                 writers = pool.submit(server.sets, sets, seconds + 0.3)
                 time.sleep(0.1)
-                beside = server.load(gets, seconds)
+                beside, of_control = pool.map(p99, [server, control])
                 writers.result()
-            rounds.append({"beside writers": beside["all"]["quantiles"]["p99"], "alone": alone["all"]["quantiles"]["p99"]})
+            rounds.append({"beside writers": beside, "alone": alone, "control": of_control})
         compare(f"GET p99 of {name}, us", rounds, "beside writers", "alone", "at most 1.2")
+        compare(f"GET p99 of {name}, us", rounds, "beside writers", "control", "at most 1.2")
 
 
 def space(bench: Bench) -> None:
@@ -204,7 +218,7 @@ def restart(bench: Bench) -> None:
         server.stop(signal.SIGKILL)
         seconds = server.start()
         assert server.ask("DBSIZE") == f":{items}\r\n"
-        speed = int(server.ask("stats storage").split("recovered_bytes")[1].split()[0]) / seconds
+        speed = server.storage("recovered_bytes") / seconds
         server.stop(signal.SIGKILL)
         print(f"recovery of {items:,} items: {seconds:.2f} s, {items / seconds / 1e6:.2f} million a second (goal 3),",
               f"{speed / 1e6:.0f} MB/s, {speed / read_speed(Path(folder) / 'log'):.0%} of the disk's read speed (or 70%)")
