@@ -110,16 +110,21 @@ fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
     let script =
         "redis.call('set', 'k' .. 0, 's') while redis.call('pubsub', 'numpat') == 0 do end return redis.call('get', 'k' .. 7)";
     scripting.send_words(&["EVAL", script, "0"]);
-    // The script has its first key once a read of it is not answered.
+    // The script has its first key once a read of it is not answered. Time alone does not show that, for a busy machine may not run the node:
+    // each CLIENT LIST takes a turn of every core.
     let is_lent = || {
         let mut reader = server.connect();
+        reader.ask("PING\r\n", "+PONG\r\n");
         reader.stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
         reader.send("GET k0\r\n");
+        (0..5).for_each(|_| _ = other.ask("CLIENT LIST"));
         reader.stream.peek(&mut [0]).is_err()
     };
     until(is_lent);
     waiting.send(&mset(8, "w"));
-    assert_eq!(other.ask("MSET a 1 b 2 c 3 d 4; MGET a b c d k7; PSUBSCRIBE go"), "OK; 1 2 3 4 nil; psubscribe go 1");
+    // These are answered while the script runs: only the subscription ends it.
+    assert_eq!(other.ask("MSET a 1 b 2 c 3 d 4; MGET a b c d k7"), "OK; 1 2 3 4 nil");
+    assert_eq!(other.ask("PSUBSCRIBE go"), "psubscribe go 1");
     assert_eq!([scripting.answer(), waiting.answer()], ["nil", "OK"]);
     assert_eq!(waiting.ask("MGET k0 k7"), "w w");
 }
