@@ -103,10 +103,9 @@ fn a_command_beyond_what_is_staged_goes_in_parts() {
     }
 }
 
-#[test]
-fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
-    let server = start("--cores 4");
-    let [mut scripting, mut waiting, mut other] = [(); 3].map(|()| connect(&server));
+/// Starts a script that writes `k0`, and reads `k7` once somebody has subscribed to a pattern. Returns its client when it has `k0`.
+fn script_that_holds_a_key(server: &Server) -> Redis {
+    let [mut scripting, mut other] = [(); 2].map(|()| connect(server));
     let script =
         "redis.call('set', 'k' .. 0, 's') while redis.call('pubsub', 'numpat') == 0 do end return redis.call('get', 'k' .. 7)";
     scripting.send_words(&["EVAL", script, "0"]);
@@ -121,12 +120,35 @@ fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
         reader.stream.peek(&mut [0]).is_err()
     };
     until(is_lent);
+    scripting
+}
+
+#[test]
+fn a_pipeline_waits_for_a_script_on_its_keys_and_holds_up_no_other() {
+    let server = start("--cores 4");
+    let [mut waiting, mut other] = [(); 2].map(|()| connect(&server));
+    let mut scripting = script_that_holds_a_key(&server);
     waiting.send(&mset(8, "w"));
     // These are answered while the script runs: only the subscription ends it.
-    assert_eq!(other.ask("MSET a 1 b 2 c 3 d 4; MGET a b c d k7"), "OK; 1 2 3 4 nil");
-    assert_eq!(other.ask("PSUBSCRIBE go"), "psubscribe go 1");
+    assert_eq!(other.ask("MSET a 1 b 2 c 3 d 4; MGET a b c d k7; PSUBSCRIBE go"), "OK; 1 2 3 4 nil; psubscribe go 1");
     assert_eq!([scripting.answer(), waiting.answer()], ["nil", "OK"]);
     assert_eq!(waiting.ask("MGET k0 k7"), "w w");
+}
+
+/// Other clients saw a subscription or a name before the write in front of it, which was still on its way to the cores.
+#[test]
+fn a_subscription_and_a_name_wait_for_the_earlier_commands_of_their_pipeline() {
+    let server = start("--cores 4");
+    let [mut subscribing, mut naming, mut other] = [(); 3].map(|()| connect(&server));
+    let mut scripting = script_that_holds_a_key(&server);
+    subscribing.send(&format!("{}; SUBSCRIBE news", mset(8, "w")));
+    naming.send(&format!("{}; CLIENT SETNAME written", mset(8, "w")));
+    let lists: Vec<String> = (0..5).map(|_| other.ask("CLIENT LIST")).collect();
+    assert_eq!((other.ask("PUBSUB NUMSUB news"), lists.concat().contains("name=written")), ("news 0".into(), false));
+    assert_eq!(other.ask("PSUBSCRIBE go"), "psubscribe go 1");
+    assert_eq!(scripting.answer(), "nil");
+    assert_eq!([subscribing.answer(), subscribing.answer()], ["OK", "subscribe news 1"]);
+    assert_eq!([naming.answer(), naming.answer()], ["OK", "OK"]);
 }
 
 #[test]

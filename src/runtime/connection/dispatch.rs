@@ -81,6 +81,7 @@ fn take_whole(
         return outcome;
     }
     match step {
+        Step::Control { control, .. } if order::waits_for_keys(client, control) => Outcome::Blocked,
         Step::Command { command, framing, .. } if context.mesh.shared.databases.pinned.has_prefixes() => {
             let databases = context.mesh.shared.databases;
             let run = |command: &Command<'_>| execute(client, requester, command, framing, context, output);

@@ -15,7 +15,7 @@ use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use crate::call::scripts::{BUSY, is_script};
 use crate::cluster::msets;
-use crate::command::{Call, Command, Verb};
+use crate::command::{Call, Command, Control, Verb};
 use crate::engine::{Statistics, is_wide};
 use crate::key::Key;
 use crate::limits;
@@ -205,6 +205,22 @@ fn withdraw_command_if(client: &mut ClientState, is_reason: impl Fn(&Entry) -> b
 /// The request that was staged last is a command of a transaction.
 pub(super) fn set_last_role(client: &mut ClientState, role: Role) {
     client.staging.iter_mut().flat_map(|staging| &mut staging.batch).for_each(|batch| batch.set_last_role(role));
+}
+
+/// Whether a command about the connection must wait for the earlier ones about keys: other clients see a subscription or a name at once.
+#[inline]
+pub(super) fn waits_for_keys(client: &mut ClientState, control: &Control<'_>) -> bool {
+    let must_wait = client.replies.awaited_keys_count() > 0
+        && match control {
+            Control::Channels(_) => true,
+            // Clients with a near cache send this one before each read.
+            Control::Server(question) => question.name != "client|caching",
+            _ => false,
+        };
+    if must_wait {
+        client.replies.bar();
+    }
+    must_wait
 }
 
 /// Whether a command must wait until it need not be staged: it may block, or its messages could overtake those of another core.
