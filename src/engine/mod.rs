@@ -421,12 +421,6 @@ impl Engine {
         self.prefetch_items(&mut prefetch);
     }
 
-    /// Asks the cache for the index line of a key that a later `prepare` will have.
-    #[inline(always)]
-    pub(crate) fn prefetch_ahead(&self, key: &Key<'_>) {
-        self.index.prefetch(&self.index.start_probe(self.index.hash(key)));
-    }
-
     /// The first stage of `prepare`, for one key.
     #[inline(always)]
     pub(crate) fn prefetch_line(&self, key: &Key<'_>, Prefetch(probes): &mut Prefetch) {

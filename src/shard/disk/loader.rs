@@ -125,23 +125,19 @@ impl Loader {
     pub fn load<'a>(
         &mut self,
         shard: &mut Shard,
-        records: impl Iterator<Item = Record<'a>>,
+        mut records: impl Iterator<Item = Record<'a>>,
         now: Timestamp,
     ) -> Result<(), LoadError> {
-        let (now, mut records) = (*self.now.get_or_insert(now), records.fuse());
-        let [mut batch, mut next] = [&mut Batch::new(), &mut Batch::new()];
-        batch.extend(records.by_ref().take(limits::BATCH_COMMANDS_MAX));
-        while !batch.is_empty() {
+        let (now, mut batch) = (*self.now.get_or_insert(now), Batch::new());
+        loop {
+            batch.clear();
+            batch.extend(records.by_ref().take(limits::BATCH_COMMANDS_MAX));
+            if batch.is_empty() {
+                break;
+            }
             shard.prepare(batch.iter().filter_map(key_of));
             self.source.records_count += batch.len();
-            for record in batch.iter() {
-                // One by one: the cache takes only a few misses at once, and these end while this batch is stored.
-                next.extend(records.next());
-                next.last().and_then(key_of).into_iter().for_each(|key| shard.engine.prefetch_ahead(key));
-                self.take(shard, record, now)?;
-            }
-            batch.clear();
-            std::mem::swap(&mut batch, &mut next);
+            batch.iter().try_for_each(|record| self.take(shard, record, now))?;
         }
         tick(&mut shard.engine, now, TICKS_PER_LOAD);
         self.check_room(&mut shard.engine, PEAK_FACTOR, now)
