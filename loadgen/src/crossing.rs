@@ -73,13 +73,13 @@ impl Crossing {
         Side::Other
     }
 
-    /// Refuses a work whose keys are not picked by core.
-    pub fn check(work: &Work) -> Result<(), String> {
+    /// Refuses a work whose keys are not picked by their target. `option` has asked for that.
+    pub fn check(work: &Work, option: &str) -> Result<(), String> {
         if work.trace.is_some() {
-            return Err("a trace has its own keys: leave --crossing out".into());
+            return Err(format!("a trace has its own keys: leave {option} out"));
         }
         match work.mix.kinds().find(|kind| kind.subject() != Subject::Item) {
-            Some(kind) => Err(format!("--crossing does not pick the keys of {}: leave it out of --ratio", kind.name())),
+            Some(kind) => Err(format!("{option} does not pick the keys of {}: leave it out of --ratio", kind.name())),
             None => Ok(()),
         }
     }

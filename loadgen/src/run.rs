@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::crossing::Crossing;
 use crate::interrupt;
 use crate::options::{Misses, OutputOptions, Replay, Run};
 use crate::report::{self, Context, Report};
@@ -66,6 +67,7 @@ fn measure_work(
         client.use_shard_ports()?;
     }
     if options.ring_aware {
+        Crossing::check(&work, "--ring_aware")?;
         client.use_ring()?;
     }
     let session = Session::open(&client, &work, ledger)?;

@@ -116,7 +116,7 @@ impl Session {
     /// Connects and starts the threads.
     pub fn open(client: &Client, work: &Arc<Work>, ledger: &Arc<Ledger>) -> Result<Self, String> {
         if client.crossing.is_some() {
-            Crossing::check(work)?;
+            Crossing::check(work, "--crossing")?;
         }
         let owners = client.placement.clone().map(|placement| Owners::new(placement, work));
         let (told, messages) = channel();

@@ -137,9 +137,11 @@ fn a_client_that_knows_the_ring_needs_no_second_node() {
     assert!(report["totals"]["requests"].as_u64().unwrap() > 100);
     assert_eq!(forwarded(), before);
 
-    let line = format!("run --target 127.0.0.1:{} --ring_aware", first.port);
-    let output = Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split(' ')).output().unwrap();
-    assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("needs every node as a --target"));
+    for (more, refusal) in [("", "needs every node as a --target"), (" --ratio incr:1", "does not pick the keys of incr")] {
+        let line = format!("run --target 127.0.0.1:{} --ring_aware{more}", first.port);
+        let output = Command::new(env!("CARGO_BIN_EXE_loadgen")).args(line.split(' ')).output().unwrap();
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(refusal), "{line}");
+    }
 }
 
 #[test]
