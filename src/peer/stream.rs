@@ -200,24 +200,40 @@ struct Large {
 impl Decoder {
     fn feed(
         &mut self,
-        fresh: &[u8],
+        mut fresh: &[u8],
         at: (&Arc<Arena>, Horizon),
         handle: &mut impl FnMut(&Frame<'_>) -> Result<bool, FrameError>,
     ) -> Result<bool, FrameError> {
-        if self.pending.is_empty() {
-            let (used, blocked) = self.advance(fresh, at, handle)?;
-            self.pending.extend_from_slice(&fresh[used..]);
-            return Ok(blocked);
+        // Only the frame that was cut is copied. Those behind it are parsed where they were received.
+        while !self.pending.is_empty() {
+            let (front, rest) = fresh.split_at(self.missing_bytes(at.1).unwrap_or(usize::MAX).min(fresh.len()));
+            let mut pending = std::mem::take(&mut self.pending);
+            pending.extend_from_slice(front);
+            let (used, blocked) = self.advance(&pending, at, handle)?;
+            pending.drain(..used);
+            if blocked {
+                pending.extend_from_slice(rest);
+            }
+            if pending.capacity() > limits::INPUT_SHORT_BYTES && pending.len() < pending.capacity() / 4 {
+                pending.shrink_to_fit();
+            }
+            (self.pending, fresh) = (pending, rest);
+            if blocked || fresh.is_empty() {
+                return Ok(blocked);
+            }
         }
-        let mut pending = std::mem::take(&mut self.pending);
-        pending.extend_from_slice(fresh);
-        let (used, blocked) = self.advance(&pending, at, handle)?;
-        pending.drain(..used);
-        if pending.capacity() > limits::INPUT_SHORT_BYTES && pending.len() < pending.capacity() / 4 {
-            pending.shrink_to_fit();
-        }
-        self.pending = pending;
+        let (used, blocked) = self.advance(fresh, at, handle)?;
+        self.pending.extend_from_slice(&fresh[used..]);
         Ok(blocked)
+    }
+
+    /// The bytes that the first pending frame lacks, or its head; `None` if it lacks none, or is no frame.
+    fn missing_bytes(&self, horizon: Horizon) -> Option<usize> {
+        let whole_bytes = match self.pending.first_chunk() {
+            Some(head) => Head::read(head, frame::VALUE_BYTES_MAX, horizon).ok()?.frame_bytes(),
+            None => HEAD_BYTES,
+        };
+        whole_bytes.checked_sub(self.pending.len()).filter(|bytes| *bytes > 0)
     }
 
     fn advance(
@@ -355,6 +371,36 @@ mod tests {
             assert_eq!(seen, sizes, "in pieces of {piece}");
             assert!(!stream.is_midway());
         }
+    }
+
+    #[test]
+    fn frames_behind_a_cut_one_are_read_where_they_were_received() {
+        let (bytes, arena) = (frames(&[100, 100, 100]), Arena::new(8 << 20, 8 << 20, 1).unwrap());
+        for cut in 1..bytes.len() / 3 {
+            let ((_, mut stream), mut are_in_place) = (pair(1000), Vec::new());
+            for fresh in [&bytes[..cut], &bytes[cut..]] {
+                let blocked = stream.frames(fresh, (&arena, Horizon::at(NOW)), &mut |frame, _| {
+                    are_in_place.push(fresh.as_ptr_range().contains(&frame.meta.as_ptr()));
+                    Ok(true)
+                });
+                assert!(!blocked.unwrap());
+            }
+            assert_eq!(are_in_place, [false, true, true], "cut at {cut}");
+        }
+    }
+
+    #[test]
+    fn bytes_behind_a_cut_frame_that_blocks_are_kept() {
+        let (bytes, arena) = (frames(&[100, 100, 100]), Arena::new(8 << 20, 8 << 20, 1).unwrap());
+        let ((_, mut stream), mut seen) = (pair(1000), Vec::new());
+        for (fresh, takes, is_blocked) in [(&bytes[..70], true, false), (&bytes[70..], false, true), (&[][..], true, false)] {
+            let blocked = stream.frames(fresh, (&arena, Horizon::at(NOW)), &mut |frame, _| {
+                seen.extend(takes.then_some(frame.head.id));
+                Ok(takes)
+            });
+            assert_eq!(blocked.unwrap(), is_blocked);
+        }
+        assert_eq!(seen, [0, 1, 2]);
     }
 
     #[test]
