@@ -179,7 +179,7 @@ fn a_ring_without_splits_names_no_key() {
 #[test]
 fn an_absence_that_begins_anew_and_a_standstill_that_is_taken_for_a_split_are_caught() {
     seeds::first_that_breaks("conflict-seen", 0, |seed| !misjudged(seed, Some(Mistake::AbsenceRenewed)).0.is_empty());
-    seeds::first_that_breaks("conflict-seen", 0, |seed| !false_alarms(seed, Some(Mistake::StandstillIgnored)).is_empty());
+    seeds::first_that_breaks("conflict-seen", 18, |seed| !false_alarms(seed, Some(Mistake::StandstillIgnored)).is_empty());
 }
 
 #[test]

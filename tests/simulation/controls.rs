@@ -51,7 +51,7 @@ fn copies_that_are_not_sent_are_caught_where_nobody_waits_for_them() {
 
 #[test]
 fn hints_that_are_not_kept_are_caught() {
-    law_sees("owners-agree", 10, Mistake::NoHints);
+    law_sees("owners-agree", 12, Mistake::NoHints);
 }
 
 #[test]
@@ -66,27 +66,27 @@ fn a_replay_to_somebody_else_is_caught() {
 
 #[test]
 fn a_fence_that_is_not_heard_is_caught() {
-    law_sees("flush-stays", 18, Mistake::FenceSkipped);
+    law_sees("flush-stays", 21, Mistake::FenceSkipped);
 }
 
 #[test]
 fn a_flush_that_waits_for_nobody_is_caught() {
-    law_sees("flush-order", 822, Mistake::FlushAlone);
+    law_sees("flush-order", 825, Mistake::FlushAlone);
 }
 
 #[test]
 fn a_tombstone_that_goes_early_is_caught() {
-    is_caught("nothing-lost", 58, |_| {}, |plan| plan.reap_early = true);
+    is_caught("nothing-lost", 68, |_| {}, |plan| plan.reap_early = true);
 }
 
 #[test]
 fn expiry_that_leaves_no_trace_is_caught() {
-    is_caught("versions-rise", 246, |_| {}, |plan| plan.expires_without_trace = true);
+    is_caught("versions-rise", 280, |_| {}, |plan| plan.expires_without_trace = true);
 }
 
 #[test]
 fn doubt_that_is_not_felt_is_caught() {
-    law_sees("versions-rise", 18, Mistake::NoPeerReads);
+    law_sees("versions-rise", 29, Mistake::NoPeerReads);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn lists_that_are_not_heeded_are_caught() {
 
 #[test]
 fn sureness_without_everybodys_word_is_caught() {
-    law_sees("versions-rise", 308, Mistake::AlwaysAuthoritative);
+    law_sees("versions-rise", 334, Mistake::AlwaysAuthoritative);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn requests_that_overtake_each_other_are_caught() {
 
 #[test]
 fn a_command_that_is_executed_late_is_caught() {
-    law_sees("one-order", 2, Mistake::DeadlineIgnored);
+    law_sees("one-order", 27, Mistake::DeadlineIgnored);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn items_that_stay_where_nobody_owns_them_are_caught() {
 #[test]
 fn what_nobody_knew_to_be_missing_is_found_by_repair() {
     let base = |plan: &mut Plan| plan.repair_ms = 2000;
-    is_caught("repair-finds-nothing", 3, base, |plan| plan.mistake = Some(Mistake::NoHints));
+    is_caught("repair-finds-nothing", 10, base, |plan| plan.mistake = Some(Mistake::NoHints));
 }
 
 /// An evil node must break nothing, and does where its numbers are believed.

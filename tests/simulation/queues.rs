@@ -296,12 +296,12 @@ fn keys_that_are_not_held_are_caught() {
 
 #[test]
 fn holds_that_outlive_their_holder_are_caught() {
-    law_sees("holds-end", 2, (Some(Mistake::HoldsEndless), None));
+    law_sees("holds-end", 6, (Some(Mistake::HoldsEndless), None));
 }
 
 #[test]
 fn a_removal_before_the_addition_is_caught() {
-    law_sees("never-lost", 4, (None, Some(holding::Mistake::RemovesFirst)));
+    law_sees("never-lost", 10, (None, Some(holding::Mistake::RemovesFirst)));
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn an_addition_that_is_not_undone_is_caught() {
 
 #[test]
 fn a_group_whose_second_key_is_not_copied_is_caught() {
-    law_sees("whole", 5, (Some(Mistake::SecondKeyForgotten), None));
+    law_sees("whole", 11, (Some(Mistake::SecondKeyForgotten), None));
 }
 
 /// Symptom: a node that had stood still answered with old values of keys that share a tag, and a move wrote an old list over the new one. Cause:

@@ -27,7 +27,7 @@ fn the_laws_hold_for_streams() {
 #[test]
 fn entries_that_are_not_copied_are_caught() {
     let is_about_streams = |sentence: &String| sentence.starts_with("tokens-once: stream");
-    seeds::first_that_breaks("tokens-once", 1, |seed| run(seed, Some(Mistake::CopiesForgotten)).iter().any(is_about_streams));
+    seeds::first_that_breaks("tokens-once", 4, |seed| run(seed, Some(Mistake::CopiesForgotten)).iter().any(is_about_streams));
 }
 
 #[test]

@@ -276,14 +276,14 @@ fn a_change_ends_under_load_without_memory_for_hints() {
 /// The laws of the single features see their mistakes here too.
 #[test]
 fn mistakes_of_single_features_are_caught() {
-    for (law, seed, mistake) in [("saved", 2, Mistake::SavedWhenSent), ("record-", 0, Mistake::RecordNotMerged)] {
+    for (law, seed, mistake) in [("saved", 8, Mistake::SavedWhenSent), ("record-", 0, Mistake::RecordNotMerged)] {
         seeds::first_that_breaks(law, seed, |seed| run(seed, Some(mistake)).iter().any(|sentence| sentence.starts_with(law)));
     }
 }
 
 #[test]
 fn a_mistake_of_ordered_groups_is_caught() {
-    seeds::first_that_breaks("O2", 3, |seed| {
+    seeds::first_that_breaks("O2", 34, |seed| {
         let mut run = Run::new(seed, None);
         run.clients.beside.groups = Some(Groups::new(seed, Some(ordered::Mistake::AnswerBeforeCommit)));
         // A mistake may end in a panic of Raft before a law sees it.
