@@ -55,6 +55,9 @@ impl Engine {
         if !self.takes_copies() {
             return Merge::Busy;
         }
+        if self.merge_plain(incoming, now).is_ok() {
+            return Merge::Taken;
+        }
         let hash = self.index.hash(&incoming.key);
         for _ in 0..TRIES_MAX {
             let here = self.locate(hash, incoming.key.bytes, seconds);

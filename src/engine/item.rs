@@ -390,6 +390,11 @@ impl<'a> PlainRecord<'a> {
         Expiry(u32_at(self.header, 8))
     }
 
+    #[inline]
+    pub fn version(&self) -> Version {
+        Version::from_bits(u64_at(self.header, 0))
+    }
+
     /// Whether the record of `set` would have the same fields, of the same lengths.
     #[inline]
     pub fn has_shape_of(&self, set: &Set<'_>) -> bool {

@@ -1,16 +1,17 @@
-//! Get and set on plain items: strings that lie in their record, have no marks, and are far from their end.
+//! Get, set and merge on plain items: strings that lie in their record, have no marks, and are far from their end.
 //!
 //! The header is decoded once, and only the first slot with the key's tag is looked at. Whatever else is there, and whenever somebody
 //! listens to keys or has borrowed some, the answer is [`NotPlain`].
 //!
-//! Lives here: this shortcut, whose effects are those of `execute`. Not here: the rules for all other items (`execute`, `put`).
+//! Lives here: this shortcut, whose effects are those of `execute` and `merge`. Not here: the rules for all other items (`execute`, `put`).
 
 use super::execute::Found;
-use super::index::Slot;
+use super::index::{IndexPlace, Slot};
 use super::item::{self, PlainRecord};
+use super::segment::Location;
 use super::write::{Source, Write};
 use super::{Engine, segment};
-use crate::command::{Item, Set, Value};
+use crate::command::{Item, Replica, Set, Typing, Value};
 use crate::key::{Encoding, Key};
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
@@ -18,6 +19,24 @@ use crate::version::Version;
 
 /// The request has had no effect, and must go through `Engine::execute`.
 pub(crate) struct NotPlain;
+
+/// A plain item that is about to be overwritten.
+#[derive(Clone, Copy)]
+struct OldItem {
+    version: Version,
+    expiry: Expiry,
+    /// The end of its value in its record.
+    record_end: usize,
+}
+
+/// Such an item with its key and its entry in the index.
+struct Overwrite<'a> {
+    key: &'a Key<'a>,
+    hash: u64,
+    place: IndexPlace,
+    slot: Slot,
+    old: OldItem,
+}
 
 impl Engine {
     /// Reads the item of a key; `None` for a miss. Tells its value, flags, CAS and expiry, and nothing of its size or earlier uses.
@@ -54,27 +73,68 @@ impl Engine {
         let Some((place, slot)) = self.index.first_match(hash) else {
             return if self.has_upstream(key.bytes) { Err(NotPlain) } else { self.put_plain(key, hash, None, set, expiry) };
         };
-        let location = slot.location();
-        let floor = self.floor_of(key);
-        let record = PlainRecord::of(self.log.rest(location), key.bytes, now.seconds(), floor).ok_or(NotPlain)?;
-        let (old_expiry, has_shape, end) = (record.expiry(), record.has_shape_of(set), record.value_range().end);
-        let id = self.log.extent_of(location);
-        if !has_shape || segment::expiry_max_of(expiry) > self.log.extent(id).expiry_max_s {
-            return self.put_plain(key, hash, Some(Found { place, location }), set, expiry);
+        let found = Found { place, location: slot.location() };
+        let old = self.overwritable(key, found.location, set, expiry, now)?;
+        let Some(old) = old else { return self.put_plain(key, hash, Some(found), set, expiry) };
+        let version = self.next_version(now);
+        self.overwrite(Overwrite { key, hash, place, slot, old }, set, version, expiry);
+        Ok(version)
+    }
+
+    /// Takes another node's copy of a string that may be merged, if it is newer than a plain item of the same shape.
+    #[inline]
+    pub(super) fn merge_plain(&mut self, incoming: &Replica<'_>, now: Timestamp) -> Result<(), NotPlain> {
+        let Replica { ref key, value: Value::Bytes(value), client_flags, version, expiry, cas_override: None, .. } = *incoming
+        else {
+            return Err(NotPlain);
+        };
+        let has_marks = incoming.tombstone || incoming.stale || incoming.token_sent || incoming.typing != Typing::default();
+        if has_marks || expiry.expired(now.seconds()) || self.has_upstreams() {
+            return Err(NotPlain);
         }
-        if expiry != old_expiry {
+        let (hash, set) = (self.begin_plain(key, now)?, &Set { value, client_flags, ..Set::default() });
+        let (place, slot) = self.index.first_match(hash).ok_or(NotPlain)?;
+        let old = self.overwritable(key, slot.location(), set, expiry, now)?.filter(|old| old.version < version);
+        let old = old.ok_or(NotPlain)?;
+        self.show_key(key.bytes);
+        self.observe(version);
+        self.overwrite(Overwrite { key, hash, place, slot, old }, set, version, expiry);
+        Ok(())
+    }
+
+    /// The plain item of a key; `None` if the new one needs another record.
+    #[inline(always)]
+    fn overwritable(
+        &self,
+        key: &Key<'_>,
+        location: Location,
+        set: &Set<'_>,
+        expiry: Expiry,
+        now: Timestamp,
+    ) -> Result<Option<OldItem>, NotPlain> {
+        let record = PlainRecord::of(self.log.rest(location), key.bytes, now.seconds(), self.floor_of(key)).ok_or(NotPlain)?;
+        let old = OldItem { version: record.version(), expiry: record.expiry(), record_end: record.value_range().end };
+        let extent = self.log.extent(self.log.extent_of(location));
+        Ok((record.has_shape_of(set) && segment::expiry_max_of(expiry) <= extent.expiry_max_s).then_some(old))
+    }
+
+    /// Writes an item over one that is `overwritable`.
+    #[inline(always)]
+    fn overwrite(&mut self, target: Overwrite<'_>, set: &Set<'_>, version: Version, expiry: Expiry) {
+        let Overwrite { key, hash, place, slot, old } = target;
+        let location = slot.location();
+        let id = self.log.extent_of(location);
+        if expiry != old.expiry {
             self.counts.set_expiry(self.log.record(location), expiry);
             self.log.extent_mut(id).note_expiry(segment::expiry_max_of(expiry));
         }
-        let version = self.next_version(now);
-        item::overwrite(self.log.front_mut(location, end), key.bytes.len(), set, version, expiry);
+        item::overwrite(self.log.front_mut(location, old.record_end), key.bytes.len(), set, version, expiry);
         let extent = self.log.extent_mut(id);
         extent.version_max = extent.version_max.max(version);
         self.index.update(place, Slot::live(location, (slot.frequency() + 1).min(3), false));
         self.statistics.items_total += 1;
         self.tell_readers(location);
         self.journal.note_set((key.bytes, hash), version, set, expiry);
-        Ok(version)
     }
 
     /// Takes note of the time, and returns the key's hash in the index.
