@@ -10,11 +10,12 @@
 
 use super::links::LinkId;
 use super::operations::{Attempt, OpState, OperationId};
+use super::output::ReplySink;
 use super::requests::{InFlight, Purpose};
 use super::view::PeerId;
 use super::{
-    Mistake, Turn, conclude, conflicts, coordinate, drain, flush, forward, handoff, holds, mixed, near, plain_reads, records,
-    repair, replicate, send_copy, sharing, wakeups,
+    Mistake, Origin, Turn, conclude, conflicts, coordinate, drain, flush, forward, handoff, holds, mixed, near, plain_sets,
+    records, repair, replicate, send_copy, sharing, wakeups,
 };
 use crate::command::{Error, Value};
 use crate::limits;
@@ -27,7 +28,12 @@ use crate::version::Version;
 ///
 /// # Errors
 /// It is no response to anything, or cannot be read.
-pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
+pub(super) fn respond(
+    turn: &mut Turn<'_>,
+    link: LinkId,
+    frame: &Frame<'_>,
+    clients: &mut ReplySink<'_>,
+) -> Result<(), FrameError> {
     turn.observe_head(&frame.head);
     conflicts::on_response(turn, link, frame.head.clock);
     if frame.head.kind == Kind::GoAway {
@@ -38,9 +44,6 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
     if frame.head.id == WAKEUPS_ID && frame.head.kind == Kind::Differ {
         wakeups::on_wakeups(turn, frame);
         return Ok(());
-    }
-    if frame.head.kind != Kind::Replies {
-        plain_reads::promote_request(turn.cluster, link, frame.head.id);
     }
     if turn.cluster.links.is_draining(link) {
         return respond_late(turn, link, frame);
@@ -56,7 +59,7 @@ pub(super) fn respond(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> R
     }
     let (was_full, mut may_coordinate) = (turn.cluster.requests.is_full(), false);
     if frame.head.kind == Kind::Replies {
-        reply_all(turn, link, frame)?;
+        reply_all(turn, link, frame, clients)?;
     } else {
         check_answer(turn, link, frame)?;
         let Some(in_flight) = turn.cluster.answered(link, frame.head.id, turn.at) else {
@@ -86,7 +89,7 @@ fn respond_late(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
     if frame.head.kind == Kind::Reply && ReplyFlags::MORE.is_in(&frame.head) {
         reply_in_part(turn, link, frame)?;
     } else if frame.head.kind == Kind::Replies {
-        reply_all(turn, link, frame)?;
+        reply_all(turn, link, frame, &mut |_, _| false)?;
     } else {
         check_answer(turn, link, frame)?;
         // What else one was asked that is not in the ring any more was given up.
@@ -110,28 +113,24 @@ fn reply_in_part(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result
 }
 
 /// The replies to several commands. Their requests have left the cache during the round trip, and are prefetched together.
-fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
+fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, clients: &mut ReplySink<'_>) -> Result<(), FrameError> {
     let Value::Bytes(mut replies) = frame.value else { return Err(FrameError("replies beyond their bounds")) };
     let mut ahead = replies;
-    while let Ok(Some((id, _))) = frame::read_reply(&mut ahead) {
-        match turn.cluster.requests.purpose(link, id) {
-            Some(&Purpose::PlainRead(index)) => turn.cluster.plain_reads.prefetch(index),
-            Some(&Purpose::Forward(operation)) => turn.cluster.operations.prefetch(operation),
-            _ => break,
-        }
+    while let Ok(Some((id, _))) = frame::read_reply(&mut ahead)
+        && let Some(&Purpose::Forward(operation)) = turn.cluster.requests.purpose(link, id)
+    {
+        turn.cluster.operations.prefetch(operation);
     }
     while let Some((id, bytes)) = frame::read_reply(&mut replies)? {
         // Before it counts as answered: else its request is lost with the link.
-        match turn.cluster.requests.purpose(link, id) {
-            Some(&Purpose::PlainRead(index)) => {
-                turn.cluster.answered(link, id, turn.at);
-                plain_reads::answer(turn.cluster, index, bytes);
-            }
-            Some(&Purpose::Forward(operation)) => {
-                turn.cluster.answered(link, id, turn.at);
-                sharing::conclude(turn, operation, |turn, id| forward::on_short_reply(turn, id, bytes));
-            }
-            _ => return Err(FrameError("a reply to what is no command")),
+        let Some(&Purpose::Forward(operation)) = turn.cluster.requests.purpose(link, id) else {
+            return Err(FrameError("a reply to what is no command"));
+        };
+        turn.cluster.answered(link, id, turn.at);
+        match turn.cluster.operations.end_plain(operation) {
+            Some(Origin::Connection(ticket)) if clients(ticket, bytes) => {}
+            Some(origin) => turn.cluster.outbox.put_bytes(origin, bytes),
+            None => sharing::conclude(turn, operation, |turn, id| forward::on_short_reply(turn, id, bytes)),
         }
     }
     Ok(())
@@ -171,7 +170,6 @@ fn dispatch(
         Purpose::Copies(node, attempts) => return on_copies_answer(turn, node, attempts, frame),
         Purpose::Fence(number, round) => return flush::on_answer(turn, number, round, frame),
         Purpose::Pending(sent) => return handoff::on_copied(turn, &sent, frame),
-        Purpose::PlainRead(_) => debug_assert!(false, "promoted by `respond`"),
         Purpose::Repair => {}
         Purpose::Subscription(key_hash) => wakeups::on_answer(turn, key_hash, Some(frame)),
         Purpose::Reader(number) => near::on_answer(turn, number, Some((frame, sent_at))),
@@ -203,7 +201,11 @@ fn on_copies_answer(turn: &mut Turn<'_>, node: PeerId, attempts: Vec<Attempt>, f
     let Outcomes(outcomes) = Outcomes::of(frame, attempts.len(), turn.horizon())?;
     attempts.iter().for_each(|attempt| turn.cluster.operations.prefetch(attempt.id));
     attempts.iter().for_each(|attempt| turn.cluster.operations.prefetch_write(attempt.id));
-    attempts.iter().zip(outcomes).for_each(|(&attempt, outcome)| replicate::on_copy_answer(turn, attempt, node, outcome));
+    for (&attempt, outcome) in attempts.iter().zip(&outcomes) {
+        if !(outcome.done == PutDone::Taken && plain_sets::on_taken(turn, attempt, node)) {
+            replicate::on_copy_answer(turn, attempt, node, *outcome);
+        }
+    }
     turn.cluster.requests.recycle(attempts);
     Ok(())
 }
@@ -249,7 +251,6 @@ pub(super) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool, until: Mon
             replicate::begin_anew(turn, attempt.id, Version::NONE)
         }
         Purpose::Refetch(..) => {}
-        Purpose::PlainRead(_) => debug_assert!(false, "promoted before a link is given up"),
         Purpose::Subscription(key_hash) => wakeups::on_answer(turn, key_hash, None),
         Purpose::Reader(number) => near::on_answer(turn, number, None),
         Purpose::Copy(attempt, node) => replicate::on_copy_failed(turn, attempt, node),
@@ -295,7 +296,6 @@ pub(super) fn retry(turn: &mut Turn<'_>) {
         return;
     }
     turn.cluster.swept_at = turn.at;
-    plain_reads::promote_all(turn.cluster);
     holds::sweep(turn);
     turn.cluster.proposals.sweep(turn.at);
     let began = turn.at.minus_ms(limits::PEER_OPERATION_MS_MAX);

@@ -24,13 +24,15 @@ use super::cross_core::{self, Way};
 use super::drain::Drain;
 use super::links::{LinkId, Reach};
 use super::merge::{self, Fetched};
-use super::operations::{Ahead, Attempt, NewOperation, OpState, OperationId, Passage, READ_PEERS_MAX, ReadScope};
+use super::operations::{
+    Ahead, Attempt, NewOperation, OpState, OperationId, Passage, PlainRequest, READ_PEERS_MAX, ReadScope, Stage,
+};
 use super::proposals::RankedSet;
 use super::records::{self, Obstacle};
 use super::requests::Purpose;
 use super::view::PeerId;
 use super::{
-    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, plain_reads, proposals,
+    Cluster, Mistake, Origin, Turn, awaited, conflicts, forward, groups, holds, loads, outsiders, plain_sets, proposals,
     readers, reads, refuse, replicate, witnesses,
 };
 use crate::call::records::Record;
@@ -73,7 +75,6 @@ enum Outcome {
 pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place> {
     let bucket = turn.bucket_of(command.key.hash);
     let cluster = &mut *turn.cluster;
-    cluster.operations.prefetch_key(&command.key);
     let owners = cluster.cache.recall(&cluster.view.ring, bucket);
     let is_mine = cluster.view.me_index.is_some() && owners.first().copied() == cluster.view.me_index;
     if !is_mine || cluster.drain != Drain::No || cluster.operations.has(&command.key) || cluster.holds.has(&command.key) {
@@ -118,12 +119,7 @@ pub(super) fn take(
     framing: Head,
     words: &[u8],
 ) -> bool {
-    if let Origin::Connection(ticket) = origin
-        && is_plain_get(&command.verb)
-        && words.is_empty()
-        && let Direction::Node(link) = direct_anywhere(turn, command.key.hash, 0, true)
-        && plain_reads::send(turn, ticket, command, framing, link)
-    {
+    if take_plain(turn, origin, passage, command, &Framing { head: framing, words }) {
         return true;
     }
     // The requests that fill the table may be waiting for just this holder.
@@ -140,14 +136,42 @@ pub(super) fn take(
     true
 }
 
+/// Takes a request without an operation (`operations::plain`). False if it needs one, and then nothing has happened.
+#[inline]
+fn take_plain(turn: &mut Turn<'_>, origin: Origin, passage: Passage, command: &Command<'_>, framing: &Framing<'_>) -> bool {
+    if passage.repeated_since.is_some() || Claim::is_in(&command.verb) {
+        return false;
+    }
+    let (hash, key_hash) = (command.key.hash, command.key.whole_hash());
+    if !turn.cluster.takes_plain(key_hash, command, framing.words) {
+        return false;
+    }
+    let (core, bucket) = (turn.routes.core_of(hash), turn.bucket_of(hash));
+    let Cluster { cache, view, .. } = &mut *turn.cluster;
+    if core == turn.core && cache.recall(&view.ring, bucket).first().copied() == view.me_index {
+        return plain_sets::write(turn, origin, passage, command, framing);
+    }
+    if matches!(origin, Origin::Peer(_)) || passage.hops > 0 {
+        return false;
+    }
+    match direct_anywhere(turn, hash, 0, command.verb.effect() == Effect::Pure) {
+        Direction::Node(link) => forward::send_plain(turn, origin, command, framing, link),
+        Direction::Me if core != turn.core => {
+            let request = PlainRequest { origin, key_hash, started_at: turn.at, stage: Stage::Moved { core } };
+            let id = turn.cluster.operations.insert_plain(request, command, framing).attempt.id;
+            turn.cluster.outbox.put_moved(core, id);
+            true
+        }
+        _ => false,
+    }
+}
+
 /// Whether `advance` would execute a new request without a wait or a question: the usual write in a calm ring.
 #[inline]
 fn may_run_at_once(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bool {
     let cluster = &*turn.cluster;
-    let is_calm =
-        cluster.drain == Drain::No && !cluster.is_changing() && cluster.holds.is_empty() && !cluster.requests.is_full();
     let is_simple = !matches!(command.verb, Verb::Call(call) if call.has_more_keys) && !Claim::is_in(&command.verb);
-    is_calm
+    cluster.is_calm()
         && is_simple
         && turn.routes.core_of(command.key.hash) == turn.core
         && cluster.operations.is_alone(id)
@@ -197,7 +221,6 @@ pub(super) fn insert(
     // A client's proposal may be repeated after a lost link, as its set may.
     let is_proposal = has_claim && passage.hops == 0 && matches!(Claim::from_words(words), Some((_, Claim::Propose)));
     let effect = if is_proposal { Effect::Write } else { command.verb.effect() };
-    plain_reads::promote_key(turn.cluster, key_hash);
     let is_first = has_claim && holds::goes_first(turn, key_hash, words);
     let new = NewOperation { origin, passage, hash, key_hash, stored, effect, has_claim, is_first };
     turn.cluster.operations.insert(new, turn.at)

@@ -31,7 +31,7 @@ pub enum Drain {
 /// Whether this core coordinates nothing, and has no copies under way.
 pub(super) fn has_finished(turn: &Turn<'_>) -> bool {
     let Cluster { operations, writes, flushes, waiting, .. } = &*turn.cluster;
-    operations.coordinated().is_empty() && writes.is_empty() && flushes.len() == 0 && waiting.len() == 0
+    !operations.coordinates_any() && writes.is_empty() && flushes.len() == 0 && waiting.len() == 0
 }
 
 /// Tells another node that this one ends.

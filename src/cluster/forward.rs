@@ -9,18 +9,19 @@
 //! Lives here: when a command may go, and these three ends. Not here: the choice of the node (`coordinate`), the frame (`requests`), the
 //! other side (`serve`).
 
-use super::links::LinkId;
+use super::links::{LinkId, LinkState};
 use super::mistakes::planted;
-use super::operations::{OpState, OperationId};
-use super::requests::{Forward, Purpose};
+use super::operations::{OpState, OperationId, PlainRef, PlainRequest, Stage};
+use super::requests::Forward;
 use super::{
     Cluster, Mistake, Origin, PeerRequest, Turn, conclude, cross_core, holds, leases, mixed, outsiders, refuse, sharing,
 };
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
-use crate::command::{Call, Effect, Error, Value, Verb};
+use crate::command::{Call, Command, Effect, Error, Value, Verb};
 use crate::limits;
 use crate::peer::frame::{Frame, FrameError, Kind, RefusedFlags};
+use crate::protocol::Framing;
 use crate::time::Monotonic;
 use crate::version::Version;
 
@@ -81,8 +82,41 @@ pub(super) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkId) {
         _ => None,
     };
     let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
-    requests.execute(links, link, Purpose::Forward(id), command, moment);
+    requests.execute(links, link, id, command, moment);
     sharing::on_forwarded(turn, id, ahead_count);
+}
+
+/// Sends a command of this node's client as a plain request that `Operations` takes. False if `send` would not send it just as it is.
+#[inline]
+pub(super) fn send_plain(
+    turn: &mut Turn<'_>,
+    origin: Origin,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    link: LinkId,
+) -> bool {
+    let moment = turn.moment();
+    let Cluster { operations, links, requests, figures, .. } = &mut *turn.cluster;
+    let is_open = links.link(link).state == LinkState::Up && requests.has_room(links, link) && !operations.has_stalled_on(link);
+    let is_understood = !matches!(command.verb, Verb::Call(_)) || links.other_tables(link).is_none();
+    if !(is_open && is_understood && (command.verb.effect() == Effect::Pure || links.may_execute(link, moment.at))) {
+        return false;
+    }
+    let stage = Stage::Forwarded { link, sent_clock: moment.stamp.clock };
+    let request = PlainRequest { origin, key_hash: command.key.whole_hash(), started_at: moment.at, stage };
+    let PlainRef { attempt, command: encoded, .. } = operations.insert_plain(request, command, framing);
+    let forward = Forward {
+        hops: 1,
+        follows: false,
+        life_ms: limits::PEER_LEASE_MS,
+        repeated_since: Version::NONE,
+        passed_on: None,
+        meta: encoded.meta,
+        value: command.value,
+    };
+    requests.execute(links, link, attempt.id, forward, moment);
+    figures.forwarded += 1;
+    true
 }
 
 /// The node that a command was sent to has answered, or has refused it.

@@ -197,4 +197,10 @@ pub enum Mistake {
     /// A read of another core's key is served though that core takes its sender for away, or has not heard of a flush.
     #[cfg(feature = "planted_faults")]
     OtherCoreTrusted,
+    /// A plain set is answered when the first of its two copies is taken.
+    #[cfg(feature = "planted_faults")]
+    SecondCopyUnawaited,
+    /// No mistake, but the twin that plain requests are compared with: every request is an operation.
+    #[cfg(feature = "planted_faults")]
+    NothingPlain,
 }

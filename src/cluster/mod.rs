@@ -11,7 +11,7 @@
 //!                  conclude      the end of a request               refuse        commands that go back to their sender
 //!                  loads         misses that wait for an upstream   witnesses     misses that may be false
 //!                  msets         sets that wait for their rank      proposals     the rank of an MSET at a key
-//!                  cross_core    keys of other cores and nodes      plain_reads   gets without an operation
+//!                  cross_core    keys of other cores and nodes      plain_sets    sets without an operation
 //!   its copies     replicate     copies of one command              commit        writes that all owners have
 //!                  send_copy     whole, as changes, or in parts     receive_copy  the other side of that
 //!                  merge         a peer's version of a key
@@ -70,6 +70,8 @@ use self::send_copy::Parts;
 use self::sharing::Sharing;
 use self::view::{PeerId, View};
 use crate::buffer::Buffer;
+use crate::command::Command;
+use crate::key::Key;
 use crate::limits;
 use crate::membership::driver::Reports;
 use crate::peer::agreement::Kept;
@@ -113,7 +115,7 @@ mod operations;
 mod origin;
 mod output;
 mod outsiders;
-mod plain_reads;
+mod plain_sets;
 pub mod progress;
 mod proposals;
 mod readers;
@@ -145,6 +147,7 @@ pub use self::kept::Restored;
 pub use self::mistakes::Mistake;
 pub use self::operations::{Moved, OperationId, StoredCommand};
 pub use self::origin::{Origin, PeerRequest};
+pub(crate) use self::output::ReplySink;
 pub use self::output::{EncodedReply, Output, Outputs};
 pub use self::turn::Turn;
 
@@ -209,7 +212,6 @@ pub struct Cluster {
     pub figures: Figures,
     outbox: Outbox,
     operations: Operations,
-    plain_reads: plain_reads::PlainReads,
     holds: Holds,
     msets: msets::Msets,
     proposals: proposals::Proposals,
@@ -299,7 +301,6 @@ impl Cluster {
             outbox: Outbox::default(),
             figures: Figures::default(),
             operations: Operations::default(),
-            plain_reads: Default::default(),
             holds: Holds::default(),
             msets: Default::default(),
             proposals: Default::default(),
@@ -382,6 +383,24 @@ impl Cluster {
         self.view.target.is_some() || self.progress.former().is_some()
     }
 
+    /// Whether a write that this core coordinates has nothing of the ring to wait for.
+    #[inline]
+    fn is_calm(&self) -> bool {
+        self.drain == Drain::No && !self.is_changing() && self.holds.is_empty() && !self.requests.is_full()
+    }
+
+    /// Whether a new request may do without an operation.
+    #[inline]
+    fn takes_plain(&self, key_hash: u64, command: &Command<'_>, words: &[u8]) -> bool {
+        !mistakes::planted!(self.options, NothingPlain) && self.operations.takes_plain(key_hash, command, words)
+    }
+
+    /// Asks the cache for the memory that a request on this key reads first.
+    #[inline]
+    pub(crate) fn prefetch_key(&self, key: &Key<'_>) {
+        self.operations.prefetch_key(key);
+    }
+
     /// Whether `poll_output` would give something.
     pub fn has_output(&self) -> bool {
         self.links.has_output() || !self.outbox.is_empty() || self.wakeups.has_woken()
@@ -442,7 +461,7 @@ impl Cluster {
 
     /// Requests under way.
     pub fn operations(&self) -> usize {
-        self.operations.len() + self.plain_reads.len() + self.flushes.len() + self.waiting.len()
+        self.operations.len() + self.flushes.len() + self.waiting.len()
     }
 
     /// Sends a request to another node.

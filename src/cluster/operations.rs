@@ -13,27 +13,35 @@
 //! - Only a request behind which none is on its way may be forwarded: a refused one is not overtaken by its successors.
 //! - The request of a key's holder goes in front of those that wait for the hold (`holds`).
 //!
-//! Lives here: the table and this order. Not here: one request (`operation`), how a chain is found (`chains`),
-//! what a request does in a state (`coordinate`, `replicate`).
+//! A key has either a chain or one `plain` request, which is promoted to an operation as soon as anybody asks for it.
+//!
+//! Lives here: the table and this order. Not here: one request (`operation`), how a chain is found (`chains`), the record of a plain
+//! request (`plain`), what a request does in a state (`coordinate`, `replicate`).
 
 use std::collections::HashMap;
 
 use self::chains::{Chain, Chains};
 use self::operation::{Class, NONE, Source, WriteState};
+use self::plain::{PlainRequests, Removed};
 use super::links::LinkId;
+use super::origin::Origin;
 use super::slots::{Slots, prefetch_whole};
-use crate::command::Effect;
+use crate::command::{Command, Effect};
 use crate::key::Key;
 use crate::limits;
+use crate::protocol::Framing;
 use crate::routing::ShardId;
 use crate::time::Monotonic;
 use crate::version::Version;
 
 mod chains;
 mod operation;
+mod plain;
+mod spool;
 
 pub use self::operation::{Attempt, Moved, OperationId, StoredCommand};
 pub(super) use self::operation::{Conflict, NewOperation, OpState, Operation, Passage, READ_PEERS_MAX, ReadScope};
+pub(super) use self::plain::{PlainRef, PlainRequest, Stage, WrittenSet};
 
 /// Emptied commands kept, and how long they may have been.
 const SPARE_MAX: usize = 1024;
@@ -69,7 +77,9 @@ type LastRequests = HashMap<(u64, Source), u32, ahash::RandomState>;
 pub(super) struct Operations {
     ops: Slots<Operation>,
     chains: Chains,
+    plain: PlainRequests,
     last_requests: LastRequests,
+    /// Even.
     serial: u32,
     /// Bytes of the commands.
     stored_bytes: usize,
@@ -108,11 +118,23 @@ impl Operations {
     /// Whether an unanswered request on this key is under way.
     #[inline]
     pub fn has(&self, key: &Key<'_>) -> bool {
-        !self.chains.is_empty() && self.chains.index_of(key.whole_hash()).is_some()
+        self.ops.len() > 0 && {
+            let key_hash = key.whole_hash();
+            self.has_chain(key_hash) || self.plain.find(key_hash).is_some()
+        }
     }
 
     #[inline]
+    fn has_chain(&self, key_hash: u64) -> bool {
+        !self.chains.is_empty() && self.chains.index_of(key_hash).is_some()
+    }
+
+    /// A request, which is promoted if it is plain. All other methods that take an id know only operations.
+    #[inline]
     pub fn get(&mut self, id: OperationId) -> Option<&mut Operation> {
+        if id.began_plain() {
+            self.promote(id);
+        }
         self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial)
     }
 
@@ -140,6 +162,15 @@ impl Operations {
         self.spare.pop().unwrap_or_default()
     }
 
+    /// Keeps the memory of a command for `spare`.
+    #[inline]
+    pub fn recycle(&mut self, mut stored: StoredCommand) {
+        if self.spare.len() < SPARE_MAX && stored.bytes_count() <= SPARE_BYTES_MAX {
+            stored.clear();
+            self.spare.push(stored);
+        }
+    }
+
     /// As `get`, for a request that is executed here: it gets an emptied write state if it has none.
     pub fn get_for_write(&mut self, id: OperationId) -> Option<&mut Operation> {
         let op = self.ops.get_mut(id.index as usize).filter(|op| op.serial == id.serial)?;
@@ -151,6 +182,9 @@ impl Operations {
     /// Asks the cache for the memory that the end of a request touches.
     #[inline]
     pub fn prefetch(&self, id: OperationId) {
+        if id.began_plain() {
+            return self.plain.prefetch(id.index);
+        }
         self.ops.prefetch(id.index as usize);
         if let Some(op) = self.ops.get(id.index as usize) {
             self.chains.prefetch(op.chain, op.key_hash);
@@ -160,7 +194,9 @@ impl Operations {
     /// The same for the write state of a request that is in the cache.
     #[inline]
     pub fn prefetch_write(&self, id: OperationId) {
-        if let Some(write) = self.ops.get(id.index as usize).and_then(|op| op.write_state.as_deref()) {
+        if !id.began_plain()
+            && let Some(write) = self.ops.get(id.index as usize).and_then(|op| op.write_state.as_deref())
+        {
             prefetch_whole(write);
         }
     }
@@ -169,6 +205,7 @@ impl Operations {
     #[inline]
     pub fn prefetch_key(&self, key: &Key<'_>) {
         self.chains.prefetch_bucket(key.hash);
+        self.plain.prefetch_set(key.hash);
     }
 
     /// The chain of a request's key, also after the request has left it.
@@ -184,7 +221,10 @@ impl Operations {
     /// Takes a request in, as the last of its chain or as the first.
     #[inline(always)]
     pub fn insert(&mut self, new: NewOperation, at: Monotonic) -> OperationId {
-        self.serial = self.serial.wrapping_add(1);
+        if let Some(id) = self.plain.find(new.key_hash) {
+            self.promote(id);
+        }
+        self.serial = self.serial.wrapping_add(2);
         let (serial, key_hash, is_first) = (self.serial, new.key_hash, new.is_first);
         self.stored_bytes += new.stored.bytes_count();
         let (index, op) = self.ops.insert_with(|| Operation::new(new, serial, at));
@@ -335,15 +375,12 @@ impl Operations {
     /// Ends a request.
     pub fn remove(&mut self, id: OperationId) {
         self.unchain(id);
-        if self.get(id).is_none() {
+        if self.peek(id).is_none() {
             return;
         }
-        let Some(Operation { mut stored, stored_bytes, write_state, .. }) = self.ops.remove(id.index as usize) else { return };
+        let Some(Operation { stored, stored_bytes, write_state, .. }) = self.ops.remove(id.index as usize) else { return };
         self.stored_bytes -= stored_bytes;
-        if self.spare.len() < SPARE_MAX && stored.bytes_count() <= SPARE_BYTES_MAX {
-            stored.clear();
-            self.spare.push(stored);
-        }
+        self.recycle(stored);
         if let Some(mut write) = write_state
             && self.spare_writes.len() < SPARE_WRITES_MAX
             && write.reply.bytes.capacity() <= SPARE_REPLY_BYTES_MAX
@@ -444,16 +481,18 @@ impl Operations {
 
     /// Whether copies of a write of this key are under way.
     pub fn has_writing(&self, hash: u64) -> bool {
-        self.chains.find(hash).is_some_and(|chain| chain.writing > 0)
+        self.chains.find(hash).is_some_and(|chain| chain.writing > 0) || self.plain.find_written(hash).is_some()
     }
 
     /// The requests of a chain that have been executed here and whose copies are under way, in order.
-    pub fn written(&self, hash: u64) -> Vec<OperationId> {
+    pub fn written(&mut self, hash: u64) -> Vec<OperationId> {
+        self.promote_written(hash);
         self.of_chain(hash, |chain| chain.writing, |op| op.state.class() == Class::Writing)
     }
 
     /// The requests of a chain that have been executed here, in order: those of `written`, and those that have met something newer.
-    pub fn executed(&self, hash: u64) -> Vec<OperationId> {
+    pub fn executed(&mut self, hash: u64) -> Vec<OperationId> {
+        self.promote_written(hash);
         let wanted = |op: &Operation| matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. });
         self.of_chain(hash, |chain| chain.writing + chain.pending, wanted)
     }
@@ -518,9 +557,10 @@ impl Operations {
 
     /// Something newer of a key has come from elsewhere. What was executed here before, and is not answered, may have to be executed
     /// again on that.
+    #[inline]
     pub fn overtaken(&mut self, key_hash: u64) {
-        for id in self.written(key_hash) {
-            self.note_conflict(id);
+        if self.has_writing(key_hash) {
+            self.written(key_hash).into_iter().for_each(|id| self.note_conflict(id));
         }
     }
 
@@ -536,9 +576,15 @@ impl Operations {
     }
 
     /// Requests that this core coordinates: they are read for, executed, or copied here.
-    pub fn coordinated(&self) -> Vec<OperationId> {
-        let is_here = |op: &Operation| matches!(op.state.class(), Class::Pending | Class::Writing);
-        self.ops.iter().filter(|(_, op)| is_here(op)).map(|(index, _)| self.key_of(index as u32)).collect()
+    pub fn coordinated(&mut self) -> Vec<OperationId> {
+        self.promote_if(|request| request.written_version().is_some());
+        self.ops.iter().filter(|(_, op)| is_coordinated(op)).map(|(index, _)| self.key_of(index as u32)).collect()
+    }
+
+    /// Whether `coordinated` would give any.
+    pub fn coordinates_any(&self) -> bool {
+        self.ops.iter().any(|(_, op)| is_coordinated(op))
+            || self.plain.iter().any(|(_, request)| request.written_version().is_some())
     }
 
     /// Writes of other nodes that this core has sent on: their last hop must execute them, whatever its view.
@@ -552,11 +598,13 @@ impl Operations {
     pub fn oldest_write(&self) -> Version {
         let executed =
             self.ops.iter().filter(|(_, op)| matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. }));
-        executed.filter_map(|(_, op)| Some(op.write_state.as_ref()?.version)).min().unwrap_or(Version::MAX)
+        let plain = self.plain.iter().filter_map(|(_, request)| request.written_version());
+        executed.filter_map(|(_, op)| Some(op.write_state.as_ref()?.version)).chain(plain).min().unwrap_or(Version::MAX)
     }
 
     /// Requests that are under way for too long.
-    pub fn older_than(&self, began: Monotonic) -> Vec<OperationId> {
+    pub fn older_than(&mut self, began: Monotonic) -> Vec<OperationId> {
+        self.promote_if(|request| request.started_at <= began);
         let old = |op: &Operation| op.started_at <= began && !matches!(op.state, OpState::Moved { .. });
         self.ops
             .iter()
@@ -564,6 +612,74 @@ impl Operations {
             .map(|(index, op)| OperationId { index: index as u32, serial: op.serial })
             .collect()
     }
+}
+
+/// Plain requests.
+impl Operations {
+    /// Whether a new request may be a plain one.
+    #[inline]
+    pub fn takes_plain(&self, key_hash: u64, command: &Command<'_>, words: &[u8]) -> bool {
+        !self.is_full() && !self.has_chain(key_hash) && self.plain.takes(key_hash, command, words)
+    }
+
+    /// Takes a request in that it `takes_plain`.
+    #[inline(always)]
+    pub fn insert_plain(&mut self, request: PlainRequest, command: &Command<'_>, framing: &Framing<'_>) -> PlainRef<'_> {
+        self.serial = self.serial.wrapping_add(2);
+        let id = OperationId { index: self.ops.reserve(), serial: self.serial | 1 };
+        self.ops.next_free().into_iter().for_each(|next| self.plain.prefetch(next));
+        let inserted = self.plain.insert(id, request, command, framing);
+        self.stored_bytes += inserted.command.meta.len() + inserted.command.value.len();
+        inserted
+    }
+
+    /// A request with its command, as long as it is plain.
+    #[inline]
+    pub fn plain(&mut self, id: OperationId) -> Option<PlainRef<'_>> {
+        id.began_plain().then(|| self.plain.get(id))?
+    }
+
+    /// Ends a request if it is plain, and tells who gets its answer.
+    #[inline]
+    pub fn end_plain(&mut self, id: OperationId) -> Option<Origin> {
+        let Removed { origin, command_bytes } = id.began_plain().then(|| self.plain.remove(id))??;
+        self.stored_bytes -= command_bytes;
+        self.ops.release(id.index);
+        Some(origin)
+    }
+
+    /// A plain request for another core, with a copy of its command. That belongs in `recycle` afterwards.
+    pub fn plain_moved(&mut self, id: OperationId) -> Option<Moved> {
+        let PlainRef { request, command, .. } =
+            self.plain.get(id).filter(|plain| matches!(plain.request.stage, Stage::Moved { .. }))?;
+        let mut stored = self.spare.pop().unwrap_or_default();
+        stored.keep_encoded(command);
+        Some(Moved { ticket: id.ticket(request.origin.descriptor()), repeated_since: Version::NONE, stored })
+    }
+
+    /// Makes an operation of a request, if it is plain.
+    #[inline(never)]
+    fn promote(&mut self, id: OperationId) {
+        let Some(PlainRef { request: &mut request, command, .. }) = self.plain.get(id) else { return };
+        let op = self.ops.fill(id.index, request.into_operation(command, self.spare.pop().unwrap_or_default(), id.serial));
+        op.chain = self.chains.begin(request.key_hash, id.index);
+        self.plain.remove(id);
+        self.enter(id, request.state());
+    }
+
+    #[inline]
+    fn promote_written(&mut self, key_hash: u64) {
+        self.plain.find_written(key_hash).into_iter().for_each(|id| self.promote(id));
+    }
+
+    fn promote_if(&mut self, is_wanted: impl Fn(&PlainRequest) -> bool) {
+        let ids: Vec<OperationId> = self.plain.iter().filter(|(_, request)| is_wanted(request)).map(|(id, _)| id).collect();
+        ids.into_iter().for_each(|id| self.promote(id));
+    }
+}
+
+fn is_coordinated(op: &Operation) -> bool {
+    matches!(op.state.class(), Class::Pending | Class::Writing)
 }
 
 /// The requests from a place on, along one of their links.

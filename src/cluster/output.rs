@@ -18,7 +18,7 @@ use super::origin::{Origin, PeerRequest};
 use crate::buffer::Buffer;
 use crate::command::Value;
 use crate::peer::frame::{self, Kind, OpenReplies, Stamp};
-use crate::routing::ShardId;
+use crate::routing::{ShardId, Ticket};
 
 /// Something that leaves the cluster.
 pub enum Output<'a> {
@@ -33,6 +33,9 @@ pub enum Output<'a> {
     /// Another core of this node is to go on with this request: `Turn::take_moved`.
     ToCore(ShardId, OperationId),
 }
+
+/// Puts a reply straight into the slot of a client of this core, which saves its copy in the outbox. False if it does not take the reply.
+pub(crate) type ReplySink<'a> = dyn FnMut(Ticket, &[u8]) -> bool + 'a;
 
 /// The bytes of an answer.
 pub struct EncodedReply<'a> {
@@ -92,8 +95,8 @@ pub(super) struct Proposed {
 pub(super) struct Outbox {
     /// In the order in which they became ready.
     finished: VecDeque<Finished>,
-    /// Their bytes.
-    bytes: Vec<u8>,
+    /// Their bytes. Has no bodies.
+    replies: Buffer,
     /// Requests that another core of this node must go on with, in order.
     to_cores: VecDeque<(ShardId, OperationId)>,
     /// Answers that stay in the cluster.
@@ -138,15 +141,15 @@ impl Outbox {
             self.put_bytes(origin, &reply.bytes);
             return reply.clear();
         }
-        let start = self.bytes.len();
+        let start = self.replies.bytes.len();
         let carried = if reply.bodies.is_empty() && reply.bytes.len() <= CARRIED_BYTES_MIN {
-            self.bytes.extend_from_slice(&reply.bytes);
+            self.replies.put(&reply.bytes);
             None
         } else {
             Some(Box::new(std::mem::take(reply)))
         };
         reply.clear();
-        self.finished.push_back(Finished { origin, is_frame, bytes: start..self.bytes.len(), carried });
+        self.finished.push_back(Finished { origin, is_frame, bytes: start..self.replies.bytes.len(), carried });
     }
 
     /// Adds a reply whose bytes are elsewhere.
@@ -155,9 +158,15 @@ impl Outbox {
         if let Some(serial) = origin.mset_serial() {
             return self.proposed.push_back(Proposed { serial, number: number_in(bytes) });
         }
-        let start = self.bytes.len();
-        self.bytes.extend_from_slice(bytes);
-        self.finished.push_back(Finished { origin, is_frame: false, bytes: start..self.bytes.len(), carried: None });
+        self.put_with(origin, |output| output.put(bytes));
+    }
+
+    /// Adds a reply that `write` appends. It has no bodies, and is no proposal.
+    #[inline]
+    pub(super) fn put_with(&mut self, origin: Origin, write: impl FnOnce(&mut Buffer)) {
+        let start = self.replies.bytes.len();
+        write(&mut self.replies);
+        self.finished.push_back(Finished { origin, is_frame: false, bytes: start..self.replies.bytes.len(), carried: None });
     }
 }
 
@@ -188,10 +197,10 @@ impl Outputs {
             return Some(Output::Ready(link));
         }
         if let Some(Finished { origin, is_frame, bytes, carried }) = self.outbox.finished.pop_front() {
-            let answer = EncodedReply { is_frame, stamp: self.stamp, bytes: &self.outbox.bytes[bytes], carried };
+            let answer = EncodedReply { is_frame, stamp: self.stamp, bytes: &self.outbox.replies.bytes[bytes], carried };
             return Some(Output::Answer(origin, answer));
         }
-        self.outbox.bytes.clear();
+        self.outbox.replies.clear();
         self.outbox.to_cores.pop_front().map(|(core, id)| Output::ToCore(core, id))
     }
 }

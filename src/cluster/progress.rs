@@ -48,7 +48,7 @@ pub struct Progress {
 
 impl Progress {
     /// Another view counts: nobody has reported under it.
-    pub(super) fn on_view(&mut self, before: Arc<View>, operations: &Operations, at: Monotonic) {
+    pub(super) fn on_view(&mut self, before: Arc<View>, operations: &mut Operations, at: Monotonic) {
         self.reports.fill(ReportFlags::NONE);
         self.have_all_given = false;
         self.unsettled.extend(operations.coordinated());

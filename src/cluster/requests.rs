@@ -27,8 +27,6 @@ use crate::version::Version;
 pub enum Purpose {
     /// The whole command.
     Forward(OperationId),
-    /// A get without an operation, by its index in `plain_reads`.
-    PlainRead(u16),
     /// A wake-up for the key with this hash.
     Subscription(u64),
     /// What a node has of the key.
@@ -266,22 +264,22 @@ impl Requests {
         }
     }
 
-    /// Sends a command, in one frame with those just before it that go the same way. Returns the id of its request.
+    /// Sends a command, in one frame with those just before it that go the same way.
     #[inline]
     pub(super) fn execute(
         &mut self,
         links: &mut Links,
         link: LinkId,
-        purpose: Purpose,
+        request: OperationId,
         command: Forward<'_>,
         moment: Moment,
-    ) -> u32 {
+    ) {
         let Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value } = command;
         let translated = links.other_tables(link).and_then(|agreement| translate(agreement, meta, value));
         let (meta, value) = translated.as_ref().map_or((meta, value), |(meta, words)| (meta, Value::Bytes(words)));
         let is_plain = repeated_since.is_none() && passed_on.is_none();
         let heard_ms = links.heard_clock(link);
-        let (id, target) = self.expect(links, link, purpose, moment.at);
+        let (id, target) = self.expect(links, link, Purpose::Forward(request), moment.at);
         let life = (life_ms.min(limits::PEER_LEASE_MS) / frame::LIFE_UNIT_MS) as u8;
         let (heard_ms, life) = heard_ms.map_or((0, 0), |heard_ms| (heard_ms, life));
         let stamp = Stamp { heard_ms, life, ..moment.stamp };
@@ -312,7 +310,6 @@ impl Requests {
         }
         let bytes = target.frames.bytes.len() + target.commands.bytes.len() - before;
         self.charge(id, bytes);
-        id
     }
 
     /// Makes room for a request that is about to be written: its id, and where it goes.
@@ -342,10 +339,6 @@ impl Requests {
     #[inline]
     pub(super) fn purpose(&self, link: LinkId, id: u32) -> Option<&Purpose> {
         self.in_flight.get(id as usize).filter(|in_flight| in_flight.link == link).map(|in_flight| &in_flight.purpose)
-    }
-
-    pub(super) fn get_mut(&mut self, id: u32) -> Option<&mut InFlight> {
-        self.in_flight.get_mut(id as usize)
     }
 
     /// The request that a response answers; `None` if there is none, which no peer of ours does.

@@ -25,13 +25,13 @@ use super::{
 };
 use crate::buffer::Buffer;
 use crate::call::batch;
-use crate::command::{Call, Command, Effect, Error, Get, Reply, Value, Verb};
+use crate::command::{Call, Command, Effect, Error, Get, Item, Reply, Value, Verb};
 use crate::key::{Encoding, KeyBuffer};
 use crate::limits;
 use crate::observe::Client;
 use crate::peer::frame::{
     self, Along, BeginFlags, Element, Execute, ExecuteFlags, FoundFlags, Frame, FrameError, Kind, OpenReplies, PutsFlags,
-    ReportFlags,
+    ReportFlags, Stamp,
 };
 use crate::protocol::{self, Framing, Head};
 use crate::routing::{Place, ShardId};
@@ -42,9 +42,55 @@ use crate::version::Version;
 /// The means to answer the commands of one frame.
 struct Responder<'a> {
     others: &'a mut dyn OtherCores,
+    replies: ReplyWriter<'a>,
+}
+
+/// The output of a peer's connection.
+struct ReplyWriter<'a> {
     output: &'a mut Buffer,
     /// `None` for a command that has come alone.
-    replies: Option<OpenReplies>,
+    open: Option<OpenReplies>,
+}
+
+/// A command of a peer that is answered at once.
+#[derive(Clone, Copy)]
+struct PeerCommand<'a> {
+    /// That of its request.
+    id: u32,
+    command: &'a Command<'a>,
+    framing: &'a Framing<'a>,
+}
+
+impl ReplyWriter<'_> {
+    /// Writes the reply that is in `scratch`, and empties that.
+    #[inline]
+    fn put(&mut self, id: u32, stamp: Stamp, scratch: &mut Buffer) {
+        if !self.open.as_mut().is_some_and(|open| open.push(self.output, id, stamp, scratch)) {
+            frame::write_reply(self.output, id, stamp, scratch);
+        }
+        scratch.clear();
+    }
+
+    /// Writes the reply to a plain get. A short one is encoded straight into its frame.
+    #[inline]
+    fn put_read(&mut self, served: PeerCommand<'_>, stamp: Stamp, reply: &Reply<'_>, scratch: &mut Buffer) {
+        let PeerCommand { id, command: Command { key, .. }, framing } = served;
+        let encode = |output: &mut Buffer| protocol::encode(framing, key.bytes, reply, output);
+        let value_bytes = match reply {
+            Reply::Item(Item { value: Value::Bytes(value), .. }) => Some(value.len()),
+            Reply::NotFound => Some(0),
+            _ => None,
+        };
+        let is_written =
+            value_bytes.filter(|_| framing.head.shows_little()).zip(self.open.as_mut()).is_some_and(|(bytes, open)| {
+                let bytes_max = READ_FRAMING_BYTES_MAX + key.bytes.len() + framing.words.len() + bytes;
+                open.push_with(self.output, id, stamp, bytes_max, encode)
+            });
+        if !is_written {
+            encode(scratch);
+            self.put(id, stamp, scratch);
+        }
+    }
 }
 
 /// Handles a request of a peer; what can be answered at once goes to `output`.
@@ -70,9 +116,12 @@ pub(super) fn serve(
             let execute = frame::read_execute(meta, frame.value)?;
             let follows = ExecuteFlags::FOLLOWS.is_in(&frame.head);
             let passage = Passage { follows, repeated_since, ..passage_of(turn, from, frame) };
-            serve_command(turn, from, passage, &execute, &mut Responder { others, output, replies: None })
+            serve_command(turn, from, passage, &execute, &mut Responder { others, replies: ReplyWriter { output, open: None } })
         }
-        Kind::Batch => serve_batch(turn, from, frame, &mut Responder { others, output, replies: Some(OpenReplies::default()) }),
+        Kind::Batch => {
+            let replies = ReplyWriter { output, open: Some(OpenReplies::default()) };
+            serve_batch(turn, from, frame, &mut Responder { others, replies })
+        }
         Kind::Put => receive_copy::serve_put(turn, from, frame, output),
         Kind::Puts if PutsFlags::NEW.is_in(&frame.head) => receive_copy::serve_new_puts(turn, from, frame, output),
         Kind::Puts => receive_copy::serve_puts(turn, from, frame, output),
@@ -183,6 +232,7 @@ fn serve_batch(
 fn prefetch(turn: &mut Turn<'_>, elements: &[Element<'_>], others: &dyn OtherCores) {
     let (routes, own) = (turn.routes, turn.core);
     let keys = elements.iter().map(|element| &element.execute.command.key);
+    keys.clone().for_each(|key| turn.cluster.operations.prefetch_key(key));
     if routes.cores_count() == 1 {
         return turn.engine.prepare(keys);
     }
@@ -227,7 +277,7 @@ fn serve_call(
         Value::Bytes(words) => Cow::Borrowed(words),
         Value::Dropped { bytes } => {
             let error = if bytes > turn.engine.item_bytes_max() as usize { Error::TooLarge } else { Error::OutOfMemory };
-            return fail(turn, from, execute, error, responder.output);
+            return fail(turn, from, execute, error, responder.replies.output);
         }
         words => Cow::Owned(words.to_vec()),
     };
@@ -237,7 +287,7 @@ fn serve_call(
         _ => batch::number_by_name(registry, call, &words).map(|number| (number, Cow::Borrowed(&*words))),
     };
     let Some((number, words)) = named else {
-        return fail(turn, from, execute, Error::Line(batch::NOT_SHARED), responder.output);
+        return fail(turn, from, execute, Error::Line(batch::NOT_SHARED), responder.replies.output);
     };
     let value = if let Cow::Owned(words) = &words { Value::Bytes(words) } else { value };
     let command = Command { key, verb: Verb::Call(Call { number, ..call }), value };
@@ -280,29 +330,27 @@ fn serve_execute(
         || (core != turn.core && !(is_for_any_core() && cross_core::is_informed(turn, core, responder.others)))
         || follows_refused(turn, from, passage.follows, command.key.whole_hash())
     {
-        refuse_key(turn, from, command.key.whole_hash(), responder.output);
+        refuse_key(turn, from, command.key.whole_hash(), responder.replies.output);
         return Ok(());
     }
     turn.cluster.figures.served += 1;
     let framing = Framing { head, words: execute.words };
+    let served = PeerCommand { id: from.id, command, framing: &framing };
     let is_answered = passage.repeated_since.is_none()
         && match coordinate::place(turn, command) {
-            Some(Place::Here) => get_plain(turn, command, &framing) || execute_here(turn, command, &framing),
-            Some(Place::Core(core)) => read_directly(turn, core, command, &framing, responder.others),
+            Some(Place::Here) => {
+                get_plain(turn, served, &mut responder.replies) || execute_here(turn, served, &mut responder.replies)
+            }
+            Some(Place::Core(core)) => read_directly(turn, core, served, responder),
             None => false,
         };
     if is_answered {
-        let (stamp, reply, Responder { output, replies, .. }) = (turn.stamp(), &mut turn.cluster.scratch, responder);
-        if !replies.as_mut().is_some_and(|replies| replies.push(output, from.id, stamp, reply)) {
-            frame::write_reply(output, from.id, stamp, reply);
-        }
-        reply.clear();
         return Ok(());
     }
     let deadline = if is_pure { Monotonic::NEVER } else { passage.deadline };
     let passage = Passage { hops: passage.hops.clamp(1, coordinate::HOPS_MAX), deadline, ..passage };
     if !coordinate::take(turn, Origin::Peer(from), passage, command, head, execute.words) {
-        refuse_key(turn, from, command.key.whole_hash(), responder.output);
+        refuse_key(turn, from, command.key.whole_hash(), responder.replies.output);
     }
     Ok(())
 }
@@ -314,8 +362,9 @@ fn is_early(turn: &Turn<'_>, passage: Passage, hash: u64) -> bool {
     passage.hops >= coordinate::HOPS_MAX && turn.cluster.view.is_first_next(turn.bucket_of(hash))
 }
 
-/// Executes a command and writes its reply to the scratch buffer. False if the engine is busy.
-fn execute_here(turn: &mut Turn<'_>, command: &Command<'_>, framing: &Framing<'_>) -> bool {
+/// Executes a command and writes its reply. False if the engine is busy.
+fn execute_here(turn: &mut Turn<'_>, served: PeerCommand<'_>, replies: &mut ReplyWriter<'_>) -> bool {
+    let PeerCommand { id, command, framing } = served;
     let before = turn.engine.glance_for(turn.observer, command, turn.now);
     let reply = turn.engine.execute(command, turn.now);
     if matches!(reply, Reply::Busy) {
@@ -327,40 +376,35 @@ fn execute_here(turn: &mut Turn<'_>, command: &Command<'_>, framing: &Framing<'_
         let client = Client { descriptor: 0, meta: framing.head.is_meta() };
         turn.observer.record(command, client, before, &reply, turn.now);
     }
+    replies.put(id, turn.stamp(), &mut turn.cluster.scratch);
     true
 }
 
 /// As `execute_here`, by the engine's shortcut for a plain get of a plain item. False, without any effect, for everything else.
 #[inline(always)]
-fn get_plain(turn: &mut Turn<'_>, command: &Command<'_>, framing: &Framing<'_>) -> bool {
-    // Meta and HTTP may show more of an item than the shortcut tells.
-    let shows_little = matches!(framing.head, Head::Text(_) | Head::Binary(_) | Head::Resp(_));
-    if !shows_little || !coordinate::is_plain_get(&command.verb) || turn.observer.is_on() {
+fn get_plain(turn: &mut Turn<'_>, served: PeerCommand<'_>, replies: &mut ReplyWriter<'_>) -> bool {
+    if !served.framing.head.shows_little() || !coordinate::is_plain_get(&served.command.verb) || turn.observer.is_on() {
         return false;
     }
-    let Ok(item) = turn.engine.get_plain(&command.key, turn.now) else { return false };
+    let stamp = turn.stamp();
+    let Ok(item) = turn.engine.get_plain(&served.command.key, turn.now) else { return false };
     let reply = item.map_or(Reply::NotFound, Reply::Item);
     turn.counters.record(&Verb::Get(Get::default()), &reply);
-    protocol::encode(framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
+    replies.put_read(served, stamp, &reply, &mut turn.cluster.scratch);
     true
 }
 
 /// As `get_plain`, from the memory of another core.
 #[inline]
-fn read_directly(
-    turn: &mut Turn<'_>,
-    core: ShardId,
-    command: &Command<'_>,
-    framing: &Framing<'_>,
-    others: &mut dyn OtherCores,
-) -> bool {
-    if !coordinate::is_plain_get(&command.verb) || command.key.encoding != Encoding::Plain || turn.observer.is_on() {
+fn read_directly(turn: &mut Turn<'_>, core: ShardId, served: PeerCommand<'_>, responder: &mut Responder<'_>) -> bool {
+    let Command { key, verb, .. } = served.command;
+    if !coordinate::is_plain_get(verb) || key.encoding != Encoding::Plain || turn.observer.is_on() {
         return false;
     }
-    let Some(item) = others.read(core, &command.key) else { return false };
+    let Some(item) = responder.others.read(core, key) else { return false };
     let reply = item.map_or(Reply::NotFound, Reply::Item);
     turn.counters.record(&Verb::Get(Get::default()), &reply);
-    protocol::encode(framing, command.key.bytes, &reply, &mut turn.cluster.scratch);
+    responder.replies.put_read(served, turn.stamp(), &reply, &mut turn.cluster.scratch);
     true
 }
 
@@ -434,3 +478,6 @@ fn done(turn: &mut Turn<'_>, from: PeerRequest, version: Version, output: &mut B
         frame::write_version(version, meta);
     });
 }
+
+/// The bytes of a hit beside its key, its words and its value, at most: a text hit with flags, length and CAS has 55.
+const READ_FRAMING_BYTES_MAX: usize = 96;

@@ -37,13 +37,39 @@ impl<T> Slots<T> {
     /// Makes an entry in its slot, so that a large one is not moved.
     #[inline(always)]
     pub fn insert_with(&mut self, make: impl FnOnce() -> T) -> (u32, &mut T) {
-        let index = self.free.pop().unwrap_or_else(|| self.grow());
-        if let Some(&next) = self.free.last() {
+        let index = self.reserve();
+        if let Some(next) = self.next_free() {
             self.prefetch(next as usize);
         }
         let slot = &mut self.entries[index as usize];
         assert!(slot.is_none());
         (index, slot.insert(make()))
+    }
+
+    /// Takes a free slot without touching it. It counts as in use, and has no entry until `fill`.
+    #[inline(always)]
+    pub fn reserve(&mut self) -> u32 {
+        self.free.pop().unwrap_or_else(|| self.grow())
+    }
+
+    /// Gives a reserved slot its entry.
+    pub fn fill(&mut self, index: u32, entry: T) -> &mut T {
+        let slot = &mut self.entries[index as usize];
+        assert!(slot.is_none());
+        slot.insert(entry)
+    }
+
+    /// Frees a reserved slot that has no entry.
+    #[inline(always)]
+    pub fn release(&mut self, index: u32) {
+        debug_assert!(self.entries[index as usize].is_none());
+        self.free.push(index);
+    }
+
+    /// The slot that is taken next, unless the table must grow.
+    #[inline(always)]
+    pub fn next_free(&self) -> Option<u32> {
+        self.free.last().copied()
     }
 
     #[cold]

@@ -27,7 +27,7 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     handoff::give_up_lost(turn, &view);
     let before = std::mem::replace(&mut turn.cluster.view, view.clone());
     debug_assert_eq!(before.me, view.me, "the next view of another node");
-    turn.cluster.progress.on_view(before.clone(), &turn.cluster.operations, turn.at);
+    turn.cluster.progress.on_view(before.clone(), &mut turn.cluster.operations, turn.at);
     turn.cluster.figures.views += 1;
     handoff::grow(turn, view.peers_count());
     turn.cluster.leases.handle_view(view.clone());

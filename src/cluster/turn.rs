@@ -17,12 +17,12 @@ use super::links::{Known, LinkId, LinkState, Links, Reach};
 use super::mistakes::planted;
 use super::operations::{Moved, OpState, Operation, OperationId, Passage};
 use super::origin::{Origin, PeerRequest};
-use super::output::{Outbox, Outputs};
+use super::output::{Outbox, Outputs, ReplySink};
 use super::requests::Moment;
 use super::view::{Owners, PeerId, View};
 use super::{
     Cluster, Mistake, answers, commit, conclude, confirmations, conflicts, coordinate, cross_core, flush, kept, leases, ledger,
-    loads, mixed, msets, near, plain_reads, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
+    loads, mixed, msets, near, readers, reads, reload, repair, serve, sharing, standstill, switch, wakeups,
 };
 use crate::buffer::Buffer;
 use crate::command::Command;
@@ -136,7 +136,6 @@ impl Turn<'_> {
     /// key without asking. While nodes differ in their views, a key may have two coordinators, as in a partition: a read may be stale, and
     /// of two writes the later one stays. What was acknowledged is not lost, if a node that goes leaves another copy behind.
     pub fn handle_view(&mut self, view: Arc<View>) {
-        plain_reads::promote_all(self.cluster);
         readers::on_view(self);
         switch::install(self, view);
         answers::retry(self);
@@ -228,7 +227,12 @@ impl Turn<'_> {
     /// # Errors
     /// It is no response to anything, or cannot be read: the link must end.
     pub fn handle_response(&mut self, link: LinkId, frame: &Frame<'_>) -> Result<(), FrameError> {
-        let result = answers::respond(self, link, frame);
+        self.respond(link, frame, &mut |_, _| false)
+    }
+
+    /// As `handle_response`. The replies to plain requests are offered to `clients`, and become outputs only if they are not taken there.
+    pub(crate) fn respond(&mut self, link: LinkId, frame: &Frame<'_>, clients: &mut ReplySink<'_>) -> Result<(), FrameError> {
+        let result = answers::respond(self, link, frame, clients);
         coordinate::advance_woken(self);
         result
     }
@@ -261,7 +265,6 @@ impl Turn<'_> {
 
     /// `down` changes its state.
     fn lose_link(&mut self, link: LinkId, why: &str, down: fn(&mut Links, LinkId, Monotonic) -> bool) {
-        plain_reads::promote_all(self.cluster);
         let (node, state) = (self.cluster.links.link(link).node, self.cluster.links.link(link).state);
         let why = match state {
             LinkState::Removed => return,
@@ -325,6 +328,9 @@ impl Turn<'_> {
 
     /// Takes the command of a request out that goes to another core, with the ticket of its answer. `None` if it has ended.
     pub fn take_moved(&mut self, id: OperationId) -> Option<Moved> {
+        if let Some(moved) = self.cluster.operations.plain_moved(id) {
+            return Some(moved);
+        }
         let op = self.op(id).filter(|op| matches!(op.state(), OpState::Moved { .. }))?;
         let (ticket, stored) = (id.ticket(op.origin.descriptor()), std::mem::take(&mut op.stored));
         let repeated_since = op.repeated_since;
@@ -340,7 +346,10 @@ impl Turn<'_> {
 
     /// The other core has taken a command: its memory is used again when the request ends.
     pub(crate) fn keep_moved(&mut self, id: OperationId, moved: Moved) {
-        conclude::restore_command(self, id, moved.stored);
+        match self.cluster.operations.plain(id) {
+            Some(_) => self.cluster.operations.recycle(moved.stored),
+            None => conclude::restore_command(self, id, moved.stored),
+        }
     }
 
     /// The other core has answered a request that it was given.
@@ -355,6 +364,9 @@ impl Turn<'_> {
 
     #[inline]
     fn end_moved(&mut self, id: OperationId, answer: impl FnOnce(&mut Outbox, Origin)) {
+        if let Some(origin) = self.cluster.operations.end_plain(id) {
+            return answer(&mut self.cluster.outbox, origin);
+        }
         let Some(op) = self.op(id) else { return };
         let origin = op.origin;
         answer(&mut self.cluster.outbox, origin);

@@ -277,6 +277,12 @@ pub enum Head {
 pub const HEAD_BYTES: usize = 8;
 
 impl Head {
+    /// Whether its replies show no more of an item than value, flags and CAS. Meta and HTTP may show its size, its times and its uses.
+    #[inline]
+    pub(crate) fn shows_little(&self) -> bool {
+        matches!(self, Self::Text(_) | Self::Binary(_) | Self::Resp(_))
+    }
+
     /// The head as another node of this version reads it: its protocol, then what that protocol keeps.
     pub fn to_bytes(self) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
@@ -336,6 +342,7 @@ impl Head {
     }
 
     /// The head that another node sent; `None` if it is none.
+    #[inline]
     pub fn from_bytes(bytes: &[u8; HEAD_BYTES]) -> Option<Self> {
         let rest = [bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6]];
         match bytes[0] {

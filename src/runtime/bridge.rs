@@ -13,11 +13,12 @@ use std::net::SocketAddr;
 
 use crossbeam_channel::Sender;
 
-use super::connection::Connection;
+use super::connection::{Connection, Flow};
 use super::context::OwnedTogether;
 use super::core::Core;
 use super::mesh::record::ReplyBytes;
 use super::peer_socket::{Peer, lose_link};
+use super::replies::Sent;
 use crate::arena::deferred::{Deferred, Progress};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
@@ -54,6 +55,8 @@ pub struct Bridge {
     scratch: Buffer,
     /// Answers for clients of other cores whose link was full, and whether they wait for the log.
     late: VecDeque<(ShardId, Ticket, Buffer, bool)>,
+    /// Requests that `receive_over_link` has answered, until their time is counted.
+    ended_waits: Vec<EndedWait>,
     resolver: Option<Sender<Resolve>>,
     /// When names were last resolved because a stranger called.
     learned_at: Monotonic,
@@ -61,6 +64,12 @@ pub struct Bridge {
     /// Questions of the control plane that wait for their answer.
     waiters: Vec<(u64, Sender<Vec<u8>>)>,
     waiter: u64,
+}
+
+struct EndedWait {
+    sent: Sent,
+    /// That of the client's socket.
+    descriptor: i32,
 }
 
 impl Bridge {
@@ -74,6 +83,7 @@ impl Bridge {
             hang_up: Vec::new(),
             scratch: Buffer::default(),
             late: VecDeque::new(),
+            ended_waits: Vec::new(),
             resolver,
             learned_at: Monotonic::LONG_AGO,
             outputs: Outputs::default(),
@@ -165,6 +175,34 @@ impl Core {
         }
         self.bridge.outputs = outputs;
         self.bridge.collect();
+    }
+
+    /// Handles the bytes of a link. A forwarded request's reply goes from its frame straight into its client's slot.
+    #[inline(never)]
+    pub(super) fn receive_over_link(&mut self, id: u32, bytes: &[u8]) -> Flow {
+        let Self { connections, context, to_flush, bridge, .. } = self;
+        // Taken out, so that the clients can be borrowed beside it.
+        let mut link = connections.remove(id as usize);
+        let flow = link.receive_replies(id, bytes, context, &mut |ticket, reply| {
+            let client =
+                connections.get_mut(ticket.connection as usize).filter(|client| client.generation == ticket.generation);
+            // `place` counts the errors of RESP.
+            let Some(client) = client.filter(|_| !reply.starts_with(b"-")) else { return false };
+            bridge.ended_waits.extend(
+                client
+                    .fill(ticket.slot, ReplyBytes::Inline(reply))
+                    .map(|sent| EndedWait { sent, descriptor: ticket.descriptor }),
+            );
+            if to_flush.last() != Some(&ticket.connection) {
+                to_flush.push(ticket.connection);
+            }
+            true
+        });
+        assert_eq!(connections.insert(link), id as usize, "a slab reuses the place that was freed last");
+        bridge.ended_waits.drain(..).for_each(|wait| context.end_wait(wait.sent, wait.descriptor));
+        context.shard.engine.publish_writes();
+        to_flush.push(id);
+        flow
     }
 
     /// Whether something for another node waits for this turn's end.

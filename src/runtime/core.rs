@@ -329,6 +329,8 @@ impl Core {
     #[inline]
     pub(super) fn receive_at_once(&mut self, id: u32, bytes: &[u8], output: &mut Buffer) -> Flow {
         match self.connections.get_mut(id as usize) {
+            // Answers that may wait for the disk need `attend_nodes`.
+            Some(connection) if connection.is_link() && !self.holding.is_on => self.receive_over_link(id, bytes),
             Some(connection) => {
                 let flow = connection.receive(id, bytes, &mut self.context, output);
                 self.context.shard.engine.publish_writes();

@@ -29,7 +29,7 @@ use crate::buffer::Buffer;
 use crate::call::Fault;
 use crate::cluster::links::LinkId;
 use crate::cluster::view::PeerId;
-use crate::cluster::{EncodedReply, PeerRequest, Turn};
+use crate::cluster::{EncodedReply, PeerRequest, ReplySink, Turn};
 use crate::command::Value;
 use crate::engine::direct::Standpoint;
 use crate::limits;
@@ -275,7 +275,19 @@ impl Peer {
 
     /// Handles received bytes. What is to be sent waits for `flush`.
     pub fn receive(&mut self, at: (u32, u32), fresh: &[u8], setup: &PeerSetup, context: &mut Context) -> Flow {
-        match self.handle(at, fresh, setup, context) {
+        self.receive_for(at, fresh, setup, context, &mut |_, _| false)
+    }
+
+    /// The same, with a sink for the replies that come over a link.
+    pub(super) fn receive_for(
+        &mut self,
+        at: (u32, u32),
+        fresh: &[u8],
+        setup: &PeerSetup,
+        context: &mut Context,
+        clients: &mut ReplySink<'_>,
+    ) -> Flow {
+        match self.handle(at, fresh, setup, context, clients) {
             Ok(false) => Flow::Read,
             Ok(true) => Flow::Blocked,
             Err(why) => {
@@ -285,7 +297,14 @@ impl Peer {
         }
     }
 
-    fn handle(&mut self, at: (u32, u32), mut fresh: &[u8], setup: &PeerSetup, context: &mut Context) -> Result<bool, String> {
+    fn handle(
+        &mut self,
+        at: (u32, u32),
+        mut fresh: &[u8],
+        setup: &PeerSetup,
+        context: &mut Context,
+        clients: &mut ReplySink<'_>,
+    ) -> Result<bool, String> {
         if matches!(self.side, Side::Called { .. } | Side::Calling(_)) {
             let Some(upgrade) = &mut self.upgrade else { return Ok(false) };
             let Some(identity) = upgrade.handshake(&mut self.stream, fresh)? else { return Ok(false) };
@@ -300,7 +319,7 @@ impl Peer {
                 Ok(false)
             }
             Side::Inbound { .. } | Side::Outbound(_) => loop {
-                let is_blocked = self.frames(at, std::mem::take(&mut fresh), context)?;
+                let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
                 // A full node that may not evict says so. Were it to wait, it would count as away.
                 let is_hopeless = |bytes| context.shard.engine.make_body_room(bytes, context.now) == Err(Fault::Full);
                 if !(is_blocked && self.stream.drop_awaited(is_hopeless)) {
@@ -337,7 +356,13 @@ impl Peer {
         Ok(())
     }
 
-    fn frames(&mut self, connection: (u32, u32), fresh: &[u8], context: &mut Context) -> Result<bool, String> {
+    fn frames(
+        &mut self,
+        connection: (u32, u32),
+        fresh: &[u8],
+        context: &mut Context,
+        clients: &mut ReplySink<'_>,
+    ) -> Result<bool, String> {
         let Self { side, stream, relay, .. } = self;
         let Context { shard, arena, now, at, mesh, members, facts, .. } = context;
         let core = shard.id;
@@ -384,7 +409,7 @@ impl Peer {
                 Side::Outbound(link) if relay::is_step(frame) => {
                     on_relayed(&mut turn, *link, relay, frame, arena).map(|()| true)
                 }
-                Side::Outbound(link) => turn.handle_response(*link, frame).map(|()| true),
+                Side::Outbound(link) => turn.respond(*link, frame, clients).map(|()| true),
                 _ => Err(FrameError("a frame before the handshake")),
             }
         });

@@ -24,7 +24,7 @@ const SEEDS_COUNT: usize = 300;
 const SPARE_COUNT: usize = 3;
 
 /// A plan with changes in place of faults.
-fn changing(plan: &mut Plan) {
+pub(super) fn changing(plan: &mut Plan) {
     let mut random = Random(plan.keys ^ plan.nodes as u64 ^ (plan.skew_ms[0] as u64) << 8);
     plan.spare = SPARE_COUNT;
     for _ in 0..SPARE_COUNT {
@@ -88,7 +88,7 @@ fn gains_that_are_forgotten_are_caught() {
 
 #[test]
 fn a_copy_that_is_trusted_under_another_view_is_caught() {
-    is_caught("owners-agree", 0, changing, |plan| plan.mistake = Some(Mistake::OtherViewTrusted));
+    is_caught("owners-agree", 10, changing, |plan| plan.mistake = Some(Mistake::OtherViewTrusted));
 }
 
 /// Symptom: a read went to and fro between two nodes for ever, with all requests of its key behind it. Cause: each took the other for the first

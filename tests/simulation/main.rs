@@ -25,6 +25,7 @@ mod moved;
 mod moves;
 mod near;
 mod ordered;
+mod plain;
 mod queues;
 mod records;
 mod releases;
@@ -112,6 +113,17 @@ fn run(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
 
 /// The same with a change of its clients.
 fn run_clients(seed: u64, change: impl FnOnce(&mut Plan), prepare: impl FnOnce(&mut Clients)) -> Vec<String> {
+    run_whole(seed, change, prepare).broken
+}
+
+/// The end of a run.
+struct Ended {
+    world: World,
+    clients: Clients,
+    broken: Vec<String>,
+}
+
+fn run_whole(seed: u64, change: impl FnOnce(&mut Plan), prepare: impl FnOnce(&mut Clients)) -> Ended {
     let (mut plan, evicts) = plan(seed);
     change(&mut plan);
     let mut world = World::new(plan, seed);
@@ -139,7 +151,8 @@ fn run_clients(seed: u64, change: impl FnOnce(&mut Plan), prepare: impl FnOnce(&
             println!("{} healed", world.now);
         }
     }
-    conclude(&mut world, &mut clients, evicts)
+    let broken = conclude(&mut world, &mut clients, evicts);
+    Ended { world, clients, broken }
 }
 
 /// Runs one seed with a node among the others that is let in and says anything. In the end it is replaced by an honest one.

@@ -16,12 +16,18 @@ pub const WHOLE_COUNT: usize = 1000;
 
 /// The seeds of a test that tries `count` of them in a whole run.
 pub fn sample(count: usize) -> Vec<u64> {
+    let failed_once = if number("SIMULATION_SEED").is_some() { &[] } else { FAILED_ONCE };
+    [&fresh(count), failed_once].concat()
+}
+
+/// The same without the seeds that once broke a law.
+pub fn fresh(count: usize) -> Vec<u64> {
     if let Some(seed) = number("SIMULATION_SEED") {
         return vec![seed];
     }
     let (first, whole) = (number("SIMULATION_FIRST").unwrap_or(0), WHOLE_COUNT as u64);
     let count = (count as u64 * number("SIMULATION_SEEDS").unwrap_or(whole / 8)).div_ceil(whole);
-    (first..first + count).chain(FAILED_ONCE.iter().copied()).collect()
+    (first..first + count).collect()
 }
 
 /// The first seed from `noted` on with which a planted mistake breaks its law. Few are tried, unless `SIMULATION_TRIES` says otherwise: a noted

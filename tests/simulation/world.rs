@@ -13,18 +13,18 @@
 
 pub mod disks;
 mod other_cores;
+mod plan;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::hash::{DefaultHasher, Hash};
 use std::sync::{Arc, Once};
 
 use pbcache::arena::{Arena, Body};
 use pbcache::buffer::Buffer;
 use pbcache::cluster::links::LinkId;
 use pbcache::cluster::view::{Entry, PeerId, View};
-use pbcache::cluster::{
-    Ack, Cluster, ClusterOptions, EncodedReply, Mistake, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn,
-};
+use pbcache::cluster::{Cluster, ClusterOptions, EncodedReply, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn};
 use pbcache::command::{Command, Reply, Value};
 use pbcache::engine::{Engine, Options, Replication};
 use pbcache::key;
@@ -36,9 +36,9 @@ use pbcache::protocol::{self, Framing};
 use pbcache::routing::{Place, Routes, ShardId, Ticket};
 use pbcache::shard::Shard;
 use pbcache::time::{Monotonic, Timestamp};
-use pbcache::types::several;
 use pbcache::version::Version;
 
+pub use self::plan::Plan;
 use super::Random;
 use super::evil::Evil;
 use super::releases::builds::{Build, admit, flushed, link_up};
@@ -62,41 +62,6 @@ const TICKS_BEFORE_SLEEP: u32 = 2;
 
 /// Generation of a connection to which no answer goes.
 const NOBODY: u32 = u32::MAX;
-
-/// How a run is made up.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub nodes: usize,
-    /// Nodes that may be added; `cores`, `skew_ms` and `weights` have places for them behind the others.
-    pub spare: usize,
-    pub cores: Vec<u16>,
-    pub redundancy: usize,
-    pub buckets: u32,
-    pub memory_bytes: usize,
-    pub handoff_bytes: usize,
-    pub window_ms: u64,
-    pub skew_ms: Vec<i64>,
-    pub weights: Vec<u32>,
-    pub zones: usize,
-    pub keys: u64,
-    pub handoff_rate: u32,
-    /// How long what a change has taken from a node stays there.
-    pub unowned_kept_ms: u64,
-    /// How often owners compare what they have.
-    pub repair_ms: u64,
-    pub mistake: Option<Mistake>,
-    pub reap_early: bool,
-    /// What expires leaves no tombstone: the engine is told that nobody has anything older.
-    pub expires_without_trace: bool,
-    pub views_differ: bool,
-    pub ack: Ack,
-    /// Each core has a link to every core and sends its copies one by one, as towards nodes of 0.7.10.
-    pub has_direct_links: bool,
-    /// Clients use types, and transactions.
-    pub typed: bool,
-    /// A planted one of those transactions.
-    pub mistake_of_several: Option<several::Mistake>,
-}
 
 /// One node.
 pub struct Node {
@@ -197,6 +162,8 @@ pub struct World {
     /// The evil node, if there is one.
     pub evil: Option<Evil>,
     pub outfit: disks::Outfit,
+    /// Of all that nodes have sent to each other, and when.
+    pub traffic: DefaultHasher,
 }
 
 /// What a node is called.
@@ -238,6 +205,7 @@ impl World {
             broken: Vec::new(),
             evil: None,
             outfit: disks::Outfit::default(),
+            traffic: DefaultHasher::new(),
             traced: std::env::var("SIMULATION_TRACE").ok(),
             traced_copies: BTreeMap::new(),
             plan,
@@ -636,6 +604,7 @@ impl World {
     fn send_piece(&mut self, connection: usize, back: bool, bytes: Vec<u8>) {
         let delay = self.delay() + bytes.len() as u64 / BYTES_PER_MS;
         let now = self.now;
+        (now, connection, back, &bytes).hash(&mut self.traffic);
         let pipe = self.pipe(connection, back);
         let at = (now + delay).max(pipe.last_at);
         pipe.last_at = at;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
+use super::spool::EncodedCommand;
 use crate::arena::{Body, prefetch};
 use crate::buffer::Buffer;
 use crate::cluster::links::LinkId;
@@ -178,6 +179,12 @@ impl OperationId {
     /// The ticket under which another core of this node answers this request: the answer comes back to it, and not to a connection.
     pub fn ticket(self, descriptor: i32) -> Ticket {
         Ticket { connection: NO_CONNECTION, generation: self.serial, slot: self.index, descriptor }
+    }
+
+    /// Whether the request began as a plain one. Those have odd serial numbers.
+    #[inline]
+    pub(super) fn began_plain(self) -> bool {
+        self.serial & 1 != 0
     }
 
     /// The request whose ticket this is, if it is not a connection's.
@@ -360,11 +367,12 @@ impl StoredCommand {
         }
     }
 
-    /// The same for a command without a value, as it travels.
-    pub(in crate::cluster) fn keep_meta(&mut self, meta: &[u8]) {
+    /// The same for a command that is encoded already.
+    pub(super) fn keep_encoded(&mut self, command: EncodedCommand<'_>) {
         self.clear();
-        self.bytes.extend_from_slice(meta);
-        self.meta_bytes = meta.len();
+        self.bytes.extend_from_slice(command.meta);
+        self.bytes.extend_from_slice(command.value);
+        self.meta_bytes = command.meta.len();
     }
 
     /// Overwrites the words of its framing with as many others. They are the last bytes of the meta.

@@ -200,7 +200,20 @@ impl OpenReplies {
     /// The same for a reply that is in one piece.
     #[inline]
     pub(crate) fn push_bytes(&mut self, output: &mut Buffer, id: u32, stamp: Stamp, reply: &[u8]) -> bool {
-        let element_bytes = REPLY_HEAD_BYTES + reply.len();
+        self.push_with(output, id, stamp, reply.len(), |output| output.put(reply))
+    }
+
+    /// The same for a reply of at most `bytes_max` that `write` appends, without bodies.
+    #[inline(always)]
+    pub(crate) fn push_with(
+        &mut self,
+        output: &mut Buffer,
+        id: u32,
+        stamp: Stamp,
+        bytes_max: usize,
+        write: impl FnOnce(&mut Buffer),
+    ) -> bool {
+        let element_bytes = REPLY_HEAD_BYTES + bytes_max;
         if element_bytes > BATCH_BYTES_MAX / 4 {
             return false;
         }
@@ -208,13 +221,15 @@ impl OpenReplies {
             Some(frame) if frame.takes(output, stamp, element_bytes) => frame,
             closed => closed.insert(OpenFrame::begin(output, (Kind::Replies, 0, 0, 0), stamp)),
         };
-        let bytes = &mut output.bytes;
         let mut head = [0; REPLY_HEAD_BYTES];
         head[..4].copy_from_slice(&id.to_le_bytes());
-        head[4..].copy_from_slice(&(reply.len() as u16).to_le_bytes());
-        bytes.reserve(element_bytes);
-        bytes.extend_from_slice(&head);
-        bytes.extend_from_slice(reply);
+        output.bytes.reserve(element_bytes);
+        output.bytes.extend_from_slice(&head);
+        let start = output.bytes.len();
+        write(output);
+        let reply_bytes = output.bytes.len() - start;
+        debug_assert!(reply_bytes <= bytes_max);
+        output.bytes[start - 2..start].copy_from_slice(&(reply_bytes as u16).to_le_bytes());
         frame.mend(output, stamp);
         true
     }

@@ -49,6 +49,7 @@ use self::input::Input;
 use self::node::NodeState;
 use self::pipeline::Pipeline;
 use crate::buffer::Buffer;
+use crate::cluster::ReplySink;
 use crate::key::Key;
 use crate::limits;
 use crate::metrics::Counters;
@@ -176,7 +177,7 @@ impl Connection {
                 };
                 parse::receive(client, requester, fresh, context, output)
             }
-            Conversation::Node(node) => node.receive((id, self.generation), fresh, context),
+            Conversation::Node(node) => node.receive((id, self.generation), fresh, context, &mut |_, _| false),
         }
     }
 
@@ -648,6 +649,27 @@ impl Connection {
     /// Whether this is a conversation with a node.
     pub fn is_peer(&self) -> bool {
         matches!(self.conversation, Conversation::Node(_))
+    }
+
+    /// Whether this is one of this core's links, or is to become one.
+    #[inline]
+    pub(super) fn is_link(&self) -> bool {
+        matches!(&self.conversation, Conversation::Node(node) if node.peer.link().is_some())
+    }
+
+    /// As `receive`, for a link whose replies may go straight to `clients`.
+    pub(super) fn receive_replies(
+        &mut self,
+        id: u32,
+        fresh: &[u8],
+        context: &mut Context,
+        clients: &mut ReplySink<'_>,
+    ) -> Flow {
+        let is_closing = self.is_closing();
+        match &mut self.conversation {
+            Conversation::Node(node) if !is_closing => node.receive((id, self.generation), fresh, context, clients),
+            _ => Flow::Closing,
+        }
     }
 
     /// The node on the other side, if it is one.

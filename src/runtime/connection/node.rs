@@ -5,6 +5,7 @@
 use super::Flow;
 use super::input::Input;
 use crate::buffer::Buffer;
+use crate::cluster::ReplySink;
 use crate::limits;
 use crate::protocol::Session;
 use crate::runtime::context::Context;
@@ -27,15 +28,21 @@ pub(super) struct NodeState {
 impl NodeState {
     /// Handles `fresh` bytes behind the kept ones. `connection` is index and generation. Output waits for `flush`.
     #[cold]
-    pub fn receive(&mut self, connection: (u32, u32), fresh: &[u8], context: &mut Context) -> Flow {
+    pub fn receive(
+        &mut self,
+        connection: (u32, u32),
+        fresh: &[u8],
+        context: &mut Context,
+        clients: &mut ReplySink<'_>,
+    ) -> Flow {
         let Some(setup) = context.peer_setup.clone() else { return Flow::Closing };
         let Self { input, peer, .. } = self;
         let mut kept = std::mem::take(&mut input.bytes);
         let flow = if kept.is_empty() {
-            peer.receive(connection, fresh, &setup, context)
+            peer.receive_for(connection, fresh, &setup, context, clients)
         } else {
             kept.extend_from_slice(fresh);
-            peer.receive(connection, &kept, &setup, context)
+            peer.receive_for(connection, &kept, &setup, context, clients)
         };
         input.blocked = flow == Flow::Blocked;
         input.release(context);

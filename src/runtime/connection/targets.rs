@@ -57,6 +57,9 @@ impl<'a> Targets<'a> {
             self.all.iter_mut().take(LOOKUPS_AHEAD).for_each(|target| target.look_up(access));
         }
         shard.engine.prefetch_items(&mut prefetch);
+        if let Some(cluster) = &shard.cluster {
+            self.all.iter().for_each(|target| cluster.prefetch_key(&target.key));
+        }
     }
 
     /// The target of a request. To be called once for each, in their order.
