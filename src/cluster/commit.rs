@@ -10,20 +10,23 @@
 //! knows. So a node that has taken such a copy, and is not told in time that it is committed, keeps hints for the other
 //! owners. A next owner counts as one of them: no client waits for its copy, but the write is uncommitted until that has arrived.
 //!
-//! Lives here: both lists. Not here: copies (`replicate`), hints (`handoff`).
+//! Other cores of the coordinator read its memory directly, and must not see a write before its client may. So a second list has the writes
+//! whose answers wait for any copy. It stays in the node.
+//!
+//! Lives here: these lists. Not here: copies (`replicate`), hints (`handoff`).
 //! After the commit point that Viewstamped Replication (MIT-CSAIL-TR-2012-021, 4.1) sends along with what comes next.
 
 use std::collections::VecDeque;
 
-use super::operations::OperationId;
+use super::operations::{OperationId, WrittenSet};
 use super::view::PeerId;
-use super::{PeerRequest, Turn};
+use super::{Ack, PeerRequest, Turn};
 use crate::key::Key;
 use crate::limits;
 use crate::time::Monotonic;
 use crate::version::Version;
 
-/// Writes that this core coordinates, while copies of them are under way to more than one node. Each copy to a next owner has an entry of its own.
+/// Writes that this core coordinates, while copies of them are under way. Each copy to a next owner has an entry of its own.
 #[derive(Debug, Default)]
 pub(super) struct Writes {
     /// Version and whether it has ended; versions never fall, and the first has not ended.
@@ -33,8 +36,25 @@ pub(super) struct Writes {
 impl Writes {
     /// Copies of this version go out. It is mostly greater than those before, but for one that needs another copy later.
     pub(super) fn begin(&mut self, version: Version) {
+        if self.under_way.back().is_none_or(|&(last, _)| last < version) {
+            return self.under_way.push_back((version, false));
+        }
         let index = self.under_way.partition_point(|&(before, _)| before < version);
         self.under_way.insert(index, (version, false));
+    }
+
+    /// A request's entry changes from the version in `tracked` to another one; 0 for none.
+    fn replace(&mut self, tracked: &mut Version, version: Version) {
+        let before = std::mem::replace(tracked, version);
+        if before == version {
+            return;
+        }
+        if version.is_some() {
+            self.begin(version);
+        }
+        if before.is_some() {
+            self.end(before);
+        }
     }
 
     /// They have arrived, or hints say where not. Ends one `begin` of this version.
@@ -191,18 +211,53 @@ pub(super) fn hint_timed_out(turn: &mut Turn<'_>) {
     }
 }
 
-/// Notes the version of which copies are under way, in place of the one before; 0 for none.
+/// Notes the version of which copies are under way to several nodes, in place of the one before; 0 for none.
 pub(super) fn track(turn: &mut Turn<'_>, id: OperationId, version: Version) {
-    let Some(write) = turn.op(id).and_then(|op| op.write_state.as_deref_mut()) else { return };
-    let before = std::mem::replace(&mut write.uncommitted_version, version);
-    if before == version {
-        return;
+    if let Some(write) = turn.cluster.operations.get(id).and_then(|op| op.write_state.as_deref_mut()) {
+        turn.cluster.writes.replace(&mut write.uncommitted_version, version);
     }
-    if version.is_some() {
-        turn.cluster.writes.begin(version);
+}
+
+/// The version up to which other cores may read what this one has written.
+pub(super) fn readable_through(turn: &Turn<'_>) -> Version {
+    turn.cluster.hidden.committed_through(turn.engine.clock())
+}
+
+/// Whether there are other cores, and answers wait for copies.
+#[inline]
+pub(super) fn hides_writes(turn: &Turn<'_>) -> bool {
+    turn.cluster.options.cores > 1 && turn.cluster.options.ack == Ack::Live
+}
+
+/// Hides the version that a request has written from other cores, in place of the one before; 0 for none.
+#[inline]
+pub(super) fn hide(turn: &mut Turn<'_>, id: OperationId, version: Version) {
+    if hides_writes(turn)
+        && let Some(write) = turn.cluster.operations.get(id).and_then(|op| op.write_state.as_deref_mut())
+    {
+        turn.cluster.hidden.replace(&mut write.hidden_version, version);
     }
-    if before.is_some() {
-        turn.cluster.writes.end(before);
+}
+
+/// `track` and `hide` for a plain set.
+#[inline]
+pub(super) fn begin_plain(turn: &mut Turn<'_>, written: &WrittenSet) {
+    if written.has_two_copies {
+        turn.cluster.writes.begin(written.version);
+    }
+    if written.is_hidden {
+        turn.cluster.hidden.begin(written.version);
+    }
+}
+
+/// A plain set has all its copies.
+#[inline]
+pub(super) fn end_plain(turn: &mut Turn<'_>, written: &WrittenSet) {
+    if written.has_two_copies {
+        turn.cluster.writes.end(written.version);
+    }
+    if written.is_hidden {
+        turn.cluster.hidden.end(written.version);
     }
 }
 

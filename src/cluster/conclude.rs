@@ -87,6 +87,7 @@ pub(super) fn finish(turn: &mut Turn<'_>, id: OperationId) {
 pub(super) fn end(turn: &mut Turn<'_>, id: OperationId) {
     if turn.op(id).is_some_and(|op| op.write_state.is_some()) {
         commit::track(turn, id, Version::NONE);
+        commit::hide(turn, id, Version::NONE);
         unpin(turn, id);
         turn.op(id).into_iter().for_each(|op| op.write_state().awaited = None);
     }

@@ -222,8 +222,10 @@ pub struct Cluster {
     wakeups: wakeups::Wakeups,
     flushes: Flushes,
     refused: Refused,
-    /// Writes of which copies are under way.
+    /// Writes of which copies are under way to several nodes.
     writes: Writes,
+    /// Writes that other cores must not read yet.
+    hidden: Writes,
     /// Copies of other coordinators' writes that are not known to be on every owner.
     uncommitted: Uncommitted,
     pins: Pins,
@@ -312,6 +314,7 @@ impl Cluster {
             flushes: Flushes::default(),
             refused: Refused::default(),
             writes: Writes::default(),
+            hidden: Writes::default(),
             uncommitted: Uncommitted::new(quarter_bytes.max(commit::BYTES_MIN)),
             pins: Pins::default(),
             parts: Parts::default(),
@@ -418,7 +421,7 @@ impl Cluster {
 
     /// Whether a write is uncommitted, here or at its coordinator, or old items are still to be purged.
     pub fn is_dropping(&self) -> bool {
-        !self.writes.is_empty() || self.has_leftovers(Monotonic::NEVER)
+        !self.writes.is_empty() || !self.hidden.is_empty() || self.has_leftovers(Monotonic::NEVER)
     }
 
     /// Whether there will be anything to do with such by this time.

@@ -41,13 +41,18 @@ pub(super) fn write(
     turn.cluster.active_now(turn.at);
     readers::collect(turn, None);
 
-    let has_two_copies = links.len() > 1 && !planted!(turn.cluster.options, SecondCopyUnawaited);
-    let committed_through = has_two_copies.then(|| {
-        turn.cluster.writes.begin(version);
-        commit::committed_through(turn)
-    });
-    let (Passage { hops, follows, .. }, known_until) = (passage, turn.cluster.leases.all_until());
-    let written = WrittenSet { framing: framing.head, version, known_until, hops, follows, has_two_copies, placed: None };
+    let written = WrittenSet {
+        framing: framing.head,
+        version,
+        known_until: turn.cluster.leases.all_until(),
+        hops: passage.hops,
+        follows: passage.follows,
+        has_two_copies: links.len() > 1 && !planted!(turn.cluster.options, SecondCopyUnawaited),
+        is_hidden: commit::hides_writes(turn),
+        placed: None,
+    };
+    commit::begin_plain(turn, &written);
+    let committed_through = written.has_two_copies.then(|| commit::committed_through(turn));
     let request = PlainRequest { origin, key_hash: key.whole_hash(), started_at: turn.at, stage: Stage::Written(written) };
     let attempt = turn.cluster.operations.insert_plain(request, command, framing).attempt;
 
@@ -114,17 +119,16 @@ pub(super) fn on_taken(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId) -> b
     if turn.cluster.readers.is_on() || turn.engine.has_near_changes() {
         return false;
     }
-    let Cluster { operations, outbox, writes, .. } = &mut *turn.cluster;
+    let Cluster { operations, outbox, .. } = &mut *turn.cluster;
     let Some(PlainRef { request, command, .. }) = operations.plain(attempt.id) else { return false };
     let PlainRequest { origin, stage: Stage::Written(written), .. } = request else { return false };
     if written.unconfirmed_count() > 1 {
         written.placed = Some(node);
         return true;
     }
-    if written.has_two_copies {
-        writes.end(written.version);
-    }
+    let written = *written;
     outbox.put_with(*origin, |output| written.encode_reply(command, output));
     operations.end_plain(attempt.id);
+    commit::end_plain(turn, &written);
     true
 }

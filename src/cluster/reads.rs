@@ -49,7 +49,7 @@ pub(super) fn ring_state(turn: &mut Turn<'_>) -> RingState {
         view: cluster.view.stamp(),
         lease_end: if is_calm { cluster.leases.all_until() } else { Monotonic::LONG_AGO },
         peers_up_until: cross_core::standing(turn).peers_up_until,
-        committed: commit::committed_through(turn),
+        committed: commit::readable_through(turn),
         knows_misses: cluster.view.ring.redundancy() == 1 || has_lost_nothing(turn),
     }
 }

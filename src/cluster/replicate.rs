@@ -57,6 +57,7 @@ fn send_copies(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> b
     (write.missing, write.is_unsure) = (missing.clone(), is_unsure);
     let (version, placed) = (write.version, write.placed.clone());
     hint(turn, command, version, &missing);
+    commit::hide(turn, id, version);
     if !chosen.is_empty() && chosen.len() + pending.len() > 1 {
         commit::track(turn, id, version);
     }

@@ -42,6 +42,43 @@ fn a_direct_read_shows_the_last_write_through_any_node_and_after_a_restart() {
     (25..40).for_each(|round| write_and_read(&mut clients, round));
 }
 
+/// Symptom: with two copies, a get returned a value that only its coordinator had, and that its crash would have taken back.
+/// Cause: other cores were kept only from writes with copies for several nodes. Cure: `commit::hide`.
+#[test]
+fn no_core_reads_a_write_before_it_has_its_copy_or_a_hint() {
+    let ring = Ring::start(2, &["--cores", "4", "--redundancy", "2"]);
+    let mut writer = ring.connect(0);
+    let mut is_own = |key: &String| writer.stat(&format!("where {key}"), "owner_0").ends_with("(here)");
+    let keys: Vec<String> = (0..).map(|number| format!("key{number}")).filter(|key| is_own(key)).take(16).collect();
+    let mut readers: Vec<Client> = (0..2 * CORES).map(|_| ring.connect(0)).collect();
+    // A plain set, and a write that is an operation from its start.
+    for verb in ["set", "replace"] {
+        settled(&ring, &[0, 1]);
+        keys.iter().for_each(|key| assert_eq!(writer.set(key), "STORED"));
+        let hints_count = |client: &mut Client| -> u64 {
+            let created = client.stats("handoff").into_iter().filter(|(name, _)| name.ends_with(":created"));
+            created.map(|(_, count)| count.parse::<u64>().unwrap()).sum()
+        };
+        let (hints_before, direct_before) = (hints_count(&mut writer), read_directly(&mut writer));
+        until("a direct read", || {
+            readers.iter_mut().for_each(|reader| assert_eq!(reader.get_many(&keys).len(), keys.len()));
+            read_directly(&mut writer) > direct_before
+        });
+        ring.signal(1, libc::SIGSTOP);
+        writer.send(format!("{verb} {} 0 0 3\r\nnew\r\n", keys[0]).as_bytes());
+        std::thread::scope(|scope| {
+            for reader in &mut readers {
+                scope.spawn(|| {
+                    until("the new value", || reader.get_many(&keys)[0].1 == "new");
+                    assert!(hints_count(reader) > hints_before, "{verb}: read before the other node was given up");
+                });
+            }
+        });
+        assert_eq!(writer.read_line(), "STORED");
+        ring.signal(1, libc::SIGCONT);
+    }
+}
+
 /// A pipeline that writes, reads and deletes many keys, and its answer.
 fn pipeline(round: usize) -> (String, String) {
     let keys = (0..200).map(|number| format!("key{number}"));

@@ -271,6 +271,8 @@ pub(in crate::cluster) struct WriteState {
     pub was_current: bool,
     /// Where copies of it go to more than one node: that version, tracked as uncommitted.
     pub uncommitted_version: Version,
+    /// That version, while other cores must not read it.
+    pub hidden_version: Version,
     /// The answer, once the command has been executed.
     pub reply: Buffer,
     /// The writes that the answer waits for in their upstream.

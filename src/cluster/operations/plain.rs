@@ -59,6 +59,8 @@ pub(in crate::cluster) struct WrittenSet {
     pub follows: bool,
     /// Two copies were sent, so the version is tracked as uncommitted.
     pub has_two_copies: bool,
+    /// The version is hidden from other cores.
+    pub is_hidden: bool,
     /// The node that has confirmed the first of two copies.
     pub placed: Option<PeerId>,
 }
@@ -105,6 +107,7 @@ impl WrittenSet {
             version: self.version,
             sent_version: self.version,
             uncommitted_version: if self.has_two_copies { self.version } else { Version::NONE },
+            hidden_version: if self.is_hidden { self.version } else { Version::NONE },
             was_current: true,
             may_be_seen: self.placed.is_some(),
             placed: self.placed.into_iter().collect(),
