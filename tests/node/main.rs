@@ -23,6 +23,7 @@ mod process;
 mod records;
 mod redis;
 mod server;
+mod switching;
 mod tls;
 mod tools;
 mod transcripts;

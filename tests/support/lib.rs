@@ -24,6 +24,8 @@ pub mod protocol;
 #[path = "../../src/random.rs"]
 pub mod random;
 pub mod redis;
+pub mod redis_data;
+pub mod redis_server;
 pub mod signals;
 pub mod skip;
 pub mod stories;

@@ -33,7 +33,7 @@ pub fn free_ports(count: u16) -> u16 {
 }
 
 /// `target/tmp`, found from this program's path `target/PROFILE/deps/NAME`. Cargo does not tell a library `CARGO_TARGET_TMPDIR`.
-fn scratch_folder() -> PathBuf {
+pub(crate) fn scratch_folder() -> PathBuf {
     let program = std::env::current_exe().expect("this program");
     let folder = program.ancestors().nth(3).expect("a program below cargo's target folder").join("tmp");
     std::fs::create_dir_all(&folder).unwrap();

@@ -73,10 +73,75 @@ impl Redis {
         }
     }
 
+    /// The reply to a command, with its structure and its exact bytes. RESP2 only.
+    pub fn value(&mut self, words: &[&[u8]]) -> Value {
+        let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
+        for word in words {
+            bytes.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+        }
+        self.0.get_mut().write_all(&bytes).unwrap();
+        self.next_value()
+    }
+
+    /// The next reply, as `value` gives it.
+    pub fn next_value(&mut self) -> Value {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        match line.trim_end().split_at_checked(1).expect("a reply, and not the end of the connection") {
+            ("$" | "*", "-1") => Value::Null,
+            ("*", count) => Value::List((0..count.parse().unwrap()).map(|_: usize| self.next_value()).collect()),
+            ("$", length) => {
+                let mut bytes = vec![0; length.parse::<usize>().unwrap() + 2];
+                self.0.read_exact(&mut bytes).unwrap();
+                bytes.truncate(bytes.len() - 2);
+                Value::Text(bytes)
+            }
+            (":", number) => Value::Number(number.parse().unwrap()),
+            ("-", text) => Value::Error(text.into()),
+            (_, text) => Value::Text(text.into()),
+        }
+    }
+
     /// Leaves, as far as the node can tell, and returns what was sent to it all the same.
     pub fn leave(mut self) -> String {
         self.0.get_ref().shutdown(Shutdown::Write).unwrap();
         self.answer()
+    }
+}
+
+/// A reply in RESP2.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Value {
+    Null,
+    Number(i64),
+    Text(Vec<u8>),
+    Error(String),
+    List(Vec<Value>),
+}
+
+impl Value {
+    #[track_caller]
+    pub fn bytes(&self) -> &[u8] {
+        let Self::Text(bytes) = self else { panic!("{self:?} is no string") };
+        bytes
+    }
+
+    #[track_caller]
+    pub fn into_list(self) -> Vec<Self> {
+        let Self::List(values) = self else { panic!("{self:?} is no array") };
+        values
+    }
+}
+
+impl std::fmt::Debug for Value {
+    fn fmt(&self, output: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Null => write!(output, "nil"),
+            Self::Number(number) => write!(output, "{number}"),
+            Self::Text(bytes) => write!(output, "\"{}\"", bytes.escape_ascii()),
+            Self::Error(text) => write!(output, "-{text}"),
+            Self::List(values) => output.debug_list().entries(values).finish(),
+        }
     }
 }
 
