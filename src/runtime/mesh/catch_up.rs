@@ -7,11 +7,14 @@
 //! A core that lacks a CPU, or runs a long command, leaves its sockets unread while the others go on. That matters where a client does not
 //! wait for its answer: Celery sends `SUBSCRIBE`, queues a task on another connection, and would miss the message of its end.
 //!
-//! Lives here: the question and its answer. Not here: which commands wait (`connection::redis::pubsub::publish`).
+//! Lives here: the question and its answer. Not here: which commands wait (`connection::redis::pubsub::publish`), and which messages
+//! of a ring (`node::redis::pubsub::inbox`).
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use crossbeam_channel::Sender;
 
 use super::signals::{Announced, CoreSet};
 use crate::runtime::shared::Shared;
@@ -25,6 +28,8 @@ pub(super) struct CatchUp {
     poll: Option<Poll>,
     /// Per core: the latest time that this one has asked it about.
     asked_ns: Box<[u64]>,
+    /// The threads of the control plane that have asked since the last poll began.
+    threads: Vec<Sender<()>>,
 }
 
 #[derive(Default)]
@@ -36,6 +41,7 @@ struct Mark {
 
 struct Poll {
     askers: CoreSet,
+    threads: Vec<Sender<()>>,
     start_ns: u64,
 }
 
@@ -43,16 +49,20 @@ impl CatchUp {
     /// The part of each core of a node.
     pub fn of_node(cores_count: usize) -> impl Iterator<Item = Self> {
         let marks: Arc<[Mark]> = (0..cores_count).map(|_| Mark::default()).collect();
-        (0..cores_count).map(move |own| Self { own, marks: marks.clone(), poll: None, asked_ns: vec![0; cores_count].into() })
+        (0..cores_count).map(move |own| Self {
+            own,
+            marks: marks.clone(),
+            poll: None,
+            asked_ns: vec![0; cores_count].into(),
+            threads: Vec::new(),
+        })
     }
 
     /// Whether the other cores have handled the input that arrived before this time. Asks those that have not; they wake this core.
     pub fn is_done(&mut self, until_ns: u64, shared: &Shared, to_wake: &mut CoreSet) -> bool {
         let mut is_done = true;
-        for (core, (state, mark)) in shared.cores.iter().zip(self.marks.iter()).enumerate() {
-            // With `--io streams`, a turn polls no socket.
-            let has_input = core != self.own && state.connections.load(Relaxed) > 0 && shared.services.has_event_loop();
-            if !has_input || mark.read_until_ns.load(Acquire) >= until_ns || shared.services.scripts.runs.is_busy(core as u16) {
+        for (core, mark) in self.marks.iter().enumerate() {
+            if core == self.own || mark.read_until_ns.load(Acquire) >= until_ns || !is_worth_asking(core, shared) {
                 continue;
             }
             is_done = false;
@@ -65,6 +75,13 @@ impl CatchUp {
         is_done
     }
 
+    /// Tells a thread of the control plane when this core has handled the input that has arrived so far.
+    pub fn tell_when_done(&mut self, thread: Sender<()>) {
+        self.threads.push(thread);
+        // This core stands for the thread among the askers, so that `is_asked`, which every turn calls, has nothing more to check.
+        self.marks[self.own].askers.add(self.own);
+    }
+
     /// Whether another core waits for this one's next turn.
     #[inline]
     pub fn is_asked(&self) -> bool {
@@ -75,12 +92,24 @@ impl CatchUp {
     #[cold]
     pub fn end_turn(&mut self, shared: &Shared, to_wake: &mut CoreSet) {
         let mark = &self.marks[self.own];
-        if let Some(Poll { askers, start_ns }) = self.poll.take() {
+        if let Some(Poll { askers, threads, start_ns }) = self.poll.take() {
             mark.read_until_ns.store(start_ns, Release);
-            askers.members().for_each(|core| to_wake.insert(core));
+            askers.members().filter(|&core| core != self.own).for_each(|core| to_wake.insert(core));
+            threads.into_iter().for_each(|thread| _ = thread.try_send(()));
         }
         let mut askers = CoreSet::default();
         mark.askers.take_into(&mut askers);
-        self.poll = (!askers.is_empty()).then(|| Poll { askers, start_ns: shared.clock.ns() });
+        self.poll = (!askers.is_empty()).then(|| Poll {
+            askers,
+            threads: std::mem::take(&mut self.threads),
+            start_ns: shared.clock.ns(),
+        });
     }
+}
+
+/// Whether a core may have unread input, and will read it soon. With `--io streams`, a turn polls no socket.
+pub(crate) fn is_worth_asking(core: usize, shared: &Shared) -> bool {
+    shared.cores[core].connections.load(Relaxed) > 0
+        && shared.services.has_event_loop()
+        && !shared.services.scripts.runs.is_busy(core as u16)
 }

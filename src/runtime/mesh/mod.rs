@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 mod access;
-mod catch_up;
+pub(crate) mod catch_up;
 mod offer;
 pub(super) mod ordered;
 pub mod queue;
@@ -253,6 +253,11 @@ impl Mesh {
     /// See [`CatchUp::is_done`].
     pub(super) fn have_caught_up(&mut self, until_ns: u64) -> bool {
         self.catch_up.is_done(until_ns, &self.shared, &mut self.access.to_wake)
+    }
+
+    /// See [`CatchUp::tell_when_done`].
+    pub(crate) fn tell_when_caught_up(&mut self, thread: crossbeam_channel::Sender<()>) {
+        self.catch_up.tell_when_done(thread);
     }
 
     /// See [`CatchUp::is_asked`].

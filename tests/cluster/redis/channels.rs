@@ -2,6 +2,10 @@
 //!
 //! Lives here: their stories. Not here: how nodes are started (`ring`).
 
+use std::time::Duration;
+
+use support::redis::Redis;
+
 use crate::changes::pins::until;
 use crate::redis::collections::ask;
 use crate::ring::{Client, Ring};
@@ -39,6 +43,32 @@ fn a_silent_node_costs_the_others_no_message() {
     }
     (0..20_000).for_each(|number| assert_eq!(next_message(&mut subscriber), number.to_string()));
     until(|| info(&ring, 0, "pubsub_forwards_dropped") == "20000");
+}
+
+/// Symptom: Celery on a loaded ring waited for a result without end. Cause: its `SUBSCRIBE` lay unread at one core while another core
+/// published or received the message. Cure: in a ring too, a message without a subscriber waits until all cores have read their input.
+#[test]
+fn a_message_does_not_overtake_an_unanswered_subscription() {
+    let ring = Ring::start(2, &["--cores", "4"]);
+    let connect = |node: usize| Redis::connect(&ring.id(node));
+    let mut runner = connect(0);
+    for (round, node) in [1, 0, 1, 0].into_iter().enumerate() {
+        // Connections are spread over the cores, so some subscribers share the runner's, and some publishers do not.
+        let (mut subscribers, mut publishers) = ([(); 8].map(|()| connect(0)), [(); 8].map(|()| connect(node)));
+        subscribers.iter_mut().chain(&mut publishers).for_each(|client| assert_eq!(client.ask("PING"), "PONG"));
+        runner.send_words(&["EVAL", "local start = os.clock() while os.clock() - start < 0.2 do end", "0"]);
+        std::thread::sleep(Duration::from_millis(50));
+        for (number, (subscriber, publisher)) in subscribers.iter_mut().zip(&mut publishers).enumerate() {
+            subscriber.send(&format!("SUBSCRIBE {round}-{number}"));
+            let publish = format!("PUBLISH {round}-{number} done");
+            publisher.send(&if round < 2 { publish } else { format!("MULTI; SET {round}-{number} v; {publish}; EXEC") });
+        }
+        for (number, subscriber) in subscribers.iter_mut().enumerate() {
+            assert_eq!(subscriber.answer(), format!("subscribe {round}-{number} 1"));
+            assert_eq!(subscriber.answer(), format!("message {round}-{number} done"));
+        }
+        assert_eq!(runner.answer(), "nil");
+    }
 }
 
 #[test]

@@ -47,6 +47,10 @@ impl Forwarder {
         Self { client, published, shared, view: None, queues: HashMap::new() }
     }
 
+    pub fn has_ring(&self) -> bool {
+        self.published.view().is_some()
+    }
+
     /// Queues a message for every other node. Never waits.
     pub fn send(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
         let Some(view) = self.published.view() else { return };

@@ -13,6 +13,7 @@
 //! the format of replies.
 
 mod forward;
+mod inbox;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use crossbeam_channel::Receiver;
 
 use self::forward::Forwarder;
+use self::inbox::Inbox;
 use super::tracking::Trackers;
 use crate::call::{Answer, Event, Protocol, monitor};
 use crate::command::ChannelKind;
@@ -34,8 +36,12 @@ use crate::runtime::core::{Core, ToCore};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::types::glob;
 
-/// The subscribers, by channel name or pattern.
-type Listeners = HashMap<Arc<[u8]>, BTreeSet<Reader>, ahash::RandomState>;
+/// The subscribers, by kind and by channel name or pattern.
+#[derive(Default)]
+struct Listeners([HashMap<Arc<[u8]>, BTreeSet<Reader>, ahash::RandomState>; ChannelKind::COUNT]);
+
+/// Messages by core, each with its connection and generation.
+type Deliveries = HashMap<ShardId, Vec<(u32, u32, Message)>>;
 
 /// Size at which the buffered lines of `MONITOR` are delivered even though more requests wait.
 const LINES_BYTES: usize = 16 << 10;
@@ -43,10 +49,10 @@ const LINES_BYTES: usize = 16 << 10;
 /// The state of the pub/sub thread.
 struct Channels {
     cores: Cores,
-    /// The subscribers, by kind and name. Patterns are matched one after the other.
-    listeners: [Listeners; ChannelKind::COUNT],
-    /// The messages of the current request by core, each with its connection and generation. A core is woken once for all of them.
-    deliveries: HashMap<ShardId, Vec<(u32, u32, Message)>>,
+    inbox: Inbox,
+    listeners: Listeners,
+    /// The messages of the current request. A core is woken once for all of them.
+    deliveries: Deliveries,
     /// Sends messages to other nodes.
     forwarder: Option<Forwarder>,
     /// The event classes of `notify-keyspace-events`.
@@ -70,14 +76,15 @@ pub fn start(
     let forwarder = client.map(|client| Forwarder::new(client, published, cores.shared.clone()));
     let trackers = Trackers::new(cores.clone());
     let (listeners, deliveries, classes, lines) = Default::default();
-    let mut channels = Channels { cores, listeners, deliveries, forwarder, classes, trackers, lines };
+    let inbox = Inbox::new(requests, cores.clone());
+    let mut channels = Channels { cores, inbox, listeners, deliveries, forwarder, classes, trackers, lines };
     let run = move || {
-        for ControlRequest { core, ticket, control, .. } in &requests {
+        while let Some(ControlRequest { core, ticket, control, .. }) = channels.inbox.take() {
             let OwnedControl::Channels(request) = control else { continue };
             channels.cores.shared.services.channels.take(&request);
             channels.handle(core, ticket, request);
             channels.deliver();
-            if requests.is_empty() || channels.lines.len() >= LINES_BYTES {
+            if channels.inbox.is_empty() || channels.lines.len() >= LINES_BYTES {
                 channels.deliver_lines();
             }
         }
@@ -89,23 +96,14 @@ impl Channels {
     fn handle(&mut self, core: ShardId, ticket: Ticket, request: ChannelRequest) {
         let client = (core, ticket.connection, ticket.generation);
         match request {
-            ChannelRequest::Listen { kind, name } => {
-                self.listeners[kind as usize].entry(name).or_default().insert(client);
-            }
-            ChannelRequest::Ignore { kind, name } => {
-                let listeners = &mut self.listeners[kind as usize];
-                let Some(clients) = listeners.get_mut(&name) else { return };
-                clients.remove(&client);
-                if clients.is_empty() {
-                    listeners.remove(&name);
-                }
-            }
+            ChannelRequest::Listen { kind, name } => self.listeners.insert(kind, name, client),
+            ChannelRequest::Ignore { kind, name } => self.listeners.remove(kind, &name, client),
             ChannelRequest::Publish { is_sharded, channel, message, is_answered } => {
-                let count = self.publish(is_sharded, &channel, &message);
-                self.deliver();
                 if let Some(forwarder) = &mut self.forwarder {
                     forwarder.send(is_sharded, &channel, &message);
                 }
+                let count = self.publish(is_sharded, &channel, &message);
+                self.deliver();
                 if is_answered {
                     let mut bytes = Vec::new();
                     Answer::new(&mut bytes, Protocol::Resp2).integer(count as i64);
@@ -134,26 +132,11 @@ impl Channels {
 
     /// Queues a message for all its subscribers on this node, and returns their number.
     fn publish(&mut self, is_sharded: bool, channel: &Arc<[u8]>, message: &Arc<[u8]>) -> usize {
-        let mut count = 0;
-        let mut tell = |clients: &BTreeSet<Reader>, kind: ChannelKind, pattern: Option<&Arc<[u8]>>| {
-            count += clients.len();
-            for &(core, connection, generation) in clients {
-                let message = Message { kind, pattern: pattern.cloned(), channel: channel.clone(), message: message.clone() };
-                self.deliveries.entry(core).or_default().push((connection, generation, message));
-            }
-        };
-        let kind = if is_sharded { ChannelKind::Shard } else { ChannelKind::Channel };
-        if let Some(clients) = self.listeners[kind as usize].get(channel) {
-            tell(clients, kind, None);
+        let count = self.listeners.address(is_sharded, channel, message, &mut self.deliveries);
+        if count > 0 || !self.forwarder.as_ref().is_some_and(Forwarder::has_ring) {
+            return count;
         }
-        if !is_sharded {
-            for (pattern, clients) in &self.listeners[ChannelKind::Pattern as usize] {
-                if glob::matches(pattern, channel) {
-                    tell(clients, ChannelKind::Pattern, Some(pattern));
-                }
-            }
-        }
-        count
+        self.inbox.late_subscribers().address(is_sharded, channel, message, &mut self.deliveries)
     }
 
     /// Hands the published messages to the cores of their subscribers.
@@ -202,11 +185,55 @@ impl Channels {
         }
         let name = |kind: &str, of: &[u8]| [format!("__{kind}@{}__:", event.database).as_bytes(), of].concat().into();
         if by_key {
-            self.publish(false, &name("keyspace", &event.key), &event.name.as_bytes().into());
+            self.listeners.address(false, &name("keyspace", &event.key), &event.name.as_bytes().into(), &mut self.deliveries);
         }
         if by_event {
-            self.publish(false, &name("keyevent", event.name.as_bytes()), &event.key.clone().into());
+            self.listeners.address(
+                false,
+                &name("keyevent", event.name.as_bytes()),
+                &event.key.clone().into(),
+                &mut self.deliveries,
+            );
         }
+    }
+}
+
+impl Listeners {
+    fn insert(&mut self, kind: ChannelKind, name: Arc<[u8]>, client: Reader) {
+        self.0[kind as usize].entry(name).or_default().insert(client);
+    }
+
+    fn remove(&mut self, kind: ChannelKind, name: &[u8], client: Reader) {
+        let listeners = &mut self.0[kind as usize];
+        let Some(clients) = listeners.get_mut(name) else { return };
+        clients.remove(&client);
+        if clients.is_empty() {
+            listeners.remove(name);
+        }
+    }
+
+    /// Adds a message to `deliveries` for each of its subscribers, and returns their number. Patterns are matched one after the other.
+    fn address(&self, is_sharded: bool, channel: &Arc<[u8]>, message: &Arc<[u8]>, deliveries: &mut Deliveries) -> usize {
+        let mut count = 0;
+        let mut tell = |clients: &BTreeSet<Reader>, kind: ChannelKind, pattern: Option<&Arc<[u8]>>| {
+            count += clients.len();
+            for &(core, connection, generation) in clients {
+                let message = Message { kind, pattern: pattern.cloned(), channel: channel.clone(), message: message.clone() };
+                deliveries.entry(core).or_default().push((connection, generation, message));
+            }
+        };
+        let kind = if is_sharded { ChannelKind::Shard } else { ChannelKind::Channel };
+        if let Some(clients) = self.0[kind as usize].get(channel) {
+            tell(clients, kind, None);
+        }
+        if !is_sharded {
+            for (pattern, clients) in &self.0[ChannelKind::Pattern as usize] {
+                if glob::matches(pattern, channel) {
+                    tell(clients, ChannelKind::Pattern, Some(pattern));
+                }
+            }
+        }
+        count
     }
 }
 

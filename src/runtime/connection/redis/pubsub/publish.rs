@@ -40,7 +40,7 @@ pub(in crate::runtime::connection) fn publish(
 
 /// Whether these commands must be retried, because one of their messages has no subscriber, and another core of a standalone node
 /// may not have read an earlier `SUBSCRIBE` yet. A message with a subscriber does not wait: that would wake all cores for each
-/// message.
+/// message. In a ring the pub/sub thread waits instead, because messages also come from other nodes.
 pub(in crate::runtime::connection) fn await_subscribers<'a>(
     client: &ClientState,
     mut calls: impl Iterator<Item = (Call, &'a [u8])>,
