@@ -15,6 +15,11 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
+/// A number with its noun, whose plural ends in `s`: `1 item`, `2,004 items`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" })
+}
+
 /// A time of whole seconds, in the largest unit of which there are several.
 pub fn duration(seconds: u64) -> String {
     match seconds {

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use super::joining::{self, JoinedTable};
-use super::{members, secret};
+use super::{founding, members, secret};
 use crate::arena::Arena;
 use crate::cluster::ClusterOptions;
 use crate::cluster::view::{self, Entry, View};
@@ -209,13 +209,11 @@ const CALLER_BYTES: usize = 4 * limits::MEMBER_TABLE_BYTES_MAX;
 
 /// As what this node calls itself to others.
 fn identity((options, databases): (&Options, u16), me: &NodeId, view: u64, redundancy: u8) -> Result<Identity, StartError> {
-    let mut random = [0; 8];
-    getrandom::fill(&mut random).map_err(|error| StartError(format!("the system gives no random numbers: {error}.")))?;
     let digest = u128::from(databases) << limits::DATABASES_MAX;
     Ok(Identity {
         cluster: options.cluster_name.clone(),
         id: me.as_str().into(),
-        incarnation: u64::from_le_bytes(random) | 1,
+        incarnation: founding::random()? | 1,
         view,
         buckets: options.buckets,
         redundancy,

@@ -12,7 +12,7 @@ use crate::cluster::view::{PeerId, View};
 use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
 use crate::node::control::figures::{Lines, resident_bytes};
-use crate::node::control::units::{duration, grouped};
+use crate::node::control::units::{counted, duration, grouped};
 use crate::node::ring::survey::link_state;
 use crate::node::start::host;
 use crate::placement::OwnersCache;
@@ -557,8 +557,7 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
     if found.is_empty() {
         let items: u64 = snapshots.iter().map(|core| core.engine.items_count).sum();
         let nodes = facts.view().map_or(String::new(), |view| format!("{} nodes; this one has ", view.nodes.len()));
-        let cores = if snapshots.len() == 1 { "1 core".into() } else { format!("{} cores", snapshots.len()) };
-        let items = if items == 1 { "1 item".into() } else { format!("{} items", grouped(items)) };
+        let (cores, items) = (counted(snapshots.len() as u64, "core"), counted(items, "item"));
         found.push(Verdict { level: Level::Ok, text: format!("All is well: {nodes}{cores}, {items}.") });
     }
     found

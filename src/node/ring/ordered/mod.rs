@@ -27,8 +27,8 @@ use self::roll::Roll;
 use super::members::{RingState, SURVEYS_MAX};
 use super::orders::Words;
 use super::survey::Blocker;
-use crate::node::control::Cores;
 use crate::node::control::rpc::BUSY;
+use crate::node::control::{Cores, units};
 use crate::node::start::start_thread;
 use crate::ordered::{GroupStatus, Status};
 
@@ -125,7 +125,7 @@ fn obey(cores: &Cores, published: &RingState, order: &Words) -> Result<String, S
 
 /// "1 ordered group", "2 ordered groups".
 pub(in crate::node) fn counted(count: usize) -> String {
-    format!("{count} ordered group{}", if count == 1 { "" } else { "s" })
+    units::counted(count as u64, "ordered group")
 }
 
 /// Timeout of a poll of the Raft thread; shorter than another node's timeout for this one.

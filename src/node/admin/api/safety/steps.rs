@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Groups;
 use super::survey::{Answer, Backlog, Member, Survey};
-use crate::node::control::units::{duration, grouped};
+use crate::node::control::units::{counted, duration};
 use crate::node::statistics::Facts;
 
 /// One thing that will happen, or that an operator must do.
@@ -119,10 +119,6 @@ fn of_reachable(survey: &Survey, member: &Member) -> Option<String> {
 }
 
 fn backlog_text(Backlog { hints, partitions }: Backlog) -> Option<String> {
-    let counted =
-        |count: u64, noun: &str| (count > 0).then(|| format!("{} {noun}{}", grouped(count), if count == 1 { "" } else { "s" }));
-    [counted(hints, "hint"), counted(partitions, "partition")]
-        .into_iter()
-        .flatten()
-        .reduce(|one, other| format!("{one} and {other}"))
+    let part = |count: u64, noun: &str| (count > 0).then(|| counted(count, noun));
+    [part(hints, "hint"), part(partitions, "partition")].into_iter().flatten().reduce(|one, other| format!("{one} and {other}"))
 }
