@@ -25,8 +25,12 @@ use crate::types::collection::run::{Members, Run};
 use crate::types::collection::{self, Entry as Text};
 use crate::types::keys::{DumpReader, listpack, write_length, write_text};
 
-/// The forms of Redis 5.0, 7.0 and 7.2.
-pub(crate) const FORMS: [u8; 3] = [15, 19, 21];
+/// The forms by the first Redis that writes them. Each adds to the one before.
+const FORM_5_0: u8 = 15;
+const FORM_7_0: u8 = 19;
+const FORM_7_2: u8 = 21;
+const FORM_8_6: u8 = 26;
+const FORM_8_8: u8 = 27;
 
 /// The body of a dump, and the version of dumps that knows its form: that of Redis 7.0 unless a consumer's times need the next.
 pub(crate) fn write(content: &Content<'_>) -> (Vec<u8>, u16) {
@@ -41,7 +45,7 @@ pub(crate) fn write(content: &Content<'_>) -> (Vec<u8>, u16) {
     let view = stream.map_or(View::Small(Packed::default()), View::Large);
     let mut times = view.groups().flat_map(|(_, group)| group.consumers.values()).map(|consumer| consumer.times);
     let has_active = times.any(|times| times.active_ms != Some(times.seen_ms));
-    let mut dump = vec![FORMS[1 + usize::from(has_active)]];
+    let mut dump = vec![if has_active { FORM_7_2 } else { FORM_7_0 }];
     write_length(view.count().div_ceil(BLOCK_ENTRIES), &mut dump);
     for first in (0..view.count()).step_by(BLOCK_ENTRIES) {
         let mut entries = Vec::new();
@@ -170,12 +174,16 @@ pub(crate) fn read(form: u8, input: &mut DumpReader<'_>, entry_bytes_max: usize)
     }
     let count = input.length().filter(|count| *count == stream.entries.count() as u64)?;
     stream.head = Head { last: read_id(input)?, deleted: Id::MIN, added: count };
-    if form != FORMS[0] {
+    if form != FORM_5_0 {
         read_id(input)?;
         (stream.head.deleted, stream.head.added) = (read_id(input)?, input.length()?);
     }
     for _ in 0..input.length()? {
         read_group(form, input, &mut stream)?;
+    }
+    if form >= FORM_8_6 {
+        // Only a stream that has never had an idempotent producer: the usual window, no ids, no counts.
+        [100, 100, 0, 0, 0].into_iter().all(|usual| input.length() == Some(usual)).then_some(())?;
     }
     Some(Content::Large(&stream).packed().into_owned())
 }
@@ -213,7 +221,7 @@ fn take<'a>(texts: &mut Run<'a, Members>, count: u64) -> Option<&'a [u8]> {
 fn read_group(form: u8, input: &mut DumpReader<'_>, stream: &mut Stream) -> Option<()> {
     let name = input.text().filter(|name| super::check_name(name).is_ok() && !stream.groups.by_name.contains_key(&**name))?;
     let last = read_id(input)?;
-    let read = if form == FORMS[0] { Counts::of(View::Large(stream)).added_up_to(last) } else { Some(input.length()? as i64) };
+    let read = if form == FORM_5_0 { Counts::of(View::Large(stream)).added_up_to(last) } else { Some(input.length()? as i64) };
     let group = Change::Group(&name, Progress { last, read: read.filter(|read| *read != -1) });
     stream.apply(&mut Scope::default(), group)?;
     let mut unowned = IdMap::default();
@@ -227,7 +235,7 @@ fn read_group(form: u8, input: &mut DumpReader<'_>, stream: &mut Stream) -> Opti
         let consumer = input.text().filter(|consumer| super::check_name(consumer).is_ok() && is_new(consumer))?;
         let seen_ms = u64::from_le_bytes(input.array()?);
         let active_ms =
-            Some(if form == FORMS[2] { u64::from_le_bytes(input.array()?) } else { seen_ms }).filter(|ms| *ms < u64::MAX);
+            Some(if form >= FORM_7_2 { u64::from_le_bytes(input.array()?) } else { seen_ms }).filter(|ms| *ms < u64::MAX);
         let mut scope = Scope::default();
         stream.apply(&mut scope, group)?;
         stream.apply(&mut scope, Change::Consumer(&consumer, Times { seen_ms, active_ms }))?;
@@ -237,6 +245,9 @@ fn read_group(form: u8, input: &mut DumpReader<'_>, stream: &mut Stream) -> Opti
         }
         input.is_too_long |= stream.packed_bytes() > input.text_bytes_max;
         (!input.is_too_long).then_some(())?;
+    }
+    if form >= FORM_8_8 {
+        input.length().filter(|released_count| *released_count == 0)?;
     }
     input.is_too_long |= stream.packed_bytes() > input.text_bytes_max;
     (unowned.count() == 0 && !input.is_too_long).then_some(())

@@ -6,7 +6,7 @@
 //!              10 12 13 list, sorted set, hash: a ziplist              14 list: ziplists
 //!              16 17 20 hash, sorted set, set: a listpack              18 list: listpacks and long elements
 //!              11 set: an intset
-//!   15 19 21   streams: see `stream::dump`
+//!   15 19 21 26 27   streams: see `stream::dump`
 //!   from 128   types of programs that embed this library: their packed form as a text
 //! ```
 //!
@@ -16,6 +16,7 @@
 use std::borrow::Cow;
 use std::collections::HashSet;
 
+use super::Family;
 use super::packed::{Reader, Visit, intset, listpack, ziplist};
 use crate::call::{Fault, Kind, Registry, parse_double, print_double};
 use crate::types::collection::entry::{self, Digits, Entry, Packed};
@@ -23,7 +24,7 @@ use crate::types::stream;
 
 /// The first type of an embedding program.
 const FOREIGN: u8 = Kind::FOREIGN.0;
-const BAD_FORMAT: Fault = Fault::Line("ERR Bad data format");
+pub(super) const BAD_FORMAT: Fault = Fault::Line("ERR Bad data format");
 
 /// The body of a value that is packed as its type has it.
 pub(super) fn write(kind: Kind, packed: &[u8]) -> Vec<u8> {
@@ -89,7 +90,12 @@ pub(crate) fn write_text(text: &[u8], dump: &mut Vec<u8>) {
 }
 
 /// The value of a body, packed as its type has it. `bytes_max` tells how long that may be; an element may be as long as a string.
-pub(super) fn read(body: &[u8], bytes_max: impl Fn(Kind) -> usize, registry: &Registry) -> Result<(Kind, Vec<u8>), Fault> {
+pub(super) fn read(
+    body: &[u8],
+    family: Family,
+    bytes_max: impl Fn(Kind) -> usize,
+    registry: &Registry,
+) -> Result<(Kind, Vec<u8>), Fault> {
     let (&form, rest) = body.split_first().ok_or(BAD_FORMAT)?;
     let kind = match form {
         0 | FOREIGN.. => Kind(form),
@@ -97,7 +103,8 @@ pub(super) fn read(body: &[u8], bytes_max: impl Fn(Kind) -> usize, registry: &Re
         2 | 11 | 20 => Kind::SET,
         3 | 5 | 12 | 17 => Kind::ZSET,
         4 | 13 | 16 => Kind::HASH,
-        _ if stream::dump::FORMS.contains(&form) => Kind::STREAM,
+        15 | 19 | 21 => Kind::STREAM,
+        26 | 27 if family == Family::Redis => Kind::STREAM,
         _ => return Err(BAD_FORMAT),
     };
     let mut input = Reader { rest, text_bytes_max: bytes_max(kind), is_too_long: false };
@@ -257,9 +264,10 @@ mod tests {
     #[test]
     fn every_form_of_redis_is_read_and_comes_back_from_what_is_written() {
         for &(kind, body, expected) in BODIES {
-            let (read_kind, packed) = read(body, |_| 1 << 20, &registry()).unwrap_or_else(|_| panic!("{expected}"));
+            let (read_kind, packed) =
+                read(body, Family::Redis, |_| 1 << 20, &registry()).unwrap_or_else(|_| panic!("{expected}"));
             assert_eq!((read_kind, words(kind, &packed).as_str()), (kind, expected));
-            assert_eq!(read(&write(kind, &packed), |_| 1 << 20, &registry()), Ok((kind, packed)));
+            assert_eq!(read(&write(kind, &packed), Family::Redis, |_| 1 << 20, &registry()), Ok((kind, packed)));
         }
     }
 
@@ -275,11 +283,12 @@ mod tests {
                 body[at] = random.number() as u8;
             }
             body.truncate(1 + random.below(2 * body.len()));
-            values += usize::from(read(&body, |_| 1000, &registry).is_ok_and(|(_, packed)| packed.len() <= 1010));
+            values +=
+                usize::from(read(&body, Family::Redis, |_| 1000, &registry).is_ok_and(|(_, packed)| packed.len() <= 1010));
         }
         assert!(values > 1000, "{values} of them are values");
         // So many elements as no memory has, and a text that would be longer than may be.
-        assert_eq!(read(b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a", |_| 1000, &registry), Err(BAD_FORMAT));
-        assert_eq!(read(b"\x00\xc3\x01\x80\xff\xff\xff\xffa", |_| 1000, &registry), Err(Fault::TooLarge));
+        assert_eq!(read(b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a", Family::Redis, |_| 1000, &registry), Err(BAD_FORMAT));
+        assert_eq!(read(b"\x00\xc3\x01\x80\xff\xff\xff\xffa", Family::Redis, |_| 1000, &registry), Err(Fault::TooLarge));
     }
 }

@@ -5,6 +5,7 @@
 //! ```
 //!
 //! Dumps are written so that every Redis since 4.0 reads them, those of streams since 7.0 or 7.2.
+//! A dump is judged by its form, whatever its version: Redis raises the version often, and has never changed a form.
 //! A checksum is no signature: bytes that have a right one are not trusted, and what is no value ends in `Bad data format`.
 //!
 //! Lives here: both commands, and the tail of a dump. Not here: its body (`body`), the small collections in it (`packed`).
@@ -21,10 +22,27 @@ use crate::types::stream;
 
 /// Version that dumps are written with: the first in which scores are 8 bytes.
 const VERSION_WRITTEN: u16 = 8;
-/// Versions whose forms are known here, as far as they are here at all: those of Redis to 8.0, and that of Valkey 9.
-const VERSIONS_READ: [std::ops::RangeInclusive<u16>; 2] = [1..=12, 80..=80];
 /// Version and checksum.
 const TAIL_BYTES: usize = 10;
+
+/// The line of servers that has written a dump. From form 22 on, the two give one number different meanings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Family {
+    /// Versions to 11, which both write, and which have no form above 21.
+    Common,
+    Redis,
+    Valkey,
+}
+
+impl Family {
+    pub fn of(version: u16) -> Self {
+        match version {
+            ..12 => Self::Common,
+            12..80 => Self::Redis,
+            80.. => Self::Valkey,
+        }
+    }
+}
 
 pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let Some(stored) = work.keys.get(words[1]) else {
@@ -89,11 +107,15 @@ pub(super) fn restore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Faul
     let time = u64::try_from(time).map_err(|_| Fault::Line("ERR Invalid TTL value, must be >= 0"))?;
     let start = if options.is_absolute { 0 } else { work.now.unix_ms };
     let deadline = (time > 0).then(|| start.saturating_add(time));
-    let body = checked(dump).ok_or(Fault::Line("ERR DUMP payload version or checksum are wrong"))?;
+    let (body, version) = checked(dump).ok_or(Fault::Line("ERR DUMP payload version or checksum are wrong"))?;
     // An element may be as long as an argument of a command: a value without its key.
     let element_bytes_max = work.keys.value_bytes_max() + KEY_BYTES_MAX;
     let bytes_max = |kind| if kind == Kind::STRING { element_bytes_max } else { work.keys.collection_bytes_max(kind) };
-    let (kind, packed) = body::read(body, bytes_max, work.registry)?;
+    let (kind, packed) =
+        body::read(body, Family::of(version), bytes_max, work.registry).map_err(|fault| match body.first() {
+            Some(&form) if fault == body::BAD_FORMAT => refusal(form, version),
+            _ => fault,
+        })?;
     if deadline.is_some_and(|deadline| deadline <= work.now.unix_ms) {
         if work.keys.remove(key) {
             work.event(b'g', "del", key);
@@ -107,11 +129,35 @@ pub(super) fn restore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Faul
     Ok(Done::Answered)
 }
 
-/// A dump without its tail, if that is right.
-fn checked(dump: &[u8]) -> Option<&[u8]> {
+/// The body and the version of a dump whose checksum is right.
+fn checked(dump: &[u8]) -> Option<(&[u8], u16)> {
     let (body, tail) = dump.split_at_checked(dump.len().checked_sub(TAIL_BYTES)?)?;
     let (version, checksum) = tail.split_first_chunk()?;
-    let version = u16::from_le_bytes(*version);
     let is_whole = crc64(&dump[..dump.len() - checksum.len()]).to_le_bytes() == checksum;
-    (is_whole && VERSIONS_READ.iter().any(|versions| versions.contains(&version))).then_some(body)
+    is_whole.then_some((body, u16::from_le_bytes(*version)))
+}
+
+/// The error for a body that is no value here. Tools that copy keys match on its beginning, which is Redis's whole error.
+fn refusal(form: u8, version: u16) -> Fault {
+    let reason = match unsupported(form, Family::of(version)) {
+        Some(name) => format!("is {name}, which pbcache does not read; leave the key out, or write it by commands"),
+        None => "is damaged, or unknown to this release; dump the key again, or write it by commands".into(),
+    };
+    Fault::Text(format!("ERR Bad data format: this value of form {form} and version {version} {reason}"))
+}
+
+/// The name of a form that Redis or Valkey writes, and `RESTORE` refuses.
+fn unsupported(form: u8, family: Family) -> Option<&'static str> {
+    Some(match (form, family) {
+        (6 | 7, _) => "a module value",
+        (9, _) => "a hash of Redis before 2.6",
+        (28, Family::Redis) => "an array",
+        (29..=32, Family::Redis) => "a hash with a template",
+        (33, Family::Redis) => "a compressed bitmap",
+        (34 | 35, Family::Redis) => "a set with expiring members",
+        // It stands in front of the form. A deadline is not among the metadata: it is an argument of `RESTORE`.
+        (243, Family::Redis) => "a key with metadata of a module",
+        (23, Family::Valkey) => "a path hash",
+        _ => return None,
+    })
 }
