@@ -21,6 +21,8 @@ impl Kind {
     pub const ZSET: Self = Self(4);
     /// Entries in order of their ids, and the consumer groups that read them.
     pub const STREAM: Self = Self(5);
+    /// A hash whose fields may have deadlines. Clients know it as a hash.
+    pub(crate) const EXPIRING_HASH: Self = Self(6);
     /// The first kind for the types of programs that embed this library.
     pub const FOREIGN: Self = Self(128);
 }

@@ -43,7 +43,7 @@ impl<'s> Bound<'s> {
     pub(super) fn extend(&mut self, wanted: usize) -> Option<usize> {
         let writes = self.spec.flags & flag::WRITE != 0;
         // A script's result has the bound of its memory.
-        if is_script(self.spec) || self.spec.flags & flag::INTERNAL != 0 || (writes && self.spec.name.contains("pop")) {
+        if is_script(self.spec) || self.spec.flags & flag::INTERNAL != 0 || (writes && takes_away(self.spec)) {
             return Some(usize::MAX);
         }
         let Some(claimed_bytes) = self.claimed_bytes.as_mut().filter(|_| !writes) else {
@@ -62,6 +62,10 @@ impl<'s> Bound<'s> {
             CLAIMED_BYTES.fetch_sub(bytes, Relaxed);
         }
     }
+}
+
+fn takes_away(spec: &Spec) -> bool {
+    spec.name.contains("pop") || spec.name == "hgetdel"
 }
 
 /// Replaces an answer that was cut, and begins at `start`. A write has taken place, so it does not fail: its events and copies go on.

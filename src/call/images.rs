@@ -265,6 +265,10 @@ impl Keys for Images {
         self.saved.get(key).is_some_and(|saved| saved.is_unknown && !saved.is_written)
     }
 
+    fn refuses_field_expiry(&self) -> bool {
+        self.bounds.is_some_and(|bounds| bounds.refuses_field_expiry)
+    }
+
     fn answer_bytes_max(&self) -> usize {
         self.answer_bytes_max.unwrap_or(usize::MAX)
     }

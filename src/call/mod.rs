@@ -24,6 +24,7 @@ pub(crate) mod bound;
 pub(crate) mod builtin;
 pub mod databases;
 pub(crate) mod definition;
+pub(crate) mod field_expiry;
 pub(crate) mod glob;
 pub mod images;
 pub mod jobs;
@@ -54,7 +55,7 @@ pub struct Stored<'a> {
     pub kind: Kind,
     /// Its value.
     pub value: Content<'a>,
-    /// When it ends.
+    /// When it ends. A hash ends with its last field, even if `TTL` shows a later time or none.
     pub deadline: Deadline,
     /// memcached's client flags.
     pub client_flags: u32,
@@ -313,6 +314,12 @@ pub trait Keys {
     /// Whether a key is absent here although its upstream, which takes its writes, may have it.
     #[doc(hidden)]
     fn is_unknown(&self, _key: &[u8]) -> bool {
+        false
+    }
+
+    /// Whether another node of the ring could not keep a hash whose fields expire.
+    #[doc(hidden)]
+    fn refuses_field_expiry(&self) -> bool {
         false
     }
 

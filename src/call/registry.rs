@@ -13,8 +13,9 @@
 use std::collections::HashMap;
 use std::sync::OnceLock;
 
+use super::field_expiry::FieldExpiry;
 use super::movable::Movable;
-use super::{Content, Done, Fault, Kind, Large, New, Work};
+use super::{Content, Deadline, Done, Fault, Kind, Large, New, Stored, Work};
 
 /// Runs a command on its keys: with its words, the name first.
 pub type Handler = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
@@ -214,6 +215,7 @@ pub struct Registry {
     names: HashMap<&'static str, u16, ahash::RandomState>,
     /// Those that `find_quick` finds, by the hash of their codes. Empty places have code 0.
     quick: Vec<(u128, u16)>,
+    field_expiry: Option<FieldExpiry>,
 }
 
 impl Registry {
@@ -328,6 +330,23 @@ impl Registry {
     /// All types.
     pub fn types(&self) -> &[Type] {
         &self.types
+    }
+
+    pub(crate) fn set_field_expiry(&mut self, expiry: FieldExpiry) {
+        self.field_expiry = Some(expiry);
+    }
+
+    /// `None` without the type of hashes whose fields expire.
+    pub(crate) fn field_expiry(&self) -> Option<FieldExpiry> {
+        self.field_expiry
+    }
+
+    /// The deadline that a client has given a key: `TTL` shows it, and `KEEPTTL` keeps it. A hash may end earlier, with its last field.
+    pub(crate) fn key_deadline(&self, stored: &Stored<'_>) -> Deadline {
+        match self.field_expiry {
+            Some(expiry) if stored.kind == Kind::EXPIRING_HASH => (expiry.deadlines)(&stored.value).key,
+            _ => stored.deadline,
+        }
     }
 }
 

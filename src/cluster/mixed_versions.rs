@@ -5,6 +5,7 @@
 //!   a command longer than its frames       -->  "too large"
 //!   an item longer than a replica may be   -->  "too large" too: with several replicas, the least capacity of all nodes bounds items
 //!   a write of a stream                    -->  an error while a node that serves keys lacks the type
+//!   a deadline for a field of a hash       -->  the same
 //! ```
 //!
 //! A node of protocol 6 does not report its frame limit. So it is probed with a store that announces a length and carries no
@@ -92,8 +93,9 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
     }
     turn.engine.limit_items(item_bytes_max);
     let Cluster { links, view, .. } = &*turn.cluster;
-    let lacks_streams = |node| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has_command("xadd"));
-    turn.engine.refuses_streams = links.others().any(lacks_streams);
+    let lacks = |node, command| view.index_of(node).and(links.agreement(node)).is_some_and(|other| !other.has_command(command));
+    turn.engine.refuses_streams = links.others().any(|node| lacks(node, "xadd"));
+    turn.engine.refuses_field_expiry = links.others().any(|node| lacks(node, "hexpire"));
 }
 
 /// Asks a node whether it accepts an item of this length.

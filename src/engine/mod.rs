@@ -140,6 +140,7 @@ pub struct Engine {
     queue_size: QueueSize,
     sweep: Sweep,
     crawl: Crawl,
+    fields: eviction::fields::Schedule,
     covers: replication::record_tombstones::Covers,
     counts: Counts,
     /// Some items may not be evicted, so a write may be refused.
@@ -202,6 +203,8 @@ pub struct Engine {
     has_long: bool,
     /// Another node of the ring could not keep the copy of a stream.
     pub(crate) refuses_streams: bool,
+    /// The same for a hash whose fields expire.
+    pub(crate) refuses_field_expiry: bool,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,
 }
@@ -326,6 +329,7 @@ impl Engine {
             queue_size: QueueSize::default(),
             sweep: Sweep::default(),
             crawl: Crawl::default(),
+            fields: eviction::fields::Schedule::default(),
             covers: replication::record_tombstones::Covers::default(),
             counts: Counts::default(),
             may_refuse: options.eviction_disabled,
@@ -364,6 +368,7 @@ impl Engine {
             reaping: None,
             has_long: false,
             refuses_streams: false,
+            refuses_field_expiry: false,
             statistics: Statistics::default(),
         }
     }
@@ -535,6 +540,7 @@ impl Drop for Engine {
     fn drop(&mut self) {
         self.arena.note_kept(self.kept_bytes_noted, 0);
         self.arena.note_claim(self.claimed_bytes, 0);
+        self.arena.discharge(self.fields.charged_bytes());
         self.arena.note_dead_from(self.options.core, Seconds(u32::MAX));
     }
 }

@@ -51,6 +51,7 @@ pub fn registry() -> Registry {
     for (of, commands) in FAMILIES {
         registry.add(*of, &commands.iter().map(|command| command.spec).collect::<Vec<_>>());
     }
+    registry.set_field_expiry(hash::expiring::FIELD_EXPIRY);
     registry
 }
 
@@ -81,4 +82,5 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, builtin::unsupported::COMMANDS),
     (None, builtin::users::COMMANDS),
     (None, crate::call::jobs::commands::COMMANDS),
+    (Some(hash::expiring::TYPE), hash::expiring::COMMANDS),
 ];

@@ -13,9 +13,10 @@ use std::ops::Range;
 
 use super::collection::entry::Digits;
 use super::collection::keyed::Keyed as _;
-use super::collection::run::{Members, Pairs, Run, second};
+use super::collection::run::{Members, Run, second};
 use super::collection::table::Table;
 use super::collection::{Edit, Entry, Packed, View};
+use super::hash::view::Hash;
 use super::list::elements::{Elements, List as _};
 use super::zset::range::parse_score;
 use super::zset::ranking::Ranking;
@@ -82,6 +83,8 @@ impl<'a> Sort<'a> {
 struct Texts {
     bytes: Vec<u8>,
     bytes_max: usize,
+    /// The moment at which fields of hashes are looked up.
+    now_ms: u64,
 }
 
 impl Texts {
@@ -105,8 +108,8 @@ impl Texts {
         };
         let found = match (stored.kind, field) {
             (Kind::STRING, None) => Some(self.add(&stored.value.packed())),
-            (Kind::HASH, Some(field)) => {
-                let pair = View::<Table<Pairs>>::of(&stored.value)?.find(&Packed::of(field));
+            (Kind::HASH | Kind::EXPIRING_HASH, Some(field)) => {
+                let pair = Hash::of(&stored, self.now_ms)?.find(&Packed::of(field));
                 pair.map(|pair| self.add(Entry::read(second(pair)).text(&mut Digits::default())))
             }
             _ => None,
@@ -124,7 +127,7 @@ struct Row {
 
 fn run(work: &mut Work<'_>, key: &[u8], sort: &Sort<'_>) -> Result<Done, Fault> {
     let bytes_max = work.keys.collection_bytes_max(Kind::LIST);
-    let mut texts = Texts { bytes: Vec::new(), bytes_max };
+    let mut texts = Texts { bytes: Vec::new(), bytes_max, now_ms: work.now.unix_ms };
     let (kind, mut rows) = read(work.keys, key, &mut texts)?;
     texts.bytes_max += texts.bytes.len();
     if !sort.keeps_order {

@@ -142,7 +142,8 @@ impl<'a> Job<'a> {
     /// The request does not name the key, or is `JOB READ`.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<(), JobError> {
         let key = self.permit_write(key.as_ref())?;
-        let (deadline, client_flags) = self.draft.peek(key).map_or((None, 0), |stored| (stored.deadline, stored.client_flags));
+        let (deadline, client_flags) =
+            self.draft.peek(key).map_or((None, 0), |stored| (self.registry.key_deadline(&stored), stored.client_flags));
         let put = Put { kind: Kind::STRING, value: New::Packed(value.as_ref()), deadline, client_flags };
         self.draft.put(key, put).map_err(|fault| self.error(Call::default(), &fault))?;
         self.work(&mut Vec::new()).event(b'$', "set", key);

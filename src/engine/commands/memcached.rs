@@ -119,7 +119,7 @@ impl Engine {
         }
         let expired = self.log.record(found.location).has_ended(self.now.max(Timestamp::from_seconds(now.0)));
         if expired && self.listeners.is_active() {
-            self.tell_gone(found.location, b'x', "expired");
+            self.tell_expired(found.location);
         }
         if expired {
             self.note_expiry(found.location, hash);
@@ -420,6 +420,9 @@ impl Engine {
             return self.delete_found(key.bytes, hash, found, now);
         }
         let new_expiry = delete.touch.map(|exptime| exptime.expiry(now.seconds()));
+        if new_expiry.is_some() && !delete.drop_value && record.typing().kind == Kind::EXPIRING_HASH {
+            return Reply::Error(Error::WrongType);
+        }
         if !delete.drop_value && delete.cas_new.is_none() && record.cas_override().is_none() {
             self.mark_stale(found, new_expiry, now);
             return Reply::Deleted;
@@ -538,6 +541,10 @@ impl Engine {
         let seconds = now.seconds();
         let hash = self.index.hash(key);
         let Some(found) = self.find(hash, key.bytes, seconds) else { return Reply::NotFound };
+        // The expiry of such a hash is part of its value.
+        if self.log.record(found.location).typing().kind == Kind::EXPIRING_HASH {
+            return Reply::Error(Error::WrongType);
+        }
         self.index.touch(found.place, true);
         self.log.note_use(found.location, seconds);
         let location = self.set_expiry(found, exptime.expiry(seconds), seconds);

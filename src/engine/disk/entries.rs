@@ -129,6 +129,9 @@ impl Engine {
 
     #[inline(never)]
     fn enter_record(&mut self, location: Location, hash: u64) {
+        if self.journal.unlogged_hash == Some(hash) {
+            return;
+        }
         if self.deltas.announced.is_some() && self.enter_patches(location, hash, self.log.record(location).version()) {
             return;
         }
@@ -289,7 +292,7 @@ impl Engine {
     }
 
     #[inline]
-    pub(super) fn replica_at(&self, location: Location) -> Replica<'_> {
+    pub(in crate::engine) fn replica_at(&self, location: Location) -> Replica<'_> {
         let record = self.log.record(location);
         self.replica(record, unhashed(record.key()))
     }

@@ -52,7 +52,9 @@ pub(super) struct Journal {
     /// The log or a snapshot needs the changes of structures.
     pub is_following: bool,
     /// Recovery is loading: only evictions are journaled.
-    is_loading: bool,
+    pub is_loading: bool,
+    /// Hash in the index of a key that is rewritten with the same version and content, which the log must not get twice.
+    pub unlogged_hash: Option<u64>,
     presizing: presizing::Presizing,
     holds_answers: bool,
     gate: Gate,

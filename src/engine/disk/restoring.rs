@@ -128,12 +128,22 @@ impl Engine {
             let found = here.filter(|found| !self.log.record(found.location).is_tombstone());
             let write = Write::new(replica.key.bytes, hash, found, Source::New(replica.value)).like(replica);
             match self.put(&write, self.now) {
-                Ok(_) => return Some(if is_repeated { Restored::Repeated } else { Restored::Taken }),
+                Ok(_) => {
+                    self.purge_restored(replica);
+                    return Some(if is_repeated { Restored::Repeated } else { Restored::Taken });
+                }
                 Err(Refusal::Again) => {}
                 Err(_) => break,
             }
         }
         None
+    }
+
+    /// Frees expired fields at once: the log still has those that were freed before, so they may exceed the memory.
+    fn purge_restored(&mut self, replica: &Replica<'_>) {
+        if replica.typing.kind == Kind::EXPIRING_HASH {
+            self.purge_fields(self.index.hash(&replica.key), usize::MAX, self.now);
+        }
     }
 
     /// Leaves out an item that the log has.
@@ -159,6 +169,7 @@ impl Engine {
             return self.skip(&replica.key);
         };
         self.log.set_copy_name(found.location, copy);
+        self.purge_restored(replica);
         self.note_length(&replica.key, replica.version);
         Restored::Taken
     }

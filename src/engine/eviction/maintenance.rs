@@ -1,7 +1,7 @@
 //! Runs the engine's background work in short ticks, so that stores need not wait for it.
 //!
 //! ```text
-//!   tick:  grow or shrink the index, free a piece of a removed structure, take a step of the crawl; then
+//!   tick:  grow or shrink the index, free a piece of a removed structure, purge hashes, take a step of the crawl; then
 //!          continue the running drain
 //!          else once a second: sweep the segments for expired ones, and drain them
 //!          else give memory back to other cores    (node over its limit, or a core in need, and this one is above its share)
@@ -43,6 +43,7 @@ impl Engine {
         let has_more = self.shrink_index(now)
             | self.log.leaving.shed()
             | (self.reaping.is_some() && self.reap_ended(now))
+            | (!self.fields.is_empty() && self.expire_fields(now))
             | self.continue_crawl(now)
             | self.sweep_covers(now)
             | self.free_ahead(now, budget);

@@ -30,12 +30,13 @@
 //!
 //! Submodules: `reclaim` decides how much memory to free, `maintenance` runs the background work, and `crawler` removes single
 //! expired items. `queue_size` sizes the small queue, and `rebalance` moves memory between shards. `noeviction` protects `keep`
-//! databases, and `volatile` evicts only items with an expiry.
+//! databases, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
 //!
 //! Lives here: choosing victims, draining. Not here: whether memory is short (`reclaim`), the queues (`store::segment`).
 //! The policy is S3-FIFO (SOSP'23), applied to segments; grouping by TTL follows Segcache (NSDI'21).
 
 pub(super) mod crawler;
+pub(super) mod fields;
 pub(super) mod maintenance;
 mod noeviction;
 pub(super) mod queue_size;
@@ -272,6 +273,7 @@ impl Engine {
 
     /// Removes an item with this hash, and leaves `ghost` if one is given.
     pub(super) fn remove_as(&mut self, found: Found, hash: u64, ghost: Option<Ghost>) {
+        self.unschedule_fields(found.location);
         let record = self.log.record(found.location);
         self.counts.remove(record);
         if record.is_tombstone() {

@@ -35,7 +35,7 @@ use crate::engine::commands::memcached::Refusal;
 use crate::engine::store::put::Form;
 use crate::engine::store::segment::{Location, Queue};
 use crate::limits;
-use crate::time::{Expiry, Seconds, Timestamp};
+use crate::time::{Seconds, Timestamp};
 
 /// The memory that a store needs.
 #[derive(Clone, Copy, Debug)]
@@ -156,7 +156,7 @@ impl Engine {
     /// Whether an item may be evicted for another one.
     pub(in crate::engine) fn may_evict(&self, location: Location) -> bool {
         let record = self.log.record(location);
-        let is_spared = self.options.eviction_disabled && (self.hand.is_none() || record.expiry() == Expiry::NEVER);
+        let is_spared = self.options.eviction_disabled && (self.hand.is_none() || !self.is_volatile(location));
         record.unreadable(self.now.seconds(), self.fence) || !(is_spared || self.is_kept(record.key()))
     }
 

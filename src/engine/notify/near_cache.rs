@@ -224,7 +224,8 @@ impl Engine {
             // The next read may find the key in its upstream, with no change here before that.
             None => self.has_upstream(key.bytes).then_some(0),
         };
-        let end_ms = end_ms.into_iter().chain(self.planned.map(|planned| planned.unix_ms)).min();
+        let field_end_ms = self.fields.due_of(self.index.hash(key));
+        let end_ms = end_ms.into_iter().chain(field_end_ms).chain(self.planned.map(|planned| planned.unix_ms)).min();
         let entry = Change { hash: key.hash, key_hash: key.whole_hash(), reader };
         let count_max = (self.share_bytes() / limits::READERS_PART / ENTRY_BYTES).clamp(1, ENTRIES_MAX);
         if self.near.keys.len() >= count_max && !self.near.keys.contains(&entry) {

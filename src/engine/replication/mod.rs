@@ -443,6 +443,8 @@ impl Engine {
             return marks;
         }
         let values = match (incoming.value, self.log.value(record)) {
+            // One copy may have freed expired fields that the other still stores.
+            _ if [incoming.typing.kind, record.typing().kind] == [Kind::EXPIRING_HASH; 2] => Ordering::Equal,
             // Equal collections may store their elements in different orders.
             (there, here) if incoming.typing.kind != Kind::STRING && incoming.typing.kind == record.typing().kind => {
                 there.len().cmp(&here.len())

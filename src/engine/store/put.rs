@@ -264,6 +264,10 @@ impl Engine {
     pub(super) fn link(&mut self, write: &Write<'_>, target: Location) {
         self.statistics.items_total += 1;
         self.note_record(target, write.hash);
+        write.found.into_iter().for_each(|found| self.unschedule_fields(found.location));
+        if write.typing.kind == Kind::EXPIRING_HASH {
+            self.schedule_fields(target, write.hash);
+        }
         if let Some(found) = write.found {
             let record = self.log.record(found.location);
             self.counts.replace(record, write);
@@ -313,6 +317,7 @@ impl Engine {
         let version = self.version_of(write, now);
         let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
         self.count_tombstone(write, shape);
+        self.unschedule_fields(found.location);
         let at = shape.value_offset();
         let old = self.log.record(found.location);
         let old_bytes = old.value().len();
@@ -331,6 +336,9 @@ impl Engine {
         self.index.update(found.place, Slot::live(found.location, frequency, write.fetched));
         self.statistics.items_total += 1;
         self.note_record(found.location, write.hash);
+        if write.typing.kind == Kind::EXPIRING_HASH {
+            self.schedule_fields(found.location, write.hash);
+        }
         version
     }
 

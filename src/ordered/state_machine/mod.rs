@@ -244,7 +244,9 @@ impl Machine {
 
     /// Whether a reply may reveal an expiry that no entry reflects yet.
     pub fn has_unproposed_time(&self) -> bool {
-        self.needs_time || self.engine.statistics().expired != self.expired_count
+        self.needs_time
+            || self.engine.statistics().expired != self.expired_count
+            || self.engine.may_have_expired_fields(self.logged, self.now)
     }
 
     /// Completes the next entry, and returns it.

@@ -214,6 +214,8 @@ impl Core {
         self.has_unsent_replies()
             || !self.bridge.collecting.is_empty()
             || self.context.shard.engine.has_load_deadlines()
+            // A parked core has a turn only once a second.
+            || self.context.shard.engine.has_fields_due(self.context.now.plus_ms(1000))
             || self.is_saving()
             || self.context.shard.cluster.as_ref().is_some_and(|cluster| cluster.is_busy(self.context.at))
     }

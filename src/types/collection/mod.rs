@@ -43,7 +43,9 @@ old_paths!(types::collection);
 /// Longest collection that is packed, in bytes.
 pub const PACKED_BYTES_MAX: usize = 4096;
 /// A large one is packed again with the next change when it is no longer than this, in bytes.
-const PACKED_AGAIN_BYTES: usize = PACKED_BYTES_MAX / 4;
+pub(crate) const PACKED_AGAIN_BYTES: usize = PACKED_BYTES_MAX / 4;
+/// A longer packed form grows even when it is only read, in bytes.
+pub(crate) const READ_PACKED_BYTES_MAX: usize = 2 * PACKED_BYTES_MAX;
 /// Longest memory for changes that is kept for the next one, in bytes.
 const SPACE_KEPT_BYTES_MAX: usize = 64 << 10;
 /// Room for the count in front of a packed form, in bytes.
@@ -113,7 +115,7 @@ pub fn read<S: Structure, R>(keys: &mut dyn Keys, key: &[u8], see: impl FnOnce(O
         None => return Ok(see(None)),
         Some(stored) if stored.kind != S::KIND => return Err(Fault::WrongType),
         Some(stored) => match (View::<S>::of(&stored.value)?, &stored.value) {
-            (View::Small(run, _), Content::Packed(packed)) if packed.len() > 2 * PACKED_BYTES_MAX => S::grown(run),
+            (View::Small(run, _), Content::Packed(packed)) if packed.len() > READ_PACKED_BYTES_MAX => S::grown(run),
             (view, _) => return Ok(see(Some(view))),
         },
     };

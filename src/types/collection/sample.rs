@@ -37,20 +37,12 @@ pub fn of<'a>(elements: &impl Keyed<'a>, count: i64, random: &mut Random) -> Res
     let all = elements.count();
     let wanted = count.unsigned_abs() as usize;
     if count < 0 {
-        if wanted > limits::SAMPLE_COUNT_MAX && all > 0 {
-            return Err(Fault::Line("ERR value is out of range"));
-        }
-        return Ok((0..wanted).map_while(|_| elements.pick(random)).collect());
+        return repeated(wanted, all, || elements.pick(random));
     }
     if wanted >= all || wanted > all / LISTED_PART {
         let mut list = Vec::with_capacity(all);
         elements.each(&mut |element| list.push(element));
-        let wanted = wanted.min(list.len());
-        if wanted < list.len() {
-            (0..wanted).for_each(|index| list.swap(index, index + random.below(all - index)));
-            list.truncate(wanted);
-        }
-        return Ok(list);
+        return among(list, count, random);
     }
     let (mut list, mut seen) = (Vec::with_capacity(wanted), HashSet::with_hasher(ahash::RandomState::with_seed(0)));
     while list.len() < wanted {
@@ -62,4 +54,24 @@ pub fn of<'a>(elements: &impl Keyed<'a>, count: i64, random: &mut Random) -> Res
         }
     }
     Ok(list)
+}
+
+/// As [`of`], from elements that are listed already.
+pub(crate) fn among<'a>(mut list: Vec<&'a [u8]>, count: i64, random: &mut Random) -> Result<Vec<&'a [u8]>, Fault> {
+    let (all, wanted) = (list.len(), count.unsigned_abs() as usize);
+    if count < 0 {
+        return repeated(wanted, all, || list.get(random.below(all.max(1))).copied());
+    }
+    if wanted < all {
+        (0..wanted).for_each(|index| list.swap(index, index + random.below(all - index)));
+        list.truncate(wanted);
+    }
+    Ok(list)
+}
+
+fn repeated<'a>(wanted: usize, all: usize, mut pick: impl FnMut() -> Option<&'a [u8]>) -> Result<Vec<&'a [u8]>, Fault> {
+    if wanted > limits::SAMPLE_COUNT_MAX && all > 0 {
+        return Err(Fault::Line("ERR value is out of range"));
+    }
+    Ok((0..wanted).map_while(|_| pick()).collect())
 }

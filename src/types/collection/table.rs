@@ -212,7 +212,7 @@ impl<L: Layout> Table<L> {
     }
 
     /// All elements, if they are too long to be answered at once.
-    pub(super) fn snapshot(&self) -> Option<Snapshot<L>> {
+    pub(crate) fn snapshot(&self) -> Option<Snapshot<L>> {
         let expected_bytes = snapshot::long_bytes(self.count, self.count, self.bytes)?;
         let (pages, order) = (self.pages.freeze(), Box::new(0..self.pages.count()));
         Some(Snapshot { pages, order, skipped: 0, count: self.count, is_reversed: false, expected_bytes, layout: PhantomData })

@@ -4,18 +4,26 @@
 //!   HSET user:7 name Ann visits 3   -->   | 2 | name | Ann | visits | 3 |
 //! ```
 //!
-//! Lives here: the commands. Not here: how fields are kept (`collection`).
+//! Lives here: the commands. Not here: how fields are kept (`collection`), their deadlines (`expiring`), reading a hash that may
+//! have some (`view`).
 
 use crate::call::builtin::query::Query;
 use crate::call::definition::{Definition, Group, specs};
-use crate::call::{Answer, Content, Done, Fault, Kind, LongDouble, Protocol, Spec, Type, Work, flag, parse_integer};
+use crate::call::{
+    Answer, Content, Deadline, Done, Fault, Kind, LongDouble, Protocol, Random, Spec, Type, Work, flag, parse_integer,
+};
 
-use super::collection::keyed::{self, Keyed as _, KeyedEdit as _};
+use self::expiring::{Draft, deadline_of};
+use self::view::{Hash, see};
+use super::collection::keyed::{self, Keyed, KeyedEdit as _};
 use super::collection::one::{self, One};
 use super::collection::run::{Pairs, Run as Elements, second};
 use super::collection::scan::{self, Scan};
 use super::collection::table::Table;
 use super::collection::{self, Edit, Entry, Packed, Structure, View, entry, sample};
+
+pub(super) mod expiring;
+pub(super) mod view;
 
 /// The type.
 pub const TYPE: Type = Type {
@@ -87,19 +95,27 @@ impl Structure for Fields {
 }
 
 fn check(packed: &[u8]) -> bool {
-    let is_text = |bytes: &[u8]| entry::check(bytes).is_some() && !matches!(Entry::read(bytes), Entry::Fraction(_));
-    collection::check::<Pairs>(packed, |element| is_text(element) && is_text(second(element)))
+    collection::check::<Pairs>(packed, is_pair)
 }
 
-/// Redis' `hash-max-listpack-entries` and `-value`.
+/// Whether an element begins with a well-formed field and value.
+fn is_pair(element: &[u8]) -> bool {
+    let is_text = |bytes: &[u8]| entry::check(bytes).is_some() && !matches!(Entry::read(bytes), Entry::Fraction(_));
+    is_text(element) && is_text(second(element))
+}
+
 fn encoding(content: &Content<'_>) -> &'static str {
-    let Ok(hash) = View::<Fields>::of(content) else { return "hashtable" };
+    if View::<Fields>::of(content).is_ok_and(|hash| is_short(&hash)) { "listpack" } else { "hashtable" }
+}
+
+/// Whether Redis would keep a hash as a listpack: `hash-max-listpack-entries` and `-value`.
+fn is_short<'a>(hash: &impl Keyed<'a>) -> bool {
     let mut is_short = hash.count() <= 512;
     let is_long = |bytes: &[u8]| Entry::read(bytes).text_bytes() > 64;
     if is_short {
         hash.each(&mut |element| is_short &= !is_long(element) && !is_long(second(element)));
     }
-    if is_short { "listpack" } else { "hashtable" }
+    is_short
 }
 
 fn hset(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
@@ -119,9 +135,9 @@ fn write_all(work: &mut Work<'_>, words: &[&[u8]]) -> Result<i64, Fault> {
         return Err(Fault::Arity);
     }
     if let [_, key, field, value] = words {
-        return Ok(i64::from(write(work, key, &Packed::of(field), &Packed::of(value), "hset")?));
+        return Ok(i64::from(write(work, key, &Packed::of(field), &Packed::of(value), None, "hset")?));
     }
-    let mut edit = Edit::<Fields>::open_or_new(work.keys, words[1])?;
+    let Ok(mut edit) = Edit::<Fields>::open_or_new(work.keys, words[1]) else { return write_all_expiring(work, words) };
     let mut added = 0;
     for pair in words[2..].chunks_exact(2) {
         added += i64::from(edit.form.write(&Packed::of(pair[0]), Some(&Packed::of(pair[1]))));
@@ -131,22 +147,42 @@ fn write_all(work: &mut Work<'_>, words: &[&[u8]]) -> Result<i64, Fault> {
     Ok(added)
 }
 
+/// Writes try a plain hash first, so that it pays nothing for the other kind. A `Draft` refuses the remaining types.
+#[cold]
+fn write_all_expiring(work: &mut Work<'_>, words: &[&[u8]]) -> Result<i64, Fault> {
+    let (mut draft, mut added) = (Draft::new(words[1]), 0);
+    for pair in words[2..].chunks_exact(2) {
+        added += i64::from(draft.write(work, &Packed::of(pair[0]), &Packed::of(pair[1]), None)?);
+    }
+    draft.save(work, &["hset"])?;
+    Ok(added)
+}
+
 fn hsetnx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let field = Packed::of(words[2]);
     let is_there = see(work, words[1], |hash, _| hash.is_some_and(|hash| hash.find(&field).is_some()))?;
     if !is_there {
-        write(work, words[1], &field, &Packed::of(words[3]), "hset")?;
+        write(work, words[1], &field, &Packed::of(words[3]), None, "hset")?;
     }
     work.answer.flag(!is_there);
     Ok(Done::Answered)
 }
 
-/// Writes one field. True if it is new.
+/// Writes one field. True if it is new. Only a field that has a deadline may be given one.
 #[inline(always)]
-fn write(work: &mut Work<'_>, key: &[u8], field: &Packed<'_>, value: &Packed<'_>, event: &'static str) -> Result<bool, Fault> {
+fn write(
+    work: &mut Work<'_>,
+    key: &[u8],
+    field: &Packed<'_>,
+    value: &Packed<'_>,
+    deadline: Deadline,
+    event: &'static str,
+) -> Result<bool, Fault> {
     let is_new = match one::write::<Fields>(work.keys, key, field, Some(value))? {
         One::Long => {
-            let mut edit = Edit::<Fields>::open_or_new(work.keys, key)?;
+            let Ok(mut edit) = Edit::<Fields>::open_or_new(work.keys, key) else {
+                return write_expiring(work, key, field, value, deadline, event);
+            };
             let is_new = edit.form.write(field, Some(value));
             edit.save(work.keys, key)?;
             is_new
@@ -157,18 +193,23 @@ fn write(work: &mut Work<'_>, key: &[u8], field: &Packed<'_>, value: &Packed<'_>
     Ok(is_new)
 }
 
-/// Reads a hash, with the answer at hand.
-fn see<R>(
+#[cold]
+fn write_expiring(
     work: &mut Work<'_>,
     key: &[u8],
-    see: impl FnOnce(Option<View<'_, Fields>>, &mut Answer<'_>) -> R,
-) -> Result<R, Fault> {
-    let Work { keys, answer, .. } = work;
-    collection::read(*keys, key, |hash| see(hash, answer))
+    field: &Packed<'_>,
+    value: &Packed<'_>,
+    deadline: Deadline,
+    event: &'static str,
+) -> Result<bool, Fault> {
+    let mut draft = Draft::new(key);
+    let is_new = draft.write(work, field, value, deadline)?;
+    draft.save(work, &[event])?;
+    Ok(is_new)
 }
 
 /// Answers with the value of a field.
-fn answer_value(hash: Option<&View<'_, Fields>>, field: &[u8], answer: &mut Answer<'_>) {
+fn answer_value(hash: Option<&Hash<'_>>, field: &[u8], answer: &mut Answer<'_>) {
     match hash.and_then(|hash| hash.find(&Packed::of(field))) {
         Some(element) => Entry::read(second(element)).answer(answer),
         None => answer.null(),
@@ -191,7 +232,7 @@ fn hmget(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn hgetall(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let rest = see(work, words[1], |hash, answer| {
         answer.map(hash.as_ref().map_or(0, |hash| hash.count()));
-        keyed::answer_all(hash?, answer, |answer, element| {
+        hash?.answer_all(answer, |answer, element| {
             Entry::read(element).answer(answer);
             Entry::read(second(element)).answer(answer);
         })
@@ -202,7 +243,7 @@ fn hgetall(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn hkeys(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let rest = see(work, words[1], |hash, answer| {
         answer.array(hash.as_ref().map_or(0, |hash| hash.count()));
-        keyed::answer_all(hash?, answer, |answer, element| Entry::read(element).answer(answer))
+        hash?.answer_all(answer, |answer, element| Entry::read(element).answer(answer))
     })?;
     Ok(work.finish(rest))
 }
@@ -210,7 +251,7 @@ fn hkeys(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn hvals(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let rest = see(work, words[1], |hash, answer| {
         answer.array(hash.as_ref().map_or(0, |hash| hash.count()));
-        keyed::answer_all(hash?, answer, |answer, element| Entry::read(second(element)).answer(answer))
+        hash?.answer_all(answer, |answer, element| Entry::read(second(element)).answer(answer))
     })?;
     Ok(work.finish(rest))
 }
@@ -236,8 +277,9 @@ fn hstrlen(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn hdel(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let fields = &words[2..];
     let is_any_there = |hash: View<'_, Fields>| fields.iter().any(|field| hash.find(&Packed::of(field)).is_some());
+    let Ok(edit) = Edit::open(work.keys, words[1], is_any_there) else { return hdel_expiring(work, words) };
     let mut removed = 0;
-    if let Some(mut edit) = Edit::open(work.keys, words[1], is_any_there)? {
+    if let Some(mut edit) = edit {
         fields.iter().for_each(|field| removed += i64::from(edit.form.erase(&Packed::of(field))));
         let is_gone = edit.save(work.keys, words[1])?;
         work.event(b'h', "hdel", words[1]);
@@ -249,18 +291,32 @@ fn hdel(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     Ok(Done::Answered)
 }
 
+#[cold]
+fn hdel_expiring(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    let (mut draft, mut removed) = (Draft::new(words[1]), 0);
+    for field in words[2..].iter().map(|field| Packed::of(field)) {
+        if draft.find(work, &field)?.is_some() {
+            draft.erase(work, &field)?;
+            removed += 1;
+        }
+    }
+    draft.save(work, &["hdel"])?;
+    work.answer.integer(removed);
+    Ok(Done::Answered)
+}
+
 fn hincrby(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let more = parse_integer(words[3]).ok_or(Fault::NO_INTEGER)?;
     let field = Packed::of(words[2]);
-    let number = see(work, words[1], |hash, _| match hash.and_then(|hash| hash.find(&field)) {
-        None => Ok(0),
+    let (number, deadline) = see(work, words[1], |hash, _| match hash.and_then(|hash| hash.find(&field)) {
+        None => Ok((0, None)),
         Some(element) => match Entry::read(second(element)) {
-            Entry::Number(number) => Ok(number),
+            Entry::Number(number) => Ok((number, deadline_of(element))),
             _ => Err(Fault::Line("ERR hash value is not an integer")),
         },
     })??;
     let sum = number.checked_add(more).ok_or(Fault::Line("ERR increment or decrement would overflow"))?;
-    write(work, words[1], &field, &Packed::number(sum), "hincrby")?;
+    write(work, words[1], &field, &Packed::number(sum), deadline, "hincrby")?;
     work.answer.integer(sum);
     Ok(Done::Answered)
 }
@@ -275,25 +331,25 @@ fn fraction(text: &[u8]) -> Option<Option<LongDouble>> {
 fn hincrbyfloat(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let more = fraction(words[3]).ok_or(Fault::NO_FLOAT)?.ok_or(Fault::Line("ERR value is NaN or Infinity"))?;
     let field = Packed::of(words[2]);
-    let number = see(work, words[1], |hash, _| match hash.and_then(|hash| hash.find(&field)) {
-        None => Ok(Some(LongDouble::default())),
+    let (number, deadline) = see(work, words[1], |hash, _| match hash.and_then(|hash| hash.find(&field)) {
+        None => Ok((Some(LongDouble::default()), None)),
         Some(element) => {
             let number = fraction(Entry::read(second(element)).text(&mut entry::Digits::default()));
-            number.ok_or(Fault::Line("ERR hash value is not a float"))
+            number.map(|number| (number, deadline_of(element))).ok_or(Fault::Line("ERR hash value is not a float"))
         }
     })??;
     let sum = number.and_then(|number| number.plus(more));
     let mut text = String::new();
     sum.ok_or(Fault::Line("ERR increment would produce NaN or Infinity"))?.print(&mut text);
-    write(work, words[1], &field, &Packed::of(text.as_bytes()), "hincrbyfloat")?;
+    write(work, words[1], &field, &Packed::of(text.as_bytes()), deadline, "hincrbyfloat")?;
     work.answer.bulk(text.as_bytes());
     Ok(Done::Answered)
 }
 
 fn hrandfield(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let Work { keys, answer, random, .. } = work;
+    let random = &mut Random(work.random.number());
     if words.len() == 2 {
-        collection::read(*keys, words[1], |hash: Option<View<'_, Fields>>| match hash.and_then(|hash| hash.pick(random)) {
+        see(work, words[1], |hash, answer| match hash.and_then(|hash| hash.pick(random)) {
             Some(element) => Entry::read(element).answer(answer),
             None => answer.null(),
         })?;
@@ -308,8 +364,8 @@ fn hrandfield(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     if has_values && count.unsigned_abs() > i64::MAX as u64 / 2 {
         return Err(Fault::Line("ERR value is out of range"));
     }
-    collection::read(*keys, words[1], |hash: Option<View<'_, Fields>>| -> Result<(), Fault> {
-        let fields = hash.map_or(Ok(Vec::new()), |hash| sample::of(&hash, count, random))?;
+    see(work, words[1], |hash, answer| -> Result<(), Fault> {
+        let fields = hash.map_or(Ok(Vec::new()), |hash| hash.sample(count, random))?;
         let is_nested = has_values && answer.protocol() == Protocol::Resp3;
         answer.array(if has_values && !is_nested { 2 * fields.len() } else { fields.len() });
         for element in fields {

@@ -8,7 +8,8 @@
 //! Lives here: setting and showing deadlines. Not here: `SET .. EX` and `GETEX` (`string`), removing what has ended (`engine`).
 
 use super::shown;
-use crate::call::{Deadline, Done, Fault, Work, parse_integer};
+use crate::call::{Deadline, Done, Fault, Kind, Work, parse_integer};
+use crate::types::hash::expiring;
 
 pub(super) fn expire(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let start = work.now.unix_ms;
@@ -75,23 +76,35 @@ fn set(work: &mut Work<'_>, words: &[&[u8]], unit_ms: i64, start_ms: u64, comman
     let number = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;
     let deadline = number.checked_mul(unit_ms).and_then(|ms| ms.checked_add(start_ms as i64));
     let deadline = deadline.ok_or_else(|| Fault::Text(format!("ERR invalid expire time in '{command}' command")))?;
-    let allows = work.keys.peek(key).is_some_and(|stored| condition.allows(stored.deadline, deadline));
+    let allows = deadline_of(work, key).is_some_and(|old| condition.allows(old, deadline));
     if allows && deadline <= work.now.unix_ms as i64 {
         work.keys.remove(key);
         work.event(b'g', "del", key);
     } else if allows {
-        work.keys.expire(key, Some(deadline as u64))?;
+        set_deadline(work, key, Some(deadline as u64))?;
         work.event(b'g', "expire", key);
     }
     work.answer.flag(allows);
     Ok(Done::Answered)
 }
 
+/// `None` if there is no such key.
+fn deadline_of(work: &mut Work<'_>, key: &[u8]) -> Option<Deadline> {
+    work.keys.peek(key).map(|stored| work.registry.key_deadline(&stored))
+}
+
+fn set_deadline(work: &mut Work<'_>, key: &[u8], deadline: Deadline) -> Result<(), Fault> {
+    match work.keys.peek(key).map(|stored| stored.kind) {
+        Some(Kind::EXPIRING_HASH) => expiring::set_key_deadline(work, key, deadline),
+        _ => work.keys.expire(key, deadline).map(drop),
+    }
+}
+
 pub(super) fn persist(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let key = words[1];
-    let had_end = work.keys.peek(key).is_some_and(|stored| stored.deadline.is_some());
+    let had_end = deadline_of(work, key).flatten().is_some();
     if had_end {
-        work.keys.expire(key, None)?;
+        set_deadline(work, key, None)?;
         work.event(b'g', "persist", key);
     }
     work.answer.flag(had_end);
@@ -117,7 +130,7 @@ pub(super) fn pexpiretime(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, 
 }
 
 fn show(work: &mut Work<'_>, words: &[&[u8]], unit_ms: u64, start_ms: u64) -> Result<Done, Fault> {
-    let number = match work.keys.peek(words[1]).map(|stored| stored.deadline) {
+    let number = match deadline_of(work, words[1]) {
         None => -2,
         Some(None) => -1,
         Some(Some(deadline)) => ((deadline.saturating_sub(start_ms) + unit_ms / 2) / unit_ms) as i64,

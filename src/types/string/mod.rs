@@ -242,7 +242,7 @@ fn set(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         return Ok(Done::Answered);
     }
     if set.ending == Ending::Keep {
-        deadline = work.keys.peek(key).and_then(|old| old.deadline);
+        deadline = work.keys.peek(key).and_then(|old| work.registry.key_deadline(&old));
     }
     store(work, key, value, deadline, deadline.is_some() && set.ending != Ending::Keep)?;
     if !set.shows_old {

@@ -18,6 +18,7 @@ use super::memcached::{Found, Refusal, TRIES_MAX};
 use crate::arena::deferred;
 use crate::call::batch::Runner;
 use crate::call::databases::records::{self, Record};
+use crate::call::field_expiry::FIELD_EXPIRY_NOT_SHARED;
 use crate::call::scripts::{Host, is_script};
 use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored, flag};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
@@ -364,6 +365,14 @@ impl Here<'_> {
         self.engine.log.note_use(found.location, self.now.seconds());
     }
 
+    /// Whether a key would become a hash with deadlines that another node cannot keep. A structure that was taken or lent returns.
+    #[cold]
+    fn is_first_of_refused_kind(&mut self, name: &[u8]) -> bool {
+        self.engine.refuses_field_expiry
+            && !self.is_returned
+            && self.peek(name).is_none_or(|stored| stored.kind != Kind::EXPIRING_HASH)
+    }
+
     /// A `put` that must not run out of memory, because its command has written other keys already.
     #[cold]
     fn put_prepared(&mut self, name: &[u8], put: Put<'_>) -> Result<(), Fault> {
@@ -388,6 +397,11 @@ impl Here<'_> {
             // The new version equals the base version plus these changes.
             (Some(base), Some(changes)) => self.engine.note_changes(base, changes),
             _ => self.engine.forget_changes(),
+        }
+        if around.0 == Kind::EXPIRING_HASH
+            && let Some((hash, found)) = self.find(&key)
+        {
+            self.engine.schedule_fields(found.location, hash);
         }
         Ok(())
     }
@@ -553,6 +567,9 @@ impl Keys for Here<'_> {
         }
         if put.kind == Kind::STREAM && self.engine.refuses_streams {
             return Err(crate::call::STREAMS_NOT_SHARED);
+        }
+        if put.kind == Kind::EXPIRING_HASH && self.is_first_of_refused_kind(name) {
+            return Err(FIELD_EXPIRY_NOT_SHARED);
         }
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer).ok_or(NAME)?;
@@ -756,6 +773,10 @@ impl Keys for Here<'_> {
             Some(_) => ordered::Confinement::ANSWER_BYTES_MAX / 2 * 3,
             None => deferred::answer_bytes_max(self.engine.arena.limit_bytes(), self.engine.options.item_bytes_max as usize),
         }
+    }
+
+    fn refuses_field_expiry(&self) -> bool {
+        self.engine.refuses_field_expiry
     }
 
     fn jobs(&self) -> Option<&std::sync::Arc<crate::call::jobs::Jobs>> {

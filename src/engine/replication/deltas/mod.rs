@@ -184,6 +184,10 @@ impl Engine {
         self.log.return_large(location, large);
         self.note_restamp(location, incoming.version, Some(&changes));
         self.restamp_structure(found, incoming, now);
+        if incoming.typing.kind == Kind::EXPIRING_HASH {
+            // Changes add fewer fields than they have bytes, so no flow of them outruns the purge.
+            self.purge_fields(hash, changes.len(), now);
+        }
         Some(Merge::Taken)
     }
 

@@ -299,11 +299,14 @@ pub(in crate::ordered) fn must_wait(machine: &Machine, body: &[u8], host: &Host)
 }
 
 /// Returns the outcome of a read on a replica that may lag, or `None` if only the leader can reply. A replica's time stands
-/// still, so it would keep returning a key that has expired by `host.now`.
+/// still, so it would keep returning a key or field that has expired by `host.now`.
 pub(in crate::ordered) fn read_stale(machine: &mut Machine, body: &[u8], host: &mut Host) -> Option<Box<[u8]>> {
     let (body, registry, now) = (Body::read(body).filter(|body| body.watched.is_empty())?, machine.engine.registry(), host.now);
     let read = |command: &Command<'_>| {
         let mut is_readable = |key: Option<Key<'_>>| {
+            if key.is_some_and(|key| machine.engine.has_fields_due_in(&key, now)) {
+                return false;
+            }
             let item = key.and_then(|key| machine.engine.copy_of(&key, machine.now));
             // The first reader of an item that is marked stale is told to refill it.
             item.is_none_or(|item| !item.stale && item.typing.deadline(item.expiry).is_none_or(|end| end > now.unix_ms))
@@ -313,7 +316,7 @@ pub(in crate::ordered) fn read_stale(machine: &mut Machine, body: &[u8], host: &
         let mut takes_own_time = true;
         for (call, words) in calls_of(command) {
             let spec = registry.spec(call.number)?;
-            takes_own_time &= matches!(spec.name, "ttl" | "pttl");
+            takes_own_time &= matches!(spec.name, "ttl" | "pttl" | "httl" | "hpttl");
             may_read &= !call.writes && !reach::may_reach(spec) && spec.name != "pfcount";
             let check = |place, name: &[u8]| may_read &= is_readable(Key::in_database(name, place, &mut KeyBuffer::new()));
             batch::each_key(registry, call, words, check).ok()?;

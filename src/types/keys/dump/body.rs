@@ -6,6 +6,7 @@
 //!              10 12 13 list, sorted set, hash: a ziplist              14 list: ziplists
 //!              16 17 20 hash, sorted set, set: a listpack              18 list: listpacks and long elements
 //!              11 set: an intset
+//!   24         hash with deadlines of fields, written too; 25 as a listpack; 22 that of Valkey
 //!   15 19 21 26 27   streams: see `stream::dump`
 //!   from 128   types of programs that embed this library: their packed form as a text
 //! ```
@@ -20,10 +21,14 @@ use super::Family;
 use super::packed::{Reader, Visit, intset, listpack, ziplist};
 use crate::call::{Fault, Kind, Registry, parse_double, print_double};
 use crate::types::collection::entry::{self, Digits, Entry, Packed};
+use crate::types::collection::keyed::Keyed as _;
+use crate::types::hash::expiring::{DEADLINE_MS_MAX, Live, deadline_of};
 use crate::types::stream;
 
 /// The first type of an embedding program.
 const FOREIGN: u8 = Kind::FOREIGN.0;
+/// The first version with form 24: that of Redis 7.4.
+const VERSION_OF_DEADLINES: u16 = 12;
 pub(super) const BAD_FORMAT: Fault = Fault::Line("ERR Bad data format");
 
 /// The body of a value that is packed as its type has it.
@@ -54,6 +59,25 @@ pub(super) fn write(kind: Kind, packed: &[u8]) -> Vec<u8> {
         }
     }
     dump
+}
+
+/// The body and the version of a hash of the kind with deadlines. If no field has one now, every Redis reads it.
+pub(super) fn write_expiring(hash: Live<'_>) -> (Vec<u8>, u16) {
+    let mut elements = Vec::with_capacity(hash.count());
+    hash.each(&mut |element| elements.push(element));
+    let earliest_ms = elements.iter().filter_map(|element| deadline_of(element)).min();
+    let (mut dump, version) = match earliest_ms {
+        Some(earliest_ms) => ([&[24][..], &earliest_ms.to_le_bytes()].concat(), VERSION_OF_DEADLINES),
+        None => (vec![4], super::VERSION_WRITTEN),
+    };
+    write_length(elements.len(), &mut dump);
+    for element in elements {
+        if let Some(earliest_ms) = earliest_ms {
+            write_length(deadline_of(element).map_or(0, |ms| ms - earliest_ms + 1) as usize, &mut dump);
+        }
+        entries(element).take(2).for_each(|entry| write_text(entry.text(&mut Digits::default()), &mut dump));
+    }
+    (dump, version)
 }
 
 /// Goes over the entries of a packed form.
@@ -103,6 +127,8 @@ pub(super) fn read(
         2 | 11 | 20 => Kind::SET,
         3 | 5 | 12 | 17 => Kind::ZSET,
         4 | 13 | 16 => Kind::HASH,
+        24 | 25 if family == Family::Redis => Kind::EXPIRING_HASH,
+        22 if family == Family::Valkey => Kind::EXPIRING_HASH,
         15 | 19 | 21 => Kind::STREAM,
         26 | 27 if family == Family::Redis => Kind::STREAM,
         _ => return Err(BAD_FORMAT),
@@ -133,6 +159,7 @@ fn read_texts(form: u8, input: &mut Reader<'_>, found: Visit<'_>) -> Option<()> 
         10 | 12 | 13 => return ziplist(&input.text()?, found),
         16 | 17 | 20 => return listpack(&input.text()?, found),
         11 => return intset(&input.text()?, found),
+        22 | 24 | 25 => return read_expiring(form, input, found),
         _ => {}
     }
     for _ in 0..input.length()? {
@@ -159,6 +186,25 @@ fn read_texts(form: u8, input: &mut Reader<'_>, found: Visit<'_>) -> Option<()> 
     Some(())
 }
 
+/// Gives each field, its value, and its deadline as a number: 0 for none.
+fn read_expiring(form: u8, input: &mut Reader<'_>, found: Visit<'_>) -> Option<()> {
+    let earliest_ms = if form == 22 { 0 } else { u64::from_le_bytes(input.array()?) };
+    if form == 25 {
+        return listpack(&input.text()?, found);
+    }
+    for _ in 0..input.length()? {
+        // Redis counts from the earliest deadline, and begins at 1. Valkey has the deadline itself, or -1.
+        let offset = if form == 24 { input.length()? } else { 0 };
+        (found(&input.text()?) && found(&input.text()?)).then_some(())?;
+        let deadline = match form {
+            24 => offset.checked_sub(1).map(|offset| earliest_ms.saturating_add(offset)),
+            _ => Some(i64::from_le_bytes(input.array()?)).filter(|ms| *ms != -1).map(u64::try_from).transpose().ok()?,
+        };
+        found(Digits::default().write(deadline.map_or(0, |ms| ms.clamp(1, DEADLINE_MS_MAX)) as i64)).then_some(())?;
+    }
+    Some(())
+}
+
 /// The texts of a collection on their way into its packed form.
 struct Texts {
     entries: Vec<u8>,
@@ -178,7 +224,11 @@ impl Texts {
 
     /// The packed form, with the count in front. `None` if something is there twice that may not be.
     fn pack(&self, kind: Kind) -> Option<Vec<u8>> {
-        let width = if kind == Kind::HASH || kind == Kind::ZSET { 2 } else { 1 };
+        let width = match kind {
+            Kind::EXPIRING_HASH => 3,
+            Kind::HASH | Kind::ZSET => 2,
+            _ => 1,
+        };
         if self.count == 0 || !self.count.is_multiple_of(width) {
             return None;
         }
@@ -186,7 +236,9 @@ impl Texts {
         if kind != Kind::LIST && !raw_entries(&self.entries).step_by(width).all(|entry| known.insert(entry)) {
             return None;
         }
-        let mut packed = Packed::number((self.count / width) as i64).parts().concat();
+        // A hash with deadlines begins with that of its key, which is no part of a dump.
+        let head = if kind == Kind::EXPIRING_HASH { 0 } else { self.count / width };
+        let mut packed = Packed::number(head as i64).parts().concat();
         if kind == Kind::ZSET {
             self.pack_scored(&mut packed)?;
         } else {

@@ -4,7 +4,7 @@
 //!   | form 1 | body | version 2 | CRC-64 of all before 8 |
 //! ```
 //!
-//! Dumps are written so that every Redis since 4.0 reads them, those of streams since 7.0 or 7.2.
+//! Dumps are written so that every Redis since 4.0 reads them, those of streams since 7.0 or 7.2, and hashes with deadlines since 7.4.
 //! A dump is judged by its form, whatever its version: Redis raises the version often, and has never changed a form.
 //! A checksum is no signature: bytes that have a right one are not trusted, and what is no value ends in `Bad data format`.
 //!
@@ -18,6 +18,7 @@ use self::crc64::crc64;
 use super::is;
 use crate::call::{Done, Fault, Kind, Put, Work, parse_integer};
 use crate::limits::KEY_BYTES_MAX;
+use crate::types::hash::expiring::{self, Live};
 use crate::types::stream;
 
 /// Version that dumps are written with: the first in which scores are 8 bytes.
@@ -51,6 +52,7 @@ pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
     };
     let (mut dump, version) = match stored.kind {
         Kind::STREAM => stream::dump::write(&stored.value),
+        Kind::EXPIRING_HASH => body::write_expiring(Live::of(&stored.value, work.now.unix_ms)?),
         kind => (body::write(kind, &stored.value.packed()), VERSION_WRITTEN),
     };
     dump.extend(version.to_le_bytes());
@@ -120,6 +122,8 @@ pub(super) fn restore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Faul
         if work.keys.remove(key) {
             work.event(b'g', "del", key);
         }
+    } else if kind == Kind::EXPIRING_HASH {
+        expiring::restore(work, key, &packed, deadline)?;
     } else {
         let value = work.registry.value(kind, &packed);
         work.keys.put(key, Put { kind, value, deadline, client_flags: 0 })?;
