@@ -393,7 +393,9 @@ fn hscan(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         };
         let (scan, is_bare) = Scan::parse_with(b"novalues", &words[3..])?;
         let mut found = Vec::new();
-        let next = hash.scan(cursor, scan.count, &mut |element| {
+        // Redis answers with all of a listpack at once, and some programs rely on that.
+        let is_whole = cursor == 0 && !matches!(hash, Hash::Plain(View::Small(..))) && is_short(&hash);
+        let next = hash.scan(cursor, if is_whole { usize::MAX } else { scan.count }, &mut |element| {
             if scan.wants(element) {
                 found.push(element);
             }

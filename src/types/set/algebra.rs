@@ -15,7 +15,7 @@ use crate::types::collection::keyed::{Keyed as _, KeyedEdit as _};
 use crate::types::collection::run::{Members, Run};
 use crate::types::collection::{self, Edit, Entry, Packed, View, entry};
 
-use super::{BATCH_MEMBERS, Set};
+use super::{BATCH_MEMBERS, Set, answer_members};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Wanted {
@@ -115,7 +115,7 @@ fn union(work: &mut Work<'_>, keys: &[&[u8]]) -> Result<MemberList, Fault> {
 fn answer(work: &mut Work<'_>, words: &[&[u8]], wanted: Wanted) -> Result<Done, Fault> {
     let found = find(work, &words[1..], wanted)?;
     work.answer.set(found.count);
-    Run::<Members>::new(&found.members).for_each(|member| Entry::read(member).answer(&mut work.answer));
+    answer_members(Run::<Members>::new(&found.members), found.count, &mut work.answer);
     Ok(Done::Answered)
 }
 

@@ -6,6 +6,8 @@
 //!
 //! Lives here: the commands on one set. Not here: those on several (`algebra`), how members are kept (`collection`).
 
+use arrayvec::ArrayVec;
+
 use crate::call::builtin::query::Query;
 use crate::call::definition::{Definition, Group, specs};
 use crate::call::{Answer, Content, Done, Fault, Kind, Spec, Type, Work, flag};
@@ -81,6 +83,11 @@ pub(super) const COMMANDS: &[Definition] = &[
 
 const GROWS: u32 = flag::WRITE | flag::DENYOOM;
 const READS: u32 = flag::READONLY | flag::FAST;
+/// Redis' `set-max-intset-entries`: up to so many integers are answered in ascending order.
+const NUMBERS_MAX: usize = 512;
+/// Redis' `set-max-listpack-entries` and `-value`: such a set is scanned in one call.
+const SHORT_MEMBERS_MAX: usize = 128;
+const SHORT_MEMBER_BYTES_MAX: usize = 64;
 
 /// The large form of a set.
 pub type Set = Table<Members>;
@@ -104,14 +111,41 @@ fn check(packed: &[u8]) -> bool {
     })
 }
 
-/// Redis' `set-max-intset-entries`. That of 7.0 has no listpack for sets.
+/// Redis 7.0 has no listpack for sets.
 fn encoding(content: &Content<'_>) -> &'static str {
     let Ok(set) = View::<Set>::of(content) else { return "hashtable" };
-    let mut is_numbers = set.count() <= 512;
+    let mut is_numbers = set.count() <= NUMBERS_MAX;
     if is_numbers {
         set.each(&mut |element| is_numbers &= matches!(Entry::read(element), Entry::Number(_)));
     }
     if is_numbers { "intset" } else { "hashtable" }
+}
+
+/// Whether Redis would keep a set as an intset or a listpack.
+fn is_short(set: &View<'_, Set>) -> bool {
+    let (mut is_numbers, mut is_few) = (set.count() <= NUMBERS_MAX, set.count() <= SHORT_MEMBERS_MAX);
+    if is_numbers {
+        set.each(&mut |member| {
+            is_numbers &= matches!(Entry::read(member), Entry::Number(_));
+            is_few &= Entry::read(member).text_bytes() <= SHORT_MEMBER_BYTES_MAX;
+        });
+    }
+    is_numbers || is_few
+}
+
+/// Answers with `count` members: in ascending order if they are a few integers, as Redis does. They are sorted here and not when they
+/// are added, so writes pay nothing, and other sets only the look at their first text.
+fn answer_members<'a>(members: impl Iterator<Item = &'a [u8]> + Clone, count: usize, answer: &mut Answer<'_>) {
+    let number_of = |member| if let Entry::Number(number) = Entry::read(member) { Some(number) } else { None };
+    let mut numbers = ArrayVec::<i64, NUMBERS_MAX>::new();
+    if count <= NUMBERS_MAX {
+        numbers.extend(members.clone().map_while(number_of).take(count));
+    }
+    if numbers.len() < count {
+        return members.for_each(|member| Entry::read(member).answer(answer));
+    }
+    numbers.sort_unstable();
+    numbers.iter().for_each(|number| answer.bulk_integer(*number));
 }
 
 /// Reads a set, with the answer at hand.
@@ -224,7 +258,19 @@ fn smismember(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 fn smembers(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let rest = see(work, words[1], |set, answer| {
         answer.set(set.as_ref().map_or(0, |set| set.count()));
-        keyed::answer_all(set?, answer, |answer, element| Entry::read(element).answer(answer))
+        match set? {
+            View::Small(members, count) => answer_members(members, count, answer),
+            // A few integers of many digits are too long to be packed.
+            View::Large(set)
+                if set.count() <= NUMBERS_MAX && set.bytes() <= NUMBERS_MAX * Packed::number(i64::MAX).length() =>
+            {
+                let mut members = ArrayVec::<&[u8], NUMBERS_MAX>::new();
+                set.each(|member| members.push(member));
+                answer_members(members.iter().copied(), members.len(), answer);
+            }
+            set => return keyed::answer_all(set, answer, |answer, element| Entry::read(element).answer(answer)),
+        }
+        None
     })?;
     Ok(work.finish(rest))
 }
@@ -296,13 +342,14 @@ fn sscan(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         };
         let scan = Scan::parse(&words[3..])?;
         let mut found = Vec::new();
-        let next = set.scan(cursor, scan.count, &mut |element| {
+        let is_whole = cursor == 0 && matches!(set, View::Large(_)) && is_short(&set);
+        let next = set.scan(cursor, if is_whole { usize::MAX } else { scan.count }, &mut |element| {
             if scan.wants(element) {
                 found.push(element);
             }
         });
         scan::answer_head(answer, next, found.len());
-        found.iter().for_each(|element| Entry::read(element).answer(answer));
+        answer_members(found.iter().copied(), found.len(), answer);
         Ok(())
     })??;
     Ok(Done::Answered)
