@@ -47,6 +47,8 @@ pub struct Images {
     pub(crate) skips_events: bool,
     /// See [`Keys::tells_new_keys`].
     pub(crate) tells_new_keys: bool,
+    /// See [`Keys::refuses_field_expiry`].
+    pub(crate) refuses_field_expiry: bool,
 }
 
 /// A key whose writes an upstream takes.
@@ -266,7 +268,7 @@ impl Keys for Images {
     }
 
     fn refuses_field_expiry(&self) -> bool {
-        self.bounds.is_some_and(|bounds| bounds.refuses_field_expiry)
+        self.refuses_field_expiry
     }
 
     fn answer_bytes_max(&self) -> usize {

@@ -60,8 +60,6 @@ pub(crate) struct Bounds {
     pub collection_bytes_max: usize,
     /// Bytes by which the values may still grow together.
     pub spare_bytes: usize,
-    /// See `Keys::refuses_field_expiry`.
-    pub refuses_field_expiry: bool,
     /// Memory is nearly full or the disk is behind, so a write that was not admitted beforehand must ask its core.
     pub is_tight: bool,
 }

@@ -10,6 +10,7 @@
 //! (`connection::peer`), decisions (`cluster`).
 
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crossbeam_channel::Sender;
 
@@ -64,6 +65,8 @@ pub struct Bridge {
     /// Requests of the control plane that wait for their reply.
     waiters: Vec<(u64, Sender<Vec<u8>>)>,
     waiter: u64,
+    /// This core counts in `Services::field_expiry_refusals`.
+    refuses_field_expiry: bool,
 }
 
 struct EndedWait {
@@ -88,6 +91,7 @@ impl Bridge {
             outputs: Outputs::default(),
             waiters: Vec::new(),
             waiter: 0,
+            refuses_field_expiry: false,
         }
     }
 
@@ -140,6 +144,7 @@ impl Core {
         if let Some(hashes) = blocking::take_woken(&mut turn) {
             self.context.tell_together(Ticket::NOBODY, OwnedTogether::Arrived { hashes });
         }
+        self.share_refusal();
         // The control plane learns of a key lock at once, so the shard is published first.
         self.publish_shard();
         let unsynced = self.note_ring_work();
@@ -207,6 +212,15 @@ impl Core {
     pub fn has_news_for_nodes(&self) -> bool {
         let Some(cluster) = &self.context.shard.cluster else { return false };
         !self.bridge.dial.is_empty() || !self.bridge.hang_up.is_empty() || cluster.has_output()
+    }
+
+    /// Tells the transaction thread whether fields may get deadlines. It writes keys back to nodes that cannot refuse the type.
+    fn share_refusal(&mut self) {
+        let refuses = self.context.shard.engine.refuses_field_expiry;
+        if std::mem::replace(&mut self.bridge.refuses_field_expiry, refuses) != refuses {
+            let refusals = &self.shared().services.field_expiry_refusals;
+            _ = if refuses { refusals.fetch_add(1, Relaxed) } else { refusals.fetch_sub(1, Relaxed) };
+        }
     }
 
     /// Whether a deadline is pending, so that the core may wait for a tick but must not park.

@@ -158,6 +158,8 @@ pub struct Services {
     pub(crate) wants_events: AtomicBool,
     /// The event `new` is among them.
     pub(crate) wants_new_keys: AtomicBool,
+    /// The number of cores that know of a node which could not keep a hash whose fields expire.
+    pub(crate) field_expiry_refusals: AtomicU32,
     /// Set by the first core that starts its I/O.
     pub(in crate::runtime) backend: std::sync::OnceLock<Backend>,
     /// The CPU to which each core is pinned.
@@ -210,6 +212,7 @@ impl Services {
             script_start_ms: AtomicU64::new(0),
             wants_events: AtomicBool::new(false),
             wants_new_keys: AtomicBool::new(false),
+            field_expiry_refusals: AtomicU32::new(0),
             backend: Default::default(),
             cpus: Default::default(),
             is_embedded: false,

@@ -31,7 +31,6 @@ impl Engine {
             item_bytes_max: self.options.item_bytes_max as usize,
             collection_bytes_max: self.collection_bytes_max(Kind::LIST),
             spare_bytes,
-            refuses_field_expiry: self.refuses_field_expiry,
             // The spare bytes include one overdraft.
             is_tight: spare_bytes < 2 * self.overdraft_bytes_max()
                 || self.arena.excess_bytes() > 0

@@ -377,6 +377,7 @@ impl Transactions {
         images.answer_bytes_max = Some(self.answer_bytes_max);
         images.skips_events = !services.wants_events.load(Relaxed);
         images.tells_new_keys = services.wants_new_keys.load(Relaxed);
+        images.refuses_field_expiry = services.field_expiry_refusals.load(Relaxed) > 0;
     }
 
     /// Runs commands on copies of their keys.
