@@ -148,7 +148,7 @@ impl Parser {
 
 /// Types of values other than strings, and the names of the values that have them.
 const TYPES: &[(&str, &str)] = &[
-    ("integer", "bit count cursor db decrement end id increment index length limit milliseconds numkeys numlocal"),
+    ("integer", "bit count cursor db decrement end id increment index length limit milliseconds numfields numkeys numlocal"),
     ("integer", "numreplicas offset other-db protover rank seconds start stop"),
     ("double", "amount score timeout weight"),
     ("unix-time", "unix-time-seconds unix-time-milliseconds"),
