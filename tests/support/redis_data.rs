@@ -39,7 +39,8 @@ pub fn assert_equal(expected: &Data, found: &Data) {
     }
 }
 
-fn read_key(client: &mut Redis, key: &[u8]) -> Vec<Value> {
+/// Type, deadline and value of one key.
+pub fn read_key(client: &mut Redis, key: &[u8]) -> Vec<Value> {
     let kind = client.value(&[b"TYPE", key]);
     let value = match kind.bytes() {
         b"string" => vec![client.value(&[b"GET", key])],

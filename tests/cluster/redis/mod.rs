@@ -3,6 +3,7 @@
 mod channels;
 pub(crate) mod collections;
 mod databases;
+mod fields;
 mod long_keys;
 mod moves;
 pub(crate) mod msets;

@@ -1,5 +1,6 @@
 //! Redis commands in simulated rings.
 
+mod fields;
 mod queues;
 mod scripts;
 pub(crate) mod several;

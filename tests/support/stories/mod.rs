@@ -2,6 +2,7 @@
 //!
 //! Lives here: the stories. Not here: the nodes and the tests that tell the stories (`tests/node`, `tests/cluster`).
 
+pub mod fields;
 pub mod mix;
 pub mod ordered;
 pub mod postponed;
