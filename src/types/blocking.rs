@@ -30,8 +30,19 @@ pub(crate) struct Blocking {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Want {
     Behind(Id),
-    /// Those that this group has not read.
-    Group(Box<[u8]>),
+    /// Those that this group has not read; with `CLAIM`, also its pending ones that have been idle for so many milliseconds.
+    Group(Box<[u8]>, Option<u64>),
+}
+
+impl Want {
+    /// Shows the arguments of `stream::LOOK` that ask for these entries.
+    pub fn with_look<T>(&self, key: &[u8], with: impl FnOnce(&[&[u8]]) -> T) -> T {
+        match self {
+            Self::Behind(_) => with(&[key]),
+            Self::Group(name, None) => with(&[key, name]),
+            Self::Group(name, Some(claim_ms)) => with(&[key, name, claim_ms.to_string().as_bytes()]),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -84,7 +95,7 @@ impl Blocking {
     pub fn wants(&self) -> Vec<(KeyName, Want)> {
         let wants = self.with_request(0, |call, request| {
             let want = |index| match (request.group, request.start(index)) {
-                (Some((group, _)), _) => Want::Group(group.into()),
+                (Some((group, _)), _) => Want::Group(group.into(), request.claim_ms),
                 (None, Ok(Start::Behind(id))) => Want::Behind(id),
                 (None, _) => Want::Behind(Id::MIN),
             };

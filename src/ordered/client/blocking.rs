@@ -232,7 +232,9 @@ impl Waiters {
             let first = line.turns.first().and_then(|turn| self.waiters.get(turn));
             let Some(waiter) = first.filter(|_| !line.is_looking && line.trying_count == 0) else { continue };
             let look = match &id.2 {
-                Lane::Read(Want::Group(name)) => waiter.command.reading(LOOK, &[&line.key.name, name]),
+                Lane::Read(want @ Want::Group(..)) => {
+                    want.with_look(&line.key.name, |words| waiter.command.reading(LOOK, words))
+                }
                 _ => waiter.command.reading("exists", &[&line.key.name]),
             };
             line.is_looking = true;

@@ -11,12 +11,13 @@
 use std::any::Any;
 use std::ops::Range;
 
-use super::changes::{Change, Delivery};
+use super::changes::{Change, Delivery, Ledger};
 use super::entry::Entry;
 use super::groups::{Group, Scope};
 use super::id::Id;
 use super::large::Stream;
 use super::packed::{Head, Packed};
+use super::producers::Producers;
 use crate::arena::deferred::Source;
 use crate::call::{Answer, Content, Deadline, Fault, Keys, Kind, Large, New, Put, STREAMS_NOT_SHARED};
 use crate::types::collection::PACKED_BYTES_MAX;
@@ -25,7 +26,7 @@ use crate::types::collection::changes::Changes;
 /// A stream to be read.
 #[derive(Clone, Copy)]
 pub(super) enum View<'a> {
-    /// It has no groups.
+    /// It has neither groups nor producers.
     Small(Packed<'a>),
     Large(&'a Stream),
 }
@@ -103,6 +104,16 @@ impl<'a> View<'a> {
 
     pub fn group(self, name: &[u8]) -> Option<&'a Group> {
         Some(self.large()?.groups.by_name.get(name)?)
+    }
+
+    /// `None` where the stream has never had an idempotent producer, nor a window of its own.
+    #[inline]
+    pub fn producers(self) -> Option<&'a Producers> {
+        Some(&self.large()?.producers).filter(|producers| !producers.is_unused())
+    }
+
+    pub fn ledger(self) -> Ledger {
+        self.producers().map(|producers| producers.ledger).unwrap_or_default()
     }
 
     fn large(self) -> Option<&'a Stream> {
@@ -211,6 +222,22 @@ impl<'a> Edit<'a> {
         self.changes.add_with(|bytes| change.write(bytes));
     }
 
+    /// Makes changes that bring their own scope, and so may have short-lived names. No group is in scope afterwards.
+    pub fn apply_all<'b>(&mut self, changes: impl IntoIterator<Item = Change<'b>>) {
+        let mut scope = Scope::default();
+        for change in changes {
+            let applied = self.stream.apply(&mut scope, change);
+            debug_assert!(applied.is_some(), "{change:?}");
+            self.changes.add_with(|bytes| change.write(bytes));
+        }
+        self.scope = Scope::default();
+    }
+
+    /// See `Groups::rank_by_time`.
+    pub fn rank_by_time(&mut self, group: &[u8]) {
+        self.stream.groups.rank_by_time(group);
+    }
+
     /// Makes the entries with these indexes pending for the consumer in scope.
     pub fn deliver(&mut self, indexes: Range<usize>, delivery: Delivery) {
         let Stream { entries, groups, .. } = &mut *self.stream;
@@ -238,7 +265,7 @@ impl<'a> Edit<'a> {
 }
 
 fn is_short(stream: &Stream, entries_bytes_max: usize) -> bool {
-    stream.groups.by_name.is_empty() && stream.entries.packed_bytes() <= entries_bytes_max
+    stream.groups.by_name.is_empty() && stream.producers.is_unused() && stream.entries.packed_bytes() <= entries_bytes_max
 }
 
 /// See `Type::grow`.

@@ -12,7 +12,7 @@ use crate::call::{Done, Fault, Work};
 /// `XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count]`
 pub(super) fn create(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (name, (read, creates)) = (words[3], options(words, true)?);
-    let last = access::read(work.keys, words[2], |view| {
+    let progress = access::read(work.keys, words[2], |view| {
         if view.is_none() && !creates {
             return Err(KEY_NEEDED);
         }
@@ -22,10 +22,10 @@ pub(super) fn create(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
         let last = if words[4] == b"$" { view.map_or(Id::MIN, |view| view.head().last) } else { Id::parse(words[4])? };
         match view.and_then(|view| view.group(name)) {
             Some(_) => Err(Fault::Line("BUSYGROUP Consumer Group name already exists")),
-            None => check_name(name).map(|()| last),
+            None => check_name(name).map(|()| progress_in(view, last, read)),
         }
     })?;
-    change(work, words[2], "xgroup-create", &[Change::Group(name, Progress { last, read })])?;
+    change(work, words[2], "xgroup-create", &[Change::Group(name, progress)])?;
     work.answer.ok();
     Ok(Done::Answered)
 }
@@ -33,12 +33,12 @@ pub(super) fn create(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
 /// `XGROUP SETID key group id|$ [ENTRIESREAD count]`
 pub(super) fn set_id(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (read, _) = options(words, false)?;
-    let last = with_group(work, words, |view, _| match words[4] {
+    let progress = with_group(work, words, |view, _| match words[4] {
         _ if words.len() > 7 => Err(bad_subcommand(words)),
-        b"$" => Ok(view.head().last),
-        word => Id::parse_bound(word, 0),
+        b"$" => Ok(progress_in(Some(view), view.head().last, read)),
+        word => Ok(progress_in(Some(view), Id::parse_bound(word, 0)?, read)),
     })?;
-    change(work, words[2], "xgroup-setid", &[Change::Group(words[3], Progress { last, read })])?;
+    change(work, words[2], "xgroup-setid", &[Change::Group(words[3], progress)])?;
     work.answer.ok();
     Ok(Done::Answered)
 }
@@ -118,6 +118,12 @@ fn options(words: &[&[u8]], may_create: bool) -> Result<(Option<i64>, bool), Fau
             _ => return Err(bad_subcommand(words)),
         };
     }
+}
+
+/// No group has read more entries than were ever added.
+fn progress_in(view: Option<View<'_>>, last: Id, read: Option<i64>) -> Progress {
+    let added = view.map_or(0, |view| view.head().added);
+    Progress { last, read: read.map(|read| added.min(read as u64) as i64) }
 }
 
 fn with_group<R>(

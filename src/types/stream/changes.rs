@@ -7,11 +7,16 @@
 //!   4 erase     id; it may be the greatest deleted id              9 consumer gone name
 //!   5 cut       id: all entries up to it go                       10 pending       id, delivered ms, deliveries
 //!                                                                 11 settled       id
+//!   format 2:
+//!  12 released  id, turn, deliveries                              14 receipt       producer, message, id
+//!  13 ledger    seconds, receipts a producer, added, duplicates   15 receipt gone  producer, message
+//!                                                                 16 receipts gone
 //! ```
 //!
-//! 8, 9 and 11 concern the group of the last 6, and 10 the consumer of the last 8. 6, 8 and 10 add their subject or replace its numbers.
+//! 8, 9, 11 and 12 concern the group of the last 6, and 10 the consumer of the last 8. 6, 8, 10, 12 and 14 add their subject or replace
+//! its numbers. Only the commands that need format 2 write it, and they ask `check_ring` first.
 //!
-//! Lives here: writing and reading changes. Not here: their effect (`large`, `groups`).
+//! Lives here: writing and reading changes. Not here: their effect (`large`, `groups`, `producers`).
 
 use super::entry::Entry;
 use super::id::Id;
@@ -31,6 +36,11 @@ pub(super) enum Change<'a> {
     ConsumerGone(&'a [u8]),
     Pending(Id, Delivery),
     Settled(Id),
+    Released(Id, Release),
+    Ledger(Ledger),
+    Receipt(Receipt<'a>),
+    ReceiptGone { producer: &'a [u8], message: &'a [u8] },
+    ReceiptsGone,
 }
 
 /// How far a group has read.
@@ -57,6 +67,67 @@ pub(super) struct Delivery {
     pub count: u64,
 }
 
+impl Delivery {
+    /// The count after one more delivery.
+    pub fn next_count(self) -> u64 {
+        self.count + u64::from(self.count < DELIVERIES_MAX)
+    }
+}
+
+/// The count that `XNACK FATAL` sets. It stays.
+pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
+
+/// A pending entry without a consumer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Release {
+    /// Its place among the group's released entries: the least is claimed first.
+    pub turn: u64,
+    /// How often it was delivered.
+    pub count: u64,
+}
+
+/// The settings and counts of a stream's idempotent producers.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Ledger {
+    pub window: Window,
+    /// Receipts that were ever given.
+    pub added: u64,
+    /// Messages that were ever recognised by a receipt.
+    pub duplicates: u64,
+}
+
+/// How long receipts are kept, and how many for each producer.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Window {
+    pub duration_s: u64,
+    pub count_max: u64,
+}
+
+impl Window {
+    /// The bounds of Redis.
+    pub const MAX: Self = Self { duration_s: 86_400, count_max: 10_000 };
+
+    pub fn checked(duration_s: u64, count_max: u64) -> Option<Self> {
+        let fits = (1..=Self::MAX.duration_s).contains(&duration_s) && (1..=Self::MAX.count_max).contains(&count_max);
+        fits.then_some(Self { duration_s, count_max })
+    }
+}
+
+/// The defaults of Redis. Stored streams without a ledger mean these, so they never change.
+impl Default for Window {
+    fn default() -> Self {
+        Self { duration_s: 100, count_max: 100 }
+    }
+}
+
+/// The proof that a producer's message has become an entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Receipt<'a> {
+    pub producer: &'a [u8],
+    pub message: &'a [u8],
+    pub id: Id,
+}
+
 impl<'a> Change<'a> {
     #[inline]
     pub fn write(self, output: &mut impl Output) {
@@ -76,11 +147,24 @@ impl<'a> Change<'a> {
                 output.number(seen_ms);
                 output.number(active_ms.map_or(0, |ms| ms + 1));
             }
-            Self::Pending(id, Delivery { at_ms, count }) => {
+            Self::Pending(id, Delivery { at_ms: place, count }) | Self::Released(id, Release { turn: place, count }) => {
                 output.id(id);
-                output.number(at_ms);
+                output.number(place);
                 output.number(count);
             }
+            Self::Ledger(Ledger { window, added, duplicates }) => {
+                [window.duration_s, window.count_max, added, duplicates].into_iter().for_each(|number| output.number(number));
+            }
+            Self::Receipt(Receipt { producer, message, id }) => {
+                output.text(producer);
+                output.text(message);
+                output.id(id);
+            }
+            Self::ReceiptGone { producer, message } => {
+                output.text(producer);
+                output.text(message);
+            }
+            Self::ReceiptsGone => {}
         }
     }
 
@@ -98,6 +182,11 @@ impl<'a> Change<'a> {
             Self::ConsumerGone(_) => 9,
             Self::Pending(..) => 10,
             Self::Settled(_) => 11,
+            Self::Released(..) => 12,
+            Self::Ledger(_) => 13,
+            Self::Receipt(_) => 14,
+            Self::ReceiptGone { .. } => 15,
+            Self::ReceiptsGone => 16,
         }
     }
 
@@ -123,6 +212,17 @@ impl<'a> Change<'a> {
                 Self::Pending(id, Delivery { at_ms: reader.number()?, count: reader.number()? })
             }
             11 => Self::Settled(reader.id()?),
+            12 => {
+                let id = reader.id().filter(|id| *id > Id::MIN)?;
+                Self::Released(id, Release { turn: reader.number()?, count: reader.number()? })
+            }
+            13 => {
+                let window = Window::checked(reader.number()?, reader.number()?)?;
+                Self::Ledger(Ledger { window, added: reader.number()?, duplicates: reader.number()? })
+            }
+            14 => Self::Receipt(Receipt { producer: reader.text()?, message: reader.text()?, id: reader.id()? }),
+            15 => Self::ReceiptGone { producer: reader.text()?, message: reader.text()? },
+            16 => Self::ReceiptsGone,
             _ => return None,
         })
     }

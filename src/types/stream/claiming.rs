@@ -8,7 +8,7 @@
 //!
 //! Lives here: their words, effects and answers. Not here: pending entries in memory (`groups`).
 
-use super::access::{self, Edit};
+use super::access::{self, Edit, View};
 use super::changes::{Change, Delivery, Progress};
 use super::groups::{Group, Pending};
 use super::id::Id;
@@ -40,7 +40,7 @@ pub(super) fn acknowledge(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, 
 pub(super) fn pending(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (answer, now_ms) = (&mut work.answer, work.now.unix_ms);
     let (idle_ms, range) = match &words[3..] {
-        [] => return with_group(work.keys, words, |group| Ok(answer_summary(group, answer))),
+        [] => return with_group(work.keys, words, |_, group| Ok(answer_summary(group, answer))),
         options if !(3..=6).contains(&options.len()) => return Err(Fault::SYNTAX),
         [name, ms, rest @ ..] if is(name, "idle") => (integer(ms)?, rest),
         rest => (0, rest),
@@ -48,19 +48,20 @@ pub(super) fn pending(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Faul
     let [start, end, count, consumer @ ..] = range else { return Err(Fault::SYNTAX) };
     let count_max = usize::try_from(integer(count)?).unwrap_or(0);
     let (start, end) = (Id::parse_start(start)?, Id::parse_end(end)?);
-    with_group(work.keys, words, |group| {
+    with_group(work.keys, words, |_, group| {
         let all: Box<dyn Iterator<Item = (Id, &Pending)>> = match consumer.first() {
             Some(name) => Box::new(group.consumers.get(*name).into_iter().flat_map(|own| group.pending_of(own, start))),
             None => Box::new(group.pending.from(start)),
         };
-        let idle = all.take_while(|(id, _)| *id <= end).filter(|(_, pending)| is_idle(pending.delivery, idle_ms, now_ms));
+        let idle = all.take_while(|(id, _)| *id <= end).filter(|(_, pending)| is_idle(pending, idle_ms, now_ms));
         let found: Vec<_> = idle.take(count_max).collect();
         answer.array(found.len());
-        for (id, Pending { consumer, delivery }) in found {
+        for (id, pending) in found {
+            let delivery = pending.delivery;
             answer.array(4);
             id.answer(answer);
-            answer.bulk(consumer);
-            answer.integer(now_ms.saturating_sub(delivery.at_ms) as i64);
+            answer.bulk(pending.consumer().unwrap_or_default());
+            answer.integer(pending.consumer().map_or(-1, |_| now_ms.saturating_sub(delivery.at_ms) as i64));
             answer.integer(delivery.count as i64);
         }
         Ok(Done::Answered)
@@ -90,7 +91,7 @@ fn answer_summary(group: &Group, answer: &mut Answer<'_>) -> Done {
 
 /// `XCLAIM key group consumer idle-ms id .. [IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`
 pub(super) fn claim(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    with_group(work.keys, words, |_| Ok(()))?;
+    with_group(work.keys, words, |_, _| Ok(()))?;
     let idle_ms = parse_integer(words[4]).ok_or(Fault::Line("ERR Invalid min-idle-time argument for XCLAIM"))?;
     let ids: Vec<Id> = words[5..].iter().map_while(|word| Id::parse(word).ok()).collect();
     let terms = Terms::parse(&words[5 + ids.len()..], Terms::new(idle_ms, work.now.unix_ms))?;
@@ -184,7 +185,7 @@ struct Claim<'a> {
 impl<'a> Claim<'a> {
     fn begin(keys: &mut dyn Keys, words: &[&'a [u8]], terms: Terms) -> Result<Self, Fault> {
         let (name, consumer) = (words[2], words[3]);
-        let (progress, times, is_new) = with_group(keys, words, |group| {
+        let (progress, times, is_new) = with_group(keys, words, |_, group| {
             check_name(consumer)?;
             Ok((group.progress, group.times_of(consumer, terms.now_ms, false), !group.consumers.contains_key(consumer)))
         })?;
@@ -201,17 +202,17 @@ impl<'a> Claim<'a> {
     /// Claims one entry if the terms allow it.
     fn take(&mut self, id: Id) {
         let (view, terms) = (self.edit.view(), &self.terms);
-        let before = view.group(self.group).and_then(|group| group.pending.get(id)).map(|pending| pending.delivery);
-        let count = match (before, view.find(id).is_some()) {
+        let before = view.group(self.group).and_then(|group| group.pending.get(id));
+        let before = match (before, view.find(id).is_some()) {
             (Some(_), false) => {
                 self.deleted.push(id);
                 return self.edit.apply(Change::Settled(id));
             }
-            (Some(before), true) if is_idle(before, terms.idle_ms, terms.now_ms) => before.count,
-            (None, true) if terms.is_forced => 1,
+            (Some(before), true) if is_idle(before, terms.idle_ms, terms.now_ms) => before.delivery,
+            (None, true) if terms.is_forced => Delivery { at_ms: 0, count: 1 },
             _ => return,
         };
-        let count = terms.deliveries.unwrap_or(count.wrapping_add((!terms.shows_only_ids).into()));
+        let count = terms.deliveries.unwrap_or(if terms.shows_only_ids { before.count } else { before.next_count() });
         self.edit.apply(Change::Pending(id, Delivery { at_ms: terms.delivered_ms, count }));
         self.claimed.push(id);
     }
@@ -235,8 +236,9 @@ impl<'a> Claim<'a> {
     }
 }
 
-fn is_idle(delivery: Delivery, idle_ms: i64, now_ms: u64) -> bool {
-    idle_ms == 0 || i128::from(now_ms) - i128::from(delivery.at_ms) >= idle_ms.into()
+/// A released entry is idle for any time.
+fn is_idle(pending: &Pending, idle_ms: i64, now_ms: u64) -> bool {
+    idle_ms == 0 || pending.consumer().is_none() || i128::from(now_ms) - i128::from(pending.delivery.at_ms) >= idle_ms.into()
 }
 
 fn answer_ids(ids: &[Id], answer: &mut Answer<'_>) {
@@ -245,9 +247,15 @@ fn answer_ids(ids: &[Id], answer: &mut Answer<'_>) {
 }
 
 /// Shows the group of a command that begins with key and group.
-fn with_group<R>(keys: &mut dyn Keys, words: &[&[u8]], see: impl FnOnce(&Group) -> Result<R, Fault>) -> Result<R, Fault> {
+pub(super) fn with_group<R>(
+    keys: &mut dyn Keys,
+    words: &[&[u8]],
+    see: impl FnOnce(View<'_>, &Group) -> Result<R, Fault>,
+) -> Result<R, Fault> {
     access::read(keys, words[1], |view| {
-        see(view.and_then(|view| view.group(words[2])).ok_or_else(|| no_group(words[1], words[2], ""))?)
+        let found = view.and_then(|view| Some((view, view.group(words[2])?)));
+        let (view, group) = found.ok_or_else(|| no_group(words[1], words[2], ""))?;
+        see(view, group)
     })
 }
 

@@ -1,16 +1,21 @@
 //! A stream in the bytes of `DUMP` and `RESTORE`.
 //!
 //! ```text
-//!   stream   | nodes | length | last id | first id | greatest deleted id | entries added | groups |        form 15 ends its ids with the last
+//!   stream   | nodes | length | last id | first id | greatest deleted id | entries added | groups | producers (form 26) |
 //!   node     | id | listpack: count, deleted, names of the first entry, 0, entry, entry, .. |
 //!   entry    flags, ms and sequence beyond the node's id, values or all pairs, its count of elements
-//!   group    | name | last id | entries read | pending: id, time, count | consumers: name, seen, active (form 21), ids |
+//!   group    | name | last id | entries read | pending: id, time, count | consumers: name, seen, active (form 21), ids | released ids (form 27) |
+//!   producers | seconds | receipts a producer | producers: name, receipts: message, id | added | duplicates |
 //! ```
+//!
+//! Form 15 ends its ids with the last, and has no counts of added and read entries.
 //!
 //! Lives here: these forms, which are those of Redis's `rdb.c`. Not here: lengths, texts and the tail of a dump (`keys::dump`).
 
+use std::borrow::Cow;
+
 use super::access::View;
-use super::changes::{Change, Delivery, Progress, Times};
+use super::changes::{Change, Delivery, Ledger, Progress, Receipt, Release, Times, Window};
 use super::entry::Entry;
 use super::groups::{Group, Scope};
 use super::id::Id;
@@ -18,6 +23,7 @@ use super::id_map::IdMap;
 use super::lag::Counts;
 use super::large::Stream;
 use super::packed::{Head, Packed};
+use super::producers::Producers;
 use super::trimming::BLOCK_ENTRIES;
 use crate::call::{Content, Large as _};
 use crate::types::collection::entry::Digits;
@@ -32,8 +38,8 @@ const FORM_7_2: u8 = 21;
 const FORM_8_6: u8 = 26;
 const FORM_8_8: u8 = 27;
 
-/// The body of a dump, and the version of dumps that knows its form: that of Redis 7.0 unless a consumer's times need the next.
-pub(crate) fn write(content: &Content<'_>) -> (Vec<u8>, u16) {
+/// The body of a dump, and the version of dumps that knows its form.
+pub(crate) fn write(content: &Content<'_>, now_ms: u64) -> (Vec<u8>, u16) {
     let grown;
     let stream = match content {
         Content::Packed(bytes) => {
@@ -43,9 +49,8 @@ pub(crate) fn write(content: &Content<'_>) -> (Vec<u8>, u16) {
         Content::Large(large) => large.as_any().downcast_ref(),
     };
     let view = stream.map_or(View::Small(Packed::default()), View::Large);
-    let mut times = view.groups().flat_map(|(_, group)| group.consumers.values()).map(|consumer| consumer.times);
-    let has_active = times.any(|times| times.active_ms != Some(times.seen_ms));
-    let mut dump = vec![if has_active { FORM_7_2 } else { FORM_7_0 }];
+    let (form, version) = oldest_form(view, now_ms);
+    let mut dump = vec![form];
     write_length(view.count().div_ceil(BLOCK_ENTRIES), &mut dump);
     for first in (0..view.count()).step_by(BLOCK_ENTRIES) {
         let mut entries = Vec::new();
@@ -57,8 +62,26 @@ pub(crate) fn write(content: &Content<'_>) -> (Vec<u8>, u16) {
     [view.head().last, view.first_id(), view.head().deleted].into_iter().for_each(|id| write_id(id, &mut dump));
     write_length(view.head().added as usize, &mut dump);
     write_length(view.groups().count(), &mut dump);
-    view.groups().for_each(|(name, group)| write_group(name, group, has_active, &mut dump));
-    (dump, 10 + u16::from(has_active))
+    view.groups().for_each(|(name, group)| write_group(name, group, form, &mut dump));
+    if form >= FORM_8_6 {
+        write_producers(view.producers().unwrap_or(&Producers::default()), now_ms, &mut dump);
+    }
+    (dump, version)
+}
+
+/// The oldest form since Redis 7.0 that holds a stream, with its version. The mere counts of a ledger do not ask for a newer one.
+fn oldest_form(view: View<'_>, now_ms: u64) -> (u8, u16) {
+    let has_receipts = view.producers().is_some_and(|producers| producers.live(now_ms).next().is_some());
+    let mut times = view.groups().flat_map(|(_, group)| group.consumers.values()).map(|consumer| consumer.times);
+    if view.groups().any(|(_, group)| !group.released.is_empty()) {
+        (FORM_8_8, 14)
+    } else if has_receipts || view.ledger().window != Window::default() {
+        (FORM_8_6, 13)
+    } else if times.any(|times| times.active_ms != Some(times.seen_ms)) {
+        (FORM_7_2, 11)
+    } else {
+        (FORM_7_0, 10)
+    }
 }
 
 fn node(entries: &[Entry<'_>]) -> Vec<u8> {
@@ -87,7 +110,7 @@ fn node(entries: &[Entry<'_>]) -> Vec<u8> {
     bytes
 }
 
-fn write_group(name: &[u8], group: &Group, has_active: bool, dump: &mut Vec<u8>) {
+fn write_group(name: &[u8], group: &Group, form: u8, dump: &mut Vec<u8>) {
     write_text(name, dump);
     write_id(group.progress.last, dump);
     write_length(group.progress.read.unwrap_or(-1) as usize, dump);
@@ -101,12 +124,33 @@ fn write_group(name: &[u8], group: &Group, has_active: bool, dump: &mut Vec<u8>)
     for (name, consumer) in &group.consumers {
         write_text(name, dump);
         dump.extend(consumer.times.seen_ms.to_le_bytes());
-        if has_active {
+        if form >= FORM_7_2 {
             dump.extend(consumer.times.active_ms.unwrap_or(u64::MAX).to_le_bytes());
         }
         write_length(consumer.ids.count(), dump);
         consumer.ids.from(Id::MIN).for_each(|(id, ())| dump.extend(raw_id(id)));
     }
+    if form >= FORM_8_8 {
+        write_length(group.released.len(), dump);
+        group.released.iter().for_each(|(_, id)| dump.extend(raw_id(*id)));
+    }
+}
+
+fn write_producers(producers: &Producers, now_ms: u64, dump: &mut Vec<u8>) {
+    let Ledger { window, added, duplicates } = producers.ledger;
+    write_length(window.duration_s as usize, dump);
+    write_length(window.count_max as usize, dump);
+    write_length(producers.live(now_ms).count(), dump);
+    for (name, receipts) in producers.live(now_ms) {
+        write_text(name, dump);
+        write_length(receipts.clone().count(), dump);
+        for receipt in receipts {
+            write_text(receipt.message, dump);
+            write_id(receipt.id, dump);
+        }
+    }
+    write_length(added as usize, dump);
+    write_length(duplicates as usize, dump);
 }
 
 fn write_id(id: Id, dump: &mut Vec<u8>) {
@@ -182,8 +226,7 @@ pub(crate) fn read(form: u8, input: &mut DumpReader<'_>, entry_bytes_max: usize)
         read_group(form, input, &mut stream)?;
     }
     if form >= FORM_8_6 {
-        // Only a stream that has never had an idempotent producer: the usual window, no ids, no counts.
-        [100, 100, 0, 0, 0].into_iter().all(|usual| input.length() == Some(usual)).then_some(())?;
+        read_producers(input, &mut stream)?;
     }
     Some(Content::Large(&stream).packed().into_owned())
 }
@@ -247,10 +290,30 @@ fn read_group(form: u8, input: &mut DumpReader<'_>, stream: &mut Stream) -> Opti
         (!input.is_too_long).then_some(())?;
     }
     if form >= FORM_8_8 {
-        input.length().filter(|released_count| *released_count == 0)?;
+        let mut scope = Scope::default();
+        stream.apply(&mut scope, group)?;
+        for turn in 0..input.length()? {
+            let id = id_of_raw(input.array()?);
+            stream.apply(&mut scope, Change::Released(id, Release { turn, count: unowned.remove(id)?.count }))?;
+        }
     }
     input.is_too_long |= stream.packed_bytes() > input.text_bytes_max;
     (unowned.count() == 0 && !input.is_too_long).then_some(())
+}
+
+fn read_producers(input: &mut DumpReader<'_>, stream: &mut Stream) -> Option<()> {
+    let window = Window::checked(input.length()?, input.length()?)?;
+    let is_name = |name: &Cow<'_, [u8]>| super::check_name(name).is_ok();
+    for _ in 0..input.length()? {
+        let producer = input.text().filter(is_name)?;
+        for _ in 0..input.length().filter(|count| *count <= window.count_max)? {
+            let (message, id) = (input.text().filter(is_name)?, read_id(input)?);
+            stream.producers.apply(Change::Receipt(Receipt { producer: &producer, message: &message, id }))?;
+            input.is_too_long |= stream.packed_bytes() > input.text_bytes_max;
+            (!input.is_too_long).then_some(())?;
+        }
+    }
+    stream.producers.apply(Change::Ledger(Ledger { window, added: input.length()?, duplicates: input.length()? }))
 }
 
 fn read_id(input: &mut DumpReader<'_>) -> Option<Id> {

@@ -83,6 +83,12 @@ impl<'a> Entry<'a> {
     #[inline]
     pub fn answer(self, answer: &mut Answer<'_>) {
         answer.array(2);
+        self.answer_parts(answer);
+    }
+
+    /// The id and the fields, without the array around them.
+    #[inline]
+    pub fn answer_parts(self, answer: &mut Answer<'_>) {
         self.id.answer(answer);
         answer.array(2 * self.pairs_count);
         for (name, value) in self.pairs() {

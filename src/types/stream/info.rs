@@ -1,17 +1,20 @@
 //! `XINFO`: what a stream, its groups and their consumers are like.
 //!
-//! Lives here: the answers, with the fields of Redis 7.2. Not here: the count of unread entries (`lag`).
+//! Lives here: the answers, with the fields of Redis 7.2. Those of Redis 8 follow them, and only for a stream that has idempotent
+//! producers or released entries: some clients read the fields by position, and count them. Not here: the count of unread entries (`lag`).
 
 use super::access::{self, View};
 use super::groups::{Group, Pending};
 use super::id::Id;
 use super::lag::Counts;
+use super::producers::Producers;
 use super::trimming::BLOCK_ENTRIES;
 use super::{NO_KEY, bad_subcommand, integer, is, no_group_in_key};
 use crate::call::{Answer, Done, Fault, Work};
 
 /// `XINFO STREAM key [FULL [COUNT count]]`
 pub(super) fn stream(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    let now_ms = work.now.unix_ms;
     show(work, words[2], |view, answer| {
         let count_max = match &words[3..] {
             [] => None,
@@ -23,7 +26,8 @@ pub(super) fn stream(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
             }),
             _ => return Err(bad_subcommand(words)),
         };
-        answer.map(if count_max.is_some() { 9 } else { 10 });
+        let of_producers = view.producers().map_or(Vec::new(), |producers| fields_of(producers, now_ms));
+        answer.map(of_producers.len() + if count_max.is_some() { 9 } else { 10 });
         // There is no radix tree: these are the blocks that `~` trims.
         let (head, blocks) = (view.head(), view.count().div_ceil(BLOCK_ENTRIES) as i64);
         field(answer, "length").integer(view.count() as i64);
@@ -37,8 +41,21 @@ pub(super) fn stream(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
             Some(count_max) => answer_contents(view, count_max, answer),
             None => answer_ends(view, answer),
         }
+        of_producers.into_iter().for_each(|(name, number)| field(answer, name).integer(number as i64));
         Ok(())
     })
+}
+
+fn fields_of(producers: &Producers, now_ms: u64) -> Vec<(&'static str, u64)> {
+    let ledger = producers.ledger;
+    vec![
+        ("idmp-duration", ledger.window.duration_s),
+        ("idmp-maxsize", ledger.window.count_max),
+        ("pids-tracked", producers.live(now_ms).count() as u64),
+        ("iids-tracked", producers.live(now_ms).map(|(_, receipts)| receipts.count() as u64).sum()),
+        ("iids-added", ledger.added),
+        ("iids-duplicates", ledger.duplicates),
+    ]
 }
 
 fn answer_ends(view: View<'_>, answer: &mut Answer<'_>) {
@@ -57,7 +74,7 @@ fn answer_contents(view: View<'_>, count_max: usize, answer: &mut Answer<'_>) {
     view.each(0..count, false, |entry| entry.answer(answer));
     field(answer, "groups").array(view.groups().count());
     for (name, group) in view.groups() {
-        answer.map(7);
+        answer.map(7 + usize::from(!group.released.is_empty()));
         field(answer, "name").bulk(name);
         answer_progress(view, group, answer);
         answer_pending(group.pending.from(Id::MIN), (group.pending.count(), count_max), true, answer);
@@ -68,6 +85,9 @@ fn answer_contents(view: View<'_>, count_max: usize, answer: &mut Answer<'_>) {
             field(answer, "seen-time").integer(consumer.times.seen_ms as i64);
             field(answer, "active-time").integer(consumer.times.active_ms.map_or(-1, |ms| ms as i64));
             answer_pending(group.pending_of(consumer, Id::MIN), (consumer.ids.count(), count_max), false, answer);
+        }
+        if !group.released.is_empty() {
+            field(answer, "nacked-count").integer(group.released.len() as i64);
         }
     }
 }
@@ -84,7 +104,7 @@ fn answer_pending<'a>(
         answer.array(3 + usize::from(names_consumer));
         id.answer(answer);
         if names_consumer {
-            answer.bulk(&pending.consumer);
+            answer.bulk(pending.consumer().unwrap_or_default());
         }
         answer.integer(pending.delivery.at_ms as i64);
         answer.integer(pending.delivery.count as i64);

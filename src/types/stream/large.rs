@@ -1,8 +1,8 @@
-//! The large form of a stream: one with groups, or with more than 4 KiB of entries.
+//! The large form of a stream: one with groups or idempotent producers, or with more than 4 KiB of entries.
 //!
 //! ```text
 //!   a command here ----+
-//!   another node's  ---+--> Change --> apply --> head, entries, groups
+//!   another node's  ---+--> Change --> apply --> head, entries, groups, producers
 //!   the log's  --------+
 //! ```
 //!
@@ -19,6 +19,7 @@ use super::groups::{Groups, Scope};
 use super::numbers::{Length, Reader};
 use super::packed::{self, Head, Packed};
 use super::parts;
+use super::producers::Producers;
 use crate::call::Large;
 use crate::types::collection::page::heap_bytes;
 
@@ -27,15 +28,16 @@ pub(super) struct Stream {
     pub head: Head,
     pub entries: Entries,
     pub groups: Groups,
+    pub producers: Producers,
 }
 
 impl Stream {
-    /// Of a packed form whose entries have passed the check. Groups end at the first bytes that are none.
+    /// Of a packed form whose entries have passed the check. Groups and producers end at the first bytes that are none.
     pub fn of(packed: Packed<'_>) -> Self {
         let mut stream = Self { head: packed.head, ..Self::default() };
         packed.run().for_each(|element| stream.entries.push(Entry::read(element)));
         let (mut reader, mut scope) = (Reader(packed.groups), Scope::default());
-        while Change::read(&mut reader).and_then(|change| stream.groups.apply(&mut scope, change)).is_some() {}
+        while Change::read(&mut reader).and_then(|change| stream.apply_beside_entries(&mut scope, change)).is_some() {}
         stream
     }
 
@@ -58,21 +60,30 @@ impl Stream {
                 }
             }
             Change::Cut(id) => self.entries.remove(0..id.next().map_or(self.entries.count(), |end| self.entries.rank(end))),
-            _ => self.groups.apply(scope, change)?,
+            _ => self.apply_beside_entries(scope, change)?,
         }
         Some(())
+    }
+
+    fn apply_beside_entries<'a>(&mut self, scope: &mut Scope<'a>, change: Change<'a>) -> Option<()> {
+        self.groups.apply(scope, change).or_else(|| self.producers.apply(change))
+    }
+
+    /// Whether it has released entries or idempotent producers, which format 1 cannot hold.
+    pub fn needs_format_2(&self) -> bool {
+        !self.producers.is_unused() || self.groups.by_name.values().any(|group| !group.released.is_empty())
     }
 }
 
 impl Large for Stream {
     fn footprint_bytes(&self) -> usize {
-        heap_bytes(size_of::<Self>()) + self.entries.heap_bytes() + self.groups.size.heap
+        heap_bytes(size_of::<Self>()) + self.entries.heap_bytes() + self.groups.size.heap + self.producers.size().heap
     }
 
     fn packed_bytes(&self) -> usize {
         let entries_bytes = self.entries.packed_bytes();
         let front_bytes = Length::of(|length| packed::write_front(self.head, self.entries.count(), entries_bytes, length));
-        front_bytes + entries_bytes + self.groups.size.packed
+        front_bytes + entries_bytes + self.groups.size.packed + self.producers.size().packed
     }
 
     fn pack(&self, put: &mut dyn FnMut(&[u8])) {
@@ -89,15 +100,17 @@ impl Large for Stream {
             put_long(&mut piece, PIECE_BYTES);
             true
         });
-        self.groups.each_change(|change| {
+        let mut write = |change: Change<'_>| {
             change.write(&mut piece);
             put_long(&mut piece, PIECE_BYTES);
-        });
+        };
+        self.groups.each_change(&mut write);
+        self.producers.each_change(write);
         put_long(&mut piece, 1);
     }
 
     fn shed(&mut self) -> bool {
-        self.entries.shed() || self.groups.shed()
+        self.entries.shed() || self.groups.shed() || self.producers.shed()
     }
 
     fn goes_in_parts(&self) -> bool {

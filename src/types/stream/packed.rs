@@ -1,9 +1,10 @@
 //! The packed form of a stream: what small streams, other nodes and files have. These bytes are stored: they never change.
 //!
 //! ```text
-//!   | last id | greatest deleted id | entries added | count | bytes of entries | entry | entry | .. | groups |
+//!   | last id | greatest deleted id | entries added | count | bytes of entries | entry | entry | .. | groups | producers |
 //!
-//!   groups, as changes:   | group | consumer | pending | pending | .. | consumer | .. | group | ..        by name, and by id
+//!   groups, as changes:   | group | consumer | pending | pending | .. | consumer | .. | released | .. | group | ..    by name, id or turn
+//!   producers, likewise:  | ledger, unless it is the default | receipt | receipt | ..                             by their names
 //! ```
 //!
 //! Equal streams have equal bytes, whatever their history, so two nodes never repair each other in vain.
@@ -51,6 +52,7 @@ pub(super) struct Packed<'a> {
     pub head: Head,
     pub count: usize,
     pub entries: &'a [u8],
+    /// The groups, and behind them the producers.
     pub groups: &'a [u8],
 }
 

@@ -11,10 +11,12 @@
 use std::ops::Range;
 
 use super::access::{self, Edit, View};
-use super::changes::{Change, Delivery};
+use super::changes::{Change, Delivery, Progress, Times};
+use super::entry::Entry;
+use super::groups::Group;
 use super::id::Id;
 use super::lag::Counts;
-use super::request::{Request, Start};
+use super::request::{self, Request, Start};
 use super::{CLASS, check_name, integer, is, no_group};
 use crate::call::{Answer, Content, Done, Fault, Protocol, Work};
 
@@ -24,10 +26,12 @@ pub(super) fn length(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault
     Ok(Done::Answered)
 }
 
-/// `XLOOK key` tells the last id, which `$` stands for. `XLOOK key group` tells whether a read of that group would be answered.
+/// `XLOOK key` tells the last id, which `$` stands for. `XLOOK key group [claim-ms]` tells whether a read of that group would be
+/// answered.
 pub(super) fn look(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     if let Some(name) = words.get(2) {
-        let is_idle = |view: View<'_>| view.group(name).is_some_and(|group| view.top() <= group.progress.last);
+        let (claim_ms, now_ms) = (words.get(3).map(|word| request::claim_ms(word)).transpose()?, work.now.unix_ms);
+        let is_idle = |view: View<'_>| view.group(name).is_some_and(|group| !has_work(view, group, claim_ms, now_ms));
         let is_idle = access::read(work.keys, words[1], |view| Ok(view.is_some_and(is_idle)));
         work.answer.flag(is_idle != Ok(true));
     } else {
@@ -64,10 +68,11 @@ pub(super) fn range<const IS_REVERSED: bool>(work: &mut Work<'_>, words: &[&[u8]
 
 /// `XREAD` and `XREADGROUP`.
 pub(super) fn read(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let request = Request::parse(words, work.now.unix_ms)?;
+    let now_ms = work.now.unix_ms;
+    let request = Request::parse(words, now_ms)?;
     let mut is_ready = false;
     for (index, key) in request.keys.iter().enumerate() {
-        is_ready |= access::read(work.keys, key, |view| has_news(view, &request, index))?;
+        is_ready |= access::read(work.keys, key, |view| has_news(view, &request, index, now_ms))?;
     }
     if !is_ready && request.block_ms.is_some() {
         return Ok(Done::Wait { patience_ms: request.patience_ms(), null_array: true });
@@ -100,7 +105,7 @@ pub(super) fn read(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
 }
 
 /// Checks one key of a request, and tells whether it has a part in the answer.
-fn has_news(view: Option<View<'_>>, request: &Request<'_>, index: usize) -> Result<bool, Fault> {
+fn has_news(view: Option<View<'_>>, request: &Request<'_>, index: usize, now_ms: u64) -> Result<bool, Fault> {
     let Some((name, consumer)) = request.group else {
         return Ok(match (request.start(index)?, view) {
             (Start::Behind(id), Some(view)) => view.top() > id,
@@ -108,10 +113,22 @@ fn has_news(view: Option<View<'_>>, request: &Request<'_>, index: usize) -> Resu
             _ => false,
         });
     };
-    let found = view.and_then(|view| Some((view.top(), view.group(name)?)));
-    let (top, group) = found.ok_or_else(|| no_group(request.keys[index], name, " in XREADGROUP with GROUP option"))?;
+    let found = view.and_then(|view| Some((view, view.group(name)?)));
+    let (view, group) = found.ok_or_else(|| no_group(request.keys[index], name, " in XREADGROUP with GROUP option"))?;
     check_name(consumer)?;
-    Ok(request.start(index)? != Start::Unread || top > group.progress.last)
+    Ok(request.start(index)? != Start::Unread || has_work(view, group, request.claim_ms, now_ms))
+}
+
+/// Whether a group has unread entries, or pending ones that `CLAIM` would take.
+fn has_work(view: View<'_>, group: &Group, claim_ms: Option<u64>, now_ms: u64) -> bool {
+    view.top() > group.progress.last || claim_ms.is_some_and(|idle_ms| !claimable(view, group, idle_ms, now_ms, 1).is_empty())
+}
+
+/// The pending entries that `CLAIM` takes. It passes over deleted ones.
+fn claimable(view: View<'_>, group: &Group, idle_ms: u64, now_ms: u64, count_max: usize) -> Vec<(Id, Delivery)> {
+    // After a failover the clock may be behind that of a delivery.
+    let Some(until_ms) = (if idle_ms == 0 { Some(u64::MAX) } else { now_ms.checked_sub(idle_ms) }) else { return Vec::new() };
+    group.delivered_until(until_ms).filter(|(id, _)| view.find(*id).is_some()).take(count_max).collect()
 }
 
 /// Makes sure that no stream fails to be written after others were. Only one that is still packed could.
@@ -131,6 +148,8 @@ enum Taken {
     Indexes(Range<usize>),
     /// Pending entries, which may have been deleted.
     History(Vec<Id>),
+    /// The reply to `CLAIM`: pending entries, each with its former delivery, and then unread ones.
+    Claimed(Vec<(Id, Delivery)>, Range<usize>),
 }
 
 fn take(work: &mut Work<'_>, request: &Request<'_>, index: usize) -> Result<Option<Taken>, Fault> {
@@ -149,6 +168,44 @@ fn take(work: &mut Work<'_>, request: &Request<'_>, index: usize) -> Result<Opti
     Ok(Some(taken).filter(|taken| !matches!(taken, Taken::Indexes(indexes) if indexes.is_empty())))
 }
 
+/// The effect of `XREADGROUP` on one group.
+struct Serving {
+    is_new_consumer: bool,
+    progress: Progress,
+    times: Times,
+    /// The pending entries that are delivered again, each with its former delivery.
+    repeated: Vec<(Id, Delivery)>,
+    unread: Range<usize>,
+    /// The consumer's own pending ids, where it asks for those.
+    history: Vec<Id>,
+}
+
+impl Serving {
+    fn of(view: View<'_>, group: &Group, consumer: &[u8], start: Start, request: &Request<'_>, now_ms: u64) -> Self {
+        let (own, mut progress) = (group.consumers.get(consumer), group.progress);
+        let (mut repeated, mut unread, mut history) = (Vec::new(), 0..0, Vec::new());
+        if let Start::Behind(id) = start {
+            let pending = own.zip(id.next()).into_iter().flat_map(|(own, first)| group.pending_of(own, first));
+            for (id, pending) in pending.take(request.count_max) {
+                history.push(id);
+                repeated.extend(view.find(id).map(|_| (id, pending.delivery)));
+            }
+        } else {
+            if let Some(idle_ms) = request.claim_ms {
+                repeated = claimable(view, group, idle_ms, now_ms, request.count_max);
+            }
+            if view.top() > progress.last {
+                unread = view.behind(progress.last, request.count_max - repeated.len());
+                let counts = Counts::of(view);
+                view.each(unread.clone(), false, |entry| progress = counts.advance(progress, entry.id));
+            }
+        }
+        let gets_entries = (request.needs_ack && !unread.is_empty()) || (start == Start::Unread && !repeated.is_empty());
+        let times = group.times_of(consumer, now_ms, gets_entries);
+        Self { is_new_consumer: own.is_none(), progress, times, repeated, unread, history }
+    }
+}
+
 fn take_for_group(
     work: &mut Work<'_>,
     key: &[u8],
@@ -157,55 +214,62 @@ fn take_for_group(
     request: &Request<'_>,
 ) -> Result<Taken, Fault> {
     let now_ms = work.now.unix_ms;
-    let found = access::read(work.keys, key, |view| {
-        let Some((view, group)) = view.and_then(|view| Some((view, view.group(name)?))) else { return Ok(None) };
-        let (own, mut progress, mut history, mut indexes) = (group.consumers.get(consumer), group.progress, Vec::new(), 0..0);
-        if let Start::Behind(id) = start {
-            let pending = own.zip(id.next()).into_iter().flat_map(|(own, first)| group.pending_of(own, first));
-            history
-                .extend(pending.take(request.count_max).map(|(id, pending)| (id, pending.delivery, view.find(id).is_some())));
-        } else if view.top() > progress.last {
-            indexes = view.behind(progress.last, request.count_max);
-            let counts = Counts::of(view);
-            view.each(indexes.clone(), false, |entry| progress = counts.advance(progress, entry.id));
-        }
-        let times = group.times_of(consumer, now_ms, request.needs_ack && !indexes.is_empty());
-        Ok(Some((own.is_none(), progress, times, history, indexes)))
+    let serving = access::read(work.keys, key, |view| {
+        Ok(view.and_then(|view| Some(Serving::of(view, view.group(name)?, consumer, start, request, now_ms))))
     })?;
     // Room for another key of the command may have cost this one its place.
-    let Some((is_new, progress, times, history, indexes)) = found else { return Ok(Taken::Indexes(0..0)) };
+    let Some(Serving { is_new_consumer, progress, times, repeated, unread, history }) = serving else {
+        return Ok(Taken::Indexes(0..0));
+    };
     let mut edit = Edit::open(work.keys, key)?;
+    if request.claim_ms.is_some() {
+        edit.rank_by_time(name);
+    }
     edit.apply(Change::Group(name, progress));
     edit.apply(Change::Consumer(consumer, times));
-    if request.needs_ack {
-        edit.deliver(indexes.clone(), Delivery { at_ms: now_ms, count: 1 });
+    for (id, delivery) in &repeated {
+        edit.apply(Change::Pending(*id, Delivery { at_ms: now_ms, count: delivery.next_count() }));
     }
-    for (id, delivery, _) in history.iter().filter(|(.., is_there)| *is_there) {
-        edit.apply(Change::Pending(*id, Delivery { at_ms: now_ms, count: delivery.count.wrapping_add(1) }));
+    if request.needs_ack {
+        edit.deliver(unread.clone(), Delivery { at_ms: now_ms, count: 1 });
     }
     edit.save(work.keys, key)?;
-    if is_new {
+    if is_new_consumer {
         work.event(CLASS, "xgroup-createconsumer", key);
     }
-    Ok(if start == Start::Unread {
-        Taken::Indexes(indexes)
-    } else {
-        Taken::History(history.iter().map(|(id, ..)| *id).collect())
+    Ok(match start {
+        Start::Unread if request.claim_ms.is_some() && repeated.len() + unread.len() > 0 => Taken::Claimed(repeated, unread),
+        Start::Unread => Taken::Indexes(unread),
+        _ => Taken::History(history),
     })
 }
 
 fn show(work: &mut Work<'_>, key: &[u8], taken: Taken) -> Result<(), Fault> {
-    let answer = &mut work.answer;
+    let (answer, now_ms) = (&mut work.answer, work.now.unix_ms);
     let rest = access::read(work.keys, key, |view| {
         match (view, taken) {
             (Some(view), Taken::Indexes(indexes)) => return Ok(view.answer(indexes, false, answer)),
             (Some(view), Taken::History(ids)) => answer_entries(view, &ids, answer),
+            (Some(view), Taken::Claimed(claimed, unread)) => answer_claimed(view, &claimed, unread, now_ms, answer),
             (None, _) => answer.array(0),
         }
         Ok(None)
     })?;
     work.finish(rest);
     Ok(())
+}
+
+/// Answers with entries, each followed by its idle time and its count of earlier deliveries.
+fn answer_claimed(view: View<'_>, claimed: &[(Id, Delivery)], unread: Range<usize>, now_ms: u64, answer: &mut Answer<'_>) {
+    answer.array(claimed.len() + unread.len());
+    let mut write = |entry: Entry<'_>, before: Delivery| {
+        answer.array(4);
+        entry.answer_parts(answer);
+        answer.integer(now_ms.saturating_sub(before.at_ms) as i64);
+        answer.integer(before.count as i64);
+    };
+    claimed.iter().for_each(|&(id, before)| write(view.find(id).unwrap_or(Entry { id, ..Entry::default() }), before));
+    view.each(unread, false, |entry| write(entry, Delivery { at_ms: now_ms, count: 0 }));
 }
 
 /// Answers with the entries of these ids; a deleted one has a null in place of its fields.

@@ -1,7 +1,7 @@
 //! The words of `XREAD` and `XREADGROUP`.
 //!
 //! ```text
-//!   XREADGROUP GROUP g c COUNT 10 BLOCK 500 NOACK STREAMS a b > >
+//!   XREADGROUP GROUP g c COUNT 10 BLOCK 500 CLAIM 30000 NOACK STREAMS a b > >
 //! ```
 //!
 //! Lives here: reading them, and writing them anew for one who waits. Not here: their effect (`reading`), waiting (`node::redis::txn`).
@@ -19,6 +19,8 @@ pub(crate) struct Request<'a> {
     pub needs_ack: bool,
     /// `BLOCK`, in milliseconds; 0 is for ever.
     pub block_ms: Option<u64>,
+    /// `CLAIM`: pending entries that have been idle for so many milliseconds come before the unread ones.
+    pub claim_ms: Option<u64>,
     pub keys: &'a [&'a [u8]],
     /// One word for each key.
     pub starts: &'a [&'a [u8]],
@@ -39,12 +41,25 @@ pub(crate) enum Start {
 impl<'a> Request<'a> {
     pub fn parse(words: &'a [&'a [u8]], now_ms: u64) -> Result<Self, Fault> {
         let has_group = is(words[0], "xreadgroup");
-        let mut request = Self { group: None, count_max: usize::MAX, needs_ack: true, block_ms: None, keys: &[], starts: &[] };
+        let mut request = Self {
+            group: None,
+            count_max: usize::MAX,
+            needs_ack: true,
+            block_ms: None,
+            claim_ms: None,
+            keys: &[],
+            starts: &[],
+        };
         let mut rest = &words[1..];
         while request.keys.is_empty() {
             rest = match rest {
                 [name, ms, rest @ ..] if is(name, "block") => {
                     request.block_ms = Some(block_ms(ms, now_ms)?);
+                    rest
+                }
+                [name, _, ..] if is(name, "claim") && !has_group => return Err(only_with_group("CLAIM")),
+                [name, ms, rest @ ..] if is(name, "claim") => {
+                    request.claim_ms = Some(claim_ms(ms)?);
                     rest
                 }
                 [name, count, rest @ ..] if is(name, "count") => {
@@ -107,6 +122,7 @@ impl<'a> Request<'a> {
     /// Shows words that `parse` reads as this request.
     pub fn with_words<T>(&self, with: impl FnOnce(&[&[u8]]) -> T) -> T {
         let (count, block_ms) = (self.count_max.to_string(), self.block_ms.map(|ms| ms.to_string()));
+        let claim_ms = self.claim_ms.map(|ms| ms.to_string());
         let mut words: Vec<&[u8]> = match self.group {
             Some((group, consumer)) => vec![b"xreadgroup", b"group", group, consumer],
             None => vec![b"xread"],
@@ -116,6 +132,7 @@ impl<'a> Request<'a> {
             words.extend([b"count", count.as_bytes()]);
         }
         words.extend(block_ms.iter().flat_map(|ms| [b"block", ms.as_bytes()]));
+        words.extend(claim_ms.iter().flat_map(|ms| [b"claim", ms.as_bytes()]));
         with(&[&words[..], &[b"streams"], self.keys, self.starts].concat())
     }
 }
@@ -126,6 +143,11 @@ fn block_ms(word: &[u8], now_ms: u64) -> Result<u64, Fault> {
         Ok(ms) if ms.saturating_add(now_ms) > i64::MAX as u64 => Err(Fault::Line("ERR timeout is out of range")),
         ms => ms.map_err(|_| Fault::Line("ERR timeout is negative")),
     }
+}
+
+pub(super) fn claim_ms(word: &[u8]) -> Result<u64, Fault> {
+    let ms = parse_integer(word).ok_or(Fault::Line("ERR min-idle-time is not an integer or out of range"))?;
+    u64::try_from(ms).map_err(|_| Fault::Line("ERR min-idle-time must be a positive integer"))
 }
 
 fn only_with_group(option: &str) -> Fault {

@@ -12,35 +12,25 @@ use super::access::{self, Edit, View};
 use super::changes::Change;
 use super::entry::Entry;
 use super::id::{self, Id};
+use super::idempotence::{self, Message};
 use super::packed::{self, Head, Packed};
 use super::trimming::Trim;
-use super::{CLASS, NO_KEY, SPACE_KEPT_BYTES_MAX, integer, is};
+use super::{CLASS, NO_KEY, SPACE_KEPT_BYTES_MAX, check_ring, integer, is};
 use crate::call::{Done, Fault, Kind, New, Put, Work};
 use crate::types::collection::PACKED_BYTES_MAX;
 
-/// `XADD key [NOMKSTREAM] [MAXLEN|MINID ..] id name value ..`
+/// `XADD key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMP ..|IDMPAUTO ..] [MAXLEN|MINID ..] id name value ..`
 pub(super) fn add(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let (mut trim, mut creates, mut rest) = (Trim::default(), true, &words[2..]);
-    let wish = loop {
-        rest = trim.parse(rest)?;
-        let Some((word, behind)) = rest.split_first() else { break Wish::Any };
-        rest = behind;
-        match is(word, "nomkstream") {
-            true => creates = false,
-            false => break Wish::parse(word)?,
-        }
-    };
-    trim.check()?;
-    if rest.is_empty() || rest.len() % 2 == 1 {
-        return Err(Fault::Arity);
-    }
-    if wish == Wish::Exactly(Id::MIN) {
-        return Err(Fault::Line("ERR The ID specified in XADD must be greater than 0-0"));
+    let (key, (addition, pairs)) = (words[1], Addition::parse(&words[2..])?);
+    if let Some(id) = find_duplicate(work, key, &addition)? {
+        idempotence::count_duplicate(work, key)?;
+        id.answer(&mut work.answer);
+        return Ok(Done::Answered);
     }
     let mut spaces = SPACES.take();
     spaces.iter_mut().for_each(Vec::clear);
     let [texts, whole] = &mut spaces;
-    let added = append(work, words[1], (wish, Entry::of(Id::MIN, rest, texts)), (&trim, creates), whole);
+    let added = append(work, key, &addition, Entry::of(Id::MIN, pairs, texts), whole);
     if texts.capacity() <= SPACE_KEPT_BYTES_MAX {
         SPACES.set(spaces);
     }
@@ -48,20 +38,72 @@ pub(super) fn add(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         work.answer.null();
         return Ok(Done::Answered);
     };
-    work.event(CLASS, "xadd", words[1]);
+    work.event(CLASS, "xadd", key);
     if trimmed > 0 {
-        work.event(CLASS, "xtrim", words[1]);
+        work.event(CLASS, "xtrim", key);
     }
     id.answer(&mut work.answer);
     Ok(Done::Answered)
+}
+
+/// The options and the id of `XADD`.
+struct Addition<'a> {
+    wish: Wish,
+    trim: Trim,
+    creates: bool,
+    message: Option<Message<'a>>,
+}
+
+impl<'a> Addition<'a> {
+    /// Also returns the names and values.
+    #[inline]
+    fn parse<'w>(mut rest: &'w [&'a [u8]]) -> Result<(Self, &'w [&'a [u8]]), Fault> {
+        let (mut trim, mut creates, mut message) = (Trim::default(), true, None);
+        let wish = loop {
+            rest = trim.parse(rest)?;
+            if let Some(behind) = Message::parse(rest, &mut message)? {
+                rest = behind;
+                continue;
+            }
+            let Some((word, behind)) = rest.split_first() else { break Wish::Any };
+            rest = behind;
+            match is(word, "nomkstream") {
+                true => creates = false,
+                false => break Wish::parse(word)?,
+            }
+        };
+        // Redis refuses a whole id too, but sends one to its replicas and its append-only file.
+        if message.is_some() && matches!(wish, Wish::Within(_)) {
+            return Err(Fault::Line("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"));
+        }
+        trim.check()?;
+        if rest.is_empty() || rest.len() % 2 == 1 {
+            return Err(Fault::Arity);
+        }
+        if wish == Wish::Exactly(Id::MIN) {
+            return Err(Fault::Line("ERR The ID specified in XADD must be greater than 0-0"));
+        }
+        message.iter_mut().for_each(|message| message.name_by(rest));
+        Ok((Self { wish, trim, creates, message }, rest))
+    }
+}
+
+/// The id of the entry that an idempotent producer's message has become before.
+#[inline]
+fn find_duplicate(work: &mut Work<'_>, key: &[u8], addition: &Addition<'_>) -> Result<Option<Id>, Fault> {
+    let (Some(message), now_ms) = (&addition.message, work.now.unix_ms) else { return Ok(None) };
+    check_ring(work.keys)?;
+    let known = access::read(work.keys, key, |view| Ok(view.and_then(|view| message.find(view, now_ms))))?;
+    // Another whole id is the decision of a Redis whose receipt had expired.
+    Ok(known.filter(|id| [Wish::Any, Wish::Exactly(*id)].contains(&addition.wish)))
 }
 
 /// Returns the id of the new entry and how many were trimmed; `None` where no stream is there or may be made.
 fn append(
     work: &mut Work<'_>,
     key: &[u8],
-    (wish, entry): (Wish, Entry<'_>),
-    (trim, creates): (&Trim, bool),
+    Addition { wish, trim, creates, message }: &Addition<'_>,
+    entry: Entry<'_>,
     space: &mut Vec<u8>,
 ) -> Result<Option<(Id, usize)>, Fault> {
     // An entry travels to other nodes in one frame.
@@ -70,12 +112,13 @@ fn append(
     }
     let (view, deadline) = match work.keys.get(key) {
         Some(stored) => (access::view_of(stored.kind, &stored.value)?, stored.deadline),
-        None if creates => (View::Small(Packed::default()), None),
+        None if *creates => (View::Small(Packed::default()), None),
         None => return Ok(None),
     };
     let entry = Entry { id: wish.id(view.head().last, work.now.unix_ms)?, ..entry };
     if let View::Small(old) = view
         && old.groups.is_empty()
+        && message.is_none()
         && old.entries.len() + entry.packed_bytes() <= PACKED_BYTES_MAX
     {
         let (packed, trimmed) = append_packed(old, entry, trim, space);
@@ -84,8 +127,9 @@ fn append(
     }
     let mut edit = Edit::open(work.keys, key)?;
     edit.apply(Change::Add(entry));
-    let trimmed = trim.count(edit.view());
-    cut(&mut edit, trimmed);
+    let trimmed = trim.apply(&mut edit);
+    idempotence::sweep(&mut edit, work.now.unix_ms);
+    message.iter().for_each(|message| message.note(&mut edit, entry.id));
     edit.save(work.keys, key)?;
     Ok(Some((entry.id, trimmed)))
 }
@@ -103,13 +147,6 @@ fn append_packed<'s>(old: Packed<'_>, entry: Entry<'_>, trim: &Trim, space: &'s 
     let start = first - (space.len() - end);
     space.copy_within(end.., start);
     (&space[start..end], trimmed)
-}
-
-/// Removes the first entries.
-fn cut(edit: &mut Edit<'_>, count: usize) {
-    if let Some(last) = count.checked_sub(1).and_then(|index| edit.view().at(index)) {
-        edit.apply(Change::Cut(last.id));
-    }
 }
 
 /// The id that `XADD` is asked for.
@@ -147,13 +184,13 @@ impl Wish {
     }
 }
 
-/// `XTRIM key MAXLEN|MINID ..`
+/// `XTRIM key MAXLEN|MINID .. [KEEPREF|DELREF|ACKED]`
 pub(super) fn trim(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (key, trim) = (words[1], Trim::parse_all(&words[2..])?);
-    let count = access::read(work.keys, key, |view| Ok(view.map_or(0, |view| trim.count(view))))?;
-    if count > 0 {
+    let mut count = 0;
+    if access::read(work.keys, key, |view| Ok(view.is_some_and(|view| trim.has_effect(view))))? {
         let mut edit = Edit::open(work.keys, key)?;
-        cut(&mut edit, count);
+        count = trim.apply(&mut edit);
         edit.save(work.keys, key)?;
         work.event(CLASS, "xtrim", key);
     }

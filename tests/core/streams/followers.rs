@@ -44,18 +44,18 @@ fn run(lines: &mut dyn Iterator<Item = String>, part_bytes: usize, tells_newcome
     Ok(whole_count)
 }
 
-fn random_lines(seed: u64) -> impl Iterator<Item = String> {
-    let (mut random, mut commands) = (Random(seed), Commands::default());
+fn random_lines(seed: u64, is_newer: bool) -> impl Iterator<Item = String> {
+    let (mut random, mut commands) = (Random(seed), Commands { is_newer, ..Commands::default() });
     (0..3000).map(move |_| commands.next(&mut random))
 }
 
 #[test]
 fn what_is_told_of_changes_makes_others_have_the_same() {
-    for (seed, part_bytes) in [(1, 0), (2, 100), (3, 1500)] {
-        let whole_count = run(&mut random_lines(seed), part_bytes, true);
+    for (seed, part_bytes, is_newer) in [(1, 0, false), (2, 100, false), (3, 1500, false), (4, 0, true), (5, 300, true)] {
+        let whole_count = run(&mut random_lines(seed, is_newer), part_bytes, true);
         assert!(whole_count.is_ok_and(|count| count > 2), "seed {seed}: {whole_count:?}");
     }
-    assert!(run(&mut random_lines(2), 100, false).is_err(), "a planted mistake is not seen");
+    assert!(run(&mut random_lines(2, false), 100, false).is_err(), "a planted mistake is not seen");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn any_bytes_are_changes_or_none() {
     for _ in 0..60_000 {
         // Small numbers are codes, lengths, ids and names that meet.
         let mut bytes = if random.below(2) == 0 { b"\x06\x01g\0\0\0\x08\x01c\x01\0".to_vec() } else { Vec::new() };
-        bytes.push(random.below(12) as u8);
+        bytes.push(random.below(17) as u8);
         if random.below(4) == 0 {
             bytes.extend([5, random.below(128) as u8, 1, 2, 0, 0xd2]);
         } else {

@@ -40,6 +40,19 @@ const RARE: &[&str] = &[
     "XGROUP DELCONSUMER k G C",
     "XSETID k I",
 ];
+/// Those of Redis 8.
+const NEWER: &[&str] = &[
+    "XADD k IDMP C S I a F",
+    "XADD k IDMPAUTO G I a N",
+    "XADD k ACKED MAXLEN 200 I a F",
+    "XADD k DELREF MAXLEN ~ 300 I a F",
+    "XIDMPRECORD k C S I",
+    "XDELEX k DELREF IDS 2 I I",
+    "XACKDEL k G ACKED IDS 3 I I I",
+    "XNACK k G SILENT IDS 4 I I I I FORCE",
+    "XNACK k G FAIL IDS 4 I I I I",
+    "XREADGROUP GROUP G C COUNT 2 CLAIM 0 STREAMS k >",
+];
 
 /// Makes random commands whose ids rise, and meet those that were added before.
 #[derive(Default)]
@@ -47,12 +60,18 @@ struct Commands {
     added: usize,
     /// Without groups a stream may be small.
     lacks_groups: bool,
+    /// With the commands of Redis 8, and ids that pass the bench's time: the first receipts expire, and later ones do not.
+    is_newer: bool,
 }
 
 impl Commands {
     fn next(&mut self, random: &mut Random) -> String {
         let lines = [RARE, OTHERS, ADDS][random.below(60).div_ceil(30)];
-        let line = lines[random.below(lines.len())];
+        let line = match self.is_newer {
+            true if random.below(400) == 0 => "XCFGSET k IDMP-MAXSIZE N",
+            true if random.below(3) == 0 => NEWER[random.below(NEWER.len())],
+            _ => lines[random.below(lines.len())],
+        };
         if self.lacks_groups && line.contains(" G") {
             return self.next(random);
         }
@@ -60,7 +79,8 @@ impl Commands {
         let word = |word| match word {
             "I" => {
                 let back = if line.starts_with("XADD") { 0 } else { random.below(self.added.min(150) + 1) };
-                format!("{}-{}", (self.added - back) / 3 * 100, (self.added - back) % 3)
+                let first_ms = if self.is_newer { 1_699_999_897_000 } else { 0 };
+                format!("{}-{}", first_ms + (self.added - back) / 3 * 100, (self.added - back) % 3)
             }
             "N" => (1 + random.below(90)).to_string(),
             "G" => ["", "g", "g\0", "other"][random.below(4)].to_string(),
@@ -82,8 +102,8 @@ fn packed(bench: &mut Bench<'_>) -> Vec<u8> {
 
 #[test]
 fn streams_keep_the_laws_of_types() {
-    for (seed, lacks_groups) in [(1, true), (2, false)] {
-        let mut commands = Commands { lacks_groups, ..Commands::default() };
+    for (seed, lacks_groups, is_newer) in [(1, true, false), (2, false, false), (3, false, true)] {
+        let mut commands = Commands { lacks_groups, is_newer, ..Commands::default() };
         let met = type_laws::check(built_in(), seed, 900, |random| {
             commands.next(random).split(' ').map(|word| word.as_bytes().to_vec()).collect()
         });
@@ -111,7 +131,12 @@ fn a_group_that_has_never_read_has_nothing_pending() {
 
 #[test]
 fn a_dump_restores_the_same_stream_and_a_damaged_one_is_refused_or_sound() {
-    let (mut random, mut commands, mut bench) = (Random(3), Commands::default(), Bench::new(built_in()));
+    [false, true].into_iter().for_each(check_dumps);
+}
+
+fn check_dumps(is_newer: bool) {
+    let (mut random, mut commands, mut bench) =
+        (Random(3), Commands { is_newer, ..Commands::default() }, Bench::new(built_in()));
     let (mut other, mut taken) = (Bench::new(built_in()), 0);
     bench.ask("XADD k 0-1 a b").unwrap();
     for step in 0..1200 {
@@ -122,7 +147,9 @@ fn a_dump_restores_the_same_stream_and_a_damaged_one_is_refused_or_sound() {
         let answer = bench.run(&[b"DUMP", b"k"]).unwrap();
         let mut dump = answer[answer.iter().position(|byte| *byte == b'\n').unwrap() + 1..answer.len() - 2].to_vec();
         other.run(&[b"RESTORE", b"k", b"0", &dump, b"REPLACE"]).unwrap();
-        assert!(packed(&mut other) == packed(&mut bench), "step {step}");
+        // A dump leaves out expired receipts, and has only the order of released entries, not their turns.
+        assert!(is_newer || packed(&mut other) == packed(&mut bench), "step {step}");
+        assert!(other.run(&[b"DUMP", b"k"]).unwrap() == answer, "step {step}");
         for _ in 0..4 {
             let (end, crc) = (dump.len() - 8, crc::Crc::<u64>::new(&crc::CRC_64_REDIS));
             dump[random.below(end - 2)] = random.number() as u8;
@@ -133,4 +160,16 @@ fn a_dump_restores_the_same_stream_and_a_damaged_one_is_refused_or_sound() {
         }
     }
     assert!((20..400).contains(&taken), "{taken}");
+}
+
+#[test]
+fn a_receipt_expires_with_the_time_of_its_entry() {
+    let mut bench = Bench::new(built_in());
+    let mut ask = |line| bench.ask(line).unwrap();
+    // 100 seconds before the bench's time, and a millisecond later.
+    ask("XADD k IDMP p old 1699999900000 a b");
+    let young = ask("XADD k IDMP p young 1699999900001 a b");
+    assert_eq!(ask("XADD k IDMP p young * a b"), young);
+    assert!(ask("XADD k IDMP p old * a b").contains("1700000000000-0"));
+    assert_eq!(ask("XLEN k"), ":3");
 }

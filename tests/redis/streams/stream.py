@@ -1,7 +1,8 @@
 """Commands on streams, with ids of their own so that both servers have the same.
 
 Left out is what redis-server 7.0 does otherwise than 7.2: there a read or a claim that finds nothing adds no consumer, XSETID may go below
-the greatest deleted id, and XINFO tells no time of activity. Also left out: `~`, whose result is not promised, and names
+the greatest deleted id, and XINFO tells no time of activity. Redis 8 bounds ENTRIESREAD, and sends `=` with LIMIT to its replicas, so
+both are left out too; tests/support/stories/newer_streams.rs has its commands. Also left out: `~`, whose result is not promised, and names
 that are no UTF-8, which our errors quote otherwise.
 """
 
@@ -34,7 +35,9 @@ def maybe(draw: Draw, part: float, name: bytes, *words: bytes) -> list[bytes]:
 def trimming(draw: Draw) -> list[bytes]:
     length = draw.integer(500, 3000) if draw.is_large else draw.integer(0, 60)
     name, threshold = (b"MAXLEN", length) if draw.is_large or draw.often(0.6) else (b"MINID", entry_id(draw))
-    return [draw.cased(name), *maybe(draw, 0.3, b"="), threshold, *maybe(draw, 0.05, b"LIMIT", draw.integer(0, 3))]
+    if draw.often(0.3):
+        return [draw.cased(name), b"=", threshold]
+    return [draw.cased(name), threshold, *maybe(draw, 0.05, b"LIMIT", draw.integer(0, 3))]
 
 
 def add(draw: Draw, key: bytes) -> Command:
@@ -89,7 +92,7 @@ def pending(draw: Draw, key: bytes, group: bytes, consumer: bytes) -> Command:
 def command(draw: Draw) -> Command:
     key, group, consumer = draw.key("x"), draw.choice(GROUPS), draw.choice(CONSUMERS)
     start = entry_id(draw) if draw.often(0.5) else draw.choice([b"$", b"0"])
-    count, entries_read = maybe(draw, 0.6, b"COUNT", draw.integer(0, 9)), maybe(draw, 0.2, b"ENTRIESREAD", draw.integer(-2, 9))
+    count, entries_read = maybe(draw, 0.6, b"COUNT", draw.integer(0, 9)), maybe(draw, 0.2, b"ENTRIESREAD", draw.choice([b"-2", b"-1", b"0", b"x"]))
     added = maybe(draw, 0.5, b"ENTRIESADDED", b"%d" % draw.randint(-1, 900))
     rows = [
         (90 if draw.is_large else 30, lambda: add(draw, key)),

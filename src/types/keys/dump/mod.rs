@@ -4,7 +4,7 @@
 //!   | form 1 | body | version 2 | CRC-64 of all before 8 |
 //! ```
 //!
-//! Dumps are written so that every Redis since 4.0 reads them, those of streams since 7.0 or 7.2, and hashes with deadlines since 7.4.
+//! Dumps are written so that every Redis since 4.0 reads them, hashes with deadlines since 7.4, and streams in their oldest possible form.
 //! A dump is judged by its form, whatever its version: Redis raises the version often, and has never changed a form.
 //! A checksum is no signature: bytes that have a right one are not trusted, and what is no value ends in `Bad data format`.
 //!
@@ -51,7 +51,7 @@ pub(super) fn dump(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> 
         return Ok(Done::Answered);
     };
     let (mut dump, version) = match stored.kind {
-        Kind::STREAM => stream::dump::write(&stored.value),
+        Kind::STREAM => stream::dump::write(&stored.value, work.now.unix_ms),
         Kind::EXPIRING_HASH => body::write_expiring(Live::of(&stored.value, work.now.unix_ms)?),
         kind => (body::write(kind, &stored.value.packed()), VERSION_WRITTEN),
     };
@@ -118,6 +118,9 @@ pub(super) fn restore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Faul
             Some(&form) if fault == body::BAD_FORMAT => refusal(form, version),
             _ => fault,
         })?;
+    if kind == Kind::STREAM {
+        stream::check_ring_for(work.keys, &packed)?;
+    }
     if deadline.is_some_and(|deadline| deadline <= work.now.unix_ms) {
         if work.keys.remove(key) {
             work.event(b'g', "del", key);

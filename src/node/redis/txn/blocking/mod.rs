@@ -108,7 +108,8 @@ pub(super) fn serve_all(transactions: &mut Transactions) {
 }
 
 /// Whether awaited keys need polling, because they may change without a notification. In a ring, these are the keys that are not
-/// dormant. On a standalone node, they are the streams of consumer groups, which may be deleted or expire.
+/// dormant. On a standalone node, they are the streams of consumer groups, which may be deleted or expire, and whose pending
+/// entries become idle.
 pub(super) fn needs_looks(transactions: &Transactions) -> bool {
     if transactions.is_ring() { !transactions.active_keys.is_empty() } else { transactions.waiters.has_consumers() }
 }
@@ -121,9 +122,9 @@ pub(super) fn look(transactions: &mut Transactions) {
     }
     let keys = transactions.waiters.keys_of_consumers();
     let kinds = kinds_of(transactions, &keys);
-    let gone: Vec<KeyName> =
-        keys.into_iter().zip(kinds).filter(|(_, kind)| *kind != Some(Kind::STREAM)).map(|(key, _)| key).collect();
-    serve(transactions, &gone);
+    let is_due = |(key, kind): &(KeyName, _)| *kind != Some(Kind::STREAM) || transactions.waiters.has_claimer(key);
+    let due: Vec<KeyName> = keys.into_iter().zip(kinds).filter(is_due).map(|(key, _)| key).collect();
+    serve(transactions, &due);
 }
 
 /// Serves the waiters of these keys, unless clients are paused.

@@ -83,14 +83,11 @@ fn with_news<'k>(transactions: &Transactions, keys: &'k [KeyName]) -> Vec<&'k Ke
     }
     let probe = |(key, want): &(&'k KeyName, Want)| {
         let call = reading_call(transactions, Call { database: key.database, ..Call::default() }, LOOK);
-        match want {
-            Want::Behind(_) => (call, &*key.name, framed(&[LOOK.as_bytes(), &key.name])),
-            Want::Group(name) => (call, &*key.name, framed(&[LOOK.as_bytes(), &key.name, name])),
-        }
+        (call, &*key.name, want.with_look(&key.name, |words| framed(&[&[LOOK.as_bytes()], words].concat())))
     };
     let has_news = |((_, want), answer): &(&(_, Want), Vec<u8>)| match want {
         Want::Behind(id) => split_first(answer, false).is_some_and(|(last, _)| Id::parse(last).is_ok_and(|last| last > *id)),
-        Want::Group(_) => answer == b":1\r\n",
+        Want::Group(..) => answer == b":1\r\n",
     };
     let answers = ask(transactions, probes.iter().map(probe));
     let mut keys: Vec<&KeyName> = probes.iter().zip(answers).filter(has_news).map(|((key, _), _)| *key).collect();
@@ -109,7 +106,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName) {
     while let Some((want, turn, waiter)) = transactions.waiters.next_reader(key, &from) {
         let (client, command) = (waiter.client, waiter.command.clone());
         from = (want.clone(), turn);
-        let is_group = matches!(want, Want::Group(_));
+        let is_group = matches!(want, Want::Group(..));
         if is_group && !is_there(transactions, client) {
             remove(transactions, turn);
             continue;

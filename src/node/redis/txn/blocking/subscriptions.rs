@@ -4,7 +4,8 @@
 //!   active: polled each round --3 rounds--> subscribed at its owner, 2 more polls --> dormant --a wake-up--> active
 //! ```
 //!
-//! A busy queue is never subscribed to. If a subscription is not possible, as with an older release, the wake-up comes at once.
+//! A busy queue is never subscribed to, nor a stream that is awaited with `CLAIM`. If a subscription is not possible, as with an
+//! older release, the wake-up comes at once.
 //!
 //! Lives here: the keys that are due in a round. Not here: the poll (`blocking`), the subscriptions themselves
 //! (`cluster::blocking`).
@@ -43,7 +44,7 @@ pub(super) fn due_keys(transactions: &mut Transactions) -> Vec<KeyName> {
     let (active, mut idle) = (&mut transactions.active_keys.0, Vec::new());
     let due = active.keys().cloned().collect();
     active.retain(|key, rounds_count| {
-        *rounds_count += 1;
+        *rounds_count = if transactions.waiters.has_claimer(key) { 0 } else { *rounds_count + 1 };
         idle.extend((*rounds_count == IDLE_ROUNDS).then(|| key.clone()));
         *rounds_count < IDLE_ROUNDS + CONFIRMING_ROUNDS
     });

@@ -173,6 +173,13 @@ impl Waiters {
         consumed.map(|(key, _)| key.clone()).collect()
     }
 
+    /// Whether a consumer waits for this stream with `CLAIM`: time alone may give it entries.
+    pub fn has_claimer(&self, key: &KeyName) -> bool {
+        let wants = self.readers.get(key).into_iter().flatten().rev();
+        let mut claims = wants.map_while(|(want, _)| if let Want::Group(_, claim_ms) = want { Some(claim_ms) } else { None });
+        claims.any(Option::is_some)
+    }
+
     /// Whether a client waits for this key.
     pub fn awaits(&self, key: &KeyName) -> bool {
         self.behind(key, Turn::default()).is_some()
@@ -196,5 +203,5 @@ impl Waiters {
 
 /// Whether one of a stream's readers is the consumer of a group. Consumers sort last.
 fn has_consumer(readers: &BTreeSet<(Want, Turn)>) -> bool {
-    matches!(readers.last(), Some((Want::Group(_), _)))
+    matches!(readers.last(), Some((Want::Group(..), _)))
 }
