@@ -4,6 +4,7 @@
 
 pub mod fields;
 pub mod mix;
+pub mod newer_streams;
 pub mod ordered;
 pub mod postponed;
 pub mod queues;
