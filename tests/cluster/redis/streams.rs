@@ -3,7 +3,8 @@
 //! Lives here: the rings. Not here: the stories of waiting (`support::stories::streams`), faults by the thousand (`simulation`).
 
 use support::redis::Redis;
-use support::stories::streams;
+use support::redis_server::{RedisServer, Release};
+use support::stories::{newer_streams, streams};
 
 use crate::ring::Ring;
 
@@ -19,6 +20,7 @@ fn readers_wait_at_any_node() {
         let ring = settled_ring(copies);
         streams::tell(&ring.id(0), &ring.id(1));
         streams::a_crowd_waits(&ring.id(0), &ring.id(1), 60);
+        [0, 1].into_iter().for_each(|node| newer_streams::claimers_wait(&ring.id(node), &ring.id(1 - node), 0));
     }
 }
 
@@ -40,4 +42,18 @@ fn a_group_outlives_its_coordinator() {
         assert_eq!(ring.connect(alive).settled(30), "yes");
     }
     assert_eq!(Redis::connect(&ring.id(1)).ask("XPENDING s g"), "198 2-0 200-0 c0 99 c1 99");
+}
+
+#[test]
+fn the_commands_of_redis_8_reach_the_replicas() {
+    let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
+    let mut ring = settled_ring("2");
+    for (dead, alive) in [(0, 1), (1, 0)] {
+        let mut client = Redis::connect(&ring.id(alive));
+        newer_streams::compare(&mut redis.connect(), &mut client, 10 + dead as u64, 400);
+        ring.kill(dead);
+        assert_eq!(newer_streams::state(&mut client), newer_streams::state(&mut redis.connect()));
+        ring.restart(dead);
+        (0..2).for_each(|node| assert_eq!(ring.connect(node).settled(30), "yes"));
+    }
 }
