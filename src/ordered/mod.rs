@@ -84,6 +84,7 @@ impl Keyspace {
             memory,
             is_stopping: false,
             is_disk_short: false,
+            refuses_field_expiry: false,
             scratch,
             scripts_until: at,
         };
@@ -108,6 +109,11 @@ impl Keyspace {
     /// A turn begins. `at` never goes back.
     pub fn set_time(&mut self, now: Timestamp, at: Monotonic) {
         (self.host.now, self.host.at) = (now, at);
+    }
+
+    /// Tells whether another node runs a release that could not apply expiring fields, released entries and receipts.
+    pub(crate) fn refuse_field_expiry(&mut self, refuses: bool) {
+        self.host.refuses_field_expiry = refuses;
     }
 
     /// The member table has changed.

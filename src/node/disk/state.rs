@@ -1,7 +1,7 @@
 //! The file `state`: whose folder this is, and which of its files count.
 //!
 //! ```text
-//!   pbcache data 2 \n  one line of JSON \n  XXH3-64 of both lines, in hex \n
+//!   pbcache data 3 \n  one line of JSON \n  XXH3-64 of both lines, in hex \n
 //! ```
 //!
 //! A log or a snapshot exists from the moment at which `state` names it. The file is replaced as a whole, so a crash leaves the old items

@@ -72,6 +72,8 @@ pub(in crate::ordered) struct Host {
     pub is_stopping: bool,
     /// The disk has room only for deletes.
     pub is_disk_short: bool,
+    /// See `Keys::refuses_field_expiry`.
+    pub refuses_field_expiry: bool,
     /// A buffer for encoding replies.
     pub scratch: Buffer,
     /// The time at which the scripts so far will amount to half of the thread's time.

@@ -176,7 +176,7 @@ fn no_refused_start_costs_an_item() {
     site.is_refused(&format!("-e {}", site.root.join("memory").display()), "--memory_file would ignore");
     site.is_refused("--durability always --cluster_name other", "of the cluster 'pbcache'");
     for (wrong, reason) in [
-        (state.replace("data 2", "data 999"), "newer pbcache (format 999)"),
+        (state.replace("data 3", "data 999"), "newer pbcache (format 999)"),
         (state.replace("\"cores\":2", "\"cores\":1"), "damaged"),
         (state[..state.len() / 2].into(), "damaged"),
         (String::new(), "damaged"),
