@@ -2,6 +2,7 @@
 //!
 //! Ids lie in the far future, so `*` chooses the same on both servers and no receipt expires. Only released entries, and those that
 //! `XCLAIM` has given a time of their own, are idle enough for `CLAIM`: deliveries within one millisecond have no promised order.
+//! The producers of `XIDMPRECORD` have one message each: of too many receipts, a node drops the least id, and Redis the first recorded.
 //!
 //! Lives here: the commands, the comparison and the story. Not here: the servers (`node/switching/streams`, `cluster/redis/streams`).
 
@@ -15,7 +16,8 @@ const FUTURE_MS: u64 = 9_000_000_000_000;
 /// `P` for a policy or none, `M` for a mode, `F` for a text.
 const COMMANDS: &str = "XADD K * f F | XADD K * f F | XADD K * f F | XADD K P MAXLEN L * f F | XADD K MINID I P * f F \
     | XADD K IDMP C N * f F | XADD K IDMP C N P MAXLEN L * f F | XADD K IDMPAUTO C * f N g 1 | XADD K IDMPAUTO C * g 1 f N \
-    | XIDMPRECORD K C N I | XTRIM K MAXLEN L P | XTRIM K P MINID I | XDEL K I | XDELEX K P IDS 2 I I | XDELEX K IDS 1 I P \
+    | XIDMPRECORD K N m I | XADD K IDMP N m * f F \
+    | XTRIM K MAXLEN L P | XTRIM K P MINID I | XDEL K I | XDELEX K P IDS 2 I I | XDELEX K IDS 1 I P \
     | XACKDEL K G P IDS 3 I I I | XACK K G I I I I | XACK K G I I I I | XNACK K G M IDS 3 I I I | XNACK K G M IDS 2 I I FORCE \
     | XNACK K G M RETRYCOUNT N IDS 1 I | XREADGROUP GROUP G C COUNT N STREAMS K > | XREADGROUP GROUP G C COUNT N STREAMS K 0 \
     | XREADGROUP GROUP G C COUNT N CLAIM 3600000 STREAMS K > | XREADGROUP GROUP G C CLAIM 3600000 NOACK STREAMS K > \
