@@ -20,7 +20,7 @@
 //!    carries the whole field, so it fits a copy whether that has freed the field or not. For the same reason a stored value may be empty.
 //!
 //! Lives here: the type, its elements and its packed form. Submodules: `large` is the structure, `live` reads, `draft` writes, and
-//! `commands` and `arguments` are the commands on deadlines.
+//! `commands` and `arguments` are the commands on deadlines. Not here: the older commands on hashes (`hash`), dumps (`keys::dump`).
 
 mod arguments;
 mod commands;
