@@ -6,8 +6,9 @@
 
       stream (seed) --the same words--> ours, redis-server --answers--> compared as the command says --> difference --> shrunk --> printed
 
-A stream that fails is cut down for as long as it still fails, and printed as it can be typed into redis-cli. redis-server is started on a
-free port of 127.0.0.1, and ended, unless --redis names one that runs; it is flushed in either case, and so is ours.
+A stream that fails is cut down for as long as it still fails, and printed as it can be typed into redis-cli. redis-server (or --program) is
+started on a free port of 127.0.0.1, and ended, unless --redis names one that runs; it is flushed in either case, and so is ours.
+A group with `SINCE = (8, 8)` needs that version of Redis: against an older one it is left out, unless --only names it.
 
 Lives here: connections, comparison, shrinking. Not here: which commands there are (`streams/`, one file for each group of them).
 """
@@ -29,6 +30,7 @@ OTHER_WORDS = {"(max_item_size)": "(proto-max-bulk-len)"}
 BATCH = 50  # commands on their way at once
 SHRINK_S = 60  # how long a failing stream is cut down
 EVENTS_S = 0.05  # how long the last events may take
+GROUPS = sorted(path.stem for path in (pathlib.Path(__file__).parent / "streams").glob("[a-z]*.py"))
 
 
 class Fail(str):
@@ -377,10 +379,10 @@ def free_port():
         return listener.getsockname()[1]
 
 
-def start_redis():
+def start_redis(program):
     port = free_port()
     process = subprocess.Popen(
-        ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"],
+        [program, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"],
         stdout=subprocess.DEVNULL,
     )
     for _ in range(100):
@@ -390,15 +392,28 @@ def start_redis():
         except OSError:
             time.sleep(0.05)
     process.terminate()
-    sys.exit("redis-server does not start")
+    sys.exit(f"{program} does not start")
+
+
+def version_of(address):
+    """The `redis_version` of a server, as a tuple of numbers."""
+    info = Server(address, 2).ask([b"INFO", b"server"]).decode()
+    return tuple(int(part) for part in info.split("redis_version:")[1].split()[0].split("."))
+
+
+def groups_for(only, address):
+    """The groups that --only names, or all whose commands the reference server has."""
+    groups = [importlib.import_module(f"streams.{name}") for name in (only.split(",") if only else GROUPS)]
+    version = version_of(address)
+    return [group for group in groups if only or getattr(group, "SINCE", ()) <= version]
 
 
 def options():
-    groups = sorted(path.stem for path in (pathlib.Path(__file__).parent / "streams").glob("[a-z]*.py"))
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--ours", required=True, metavar="HOST:PORT", help="the server that is tested")
     parser.add_argument("--redis", metavar="HOST:PORT", help="a redis-server that runs; started if not given")
-    parser.add_argument("--only", default=",".join(groups), metavar="GROUPS", help=f"some of {','.join(groups)}")
+    parser.add_argument("--program", default="redis-server", help="the redis-server or valkey-server that is started (redis-server)")
+    parser.add_argument("--only", metavar="GROUPS", help=f"some of {','.join(GROUPS)}")
     parser.add_argument("--seed", type=int, default=1, help="of the first stream (1)")
     parser.add_argument("--runs", type=int, default=20, help="streams (20)")
     parser.add_argument("--length", type=int, default=2000, help="commands of a stream (2000)")
@@ -412,8 +427,7 @@ def options():
 
 def main():
     wanted = options()
-    process, address = (None, wanted.redis) if wanted.redis else start_redis()
-    groups = [importlib.import_module(f"streams.{name}") for name in wanted.only.split(",")]
+    process, address = (None, wanted.redis) if wanted.redis else start_redis(wanted.program)
     names = {name.upper().encode() for name in wanted.commands.split(",") if name}
     pair = None
 
@@ -427,6 +441,7 @@ def main():
             return len(commands) - 1, f"{type(error).__name__}: {error}"
 
     try:
+        groups = groups_for(wanted.only, address)
         for seed in range(wanted.seed, wanted.seed + wanted.runs):
             draw = Draw(seed)
             draw.is_large, draw.database = wanted.large, wanted.database
