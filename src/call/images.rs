@@ -308,6 +308,11 @@ impl Keys for Images {
         if self.bounds.is_some_and(|bounds| bytes > bounds.spare_bytes) { Err(Fault::Full) } else { Ok(()) }
     }
 
+    fn check_string(&mut self, key: &[u8], value: &[u8], deadline: Deadline) -> Result<(), Fault> {
+        self.admit_outline(key, Outline { has_expiry: deadline.is_some(), ..Outline::default() })?;
+        self.bounds.map_or(Ok(()), |bounds| bounds.check_item(key, value))
+    }
+
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         self.peek(key)
     }

@@ -10,7 +10,7 @@
 //! Redis uses the `long double` of x86-64; what clients see and store depends on it to the last digit. Here it is reckoned in whole numbers:
 //! the same on every machine, and rounded once, to the nearest, ties to even, as IEEE 754 wants.
 //!
-//! Lives here: reading, adding, printing. Not here: other fractions (`answer`), which are f64.
+//! Lives here: reading, adding, comparing, printing. Not here: other fractions (`answer`), which are f64.
 
 use std::cmp::Ordering;
 use std::fmt::Write as _;
@@ -31,6 +31,10 @@ const HIGHEST_BIT: std::ops::RangeInclusive<i64> = -16445..=16383;
 const DECIMALS: usize = 17;
 
 impl LongDouble {
+    /// C's `LDBL_MAX`.
+    pub(crate) const LARGEST: Self =
+        Self { is_negative: false, significand: u64::MAX, exponent: *HIGHEST_BIT.end() as i32 - 63 };
+
     /// Reads a whole text as `strtold` does, but for hexadecimal digits. `None` if it is no finite number.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {
@@ -141,6 +145,19 @@ impl LongDouble {
         let second = second | u128::from(second.checked_shl(shift).unwrap_or(0) != exact);
         let sum = if large.is_negative == small.is_negative { first + second } else { first - second };
         Self::rounded(large.is_negative, sum, i64::from(large.exponent) - 62)
+    }
+
+    pub(crate) const fn negated(self) -> Self {
+        Self { is_negative: !self.is_negative, ..self }
+    }
+
+    /// The order of numbers, in which -0 equals 0.
+    pub(crate) fn compare(self, other: Self) -> Ordering {
+        match [self, other].map(|number| number.is_negative && number.significand != 0) {
+            [false, false] => self.size().cmp(&other.size()),
+            [true, true] => other.size().cmp(&self.size()),
+            [is_negative, other_is_negative] => other_is_negative.cmp(&is_negative),
+        }
     }
 
     fn size(self) -> (bool, i32, u64) {

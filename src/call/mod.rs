@@ -263,6 +263,15 @@ pub trait Keys {
         Some(Facts { idle_s: 0, frequency: 0, bytes: key.len() + value_bytes })
     }
 
+    /// Whether `put` would take this string, memory apart: asked by a command that writes several keys or none.
+    ///
+    /// # Errors
+    /// The string is too long, or the key's upstream cannot keep it.
+    #[doc(hidden)]
+    fn check_string(&mut self, _key: &[u8], _value: &[u8], _deadline: Deadline) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Makes room for a command that failed with [`Fault::Busy`] and cannot come again later. False if none can be made.
     fn relieve(&mut self) -> bool {
         false

@@ -9,6 +9,7 @@
 //!
 //! Lives here: finding these keys. Not here: keys at fixed places (`registry`), errors in the syntax, which the command reports.
 
+use std::iter::StepBy;
 use std::ops::Range;
 
 use super::{Fault, parse_integer};
@@ -24,6 +25,8 @@ pub(crate) enum Movable {
     SortStore,
     /// The target of `GEORADIUS` and `GEORADIUSBYMEMBER`.
     GeoStore,
+    /// Word 1 counts the pairs of a key and a value that follow it.
+    CountedPairs,
 }
 
 impl Movable {
@@ -40,12 +43,18 @@ impl Movable {
             2 => Some(Self::Streams),
             3 => Some(Self::SortStore),
             4 => Some(Self::GeoStore),
+            5 => Some(Self::CountedPairs),
             _ => None,
         }
     }
 
     /// The places of the keys among `count` words.
-    pub fn places<'a>(self, count: usize, word: &mut dyn FnMut(usize) -> &'a [u8]) -> Result<Range<usize>, Fault> {
+    pub fn places<'a>(self, count: usize, word: &mut dyn FnMut(usize) -> &'a [u8]) -> Result<StepBy<Range<usize>>, Fault> {
+        Ok(self.span(count, word)?.step_by(if self == Self::CountedPairs { 2 } else { 1 }))
+    }
+
+    /// The places of the keys, and of the values that belong to them.
+    pub fn span<'a>(self, count: usize, word: &mut dyn FnMut(usize) -> &'a [u8]) -> Result<Range<usize>, Fault> {
         match self {
             Self::Script => {
                 let keys = (count > 2).then(|| word(2)).and_then(parse_integer).ok_or(Fault::NO_INTEGER)?;
@@ -62,8 +71,16 @@ impl Movable {
             }
             Self::SortStore => Ok(target(options(2..count, SORT_OPTIONS, word))),
             Self::GeoStore => Ok(target(options(5..count, &[("store", 1), ("storedist", 1), ("count", 1)], word))),
+            Self::CountedPairs => counted_pairs(count, if count > 1 { word(1) } else { b"" }),
         }
     }
+}
+
+/// The places of the pairs of `MSETEX` among `count` words. `pairs` is word 1.
+pub(crate) fn counted_pairs(count: usize, pairs: &[u8]) -> Result<Range<usize>, Fault> {
+    let pairs = parse_integer(pairs).filter(|pairs| (1..=i32::MAX.into()).contains(pairs));
+    let end = 2 + 2 * pairs.ok_or(Fault::Line("ERR invalid numkeys value"))? as usize;
+    if end <= count { Ok(2..end) } else { Err(Fault::Line("ERR wrong number of key-value pairs")) }
 }
 
 /// Whether these words of `SORT` have a `BY` or `GET` pattern, by which it reads keys that it has not named.
@@ -106,7 +123,7 @@ const SORT_OPTIONS: &[(&str, usize)] = &[("store", 1), ("by", 1), ("get", 1), ("
 
 #[cfg(test)]
 mod tests {
-    use super::Movable::{self, GeoStore, Script, SortStore, Streams};
+    use super::Movable::{self, CountedPairs, GeoStore, Script, SortStore, Streams};
 
     #[test]
     fn arguments_that_look_like_options_are_no_options() {
@@ -120,10 +137,16 @@ mod tests {
             (SortStore, "sort store get store alpha", Some("")),
             (SortStore, "sort list store a store b store", Some("b")),
             (GeoStore, "georadiusbymember places store 1 km storedist a", Some("a")),
+            (CountedPairs, "msetex 2 a nx b 1 ex 5", Some("a b")),
+            (CountedPairs, "msetex 2 a 1 b", None),
         ] {
             let words: Vec<_> = request.split(' ').collect();
             let places = movable.places(words.len(), &mut |at| words[at].as_bytes());
-            assert_eq!(places.ok().map(|places| words[places].join(" ")).as_deref(), expected, "{request}");
+            assert_eq!(
+                places.ok().map(|places| places.map(|at| words[at]).collect::<Vec<_>>().join(" ")).as_deref(),
+                expected,
+                "{request}"
+            );
             assert_eq!(Movable::of(movable.flags()), Some(movable));
         }
     }

@@ -12,6 +12,7 @@
 //! cache's knowledge of a key (`engine::upstream::loads`).
 
 use super::images::{Images, Saved};
+use super::movable::counted_pairs;
 use super::words::with_words;
 use super::{Fault, Registry, Spec, flag};
 use crate::command::Call;
@@ -68,8 +69,18 @@ pub(crate) fn check(spec: &Spec, words: &[&[u8]], keys: &impl SavedKeys) -> Resu
 
 /// Whether these are the arguments of a `SET` with an option that depends on the key's current state.
 pub(crate) fn is_conditional_set(words: &[&[u8]]) -> bool {
-    let is_option = |word: &&[u8]| ["nx", "xx", "get", "keepttl"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-    words.first().is_some_and(|name| name.len() == "set".len()) && words.iter().skip(3).any(is_option)
+    words.first().is_some_and(|name| name.len() == "set".len()) && has_condition(words, 3)
+}
+
+/// Whether the options from the word `start` on depend on a key's current state.
+fn has_condition(words: &[&[u8]], start: usize) -> bool {
+    const OPTIONS: [&str; 8] = ["nx", "xx", "get", "keepttl", "ifeq", "ifne", "ifdeq", "ifdne"];
+    words.iter().skip(start).any(|word| OPTIONS.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
+}
+
+fn is_conditional_msetex(words: &[&[u8]]) -> bool {
+    let pairs = words.get(1).and_then(|pairs| counted_pairs(words.len(), pairs).ok());
+    pairs.is_some_and(|pairs| has_condition(words, pairs.end))
 }
 
 /// Whether a command on keys of any type depends on its key's current state.
@@ -80,6 +91,7 @@ pub(crate) fn needs_any_type(name: &str) -> bool {
 fn each_needed_by(spec: &Spec, words: &[&[u8]], mut visit: impl FnMut(&[u8])) {
     let mut count = match spec.name {
         "set" | "setex" | "psetex" | "mset" => usize::from(is_conditional_set(words)),
+        "msetex" if !is_conditional_msetex(words) => 0,
         "rename" => 1,
         name if GROUPS.contains(&spec.group) || needs_any_type(name) => usize::MAX,
         _ => 0,

@@ -19,7 +19,10 @@ pub const GET: Definition =
 pub const SET: Definition = Group::String
     .define("set", -3, WRITE | DENYOOM)
     .key(1, "RW access update variable_flags")
-    .syntax("key value [NX|XX] [GET] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]")
+    .syntax(
+        "key value [NX|XX|IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET] \
+        [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]",
+    )
     .doc("1.0.0", "Sets a value, and when it ends; on a condition, if one is named.");
 
 pub const SETNX: Definition = Group::String

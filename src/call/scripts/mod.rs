@@ -106,7 +106,7 @@ impl<'w, 'a> Request<'w, 'a> {
     /// The number of keys is wrong.
     #[inline]
     pub fn of(words: &'w [&'a [u8]]) -> Result<Self, Fault> {
-        let keys = Movable::Script.places(words.len(), &mut |at| words[at])?;
+        let keys = Movable::Script.span(words.len(), &mut |at| words[at])?;
         let (name, is_read_only) = match words[0] {
             [name @ .., b'_', _, _] => (name, true),
             name => (name, false),

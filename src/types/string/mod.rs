@@ -1,24 +1,30 @@
 //! Strings: bytes as they are, whichever door wrote them.
 //!
 //! ```text
-//!   SET k v EX 60 NX          mod       whole values, one or many, and when they end
-//!   INCRBYFLOAT k 0.1         numbers   a value that is a number
-//!   SETRANGE k 5 abc          ranges    a part of a value
-//!   LCS a b IDX               lcs       what two values have in common
+//!   SET k v EX 60 NX          mod         whole values, one or many, and when they end
+//!   DELEX k IFEQ v            conditions  comparisons with the stored value
+//!   INCRBYFLOAT k 0.1         numbers     a value that is a number
+//!   INCREX k UBOUND 9 EX 60   bounded     the same within bounds, and with an expiry
+//!   SETRANGE k 5 abc          ranges      a part of a value
+//!   LCS a b IDX               lcs         what two values have in common
 //! ```
 //!
 //! What a memcached door wrote is a string with client flags. A command that changes a value keeps them and the time at which it ends; one
 //! that sets it anew writes flags 0 and, if nothing else is asked for, no end.
 //!
 //! Lives here: the commands of the group "string". Not here: bits (`bits`), HyperLogLog (`counts`), expiry of keys of any type (`keys`).
-//! Options, the order of checks and the words of errors are those of Redis 7.0.
+//! Options, the order of checks and the words of errors are those of Redis 7.0, and of Redis 8.8 for the newer ones.
 
+mod bounded;
+mod conditions;
 mod lcs;
 mod numbers;
 mod ranges;
 
+use self::conditions::Comparison;
 use crate::call::builtin::basic;
 use crate::call::definition::{Definition, Group, specs};
+use crate::call::movable::{self, Movable};
 use crate::call::{Content, Deadline, Done, Fault, Keys, Kind, New, Put, Spec, Stored, Type, Work, flag, parse_integer};
 use crate::time::Timestamp;
 
@@ -72,6 +78,21 @@ pub(super) const COMMANDS: &[Definition] = &[
     Group::String.command("lcs", -3, flag::READONLY, lcs::run).keys(1, 2, "RO access")
         .syntax("key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]")
         .doc("7.0.0", "Shows the longest sequence of bytes that two values have in common."),
+    Group::String.command("msetex", -4, WRITE, msetex).movable_keys(Movable::CountedPairs, "OW update")
+        .tips("request_policy:multi_shard response_policy:all_succeeded")
+        .syntax("numkeys (key value)... [NX|XX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL]")
+        .doc("8.4.0", "Sets several values with one expiry; with a condition, all or none."),
+    Group::String.command("digest", 2, flag::READONLY | flag::FAST, conditions::digest).key(1, "RO access")
+        .syntax("key").doc("8.4.0", "Shows the XXH3 hash of a value."),
+    Group::String.command("delex", -2, flag::WRITE | flag::FAST, conditions::delex).key(1, "RW delete variable_flags")
+        .syntax("key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]")
+        .doc("8.4.0", "Removes a key; on a condition about its value, if one is named."),
+    Group::String.command("delifeq", 3, flag::WRITE | flag::FAST, conditions::delifeq).key(1, "RM delete")
+        .syntax("key value").doc("9.0.0", "Removes a key that has this value; from Valkey."),
+    Group::String.command("increx", -2, QUICK_WRITE, bounded::increx).key(1, "RW access update")
+        .syntax("key [BYFLOAT amount|BYINT increment] [SATURATE] [LBOUND lower] [UBOUND upper] \
+            [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|PERSIST] [ENX]")
+        .doc("8.8.0", "Adds to a number within bounds, and sets its expiry."),
 ];
 
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
@@ -132,7 +153,7 @@ fn get(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     Ok(Done::Answered)
 }
 
-/// When `SET` or `GETEX` lets a value end.
+/// When `SET` or a relative lets a value end.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Ending {
     /// Nothing is said of it.
@@ -177,19 +198,23 @@ impl Unit {
     }
 }
 
-/// What a `SET` is asked for.
+/// The options of `SET`, or those of `MSETEX`.
 #[derive(Default)]
 struct Set {
     if_absent: bool,
     if_present: bool,
+    /// `IFEQ` or a relative.
+    comparison: Option<Comparison>,
+    /// The place of the comparison's argument.
+    compared_word: usize,
     shows_old: bool,
     ending: Ending,
 }
 
 impl Set {
-    fn parse(words: &[&[u8]]) -> Result<Self, Fault> {
+    /// Reads the options from the word `at` on.
+    fn parse(words: &[&[u8]], mut at: usize) -> Result<Self, Fault> {
         let mut set = Self::default();
-        let mut at = 3;
         while let Some(word) = words.get(at) {
             match Unit::of_option(word) {
                 _ if is(word, "nx") && !set.if_present => set.if_absent = true,
@@ -197,9 +222,17 @@ impl Set {
                 _ if is(word, "get") => set.shows_old = true,
                 _ if is(word, "keepttl") && matches!(set.ending, Ending::Unsaid | Ending::Keep) => set.ending = Ending::Keep,
                 Some(unit) => set.ending = set.ending.at(&mut at, unit, words)?,
-                None => return Err(Fault::SYNTAX),
+                None => {
+                    // As with an expiry, the same option may come again, and then the last one counts.
+                    let comparison = Comparison::of_option(word).filter(|new| set.comparison.is_none_or(|old| old == *new));
+                    at += 1;
+                    (set.comparison, set.compared_word) = (Some(comparison.ok_or(Fault::SYNTAX)?), at);
+                }
             }
             at += 1;
+        }
+        if set.comparison.is_some() && (set.if_absent || set.if_present || set.compared_word == words.len()) {
+            return Err(Fault::SYNTAX);
         }
         Ok(set)
     }
@@ -216,14 +249,20 @@ impl Ending {
         *at += 1;
         if may && *at < words.len() { Ok(Ending::At { word: *at, unit }) } else { Err(Fault::SYNTAX) }
     }
+
+    /// The deadline that an option with a number names. `command` is the one that complains.
+    #[inline]
+    fn deadline(self, words: &[&[u8]], now: Timestamp, command: &str) -> Result<Deadline, Fault> {
+        match self {
+            Ending::At { word, unit } => unit.deadline(words[word], now, command).map(Some),
+            _ => Ok(None),
+        }
+    }
 }
 
 fn set(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let set = Set::parse(words)?;
-    let mut deadline = match set.ending {
-        Ending::At { word, unit } => Some(unit.deadline(words[word], work.now, "set")?),
-        _ => None,
-    };
+    let set = Set::parse(words, 3)?;
+    let mut deadline = set.ending.deadline(words, work.now, "set")?;
     let (key, value) = (words[1], words[2]);
     let is_there = if set.shows_old {
         let old = text(work.keys, key)?;
@@ -235,7 +274,11 @@ fn set(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     } else {
         (set.if_absent || set.if_present) && work.keys.peek(key).is_some()
     };
-    if (set.if_absent && is_there) || (set.if_present && !is_there) {
+    let may_set = match set.comparison {
+        Some(comparison) => comparison.holds(text(work.keys, key)?.map(|text| text.bytes), words[set.compared_word])?,
+        None => (!set.if_absent || !is_there) && (!set.if_present || is_there),
+    };
+    if !may_set {
         if !set.shows_old {
             work.answer.null();
         }
@@ -392,6 +435,41 @@ fn msetnx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         }
     }
     pairs.for_each(|pair| work.event(b'$', "set", pair[0]));
+    work.answer.flag(true);
+    Ok(Done::Answered)
+}
+
+/// `MSETEX numkeys key value .. [NX|XX] [expiry]`. Every refusal comes before the first write, so that all keys are set or none.
+fn msetex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
+    let places = movable::counted_pairs(words.len(), words[1])?;
+    let set = Set::parse(words, places.end)?;
+    if set.shows_old || set.comparison.is_some() {
+        return Err(Fault::SYNTAX);
+    }
+    let asked = set.ending.deadline(words, work.now, "msetex")?;
+    let pairs = words[places.clone()].chunks_exact(2);
+    let is_conditional = set.if_absent || set.if_present;
+    if is_conditional && pairs.clone().any(|pair| work.keys.peek(pair[0]).is_some() == set.if_absent) {
+        work.answer.flag(false);
+        return Ok(Done::Answered);
+    }
+    let deadline_of = |keys: &mut dyn Keys, key| match set.ending {
+        Ending::Keep => keys.peek(key).and_then(|old| old.deadline),
+        _ => asked,
+    };
+    for pair in pairs.clone() {
+        let deadline = deadline_of(work.keys, pair[0]);
+        work.keys.check_string(pair[0], pair[1], deadline)?;
+    }
+    work.keys.prepare(words[places].iter().map(|word| word.len()).sum())?;
+    for pair in pairs {
+        // Redis emits this event first, unlike in `SET`.
+        if asked.is_some() {
+            work.event(b'g', "expire", pair[0]);
+        }
+        let deadline = deadline_of(work.keys, pair[0]);
+        store(work, pair[0], pair[1], deadline, false)?;
+    }
     work.answer.flag(true);
     Ok(Done::Answered)
 }

@@ -749,6 +749,14 @@ impl Keys for Here<'_> {
         Ok(())
     }
 
+    fn check_string(&mut self, name: &[u8], value: &[u8], deadline: Deadline) -> Result<(), Fault> {
+        let mut buffer = KeyBuffer::new();
+        let key = self.key(name, &mut buffer).ok_or(NAME)?;
+        self.engine.admit_put(key.bytes, &Put { kind: Kind::STRING, value: New::Packed(value), deadline, client_flags: 0 })?;
+        let fits = limits::item_total_bytes(key.bytes.len(), value.len()) <= self.engine.options.item_bytes_max as usize;
+        if fits { Ok(()) } else { Err(Fault::TooLarge) }
+    }
+
     fn relieve(&mut self) -> bool {
         self.shown = None;
         self.engine.make_arena_room(limits::MADE_SPACE_BYTES_MAX / 16, self.now).is_ok()

@@ -37,17 +37,18 @@ pub(super) enum Begins {
 /// All key specifications of a command: of the keys at fixed places, then of the movable ones.
 pub(super) fn searches(row: &Spec) -> Vec<Search> {
     let range = |last, step, limit| ("range", vec![("lastkey", last), ("keystep", step), ("limit", limit)]);
-    let counted = || ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]);
+    let counted = |step| ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step)]);
     let fixed = |Access { at, range: keys, flags }| Search {
         begins: Begins::Index(at),
-        finds: keys.map_or_else(counted, |(last, step)| range(last, step, 0)),
+        finds: keys.map_or_else(|| counted(1), |(last, step)| range(last, step, 0)),
         flags,
     };
     // Options begin behind the words that the arity demands, of which a read of streams has three at its end.
     let options_at = i64::from(row.arity.unsigned_abs());
     let movable = match Movable::of(row.flags) {
         None => Vec::new(),
-        Some(Movable::Script) => vec![(Begins::Index(2), counted())],
+        Some(Movable::Script) => vec![(Begins::Index(2), counted(1))],
+        Some(Movable::CountedPairs) => vec![(Begins::Index(1), counted(2))],
         Some(Movable::Streams) => vec![(Begins::Keyword("STREAMS", options_at - 3), range(-1, 1, 2))],
         Some(Movable::SortStore) => vec![(Begins::Unknown, ("unknown", Vec::new()))],
         Some(Movable::GeoStore) => {

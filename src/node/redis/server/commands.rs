@@ -266,7 +266,8 @@ const INVALID: &str = "ERR Invalid arguments specified for command";
 fn flags_of(name: &str, access: &Access, words: &[&[u8]]) -> Vec<&'static str> {
     let has = |options: &[&str]| words.iter().any(|word| options.iter().any(|own| word.eq_ignore_ascii_case(own.as_bytes())));
     match name {
-        "set" if !has(&["get"]) => vec!["OW", "update"],
+        "set" if !has(&["get"]) => vec![if has(&["ifeq", "ifne", "ifdeq", "ifdne"]) { "RW" } else { "OW" }, "update"],
+        "delex" if words.len() == 2 => vec!["RM", "delete"],
         "bitfield" if !has(&["set", "incrby"]) => vec!["RO", "access"],
         _ => access.flags.iter().copied().filter(|flag| *flag != "variable_flags").collect(),
     }

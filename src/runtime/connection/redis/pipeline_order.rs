@@ -324,7 +324,8 @@ fn hands_work_on(verb: &Verb, context: &Context) -> bool {
     }
 }
 
-const HANDING_ON: [&str; 10] = ["del", "getdel", "lmove", "lpush", "lpushx", "rpoplpush", "rpush", "rpushx", "unlink", "xadd"];
+const HANDING_ON: [&str; 12] =
+    ["del", "delex", "delifeq", "getdel", "lmove", "lpush", "lpushx", "rpoplpush", "rpush", "rpushx", "unlink", "xadd"];
 /// The limit on the expected reply length of an `MGET` that is submitted as one.
 pub(super) const ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// A command that is submitted as one takes at most the node's memory divided by this number.
