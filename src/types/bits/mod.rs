@@ -8,7 +8,7 @@
 //! A bit of a long string is written where it lies, without a copy of the others.
 //!
 //! Lives here: single bits, and all bits of a range. Not here: numbers of some bits (`field`), bytes (`string`).
-//! Options, the order of checks and the words of errors are those of Redis 7.0.
+//! Options, the order of checks and the words of errors are those of Redis 7.0, and of Redis 8.8 for the newer operations of `BITOP`.
 
 mod field;
 
@@ -30,7 +30,8 @@ pub(super) const COMMANDS: &[Definition] = &[
     Group::Bitmap.command("bitpos", -3, flag::READONLY, bitpos).key(1, "RO access")
         .syntax("key bit [start [end [BYTE|BIT]]]").doc("2.8.7", "Finds the first bit that is set, or the first that is not."),
     Group::Bitmap.command("bitop", -4, WRITE, bitop).key(2, "OW update").keys(3, -1, "RO access")
-        .syntax("(AND|OR|XOR|NOT) destination key...").doc("2.6.0", "Keeps what AND, OR, XOR or NOT makes of some strings."),
+        .syntax("(AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) destination key...")
+        .doc("2.6.0", "Stores the result of a bitwise operation on some strings."),
     Group::Bitmap.command("bitfield", -2, WRITE, field::bitfield).key(1, "RW access update variable_flags")
         .syntax("key [GET encoding offset|OVERFLOW (WRAP|SAT|FAIL)|SET encoding offset value|INCRBY encoding offset increment]...")
         .doc("3.2.0", "Reads and writes numbers of any width at any offset."),
@@ -192,26 +193,44 @@ fn find(bytes: &[u8], wanted: bool, range: std::ops::Range<usize>) -> Option<usi
     (found < range.end).then_some(found)
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Operation {
     And,
     Or,
     Xor,
+    Not,
+    /// Set in the first string, and in no other.
+    Diff,
+    /// Set in another string, and not in the first.
+    Diff1,
+    /// Set in the first string, and in another.
+    AndOr,
+    /// Set in exactly one string.
+    One,
 }
 
 /// `BITOP operation target key ..`. Shorter strings have zeros behind their end. Nothing is an empty string, and that is no key.
 fn bitop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let (target, keys) = (words[2], &words[3..]);
-    let operation = match words[1].to_ascii_lowercase().as_slice() {
-        b"and" => Operation::And,
-        b"or" => Operation::Or,
-        b"xor" => Operation::Xor,
-        b"not" if keys.len() == 1 => Operation::Xor,
-        b"not" => return Err(Fault::Line("ERR BITOP NOT must be called with a single source key.")),
+    let (name, target, keys) = (words[1].to_ascii_uppercase(), words[2], &words[3..]);
+    let operation = match name.as_slice() {
+        b"NOT" if keys.len() > 1 => return Err(Fault::Line("ERR BITOP NOT must be called with a single source key.")),
+        b"DIFF" | b"DIFF1" | b"ANDOR" if keys.len() < 2 => {
+            return Err(Fault::Text(format!(
+                "ERR BITOP {} must be called with at least two source keys.",
+                name.escape_ascii()
+            )));
+        }
+        b"AND" => Operation::And,
+        b"OR" => Operation::Or,
+        b"XOR" => Operation::Xor,
+        b"NOT" => Operation::Not,
+        b"DIFF" => Operation::Diff,
+        b"DIFF1" => Operation::Diff1,
+        b"ANDOR" => Operation::AndOr,
+        b"ONE" => Operation::One,
         _ => return Err(Fault::SYNTAX),
     };
-    let inverts = is(words[1], "not");
-    let result = combine(work.keys, operation, keys, inverts)?;
+    let result = combine(work.keys, operation, keys)?;
     if !result.is_empty() {
         string::write(work.keys, target, &result, Kept::default())?;
         work.event(b'$', "set", target);
@@ -222,34 +241,40 @@ fn bitop(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     Ok(Done::Answered)
 }
 
-fn combine(keys: &mut dyn Keys, operation: Operation, names: &[&[u8]], inverts: bool) -> Result<Vec<u8>, Fault> {
+/// Folds the strings from the last to the first, which some operations treat differently.
+fn combine(keys: &mut dyn Keys, operation: Operation, names: &[&[u8]]) -> Result<Vec<u8>, Fault> {
     let mut length = 0;
     for key in names {
         length = length.max(text(keys, key)?.map_or(0, |text| text.bytes.len()));
     }
-    let mut result = Vec::with_capacity(length);
-    for (at, key) in names.iter().enumerate() {
+    let mut result = vec![if operation == Operation::And { 0xff } else { 0 }; length];
+    // The bits that any string so far has set.
+    let mut seen = vec![0; if operation == Operation::One { length } else { 0 }];
+    for (index, key) in names.iter().enumerate().rev() {
         let bytes = text(keys, key)?.map_or(&b""[..], |text| text.bytes);
-        if at == 0 {
-            result.extend_from_slice(bytes);
-            result.resize(length, 0);
-            continue;
-        }
-        let (both, rest) = result.split_at_mut(bytes.len());
-        let pairs = both.iter_mut().zip(bytes);
-        match operation {
-            Operation::And => {
-                pairs.for_each(|(ours, theirs)| *ours &= theirs);
-                rest.fill(0);
+        match (operation, index) {
+            (Operation::And, _) | (Operation::AndOr, 0) => merge(&mut result, bytes, |ours, theirs| ours & theirs),
+            (Operation::Xor, _) => merge(&mut result[..bytes.len()], bytes, |ours, theirs| ours ^ theirs),
+            (Operation::Not, _) => merge(&mut result, bytes, |_, theirs| !theirs),
+            (Operation::Diff, 0) => merge(&mut result, bytes, |others, first| first & !others),
+            (Operation::Diff1, 0) => merge(&mut result, bytes, |others, first| others & !first),
+            (Operation::One, _) => {
+                for ((once, seen), theirs) in result.iter_mut().zip(&mut seen).zip(bytes) {
+                    *once = (*once & !theirs) | (theirs & !*seen);
+                    *seen |= theirs;
+                }
             }
-            Operation::Or => pairs.for_each(|(ours, theirs)| *ours |= theirs),
-            Operation::Xor => pairs.for_each(|(ours, theirs)| *ours ^= theirs),
+            _ => merge(&mut result[..bytes.len()], bytes, |ours, theirs| ours | theirs),
         }
-    }
-    if inverts {
-        result.iter_mut().for_each(|byte| *byte = !*byte);
     }
     Ok(result)
+}
+
+/// Combines each byte of `result` with that of `bytes`, or with 0 behind their end.
+fn merge(result: &mut [u8], bytes: &[u8], combined: impl Fn(u8, u8) -> u8) {
+    let (both, rest) = result.split_at_mut(bytes.len());
+    both.iter_mut().zip(bytes).for_each(|(ours, theirs)| *ours = combined(*ours, *theirs));
+    rest.iter_mut().for_each(|ours| *ours = combined(*ours, 0));
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   ZUNION 2 a b WEIGHTS 2 3     score = 2 * that in a + 3 * that in b; AGGREGATE MIN or MAX take one of them
+//!   .. AGGREGATE COUNT           score = 2 if it is in a + 3 if it is in b
 //! ```
 //!
 //! Infinities that cancel each other are 0. Sums are made from the smallest set to the largest, as Redis does: the last digit depends on it.
@@ -27,18 +28,25 @@ enum Wanted {
     Rest,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Aggregate {
     Sum,
+    /// A sum in which every score is 1.
+    Count,
     Least,
     Most,
 }
 
 impl Aggregate {
+    /// A member's score in one set, as it enters the aggregate before its weight.
+    fn input(self, score: f64) -> f64 {
+        if self == Self::Count { 1.0 } else { score }
+    }
+
     fn of(self, first: f64, second: f64) -> f64 {
         match self {
-            Self::Sum if (first + second).is_nan() => 0.0,
-            Self::Sum => first + second,
+            Self::Sum | Self::Count if (first + second).is_nan() => 0.0,
+            Self::Sum | Self::Count => first + second,
             Self::Least => {
                 if second < first {
                     second
@@ -81,12 +89,18 @@ enum Form {
 }
 
 /// Fills `batch` with the next members of a set of either type, and their weighted scores. Returns the next cursor; 0 is the first and the end.
-fn read_batch(work: &mut Work<'_>, source: &Source<'_>, cursor: u64, batch: &mut Scores) -> Result<u64, Fault> {
+fn read_batch(
+    work: &mut Work<'_>,
+    source: &Source<'_>,
+    aggregate: Aggregate,
+    cursor: u64,
+    batch: &mut Scores,
+) -> Result<u64, Fault> {
     batch.clear();
     let of_sorted = collection::read(work.keys, source.key, |zset: Option<View<'_, Ranking>>| {
         let Some(zset) = zset else { return 0 };
         zset.each_from(cursor as usize, &mut |element| {
-            batch.push(second(element), weighted(source.weight, Entry::read(element).score()));
+            batch.push(second(element), weighted(source.weight, aggregate.input(Entry::read(element).score())));
             batch.count() < BATCH_MEMBERS
         });
         let rank = cursor as usize + BATCH_MEMBERS;
@@ -153,6 +167,7 @@ impl<'a> Query<'a> {
                 b"aggregate" if wanted != Wanted::Rest && form != Form::Counted && !behind.is_empty() => {
                     query.aggregate = match behind[0].to_ascii_lowercase().as_slice() {
                         b"sum" => Aggregate::Sum,
+                        b"count" => Aggregate::Count,
                         b"min" => Aggregate::Least,
                         b"max" => Aggregate::Most,
                         _ => return Err(Fault::SYNTAX),
@@ -195,12 +210,12 @@ impl<'a> Query<'a> {
     fn sift(&self, work: &mut Work<'_>, wanted: Wanted, mut take: impl FnMut(&Scores) -> bool) -> Result<(), Fault> {
         let (mut batch, mut cursor) = (Scores::default(), 0);
         loop {
-            cursor = read_batch(work, &self.sources[0], cursor, &mut batch)?;
+            cursor = read_batch(work, &self.sources[0], self.aggregate, cursor, &mut batch)?;
             for source in &self.sources[1..] {
                 ask(work, source.key, |score_of| {
                     batch.retain(|member, score| match score_of(Entry::read(member).text(&mut Digits::default())) {
                         Some(other) if wanted == Wanted::Common => {
-                            *score = self.aggregate.of(*score, source.weight * other);
+                            *score = self.aggregate.of(*score, source.weight * self.aggregate.input(other));
                             true
                         }
                         other => other.is_none() && wanted == Wanted::Rest,
@@ -217,7 +232,7 @@ impl<'a> Query<'a> {
         let (mut found, mut batch, mut cursor) = (Scores::default(), Scores::default(), 0);
         for source in &self.sources {
             loop {
-                cursor = read_batch(work, source, cursor, &mut batch)?;
+                cursor = read_batch(work, source, self.aggregate, cursor, &mut batch)?;
                 batch.iter().for_each(|(member, score)| found.merge(member, score, |old, new| self.aggregate.of(old, new)));
                 if cursor == 0 {
                     break;

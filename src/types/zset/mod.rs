@@ -105,10 +105,10 @@ pub(super) const COMMANDS: &[Definition] = &[
         .syntax("timeout numkeys key... (MIN|MAX) [COUNT count]")
         .doc("7.0.0", "Takes members from the first sorted set that has some, once one has."),
     Group::SortedSet.command("zunion", -3, READS_SEVERAL, algebra::zunion).counted_keys(1, "RO access")
-        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX|COUNT)] [WITHSCORES]")
         .doc("6.2.0", "Shows the members that any of some sorted sets has."),
     Group::SortedSet.command("zinter", -3, READS_SEVERAL, algebra::zinter).counted_keys(1, "RO access")
-        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .syntax("numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX|COUNT)] [WITHSCORES]")
         .doc("6.2.0", "Shows the members that all of some sorted sets have."),
     Group::SortedSet.command("zdiff", -3, READS_SEVERAL, algebra::zdiff).counted_keys(1, "RO access")
         .syntax("numkeys key... [WITHSCORES]").doc("6.2.0", "Shows the members of the first sorted set that no other has."),
@@ -116,11 +116,11 @@ pub(super) const COMMANDS: &[Definition] = &[
         .syntax("numkeys key... [LIMIT limit]").doc("7.0.0", "Counts the members that all of some sorted sets have."),
     Group::SortedSet.command("zunionstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zunionstore)
         .key(1, "OW update").counted_keys(2, "RO access")
-        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]")
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX|COUNT)]")
         .doc("2.0.0", "Keeps the members that any of some sorted sets has."),
     Group::SortedSet.command("zinterstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zinterstore)
         .key(1, "OW update").counted_keys(2, "RO access")
-        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX)]")
+        .syntax("destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM|MIN|MAX|COUNT)]")
         .doc("2.0.0", "Keeps the members that all of some sorted sets have."),
     Group::SortedSet.command("zdiffstore", -4, GROWS | flag::MOVABLEKEYS, algebra::zdiffstore)
         .key(1, "OW update").counted_keys(2, "RO access")
