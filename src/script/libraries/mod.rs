@@ -11,11 +11,11 @@ mod json;
 mod msgpack;
 mod structs;
 
-use super::stack::{self, Contents, Item, Library};
+use super::stack::{self, Contents, Library};
 
 /// The libraries with their global names.
 pub(super) const TABLES: [Contents; 4] = [
-    ("cjson", json::FUNCTIONS, &[("null", Item::Null)]),
+    ("cjson", json::FUNCTIONS, json::CONSTANTS),
     ("cmsgpack", msgpack::FUNCTIONS, &[]),
     ("struct", structs::FUNCTIONS, &[]),
     ("bit", bits::FUNCTIONS, &[]),

@@ -5,7 +5,7 @@
 
 use std::ffi::c_int;
 
-use super::{ESCAPES, Settings, Switch};
+use super::{ARRAY_MARK, ESCAPES, Settings, Switch};
 use crate::script::stack::{DEPTH_MAX, Item, Stack};
 use crate::script::watchdog;
 
@@ -81,6 +81,12 @@ impl Decoder<'_> {
             self.stack.fail(format_args!("Found too many nested data structures ({depth}) at character {}", self.at));
         }
         self.stack.push(Item::Table);
+        if close == b']' && self.settings.marks_arrays == Switch::On {
+            self.stack.push(Item::Table);
+            self.stack.push(Item::Boolean(true));
+            self.stack.set_named(ARRAY_MARK);
+            self.stack.set_metatable(-2);
+        }
         let mut token = self.next();
         if token == Token::Mark(close) {
             return;

@@ -1,5 +1,5 @@
 //! Implements `cjson.encode`. A table whose keys are all positive integers is an array. Any other table, or an empty one, is an
-//! object.
+//! object, unless its metatable marks it as an array.
 //!
 //! Lives here: the conversion of values to text. Not here: the settings (`json`).
 
@@ -9,8 +9,9 @@ use std::io::Write as _;
 
 use arrayvec::ArrayString;
 
-use super::{Settings, Switch};
+use super::{ARRAY_MARK, Settings, Switch};
 use crate::script::stack::{DEPTH_MAX, Item, Stack};
+use crate::script::watchdog;
 
 pub(super) fn encode(stack: &Stack, settings: Settings, output: &mut Vec<u8>) -> c_int {
     Encoder { stack, settings, output }.value(0);
@@ -42,6 +43,9 @@ impl Encoder<'_> {
         if depth > encode_depth.min(DEPTH_MAX) || !self.stack.reserve(3) {
             self.stack.fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
         }
+        if self.is_marked_array() {
+            return self.array(self.stack.length_of_table(-1) as usize, depth);
+        }
         match self.stack.shape() {
             (count, Some(highest)) if sparse_ratio > 0 && highest > sparse_safe.max(count * sparse_ratio) => {
                 if sparse_as_object == Switch::Off {
@@ -52,6 +56,18 @@ impl Encoder<'_> {
             (_, Some(highest @ 1..)) => self.array(highest, depth),
             _ => self.object(depth),
         }
+    }
+
+    fn is_marked_array(&self) -> bool {
+        if !self.stack.push_metatable(-1) {
+            return false;
+        }
+        self.stack.push_field(self.stack.height(), ARRAY_MARK);
+        let is_marked = self.stack.is_true(-1);
+        self.stack.pop(2);
+        // `shape`, which charges for other tables, is not called.
+        watchdog::spend(self.stack, 16 + self.stack.length_of_table(-1) as usize);
+        is_marked
     }
 
     fn array(&mut self, length: usize, depth: usize) {

@@ -1,5 +1,7 @@
 //! Implements the library `cjson`, which converts between Lua values and JSON, with the interface of Lua CJSON 2.1.
 //!
+//! `cjson.new()` makes a table with the same functions and its own settings, which lie in a Lua table that is the functions' upvalue.
+//!
 //! Lives here: its functions and settings. Not here: the conversions to JSON (`encode`) and from JSON (`decode`).
 
 mod decode;
@@ -26,7 +28,12 @@ pub(super) const FUNCTIONS: Library = functions![
     "encode_keep_buffer" => |stack, _| configure(stack, 1, |settings| switch(stack, &SWITCH[..2], &mut settings.keeps_buffer)),
     "encode_invalid_numbers" => |stack, _| configure(stack, 1, |settings| switch(stack, &SWITCH, &mut settings.encodes_invalid)),
     "decode_invalid_numbers" => |stack, _| configure(stack, 1, |settings| switch(stack, &SWITCH[..2], &mut settings.decodes_invalid)),
+    "decode_array_with_array_mt" => |stack, _| configure(stack, 1, |settings| switch(stack, &SWITCH[..2], &mut settings.marks_arrays)),
+    "new" => |stack, _| new(stack),
 ];
+
+pub(super) const CONSTANTS: &[(&str, Item<'static>)] =
+    &[("null", Item::Null), ("_NAME", Item::String(b"cjson")), ("_VERSION", Item::String(b"2.1.0"))];
 
 #[derive(Clone, Copy, PartialEq)]
 enum Switch {
@@ -51,6 +58,77 @@ struct Settings {
     keeps_buffer: Switch,
     encodes_invalid: Switch,
     decodes_invalid: Switch,
+    /// Decoded arrays get a metatable with `ARRAY_MARK`, so that an empty one is encoded as an array again.
+    marks_arrays: Switch,
+}
+
+impl Settings {
+    /// The settings of the running function's library.
+    fn load(stack: &Stack) -> Self {
+        stack.push_upvalue(1);
+        let settings = if matches!(stack.get(-1), Item::Table) { Self::read(stack) } else { SETTINGS.get() };
+        stack.pop(1);
+        settings
+    }
+
+    fn store(self, stack: &Stack) {
+        stack.push_upvalue(1);
+        if matches!(stack.get(-1), Item::Table) {
+            self.write(stack)
+        } else {
+            SETTINGS.set(self)
+        }
+        stack.pop(1);
+    }
+
+    /// Reads the table on top, which `write` has filled.
+    fn read(stack: &Stack) -> Self {
+        let (mut settings, mut place) = (DEFAULTS, 0);
+        let mut next = || {
+            place += 1;
+            stack.push_element(place);
+            let number = stack.number(-1) as usize;
+            stack.pop(1);
+            number
+        };
+        settings.numbers().into_iter().for_each(|number| *number = next());
+        settings.switches().into_iter().for_each(|switch| *switch = SWITCH[next()].1);
+        settings
+    }
+
+    fn write(mut self, stack: &Stack) {
+        let (numbers, switches) = (self.numbers().map(|number| *number), self.switches().map(|switch| *switch as usize));
+        for (index, number) in numbers.into_iter().chain(switches).enumerate() {
+            stack.push(Item::Number(number as f64));
+            stack.set_element(index + 1);
+        }
+    }
+
+    fn numbers(&mut self) -> [&mut usize; 5] {
+        [&mut self.sparse_ratio, &mut self.sparse_safe, &mut self.encode_depth, &mut self.decode_depth, &mut self.precision]
+    }
+
+    fn switches(&mut self) -> [&mut Switch; 5] {
+        let Self { sparse_as_object, keeps_buffer, encodes_invalid, decodes_invalid, marks_arrays, .. } = self;
+        [sparse_as_object, keeps_buffer, encodes_invalid, decodes_invalid, marks_arrays]
+    }
+}
+
+/// Pushes a new library with the default settings.
+fn new(stack: &Stack) -> c_int {
+    stack.push(Item::Table);
+    DEFAULTS.write(stack);
+    stack.push_table(0, FUNCTIONS.len() + CONSTANTS.len());
+    for (name, function) in FUNCTIONS {
+        stack.push_copy(-2);
+        stack.push_function(*function, 1);
+        stack.set_named(name);
+    }
+    for (name, item) in CONSTANTS {
+        stack.push(*item);
+        stack.set_named(name);
+    }
+    1
 }
 
 pub(super) fn reset() {
@@ -62,7 +140,7 @@ fn settings(stack: &Stack) -> Settings {
     if stack.height() != 1 {
         stack.refuse(1, format_args!("expected 1 argument"));
     }
-    SETTINGS.get()
+    Settings::load(stack)
 }
 
 /// Runs `change`, which pushes the new values of `count` settings.
@@ -71,9 +149,9 @@ fn configure(stack: &Stack, count: c_int, change: impl FnOnce(&mut Settings)) ->
         stack.refuse(count + 1, format_args!("found too many arguments"));
     }
     (stack.height()..count).for_each(|_| stack.push(Item::Nil));
-    let mut settings = SETTINGS.get();
+    let mut settings = Settings::load(stack);
     change(&mut settings);
-    SETTINGS.set(settings);
+    settings.store(stack);
     count
 }
 
@@ -115,7 +193,11 @@ const DEFAULTS: Settings = Settings {
     keeps_buffer: Switch::On,
     encodes_invalid: Switch::Off,
     decodes_invalid: Switch::On,
+    marks_arrays: Switch::Off,
 };
+/// The field of a metatable that makes a table an array, whatever its keys are.
+const ARRAY_MARK: &str = "__is_cjson_array";
+/// In the order of [`Switch`].
 const SWITCH: [(&[u8], Switch); 3] = [(b"off", Switch::Off), (b"on", Switch::On), (b"null", Switch::Null)];
 const INTEGER_MAX: usize = i32::MAX as usize;
 /// The letters that may follow a backslash, and the bytes that they stand for.
