@@ -56,6 +56,8 @@ pub(crate) enum Query {
 pub(crate) enum Absent {
     FunctionDump,
     FunctionStats,
+    /// The command is accepted, and has no effect.
+    Ignored,
     ModuleList,
     ReplicaOf,
     /// The command is refused with this error.

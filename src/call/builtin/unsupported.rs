@@ -4,10 +4,10 @@
 //! are refused with a reason, because "unknown command" looks like a spelling mistake.
 //!
 //! Lives here: the definitions and the reasons. Not here: the replies (`node::redis::server::unsupported`).
-//! Names, arities and flags are those of Redis 7.2 (`src/commands/*.json`).
+//! Names, arities and flags are those of Redis 7.2 (`src/commands/*.json`), and of Redis 8.8 or Valkey 9.1 for newer commands.
 
-use super::PLAIN;
 use super::query::{Absent, Query};
+use super::{PLAIN, QUIET};
 use crate::call::definition::{Definition, Group};
 use crate::call::flag::{ADMIN, ALLOW_BUSY, DENYOOM, NOSCRIPT, READONLY, STALE, WRITE};
 
@@ -78,4 +78,34 @@ pub(crate) const COMMANDS: &[Definition] = &[
         .syntax("subcommand name").doc("2.8.9", "Is refused: it is for the tests of Redis."),
     refused(Group::Hyperloglog, "pfselftest", 1, ADMIN, NO_INSIGHT)
         .doc("2.8.9", "Is refused: it is for the tests of Redis."),
+    Group::Connection.query("client|capa", -3, QUIET | ALLOW_BUSY, Query::Absent(Absent::Ignored))
+        .syntax("capability...").doc("8.0.0", "Names the client's capabilities, as in Valkey; accepted, without effect."),
+    refused(Group::Connection, "client|import-source", 3, QUIET, "ERR there is no import mode; `pbcache import` copies a server")
+        .syntax("(ON|OFF)").doc("8.1.0", "Is refused: use `pbcache import`."),
+    refused(Group::Cluster, "cluster|slot-stats", -4, PLAIN, "ERR slots hold no keys here, so they have no statistics; use INFO")
+        .categories("").syntax("(SLOTSRANGE start end|ORDERBY metric LIMIT count)").doc("8.2.0", "Is refused: slots only spread requests."),
+];
+
+/// The error for a command of Redis 8, Valkey 9 or one of their modules that has no row. A row would tell clients that probe with
+/// `COMMAND INFO` that the feature exists, and take the name from a program's own types. Other clients look for "unknown command".
+#[cold]
+pub(crate) fn reason_for(name: &str) -> Option<&'static str> {
+    let is_meant = |pattern: &str| if pattern.ends_with('.') { name.starts_with(pattern) } else { name == pattern };
+    UNKNOWN.iter().find(|(patterns, _)| patterns.split(' ').any(is_meant)).map(|(_, line)| *line)
+}
+
+/// Names in lower case, or prefixes that end with a dot, and their error.
+#[rustfmt::skip]
+const UNKNOWN: &[(&str, &str)] = &[
+    ("arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext arop arring arscan arseek arset",
+        "ERR unknown command: pbcache has no arrays; use a list or a hash"),
+    ("vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
+        "ERR unknown command: pbcache has no vector sets; keep these keys on Redis"),
+    ("json.", "ERR unknown command: pbcache has no JSON type; store the document as a string or a hash"),
+    ("ft.", "ERR unknown command: pbcache has no search; keep the index and its keys on Redis"),
+    ("ts.", "ERR unknown command: pbcache has no time series; use a stream or a sorted set"),
+    ("hotkeys", "ERR unknown command: pbcache has no HOTKEYS; its admin page lists the hottest keys"),
+    ("commandlog", "ERR unknown command: pbcache has no COMMANDLOG; use SLOWLOG"),
+    ("clusterscan", "ERR unknown command: pbcache has no CLUSTERSCAN; use SCAN"),
+    ("trimslots", "ERR unknown command: pbcache has no TRIMSLOTS; a ring moves its keys by itself"),
 ];

@@ -16,7 +16,7 @@ use super::table::{Fan, Row};
 use super::wire::{self, Bulk, Fault};
 use super::{Conversation, Front, Head, LastCommand, Long, Queue, Stage, Stop, broken, framing, perform, refuse, unknown};
 use crate::call::batch::reach::may_reach;
-use crate::call::builtin::{NOT_AMONG_OTHERS, may_be_queued};
+use crate::call::builtin::{NOT_AMONG_OTHERS, may_be_queued, unsupported};
 use crate::call::databases::hash_tag::{self, Homes};
 use crate::call::databases::records;
 use crate::call::movable::Movable;
@@ -52,7 +52,10 @@ pub(super) fn step<'a>(session: &mut Session, conversation: Conversation, name: 
         None if name.eq_ignore_ascii_case(b"select") => select(session, conversation, front),
         // It would have been found before, if it could be queued.
         None if super::table::find(name).is_some() => answer(session, conversation, front, Error::Line(NOT_AMONG_OTHERS)),
-        None => unknown(session, conversation, front),
+        None => match lowered(name, &mut lower).and_then(unsupported::reason_for) {
+            Some(line) => answer(session, conversation, front, Error::Line(line)),
+            None => unknown(session, conversation, front),
+        },
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) fn answer(query: Absent, words: &[&[u8]], answer: &mut Answer<'_>) ->
         Absent::Refused(line) => return Err(line.into()),
         Absent::ReplicaOf if words[1].eq_ignore_ascii_case(b"no") && words[2].eq_ignore_ascii_case(b"one") => answer.ok(),
         Absent::ReplicaOf => return Err(NO_REPLICATION.into()),
+        Absent::Ignored => answer.ok(),
         Absent::ModuleList => answer.array(0),
         Absent::FunctionDump => answer.bulk(NO_LIBRARIES),
         Absent::FunctionStats => {
