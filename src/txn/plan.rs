@@ -62,6 +62,10 @@ impl Plan {
         for key in named.iter().filter(are_several).flatten().chain(job.copied) {
             parts.entry(key.clone()).or_default().is_copied = true;
         }
+        // Any of these may receive a key from another database, and must not be written after that key is removed.
+        for key in job.copied {
+            parts.entry(key.clone()).and_modify(|part| part.flow = part.flow.map(|flow| flow.and(Flow::Gains)));
+        }
         for ((call, words), keys) in batch::calls(&job.batch.bytes).zip(named) {
             let place = keys.into_iter().next().filter(|key| !parts[key].is_copied);
             place.as_ref().and_then(|key| parts.get_mut(key)).map_or(&mut local, |part| &mut part.commands).push(call, words);

@@ -7,7 +7,7 @@
 //! They have names, arities and flags like all other commands, so routing, errors and `COMMAND` need no second table. A command
 //! with [`flag::SERVER`] has no handler that runs on keys: the caller sends it to the node. After `MULTI`, such commands are
 //! queued like others, and sent to the node when the transaction reaches them. The exceptions are commands about the connection
-//! or channels (`runtime::connection::redis::txn::postponed`), and those that exchange keys between databases.
+//! or channels (`runtime::connection::redis::txn::postponed`), and `SWAPDB`. The transaction thread runs a queued `MOVE` itself.
 //!
 //! Submodules: `basic` defines the commands with a fast path, `cluster` defines `CLUSTER`, `users` defines `ACL`, and `unsupported`
 //! defines the commands of features that a node lacks. `query` has a variant for each command that the node answers.
@@ -48,7 +48,7 @@ fn unwatch(work: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
 /// Whether a command that the node answers may be queued after `MULTI`.
 pub fn may_be_queued(spec: &Spec) -> bool {
     !["connection", "cluster", "pubsub"].contains(&spec.group)
-        && !["debug", "monitor", "move", "save", "shutdown", "swapdb"].contains(&spec.name)
+        && !["debug", "monitor", "save", "shutdown", "swapdb"].contains(&spec.name)
 }
 
 /// The handler of the commands that no core runs. It always fails.

@@ -11,16 +11,15 @@
 //! Lives here: from the words to an order. Not here: its effect (`txn`).
 
 use super::server::clients;
-use super::txn::global;
-use super::{NO_INTEGER, RedisState, Refusal, SYNTAX, refused};
+use super::txn::{cross_database, global};
+use super::{RedisState, Refusal, refused};
 use crate::call;
 use crate::call::builtin::query::Order;
 use crate::command::Call;
-use crate::key::KeyName;
 use crate::node::control::{Cores, Response};
 use crate::node::state::NodeState;
 use crate::runtime::core::{Core, ToCore};
-use crate::runtime::shared::requests::{Carry, ControlRequest, OwnedControl, OwnedQuestion, OwnedTogether, Pause};
+use crate::runtime::shared::requests::{ControlRequest, OwnedControl, OwnedQuestion, OwnedTogether, Pause};
 use crate::types::blocking::batch_of;
 
 /// Sends an order on its way, or refuses it.
@@ -32,9 +31,10 @@ pub(super) fn hand_over(
     request: &ControlRequest,
 ) -> Response {
     let words: Vec<&[u8]> = question.words.iter().map(Vec::as_slice).collect();
+    let databases = node.cores.shared.databases;
     let order = match order {
-        Order::Move => move_key(node, question.database, &words[1..]).map(Some),
-        Order::Copy => copy(node, question.database, &words[1..]).map(Some),
+        Order::Move => cross_database::parse_move(databases, question.database, &words).map(OwnedTogether::Carry).map(Some),
+        Order::Copy => cross_database::parse_copy(databases, question.database, &words).map(OwnedTogether::Carry).map(Some),
         Order::SwapDb => swap(node, redis, &words[1..]).map(Some),
         Order::Pause => clients::pause(&words[2..]).map(Some),
         Order::Unpause => Ok(Some(OwnedTogether::Pause { pause: Pause::No, patience_ms: 0 })),
@@ -76,50 +76,10 @@ pub(super) fn pass_on(cores: &Cores, order: ControlRequest) {
 fn has_ordered(node: &NodeState, order: &OwnedTogether) -> bool {
     let databases = node.cores.shared.databases;
     match order {
-        OwnedTogether::Carry(Carry { from, to, .. }) => {
-            [from, to].iter().any(|key| databases.ordered.place_of(key.database, &key.name).is_some())
-        }
+        OwnedTogether::Carry(carry) => cross_database::has_ordered(databases, carry),
         OwnedTogether::Swap(one, other) => one != other && [one, other].iter().any(|number| databases.is_bound(**number)),
         _ => false,
     }
-}
-
-/// `MOVE key database`.
-fn move_key(node: &NodeState, from: u8, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
-    let number = call::parse_integer(words[1]).ok_or(NO_INTEGER)?;
-    let to = u8::try_from(number).ok().filter(|to| *to < node.options.databases).ok_or(OUT_OF_RANGE)?;
-    let to = node.cores.shared.databases.place_of(to);
-    if to == from {
-        return Err("ERR source and destination objects are the same".into());
-    }
-    let place = |database| KeyName { database, name: words[0].into() };
-    Ok(OwnedTogether::Carry(Carry { from: place(from), to: place(to), copies: false, replaces: false }))
-}
-
-/// `COPY key target DB number [REPLACE]`.
-fn copy(node: &NodeState, from: u8, words: &[&[u8]]) -> Result<OwnedTogether, Refusal> {
-    let (mut to, mut replaces, mut rest) = (from, false, &words[2..]);
-    while let [option, behind @ ..] = rest {
-        rest = match behind {
-            _ if option.eq_ignore_ascii_case(b"replace") => {
-                replaces = true;
-                behind
-            }
-            [number, behind @ ..] if option.eq_ignore_ascii_case(b"db") => {
-                let number = call::parse_integer(number).ok_or(NO_INTEGER)?;
-                let number = u8::try_from(number).ok().filter(|number| *number < node.options.databases);
-                to = node.cores.shared.databases.place_of(number.ok_or(OUT_OF_RANGE)?);
-                behind
-            }
-            _ => return Err(SYNTAX.into()),
-        };
-    }
-    let place = |database, name: &[u8]| KeyName { database, name: name.into() };
-    let (from, to) = (place(from, words[0]), place(to, words[1]));
-    if from == to {
-        return Err("ERR source and destination objects are the same".into());
-    }
-    Ok(OwnedTogether::Carry(Carry { from, to, copies: true, replaces }))
 }
 
 /// `SWAPDB database database`.
@@ -149,5 +109,5 @@ fn swap(node: &NodeState, redis: &RedisState, words: &[&[u8]]) -> Result<OwnedTo
 }
 
 pub(super) const NO_SWAP_IN_RING: &str = "ERR SWAPDB is not possible in a ring: other nodes would go on with the old numbers";
-const ORDERED: &str = "ERR MOVE, COPY with DB and SWAPDB are not possible with ordered keys; use DUMP and RESTORE";
-const OUT_OF_RANGE: &str = "ERR DB index is out of range";
+pub(super) const ORDERED: &str = "ERR MOVE, COPY with DB and SWAPDB are not possible with ordered keys; use DUMP and RESTORE";
+pub(super) const OUT_OF_RANGE: &str = "ERR DB index is out of range";

@@ -204,7 +204,7 @@ fn check_database(number: &[u8], keys: &dyn Keys) -> Result<(), Fault> {
     match parse_integer(number).ok_or(Fault::NO_INTEGER)? {
         number if number == i64::from(keys.database()) => Ok(()),
         number if (0..i64::from(keys.databases_count())).contains(&number) => {
-            Err(Fault::Line("ERR COPY to another database is not possible within a transaction"))
+            Err(Fault::Line("ERR COPY to another database is not possible in a script or with ordered keys"))
         }
         _ => Err(Fault::Line("ERR DB index is out of range")),
     }

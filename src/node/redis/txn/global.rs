@@ -48,7 +48,7 @@ pub(super) fn is_wanted_by(transactions: &Transactions, batch: &Batch, has_watch
     let (mut runs_count, mut is_in_run, mut walks) = (usize::from(has_watches), has_watches, Vec::new());
     let mut has_flush = false;
     for (call, _) in batch::calls(&batch.bytes) {
-        let is_on_keys = !registry.is_question(call.number);
+        let is_on_keys = !mixed::is_for_control(registry, call);
         runs_count += usize::from(is_on_keys && !is_in_run);
         is_in_run = is_on_keys;
         match registry.spec(call.number).filter(|_| !is_on_keys).and_then(|spec| query_of(spec.name)) {

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
+use super::cross_database::Queued;
 use super::tracking::TrackedReads;
 use super::{Precedence, Ran, Transactions, blocking, engines, out_of_memory, version_in};
 use crate::call::batch::{self, Batch};
@@ -63,6 +64,15 @@ impl Demand {
             moment: None,
         }
     }
+
+    /// As `of`, with the targets of `MOVE` and `COPY` in other databases.
+    fn with_targets(transactions: &Transactions, batch: &Batch) -> Self {
+        let mut demand = Self::of(transactions.registry, batch);
+        for target in Queued::all(transactions, batch).filter_map(Queued::target) {
+            demand.growth.add(target.database, target.name.len());
+        }
+        demand
+    }
 }
 
 /// The timeout and the remaining retries of one command that waits for memory or for the disk.
@@ -98,7 +108,7 @@ pub(super) fn execute(
     transaction: Option<Protocol>,
     precedence: Precedence,
 ) -> Ran {
-    let mut images = match borrow(transactions, keys, &Demand::of(transactions.registry, batch), precedence) {
+    let mut images = match borrow(transactions, keys, &Demand::with_targets(transactions, batch), precedence) {
         Ok(images) => images,
         Err(answer) => return Ran::Answered(answer),
     };
@@ -127,7 +137,7 @@ fn source_of_move(transactions: &Transactions, batch: &Batch) -> Option<KeyName>
 
 /// Checks that there is memory for a whole transaction that executes in several runs. The error is the client's reply.
 pub(super) fn admit(transactions: &mut Transactions, batch: &Batch) -> Result<(), Vec<u8>> {
-    let (keys, demand) = (transactions.keys_of(batch), Demand::of(transactions.registry, batch));
+    let (keys, demand) = (transactions.keys_of(batch), Demand::with_targets(transactions, batch));
     let images = borrow(transactions, &keys, &demand, Precedence::Newcomer)?;
     give_back(transactions, &keys, images, &Notes::default()).then_some(()).ok_or_else(out_of_memory)
 }

@@ -14,9 +14,10 @@
 
 use crossbeam_channel::bounded;
 
+use super::cross_database::Queued;
 use super::{Precedence, Ran, Transactions, global, local};
-use crate::call::batch::{self, Batch};
-use crate::call::{Answer, Protocol};
+use crate::call::batch::{self, Batch, reach};
+use crate::call::{Answer, Protocol, Registry};
 use crate::command::{Call, Question};
 use crate::key::KeyName;
 use crate::node::control::{Action, patiently};
@@ -29,6 +30,12 @@ pub(super) fn execute(
     watched: &[(KeyName, u64)],
     protocol: Protocol,
 ) -> Vec<u8> {
+    // Transactions with a script take another path, which sees one database at a time.
+    if Queued::all(transactions, batch).next().is_some()
+        && reach::of_batch(transactions.registry, &transactions.cores.shared.services.scripts, batch).is_some()
+    {
+        return CARRIES_BESIDE_SCRIPT.to_vec();
+    }
     if !asks_node(transactions, batch) {
         return run(transactions, batch, watched, protocol, Precedence::Newcomer);
     }
@@ -48,7 +55,12 @@ pub(super) fn execute(
 
 /// Whether one of these commands is for the control plane.
 pub(super) fn asks_node(transactions: &Transactions, batch: &Batch) -> bool {
-    batch::calls(&batch.bytes).any(|(call, _)| transactions.registry.is_question(call.number))
+    batch::calls(&batch.bytes).any(|(call, _)| is_for_control(transactions.registry, call))
+}
+
+/// Whether the control plane answers a queued command. `MOVE` is declared as such a command, but runs on keys.
+pub(super) fn is_for_control(registry: &Registry, call: Call) -> bool {
+    registry.is_question(call.number) && registry.spec(call.number).is_some_and(|spec| spec.name != "move")
 }
 
 fn run_in_parts(
@@ -64,7 +76,7 @@ fn run_in_parts(
     let mut is_first = true;
     loop {
         let (mut keys, mut count) = (Batch::default(), 0);
-        while let Some((call, words)) = calls.next_if(|(call, _)| !registry.is_question(call.number)) {
+        while let Some((call, words)) = calls.next_if(|(call, _)| !is_for_control(registry, *call)) {
             keys.push(call, words);
             count += 1;
         }
@@ -107,3 +119,6 @@ pub(super) fn ask(transactions: &Transactions, call: Call, words: &[u8]) -> Vec<
         None => b"-ERR the node does not answer\r\n".to_vec(),
     }
 }
+
+const CARRIES_BESIDE_SCRIPT: &[u8] = b"-EXECABORT Transaction discarded because it has MOVE or COPY to another database \
+    beside a script or a SORT with a pattern; send them in separate transactions.\r\n";

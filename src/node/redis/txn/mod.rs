@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use self::blocking::table::{Client, Waiters};
+use self::cross_database::Queued;
 use self::ring::CrossNode;
 use self::watches::Watches;
 use crate::arena::deferred;
@@ -47,7 +48,7 @@ use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedCont
 use crate::time::Timestamp;
 
 mod blocking;
-mod cross_database;
+pub(super) mod cross_database;
 mod engines;
 pub(super) mod global;
 mod local;
@@ -323,6 +324,7 @@ impl Transactions {
                 keys.extend([self.with_core(KeyName { database, name: name.into() })]);
             });
         }
+        keys.extend(Queued::all(self, batch).filter_map(Queued::target).map(|target| self.with_core(target)));
         keys
     }
 
@@ -407,8 +409,12 @@ impl Transactions {
                 return Ran::Answered(answer);
             }
             Answer::new(&mut answer, protocol).array(calls.clone().count());
+            let databases = self.cores.shared.databases;
             for (call, words) in calls {
-                runner.run_among(call, words, images.entry(call.database).or_default(), &mut answer);
+                match Queued::of(self.registry, databases, call, words) {
+                    Some(queued) => answer.extend(queued.run(images, databases, &mut runner)),
+                    None => runner.run_among(call, words, images.entry(call.database).or_default(), &mut answer),
+                }
             }
             return Ran::Answered(answer);
         }

@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use crossbeam_channel::{Receiver, bounded};
 
+use super::cross_database::Queued;
 use super::{Ran, Transactions, out_of_memory};
 use crate::call::batch::Batch;
 use crate::call::images::Images;
@@ -68,7 +69,8 @@ pub(super) fn execute(
     if is_cross_node && transactions.cross_node.is_disabled {
         return Ran::Answered(REFUSED.to_vec());
     }
-    let job = Job { watched, ..Job::new(transactions.registry, batch, transaction) };
+    let copied: Vec<KeyName> = Queued::all(transactions, batch).flat_map(Queued::keys).collect();
+    let job = Job { watched, copied: &copied, ..Job::new(transactions.registry, batch, transaction) };
     match Holder::new(transactions, None).execute(job) {
         Ok(Outcome::Answered(bytes)) => {
             transactions.cross_node.executed.fetch_add(is_cross_node.into(), Ordering::Relaxed);

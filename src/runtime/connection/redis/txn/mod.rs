@@ -113,7 +113,7 @@ pub fn key_of<'a>(context: &Context, calls: impl Iterator<Item = (Call, &'a [u8]
             // Any key name routes to the core of the database.
             note_key(call.database, b"-");
         }
-        is_one &= found.is_ok() && !context.protocol.registry.is_question(call.number);
+        is_one &= found.is_ok() && !needs_thread(context, call, words);
         if !is_one {
             return None;
         }
@@ -132,9 +132,14 @@ pub fn key_here<'a>(context: &mut Context, calls: impl Iterator<Item = (Call, &'
             are_here &= place == Some(Place::Here);
             first.get_or_insert_with(|| KeyName { database, name: name.into() });
         });
-        are_here &= found.is_ok() && !registry.is_question(call.number) && reach_of(context, call, words) == Reach::Closed;
+        are_here &= found.is_ok() && !needs_thread(context, call, words) && reach_of(context, call, words) == Reach::Closed;
     }
     first.filter(|_| are_here)
+}
+
+/// Whether no core can execute a command: it is about the node, or it may write to another database.
+fn needs_thread(context: &Context, call: Call, words: &[u8]) -> bool {
+    context.protocol.registry.is_question(call.number) || super::names_database(call, words, context)
 }
 
 /// Whether one core owns all keys of a command.
