@@ -71,8 +71,9 @@ impl Encoder<'_> {
     }
 
     fn array(&mut self, length: usize, depth: usize) {
+        self.output.push(b'[');
         for place in 1..=length {
-            self.output.push(if place == 1 { b'[' } else { b',' });
+            self.output.extend((place > 1).then_some(b','));
             self.stack.push_element(place);
             self.value(depth);
             self.stack.pop(1);
