@@ -83,7 +83,7 @@ pub(crate) const COMMANDS: &[Definition] = &[
     refused(Group::Connection, "client|import-source", 3, QUIET, "ERR there is no import mode; `pbcache import` copies a server")
         .syntax("(ON|OFF)").doc("8.1.0", "Is refused: use `pbcache import`."),
     refused(Group::Cluster, "cluster|slot-stats", -4, PLAIN, "ERR slots hold no keys here, so they have no statistics; use INFO")
-        .categories("").syntax("(SLOTSRANGE start end|ORDERBY metric LIMIT count)").doc("8.2.0", "Is refused: slots only spread requests."),
+        .categories("").syntax("(SLOTSRANGE start end|ORDERBY metric [option]...)").doc("8.2.0", "Is refused: slots only spread requests."),
 ];
 
 /// The error for a command of Redis 8, Valkey 9 or one of their modules that has no row. A row would tell clients that probe with
