@@ -16,7 +16,7 @@ const UNCHANGED: [Option<&str>; 3] = [Some("41"), Some("7"), None];
 const REFUSED: &str = "UPSTREAM may have a key that is not cached";
 
 #[rustfmt::skip]
-const CASES: [Case; 12] = [
+const CASES: [Case; 19] = [
     ("MULTI|INCR <A>|INCR <B>|GET <N>|INCR <N>|EXEC", "*4 :42 :8 $-1 :1", [Some("42"), Some("8"), Some("1")]),
     ("MULTI|SET <A> 0 NX|EXEC", "*1 $-1", UNCHANGED),
     ("WATCH other|MULTI|APPEND <A> 0|EXEC", "*1 :3", [Some("410"), Some("7"), None]),
@@ -24,6 +24,13 @@ const CASES: [Case; 12] = [
     ("EVAL return(redis.call('set',KEYS[2],redis.call('get',KEYS[1])+1)) 2 <A> <B>", "+OK", [Some("41"), Some("42"), None]),
     ("EVAL redis.call('del',KEYS[1],KEYS[2]);return(redis.call('incr',KEYS[2])) 2 <A> <B>", ":1", [None, Some("1"), None]),
     ("MSETNX <N> 0 <B> 0", ":0", UNCHANGED),
+    ("MSETEX 2 <N> 0 <B> 0 NX", ":0", UNCHANGED),
+    ("MSETEX 2 <A> 1 <B> 2 XX", ":1", [Some("1"), Some("2"), None]),
+    ("SET <A> 0 IFNE 41|SET <B> 8 IFEQ 7", "$-1 +OK", [Some("41"), Some("8"), None]),
+    ("MULTI|SET <A> 0 IFNE 41|DELEX <B> IFEQ 7|EXEC", "*2 $-1 :1", [Some("41"), None, None]),
+    ("DELIFEQ <A> 41|INCREX <B>", ":1 *2 :8 :1", [None, Some("8"), None]),
+    ("EVAL return(redis.call('set',ARGV[1],0,'IFNE',41)) 0 <A>", REFUSED, UNCHANGED),
+    ("SELECT 1|SET <A> 0|MULTI|MOVE <A> 0|EXEC", REFUSED, UNCHANGED),
     ("RENAME <A> <B>", "+OK", [None, Some("41"), None]),
     ("RENAMENX <A> <B>", ":0", UNCHANGED),
     ("EVAL return(redis.call('incr',ARGV[1])) 0 <A>", REFUSED, UNCHANGED),

@@ -100,7 +100,7 @@ fn copy_knows_how_many_databases_there_are() {
     let server = Server::start(&["--cores", "2", "--databases", "32"]);
     let mut redis = server.connect();
     for target in b'b'..b'h' {
-        for (database, error) in [(b"31", "within a transaction"), (b"32", "out of range")] {
+        for (database, error) in [(b"31", ":0"), (b"32", "out of range")] {
             let copy = request(&[b"COPY", b"a", &[target], b"DB", database]);
             redis.ask([request(&[b"MULTI"]), copy, request(&[b"EXEC"])].concat(), "+OK\r\n+QUEUED\r\n*1\r\n");
             assert!(redis.line().ends_with(error));
