@@ -194,6 +194,11 @@ pub const QUEUE_BYTES_MAX: usize = 256 << 10;
 /// Requests of other cores that one core sets aside because they must wait, in bytes. Further ones hold up their queue.
 pub(crate) const PARKED_BYTES_MAX: usize = 128 << 10;
 
+/// How long a client above `--conn_limit` has to show its protocol before it gets its error, in milliseconds.
+pub(crate) const REFUSAL_WAIT_MS: u64 = 100;
+/// Such clients that may wait, each with one of the node's spare descriptors. Further ones are judged by the bytes that have arrived.
+pub(crate) const REFUSALS_WAITING_MAX: usize = 16;
+
 /// Most connections that one `stats conns` lists: about 1 MiB of text.
 pub const CONNECTIONS_LISTED_MAX: usize = 10_000;
 

@@ -178,8 +178,8 @@ pub trait Keys {
     /// Writes a key. Gives it a new version.
     ///
     /// # Errors
-    /// [`Fault::Busy`], [`Fault::Full`] or [`Fault::TooLarge`], and then nothing changed. A structure that was taken from the same key is
-    /// always kept.
+    /// [`Fault::Busy`], [`Fault::Full`], [`Fault::TooLarge`], or a [`Fault::Line`] for too large a structure, and then nothing changed.
+    /// A structure that was taken from the same key is always kept.
     fn put(&mut self, key: &[u8], put: Put<'_>) -> Result<(), Fault>;
     /// Makes sure that the next writes of this command, which need so many bytes together, find memory: asked by commands that write several
     /// keys, so that none of them fails when others are written already.

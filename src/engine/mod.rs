@@ -145,6 +145,8 @@ pub struct Engine {
     counts: Counts,
     /// Some items may not be evicted, so a write may be refused.
     may_refuse: bool,
+    /// `--collection_memory`.
+    collection_percent: Option<u8>,
     /// While only items with an expiry are evicted: the extent that is looked at next.
     hand: Option<usize>,
     /// Since when refusable writes wait for dead memory of other cores.
@@ -333,6 +335,7 @@ impl Engine {
             covers: replication::record_tombstones::Covers::default(),
             counts: Counts::default(),
             may_refuse: options.eviction_disabled,
+            collection_percent: None,
             hand: None,
             waiting_since: Timestamp::default(),
             credit_bytes: None,

@@ -18,7 +18,6 @@ use super::control::{Action, ControlHandle, Cores, Memory, resolver};
 use super::control_thread::Control;
 use super::disk::{self, Keeper, MemoryFile, Stage};
 use super::options::ordered::OrderedOptions;
-use super::options::redis::RedisOptions;
 use super::options::{Config, Options, pins};
 use super::redis::keyspace::Keyspace;
 use super::redis::server::config;
@@ -56,12 +55,13 @@ use crate::{engine, limits, protocol};
 
 /// Returns when every core listens.
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
+    lower_clients(&mut config);
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
     let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
     let security = ring::security(&config.options, tls.between_nodes())?;
     let check_behind = check_behind(&config, security)?;
     let sockets = Sockets::claim(&mut config)?;
-    let RedisOptions { is_cluster, settings } = config.redis.clone();
+    let (is_cluster, settings) = (config.redis.is_cluster, config.redis.all_settings().collect());
     let modes = Modes { is_cluster, is_embedded: config.is_embedded, is_closed_to_clients: config.is_closed_to_clients };
     let (options, scripts, crossing) = (config.options.clone(), config.scripts, config.crossing);
     let jobs = std::mem::take(&mut config.jobs);
@@ -78,6 +78,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
+    config::guard(keeper.config(), &shared.services.refusals);
     let ordered = ordered::prepare(keeper.config(), plan.as_ref(), &shared)?;
     shared.services.set_may_have_other_ring(plan.as_ref().is_some_and(|plan| plan.expects_call()));
     scripts.apply(&shared.services.scripts.runs);
@@ -110,6 +111,16 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     rest.complete(cores, threads, handover, listening)
 }
 
+fn lower_clients(config: &mut Config) {
+    let (wanted, possible) = (config.options.conn_limit, preflight::clients_possible(config));
+    if possible < wanted {
+        log::warn!(
+            "maxclients is lowered from {wanted} to {possible}, because open files are limited; raise `ulimit -n` or LimitNOFILE"
+        );
+        config.options.conn_limit = possible;
+    }
+}
+
 /// Refuses `write=behind` without copies and without a log. Returns the same check for the redundancy that a node learns from its ring.
 fn check_behind(config: &Config, security: Security) -> Result<impl Fn(usize) -> Result<(), StartError> + use<>, StartError> {
     let (upstreams, has_log) = (config.upstreams.clone(), config.disk.durability.has_log());
@@ -127,7 +138,7 @@ fn check_behind(config: &Config, security: Security) -> Result<impl Fn(usize) ->
 /// The parts of a node that start when its cores listen.
 struct ControlPlane {
     options: Options,
-    /// `--redis_config`.
+    /// The directives and `--redis_config`.
     settings: Vec<(String, String)>,
     registry: &'static Registry,
     plan: Option<RingPlan>,
@@ -180,6 +191,7 @@ impl ControlPlane {
             self;
         let (cores, published, persistence) = (&node.cores, &node.published, keeper.persistence());
         let caller = published.rpc_client().map(|client| client.caller.clone());
+        let fixed_settings = keeper.config().fixed_settings();
         node.handover.keeper = keeper.spawn(cores.clone())?;
         node.ordered = ordered.map(|ordered| ordered.start(cores, &options, plan.as_ref(), registry)).transpose()?;
         node.groups_watch = ordered::watch::Watch::start(cores, published)?;
@@ -211,8 +223,9 @@ impl ControlPlane {
         }
         node.admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
         let redis = RedisState::new(registry, keyspace, cross_node);
-        let control =
+        let mut control =
             Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
+        control.node.fixed_settings = fixed_settings;
         // Only a lack of threads ends a start so late, and no test can cause that.
         if cfg!(feature = "planted_faults") && std::env::var_os("PBCACHE_LATE_FAILURE").is_some() {
             return Err(StartError("a planted failure ends the start.".into()));
@@ -250,6 +263,13 @@ fn start_control(
 fn check(config: &Config) -> Result<Backend, StartError> {
     let options = &config.options;
     config::check(config)?;
+    disk::redis_files::check(config).map_err(StartError)?;
+    let is_in_ring = !options.joins.is_empty() || !options.ringnodes.is_empty();
+    if config.needs_node_secret() && is_in_ring && options.cluster_secret_file.is_none() {
+        return Err(StartError(
+            "clients need TLS, but could pose as nodes without it; give all nodes --cluster_secret_file.".into(),
+        ));
+    }
     ordered::ring::check(config)?;
     pins::check_upstreams(config).map_err(StartError)?;
     let unwanted = options.data_dir.as_deref().filter(|_| !config.ordered.keys.is_on());
@@ -456,7 +476,7 @@ impl Starter<'_> {
             let ((inbox_sender, inbox), (gate, listeners)) = (unbounded(), bounded(1));
             inboxes.push(inbox_sender);
             gates.push(gate);
-            let deps = self.deps(index as u16, mesh, inbox, restored.clone(), keeper.config().ring.failure_timeout_ms);
+            let deps = self.deps(index as u16, mesh, inbox, restored.clone(), keeper.config());
             let (hooks, ready) = (hooks(&mut loading, listeners, &mut drained), ready_sender.clone());
             let start = CoreStart { cpu: cpus[index], backend: self.io, idle_timeout_s: self.options.idle_timeout_s, hooks };
             let started = runtime::start_core_with(deps, start, index as u16, move |result| drop(ready.send(result)));
@@ -502,8 +522,9 @@ impl Starter<'_> {
         mesh: Mesh,
         inbox: Receiver<ToCore>,
         restored: Restored,
-        failure_timeout_ms: u64,
-    ) -> impl FnOnce() -> CoreDeps + Send + 'static {
+        config: &Config,
+    ) -> impl FnOnce() -> CoreDeps + Send + use<> {
+        let (failure_timeout_ms, collection_percent) = (config.ring.failure_timeout_ms, config.redis.collection_percent);
         let (options, engine_options) = (self.options, self.engine_options(index));
         let protocol = protocol::Options {
             item_bytes_max: options.item_bytes_max,
@@ -534,6 +555,7 @@ impl Starter<'_> {
             engine.share_scripts(scripts);
             engine.share_jobs(jobs);
             engine.save_to(policies);
+            engine.limit_collections(collection_percent);
             (engine, arena)
         };
         move || {

@@ -45,6 +45,8 @@ pub(crate) struct NodeState {
     /// The cores' counts at the last reset; empty before the first. The cores count on: `/metrics` never goes back.
     totals_at_reset: Vec<(Counters, Statistics)>,
     logins_at_reset: Counts,
+    /// The lines of `Config::fixed_settings`.
+    pub(super) fixed_settings: Vec<(String, String)>,
     watch_totals: Arc<WatchTotals>,
 }
 
@@ -111,6 +113,7 @@ impl NodeState {
             planned_flush: None,
             totals_at_reset: Vec::new(),
             logins_at_reset: Counts::default(),
+            fixed_settings: Vec::new(),
             watch_totals,
         }
     }

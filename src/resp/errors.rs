@@ -170,6 +170,8 @@ pub(crate) const NOT_COPIED: &str =
     "OOM another owner of this key is full, so the command was executed but has too few copies; free memory on that node";
 /// The error of a value that is longer than `--max_item_size` allows.
 pub(crate) const TOO_LARGE: &str = "ERR string exceeds maximum allowed size (max_item_size)";
+/// The error of a collection that would exceed `--collection_memory`. Older nodes know it by its start and its end.
+pub(crate) const COLLECTION_TOO_LARGE: &str = "ERR string exceeds maximum allowed size of one collection; raise --collection_memory or --memory_size, not the size of items (max_item_size)";
 /// The error of a command whose coordinator went away before it answered.
 pub(crate) const INTERRUPTED: &str = "ERR the node for this key went away; the command may have been executed";
 /// The answer to a command that the node of its key lacks, or has with other arguments. Nothing was executed.
@@ -228,6 +230,7 @@ OutOfMemory NotExecuted transient | OOM command not allowed when used memory > '
 OutOfMemory not_copied | OOM another owner of this key is full, so the command was executed but has too few copies; free memory on that node
 OutOfMemory | OOM this answer is longer than the memory allows now; ask for less at a time
 TooLarge TooLong | ERR string exceeds maximum allowed size (max_item_size)
+TooLarge TooLong | ERR string exceeds maximum allowed size of one collection; raise --collection_memory or --memory_size, not the size of items (max_item_size)
 Other | ERR a value longer than max_item_size cannot be copied between nodes, so nothing was done; give the keys a common {tag}
 Node Interrupted uncertain transient | ERR the node for this key went away; the command may have been executed
 Node uncertain transient | ERR the node for one of these keys went away; the command may have been executed, or a part of it
@@ -288,7 +291,16 @@ Other Interrupted uncertain transient | the node for this key went away; the com
     /// Older nodes classify our lines too. Before a sentence gets a new row, check that they give it the code of the old one.
     #[test]
     fn the_sentences_of_this_release_are_pinned() {
-        let resp = [NOT_COPIED, TOO_LARGE, INTERRUPTED, NOT_SHARED, NOT_ROUTED, RECORD_DEL_NOT_SHARED, JOB_IN_PART];
+        let resp = [
+            NOT_COPIED,
+            TOO_LARGE,
+            COLLECTION_TOO_LARGE,
+            INTERRUPTED,
+            NOT_SHARED,
+            NOT_ROUTED,
+            RECORD_DEL_NOT_SHARED,
+            JOB_IN_PART,
+        ];
         let outages = [OUT_OF_MEMORY, SCRIPT_BUSY, UPSTREAM_AWAY, UPSTREAM_FULL, UPSTREAM_UNCONFIRMED];
         let replies = [
             LOST_REPLY,

@@ -72,7 +72,9 @@ impl Bounds {
         match after {
             // See `Keys::put`: a structure that was taken from its key is always kept.
             Form::Large(_) if was_taken => return Ok(()),
-            Form::Large(large) if large.footprint_bytes() > self.collection_bytes_max => return Err(Fault::TooLarge),
+            Form::Large(large) if large.footprint_bytes() > self.collection_bytes_max => {
+                return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
+            }
             Form::Large(_) => {}
             Form::Packed(bytes) => self.check_item(key, bytes)?,
         }

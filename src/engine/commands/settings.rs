@@ -16,4 +16,9 @@ impl Engine {
     pub(crate) fn limit_items(&mut self, item_bytes_max: u32) {
         self.options.item_bytes_max = item_bytes_max;
     }
+
+    /// Limits one collection to this part of the memory; `None` for an eighth.
+    pub(crate) fn limit_collections(&mut self, percent: Option<u8>) {
+        self.collection_percent = percent;
+    }
 }

@@ -19,7 +19,7 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 
 use super::state::{self, ITEMS_PREFIX, LOG_FOLDER, Membership, SNAPSHOT_PREFIX, Snapshot, State};
-use super::voter;
+use super::{redis_files, voter};
 use crate::disk::FileName;
 use crate::membership::{self, file::Saved};
 use crate::node::control::files::is_full;
@@ -268,6 +268,8 @@ fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
         let is_socket = fs::metadata(path.join(name)).is_ok_and(|file| file.file_type().is_socket());
         !(is_given
             || is_socket
+            // `redis_files` has judged them.
+            || redis_files::is_of_redis(name)
             || name.starts_with('.')
             || ["lost+found", "members.new", "members.old", state::ORDERED_FOLDER, voter::MARK_NAME].contains(&name.as_str()))
     };

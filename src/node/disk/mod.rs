@@ -16,6 +16,7 @@ mod loading;
 mod logging;
 mod numbers;
 mod recovery;
+pub(super) mod redis_files;
 mod shares;
 mod snapshots;
 mod stage;

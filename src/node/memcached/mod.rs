@@ -116,6 +116,7 @@ impl MemcachedState {
                 let lines = stats::with_backend(lines, &node.cores.shared.services);
                 let mut lines = stats::with_crossing(lines, &node.cores.shared.services);
                 lines.extend(node.ring.options.settings());
+                lines.extend_from_slice(&node.fixed_settings);
                 Response::Stats(disk::with_settings(lines, &node.persistence.settings()))
             }
             "ordered" if node.cores.shared.services.ordered.get().is_some() => {

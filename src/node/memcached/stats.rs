@@ -696,8 +696,8 @@ mod tests {
         // Of the process, seen in the system; or without effect.
         let elsewhere = "config pidfile daemon user lock_memory enable_coredumps disable_tuning_hint license enable_largepages napi_ids extended";
         let mut expected: Vec<&str> = by_memcached.split_whitespace().chain(elsewhere.split_whitespace()).collect();
-        // Seen in `stats conns` and in the log.
-        expected.extend(["probe_port", "log_format"]);
+        // Shown by `Config::fixed_settings`.
+        expected.extend(["probe_port", "log_format", "collection_memory", "ignore_redis_files"]);
         // Shown by `CONFIG GET`.
         expected.extend(["redis_cluster", "redis_config"]);
         // Shown by `jobs::with_settings`, which needs a running node.

@@ -86,7 +86,7 @@ fn similar_option(name: &str) -> Option<&'static Row> {
 }
 
 /// Whether one letter is added, left out or replaced, or two neighbours are swapped.
-fn is_one_edit_apart(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn is_one_edit_apart(one: &[u8], other: &[u8]) -> bool {
     let same_count = one.iter().zip(other).take_while(|(one, other)| one == other).count();
     let (one, other) = (&one[same_count..], &other[same_count..]);
     let is_swapped =

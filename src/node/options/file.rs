@@ -9,7 +9,7 @@
 //! Each line becomes words for the parser of the command line, so both know the same names and give the same errors.
 //!
 //! Lives here: the syntax of lines, line numbers in errors. Not here: encodings (`runtime::os::text_file`), words to settings
-//! (`settings`), values (`values`).
+//! (`settings`), values (`values`), a redis.conf (`redis_conf`).
 
 use std::path::Path;
 
@@ -17,6 +17,7 @@ use clap::Command;
 
 use super::Refusal;
 use super::mistakes;
+use super::redis_conf::names;
 use super::settings::{Setting, parse_words};
 use super::table::{Bounds, Row, Takes};
 use crate::runtime::os::text_file::{Kinds, TextFile};
@@ -30,33 +31,40 @@ pub(super) struct ConfigFile {
 }
 
 impl ConfigFile {
-    /// Reads the file that `config` names, and leaves out the options that are `given` already.
-    pub fn read(config: &Setting, parser: &mut Command, given: &[Setting]) -> Result<Self, Refusal> {
+    /// Reads the file that `config` names.
+    pub fn read(config: &Setting, parser: &mut Command) -> Result<Self, Refusal> {
         let path = &config.value;
         let text = read_text(path).map_err(|why| config.refusal(&format!("--config {path} {why}.")))?;
         let mut file = Self::default();
-        for (number, line) in (1..).zip(text.lines()) {
-            let origin = format!("{path}, line {number}");
-            match parse_line(parser, line.trim()).map_err(|sentence| Refusal::Wrong(format!("{origin}: {sentence}")))? {
-                Line::Ignored(name) => file.notices.push(format!("{name} ({path}:{number})")),
-                Line::Settings(found) => {
-                    file.settings.extend(found.into_iter().map(|setting| Setting { origin: Some(origin.clone()), ..setting }));
-                }
+        (1..).zip(text.lines()).try_for_each(|(number, line)| file.add_line(parser, path, number, line))?;
+        Ok(file)
+    }
+
+    pub fn add_line(&mut self, parser: &mut Command, path: &str, number: usize, line: &str) -> Result<(), Refusal> {
+        let origin = format!("{path}, line {number}");
+        match parse_line(parser, line.trim()).map_err(|sentence| Refusal::Wrong(format!("{origin}: {sentence}")))? {
+            Line::Ignored(name) => self.notices.push(format!("{name} ({path}:{number})")),
+            Line::Settings(found) => {
+                self.settings.extend(found.into_iter().map(|setting| Setting { origin: Some(origin.clone()), ..setting }));
             }
         }
-        file.settings.retain(|setting| given.iter().all(|given| given.name != setting.name));
-        Ok(file)
+        Ok(())
     }
 }
 
-/// The text of a file with plain line ends, spaces and quotes, or the end of a sentence about the file.
-fn read_text(path: &str) -> Result<String, String> {
+/// The text of a file with plain line ends, or the end of a sentence about the file.
+pub(super) fn read_exact(path: &str) -> Result<String, String> {
     let bytes = TextFile::read(Path::new(path), Kinds::Regular, FILE_BYTES_MAX)?.text()?;
     // Lossy, because a comment may be in any encoding.
     let text = String::from_utf8_lossy(&bytes);
     if text.contains(|letter: char| letter.is_control() && !letter.is_whitespace()) {
         return Err("holds binary data or control characters; name a text file with one option on each line".into());
     }
+    Ok(text.into_owned())
+}
+
+/// The same with plain spaces and quotes.
+fn read_text(path: &str) -> Result<String, String> {
     // Lines that were copied from a web page or a word processor bring its typography along.
     let plain = |letter| match letter {
         '\u{200b}' => None,
@@ -66,7 +74,7 @@ fn read_text(path: &str) -> Result<String, String> {
         '‘' | '’' => Some('\''),
         _ => Some(letter),
     };
-    Ok(text.chars().filter_map(plain).collect())
+    Ok(read_exact(path)?.chars().filter_map(plain).collect())
 }
 
 enum Line {
@@ -130,11 +138,9 @@ fn parse_named(parser: &mut Command, name: &str, values: &[String]) -> Result<Ve
         "options" => return parse_words(parser, split(&values.join(" "))?),
         "cachesize" => "--memory_size".into(),
         "maxconn" => "--conn_limit".into(),
-        _ if REDIS_NAMES.split(' ').any(|known| known == name) => {
-            return Err(format!(
-                "'{}' belongs to a redis.conf, which pbcache cannot read; use the options of `pbcache --help`, such as ip and memory_size.",
-                name.replace('_', "-")
-            ));
+        _ if names::find(name).is_some() && !names::is_own(name) => {
+            let name = name.replace('_', "-");
+            return Err(format!("'{name}' is a directive of Redis; write it as in a redis.conf: `{name} VALUE`."));
         }
         _ => format!("--{name}"),
     };
@@ -161,10 +167,7 @@ fn one_value(row: &Row, values: &[String]) -> Result<String, String> {
     }
 }
 
-/// Twice a redis.conf with all its comments, so that such a file gets its own sentence.
+/// Twice a redis.conf with all its comments.
 const FILE_BYTES_MAX: usize = 256 << 10;
 /// A longer word is no mistyped option, and is not repeated in an error.
-const NAME_BYTES_MAX: usize = 64;
-/// Directives that come early in a redis.conf, or that short ones consist of.
-const REDIS_NAMES: &str = "appendonly bind dbfilename loadmodule loglevel maxclients maxmemory maxmemory_policy protected_mode \
-    replicaof requirepass save supervised tcp_backlog tcp_keepalive";
+pub(super) const NAME_BYTES_MAX: usize = 64;

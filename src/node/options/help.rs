@@ -25,6 +25,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
       The first node of a ring.
   pbcache --ip 10.0.0.2 --cluster_secret_file secret --join 10.0.0.1
       Each further node.
+  pbcache redis.conf --maxmemory 4gb
+      In place of redis-server, with its file, its flags and its defaults.
 
 Names may be written with dashes: --memory-size. memcached's long names work
 too: --memory-limit, --listen. A switch also takes =true or =false.

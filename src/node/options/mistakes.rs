@@ -5,6 +5,8 @@
 #[cfg(feature = "program")]
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+#[cfg(feature = "program")]
+use super::redis_conf::names;
 use super::table::{self, ROWS, Row, Takes};
 use super::{Refusal, help, settings};
 
@@ -59,7 +61,7 @@ pub(super) fn attach_values(words: &[String]) -> Vec<String> {
 }
 
 /// The option with which a word ends, if the word holds no value: `--port`, `-p`, `-vp`.
-fn last_option(word: &str) -> Option<&'static Row> {
+pub(super) fn last_option(word: &str) -> Option<&'static Row> {
     if word.starts_with("--") {
         return row_of(word);
     }
@@ -82,10 +84,13 @@ pub(super) fn refusal(error: &clap::Error, words: &[String]) -> Refusal {
         // The help of `settings::parser` would show a value behind each switch.
         ErrorKind::DisplayHelp => return Refusal::Print(table::parser().render_help().to_string()),
         ErrorKind::DisplayVersion => return Refusal::Print(error.to_string()),
-        ErrorKind::UnknownArgument if argument.starts_with('-') => match row_of(context(ContextKind::SuggestedArg)) {
-            Some(row) => format!("option {argument} is unknown; did you mean --{}?", row.name),
-            None => format!("option {argument} is unknown; `pbcache --help` lists the options."),
-        },
+        ErrorKind::UnknownArgument if argument.starts_with('-') => {
+            let of_redis = argument.strip_prefix("--").and_then(names::similar).filter(|name| !names::is_own(name));
+            match of_redis.or(row_of(context(ContextKind::SuggestedArg)).map(|row| row.name)) {
+                Some(name) => format!("option {argument} is unknown; did you mean --{name}?"),
+                None => format!("option {argument} is unknown; `pbcache --help` lists the options."),
+            }
+        }
         ErrorKind::UnknownArgument => stray(argument, words),
         ErrorKind::InvalidValue | ErrorKind::TooFewValues => format!("option {argument} needs a value."),
         ErrorKind::TooManyValues => format!("option {argument} takes no value."),

@@ -6,7 +6,7 @@
 //!   --config --> `file`: lines -+
 //! ```
 //!
-//! Each of the three replaces all values that those below it have for the same option.
+//! Each of the three replaces all values that those below it have for the same option. Below all of them lie Redis' directives (`redis_conf`).
 //!
 //! Lives here: the options and their relations. Not here: names and bounds (`table`), help (`help`), the effect of options (`node`).
 
@@ -25,6 +25,8 @@ pub(super) mod monitoring;
 pub(super) mod ordered;
 pub(super) mod pins;
 pub(crate) mod redis;
+#[cfg(feature = "program")]
+mod redis_conf;
 pub(crate) mod ring;
 pub(crate) mod scripts;
 mod settings;
@@ -33,7 +35,7 @@ pub(crate) mod tls;
 mod units;
 pub(crate) mod upstreams;
 pub(crate) mod users;
-mod values;
+pub(super) mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -46,13 +48,13 @@ pub use self::addresses::with_port;
 pub(crate) use self::disk::{DiskOptions, Durability};
 #[cfg(feature = "program")]
 use self::environment::Environment;
-#[cfg(feature = "program")]
-use self::file::ConfigFile;
 use self::jobs::JobSettings;
 use self::mistakes::{Mistake, conflict};
 use self::monitoring::MonitoringOptions;
 use self::ordered::OrderedOptions;
-use self::redis::RedisOptions;
+use self::redis::{RedisConf, RedisOptions};
+#[cfg(feature = "program")]
+use self::redis_conf::Sources;
 use self::ring::RingOptions;
 use self::scripts::ScriptOptions;
 use self::tls::TlsOptions;
@@ -293,6 +295,17 @@ impl Config {
         if named.is_empty() { sentence.into() } else { format!("{}: {sentence}", Vec::from_iter(named).join(", ")) }
     }
 
+    /// Whether only the ring's secret can tell a node from a client that avoids TLS, which Redis would refuse.
+    pub(in crate::node) fn needs_node_secret(&self) -> bool {
+        self.redis.conf.is_on() && self.tls.settings.mode == crate::runtime::tls::Mode::Only
+    }
+
+    /// The lines of `stats settings` for options that nothing changes after the start, and that `Options` lacks.
+    pub(in crate::node) fn fixed_settings(&self) -> Vec<(String, String)> {
+        let settings = self.monitoring.settings().into_iter().chain(self.redis.settings());
+        settings.map(|(name, value)| (format!("pbcache_{name}"), value)).collect()
+    }
+
     /// `--memory_file`.
     pub fn memory_file(&self) -> Option<&Path> {
         self.disk.memory_file.as_deref()
@@ -306,7 +319,8 @@ impl Config {
     /// Of a node inside another program, from names and values as a configuration file has them.
     pub(crate) fn embedded(pairs: &[(String, String)]) -> Result<Self, String> {
         let given = pairs.iter().map(|(name, value)| settings::of_embedded(name, value)).collect::<Result<Vec<_>, _>>()?;
-        let config = Self::checked(&Values(given.iter().collect()), 1).map_err(|mistake| mistake.sentence)?;
+        let config =
+            Self::checked(&Values(given.iter().collect()), RedisConf::default(), 1).map_err(|mistake| mistake.sentence)?;
         Ok(Self { is_embedded: true, ..config })
     }
 
@@ -320,37 +334,31 @@ impl Config {
 
     #[cfg(feature = "program")]
     fn parse_without(refused: &[&str], words: Vec<String>, environment: &Environment, cpus: usize) -> Result<Self, Refusal> {
-        let words = mistakes::forgive(words);
-        let mut parser = settings::parser();
-        let mut given = settings::parse(&mut parser, &words)?;
-        if Values(given.iter().collect()).is_set("license") {
-            return Err(Refusal::Print(LICENSE.into()));
+        let Sources { settings, conf, notices, remarks, variables } = Sources::read(&mistakes::forgive(words), environment)?;
+        let values = Values(settings.iter().collect());
+        if let Some(cause) = conf.cause.as_ref().filter(|_| !refused.is_empty()) {
+            return Err(Refusal::Wrong(format!(
+                "{cause}: Redis' defaults are not part of `Options`; this program must use `Config::parse` and `Node::start_from`."
+            )));
         }
-        let inherited = environment.settings(&mut parser, &given)?;
-        let variables = inherited.iter().filter_map(|setting| Some((setting.name, setting.origin.clone()?))).collect();
-        given.extend(inherited);
-        let file = match given.iter().rfind(|setting| setting.name == "config") {
-            Some(config) => ConfigFile::read(config, &mut parser, &given)?,
-            None => ConfigFile::default(),
-        };
-        let values = Values(file.settings.iter().chain(&given).collect());
         if let Some(name) = refused.iter().find(|name| values.text(name).is_some()) {
             return Err(Refusal::Wrong(format!(
                 "option --{name} is not part of `Options`; this program must use `Config::parse` and `Node::start_from`."
             )));
         }
-        let mut config = Self::checked(&values, cpus).map_err(|mistake| values.refusal(mistake))?;
-        config.options.notices.extend(file.notices);
-        config.options.remarks.extend(environment.remarks());
+        let mut config = Self::checked(&values, conf, cpus).map_err(|mistake| values.refusal(mistake))?;
+        config.options.notices.extend(notices);
+        config.options.remarks.extend(remarks.into_iter().chain(environment.remarks()));
         Ok(Self { variables, ..config })
     }
 
-    fn checked(values: &Values<'_>, cpus: usize) -> Result<Self, Mistake> {
+    fn checked(values: &Values<'_>, conf: RedisConf, cpus: usize) -> Result<Self, Mistake> {
         values.check()?;
         let mut options = values.options(cpus)?;
         values.check_udp(&mut options)?;
-        let redis = RedisOptions::checked(values, &mut options)?;
+        let redis = RedisOptions::checked(values, conf, &mut options)?;
         options.raise_memory();
+        redis.conf.choose_item_size(values, &mut options);
         options.check_memory()?;
         options.check_shard_ports()?;
         options.check_redis_port()?;
@@ -364,7 +372,6 @@ impl Config {
             disk,
             ordered,
             pinned,
-            redis,
             wants_epoll: values.text("io") == Some("epoll"),
             ring: RingOptions::checked(values, &options)?,
             crossing: crossing::checked(values),
@@ -373,7 +380,8 @@ impl Config {
             scripts: ScriptOptions::checked(values, &mut options)?,
             tls: TlsOptions::checked(values, &mut options)?,
             upstreams: UpstreamOptions::checked(values)?,
-            users: UserOptions::checked(values, &mut options)?,
+            users: UserOptions::checked(values, &redis.conf, &mut options)?,
+            redis,
             is_embedded: false,
             is_closed_to_clients: false,
             variables: BTreeMap::new(),

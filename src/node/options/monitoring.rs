@@ -40,4 +40,10 @@ impl MonitoringOptions {
         }
         Ok(Self { probe_port, log_format: [LogFormat::Text, LogFormat::Json][values.number("log_format") as usize] })
     }
+
+    /// The options with their values, for `stats settings`.
+    pub(super) fn settings(&self) -> [(&'static str, String); 2] {
+        let format = if self.log_format == LogFormat::Json { "json" } else { "text" };
+        [("probe_port", self.probe_port.unwrap_or(0).to_string()), ("log_format", format.into())]
+    }
 }

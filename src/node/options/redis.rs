@@ -1,14 +1,19 @@
 //! The options of Redis clients.
 //!
-//! Lives here: their values and relations. Not here: names and bounds (`table`), the settings of `CONFIG` (`redis::server::config`).
+//! Lives here: their values and relations, and the result of a redis.conf. Not here: names and bounds (`table`), reading that file
+//! (`redis_conf`), the settings of `CONFIG` (`redis::server::config`).
+
+use std::fmt;
+use std::path::PathBuf;
 
 use super::Options;
 use super::mistakes::{Mistake, conflict};
 use super::values::Values;
+use crate::limits;
 use crate::protocol::Protocols;
 
 /// The options that only a [`Config`](super::Config) holds.
-pub(super) const NAMES: &[&str] = &["redis_cluster", "redis_config"];
+pub(super) const NAMES: &[&str] = &["redis_cluster", "redis_config", "collection_memory", "ignore_redis_files"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RedisOptions {
@@ -16,11 +21,48 @@ pub(crate) struct RedisOptions {
     pub is_cluster: bool,
     /// `--redis_config`: names and values in their order. The start checks them as `CONFIG SET` does.
     pub settings: Vec<(String, String)>,
+    /// `--collection_memory`.
+    pub collection_percent: Option<u8>,
+    /// `--ignore_redis_files`.
+    pub ignores_files: bool,
+    pub conf: RedisConf,
+}
+
+/// The parts of a redis.conf and of redis-server's flags that no option stands for. The default is that of a start without them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RedisConf {
+    /// The word or the line that has chosen Redis' defaults.
+    pub cause: Option<String>,
+    /// Directives for the table of CONFIG, in their order.
+    pub settings: Vec<Directive>,
+    /// Other directives, which have no effect.
+    pub ignored: Vec<&'static str>,
+    pub requirepass: Option<Directive>,
+    /// The lines `user`.
+    pub users: Vec<Directive>,
+    /// A file of users that does not name `default` leaves that user as the directives have it.
+    pub keeps_default_user: bool,
+    /// Where Redis would have its data; first the file that it would load.
+    pub files: Vec<PathBuf>,
+    pub log_file: Option<PathBuf>,
+    /// `proto-max-bulk-len`.
+    pub item_bytes_wanted: Option<u64>,
+    /// Too few descriptors lower `--conn_limit`, as they lower Redis' `maxclients`.
+    pub may_lower_clients: bool,
+}
+
+/// A line of a redis.conf, or a flag of redis-server.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Directive {
+    pub name: &'static str,
+    pub values: Vec<String>,
+    /// `redis.conf, line 3`.
+    pub origin: String,
 }
 
 impl RedisOptions {
     /// Some settings change `options`, so their relations are checked afterwards.
-    pub(super) fn checked(values: &Values<'_>, options: &mut Options) -> Result<Self, Mistake> {
+    pub(super) fn checked(values: &Values<'_>, conf: RedisConf, options: &mut Options) -> Result<Self, Mistake> {
         let is_cluster = values.number("redis_cluster") == 1;
         let has_port = options.redis_port.is_some() || (options.protocols == Protocols::Any && !options.addresses.is_empty());
         if is_cluster && !has_port {
@@ -37,8 +79,77 @@ impl RedisOptions {
                 value: Some(given.value.clone()),
             })?);
         }
-        settings.iter().for_each(|(name, value)| anticipate(options, name, value));
-        Ok(Self { is_cluster, settings })
+        let redis = Self {
+            is_cluster,
+            settings,
+            collection_percent: values.text("collection_memory").map(|_| values.number("collection_memory") as u8),
+            ignores_files: values.is_set("ignore_redis_files"),
+            conf,
+        };
+        redis.all_settings().for_each(|(name, value)| anticipate(options, &name, &value));
+        Ok(redis)
+    }
+
+    /// The names and values of the directives, and behind them those of `--redis_config`, which win.
+    pub(crate) fn all_settings(&self) -> impl Iterator<Item = (String, String)> {
+        let directives = self.conf.settings.iter().map(|directive| (directive.name.into(), directive.value()));
+        directives.chain(self.settings.iter().cloned())
+    }
+
+    /// The options with their values, for `stats settings`.
+    pub(super) fn settings(&self) -> [(&'static str, String); 2] {
+        [
+            ("collection_memory", self.collection_percent.map_or(COLLECTION_PERCENT.into(), |percent| percent.to_string())),
+            ("ignore_redis_files", if self.ignores_files { "yes" } else { "no" }.into()),
+        ]
+    }
+}
+
+impl RedisConf {
+    /// Whether the node has Redis' defaults.
+    pub(crate) fn is_on(&self) -> bool {
+        self.cause.is_some()
+    }
+
+    /// With Redis' defaults, an item may take a quarter of the memory: it is held more than once while it is replaced or copied.
+    pub(super) fn choose_item_size(&self, values: &Values<'_>, options: &mut Options) {
+        if !self.is_on() || values.text("max_item_size").is_some() {
+            return;
+        }
+        let possible_bytes = ((options.memory_mb << 20) / 4).min(limits::ITEM_BYTES_MAX as u64);
+        let wanted_bytes = self.item_bytes_wanted.unwrap_or(possible_bytes).max(limits::ITEM_BYTES_DEFAULT as u64);
+        options.item_bytes_max = wanted_bytes.min(possible_bytes) as u32;
+        if wanted_bytes > possible_bytes {
+            options.remarks.push(format!(
+                "proto-max-bulk-len is lowered to {} MB: a value may take a quarter of the memory, and {} MB at most",
+                possible_bytes >> 20,
+                limits::ITEM_BYTES_MAX >> 20
+            ));
+        }
+    }
+}
+
+impl Directive {
+    /// All values as one text, as CONFIG SET takes them.
+    pub(crate) fn value(&self) -> String {
+        self.values.join(" ")
+    }
+
+    /// The sentence that refuses it. It never repeats a value: that may be a password.
+    pub(crate) fn sentence(&self, why: &str) -> String {
+        format!("{}: {} is refused: {}.", self.origin, self.name, why.trim_end_matches('.'))
+    }
+
+    #[cfg(feature = "program")]
+    pub(super) fn refusal(&self, why: &str) -> super::Refusal {
+        super::Refusal::Wrong(self.sentence(why))
+    }
+}
+
+/// Hides the values, so that no printed `Config` shows a password.
+impl fmt::Debug for Directive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.name, self.origin)
     }
 }
 
@@ -84,3 +195,10 @@ fn pairs(text: &str) -> Option<Vec<(String, String)>> {
     }
     Some(pairs)
 }
+
+/// The default of `--collection_memory`, as `stats settings` shows it.
+pub(in crate::node) const COLLECTION_PERCENT: &str = "12.5";
+/// The usual names of Redis' files: `dbfilename`, `appenddirname` and `appendfilename`.
+pub(in crate::node) const DUMP_FILE: &str = "dump.rdb";
+pub(in crate::node) const APPEND_FOLDER: &str = "appendonlydir";
+pub(in crate::node) const APPEND_FILE: &str = "appendonly.aof";

@@ -232,7 +232,7 @@ use Takes::{Count, Many, Nothing, One};
 /// All options in the order of the help.
 pub const ROWS: &[Row] = &[
     row(NODE, "config", One("FILE"), "")
-        .doc("Read options from a file of `name = value` lines, or from a memcached.conf. The command line and the environment override the file."),
+        .doc("Read options from a file of `name = value` lines, from a memcached.conf, or from a redis.conf, which also chooses Redis' defaults. The command line and the environment override the file."),
     row(NODE, "cores", One("COUNT"), "all CPUs")
         .short('t')
         .also(&["threads"])
@@ -394,6 +394,8 @@ pub const ROWS: &[Row] = &[
         .doc("Load a --data_dir that another node or cluster wrote, such as a backup, and make it this node's."),
     row(DISK, "allow_loss", Nothing, "")
         .doc("Start even if non-evictable data on disk is damaged or missing. The node keeps the damaged files aside. Give this option for one start only."),
+    row(DISK, "ignore_redis_files", Nothing, "")
+        .doc("Start although a dump.rdb or an append-only file of Redis lies in --data_dir or in Redis' `dir`. The node neither loads nor changes these files; `pbcache import` loads them."),
     row(DISK, "memory_file", One("FILE"), "")
         .short('e')
         .bounds(Form("the path of a file"))
@@ -430,6 +432,9 @@ pub const ROWS: &[Row] = &[
         .bounds(Size(1 << 10, limits::ITEM_BYTES_MAX as u64))
         .note(", at most half of --memory_size")
         .doc("Maximum size of an item, including key and header."),
+    row(LIMITS, "collection_memory", One("PERCENT"), "an eighth")
+        .bounds(Number(1, 100))
+        .doc("Part of --memory_size that one hash, list, set, sorted set or stream may take. It may always take --max_item_size."),
     row(LIMITS, "conn_limit", One("COUNT"), "1024")
         .short('c')
         .bounds(Number(1, 1_000_000))

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::Options;
 use super::mistakes::{Mistake, conflict, wrong};
+use super::redis::RedisConf;
 use super::values::Values;
 use crate::runtime::shared::users::Files;
 
@@ -18,19 +19,24 @@ pub(crate) struct UserOptions {
 }
 
 impl UserOptions {
-    pub(super) fn checked(values: &Values<'_>, options: &mut Options) -> Result<Self, Mistake> {
+    pub(super) fn checked(values: &Values<'_>, conf: &RedisConf, options: &mut Options) -> Result<Self, Mistake> {
         let path = |name| match values.text(name) {
             Some("") => Err(wrong(name, "")),
             text => Ok(text.map(PathBuf::from)),
         };
-        let files = Files { users: path("users_file")?, requirepass: path("requirepass_file")? };
-        if values.is_set("enable_sasl") && files == Files::default() {
+        let files = Files {
+            users: path("users_file")?,
+            requirepass: path("requirepass_file")?,
+            keeps_default: conf.keeps_default_user,
+        };
+        let has_users = files != Files::default() || conf.requirepass.is_some() || !conf.users.is_empty();
+        if values.is_set("enable_sasl") && !has_users {
             return conflict(
                 &["enable_sasl"],
                 "option -S (--enable_sasl) needs passwords for SASL; give --users_file with lines of NAME:PASSWORD.".into(),
             );
         }
-        if options.admin.shows_keys && files != Files::default() {
+        if options.admin.shows_keys && has_users {
             options
                 .remarks
                 .push("--admin_keys shows all keys and values on the admin listener, whatever the users may do".into());

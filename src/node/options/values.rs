@@ -62,9 +62,8 @@ impl<'a> Values<'a> {
     pub(super) fn options(&self, cpus: usize) -> Result<Options, Mistake> {
         let port = self.number("port") as u16;
         let memory_mb = self.memory_mb()?;
-        let cores_default = cpus.clamp(1, limits::CORES_MAX).min(memory_mb.max(limits::MEMORY_MB_MIN) as usize) as u16;
         Ok(Options {
-            cores: self.text("cores").map_or(cores_default, |_| self.number("cores") as u16),
+            cores: self.text("cores").map_or(cores_default(cpus, memory_mb), |_| self.number("cores") as u16),
             memory_mb,
             io: match self.text("io") {
                 Some("io_uring" | "pump") => IoChoice::Pump,
@@ -343,6 +342,11 @@ impl<'a> Values<'a> {
         let extended = self.all("extended").map(|name| format!("-o {name}"));
         options.chain(pages).chain(extended).collect()
     }
+}
+
+/// The default of `--cores`: all CPUs, as far as each has a MB.
+pub(in crate::node) fn cores_default(cpus: usize, memory_mb: u64) -> u16 {
+    cpus.clamp(1, limits::CORES_MAX).min(memory_mb.max(limits::MEMORY_MB_MIN) as usize) as u16
 }
 
 /// Loopback and private ranges: RFC 1918, RFC 4193, RFC 3927 and RFC 4291 link-local.

@@ -10,7 +10,9 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -22,6 +24,7 @@ use env_logger::{Builder, Target, WriteStyle};
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use serde::Serialize;
 
+use super::StartError;
 use crate::logging::{EVENTS, SHOWS_EVENTS};
 use crate::node::options::Config;
 use crate::node::options::monitoring::LogFormat;
@@ -41,6 +44,8 @@ enum Entry {
 
 static QUEUE: OnceLock<Sender<Entry>> = OnceLock::new();
 static LOST: AtomicU64 = AtomicU64::new(0);
+/// Redis' `logfile`.
+static FILE: OnceLock<PathBuf> = OnceLock::new();
 static DIRECT: OnceLock<Direct> = OnceLock::new();
 
 /// Writes the lines that no filter and no full queue may drop.
@@ -105,6 +110,7 @@ pub fn install(level: LevelFilter) {
 /// The same with the verbosity and the `--log_format` of these options.
 #[doc(hidden)]
 pub fn install_for(config: &Config) {
+    config.redis.conf.log_file.iter().for_each(|path| _ = FILE.set(path.clone()));
     install_with(super::log_level(config.options.verbosity.into()), config.monitoring.log_format);
 }
 
@@ -137,7 +143,8 @@ fn install_with(level: LevelFilter, format: LogFormat) {
 
 fn builder(level: LevelFilter, format: LogFormat) -> Builder {
     let mut builder = Builder::new();
-    builder.filter_level(level).write_style(if io::stderr().is_terminal() { WriteStyle::Always } else { WriteStyle::Never });
+    let has_colours = io::stderr().is_terminal() && FILE.get().is_none();
+    builder.filter_level(level).write_style(if has_colours { WriteStyle::Always } else { WriteStyle::Never });
     // It would log the URLs and requests of upstreams, with their secrets.
     builder.filter_module("ureq", LevelFilter::Off);
     if format == LogFormat::Json {
@@ -181,6 +188,7 @@ fn log_panics() {
 /// Tells why the program ends without a node: as a command's error, or as a line of the log where a program reads that.
 #[doc(hidden)]
 pub fn report_failure(sentence: &str) {
+    copy_to_file(format!("pbcache: {sentence}\n").as_bytes());
     match DIRECT.get() {
         Some(Direct { format: LogFormat::Json, .. }) => write_directly(Level::Error, format_args!("{sentence}")),
         _ => _ = writeln!(io::stderr(), "pbcache: {sentence}"),
@@ -213,11 +221,30 @@ pub fn flush() {
     }
 }
 
+/// Refuses a `logfile` that cannot be written, as Redis does: a daemon's lines would be lost.
+pub(super) fn check_file(path: &Path) -> Result<(), StartError> {
+    open(path).map(drop).map_err(|error| {
+        StartError(format!("logfile {} cannot be written: {error}; choose another, or give --logfile \"\".", path.display()))
+    })
+}
+
+/// Opens the `logfile` for each line, so that it can be rotated without a signal.
+fn copy_to_file(line: &[u8]) {
+    _ = FILE.get().map(|path| open(path)?.write_all(line));
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).open(path)
+}
+
 fn write_all(receiver: &Receiver<Entry>) {
     let mut error = io::stderr();
     for entry in receiver {
         let _ = match entry {
-            Entry::Line(line) => error.write_all(&line),
+            Entry::Line(line) => {
+                copy_to_file(&line);
+                error.write_all(&line)
+            }
             Entry::Flushed(sender) => sender.send(()).map_err(io::Error::other),
         };
         let lost = LOST.swap(0, Ordering::Relaxed);

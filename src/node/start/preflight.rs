@@ -114,6 +114,15 @@ pub(crate) fn raise_files(cores: u16, connections: u32) -> Result<(), String> {
     Ok(())
 }
 
+/// `--conn_limit`, or as many clients as the limit on open files allows if Redis would lower its `maxclients` too.
+pub(in crate::node) fn clients_possible(config: &Config) -> u32 {
+    let (cores, wanted) = (config.options.cores, config.options.conn_limit);
+    match config.redis.conf.may_lower_clients.then(|| raise(libc::RLIMIT_NOFILE, files_count(cores, wanted))) {
+        Some(Err(hard)) => hard.saturating_sub(files_count(cores, 0)).clamp(1, wanted.into()) as u32,
+        _ => wanted,
+    }
+}
+
 /// Looks at the limit on locked memory, and leaves all limits as the program has set them.
 fn check_memlock(cores: u16) -> Result<(), String> {
     match limit_of(libc::RLIMIT_MEMLOCK) {

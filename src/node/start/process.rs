@@ -55,7 +55,7 @@ pub fn prepare_config(config: &Config) -> Result<Parent, StartError> {
     unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };
     // Root may raise the hard limit. The choice of the I/O backend judges the result.
     _ = preflight::raise_memlock(options.cores);
-    preflight::raise_files(options.cores, options.conn_limit).map_err(StartError)?;
+    preflight::raise_files(options.cores, preflight::clients_possible(config)).map_err(StartError)?;
     if options.core_dumps {
         raise_core_limit().map_err(|error| {
             StartError(format!("option --enable_coredumps: cannot raise the limit: {error}; raise `ulimit -c`."))
@@ -69,6 +69,9 @@ pub fn prepare_config(config: &Config) -> Result<Parent, StartError> {
     if let Some(user) = &options.user {
         become_user(user, options.data_dir.as_deref())?;
     }
+    // After the change of the user, who must be able to open it again.
+    #[cfg(feature = "program")]
+    config.redis.conf.log_file.as_deref().map(super::log_lines::check_file).transpose()?;
     if options.lock_memory {
         // Only what is touched: the reserved address space is larger than memory.
         // SAFETY: no pointers.

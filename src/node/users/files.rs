@@ -9,11 +9,11 @@ use std::path::Path;
 
 use crate::runtime::os::text_file::{Kinds, TextFile};
 use crate::runtime::shared::users::Files;
-use crate::users::{Catalog, Draft, TABLE_BYTES_MAX};
+use crate::users::{Catalog, DEFAULT, Draft, TABLE_BYTES_MAX};
 
 /// The users of the files. Without a file of users, the password goes to those of `before`.
 ///
-/// Unless one of the files names `default`, that user is off: a file of passwords that lets everybody in would be a trap.
+/// Unless one of the files names `default`, or `keeps_default` is set, that user is off: a file of passwords that lets everybody in would be a trap.
 ///
 /// # Errors
 /// A sentence with the option and the file, and without anything that may be a password.
@@ -26,10 +26,17 @@ pub(super) fn read(files: &Files, catalog: &Catalog, before: Draft) -> Result<Dr
             weak_line = weak_line.or((password.len() < PASSWORD_BYTES_WANTED).then_some(line));
             wrapped_line = wrapped_line.or(looks_wrapped(password).then_some(line));
         };
+        let kept = draft.0.remove(DEFAULT).filter(|_| files.keeps_default);
         draft = Draft::parse(&contents(path, &place)?, catalog, note).map_err(|faults| {
             let more = if faults.len() > FAULTS_SHOWN_MAX { "; and more" } else { "" };
             format!("{place} is refused: {}{more}", faults[..faults.len().min(FAULTS_SHOWN_MAX)].join("; "))
         })?;
+        if let Some(user) = kept.filter(|_| !draft.0.contains_key(DEFAULT)) {
+            if user.needs_no_password && files.requirepass.is_none() {
+                log::warn!("{place} lacks the user default, which so needs no password, as in Redis; add `user default off`");
+            }
+            draft.0.insert(DEFAULT.into(), user);
+        }
         if draft.0.is_empty() && files.requirepass.is_none() {
             return Err(format!("{place} names no user; add a line NAME:PASSWORD"));
         }

@@ -11,6 +11,7 @@
 
 pub(super) mod acl;
 mod delays;
+mod directives;
 pub(super) mod figures;
 mod files;
 pub(super) mod spread;
@@ -51,7 +52,8 @@ impl Loaded {
         let specs = registry.specs().iter().copied().chain(ROWS.iter().map(|row| row.definition.spec));
         let catalog = Arc::new(Catalog::new(specs, ROWS.iter().map(|row| row.definition).chain(types::definitions())));
         let (files, options) = (config.users.files.clone(), &config.options);
-        let draft = files::read(&files, &catalog, Draft::open()).map_err(|why| StartError(format!("{why}.")))?;
+        let draft = directives::read(&config.redis.conf, &catalog).map_err(StartError)?;
+        let draft = files::read(&files, &catalog, draft).map_err(|why| StartError(format!("{why}.")))?;
         let loaded =
             Self { table: Table::default().next(draft, catalog), files, has_secret: options.cluster_secret_file.is_some() };
         loaded.check(options.ringnodes.len() > 1 || !options.joins.is_empty())?;

@@ -121,8 +121,10 @@ impl Input {
     }
 
     /// Whether this core holds more unparsed requests than it may.
-    pub fn is_crowded() -> bool {
-        INPUT_BYTES.get() > limits::HELD_BYTES_MAX
+    pub fn is_crowded(context: &Context) -> bool {
+        let bytes = INPUT_BYTES.get();
+        bytes > limits::HELD_BYTES_MAX
+            && !context.mesh.shared.services.refusals.has_room_for(bytes, context.arena.excess_bytes())
     }
 }
 

@@ -45,7 +45,6 @@ use self::peer::Peer;
 use self::pipeline::Pipeline;
 use self::redis::identity::Identity;
 use super::context::Sent;
-use super::shared::services::FULL;
 use crate::buffer::Buffer;
 use crate::cluster::ReplySink;
 use crate::key::Key;
@@ -244,7 +243,7 @@ impl Connection {
         }
         if self.only_peers {
             context.shard.counters.rejected_connections += 1;
-            output.put(FULL);
+            output.put(context.mesh.shared.services.refusals.full_line(fresh));
             client.input.closing = true;
         }
         !self.only_peers

@@ -330,7 +330,7 @@ fn plan<'a>(session: &mut Session, input: &'a [u8], mut at: usize, batch: &mut B
 fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut Buffer) {
     client.count_held(context);
     // Only a stranger beyond its budget is closing here.
-    if !(client.input.closing || Input::is_crowded()) {
+    if !(client.input.closing || Input::is_crowded(context)) {
         return;
     }
     // A head that is long and not whole carries no value: it is not waited for while others are.
@@ -345,7 +345,11 @@ fn refuse_long_request(client: &mut ClientState, context: &Context, output: &mut
             client.count_held(context);
         } else if client.session.is_resp() {
             let has_turn = client.replies.is_empty() && !client.replies.are_gathering();
-            let refusal = if client.input.closing { RESP_STRANGER_REFUSED } else { RESP_REFUSED };
+            let refusal = match context.mesh.shared.services.refusals.takes_long_values() {
+                _ if client.input.closing => RESP_STRANGER_REFUSED,
+                false => RESP_REFUSED,
+                true => RESP_LONG_VALUES_REFUSED,
+            };
             output.put(if has_turn { refusal } else { b"" });
         } else if !client.session.is_binary() && client.replies.is_empty() {
             output.put(b"SERVER_ERROR out of memory reading request\r\n");
@@ -388,3 +392,6 @@ const RESP_STRANGER_REFUSED: &[u8] =
     b"-ERR out of memory reading request: too many clients have not logged in; log in first\r\n";
 const RESP_REFUSED: &[u8] =
     b"-ERR out of memory reading request: a core buffers at most 8 MB of unfinished requests; send shorter commands\r\n";
+/// The same with Redis' defaults.
+const RESP_LONG_VALUES_REFUSED: &[u8] =
+    b"-ERR out of memory reading request: unfinished requests exceed the free memory, or twice --max_item_size; send shorter commands\r\n";

@@ -27,7 +27,7 @@ use crate::logging::Throttle;
 use crate::protocol::{self, Protocols, Session};
 use crate::runtime::os::clock::unix_ms;
 use crate::runtime::os::sys;
-use crate::runtime::shared::services::{FULL, ServiceId, Services};
+use crate::runtime::shared::services::{ServiceId, Services};
 use crate::runtime::shared::settings;
 
 /// A listening socket of one core.
@@ -47,14 +47,11 @@ pub struct Listener {
 pub enum Admission {
     /// Admitted, and counted against this service's limit. The address is the client's; `None` on a unix socket.
     Admitted(Option<SocketAddr>, ServiceId),
-    /// Its address is not in `--incoming_ip`.
+    /// Its address is not in `--incoming_ip`, or `protected-mode` keeps it out.
     Denied,
     /// `--conn_limit` is reached, and the client was sent an error.
     Full,
 }
-
-/// Redis' error for too many clients.
-const FULL_OF_REDIS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// A client whose network has vanished is probed after 5 minutes and closed after 10, as by Redis' `tcp-keepalive 300`.
 const KEEPALIVE: TcpKeepalive = settings::keepalive(settings::KEEPALIVE_S);
@@ -154,11 +151,14 @@ pub fn check(fd: &OwnedFd, services: &Services, is_redis: bool) -> Admission {
         log_refusal(stranger.ip());
         return Admission::Denied;
     }
+    if peer.is_some_and(|peer| services.refusals.deny_unprotected(&socket, peer.ip(), &services.users)) {
+        return Admission::Denied;
+    }
     if let Some(service) = services.enter() {
         peer.inspect(|_| services.settings.keep_alive(&socket));
         return Admission::Admitted(peer, service);
     }
-    let _ = socket.send_with_flags(if is_redis { FULL_OF_REDIS } else { FULL }, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
+    services.refusals.tell_full(&socket, is_redis);
     Admission::Full
 }
 

@@ -6,6 +6,7 @@
 //! | `backend` | the I/O backend that the cores run on |
 //! | `outages` | the members that the log has called unreachable |
 //! | `settings`, `users` | the values of `CONFIG SET`; the current user table |
+//! | `refusals` | `protected-mode`, the room for long requests, and the error for a client too many |
 //! | `stats`, `disk_watermarks` | each core's published statistics; its durable log position |
 //! | `steering` | the choice of a connection's core |
 //! | `requests` | the requests from cores to the control plane |
@@ -19,6 +20,7 @@ pub(super) mod disk_watermarks;
 pub(super) mod monitors;
 mod outages;
 mod pubsub_queue;
+pub(crate) mod refusals;
 pub(crate) mod requests;
 pub(crate) mod sequencer_faults;
 pub(crate) mod services;

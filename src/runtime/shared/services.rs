@@ -118,6 +118,7 @@ pub struct Services {
     /// The members that the log has called unreachable.
     pub(crate) outages: Outages,
     pub(crate) settings: Settings,
+    pub(crate) refusals: super::refusals::Refusals,
     /// The users and their rights.
     pub(crate) users: Arc<Users>,
     /// The number of keys that clients are blocked on, as with `BLPOP`.
@@ -192,6 +193,7 @@ impl Services {
             clients: Service::new(admitted, clients_max),
             channels: ChannelQueue::default(),
             settings: Settings::default(),
+            refusals: Default::default(),
             users,
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),

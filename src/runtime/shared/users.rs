@@ -55,6 +55,8 @@ struct Epoch {
 pub(crate) struct Files {
     pub users: Option<PathBuf>,
     pub requirepass: Option<PathBuf>,
+    /// `users` is Redis' `aclfile`: if it does not name `default`, that user stays as it is.
+    pub keeps_default: bool,
 }
 
 impl Default for Epoch {

@@ -147,7 +147,7 @@ fn a_folder_that_is_not_ours_is_refused_untouched() {
     site.is_refused(ALWAYS, "cannot be made");
     fs::remove_file(&site.data).unwrap();
     fs::create_dir(&site.data).unwrap();
-    for name in ["dump.rdb", "state"] {
+    for name in ["notes.txt", "state"] {
         fs::write(site.data.join(name), "REDIS0011").unwrap();
         site.is_refused(ALWAYS, "not a file of pbcache");
         assert_eq!(site.paths("", ""), [site.data.join(name)]);

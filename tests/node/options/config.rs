@@ -47,6 +47,7 @@ fn switches_take_yes_and_no() {
         "license",
         "adopt",
         "allow_loss",
+        "ignore_redis_files",
         "enable_sasl",
         "tls_users",
         "admin_tls",
@@ -124,7 +125,7 @@ fn a_wrong_line_is_named_with_its_number() {
         ("config other.conf", "only on the command line"),
         ("-h", "only on the command line"),
         ("{\"port\": 5}", "does not begin with an option"),
-        ("bind 127.0.0.1 -::1", "'bind' belongs to a redis.conf"),
+        ("maxmemory=1gb", "'maxmemory' is a directive of Redis"),
     ] {
         let error = read(format!("zone a\n\n{line}\nip 10.0.0.1\ncores 1\ndatabase 1=together"), "").unwrap_err();
         assert!(error.starts_with("FILE, line 3: ") && error.contains(sentence), "{line}: {error}");

@@ -609,7 +609,7 @@ fn memory_beyond_the_reach_of_the_index_is_a_remark() {
 fn a_mistake_is_told_with_its_likely_remedy() {
     refused("-m 1 GB", "option --memory_size is followed by two words, '1' and 'GB'; give one value, without a space.");
     refused("--join a b", "option --join is followed by two words, 'a' and 'b'; separate values by a comma, without a space.");
-    refused("my.conf", "'my.conf' is not an option; did you mean --config my.conf?");
+    refused("-v my.conf", "'my.conf' is not an option; did you mean --config my.conf?");
     refused("--memroy-size 5", "option --memroy-size is unknown; did you mean --memory_size?");
     refused(
         "--idle_timeout 5min",

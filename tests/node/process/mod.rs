@@ -281,7 +281,7 @@ fn start_with_limit(options: &[&str], resource: u32, limit: u64) -> Server {
     Server::spawn(limited(command(port, options), resource, limit), port)
 }
 
-fn limited(mut command: Command, resource: u32, limit: u64) -> Command {
+pub fn limited(mut command: Command, resource: u32, limit: u64) -> Command {
     let lower = move || {
         let limits = libc::rlimit { rlim_cur: limit, rlim_max: limit };
         // SAFETY: the struct lives across the call; the others take no pointers. Without privileges the drops fail and are needless.

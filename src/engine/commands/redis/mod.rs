@@ -108,7 +108,7 @@ impl Engine {
     #[inline(never)]
     pub(in crate::engine) fn call<'e>(&'e mut self, key: &Key<'_>, call: Call, value: Value<'_>, now: Timestamp) -> Reply<'e> {
         if self.has_long && call.writes && self.is_too_long(key, call, value.len(), now) {
-            return Reply::Error(Error::TooLarge);
+            return Reply::Error(Error::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
         if self.may_refuse && call.writes && self.keeps_no_more(call, now) {
             return Reply::Error(Error::OutOfMemory);
@@ -216,13 +216,15 @@ impl Engine {
         done
     }
 
-    /// Largest structure of one key, in bytes: an eighth of the memory. In a ring, a type that cannot be sent in parts is limited
+    /// Largest structure of one key, in bytes: `--collection_memory`. In a ring, a type that cannot be sent in parts is limited
     /// to the largest item.
     pub(in crate::engine) fn collection_bytes_max(&self, kind: Kind) -> usize {
         let item_bytes_max = self.options.item_bytes_max as usize;
         let goes_whole =
             self.options.replication.is_some() && self.registry.type_of(kind).is_none_or(|row| row.begin.is_none());
-        if goes_whole { item_bytes_max } else { (self.arena.limit_bytes() / 8).max(item_bytes_max) }
+        let limit_bytes = self.arena.limit_bytes();
+        let share_bytes = self.collection_percent.map_or(limit_bytes / 8, |percent| limit_bytes / 100 * usize::from(percent));
+        if goes_whole { item_bytes_max } else { share_bytes.max(item_bytes_max) }
     }
 
     /// Whether a command that may add `more` bytes would make the key's structure exceed `collection_bytes_max`.
@@ -437,7 +439,7 @@ impl Here<'_> {
         }
         let bytes = large.footprint_bytes();
         if bytes > bytes_max && !self.is_returned {
-            return Err(Fault::TooLarge);
+            return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
         self.engine.charge(bytes, self.now)?;
         self.give(key, large, bytes, |write| {

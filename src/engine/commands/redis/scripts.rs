@@ -96,7 +96,7 @@ impl Host for Here<'_> {
         let grows = step.spec.flags & flag::DENYOOM != 0;
         let call = Call { number: step.number, database, ..Call::default() };
         if self.engine.has_long && would_be_too_long(self.engine, step, call, now) {
-            return Err(Fault::TooLarge);
+            return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
         let is_refused = self.engine.may_refuse && self.engine.keeps_no_more(call, now);
         let mut done = if is_refused { Err(Fault::Full) } else { run(self.engine) };

@@ -20,8 +20,11 @@ use crate::node::admin::{App, problem};
 use crate::node::control::figures::Lines;
 use crate::node::control::{Action, patiently};
 use crate::node::memcached::stats;
+use crate::node::options::redis::COLLECTION_PERCENT;
 use crate::node::options::table::{self, Bounds, ROWS, Row, Takes};
+use crate::node::options::values::cores_default;
 use crate::node::options::{Config, DiskOptions};
+use crate::node::start::preflight;
 use crate::node::statistics::{Facts, overview};
 use crate::runtime::shared::requests::OwnedControl;
 
@@ -122,7 +125,8 @@ fn defaults(facts: &Facts, settings: &Settings) -> BTreeMap<&'static str, String
     let plain = Config::embedded(&[]).map(|config| Settings::from_iter(stats::settings(&config.options, 0, 0, 0)));
     let plain = |name: &str| plain.as_ref().ok().and_then(|plain| plain.get(name)).cloned().unwrap_or_default();
     BTreeMap::from([
-        ("cores", std::thread::available_parallelism().map_or(1, usize::from).to_string()),
+        ("cores", cores_default(preflight::cpus_count(), facts.options.memory_mb).to_string()),
+        ("collection_memory", COLLECTION_PERCENT.into()),
         ("incoming_ip", plain("pbcache_incoming_ip")),
         ("node_id", plain("pbcache_node_id")),
         ("tls_key", own("tls_cert").into()),

@@ -1,4 +1,4 @@
-//! `CONFIG` and `--redis_config`: what clients and their test suites ask for and set, by the names that Redis has for it.
+//! `CONFIG`, `--redis_config` and the directives of a redis.conf: what clients and their test suites ask for and set, by the names that Redis has for it.
 //!
 //! ```text
 //!   name value --> row of `table` --> syntax --> check --> effect          all settings of a command, or none
@@ -15,18 +15,21 @@ mod setting;
 mod table;
 mod values;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 pub(crate) use self::effects::policy;
 use self::setting::{Effect, Setting, Shows};
 use self::table::SETTINGS;
 use crate::call::Answer;
 use crate::call::builtin::query::Config;
+use crate::logging::event;
 use crate::node::options;
 use crate::node::redis::{Done, RedisState, Refusal, SYNTAX};
 use crate::node::start::StartError;
 use crate::node::state::NodeState;
 use crate::runtime::connection::redis::identity::shown;
+use crate::runtime::shared::refusals::Refusals;
 use crate::types::glob;
 
 /// What `CONFIG SET` was told, by name.
@@ -116,11 +119,12 @@ fn failed(setting: &Setting, why: &str) -> Refusal {
     format!("ERR CONFIG SET failed (possibly related to argument '{}') - {why}", setting.name)
 }
 
-/// Holds `--redis_config` against the checks of `CONFIG SET`, before the node opens anything.
+/// Holds the directives and `--redis_config` against the checks of `CONFIG SET`, before the node opens anything.
 ///
 /// # Errors
 /// A sentence that never repeats a value: that may be a password.
 pub(in crate::node) fn check(config: &options::Config) -> Result<(), StartError> {
+    check_directives(config)?;
     for (name, text) in &config.redis.settings {
         let refused = |why: &str| Err(refused_at_start(name, why));
         let Some(setting) = table::find(name.as_bytes()) else { return refused("no such setting; `CONFIG GET *` lists them") };
@@ -132,13 +136,43 @@ pub(in crate::node) fn check(config: &options::Config) -> Result<(), StartError>
     Ok(())
 }
 
+/// Logs one warning for all directives that have no row or no effect.
+fn check_directives(config: &options::Config) -> Result<(), StartError> {
+    let conf = &config.redis.conf;
+    let mut idle: BTreeSet<&str> = conf.ignored.iter().copied().collect();
+    for directive in &conf.settings {
+        let setting = table::find(directive.name.as_bytes());
+        let accepted = setting.map(|setting| setting.accept(&config.options, directive.value().as_bytes()));
+        accepted.transpose().map_err(|why| StartError(directive.sentence(&why)))?;
+        if setting.is_none_or(|setting| matches!(setting.effect, Effect::None)) {
+            idle.insert(directive.name);
+        }
+    }
+    conf.cause.iter().for_each(|cause| event!("Redis' defaults apply, because of {cause}"));
+    if !idle.is_empty() {
+        log::warn!("these directives tune parts that pbcache lacks, and have no effect: {}", Vec::from_iter(idle).join(", "));
+    }
+    Ok(())
+}
+
+/// Decides who is refused, before the cores listen: [`start`] comes when the first clients may be connected.
+pub(in crate::node) fn guard(config: &options::Config, refusals: &Refusals) {
+    let protected = config.redis.all_settings().filter(|(name, _)| name == "protected-mode").last();
+    refusals.is_protected.store(protected.is_some_and(|(_, value)| value.eq_ignore_ascii_case("yes")), Relaxed);
+    refusals.expects_redis.store(config.redis.conf.is_on(), Relaxed);
+    refusals
+        .long_value_bytes
+        .store(if config.redis.conf.is_on() { config.options.item_bytes_max as usize } else { 0 }, Relaxed);
+    refusals.needs_node_secret.store(config.needs_node_secret(), Relaxed);
+}
+
 /// Gives a node that was just started the settings that have passed [`check`].
 pub(in crate::node) fn start(
     node: &mut NodeState,
     redis: &mut RedisState,
     settings: &[(String, String)],
 ) -> Result<(), StartError> {
-    settings.iter().try_for_each(|(name, text)| {
+    settings.iter().filter(|(name, _)| table::find(name.as_bytes()).is_some()).try_for_each(|(name, text)| {
         let refused = |line: Refusal| refused_at_start(name, line.split_once(" - ").unwrap_or_default().1);
         set(node, redis, &[name.as_bytes(), text.as_bytes()]).map_err(refused)
     })

@@ -109,7 +109,7 @@ pub(in crate::runtime::connection) fn withdraw(client: &mut ClientState, context
 /// Ends a wait with an error when too much input has piled up after it. Pausing the reads instead would hide a close of the socket.
 pub(in crate::runtime::connection) fn bound_input(client: &mut ClientState, context: &Context, output: &mut Buffer) {
     let Some(KeyWait { ticket, is_parked: true, .. }) = client.key_wait else { return };
-    let is_crowded = Input::is_crowded();
+    let is_crowded = Input::is_crowded(context);
     if client.input.bytes.len() > if is_crowded { limits::INPUT_PAUSE_BYTES } else { INPUT_BYTES_MAX } {
         withdraw(client, context);
         client.control_answered(false);

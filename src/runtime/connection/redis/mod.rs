@@ -74,7 +74,8 @@ pub(super) fn execute(
     }
     let Value::Bytes(words) = command.value else { return None };
     if call.is_queued {
-        client.transaction.get_or_insert_default().push(Call { is_queued: false, ..call }, words);
+        let bytes_max = context.mesh.shared.services.refusals.transaction_bytes_max();
+        client.transaction.get_or_insert_default().push_within(Call { is_queued: false, ..call }, words, bytes_max);
         client.answer(framing, b"", &Reply::Encoded(b"+QUEUED\r\n"), output);
         return Some(Outcome::Done);
     }
@@ -322,7 +323,11 @@ pub(super) fn execute_transaction(
         if watches {
             context.forget_watched(requester.id, requester.generation);
         }
-        let line = if count == ABORTED_COUNT { ABORTED } else { txn::TOO_LONG };
+        let line = match context.mesh.shared.services.refusals.takes_long_values() {
+            _ if count == ABORTED_COUNT => ABORTED,
+            false => txn::TOO_LONG,
+            true => txn::TOO_LONG_WITH_VALUE,
+        };
         let reply = Reply::Error(Error::Line(line));
         self::count(&reply, framing, context);
         client.answer(framing, b"", &reply, output);

@@ -87,7 +87,8 @@ pub(crate) const NO_SECRET: &[u8] =
 
 /// Whether nodes and operators' tools are rejected. Without a secret they cannot authenticate, and could read and write every item.
 pub(super) fn refuses_nodes(context: &Context) -> bool {
-    context.peer_setup.as_ref().is_some_and(|setup| setup.key.is_none()) && !users(context).table().is_open()
+    let needs_secret = context.mesh.shared.services.refusals.needs_node_secret.load(std::sync::atomic::Ordering::Relaxed);
+    context.peer_setup.as_ref().is_some_and(|setup| setup.key.is_none()) && (needs_secret || !users(context).table().is_open())
 }
 
 /// Executes or rejects requests from `at` on, and advances `at` past them. `None` when the gate has opened.

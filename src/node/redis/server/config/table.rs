@@ -34,7 +34,8 @@ pub(super) const POLICIES: &[&str] = &[
 /// In the order of the names.
 #[rustfmt::skip]
 pub(super) const SETTINGS: &[Setting] = &[
-    remembered("acl-pubsub-default", Words(&["resetchannels"]), "resetchannels"),
+    remembered("acl-pubsub-default", Words(&["allchannels", "resetchannels"]), "resetchannels")
+        .check(|_, value| effects::only("resetchannels", value, "a new user has no channels; add the rule &* to the users that need all")),
     live("aclfile", Nothing, |node, _| users::aclfile(node.users().users())).instead("--users_file"),
     remembered("acllog-max-len", Number(0, 10_000), "128")
         .set(|node, value| node.users().users().journal().entries_max = value.parse().ok()),
@@ -102,8 +103,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     remembered("notify-keyspace-events", Events, "").set(effects::notify),
     live("port", Nothing, |node, _| node.options.redis_port.unwrap_or(node.options.port).to_string()).instead("--port or --redis_port"),
     remembered("protected-mode", Switch, "no")
-        .check(|_, value| effects::only("no", value, "other hosts would still be served; choose them with --ip and --incoming_ip")),
-    live("proto-max-bulk-len", Memory, |node, _| node.options.item_bytes_max.to_string()).instead("--max_item_size"),
+        .set(|node, value| node.cores.shared.services.refusals.is_protected.store(value == "yes", Relaxed)),
+    live("proto-max-bulk-len", Memory, |node, _| node.options.item_bytes_max.to_string())
+        .check(|options, value| effects::only(&options.item_bytes_max.to_string(), value, "it is fixed at the start; restart the node with --max_item_size"))
+        .instead("--max_item_size"),
     remembered("rdbcompression", Switch, "no"),
     remembered("repl-backlog-size", Memory, "1048576"),
     remembered("replica-read-only", Switch, "yes").also("slave-read-only"),

@@ -235,7 +235,9 @@ impl Source for Loans<'_> {
         }
         // The copies count only values that are replaced; a large structure grows in place.
         match packed_bytes {
-            Some(packed_bytes) if packed_bytes + bytes > bounds.collection_bytes_max => return Err(Fault::TooLarge),
+            Some(packed_bytes) if packed_bytes + bytes > bounds.collection_bytes_max => {
+                return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
+            }
             Some(_) => bounds.spare_bytes = bounds.spare_bytes.checked_sub(bytes).ok_or(Fault::Full)?,
             None => {}
         }

@@ -46,11 +46,16 @@ pub(in crate::runtime) struct Postponed {
 impl Transaction {
     /// Adds a command. A command beyond the connection's queue limit is dropped, which fails the transaction.
     pub fn push(&mut self, call: Call, words: &[u8]) {
+        self.push_within(call, words, limits::HELD_BYTES_MAX);
+    }
+
+    /// The same with the node's own limit, in bytes.
+    pub(super) fn push_within(&mut self, call: Call, words: &[u8], bytes_max: usize) {
         if call.is_first {
             (self.batch, self.count, self.has_messages) = (Batch { bytes: Vec::with_capacity(USUAL_BYTES) }, 0, false);
         }
         self.has_messages |= call.is_message;
-        if self.batch.bytes.len() + words.len() <= limits::HELD_BYTES_MAX {
+        if self.batch.bytes.len() + words.len() <= bytes_max {
             self.batch.push(call, words);
             self.count += 1;
         }
@@ -161,6 +166,9 @@ fn reach_of(context: &Context, call: Call, words: &[u8]) -> Reach {
 
 /// The error for a transaction that exceeds the connection's queue limit.
 pub const TOO_LONG: &str = "EXECABORT Transaction discarded because it is longer than 8 MB.";
+/// The same with Redis' defaults.
+pub(super) const TOO_LONG_WITH_VALUE: &str =
+    "EXECABORT Transaction discarded because it is longer than 8 MB and --max_item_size together.";
 /// The initial capacity of a transaction, in bytes: the largest size that the allocator keeps in a thread's own cache.
 const USUAL_BYTES: usize = 1024;
 /// Memory for the postponed commands of a transaction, in bytes: about 18,000 `SELECT`s.

@@ -1,0 +1,95 @@
+//! No client gets further than it would with Redis.
+
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+
+use socket2::{Domain, Socket, Type};
+
+use super::Site;
+use crate::process::output_of;
+use crate::server::{Client, Server};
+use crate::tls::Authority;
+
+/// The first line for a client that Redis 7.0 does not count as local, although it is on loopback.
+fn ask_as_stranger(server: &Server, request: &str) -> String {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
+    socket.connect(&server.address().into()).unwrap();
+    let mut client = Client::new(TcpStream::from(socket));
+    client.send(request);
+    client.line()
+}
+
+#[test]
+fn protected_mode_keeps_strangers_out_while_there_is_no_password() {
+    let site = Site::new();
+    let server = site.start("--save ''");
+    for request in ["PING\r\n", "get k\r\n", "GET /k HTTP/1.1\r\n\r\n"] {
+        assert!(ask_as_stranger(&server, request).starts_with("-DENIED "), "{request}");
+    }
+    let mut client = site.connect();
+    assert_eq!(client.ask("CONFIG SET requirepass pw; AUTH pw"), "OK; OK");
+    assert_eq!(ask_as_stranger(&server, "AUTH pw\r\n"), "+OK");
+    assert_eq!(client.call(&["CONFIG", "SET", "requirepass", ""]), "OK");
+    assert!(ask_as_stranger(&server, "PING\r\n").starts_with("-DENIED "));
+    assert_eq!(client.ask("CONFIG SET protected-mode no"), "OK");
+    assert_eq!(ask_as_stranger(&server, "PING\r\n"), "+PONG");
+}
+
+#[test]
+fn a_password_guards_all_protocols_and_a_browser_reaches_nothing() {
+    let site = Site::new();
+    let server = site.start("--save '' --requirepass pw");
+    assert!(site.connect().ask("GET k").starts_with("NOAUTH"));
+    server.connect().ask("get k\r\n", "CLIENT_ERROR unauthenticated");
+    assert!(ring_status(site.port).contains("--cluster_secret_file"));
+    drop(server);
+    let server = site.start("--save ''");
+    let mut browser = server.connect();
+    browser.send("POST /k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 16\r\n\r\nset k 0 0 1\r\nv\r\n");
+    browser.read_to_end();
+    assert_eq!(site.connect().ask("DBSIZE"), "0");
+}
+
+/// The complaint of `pbcache ring status`, which calls as a node does.
+fn ring_status(port: u16) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    command.args(["ring", "status", "--node", &format!("127.0.0.1:{port}")]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    output_of(command).2
+}
+
+#[test]
+fn a_rule_for_the_default_user_replaces_requirepass() {
+    let site = Site::new();
+    site.write("users.acl", "user default on >new ~* +@all\n");
+    site.write("lines.conf", "user default on >new ~* +@all\nrequirepass old");
+    site.write("file.conf", "aclfile users.acl\nrequirepass old");
+    for name in ["lines.conf", "file.conf"] {
+        let _server = site.start(&format!("--config {name} --save ''"));
+        assert!(site.connect().ask("AUTH old").starts_with("WRONGPASS"), "{name}");
+        assert_eq!(site.connect().ask("AUTH new"), "OK");
+    }
+    site.write("users.acl", "user ada on >pw ~* +@all\n");
+    let _server = site.start("--config file.conf --save ''");
+    assert_eq!(site.connect().ask("AUTH old; ACL LOAD; AUTH ada pw"), "OK; OK; OK");
+    assert!(site.connect().ask("PING").starts_with("NOAUTH"));
+}
+
+#[test]
+fn tls_port_alone_serves_nobody_without_tls() {
+    let (site, authority) = (Site::new(), Authority::new());
+    let lines = "bind 127.0.0.1\nsave ''\nport 0\ntls-cert-file @node.pem\ntls-key-file @node.key\ncores = 1";
+    let start = |more: &str| {
+        site.write("redis.conf", &authority.expand(&format!("{lines}\ntls-port {}\n{more}", site.port)));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        command.arg(site.path("redis.conf")).current_dir(site.folder.path()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    };
+    assert!(output_of(start("")).2.contains("give --tls_ca"), "Redis asks clients for certificates by default");
+    assert!(output_of(start("tls-auth-clients no\njoin = 127.0.0.1:1")).2.contains("--cluster_secret_file"));
+    let server = Server::spawn(start("tls-ca-cert-file @ca.pem"), site.port);
+    let mut plain = server.connect();
+    plain.send("PING\r\n");
+    assert!(!plain.read_to_end().starts_with(b"+PONG"));
+    assert!(ring_status(site.port).contains("--cluster_secret_file"));
+}

@@ -1,0 +1,58 @@
+//! Redis' persistence, and the files that Redis has left.
+
+use std::time::Duration;
+
+use super::Site;
+
+/// Symptom: a node started empty beside a dump.rdb, without a word. Cure: the first start is refused, and later ones warn.
+#[test]
+fn no_node_starts_empty_beside_redis_files_in_silence() {
+    for (file, line, source) in [
+        ("dump.rdb", "--save ''", "dump.rdb"),
+        ("a/my.db", "--dir a --dbfilename my.db", "a/my.db"),
+        ("appendonlydir/appendonly.aof.manifest", "--appendonly yes", "appendonlydir"),
+        ("appendonly.aof", "--hz 10", "appendonly.aof"),
+        ("data/dump.rdb", "--hz 10 --data_dir data", "data/dump.rdb"),
+        ("data/dump.rdb", "--data_dir data --durability everysec", "data/dump.rdb"),
+    ] {
+        let site = Site::new();
+        site.write(file, "REDIS0011");
+        let way =
+            format!("start with --ignore_redis_files, then run `pbcache import {source} --node 127.0.0.1:{}`.", site.port);
+        assert!(site.refusal(line).ends_with(&way), "{line}");
+        let mut server = site.start(&format!("{line} --ignore_redis_files"));
+        assert_eq!(site.connect().ask("SET k v"), "OK");
+        server.signal(libc::SIGTERM);
+        assert_eq!(server.wait(Duration::from_secs(60)), Some(0));
+        if line != "--save ''" {
+            let _server = site.start(line);
+            assert_eq!(site.connect().ask("GET k"), "v", "{line}");
+        }
+        assert_eq!(site.read(file), "REDIS0011");
+    }
+}
+
+#[test]
+fn a_start_with_our_own_options_warns() {
+    let site = Site::new();
+    site.write("data/dump.rdb", "REDIS0011");
+    let mut command = site.command("--data_dir data");
+    command.stderr(std::fs::File::create(site.path("log")).unwrap());
+    let _server = crate::server::Server { child: command.spawn().unwrap(), port: site.port };
+    support::redis::until(|| site.read("log").contains("run `pbcache import data/dump.rdb --node"));
+}
+
+#[test]
+fn persistence_is_that_of_the_directives() {
+    for (line, expected) in [
+        ("--hz 10", "no everysec 3600 1 300 100 60 10000"),
+        ("--save 60 1 --appendonly yes --appendfsync always", "yes always 60 1"),
+        ("--save --appendonly yes --appendfsync no", "yes no "),
+        ("--appendonly yes --durability none", "no everysec "),
+    ] {
+        let site = Site::new();
+        let _server = site.start(line);
+        let get = |name| site.connect().ask(&format!("CONFIG GET {name}")).split_once(' ').unwrap().1.to_string();
+        assert_eq!(["appendonly", "appendfsync", "save"].map(get).join(" "), expected, "{line}");
+    }
+}

@@ -1,0 +1,129 @@
+//! Redis' limits hold with Redis' defaults, and each limit has its own error.
+
+use support::redis::{Redis, Value, until};
+
+use super::Site;
+use crate::server::Server;
+
+/// Longer than the requests that a core otherwise holds.
+const LONG_BYTES: usize = 9 << 20;
+const JOB_BYTES: usize = 10_000;
+const JOBS_PER_PUSH: usize = 50;
+/// Half of 64 MB.
+const JOBS_COUNT: usize = 3400;
+
+/// Symptom: a request above 8 MB ended its connection, unless it was a SET. Cure: with Redis' defaults a core has room for one.
+fn write_long_values(client: &mut Redis) {
+    let long = "x".repeat(LONG_BYTES);
+    assert_eq!(client.call(&["SET", "string", &long]), "OK");
+    assert_eq!(client.call(&["HSET", "hash", "f", &long]), "1");
+    assert_eq!(client.call(&["XADD", "stream", "1-1", "f", &long]), "1-1");
+    assert_eq!(client.call(&["EVAL", "return #ARGV[1]", "0", &long]), LONG_BYTES.to_string());
+    assert_eq!([client.ask("MULTI"), client.call(&["RPUSH", "list", &long]), client.ask("EXEC")], ["OK", "QUEUED", "1"]);
+    assert_eq!(client.ask("SETBIT bits 80000000 1"), "0");
+}
+
+fn check_long_values(client: &mut Redis) {
+    let answers = client.ask("STRLEN string; HSTRLEN hash f; XLEN stream; GETBIT bits 80000000");
+    assert_eq!(answers, format!("{LONG_BYTES}; {LONG_BYTES}; 1; 1"));
+    assert_eq!(client.value(&[b"LINDEX", b"list", b"0"]).bytes().len(), LONG_BYTES);
+}
+
+/// Returns the last answer.
+fn fill_queue(client: &mut Redis) -> String {
+    let job = "j".repeat(JOB_BYTES);
+    let push = [&["RPUSH", "queue"][..], &[job.as_str(); JOBS_PER_PUSH]].concat();
+    let mut answer = String::new();
+    for _ in 0..JOBS_COUNT / JOBS_PER_PUSH {
+        answer = client.call(&push);
+    }
+    answer
+}
+
+#[test]
+fn long_values_survive_a_kill() {
+    let (site, line) = (Site::new(), "--maxmemory 256mb --appendonly yes --appendfsync always");
+    let server = site.start(line);
+    write_long_values(&mut site.connect());
+    drop(server);
+    let _server = site.start(line);
+    check_long_values(&mut site.connect());
+}
+
+/// Symptom: a list ended at an eighth of the memory.
+#[test]
+fn a_queue_of_half_the_memory_survives_a_kill() {
+    let (site, line) = (Site::new(), "--maxmemory 64mb --appendonly yes --appendfsync always");
+    let server = site.start(line);
+    assert_eq!(fill_queue(&mut site.connect()), JOBS_COUNT.to_string());
+    drop(server);
+    let _server = site.start(line);
+    assert_eq!(site.connect().ask("LLEN queue"), JOBS_COUNT.to_string());
+}
+
+/// Writes through a ring of two with two replicas, kills the node that was asked, and reads from the other.
+fn through_ring(memory: &str, write: impl Fn(&mut Redis), check: impl Fn(&mut Redis)) {
+    let sites = [Site::new(), Site::new()];
+    let members = format!("127.0.0.1:{},127.0.0.1:{}", sites[0].port, sites[1].port);
+    let line = format!("--maxmemory {memory} --save '' --redundancy 2 --ringnode {members} --failure_timeout 2000");
+    let [first, _second] = sites.each_ref().map(|site| site.start(&line));
+    write(&mut sites[0].connect());
+    drop(first);
+    until(|| !matches!(sites[1].connect().value(&[b"MGET", b"a", b"b", b"c", b"d"]), Value::Error(_)));
+    check(&mut sites[1].connect());
+}
+
+#[test]
+fn long_values_and_queues_reach_their_replicas() {
+    through_ring("256mb", write_long_values, check_long_values);
+    let count = JOBS_COUNT.to_string();
+    through_ring("64mb", |client| assert_eq!(fill_queue(client), count), |client| assert_eq!(client.ask("LLEN queue"), count));
+}
+
+/// Symptom: a full collection blamed `max_item_size` alone.
+#[test]
+fn a_full_collection_names_its_option() {
+    let site = Site::new();
+    let _server = site.start("--memory_size 16");
+    let mut client = site.connect();
+    let is_named =
+        |error: String| error.contains("ERR string exceeds maximum allowed size of one collection; raise --collection_memory");
+    assert!(is_named(fill_queue(&mut client)));
+    assert!(is_named(client.call(&[
+        "EVAL",
+        "return redis.call('RPUSH', KEYS[1], ARGV[1])",
+        "1",
+        "queue",
+        &"j".repeat(600_000)
+    ])));
+}
+
+/// Symptom: a Redis client got memcached's `ERROR Too many open connections`.
+#[test]
+fn a_client_too_many_is_told_in_its_protocol() {
+    let (of_redis, of_memcached) = ("-ERR max number of clients reached", "ERROR Too many open connections");
+    for (line, usual, other, request) in [
+        ("--conn_limit 1", of_memcached, of_redis, "*1\r\n$4\r\nPING\r\n"),
+        ("--conn_limit 1 --io streams", of_memcached, of_redis, "PING\r\n"),
+        ("--maxclients 1 --save ''", of_redis, of_memcached, "version\r\n"),
+    ] {
+        let site = Site::new();
+        let server = site.start(line);
+        let mut only = site.connect();
+        assert_eq!(only.ask("PING"), "PONG");
+        assert_eq!(server.connect().line(), usual, "a silent client");
+        // A loaded machine may delay a request beyond the node's patience.
+        until(|| {
+            let mut client = server.connect();
+            _ = std::io::Write::write_all(&mut client.stream, request.as_bytes());
+            client.line() == other
+        });
+    }
+}
+
+#[test]
+fn too_few_descriptors_lower_maxclients() {
+    let site = Site::new();
+    let _server = Server::spawn(crate::process::limited(site.command("--save ''"), libc::RLIMIT_NOFILE, 1000), site.port);
+    assert_eq!(site.connect().ask("CONFIG GET maxclients"), "maxclients 936");
+}
