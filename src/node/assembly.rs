@@ -56,6 +56,7 @@ use crate::{engine, limits, protocol};
 /// Returns when every core listens.
 pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<Node, StartError> {
     lower_clients(&mut config);
+    disk::redis_files::choose_data_dir(&mut config);
     let (io, users, tls) = (check(&config)?, users::Loaded::read(&config, registry)?, tls::Prepared::load(&config.tls)?);
     let upstreams = config.upstreams.prepare(&config.options).map_err(StartError)?;
     let security = ring::security(&config.options, tls.between_nodes())?;
@@ -516,6 +517,25 @@ impl Starter<'_> {
         }
     }
 
+    /// An engine is made on the thread of its core.
+    fn engine(&self, core: u16, collection_percent: Option<u8>) -> impl FnOnce() -> engine::Engine + Send + use<> {
+        let (options, arena) = (self.engine_options(core), self.arena.clone());
+        let (registry, numbers) = (self.registry, self.shared.databases);
+        let Services { scripts, jobs, upstreams, .. } = &self.shared.services;
+        let (scripts, jobs) = (scripts.clone(), jobs.clone());
+        let policies = crate::runtime::core::upstream_writes::policies(upstreams);
+        move || {
+            let mut engine = engine::Engine::new(options, arena);
+            engine.serve(registry);
+            engine.number(numbers);
+            engine.share_scripts(scripts);
+            engine.share_jobs(jobs);
+            engine.save_to(policies);
+            engine.limit_collections(collection_percent);
+            engine
+        }
+    }
+
     fn deps(
         &self,
         index: u16,
@@ -524,8 +544,7 @@ impl Starter<'_> {
         restored: Restored,
         config: &Config,
     ) -> impl FnOnce() -> CoreDeps + Send + use<> {
-        let (failure_timeout_ms, collection_percent) = (config.ring.failure_timeout_ms, config.redis.collection_percent);
-        let (options, engine_options) = (self.options, self.engine_options(index));
+        let (options, engine) = (self.options, self.engine(index, config.redis.collection_percent));
         let protocol = protocol::Options {
             item_bytes_max: options.item_bytes_max,
             protocols: options.protocols,
@@ -544,22 +563,9 @@ impl Starter<'_> {
         let facts = self.plan.is_some().then(|| self.queues.facts.clone());
         let (plan, resolver, slow_ms) = (self.plan.cloned(), self.resolver.clone(), options.slow_ms);
         let (delimiter, detail) = (options.delimiter, options.detail);
-        let (registry, numbers) = (self.registry, self.shared.databases);
-        let Services { scripts, jobs, conflicts, .. } = &self.shared.services;
-        let (scripts, jobs, conflicts) = (scripts.clone(), jobs.clone(), conflicts.clone());
-        let policies = crate::runtime::core::upstream_writes::policies(&self.shared.services.upstreams);
-        let engine = move || {
-            let mut engine = engine::Engine::new(engine_options, arena.clone());
-            engine.serve(registry);
-            engine.number(numbers);
-            engine.share_scripts(scripts);
-            engine.share_jobs(jobs);
-            engine.save_to(policies);
-            engine.limit_collections(collection_percent);
-            (engine, arena)
-        };
+        let (conflicts, failure_timeout_ms) = (self.shared.services.conflicts.clone(), config.ring.failure_timeout_ms);
         move || {
-            let (engine, arena) = engine();
+            let engine = engine();
             CoreDeps {
                 shard: Shard {
                     cluster: plan.as_ref().and_then(|plan| {

@@ -1,15 +1,32 @@
 //! Redis' own files in `dir` or `--data_dir`. A node never loads or changes them, so it must not start beside them in silence.
 //!
-//! Lives here: finding them, the refusal and the warning. Not here: their names in a redis.conf (`options::redis_conf`), reading them
+//! Lives here: finding them, the refusal and the warning, our own folder beside them. Not here: their names in a redis.conf (`options::redis_conf`), reading them
 //! (`pbcache import`).
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use super::state;
+use super::folder;
+use super::state::{self, State};
 use crate::node::options::redis::{APPEND_FILE, APPEND_FOLDER, DUMP_FILE};
 use crate::node::options::{Config, Durability};
+
+/// Gives a node the folder `dump-PORT.pbcache` if it had it before, or if a node with another port runs on `dump.pbcache`. Several Redis
+/// servers start in one directory too.
+pub fn choose_data_dir(config: &mut Config) {
+    let port = config.options.port;
+    let Some(usual) = config.options.data_dir.as_mut().filter(|_| config.redis.conf.is_data_dir_derived) else { return };
+    let own = usual.with_file_name(format!("{}-{port}.pbcache", usual.file_stem().unwrap_or_default().display()));
+    if !own.exists() {
+        // The holder of the lock may be this node's predecessor, which still writes its last snapshot.
+        let owner = State::read(usual).ok().flatten().and_then(|state| state.node.parse::<SocketAddr>().ok());
+        let is_locked = || folder::lock(usual).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        let Some(owner) = owner.filter(|owner| owner.port() != port && is_locked()) else { return };
+        log::warn!("the node {owner} runs on {}, so this one starts empty in {}", usual.display(), own.display());
+    }
+    *usual = own;
+}
 
 /// Refuses a start that would be expected to load Redis' files, unless the operator knows of them. Any other start gets a warning.
 pub fn check(config: &Config) -> Result<(), String> {

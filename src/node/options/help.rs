@@ -25,11 +25,12 @@ pub(crate) const EXAMPLES: &str = "Examples:
       The first node of a ring.
   pbcache --ip 10.0.0.2 --cluster_secret_file secret --join 10.0.0.1
       Each further node.
-  pbcache redis.conf --maxmemory 4gb
-      In place of redis-server, with its file, its flags and its defaults.
 
 Names may be written with dashes: --memory-size. memcached's long names work
 too: --memory-limit, --listen. A switch also takes =true or =false.
+
+A redis.conf and the flags of redis-server, such as --maxmemory 4gb, work too.
+They choose Redis' defaults: port 6379, no eviction, snapshots.
 
 Each option is also a variable of the environment: PBCACHE_MEMORY_SIZE=4g. The
 command line overrides the environment, and both override --config.";

@@ -44,6 +44,8 @@ pub(crate) struct RedisConf {
     pub keeps_default_user: bool,
     /// Where Redis would have its data; first the file that it would load.
     pub files: Vec<PathBuf>,
+    /// `--data_dir` follows from `dir` and `dbfilename`.
+    pub is_data_dir_derived: bool,
     pub log_file: Option<PathBuf>,
     /// `proto-max-bulk-len`.
     pub item_bytes_wanted: Option<u64>,

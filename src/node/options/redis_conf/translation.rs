@@ -185,6 +185,7 @@ impl Translation {
         let data_dir = self.folder.join(Path::new(&dump).with_extension("pbcache"));
         // Redis loads its file also when it saves no more.
         if self.value("durability").is_some_and(|mode| mode != "none") || data_dir.exists() {
+            self.sources.conf.is_data_dir_derived = !self.has_own("data_dir");
             self.set_default("data_dir", data_dir.display());
         }
         Ok(())

@@ -56,3 +56,16 @@ fn persistence_is_that_of_the_directives() {
         assert_eq!(["appendonly", "appendfsync", "save"].map(get).join(" "), expected, "{line}");
     }
 }
+
+#[test]
+fn two_nodes_in_one_directory_keep_their_own_items() {
+    let (first, port) = (Site::new(), crate::server::free_port());
+    let lines =
+        ["--appendonly yes --appendfsync always".into(), format!("--appendonly yes --appendfsync always --port {port}")];
+    let connect = |port| support::redis::Redis::connect(&format!("127.0.0.1:{port}"));
+    let servers = lines.each_ref().map(|line| first.start(line));
+    assert_eq!([connect(first.port).ask("SET k first"), connect(port).ask("SET k second")], ["OK"; 2]);
+    drop(servers);
+    let _servers: Vec<_> = lines.iter().rev().map(|line| first.start(line)).collect();
+    assert_eq!([connect(first.port).ask("GET k"), connect(port).ask("GET k")], ["first", "second"]);
+}

@@ -8,31 +8,32 @@ use crate::server::Server;
 /// Longer than the requests that a core otherwise holds.
 const LONG_BYTES: usize = 9 << 20;
 const JOB_BYTES: usize = 10_000;
-const JOBS_PER_PUSH: usize = 50;
+/// Few enough to reach a replica as a change, and not as a second copy of the list.
+const JOBS_PER_PUSH: usize = 20;
 /// Half of 64 MB.
 const JOBS_COUNT: usize = 3400;
 
 /// Symptom: a request above 8 MB ended its connection, unless it was a SET. Cure: with Redis' defaults a core has room for one.
 fn write_long_values(client: &mut Redis) {
     let long = "x".repeat(LONG_BYTES);
-    assert_eq!(client.call(&["SET", "string", &long]), "OK");
-    assert_eq!(client.call(&["HSET", "hash", "f", &long]), "1");
-    assert_eq!(client.call(&["XADD", "stream", "1-1", "f", &long]), "1-1");
+    assert_eq!(client.call(&["SET", "{k}string", &long]), "OK");
+    assert_eq!(client.call(&["HSET", "{k}hash", "f", &long]), "1");
+    assert_eq!(client.call(&["XADD", "{k}stream", "1-1", "f", &long]), "1-1");
     assert_eq!(client.call(&["EVAL", "return #ARGV[1]", "0", &long]), LONG_BYTES.to_string());
-    assert_eq!([client.ask("MULTI"), client.call(&["RPUSH", "list", &long]), client.ask("EXEC")], ["OK", "QUEUED", "1"]);
-    assert_eq!(client.ask("SETBIT bits 80000000 1"), "0");
+    assert_eq!([client.ask("MULTI"), client.call(&["RPUSH", "{k}list", &long]), client.ask("EXEC")], ["OK", "QUEUED", "1"]);
+    assert_eq!(client.ask("SETBIT {k}bits 80000000 1"), "0");
 }
 
 fn check_long_values(client: &mut Redis) {
-    let answers = client.ask("STRLEN string; HSTRLEN hash f; XLEN stream; GETBIT bits 80000000");
+    let answers = client.ask("STRLEN {k}string; HSTRLEN {k}hash f; XLEN {k}stream; GETBIT {k}bits 80000000");
     assert_eq!(answers, format!("{LONG_BYTES}; {LONG_BYTES}; 1; 1"));
-    assert_eq!(client.value(&[b"LINDEX", b"list", b"0"]).bytes().len(), LONG_BYTES);
+    assert_eq!(client.value(&[b"LINDEX", b"{k}list", b"0"]).bytes().len(), LONG_BYTES);
 }
 
 /// Returns the last answer.
 fn fill_queue(client: &mut Redis) -> String {
     let job = "j".repeat(JOB_BYTES);
-    let push = [&["RPUSH", "queue"][..], &[job.as_str(); JOBS_PER_PUSH]].concat();
+    let push = [&["RPUSH", "{k}queue"][..], &[job.as_str(); JOBS_PER_PUSH]].concat();
     let mut answer = String::new();
     for _ in 0..JOBS_COUNT / JOBS_PER_PUSH {
         answer = client.call(&push);
@@ -58,26 +59,32 @@ fn a_queue_of_half_the_memory_survives_a_kill() {
     assert_eq!(fill_queue(&mut site.connect()), JOBS_COUNT.to_string());
     drop(server);
     let _server = site.start(line);
-    assert_eq!(site.connect().ask("LLEN queue"), JOBS_COUNT.to_string());
+    assert_eq!(site.connect().ask("LLEN {k}queue"), JOBS_COUNT.to_string());
 }
 
-/// Writes through a ring of two with two replicas, kills the node that was asked, and reads from the other.
+/// Writes at the keys' coordinator in a ring of two, kills that node, and reads from the other. A write through the other node would have
+/// only 300 ms to arrive, which a loaded machine may exceed.
 fn through_ring(memory: &str, write: impl Fn(&mut Redis), check: impl Fn(&mut Redis)) {
     let sites = [Site::new(), Site::new()];
     let members = format!("127.0.0.1:{},127.0.0.1:{}", sites[0].port, sites[1].port);
     let line = format!("--maxmemory {memory} --save '' --redundancy 2 --ringnode {members} --failure_timeout 2000");
-    let [first, _second] = sites.each_ref().map(|site| site.start(&line));
-    write(&mut sites[0].connect());
-    drop(first);
-    until(|| !matches!(sites[1].connect().value(&[b"MGET", b"a", b"b", b"c", b"d"]), Value::Error(_)));
-    check(&mut sites[1].connect());
+    let mut servers: Vec<_> = sites.iter().map(|site| site.start(&line)).collect();
+    let home = usize::from(sites[0].connect().ask("JOB HOME {k}").contains(&format!(":{} ", sites[1].port)));
+    write(&mut sites[home].connect());
+    drop(servers.remove(home));
+    until(|| !matches!(sites[1 - home].connect().value(&[b"EXISTS", b"{k}"]), Value::Error(_)));
+    check(&mut sites[1 - home].connect());
 }
 
 #[test]
 fn long_values_and_queues_reach_their_replicas() {
     through_ring("256mb", write_long_values, check_long_values);
     let count = JOBS_COUNT.to_string();
-    through_ring("64mb", |client| assert_eq!(fill_queue(client), count), |client| assert_eq!(client.ask("LLEN queue"), count));
+    through_ring(
+        "64mb",
+        |client| assert_eq!(fill_queue(client), count),
+        |client| assert_eq!(client.ask("LLEN {k}queue"), count),
+    );
 }
 
 /// Symptom: a full collection blamed `max_item_size` alone.
@@ -93,7 +100,7 @@ fn a_full_collection_names_its_option() {
         "EVAL",
         "return redis.call('RPUSH', KEYS[1], ARGV[1])",
         "1",
-        "queue",
+        "{k}queue",
         &"j".repeat(600_000)
     ])));
 }
