@@ -203,7 +203,7 @@ fn list(registry: &Registry, words: &[&[u8]], answer: &mut Answer<'_>) -> Done {
             let category = format!("@{}", String::from_utf8_lossy(value).to_ascii_lowercase());
             let is_wanted = |row: &&Spec| match what.to_ascii_lowercase().as_slice() {
                 b"aclcat" => categories(row).contains(&category),
-                b"pattern" => glob::matches(value, row.name.as_bytes()),
+                b"pattern" => glob::matches(&value.to_ascii_lowercase(), row.name.as_bytes()),
                 _ => false,
             };
             if !["module", "aclcat", "pattern"].iter().any(|own| what.eq_ignore_ascii_case(own.as_bytes())) {
