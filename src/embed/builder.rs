@@ -175,5 +175,18 @@ impl fmt::Debug for Builder {
 /// A guest takes little. The last value of an option counts, so these come first.
 const DEFAULTS: &[(&str, &str)] = &[("cores", "1"), ("memory_size", "64"), ("admin_port", "0"), ("disable_tuning_hint", "yes")];
 /// The options, with their other names, with which a node listens on `--ip` and `--port`.
-const NEED_A_PORT: &[&str] =
-    &["ip", "l", "listen", "interface", "port", "p", "join", "ringnode", "advertise", "shard_ports", "redis_port", "tls_port"];
+const NEED_A_PORT: &[&str] = &[
+    "ip",
+    "l",
+    "listen",
+    "interface",
+    "port",
+    "p",
+    "join",
+    "ringnode",
+    "advertise",
+    "shard_ports",
+    "redis_port",
+    "tls_port",
+    "redis_sentinel",
+];

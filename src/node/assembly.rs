@@ -21,6 +21,7 @@ use super::options::ordered::OrderedOptions;
 use super::options::{Config, Options, pins};
 use super::redis::keyspace::Keyspace;
 use super::redis::server::config;
+use super::redis::server::sentinel::election::Election;
 use super::redis::{RedisState, pubsub, txn};
 use super::ring::listed::Listed;
 use super::ring::members::{self, Members, RingState};
@@ -77,6 +78,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
+    keeper.config().redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
     config::guard(keeper.config(), &shared.services.refusals);
@@ -222,8 +224,9 @@ impl ControlPlane {
         if plan.is_some() {
             rpc_server::start(requests.facts, facts.clone(), keyspace.clone(), channels_sender)?;
         }
-        node.admin = admin.map(|admin| admin.start(facts, ways, caller)).transpose()?;
-        let redis = RedisState::new(registry, keyspace, cross_node);
+        node.admin = admin.map(|admin| admin.start(facts.clone(), ways, caller)).transpose()?;
+        let mut redis = RedisState::new(registry, keyspace, cross_node);
+        redis.sentinel = Election::start(&options, &redis, move || facts.hindrances().is_empty())?;
         let mut control =
             Control::new(cores.clone(), memory, options, published.clone(), redis, wanting).with_persistence(persistence);
         control.node.fixed_settings = fixed_settings;

@@ -23,6 +23,7 @@ use crate::node::control::rpc::{BUSY, PATIENCE, Request};
 use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::server::cluster::topology::Card;
+use crate::node::redis::server::sentinel::election;
 use crate::node::redis::{jobs, pubsub};
 use crate::node::ring::members::reply;
 use crate::node::ring::{upstream_rules, users};
@@ -89,6 +90,7 @@ fn execute(facts: &Facts, keyspace: &Keyspace, request: Request<'_>) -> Result<V
         }
         Request::SyncLog => sync_cores(cores, PATIENCE).map(|()| Vec::new()),
         Request::ClusterCard => json(&Card::of(&facts.options, &facts.shared)),
+        Request::SentinelCard => json(&election::card(&facts.options, &facts.shared, facts.hindrances().is_empty())),
         Request::Note => Ok(jobs::own_note(cores).into()),
         Request::LoadScript(text) => {
             _ = scripts.add(keyspace.registry, text, true);

@@ -83,4 +83,5 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, builtin::users::COMMANDS),
     (None, crate::call::jobs::commands::COMMANDS),
     (Some(hash::expiring::TYPE), hash::expiring::COMMANDS),
+    (None, builtin::sentinel::COMMANDS),
 ];

@@ -67,6 +67,8 @@ pub(crate) struct Login {
     pub is_known: bool,
     /// Seconds for which the connection has been a stranger's.
     pub stranger_s: u8,
+    /// The client has connected to `--redis_sentinel_port`.
+    pub is_at_sentinel_port: bool,
 }
 
 /// Users by name, on their way into a table.
@@ -128,10 +130,24 @@ impl Table {
         self.get(*self.by_name.get(name)?)
     }
 
-    /// The user of a client that has shown no password: that of its certificate, else `default` if that needs none.
+    /// The user of a client that has shown no password: that of its certificate, else `sentinel` or `default` if that needs none.
     pub fn without_password(&self, login: &Login) -> UserId {
         let certified = self.get(login.certified).filter(|account| account.user.is_on);
-        certified.or_else(|| self.anonymous()).map_or(UserId::NOBODY, |account| account.id)
+        let sentinel = || self.sentinel(login).filter(|account| account.user.needs_no_password);
+        certified.or_else(sentinel).or_else(|| self.anonymous()).map_or(UserId::NOBODY, |account| account.id)
+    }
+
+    /// The user that stands in for `default` at the sentinel port, because clients send no password to a sentinel, or another one.
+    /// Anybody could log in under its name with the same password, so the port grants no right of its own.
+    fn sentinel(&self, login: &Login) -> Option<&Account> {
+        login.is_at_sentinel_port.then(|| self.named(b"sentinel"))?.filter(|account| account.user.is_on)
+    }
+
+    /// As `authenticate`, for this connection. The user `sentinel` comes first: if it accepts any password, trying `default` before
+    /// it would let a client guess that password without ever failing.
+    pub fn authenticate_for(&self, login: &Login, name: Option<&[u8]>, password: &[u8]) -> Option<&Account> {
+        let sentinel = self.sentinel(login).filter(|_| name == Some(DEFAULT.as_bytes()));
+        sentinel.filter(|account| account.user.accepts(&hash(password))).or_else(|| self.authenticate(name, password))
     }
 
     fn anonymous(&self) -> Option<&Account> {

@@ -41,12 +41,12 @@ def three(command):
 
 
 @contextlib.contextmanager
-def ring(command, options=""):
+def ring(command, options="", redundancy=2):
     members = " ".join(f"--ringnode 127.0.0.1:{port}" for port in PORTS)
     with tempfile.NamedTemporaryFile("w") as file:
         print(secrets.token_hex(), file=file, flush=True)
         secret = f"--cluster_secret_file {file.name}"
-        with three(f"{command} {options} --redundancy 2 {members} {secret}"):
+        with three(f"{command} {options} --redundancy {redundancy} {members} {secret}"):
             for port in PORTS:
                 line = f"{command.split()[0]} ring wait settled {PATIENCE_S} --node 127.0.0.1:{port} {secret}"
                 subprocess.run(line.split(), check=True, stdout=subprocess.DEVNULL)
@@ -77,7 +77,8 @@ TOGETHER = {"a ring with a database for queues": lambda command, _: ring(command
 class Suite(NamedTuple):
     script: str
     arrangements: dict[str, Callable] = ALL
-    redis_arrangement: Callable = lone
+    # None for a suite whose cases Redis does not promise to pass.
+    redis_arrangement: Callable | None = lone
     # FOLDER stands for a new folder with `users.acl` and certificates.
     options: str = ""
     redis_options: str = ""
@@ -109,6 +110,11 @@ SUITES = {
         "cluster_clients.py", {"a ring": ring}, redis_cluster,
         "--redis_cluster even", "--cluster-enabled yes --cluster-config-file FOLDER/{port}.conf",
     ),
+    # A failover of Redis may lose acknowledged writes.
+    "sentinel": Suite(
+        "sentinel_clients.py", {"a ring": partial(ring, redundancy=3)}, None,
+        "--redis_sentinel mymaster --redis_sentinel_port 2{port} --drain_delay 120",
+    ),
     "passwords": Suite("password_clients.py", options="--users_file FOLDER/users.acl", redis_options="--aclfile FOLDER/users.acl"),
     "tls": Suite(
         "tls_clients.py", LONE, lone, "--tls only --tls_cert FOLDER/server.pem --tls_key FOLDER/server.key",
@@ -127,7 +133,8 @@ if shutil.which("dpkg-query"):
 def verdict(name, redis, pbcache):
     """The cases with redis-server, the cases with pbcache, and those that fail. A case passes only if it does in every arrangement."""
     suite = SUITES[name]
-    theirs, ours = suite.ask("redis", suite.redis_arrangement, redis), {}
+    theirs = suite.ask("redis", suite.redis_arrangement, redis) if suite.redis_arrangement else {}
+    ours = {}
     for title, arrangement in suite.arrangements.items():
         for case, why in suite.ask("pbcache", arrangement, pbcache).items():
             ours[case] = ours.get(case, "") + (why and f"{why}(with {title})\n")

@@ -101,7 +101,7 @@ def compare(options):
         original = "memcached" if name in memcached_suites.SUITES else "redis"
         count = lambda cases: f"{len(passed(cases))} of {len(cases)}"
         say("{:18} {:9} {:>12}   pbcache {:>12}   {:12} {:4.0f} s{}".format(
-            name, original, "-" if name in ALONE else count(theirs), count(ours), f"{len(worse)} worse" if worse else "no worse",
+            name, original, count(theirs) if theirs else "-", count(ours), f"{len(worse)} worse" if worse else "no worse",
             time.monotonic() - begin, told(lacking)))
         failed += len(worse)
         passed_count += len(passed(ours))

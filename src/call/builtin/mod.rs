@@ -9,8 +9,9 @@
 //! queued like others, and sent to the node when the transaction reaches them. The exceptions are commands about the connection
 //! or channels (`runtime::connection::redis::txn::postponed`), and `SWAPDB`. The transaction thread runs a queued `MOVE` itself.
 //!
-//! Submodules: `basic` defines the commands with a fast path, `cluster` defines `CLUSTER`, `users` defines `ACL`, and `unsupported`
-//! defines the commands of features that a node lacks. `query` has a variant for each command that the node answers.
+//! Submodules: `basic` defines the commands with a fast path, `cluster` defines `CLUSTER`, `sentinel` defines `SENTINEL`, `users`
+//! defines `ACL`, and `unsupported` defines the commands of features that a node lacks. `query` has a variant for each command that
+//! the node answers.
 //!
 //! Lives here: the definitions. Not here: the replies (`runtime::connection::redis::identity`, `node::redis`).
 //! Names, arities and flags are those of Redis 7.0 (`src/commands/*.json`), and of 7.2 where the definition says so.
@@ -18,6 +19,7 @@
 pub(crate) mod basic;
 pub(crate) mod cluster;
 pub(crate) mod query;
+pub(crate) mod sentinel;
 pub(crate) mod unsupported;
 pub(crate) mod users;
 
@@ -49,6 +51,7 @@ fn unwatch(work: &mut Work<'_>, _: &[&[u8]]) -> Result<Done, Fault> {
 pub fn may_be_queued(spec: &Spec) -> bool {
     !["connection", "cluster", "pubsub"].contains(&spec.group)
         && !["debug", "monitor", "save", "shutdown", "swapdb"].contains(&spec.name)
+        && !spec.name.starts_with("sentinel")
 }
 
 /// The handler of the commands that no core runs. It always fails.

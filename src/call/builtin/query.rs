@@ -32,6 +32,7 @@ pub(crate) enum Query {
     Keyspace(Keyspace),
     Order(Order),
     Script(Script),
+    Sentinel(Sentinel),
     BgRewriteAof,
     BgSave,
     Debug,
@@ -81,6 +82,20 @@ pub(crate) enum Cluster {
     Replicas,
     Shards,
     Slots,
+}
+
+/// A subcommand of `SENTINEL`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Sentinel {
+    Address,
+    CheckQuorum,
+    Master,
+    Masters,
+    MyId,
+    /// Any subcommand that manages sentinels, or that they send to each other.
+    Refused,
+    Replicas,
+    Sentinels,
 }
 
 /// A subcommand of `COMMAND`.

@@ -700,6 +700,8 @@ mod tests {
         expected.extend(["probe_port", "log_format", "collection_memory", "ignore_redis_files"]);
         // Shown by `CONFIG GET`.
         expected.extend(["redis_cluster", "redis_config"]);
+        // Shown by `SENTINEL MASTERS` and `stats conns`.
+        expected.extend(["redis_sentinel", "redis_sentinel_port"]);
         // Shown by `jobs::with_settings`, which needs a running node.
         expected.extend(["conflicts", "note"]);
         // The same for `with_crossing`.

@@ -11,9 +11,11 @@ use super::mistakes::{Mistake, conflict};
 use super::values::Values;
 use crate::limits;
 use crate::protocol::Protocols;
+use crate::runtime::shared::services::SentinelOptions;
 
 /// The options that only a [`Config`](super::Config) holds.
-pub(super) const NAMES: &[&str] = &["redis_cluster", "redis_config", "collection_memory", "ignore_redis_files"];
+pub(super) const NAMES: &[&str] =
+    &["redis_cluster", "redis_config", "redis_sentinel", "redis_sentinel_port", "collection_memory", "ignore_redis_files"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RedisOptions {
@@ -21,6 +23,7 @@ pub(crate) struct RedisOptions {
     pub is_cluster: bool,
     /// `--redis_config`: names and values in their order. The start checks them as `CONFIG SET` does.
     pub settings: Vec<(String, String)>,
+    pub sentinel: Option<SentinelOptions>,
     /// `--collection_memory`.
     pub collection_percent: Option<u8>,
     /// `--ignore_redis_files`.
@@ -84,6 +87,7 @@ impl RedisOptions {
         let redis = Self {
             is_cluster,
             settings,
+            sentinel: sentinel(values, options, has_port)?,
             collection_percent: values.text("collection_memory").map(|_| values.number("collection_memory") as u8),
             ignores_files: values.is_set("ignore_redis_files"),
             conf,
@@ -153,6 +157,29 @@ impl fmt::Debug for Directive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.name, self.origin)
     }
+}
+
+/// `has_port` tells whether the node has a TCP port to which it can send Redis clients.
+fn sentinel(values: &Values<'_>, options: &Options, has_port: bool) -> Result<Option<SentinelOptions>, Mistake> {
+    let port = values.text("redis_sentinel_port").map(|_| values.number("redis_sentinel_port") as u16);
+    // Listeners share their ports, so the kernel would deal clients between both instead of refusing the second.
+    let is_taken = |port: u16| {
+        options.addresses.iter().chain([&options.admin.address]).any(|address| address.port() == port)
+            || options.is_shard_port(port)
+            || ["redis_port", "tls_port", "probe_port"].iter().any(|name| values.number(name) == u64::from(port))
+    };
+    // Clients split Sentinel's messages at spaces, and its INFO at commas.
+    let is_name =
+        |name: &str| (1..=255).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
+    let (option, fault) = match values.text("redis_sentinel") {
+        None if port.is_none() => return Ok(None),
+        None => ("redis_sentinel_port", "needs the master's name; add --redis_sentinel NAME"),
+        Some(name) if !is_name(name) => ("redis_sentinel", "needs a name without spaces or commas, such as mymaster"),
+        Some(_) if !has_port => ("redis_sentinel", "needs a TCP port for Redis clients; add --redis_port"),
+        Some(_) if port.is_some_and(is_taken) => ("redis_sentinel_port", "names another port of this node; choose a free one"),
+        Some(name) => return Ok(Some(SentinelOptions { name: name.into(), port })),
+    };
+    conflict(&[option], format!("option --{option} {fault}."))
 }
 
 /// Puts a setting into the options if the start itself depends on it.

@@ -478,6 +478,13 @@ pub const ROWS: &[Row] = &[
     row(PROTOCOL, "redis_cluster", One("MODE"), "off")
         .bounds(Words(&["off", "even"]))
         .doc("With `even`, Redis cluster clients see the nodes as masters with equal shares of the slots. Any node still answers for every key."),
+    row(PROTOCOL, "redis_sentinel", One("NAME"), "")
+        .bounds(Form("up to 255 letters, digits and signs, without spaces or commas: mymaster"))
+        .doc("Answer clients of Redis Sentinel that ask for the master of this name. They are sent to one ready node, and to another when it fails."),
+    row(PROTOCOL, "redis_sentinel_port", One("PORT"), "")
+        .bounds(Number(1, 65535))
+        .note(", different from the node's other ports")
+        .doc("Additional TCP port at which the node calls itself a sentinel, usually 26379. It needs --redis_sentinel."),
     row(PROTOCOL, "redis_config", Many("NAME=VALUE"), "")
         .bounds(Form("a setting of CONFIG SET: notify-keyspace-events=KEA"))
         .doc("Start with this Redis setting. Passwords are refused."),

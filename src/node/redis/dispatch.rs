@@ -9,7 +9,7 @@
 
 use super::definitions::query_of;
 use super::server::cluster::{self, Sight};
-use super::server::{self, clients, commands, config, disk, info, slow, unsupported};
+use super::server::{self, clients, commands, config, disk, info, sentinel, slow, unsupported};
 use super::txn::global;
 use super::{Done, RedisState, disk_syncs, jobs, orders, refused, sample, unknown, written};
 use crate::call::Answer;
@@ -65,6 +65,10 @@ pub(in crate::node) fn answer(
             }
             Err(refusal) => refused(&refusal),
         },
+        Some(query @ Query::Sentinel(_)) => as_sentinel(redis, query, question, request),
+        Some(query @ (Query::Role | Query::Info)) if sentinel::is_own_port(node, ticket.descriptor) => {
+            as_sentinel(redis, query, question, request)
+        }
         Some(Query::JobHome)
             if node.cores.shared.databases.ordered.place_of(question.database, &question.words[2]).is_some() =>
         {
@@ -95,6 +99,14 @@ pub(in crate::node) fn answer(
 pub(in crate::node) fn flush_all(redis: &RedisState, request: &ControlRequest) -> bool {
     let question = OwnedQuestion { name: "flushall", words: vec![b"flushall".into()], is_resp3: false, database: 0 };
     orders::under_lock(redis, &question, request).map(|order| orders::pass_on(&redis.keyspace.cores, order)).is_some()
+}
+
+/// Lets a worker answer as a sentinel, because it may have to ask other nodes.
+fn as_sentinel(redis: &mut RedisState, query: Query, question: &OwnedQuestion, request: &ControlRequest) -> Response {
+    match sentinel::Sight::of(redis, request.ticket.descriptor) {
+        Ok(sight) => on_worker(redis, question, request, move |_, words, answer| sight.answer(query, words, answer)),
+        Err(refusal) => refused(&refusal),
+    }
 }
 
 /// Lets a worker answer a command about all keys, or pass it on if it is short enough for the global lock.
@@ -196,7 +208,7 @@ fn execute(
         Query::Absent(query) => unsupported::answer(query, words, answer)?,
         Query::Cluster(query) => Sight::of(node, redis, None)?.answer(query, question.database, &words[2..], answer)?,
         Query::ReadMode => cluster::check_enabled(node).map(|()| answer.ok())?,
-        Query::Shutdown | Query::LoginDelay | Query::JobHome => return Err(NOT_AMONG_OTHERS.into()),
+        Query::Shutdown | Query::LoginDelay | Query::JobHome | Query::Sentinel(_) => return Err(NOT_AMONG_OTHERS.into()),
         Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample | Query::Save => {
             return Err(NOT_AMONG_OTHERS.into());
         }

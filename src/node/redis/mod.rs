@@ -21,6 +21,7 @@ use self::keyspace::Keyspace;
 use self::server::cluster::topology::Cards;
 use self::server::config::Parameters;
 use self::server::info::{History, Pace};
+use self::server::sentinel::election::Election;
 use self::txn::ring::CrossNode;
 use self::workers::Workers;
 use crate::call::{Answer, Protocol, Registry};
@@ -72,6 +73,8 @@ pub struct RedisState {
     busy: Arc<AtomicUsize>,
     syncs: Syncs,
     cards: Arc<Cards>,
+    /// `None` without `--redis_sentinel`.
+    pub(super) sentinel: Option<Arc<Election>>,
     delays: Delays,
     notes: Arc<jobs::Notes>,
 }
@@ -97,6 +100,7 @@ impl RedisState {
             busy,
             syncs,
             cards,
+            sentinel: None,
             delays,
             notes: Arc::default(),
         }

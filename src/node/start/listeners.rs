@@ -39,7 +39,20 @@ pub(in crate::node) struct Sockets {
     /// With `--takeover`, a second descriptor of each listener.
     copies: Mutex<Vec<OwnedFd>>,
     offer: Option<Arc<Offer>>,
-    tls_port: Option<u16>,
+    ports: ExtraPorts,
+}
+
+/// The ports for clients that `Options` does not hold.
+#[derive(Clone, Copy)]
+struct ExtraPorts {
+    tls: Option<u16>,
+    sentinel: Option<u16>,
+}
+
+impl ExtraPorts {
+    fn of(config: &Config) -> Self {
+        Self { tls: config.tls.settings.port, sentinel: config.redis.sentinel.as_ref().and_then(|sentinel| sentinel.port) }
+    }
 }
 
 impl Sockets {
@@ -54,8 +67,8 @@ impl Sockets {
             None => (claim_ports(config, Vec::new())?, None),
         };
         let copies = copies_of(probes.iter().filter(|_| offer.is_some()))?;
-        let tls_port = config.tls.settings.port;
-        Ok(Arc::new(Self { inherited: inherited.into(), probes: probes.into(), copies: copies.into(), offer, tls_port }))
+        let ports = ExtraPorts::of(config);
+        Ok(Arc::new(Self { inherited: inherited.into(), probes: probes.into(), copies: copies.into(), offer, ports }))
     }
 
     /// The sockets of `--probe_port`, which listen already.
@@ -67,7 +80,7 @@ impl Sockets {
     pub fn of_core(&self, options: &Options, index: u16) -> Result<Vec<Listener>, StartError> {
         let mut inherited = lock(&self.inherited);
         let mut listeners = Vec::new();
-        for endpoint in endpoints(options, self.tls_port, index) {
+        for endpoint in endpoints(options, self.ports, index) {
             let count = listeners.len();
             for (_, socket) in inherited.extract_if(.., |(core, socket)| *core == index && endpoint.is_bound_by(socket)) {
                 listeners.push(endpoint.adopt(socket, options)?);
@@ -182,10 +195,11 @@ impl Endpoint<'_> {
 }
 
 /// Where one core listens: on every address, on the unix socket if it is core 0, on its shard port.
-fn endpoints(options: &Options, tls_port: Option<u16>, index: u16) -> Vec<Endpoint<'_>> {
+fn endpoints(options: &Options, ports: ExtraPorts, index: u16) -> Vec<Endpoint<'_>> {
     let mut endpoints: Vec<_> = options.addresses.iter().copied().map(Endpoint::Clients).collect();
     endpoints.extend(addresses_with(options, options.redis_port).into_iter().map(Endpoint::Redis));
-    endpoints.extend(addresses_with(options, tls_port).into_iter().map(Endpoint::Clients));
+    endpoints.extend(addresses_with(options, ports.sentinel).into_iter().map(Endpoint::Redis));
+    endpoints.extend(addresses_with(options, ports.tls).into_iter().map(Endpoint::Clients));
     endpoints.extend(options.unix_socket.as_deref().filter(|_| index == 0).map(Endpoint::Unix));
     endpoints.extend(shard_addresses(options, index).map(Endpoint::Shard));
     endpoints
@@ -200,8 +214,8 @@ struct Claimed {
 
 /// Checks the ports of the cores and opens the probe port, as far as a predecessor's `sockets` do not listen there.
 fn claim_ports(config: &mut Config, mut sockets: Vec<OwnedFd>) -> Result<Claimed, StartError> {
-    let tls_port = config.tls.settings.port;
-    resolve_ports(&mut config.options, tls_port, &sockets)?;
+    let ports = ExtraPorts::of(config);
+    resolve_ports(&mut config.options, ports, &sockets)?;
     let mut probes = Vec::new();
     for address in probe_addresses(config) {
         let count = probes.len();
@@ -212,7 +226,7 @@ fn claim_ports(config: &mut Config, mut sockets: Vec<OwnedFd>) -> Result<Claimed
             probes.push(listener.map_err(|error| cannot_listen(address, "--probe_port", &error))?.fd.into());
         }
     }
-    Ok(Claimed { inherited: distribute(&config.options, tls_port, sockets), probes })
+    Ok(Claimed { inherited: distribute(&config.options, ports, sockets), probes })
 }
 
 /// Replaces the node that listens on `path`, if there is one.
@@ -242,9 +256,9 @@ fn inherit(config: &mut Config, path: &Path) -> Result<(Claimed, Offer), StartEr
 
 /// Gives each socket to one of the cores that listen on its address. With fewer cores than before a core gets several, because closing a
 /// socket would reset the connections in its queue.
-fn distribute(options: &Options, tls_port: Option<u16>, sockets: Vec<OwnedFd>) -> Vec<(u16, OwnedFd)> {
+fn distribute(options: &Options, ports: ExtraPorts, sockets: Vec<OwnedFd>) -> Vec<(u16, OwnedFd)> {
     let mut places: VecDeque<_> = (0..options.cores)
-        .flat_map(|core| endpoints(options, tls_port, core).into_iter().map(move |endpoint| (core, endpoint)))
+        .flat_map(|core| endpoints(options, ports, core).into_iter().map(move |endpoint| (core, endpoint)))
         .collect();
     let place = |socket| {
         let (core, endpoint) = places.remove(places.iter().position(|(_, endpoint)| endpoint.is_bound_by(&socket))?)?;
@@ -256,7 +270,7 @@ fn distribute(options: &Options, tls_port: Option<u16>, sockets: Vec<OwnedFd>) -
 
 /// Checks every address that is not inherited. A process that was killed a moment ago may hold one still: the kernel ends its rings behind
 /// its back.
-fn resolve_ports(options: &mut Options, tls_port: Option<u16>, inherited: &[OwnedFd]) -> Result<(), StartError> {
+fn resolve_ports(options: &mut Options, ports: ExtraPorts, inherited: &[OwnedFd]) -> Result<(), StartError> {
     let probe = |address| match inherited.iter().any(|socket| Endpoint::Clients(address).is_bound_by(socket)) {
         true => Ok(address),
         false => {
@@ -270,7 +284,7 @@ fn resolve_ports(options: &mut Options, tls_port: Option<u16>, inherited: &[Owne
         options.port = options.addresses.first().map_or(0, SocketAddr::port);
     }
     let shards = (0..options.cores).flat_map(|core| shard_addresses(options, core));
-    let others = [options.redis_port, tls_port].into_iter().flat_map(|port| addresses_with(options, port));
+    let others = [options.redis_port, ports.tls, ports.sentinel].into_iter().flat_map(|port| addresses_with(options, port));
     others.chain(shards).try_for_each(|address| probe(address).map(drop))
 }
 
@@ -285,8 +299,8 @@ fn check_path(path: &Path) -> io::Result<()> {
 }
 
 /// The line that tells where the node listens.
-pub(in crate::node) fn announcement(options: &Options, tls: &TlsOptions) -> String {
-    let rules = tls_rules(options, tls);
+pub(in crate::node) fn announcement(options: &Options, tls: &TlsOptions, sentinel_port: Option<u16>) -> String {
+    let rules = tls_rules(options, tls, sentinel_port);
     let with_rule = |address: &SocketAddr| match rules.iter().find(|(name, _)| *name == address.to_string()) {
         Some((name, Rule { mode: Mode::Only, .. })) => format!("{name} (TLS)"),
         Some((name, _)) => format!("{name} (TLS optional)"),
@@ -296,6 +310,7 @@ pub(in crate::node) fn announcement(options: &Options, tls: &TlsOptions) -> Stri
         options.addresses.iter().chain(&addresses_with(options, tls.settings.port)).map(with_rule).collect();
     places.extend(options.unix_socket.iter().map(|path| path.display().to_string()));
     places.extend(addresses_with(options, options.redis_port).iter().map(|address| with_rule(address) + " (Redis clients)"));
+    places.extend(addresses_with(options, sentinel_port).iter().map(|address| with_rule(address) + " (Sentinel clients)"));
     if let Some(base) = options.shard_ports {
         places.push(format!("shard ports {base} to {}", base + options.cores - 1));
     }
@@ -321,10 +336,11 @@ pub(in crate::node) fn node_name(options: &Options) -> String {
 }
 
 /// The listeners that speak TLS, by their names. A unix socket never does.
-pub(super) fn tls_rules(options: &Options, tls: &TlsOptions) -> Vec<(String, Rule)> {
+pub(super) fn tls_rules(options: &Options, tls: &TlsOptions, sentinel_port: Option<u16>) -> Vec<(String, Rule)> {
     let usual = Rule { mode: tls.settings.mode, clients: tls.settings.clients };
     let shards = (0..options.cores).flat_map(|core| shard_addresses(options, core));
-    let others = addresses_with(options, options.redis_port).into_iter().chain(shards).map(|address| (address, usual));
+    let of_redis = [options.redis_port, sentinel_port].into_iter().flat_map(|port| addresses_with(options, port));
+    let others = of_redis.chain(shards).map(|address| (address, usual));
     let own_port =
         addresses_with(options, tls.settings.port).into_iter().map(|address| (address, Rule { mode: Mode::Only, ..usual }));
     let all = options.addresses.iter().copied().zip(tls.rules.iter().copied()).chain(others).chain(own_port);

@@ -577,6 +577,11 @@ impl Connection {
         self.client().map_or(UserId::NOBODY, |client| client.session.login.user)
     }
 
+    /// Its channels and patterns.
+    pub(crate) fn subscriptions(&self) -> impl Iterator<Item = (crate::command::ChannelKind, &[u8])> {
+        self.client().into_iter().flat_map(|client| &client.listening).flat_map(|listening| listening.names())
+    }
+
     /// What others are told of it, if it speaks RESP.
     pub fn told(&self) -> Option<Told> {
         self.client()?.session.told()

@@ -298,7 +298,7 @@ impl Streams {
                 core.note_connection(What::Opened(address), fd.as_raw_fd());
                 (if listener.balanced && !core.draining { core.better_home() } else { None }, address)
             };
-            let session = listener.session(self.core.borrow().context.protocol);
+            let session = listener.session_for(self.core.borrow().context.protocol, &self.core.borrow().shared().services);
             self.core.borrow().shared().services.tls.accepted(fd.as_raw_fd(), &listener.name);
             let (input, service) = (Vec::new(), ServiceId::Clients);
             self.place_connection(Handover { fd, session, input, peer: None, identity: None, address, service }, home);

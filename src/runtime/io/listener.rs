@@ -63,6 +63,14 @@ impl Listener {
         Session::new(protocol::Options { protocols, ..options })
     }
 
+    /// The same, and marks the session if this is the node's sentinel port.
+    pub(super) fn session_for(&self, options: protocol::Options, services: &Services) -> Session {
+        let mut session = self.session(options);
+        let is_own = |port| self.name.parse().is_ok_and(|address: SocketAddr| address.port() == port);
+        session.login.is_at_sentinel_port = services.sentinel_port().is_some_and(is_own);
+        session
+    }
+
     /// Listens on a TCP address, together with the other cores.
     ///
     /// # Errors

@@ -92,6 +92,14 @@ impl Service {
     }
 }
 
+/// `--redis_sentinel` and `--redis_sentinel_port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SentinelOptions {
+    /// The name under which clients ask for the master.
+    pub name: String,
+    pub port: Option<u16>,
+}
+
 /// The services of a node and the state of its features, shared by its cores.
 #[derive(Debug)]
 pub struct Services {
@@ -111,6 +119,10 @@ pub struct Services {
     pub(crate) jobs: Arc<crate::call::jobs::Jobs>,
     /// `--note`.
     pub(crate) note: std::sync::OnceLock<String>,
+    /// Set before the cores start, if the node is a sentinel.
+    pub(crate) sentinel: std::sync::OnceLock<SentinelOptions>,
+    /// Since when a sentinel has been ready, in Unix milliseconds; 0 while it is not.
+    pub(crate) ready_since_ms: AtomicU64,
     /// `--crossing`.
     pub(crate) crossing: std::sync::OnceLock<crate::runtime::mesh::Crossing>,
     /// Keys that both sides of a network partition have written.
@@ -186,6 +198,8 @@ impl Services {
             scripts,
             jobs: Arc::default(),
             note: Default::default(),
+            sentinel: Default::default(),
+            ready_since_ms: AtomicU64::new(0),
             crossing: Default::default(),
             conflicts: Arc::default(),
             outages: Outages::default(),
@@ -220,6 +234,11 @@ impl Services {
             is_embedded: false,
             is_closed_to_clients: false,
         }
+    }
+
+    /// `--redis_sentinel_port`.
+    pub(crate) fn sentinel_port(&self) -> Option<u16> {
+        self.sentinel.get()?.port
     }
 
     /// The I/O backend of the running cores.

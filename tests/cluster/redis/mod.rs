@@ -8,6 +8,7 @@ mod long_keys;
 mod moves;
 pub(crate) mod msets;
 mod scripts;
+mod sentinel;
 mod slots;
 mod streams;
 mod tracking;

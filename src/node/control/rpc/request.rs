@@ -30,6 +30,8 @@ pub(crate) enum Request<'a> {
     SyncLog,
     /// The node's host and ports for Redis cluster clients, in JSON.
     ClusterCard,
+    /// The same for Sentinel clients, with the node's readiness. Release 0.8 and earlier refuse it.
+    SentinelCard,
     /// The node's `--note`.
     Note,
     /// Adds the script with this text.
@@ -67,6 +69,7 @@ impl<'a> Request<'a> {
             Self::Publish(batch) => plain(MemberVerb::Messages, batch),
             Self::SyncLog => plain(MemberVerb::Keys, SYNC_LOG),
             Self::ClusterCard => plain(MemberVerb::Keys, CLUSTER_CARD),
+            Self::SentinelCard => plain(MemberVerb::Keys, SENTINEL_CARD),
             Self::Note => plain(MemberVerb::Keys, NOTE),
             Self::LoadScript(text) => named(LOAD_SCRIPT, text),
             Self::FlushScripts => plain(MemberVerb::Keys, FLUSH_SCRIPTS),
@@ -89,6 +92,7 @@ impl<'a> Request<'a> {
             MemberVerb::Keys => match bytes {
                 SYNC_LOG => Self::SyncLog,
                 CLUSTER_CARD => Self::ClusterCard,
+                SENTINEL_CARD => Self::SentinelCard,
                 NOTE => Self::Note,
                 _ if bytes.starts_with(LOAD_SCRIPT) => Self::LoadScript(&bytes[LOAD_SCRIPT.len()..]),
                 FLUSH_SCRIPTS => Self::FlushScripts,
@@ -104,6 +108,7 @@ impl<'a> Request<'a> {
 
 const SYNC_LOG: &[u8] = b"sync";
 const CLUSTER_CARD: &[u8] = b"redis cluster card";
+const SENTINEL_CARD: &[u8] = b"redis sentinel card";
 const NOTE: &[u8] = b"note";
 const LOAD_SCRIPT: &[u8] = b"script load ";
 const FLUSH_SCRIPTS: &[u8] = b"script flush";
@@ -135,6 +140,7 @@ mod tests {
         check(Request::Publish(b"batch"), 18, b"batch");
         check(Request::SyncLog, 19, b"sync");
         check(Request::ClusterCard, 19, b"redis cluster card");
+        check(Request::SentinelCard, 19, b"redis sentinel card");
         check(Request::Note, 19, b"note");
         check(Request::LoadScript(b"return 1"), 19, b"script load return 1");
         check(Request::LoadScript(b""), 19, b"script load ");

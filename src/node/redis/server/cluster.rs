@@ -14,11 +14,10 @@ pub(in crate::node) mod topology;
 use std::ops::Range;
 use std::sync::Arc;
 
-use self::topology::{Cards, Door, Master, Survey};
+use self::topology::{Card, Cards, Door, Master, Survey};
 use crate::call::builtin::cluster::{SLOTS_COUNT, slot_of};
 use crate::call::builtin::query::Cluster;
 use crate::call::{Answer, parse_integer};
-use crate::node::control::sockets;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::{Done, NO_INTEGER, RedisState, Refusal};
 use crate::node::state::NodeState;
@@ -27,6 +26,7 @@ use crate::runtime::connection::redis::identity::shown;
 /// The cluster as one client sees it. Its methods may wait for other nodes, so they belong on a worker.
 pub(in crate::node::redis) struct Sight {
     survey: Survey,
+    card: Card,
     keyspace: Keyspace,
     cards: Arc<Cards>,
     /// `--disable_dumping`.
@@ -39,11 +39,10 @@ impl Sight {
     /// # Errors
     /// The node has no `--redis_cluster`.
     pub fn of(node: &NodeState, redis: &RedisState, descriptor: Option<i32>) -> Result<Self, Refusal> {
-        check_enabled(node)?;
-        let called = descriptor.and_then(sockets::figures).and_then(|socket| socket.listener.split_once(':')?.1.parse().ok());
-        let survey = Survey::new(&node.options, &node.cores.shared, called, &redis.run_id).ok_or(DISABLED)?;
+        let (options, shared) = (&node.options, &node.cores.shared);
         Ok(Self {
-            survey,
+            card: Card::of(options, shared).ok_or(DISABLED)?,
+            survey: Survey::new(options, shared, descriptor.and_then(topology::called_by), &redis.run_id),
             keyspace: redis.keyspace.clone(),
             cards: redis.cards.clone(),
             hides_keys: node.options.dump_disabled,
@@ -85,7 +84,7 @@ impl Sight {
     }
 
     fn masters(&self) -> Vec<Master> {
-        self.survey.masters(&self.keyspace, &self.cards)
+        self.survey.masters(self.card.clone(), &self.keyspace, &self.cards)
     }
 
     fn find(&self, id: &[u8]) -> Done {

@@ -11,6 +11,7 @@ pub mod config;
 pub(super) mod disk;
 pub mod info;
 pub(in crate::node) mod scripts;
+pub(in crate::node) mod sentinel;
 pub(crate) mod slow;
 pub(super) mod unsupported;
 

@@ -127,7 +127,8 @@ pub(crate) fn answer_admitted(
             "hello" => match greet(identity, words, question.is_resp3) {
                 Ok(resp3) => {
                     session.speak(resp3);
-                    put_greeting(identity.id, resp3, session.options().numbers.mode(), output);
+                    let mode = if session.login.is_at_sentinel_port { "sentinel" } else { session.options().numbers.mode() };
+                    put_greeting(identity.id, resp3, mode, output);
                     return true;
                 }
                 Err(refusal) => Err(refusal),

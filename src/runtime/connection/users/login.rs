@@ -29,7 +29,7 @@ pub(super) enum Verdict {
 
 pub(super) fn log_in(passage: &mut Passage<'_, '_>, credentials: Credentials<'_>) -> Verdict {
     let (table, descriptor) = (passage.table, passage.requester.descriptor);
-    let account = table.authenticate(credentials.name, credentials.password);
+    let account = table.authenticate_for(&passage.client.session.login, credentials.name, credentials.password);
     let is_repeated = account.is_some_and(|account| account.id == passage.client.session.login.user);
     if is_repeated && passage.client.session.is_http() {
         passage.client.session.login.failures = 0;

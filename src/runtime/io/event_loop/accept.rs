@@ -53,7 +53,7 @@ impl Pump {
             listener::Admission::Full => counters.rejected_connections += 1,
             listener::Admission::Admitted(address, service) => {
                 counters.total_connections += 1;
-                let session = listener.session(self.core.context.protocol);
+                let session = listener.session_for(self.core.context.protocol, &self.core.shared().services);
                 self.core.shared().services.tls.accepted(fd.as_raw_fd(), &listener.name);
                 let core = self.choose_core(&fd, address, listener);
                 self.core.note_connection(What::Opened(address), fd.as_raw_fd());

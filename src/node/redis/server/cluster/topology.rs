@@ -7,6 +7,7 @@
 //!
 //! Nothing is agreed on: a node that divides the slots differently for a moment sends a client to another node, which answers as well.
 //! A node without `--redis_cluster`, or of an older release, has no card and gets no slots.
+//! Sentinels find each other by the same cards, under a request of their own.
 //!
 //! Lives here: cards, their cache, the division. Not here: the answers (`cluster`), who is in the ring (`membership`).
 
@@ -22,6 +23,7 @@ use crate::call::builtin::cluster::SLOTS_COUNT;
 use crate::cluster::view::{Node, View};
 use crate::membership::gossip::Reach;
 use crate::node::control::rpc::{PeerReply, Request, RpcClient, at_once};
+use crate::node::control::sockets;
 use crate::node::options::Options;
 use crate::node::redis::keyspace::Keyspace;
 use crate::protocol::Protocols;
@@ -40,14 +42,41 @@ pub(in crate::node) struct Card {
     redis_port: Option<u16>,
     /// A port for TLS beside plain ones.
     tls_port: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sentinel: Option<Candidacy>,
+}
+
+/// The part of a card that only sentinels tell each other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(in crate::node) struct Candidacy {
+    /// `--redis_sentinel`.
+    pub name: String,
+    /// `--redis_sentinel_port`.
+    pub port: Option<u16>,
+    /// Unix time by the node's own clock; `None` while it is not ready.
+    pub ready_since_ms: Option<u64>,
 }
 
 /// The kind of port that a client has connected to. It is sent to the same kind on other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Door {
+pub(in crate::node::redis::server) enum Door {
     Main,
     Redis,
     Tls,
+    Sentinel,
+}
+
+/// A living node that has a card.
+pub(in crate::node::redis::server) struct Member {
+    /// Forty hexadecimal digits.
+    pub id: String,
+    /// Its address in the ring.
+    pub address: String,
+    pub card: Card,
+    pub is_me: bool,
+    /// False only for the asked node, if it is a proxy node or is leaving.
+    pub is_owner: bool,
 }
 
 /// A node as a client sees it.
@@ -76,8 +105,7 @@ struct Known {
 }
 
 /// A client's question about the topology, with all that another thread needs to answer it.
-pub(super) struct Survey {
-    card: Card,
+pub(in crate::node::redis::server) struct Survey {
     pub door: Door,
     /// Name and address of this node for as long as it is alone.
     lone: (String, String),
@@ -86,15 +114,20 @@ pub(super) struct Survey {
 impl Card {
     /// `None` without `--redis_cluster`.
     pub fn of(options: &Options, shared: &Shared) -> Option<Self> {
+        shared.databases.is_cluster().then(|| Self::of_ports(options, shared, None))
+    }
+
+    pub fn of_ports(options: &Options, shared: &Shared, sentinel: Option<Candidacy>) -> Self {
         let settings = shared.services.settings.control().clone();
         let given = |port: u16| (port != 0).then_some(port);
-        shared.databases.is_cluster().then(|| Self {
+        Self {
             host: Some(settings.announced_host).filter(|host| !host.is_empty()),
             announced_port: given(settings.announced_port),
             has_main_port: options.protocols == Protocols::Any && !options.addresses.is_empty(),
             redis_port: options.redis_port,
             tls_port: tls_port(shared).map(|port| given(settings.announced_tls_port).unwrap_or(port)),
-        })
+            sentinel,
+        }
     }
 
     /// Where the clients of a door find the node that has this card and this address; `None` if they cannot.
@@ -105,6 +138,10 @@ impl Card {
             Door::Main => self.announced_port.or(main_port).or(self.redis_port),
             Door::Redis => self.announced_port.or(self.redis_port).or(main_port),
             Door::Tls => self.tls_port,
+            Door::Sentinel => {
+                let own_port = self.sentinel.as_ref().and_then(|candidacy| candidacy.port);
+                self.announced_port.or(own_port).or(self.redis_port).or(main_port)
+            }
         };
         let host = self.host.as_deref().unwrap_or_else(|| host.trim_matches(['[', ']']));
         is_host(host).then_some((host.into(), port?))
@@ -120,14 +157,34 @@ fn tls_port(shared: &Shared) -> Option<u16> {
     shared.services.tls.settings().port
 }
 
+/// The address that the client with this socket has connected to; `None` for a unix socket.
+pub(in crate::node::redis::server) fn called_by(descriptor: i32) -> Option<SocketAddr> {
+    sockets::figures(descriptor)?.listener.split_once(':')?.1.parse().ok()
+}
+
+impl Door {
+    /// Of a client that has connected to `called`, or to a unix socket.
+    pub fn of(options: &Options, shared: &Shared, called: Option<SocketAddr>) -> Self {
+        match called.map(|called| called.port()) {
+            port @ Some(_) if port == tls_port(shared) => Self::Tls,
+            port @ Some(_) if port == options.redis_port => Self::Redis,
+            port @ Some(_) if port == shared.services.sentinel_port() => Self::Sentinel,
+            _ => Self::Main,
+        }
+    }
+}
+
+impl Member {
+    /// The host and port for the clients of a door; `None` if the node has no port for them.
+    pub fn endpoint(&self, door: Door) -> Option<(String, u16)> {
+        self.card.endpoint(&self.address, door)
+    }
+}
+
 impl Survey {
-    /// For a client that has connected to `called`, or to a unix socket. `None` without `--redis_cluster`.
-    pub fn new(options: &Options, shared: &Shared, called: Option<SocketAddr>, run_id: &str) -> Option<Self> {
-        let door = match called.map(|called| called.port()) {
-            port @ Some(_) if port == tls_port(shared) => Door::Tls,
-            port @ Some(_) if port == options.redis_port => Door::Redis,
-            _ => Door::Main,
-        };
+    /// For a client that has connected to `called`, or to a unix socket. `lone_name` names a node that has no id.
+    pub fn new(options: &Options, shared: &Shared, called: Option<SocketAddr>, lone_name: &str) -> Self {
+        let door = Door::of(options, shared, called);
         let listening = options.addresses.first().copied().unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
         let mut own = match called {
             Some(called) if door == Door::Main => called,
@@ -136,30 +193,43 @@ impl Survey {
         };
         own.set_ip(if own.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { own.ip().to_canonical() });
         let advertised = options.advertise.as_deref().map(|host| crate::node::options::with_port(host, listening.port()));
-        let name = options.node_id.as_deref().or(advertised.as_deref()).unwrap_or(run_id).into();
-        Some(Self { card: Card::of(options, shared)?, door, lone: (name, advertised.unwrap_or_else(|| own.to_string())) })
+        let name = options.node_id.as_deref().or(advertised.as_deref()).unwrap_or(lone_name).into();
+        Self { door, lone: (name, advertised.unwrap_or_else(|| own.to_string())) }
+    }
+
+    /// This node with its `own` card, and the living owners that answer `request` with one, in the order of their ids. Waits for
+    /// the nodes whose last answer is older than `age_max` of their address.
+    pub fn members(
+        &self,
+        own: Card,
+        keyspace: &Keyspace,
+        cards: &Cards,
+        request: Request<'_>,
+        age_max: impl Fn(&str) -> Duration,
+    ) -> Vec<Member> {
+        let Some((view, client)) = keyspace.published.view().zip(keyspace.rpc_client()) else {
+            let (name, address) = self.lone.clone();
+            return vec![Member { id: id_of(&name), address, card: own, is_me: true, is_owner: true }];
+        };
+        let found = cards.of(&live_owners(keyspace, &view), &client, request, age_max);
+        let member = |Node { entry, peer, .. }: &Node| {
+            let is_me = *peer == view.me;
+            let card = if is_me { &own } else { found.get(&entry.address)? }.clone();
+            let (id, address) = (id_of(entry.id.as_str()), entry.address.clone());
+            Some(Member { id, address, card, is_me, is_owner: stays_owner(&view, *peer) })
+        };
+        view.nodes.iter().filter_map(member).collect()
     }
 
     /// The nodes with slots in the order of these, and this node in any case. May wait for other nodes.
-    pub fn masters(&self, keyspace: &Keyspace, cards: &Cards) -> Vec<Master> {
-        let master = |name: &str, (host, port), is_me| Master { id: id_of(name), host, port, slots: 0..0, is_me };
-        let own = |name: &str, address: &str| master(name, self.card.endpoint(address, self.door).unwrap_or_default(), true);
+    pub(super) fn masters(&self, own: Card, keyspace: &Keyspace, cards: &Cards) -> Vec<Master> {
         let (mut masters, mut guest) = (Vec::new(), None);
-        match keyspace.published.view().zip(keyspace.rpc_client()) {
-            None => masters.push(own(&self.lone.0, &self.lone.1)),
-            Some((view, client)) => {
-                let found = cards.of(&live_owners(keyspace, &view), &client);
-                for Node { entry, peer, .. } in &view.nodes {
-                    if *peer == view.me {
-                        let me = own(entry.id.as_str(), &entry.address);
-                        if stays_owner(&view, view.me) { masters.push(me) } else { guest = Some(me) }
-                    } else if let Some(endpoint) =
-                        found.get(&entry.address).and_then(|card| card.endpoint(&entry.address, self.door))
-                    {
-                        masters.push(master(entry.id.as_str(), endpoint, false));
-                    }
-                }
-            }
+        for member in self.members(own, keyspace, cards, Request::ClusterCard, |_| CARD_AGE_MAX) {
+            let Some((host, port)) = member.endpoint(self.door).or_else(|| member.is_me.then(Default::default)) else {
+                continue;
+            };
+            let master = Master { id: member.id, host, port, slots: 0..0, is_me: member.is_me };
+            if member.is_owner { masters.push(master) } else { guest = Some(master) }
         }
         // Clients give up on a cluster with a gap in its slots.
         if masters.is_empty() {
@@ -193,13 +263,19 @@ fn live_owners<'v>(keyspace: &Keyspace, view: &'v View) -> Vec<&'v str> {
 
 impl Cards {
     /// The cards of those nodes that have one. Clients that ask at the same time share one round of questions.
-    fn of(&self, addresses: &[&str], client: &RpcClient) -> HashMap<String, Card> {
+    fn of(
+        &self,
+        addresses: &[&str],
+        client: &RpcClient,
+        request: Request<'_>,
+        age_max: impl Fn(&str) -> Duration,
+    ) -> HashMap<String, Card> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|address, _| addresses.contains(&address.as_str()));
-        let is_stale = |address: &&str| known.get(*address).is_none_or(|known| known.asked.elapsed() >= CARD_AGE_MAX);
+        let is_stale = |address: &&str| known.get(*address).is_none_or(|known| known.asked.elapsed() >= age_max(address));
         let stale: Vec<&str> = addresses.iter().copied().filter(is_stale).collect();
         let client = client.with_patience(PATIENCE);
-        for (address, answer) in stale.iter().zip(at_once(&stale, |address| ask(&client, address))) {
+        for (address, answer) in stale.iter().zip(at_once(&stale, |address| ask(&client, address, request))) {
             // Slow is not down at once: slots that came and went with the load would upset a client's SCAN.
             let (card, misses_count) = match (answer, known.remove(*address)) {
                 (Some(card), _) => (card, 0),
@@ -213,9 +289,9 @@ impl Cards {
 }
 
 /// A node's card if it has one; `None` if it is slow or busy. An error that comes in time means that nothing listens there.
-fn ask(client: &RpcClient, address: &str) -> Option<Option<Card>> {
+fn ask(client: &RpcClient, address: &str, request: Request<'_>) -> Option<Option<Card>> {
     let began = Instant::now();
-    match client.call(address, Request::ClusterCard) {
+    match client.call(address, request) {
         Ok(PeerReply::Text(text)) => Some(serde_json::from_str(&text).unwrap_or(None)),
         Ok(refusal) => (!refusal.is_busy()).then_some(None),
         Err(_) => (began.elapsed() < PATIENCE).then_some(None),
@@ -223,7 +299,7 @@ fn ask(client: &RpcClient, address: &str) -> Option<Option<Card>> {
 }
 
 /// How long an answer is trusted.
-const CARD_AGE_MAX: Duration = Duration::from_secs(1);
+pub(in crate::node::redis::server) const CARD_AGE_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for another node: ioredis gives `CLUSTER SLOTS` one second.
 const PATIENCE: Duration = Duration::from_millis(400);
 /// Questions in a row that a node may miss and keep its slots.
@@ -242,5 +318,16 @@ mod tests {
         let ports = [Door::Main, Door::Redis, Door::Tls].map(|door| card.endpoint("[fd00::1]:11211", door));
         assert_eq!(ports, [Some(("fd00::1".into(), 11211)), Some(("fd00::1".into(), 6379)), None]);
         assert_eq!(Card { host: Some("a b\n".into()), ..card }.endpoint("h:1", Door::Main), None);
+    }
+
+    #[test]
+    fn the_card_of_a_sentinel_keeps_its_bytes() {
+        let text = concat!(
+            r#"{"host":null,"announced_port":null,"has_main_port":true,"redis_port":null,"tls_port":null,"#,
+            r#""sentinel":{"name":"mymaster","port":26379,"ready_since_ms":7}}"#
+        );
+        let card: Card = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&card).unwrap(), text);
+        assert_eq!(card.endpoint("h:1", Door::Sentinel), Some(("h".into(), 26379)));
     }
 }
