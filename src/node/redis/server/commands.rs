@@ -276,7 +276,7 @@ fn flags_of(name: &str, access: &Access, words: &[&[u8]]) -> Vec<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::builtin::query::{Absent, Cluster, Query};
+    use crate::call::builtin::query::{Absent, Cluster, Query, Sentinel};
 
     /// Every command that is served, by its group, with its subcommands in brackets.
     fn table() -> String {
@@ -284,7 +284,7 @@ mod tests {
         rows.retain(|row| {
             !matches!(
                 definitions::query_of(row.name),
-                Some(Query::Absent(Absent::Refused(_)) | Query::Cluster(Cluster::Change))
+                Some(Query::Absent(Absent::Refused(_)) | Query::Cluster(Cluster::Change) | Query::Sentinel(Sentinel::Refused))
             )
         });
         let mut lines = String::from("| | commands |\n|---|---|\n");

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::election::Roster;
 use crate::command::ChannelKind;
+use crate::logging::event;
 use crate::node::control::Cores;
 use crate::node::options::Options;
 use crate::node::redis::server::cluster::topology::{self, Door};
@@ -31,7 +32,7 @@ pub(super) fn announce(options: &Arc<Options>, cores: &Cores, name: &str, before
         let masters = before.master(door).zip(after.master(door));
         let Some((old, new)) = masters.filter(|(old, new)| (&old.host, old.port) != (&new.host, new.port)) else { continue };
         if events.is_empty() {
-            log::info!("Sentinel clients are now sent to {}, instead of {}", new.member.address, old.member.address);
+            event!("Sentinel clients are now sent to {}, instead of {}", new.member.address, old.member.address);
         }
         let event =
             |channel: &str, text: String| Event { door, channel: channel.as_bytes().into(), text: text.as_bytes().into() };
