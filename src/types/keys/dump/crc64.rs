@@ -5,10 +5,10 @@
 use crc::{CRC_64_REDIS, Crc, Table};
 
 /// Sixteen tables take 16 bytes a step. The crate's default takes one, and a dump can have megabytes.
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub(crate) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The checksum of these bytes.
-pub(super) fn crc64(bytes: &[u8]) -> u64 {
+pub(crate) fn crc64(bytes: &[u8]) -> u64 {
     CRC.checksum(bytes)
 }
 

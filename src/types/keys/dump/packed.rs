@@ -28,7 +28,7 @@ pub(crate) struct Reader<'a> {
 }
 
 /// Is given the texts of a collection, one by one. False if it wants no more.
-pub(super) type Visit<'f> = &'f mut dyn FnMut(&[u8]) -> bool;
+pub(crate) type Visit<'f> = &'f mut dyn FnMut(&[u8]) -> bool;
 
 /// A length, or the form of a text without one.
 enum Length {
@@ -102,36 +102,72 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What liblzf has packed: runs of new bytes, and of bytes that came before.
-fn unpack(packed: &[u8], length: usize) -> Option<Vec<u8>> {
-    let mut input = Reader { rest: packed, ..Reader::default() };
+/// The text of `length` bytes that liblzf has packed.
+fn unpack(mut packed: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut text = Vec::new();
-    while let Some(control) = input.byte() {
-        let control = usize::from(control);
-        if control < 32 {
-            text.extend_from_slice(input.take(control + 1)?);
-        } else {
-            let more = if control >> 5 == 7 { usize::from(input.byte()?) } else { 0 };
-            let distance = ((control & 0x1f) << 8 | usize::from(input.byte()?)) + 1;
-            let start = text.len().checked_sub(distance)?;
-            // The run may reach into itself.
-            for at in start..start + (control >> 5) + more + 2 {
-                text.push(text[at]);
+    unpack_runs(&mut packed, &mut text, length)?;
+    (packed.is_empty() && text.len() == length).then_some(text)
+}
+
+/// Moves runs of LZF from `packed` to `text`, until the text has `bytes_enough` or no whole run is left.
+/// A run has new bytes, or repeats some of the last 8 KiB. `None` if it begins before the text.
+pub(crate) fn unpack_runs(packed: &mut &[u8], text: &mut Vec<u8>, bytes_enough: usize) -> Option<()> {
+    while text.len() < bytes_enough {
+        let (control, more, low, rest) = match **packed {
+            [control @ 0..32, ref rest @ ..] => {
+                let Some((new, rest)) = rest.split_at_checked(usize::from(control) + 1) else { break };
+                text.extend_from_slice(new);
+                *packed = rest;
+                continue;
             }
+            [control @ 0xe0..=0xff, more, low, ref rest @ ..] => (control, more, low, rest),
+            [control @ 32..0xe0, low, ref rest @ ..] => (control, 0, low, rest),
+            _ => break,
+        };
+        let start = text.len().checked_sub(usize::from(u16::from_be_bytes([control & 0x1f, low])) + 1)?;
+        let end = text.len() + usize::from(control >> 5) + usize::from(more) + 2;
+        // The run may reach into itself.
+        while text.len() < end {
+            text.extend_from_within(start..text.len().min(start + end - text.len()));
         }
-        if text.len() > length {
-            return None;
-        }
+        *packed = rest;
     }
-    (text.len() == length).then_some(text)
+    Some(())
 }
 
 /// Gives the texts of a listpack. `None` if it is none, or more than is wanted.
 pub(crate) fn listpack(bytes: &[u8], found: Visit<'_>) -> Option<()> {
-    let mut input = Reader { rest: bytes, ..Reader::default() };
-    let total = u32::from_le_bytes(input.array()?);
-    input.take(2)?;
-    loop {
+    let mut list = Listpack::new(bytes)?;
+    while !list.is_at_end() {
+        list.text(found)?;
+    }
+    Some(())
+}
+
+/// A position in a listpack.
+#[derive(Clone, Copy)]
+pub(crate) struct Listpack<'a>(Reader<'a>);
+
+impl<'a> Listpack<'a> {
+    pub fn new(bytes: &'a [u8]) -> Option<Self> {
+        let mut input = Reader { rest: bytes, ..Reader::default() };
+        let total = u32::from_le_bytes(input.array()?);
+        input.take(2)?;
+        (total as usize == bytes.len()).then_some(Self(input))
+    }
+
+    pub fn is_at_end(&self) -> bool {
+        self.0.rest == [0xff]
+    }
+
+    /// Gives the next element as a text.
+    pub fn text(&mut self, found: Visit<'_>) -> Option<()> {
+        give(self.element()?, found)
+    }
+
+    /// The next element: a text, or else a number.
+    pub fn element(&mut self) -> Option<Result<&'a [u8], i64>> {
+        let input = &mut self.0;
         let start = input.rest.len();
         let form = input.byte()?;
         let text = match form {
@@ -151,7 +187,6 @@ pub(crate) fn listpack(bytes: &[u8], found: Visit<'_>) -> Option<()> {
                 Ok(input.take(length as usize)?)
             }
             0xf1..=0xf4 => Err(input.number([2, 3, 4, 8][usize::from(form - 0xf1)])?),
-            0xff => return (input.rest.is_empty() && total as usize == bytes.len()).then_some(()),
             _ => return None,
         };
         let length = start - input.rest.len();
@@ -163,20 +198,20 @@ pub(crate) fn listpack(bytes: &[u8], found: Visit<'_>) -> Option<()> {
             2_097_151..=268_435_454 => 4,
             _ => 5,
         })?;
-        give(text, found)?;
+        Some(text)
     }
 }
 
 fn give(text: Result<&[u8], i64>, found: Visit<'_>) -> Option<()> {
     let is_wanted = match text {
         Ok(text) => found(text),
-        Err(number) => found(number.to_string().as_bytes()),
+        Err(number) => found(itoa::Buffer::new().format(number).as_bytes()),
     };
     is_wanted.then_some(())
 }
 
 /// Gives the texts of a ziplist.
-pub(super) fn ziplist(bytes: &[u8], found: Visit<'_>) -> Option<()> {
+pub(crate) fn ziplist(bytes: &[u8], found: Visit<'_>) -> Option<()> {
     let mut input = Reader { rest: bytes, ..Reader::default() };
     let total = u32::from_le_bytes(input.array()?);
     input.take(6)?;
@@ -210,7 +245,7 @@ pub(super) fn ziplist(bytes: &[u8], found: Visit<'_>) -> Option<()> {
 }
 
 /// Gives the numbers of an intset as texts.
-pub(super) fn intset(bytes: &[u8], found: Visit<'_>) -> Option<()> {
+pub(crate) fn intset(bytes: &[u8], found: Visit<'_>) -> Option<()> {
     let mut input = Reader { rest: bytes, ..Reader::default() };
     let width = u32::from_le_bytes(input.array()?) as usize;
     let count = u32::from_le_bytes(input.array()?) as usize;
