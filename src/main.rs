@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use pbcache::node::options::{Config, Refusal};
 use pbcache::node::start::{budget, log_lines, preflight, process, signals, supervisor};
-use pbcache::node::tools::{backup, health, operator, reference, standby, top};
+use pbcache::node::tools::{backup, health, operator, reference, standby, top, transfer};
 use pbcache::node::{self, Node, StartError};
 use pbcache::types;
 
@@ -27,6 +27,8 @@ fn main() -> ExitCode {
         Some("health") => ExitCode::from(health::run(arguments)),
         Some("backup") => ExitCode::from(backup::run(arguments)),
         Some("check") => ExitCode::from(backup::check(arguments)),
+        Some("import") => ExitCode::from(transfer::import(arguments)),
+        Some("export") => ExitCode::from(transfer::export(arguments)),
         Some("man" | "completions") => print_reference(&words[1..]),
         _ => run_node(words),
     }

@@ -24,6 +24,7 @@ use crate::node::disk::sync_cores;
 use crate::node::redis::keyspace::Keyspace;
 use crate::node::redis::server::cluster::topology::Card;
 use crate::node::redis::server::sentinel::election;
+use crate::node::redis::server::transfer::Evictions;
 use crate::node::redis::{jobs, pubsub};
 use crate::node::ring::members::reply;
 use crate::node::ring::{upstream_rules, users};
@@ -103,6 +104,7 @@ fn execute(facts: &Facts, keyspace: &Keyspace, request: Request<'_>) -> Result<V
         Request::UsersDigest => Ok(users::digest(cores).into()),
         Request::UpstreamsDigest => Ok(upstream_rules::digest(cores).into()),
         Request::FolderMarks => Ok(upstream_rules::marks(cores).into()),
+        Request::Evictions => json(&Evictions::of(cores)?),
         Request::ChangeUsers(lines) => {
             spread::hear(&Editor { cores, ring: &facts.published, author: None }, lines).map(|()| Vec::new())
         }

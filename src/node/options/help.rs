@@ -15,6 +15,8 @@ pub(crate) const USAGE: &str = "pbcache [OPTIONS]
        pbcache health [--ready]     check a node on this machine
        pbcache backup DIR           back up the items of a running node
        pbcache check DIR            verify a data folder
+       pbcache import SOURCE        load the data of Redis, Valkey or memcached
+       pbcache export FILE          write a file that Redis and Valkey load
        pbcache man                  print the man page
        pbcache completions SHELL    print completions for bash, zsh or fish";
 

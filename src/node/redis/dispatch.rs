@@ -69,6 +69,10 @@ pub(in crate::node) fn answer(
         Some(query @ (Query::Role | Query::Info)) if sentinel::is_own_port(node, ticket.descriptor) => {
             as_sentinel(redis, query, question, request)
         }
+        Some(Query::Info) if server::transfer::is_asked(&question.words) => {
+            let (facts, keyspace) = (server::transfer::Facts::of(node), redis.keyspace.clone());
+            on_worker(redis, question, request, move |_, _, answer| facts.answer(&keyspace, answer))
+        }
         Some(Query::JobHome)
             if node.cores.shared.databases.ordered.place_of(question.database, &question.words[2]).is_some() =>
         {

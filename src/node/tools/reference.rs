@@ -7,7 +7,7 @@ use clap::{Arg, Command, ValueHint};
 use clap_complete::Shell;
 use roff::{Inline, Roff, bold, italic, roman};
 
-use super::{backup, health, operator, top};
+use super::{backup, health, operator, top, transfer};
 use crate::node::options::help;
 use crate::node::options::table::{self, Bounds, ROWS, Row};
 
@@ -30,6 +30,8 @@ pub fn man_page() -> String {
     subcommand(&mut page, health::command());
     subcommand(&mut page, backup::command());
     subcommand(&mut page, backup::check_command());
+    subcommand(&mut page, transfer::import_command());
+    subcommand(&mut page, transfer::export_command());
     page.control("SH", ["EXAMPLES"]);
     verbatim(&mut page, help::EXAMPLES.lines().filter_map(|line| line.strip_prefix("  ")));
     for (heading, text) in LAST_SECTIONS {
@@ -88,6 +90,8 @@ pub fn completions(shell: &str) -> Option<String> {
             health::command(),
             operator::command().mut_args(without_colon),
             top::command(),
+            transfer::import_command().mut_args(without_colon),
+            transfer::export_command().mut_args(without_colon),
             Command::new("man").about("Print the man page."),
             Command::new("completions").about("Print shell completions.").arg(Arg::new("SHELL").value_parser(SHELLS)),
         ]);

@@ -60,13 +60,18 @@ impl Authorities {
         if verdict.is_ok() || !self.certificates.iter().any(|listed| listed[..] == own[..]) {
             return verdict;
         }
-        let certificate = Certificate::from_der(own).map_err(|_| CertificateError::BadEncoding)?;
-        let validity = certificate.tbs_certificate().validity();
-        match now.as_secs() {
-            now_s if now_s < validity.not_before.to_unix_duration().as_secs() => Err(CertificateError::NotValidYet.into()),
-            now_s if now_s > validity.not_after.to_unix_duration().as_secs() => Err(CertificateError::Expired.into()),
-            _ => Ok(ClientCertVerified::assertion()),
-        }
+        check_validity(own, now).map(|()| ClientCertVerified::assertion())
+    }
+}
+
+/// Checks only the two dates of a certificate.
+pub(super) fn check_validity(certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+    let certificate = Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let validity = certificate.tbs_certificate().validity();
+    match now.as_secs() {
+        now_s if now_s < validity.not_before.to_unix_duration().as_secs() => Err(CertificateError::NotValidYet.into()),
+        now_s if now_s > validity.not_after.to_unix_duration().as_secs() => Err(CertificateError::Expired.into()),
+        _ => Ok(()),
     }
 }
 

@@ -14,6 +14,8 @@
 
 mod authorities;
 pub(crate) mod certificates;
+#[cfg(feature = "program")]
+pub(crate) mod client;
 pub(super) mod handshake;
 pub(crate) mod nodes;
 pub(super) mod pem;

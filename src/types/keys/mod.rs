@@ -10,7 +10,7 @@
 //! Lives here: the commands of the group "generic". Not here: those that look for keys (`SCAN`, `KEYS`), which need all cores.
 //! Options, the order of checks and the words of errors are those of Redis 7.0.
 
-mod dump;
+pub(crate) mod dump;
 mod expiry;
 pub(super) mod object;
 

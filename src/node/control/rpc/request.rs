@@ -44,6 +44,8 @@ pub(crate) enum Request<'a> {
     UpstreamsDigest,
     /// The marks of the folders that the node writes to. Release 0.6 and earlier refuse it.
     FolderMarks,
+    /// The node's count of evictions, in JSON (`redis::server::transfer`). Release 0.8 and earlier refuse it.
+    Evictions,
     /// Replaces or removes users, one for each line (`users::spread`).
     ChangeUsers(&'a [u8]),
     /// One step of a key scan: a `redis::keyspace::Look` in JSON.
@@ -76,6 +78,7 @@ impl<'a> Request<'a> {
             Self::UsersDigest => plain(MemberVerb::Keys, USERS_DIGEST),
             Self::UpstreamsDigest => plain(MemberVerb::Keys, UPSTREAMS_DIGEST),
             Self::FolderMarks => plain(MemberVerb::Keys, FOLDER_MARKS),
+            Self::Evictions => plain(MemberVerb::Keys, EVICTIONS),
             Self::ChangeUsers(lines) => named(CHANGE_USERS, lines),
             Self::ScanKeys(look) => plain(MemberVerb::Keys, look),
         }
@@ -99,6 +102,7 @@ impl<'a> Request<'a> {
                 USERS_DIGEST => Self::UsersDigest,
                 UPSTREAMS_DIGEST => Self::UpstreamsDigest,
                 FOLDER_MARKS => Self::FolderMarks,
+                EVICTIONS => Self::Evictions,
                 _ if bytes.starts_with(CHANGE_USERS) => Self::ChangeUsers(&bytes[CHANGE_USERS.len()..]),
                 _ => Self::ScanKeys(bytes),
             },
@@ -115,6 +119,7 @@ const FLUSH_SCRIPTS: &[u8] = b"script flush";
 const USERS_DIGEST: &[u8] = b"digest of users 1";
 const UPSTREAMS_DIGEST: &[u8] = b"digest of upstreams 1";
 const FOLDER_MARKS: &[u8] = b"marks of folders 1";
+const EVICTIONS: &[u8] = b"evictions 1";
 const CHANGE_USERS: &[u8] = b"users 1\n";
 
 #[cfg(test)]
@@ -148,6 +153,7 @@ mod tests {
         check(Request::UsersDigest, 19, b"digest of users 1");
         check(Request::UpstreamsDigest, 19, b"digest of upstreams 1");
         check(Request::FolderMarks, 19, b"marks of folders 1");
+        check(Request::Evictions, 19, b"evictions 1");
         check(Request::ChangeUsers(b"gone bob\n"), 19, b"users 1\ngone bob\n");
         check(Request::ScanKeys(br#"{"core":0}"#), 19, br#"{"core":0}"#);
     }

@@ -10,9 +10,9 @@
 //!
 //! Lives here: both commands, and the tail of a dump. Not here: its body (`body`), the small collections in it (`packed`).
 
-pub(super) mod body;
-mod crc64;
-pub(super) mod packed;
+pub(crate) mod body;
+pub(crate) mod crc64;
+pub(crate) mod packed;
 
 use self::crc64::crc64;
 use super::is;

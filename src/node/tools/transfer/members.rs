@@ -1,0 +1,84 @@
+//! The guard against evictions: a full node evicts and still answers OK, so only its counters tell that data was lost.
+//!
+//! Lives here: comparing the members' counters with those at the start. Not here: collecting them (`redis::server::transfer`).
+
+use super::connection::{Connection, Reply};
+use super::{Stop, counted};
+use crate::node::redis::server::transfer::{Facts, HEAD};
+
+/// The node's limits, and the ring's members at the start of a transfer.
+#[derive(Clone)]
+pub(super) struct Members {
+    pub facts: Facts,
+}
+
+impl Members {
+    /// `node` speaks RESP, and has no open request.
+    pub fn ask(node: &mut Connection) -> Result<Self, Stop> {
+        let reply = node.ask(&[b"INFO", b"transfer"]).map_err(Stop::Target)?;
+        let address = node.address();
+        if let Reply::Error(why) = &reply {
+            return Err(Stop::Refused(format!("{address} refuses INFO ({why}); give a user that may run it")));
+        }
+        let facts = reply.text().and_then(|text| serde_json::from_slice(text.strip_prefix(HEAD.as_bytes())?).ok());
+        let unknown = || Stop::Refused(format!("{address} is not a node of pbcache 0.9 or later; check --node, or upgrade it"));
+        Ok(Self { facts: facts.ok_or_else(unknown)? })
+    }
+
+    /// As [`Self::ask`], but fails unless every member has answered. Call it before the first write.
+    pub fn watch(node: &mut Connection) -> Result<Self, Stop> {
+        let members = Self::ask(node)?;
+        match members.facts.members.iter().find(|(_, counters)| counters.is_none()) {
+            Some((id, _)) => Err(Stop::Target(format!(
+                "{} does not answer or is older than 0.9, so its evictions cannot be seen; start, upgrade or remove it",
+                name(id)
+            ))),
+            None => Ok(members),
+        }
+    }
+
+    /// Fails if a member has evicted keys since the start. A member that does not answer passes.
+    pub fn check_evictions(&self, now: &Self) -> Result<(), Stop> {
+        for (id, after) in &now.facts.members {
+            let before = self.facts.members.get(id).copied().flatten();
+            let count =
+                before.zip(*after).map_or(0, |(before, after)| after.evicted_count.saturating_sub(before.evicted_count));
+            if count > 0 {
+                return Err(Stop::Refused(format!(
+                    "{} has evicted {} during the import, so data is missing; raise its --memory_size, and import again",
+                    name(id),
+                    counted(count, "key")
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the ring has the same members as at the start, and each of them can tell that it has evicted nothing.
+    pub fn verify(&self, node: &mut Connection) -> Result<(), Stop> {
+        let now = Self::ask(node)?;
+        self.check_evictions(&now)?;
+        let doubt = |event: String| Err(Stop::Target(format!("{event}, so data may be missing; run the command again")));
+        if !self.facts.members.keys().eq(now.facts.members.keys()) {
+            return doubt("the ring's members have changed".into());
+        }
+        for ((id, before), after) in self.facts.members.iter().zip(now.facts.members.values()) {
+            let event = match before.zip(*after) {
+                None => "does not answer",
+                Some((before, after)) if before.process != after.process => "has restarted",
+                Some((before, after))
+                    if after.evicted_count < before.evicted_count || after.stored_count < before.stored_count =>
+                {
+                    "has reset its statistics"
+                }
+                Some(_) => continue,
+            };
+            return doubt(format!("{} {event}", name(id)));
+        }
+        Ok(())
+    }
+}
+
+fn name(id: &str) -> String {
+    if id.is_empty() { "the node".into() } else { format!("node {id}") }
+}
