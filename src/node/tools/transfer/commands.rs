@@ -24,7 +24,7 @@ pub(super) struct Reader<R> {
     source: R,
     name: String,
     /// Of the next byte of the source.
-    offset: u64,
+    read_offset: u64,
     whole_offset: u64,
     command: Command,
     transaction: BufReader<Section<Spool>>,
@@ -74,7 +74,7 @@ impl<R: BufRead> Reader<R> {
     /// `name` stands for the source in messages. `offset` is that of its next byte.
     pub fn new(source: R, name: &str, offset: u64) -> Self {
         let transaction = BufReader::new(Section { spool: Spool::default(), range: 0..0 });
-        Self { source, name: name.into(), offset, whole_offset: offset, command: Command::default(), transaction }
+        Self { source, name: name.into(), read_offset: offset, whole_offset: offset, command: Command::default(), transaction }
     }
 
     /// The next command, or `None` at the end of the source.
@@ -84,7 +84,7 @@ impl<R: BufRead> Reader<R> {
                 return Ok(None);
             }
             if !self.command.is("multi") {
-                self.whole_offset = self.offset;
+                self.whole_offset = self.read_offset;
                 return Ok(Some(&self.command));
             }
             if !self.read_transaction()? {
@@ -93,7 +93,7 @@ impl<R: BufRead> Reader<R> {
         }
         self.command.read(&mut self.transaction, &mut 0)?;
         if !self.is_in_transaction() {
-            self.whole_offset = self.offset;
+            self.whole_offset = self.read_offset;
         }
         Ok(Some(&self.command))
     }
@@ -110,7 +110,7 @@ impl<R: BufRead> Reader<R> {
 
     /// After the end: whether the bytes from `offset` on were a torn command or an open transaction.
     pub fn is_torn(&self) -> bool {
-        self.offset > self.whole_offset
+        self.read_offset > self.whole_offset
     }
 
     pub fn source(&mut self) -> &mut R {
@@ -129,7 +129,7 @@ impl<R: BufRead> Reader<R> {
                 return Ok(false);
             } else if self.command.is("exec") {
                 *range = 0..spool.size();
-                self.whole_offset = if range.is_empty() { self.offset } else { start };
+                self.whole_offset = if range.is_empty() { self.read_offset } else { start };
                 return Ok(true);
             }
             self.command.write(spool)?;
@@ -141,13 +141,13 @@ impl<R: BufRead> Reader<R> {
         let result = loop {
             match self.source.fill_buf().map(|bytes| bytes.first().copied()) {
                 Ok(Some(b'#' | b'\n')) => match self.source.skip_until(b'\n') {
-                    Ok(count) => self.offset += count as u64,
+                    Ok(count) => self.read_offset += count as u64,
                     Err(error) => break Err(unreadable(error)),
                 },
-                Ok(_) => break self.command.read(&mut self.source, &mut self.offset),
+                Ok(_) => break self.command.read(&mut self.source, &mut self.read_offset),
                 Err(error) => break Err(unreadable(error)),
             }
-            self.whole_offset = self.offset;
+            self.whole_offset = self.read_offset;
         };
         result.map_err(|stop| match stop {
             Stop::Source(middle) => Stop::Source(format!("{} {middle} behind byte {}", self.name, self.whole_offset)),
