@@ -41,6 +41,11 @@ pub(in crate::node::tools::transfer) enum Part<'a> {
     /// A pending entry belongs to no consumer.
     Released(Id),
     GroupEnd,
+    /// The settings of XCFGSET.
+    Idempotence {
+        duration_s: u64,
+        size: u64,
+    },
     /// The stream remembers ids of an idempotent producer.
     Producer,
 }
@@ -114,7 +119,8 @@ pub(super) fn walk(walk: &mut Walk<'_, '_, '_>, form: u8, buffer: &mut Vec<u8>) 
     give(walk, Part::Head { last, deleted, added_count })?;
     (0..walk.input.length()?).try_for_each(|_| group(walk, form, buffer))?;
     if form >= 26 {
-        walk.input.skip_lengths(2)?;
+        let [duration_s, size] = [walk.input.length()?, walk.input.length()?];
+        give(walk, Part::Idempotence { duration_s, size })?;
         for _ in 0..walk.input.length()? {
             walk.input.skip_text()?;
             (0..walk.input.length()?).try_for_each(|_| walk.input.skip_text().and_then(|()| walk.input.skip_lengths(2)))?;

@@ -71,6 +71,11 @@ impl Stream {
                 draft.send(b"XNACK", &[&self.group, b"FAIL", b"IDS", b"1", &text(id), b"RETRYCOUNT", &count, b"FORCE"])
             }
             Part::GroupEnd => remove_stand_ins(draft),
+            // With the defaults left out, the stream keeps a form that older servers load.
+            Part::Idempotence { duration_s: 100, size: 100 } => Ok(()),
+            Part::Idempotence { duration_s, size } => {
+                self.defer(&[b"XCFGSET", draft.name, b"IDMP-DURATION", &text(duration_s), b"IDMP-MAXSIZE", &text(size)])
+            }
             Part::Producer => {
                 draft.pipeline.counts.warn("long streams forget the ids by which they recognise a producer's repeated entries");
                 Ok(())
