@@ -11,11 +11,11 @@
 use std::io::{self, Write};
 use std::ops::Range;
 
+use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::{Connection, Endpoint, Reply, write_header, write_word};
 use crate::node::tools::transfer::counts::{Counts, Unit, key_name};
 use crate::node::tools::transfer::rdb::{Output, Text};
-use crate::node::tools::transfer::{Stop, quoted};
-use crate::resp::errors::{Detail, ErrorCode, ErrorKind};
+use crate::resp::errors::{ErrorCode, ErrorKind};
 
 pub(in crate::node::tools::transfer) struct Pipeline {
     endpoint: Endpoint,
@@ -265,8 +265,7 @@ impl Batch {
 
 /// The reason for a skip, from the node's error.
 fn reason(reply: &str) -> String {
-    let remedy = if ErrorCode::of(reply.as_bytes()).detail == Detail::TooLong { ", so raise its --max_item_size" } else { "" };
-    format!("the node answers {}{remedy}", quoted(reply.as_bytes()).replace("\\'", "'"))
+    format!("the node answers \"{reply:.200}\"")
 }
 
 /// A batch is short enough that other clients of its cores hardly wait, and long enough to hide a round trip in a LAN.
