@@ -37,7 +37,7 @@ fn the_tool_logs_in_with_a_password_and_a_certificate() {
     });
     let users = shown("users", "user default off\nuser ann on >secret ~* +@all\nuser bob on >secret ~b* +@all\n");
     let (password, path) = (shown("password", "secret\r\n"), file(&folder, "dump.rdb", &snapshot(&[b"\0\x01a\x01v"])));
-    let nodes = Nodes::start(1, &format!("--cores 1 --tls on --tls_cert {own} --tls_ca {own} --users_file {users}"));
+    let nodes = Nodes::start(1, &format!("--cores 1 --tls only --tls_cert {own} --tls_ca {own} --users_file {users}"));
     let tls = format!("--tls_ca {own} --tls_cert {own}");
     nodes.import(&path, &format!("{tls} --user ann --password_file {password}")).succeeds_with("1 stored");
     let options = format!("--node {} {tls} --user ann", nodes.address());
