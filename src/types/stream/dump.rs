@@ -84,6 +84,25 @@ fn oldest_form(view: View<'_>, now_ms: u64) -> (u8, u16) {
     }
 }
 
+/// An entry as XRANGE shows it.
+#[cfg(feature = "program")]
+pub(crate) struct NodeEntry {
+    pub id: Id,
+    pub words: Vec<Vec<u8>>,
+}
+
+/// The id and the listpack of one node, for `pbcache export`. There is at least one entry.
+#[cfg(feature = "program")]
+pub(crate) fn write_node(shown: &[NodeEntry]) -> Vec<u8> {
+    let (mut spaces, mut entries, mut dump) = (vec![Vec::new(); shown.len()], Vec::new(), Vec::new());
+    for (entry, space) in shown.iter().zip(&mut spaces) {
+        entries.push(Entry::of(entry.id, &entry.words.iter().map(Vec::as_slice).collect::<Vec<_>>(), space));
+    }
+    write_text(&raw_id(entries[0].id), &mut dump);
+    write_text(&node(&entries), &mut dump);
+    dump
+}
+
 fn node(entries: &[Entry<'_>]) -> Vec<u8> {
     let (first, mut list) = (entries[0], Listpack { bytes: vec![0; 6], count: 0 });
     [entries.len(), 0, first.pairs_count].into_iter().for_each(|number| list.number(number as u64));

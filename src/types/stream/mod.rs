@@ -41,6 +41,8 @@ mod request;
 mod trimming;
 mod writing;
 
+#[cfg(feature = "program")]
+pub(crate) use dump::{NodeEntry, write_node};
 pub(crate) use id::Id;
 pub(crate) use request::{Request, Start};
 

@@ -242,8 +242,8 @@ const ORDERS: &[Order] = &[
     },
     Order {
         usage: "copy HOST",
-        summary: "Copy the items of another ring into this ring.",
-        detail: "HOST, with an optional port, is a node of the other ring, of any release. Only items that memcached clients can read are \
-                 copied, and existing keys keep their values. There is no --plan.",
+        summary: "Copy the keys of another ring into this ring.",
+        detail: "HOST, with an optional port, is a node of the other ring, of any release. All types and databases are copied, and existing \
+                 keys keep their values. The other ring must be settled, unless --force is given. There is no --plan.",
     },
 ];

@@ -26,7 +26,6 @@ use self::arguments::Arguments;
 pub(super) use self::arguments::command;
 use self::shrink::Shrink;
 use crate::node::control::rpc::{self, AskError, Caller, PeerReply, RpcClient};
-use crate::node::control::units::grouped;
 use crate::node::options::{self, Refusal};
 use crate::node::ring::members::LogLine;
 use crate::node::ring::orders::Outcome;
@@ -97,7 +96,7 @@ pub fn run(words: impl Iterator<Item = String>) -> Done {
         ["ordered"] => told(&request, ordered::overview),
         ["ordered", _] => told(&request, ordered::recovery),
         ["copy", _] if request.arguments.is_plan => Err(Trouble::Silent("copy has no --plan".into())),
-        ["copy", source] => copied(&request, source),
+        ["copy", source] => copy::run(&request, source),
         _ => told::<Outcome>(&request, text::outcome),
     };
     match told {
@@ -113,18 +112,6 @@ fn prepare(mut arguments: Arguments) -> Result<Request, String> {
     let literal_key = file.and_then(|file| secret::read_literally(file).ok()).as_deref().map(key_of);
     let caller = rpc::visitor(arguments.cluster_name.clone(), secret.as_deref(), PATIENCE)?;
     Ok(Request { arguments, caller, literal_key })
-}
-
-/// Copies another ring into that of the node, and tells the counts.
-fn copied(request: &Request, source: &str) -> Result<String, Trouble> {
-    let login = request.arguments.login_file.as_deref().map(copy::read_login).transpose().map_err(Trouble::Silent)?;
-    let counts = copy::run(&options::with_port(source, PORT_DEFAULT), &request.arguments.node, login.as_deref())
-        .map_err(|why| Trouble::Refused(format!("{why}; the copy is not complete, and may be run again")))?;
-    let [copied, present, skipped] = [super::usage::items(counts.copied), grouped(counts.present), grouped(counts.skipped)];
-    Ok(match request.arguments.is_json {
-        true => json!(counts).to_string(),
-        false => format!("{copied} copied, {present} there already, {skipped} gone or not readable by memcached clients"),
-    })
 }
 
 /// Retires the nodes from a number on. The parser has checked the numbers.

@@ -45,6 +45,8 @@ pub(super) struct Export {
     pub node: Endpoint,
     /// `--for`.
     pub family: Option<Family>,
+    /// `--replace`.
+    pub replaces: bool,
     /// `--skip`.
     pub may_skip: bool,
 }
@@ -52,6 +54,8 @@ pub(super) struct Export {
 /// The two families write hashes with expiring fields differently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
+    /// Lacks such hashes, and the active times of consumers.
+    Redis70,
     Redis,
     Valkey,
 }
@@ -81,11 +85,13 @@ pub(in crate::node::tools) fn import_command() -> Command {
 pub(in crate::node::tools) fn export_command() -> Command {
     let detail = "The file is not of one instant, so pause the writers first.";
     let summary = "Write the keys of a node or a ring into an RDB file that Redis and Valkey load.";
-    let family = "The server that is to load the file. Only hashes with expiring fields need this choice.";
+    let family =
+        "The server that is to load the file. Hashes with expiring fields need this choice, and so may streams for Redis 7.0.";
     usage::command("export", "pbcache export FILE --node HOST:PORT [OPTIONS]", summary, detail)
         .arg(Arg::new("FILE").required(true).value_hint(ValueHint::FilePath))
         .arg(node_option())
-        .arg(option("for", "SERVER", family.into()).value_parser(["redis", "valkey"]))
+        .arg(option("for", "SERVER", family.into()).value_parser(["redis", "valkey", "redis-7.0"]))
+        .arg(usage::switch("replace", "Replace FILE if it exists."))
         .arg(usage::switch("skip", "Leave out and count the data that cannot be carried, instead of stopping."))
         .args(NODE.options())
         .after_help("Exit code: 0 if the file is complete, 1 if not, 2 for a wrong command line.")
@@ -180,7 +186,12 @@ impl Export {
         Ok(Self {
             file: text(&given, "FILE").unwrap_or_default().into(),
             node: node(&given).map_err(Refusal::Wrong)?,
-            family: text(&given, "for").map(|name| if name == "valkey" { Family::Valkey } else { Family::Redis }),
+            family: text(&given, "for").map(|name| match name {
+                "valkey" => Family::Valkey,
+                "redis-7.0" => Family::Redis70,
+                _ => Family::Redis,
+            }),
+            replaces: given.get_flag("replace"),
             may_skip: given.get_flag("skip"),
         })
     }

@@ -23,6 +23,8 @@ mod members;
 mod memcached;
 mod progress;
 mod rdb;
+pub(super) mod ring_copy;
+mod sorter;
 mod spool;
 mod survey;
 mod target;

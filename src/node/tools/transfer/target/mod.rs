@@ -40,6 +40,8 @@ pub(super) struct Target {
     pub hold: Option<Hold>,
     /// A database must be empty when this source first uses it. A log needs that, unless its keys were deleted before.
     pub needs_empty: bool,
+    /// If false, a key that a client writes while its value is on the way keeps the client's value.
+    pub replaces: bool,
     map: DatabaseMap,
     /// The node's databases that this source has used, each with its number at the source.
     used: BTreeMap<u8, u64>,
@@ -58,6 +60,7 @@ impl Target {
             pipeline: Pipeline::new(node, connection, Counts::new(import.may_skip)),
             hold: None,
             needs_empty: false,
+            replaces: true,
             map: import.databases.clone(),
             used: BTreeMap::new(),
             unfinished: None,
@@ -218,7 +221,8 @@ impl Target {
     fn restore(&mut self, &Place { database, name, deadline_ms, purpose }: &Place<'_>) -> Result<(), Stop> {
         let mut digits = itoa::Buffer::new();
         let deadline = digits.format(deadline_ms.unwrap_or(0)).as_bytes();
-        self.pipeline.send(purpose, database, name, &[b"RESTORE", name, deadline, &self.payload, b"REPLACE", b"ABSTTL"])
+        let words = [b"RESTORE", name, deadline, &self.payload, b"ABSTTL", b"REPLACE"];
+        self.pipeline.send(purpose, database, name, &words[..5 + usize::from(self.replaces)])
     }
 
     fn set(
@@ -229,10 +233,13 @@ impl Target {
         let pipeline = &mut self.pipeline;
         value.walk(&mut |part| {
             let Part::Element(text) = part else { return Ok(()) };
-            pipeline.begin(purpose, database, name, if deadline_ms.is_some() { 5 } else { 3 })?;
+            pipeline.begin(purpose, database, name, if deadline_ms.is_some() { 5 } else { 3 } + usize::from(!self.replaces))?;
             pipeline.word(b"SET")?;
             pipeline.word(name)?;
             pipeline.text(text)?;
+            if !self.replaces {
+                pipeline.word(b"NX")?;
+            }
             deadline_ms.map_or(Ok(()), |deadline_ms| pipeline.word(b"PXAT").and_then(|()| pipeline.number(deadline_ms)))
         })
     }

@@ -38,7 +38,7 @@ pub(super) fn store(target: &mut Target, place: &Place<'_>, value: &mut Value<'_
         pipeline.ask(database, &[b"DEL", name])?;
         pipeline.counts.skip(if purpose == Purpose::Key { Unit::Key } else { Unit::Command }, &subject, &reason)?;
     } else if exists && temporary.is_some() {
-        pipeline.send(purpose, database, key, &[b"RENAME", name, key])?;
+        pipeline.send(purpose, database, key, &[if target.replaces { b"RENAME" } else { b"RENAMENX" }, name, key])?;
         // A refused RENAME leaves the collection behind.
         pipeline.ask(database, &[b"DEL", name])?;
     } else if exists {

@@ -1,0 +1,158 @@
+//! `pbcache export`: writes the keys of a node or a ring into an RDB file.
+//!
+//! ```text
+//!   source: names, each once --> values: DUMP, or `large` and `stream` --> output --> file: version, checksum, name
+//! ```
+//!
+//! The file is complete, or there is none. A loss of data needs `--skip`.
+//!
+//! Lives here: the order of the work, losses, the report. Not here: the command line (`arguments`).
+
+pub(super) mod file;
+mod large;
+pub(super) mod layout;
+pub(super) mod output;
+pub(super) mod replies;
+pub(super) mod source;
+mod stream;
+pub(super) mod values;
+mod watch;
+
+use self::file::{Draft, Version};
+pub(super) use self::large::Links;
+use self::source::{Batch, Source};
+use self::values::Written;
+use super::arguments::{Export, Family};
+use super::counts::{Counts, Unit, key_name};
+use super::progress::{Progress, Total};
+use super::sorter::Sorter;
+use super::{counted, say};
+use crate::node::control::units::{self, grouped};
+
+/// The forms of values that are written. The numbers are those of `rdb.h` in Redis and in Valkey.
+mod form {
+    pub const STRING: u8 = 0;
+    pub const LIST: u8 = 1;
+    pub const SET: u8 = 2;
+    pub const HASH: u8 = 4;
+    pub const SORTED_SET: u8 = 5;
+    pub const STREAM: u8 = 19;
+    pub const STREAM_WITH_ACTIVE_TIMES: u8 = 21;
+    pub const EXPIRING_HASH_OF_VALKEY: u8 = 22;
+    pub const EXPIRING_HASH_OF_REDIS: u8 = 24;
+}
+
+pub(super) fn run(export: &Export) -> Result<(), String> {
+    let progress = Progress::start();
+    let report = write(export, &progress);
+    progress.end();
+    report.map(|report| say(&report))
+}
+
+fn write(export: &Export, progress: &Progress) -> Result<String, String> {
+    let mut source = Source::connect(&export.node)?;
+    source.watch()?;
+    let mut writer = Writer {
+        draft: Draft::create(&export.file, export.replaces)?,
+        export,
+        counts: Counts::new(export.may_skip),
+        flagged_count: 0,
+        version: Version::default(),
+        database: None,
+    };
+    progress.begin("listing the keys", Total::Keys(None));
+    let mut keys = Sorter::new()?;
+    source.list(&mut keys, progress)?;
+    let mut keys = keys.finish()?;
+    progress.begin(&format!("writing {}", export.file.display()), Total::Keys(Some(keys.count)));
+    while let Some(batch) = Batch::next(&mut keys)? {
+        writer.count_flags(&mut source, &batch)?;
+        writer.write_batch(&mut source, &batch)?;
+        source.tend()?;
+        progress.advance(batch.names.len() as u64);
+    }
+    source.verify()?;
+    progress.begin(&format!("syncing {}", export.file.display()), Total::None);
+    writer.finish()
+}
+
+struct Writer<'a> {
+    export: &'a Export,
+    draft: Draft,
+    counts: Counts,
+    /// Keys that lose their client flags.
+    flagged_count: u64,
+    version: Version,
+    /// That of the last batch.
+    database: Option<u8>,
+}
+
+impl Writer<'_> {
+    fn count_flags(&mut self, source: &mut Source, batch: &Batch) -> Result<(), String> {
+        for (name, flags) in batch.names.iter().zip(source.client_flags(batch)?) {
+            let has_flags = flags.is_some_and(|flags| flags != 0);
+            if has_flags && !self.export.may_skip {
+                let key = key_name(batch.database.into(), name);
+                return Err(format!("{key} has client flags, which Redis lacks; add --skip to write such keys without them"));
+            }
+            self.flagged_count += u64::from(has_flags);
+        }
+        Ok(())
+    }
+
+    fn write_batch(&mut self, source: &mut Source, batch: &Batch) -> Result<(), String> {
+        if self.database.replace(batch.database) != Some(batch.database) {
+            source.select(batch.database)?;
+            self.draft.output.database(batch.database)?;
+        }
+        let (names, side) = (batch.names.iter().map(Vec::as_slice).collect::<Vec<_>>(), &mut source.side);
+        let gone_count = values::read(&mut source.main, &names, |main, key| {
+            let written = values::write(Links { main, side }, &key, self.export.family, &mut self.draft.output)?;
+            self.count(written, || key_name(batch.database.into(), key.name))
+        })?;
+        self.counts.read += names.len() as u64;
+        self.counts.expired += gone_count;
+        Ok(())
+    }
+
+    fn count(&mut self, written: Written, key: impl Fn() -> String) -> Result<(), String> {
+        match written {
+            Written::Stored(version) => {
+                self.counts.stored += 1;
+                self.version = self.version.max(version);
+            }
+            Written::Gone => self.counts.expired += 1,
+            Written::Embedded => self.counts.skip(Unit::Key, &key(), "its type is that of a program which embeds the node")?,
+            Written::ExpiringFields if self.export.family == Some(Family::Redis70) => {
+                self.counts.skip(Unit::Key, &key(), "Redis 7.0 has no hashes with expiring fields")?;
+            }
+            Written::ExpiringFields => {
+                let remedy = "give --for redis or --for valkey";
+                return Err(format!("{} has expiring fields, which Redis and Valkey save differently; {remedy}", key()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the file, and returns the report.
+    fn finish(self) -> Result<String, String> {
+        let size = units::bytes(self.draft.finish(self.version)? as f64);
+        let Counts { read, stored, expired, .. } = self.counts;
+        let [stored, expired, skipped] = [stored, expired, self.counts.skipped(Unit::Key)].map(grouped);
+        let mut report =
+            format!("{} read: {stored} written, {expired} gone meanwhile, {skipped} skipped\n", counted(read, "key"));
+        report += &self.counts.losses("skipped");
+        if self.flagged_count > 0 {
+            report += &format!("lost: the client flags of {}\n", counted(self.flagged_count, "key"));
+        }
+        report += &format!("{}: {size}, RDB version {}\n", self.export.file.display(), self.version as u8);
+        report += &format!("it loads into {}\n", self.version.loaders());
+        if let Some(last) = self.database.filter(|last| *last >= REDIS_DATABASES) {
+            report += &format!("start that server with --databases {}\n", last + 1);
+        }
+        Ok(report)
+    }
+}
+
+/// Redis' default. It does not start from a file with more.
+const REDIS_DATABASES: u8 = 16;

@@ -1,0 +1,185 @@
+//! Writes a stream from the replies of XRANGE, XINFO and XPENDING, for those that DUMP cannot give in the wanted size or form.
+//!
+//! The entries are one snapshot. Each group is read after them, its position before its pending entries, so a message that is delivered
+//! meanwhile comes again rather than never. The times of consumers and deliveries follow from ages, and may be off by a round trip.
+//!
+//! Lives here: these questions, and the order of the parts. Not here: the picture of the form and its nodes (`types::stream::dump`).
+
+use super::file::Version;
+use super::form;
+use super::large::Links;
+use super::output::Output;
+use super::replies::{Head, Link};
+use super::values::{Key, Written};
+use crate::node::tools::transfer::arguments::Family;
+use crate::node::tools::transfer::sorter::Sorter;
+use crate::types::stream::{Id, NodeEntry, write_node};
+
+pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
+    let Links { main, side } = links;
+    let has_active = family != Some(Family::Redis70) && has_active_times(main, side, key.name)?;
+    output.key(if has_active { form::STREAM_WITH_ACTIVE_TIMES } else { form::STREAM }, key.name, key.deadline_ms)?;
+    let entries = write_entries(main, key.name, output)?;
+    main.send(&[b"XINFO", b"STREAM", key.name]);
+    let Some(Head::Array(count)) = main.head_if_present()? else { return Ok(Written::Gone) };
+    let [last, deleted, added] = main.pick(count, ["last-generated-id", "max-deleted-entry-id", "entries-added"])?;
+    let added_count = number(&added).unwrap_or(0).max(entries.count);
+    output.length(entries.count)?;
+    for id in [id_of(&last, main)?.max(entries.last), entries.first, id_of(&deleted, main)?] {
+        write_id(id, output)?;
+    }
+    output.length(added_count)?;
+    let groups_count = list(main, &[b"XINFO", b"GROUPS", key.name])?;
+    output.length(groups_count)?;
+    for _ in 0..groups_count {
+        let [name, last, read] = main.map(["name", "last-delivered-id", "entries-read"])?;
+        output.text(&name)?;
+        write_id(id_of(&last, main)?, output)?;
+        output.length(number(&read).map_or(UNKNOWN, |read_count| read_count.min(added_count)))?;
+        Group { key: key.name, name: &name, has_active }.write(side, output)?;
+    }
+    Ok(Written::Stored(if has_active { Version::Redis72 } else { Version::Redis70 }))
+}
+
+/// Whether the last success of some consumer is not its last attempt. The form of Redis 7.0 has one time for both.
+fn has_active_times(main: &mut Link, side: &mut Link, key: &[u8]) -> Result<bool, String> {
+    let mut differs = false;
+    for _ in 0..list(main, &[b"XINFO", b"GROUPS", key])? {
+        let [group] = main.map(["name"])?;
+        for _ in 0..list(side, &[b"XINFO", b"CONSUMERS", key, &group])? {
+            let [idle, inactive] = side.map(["idle", "inactive"])?;
+            differs |= idle != inactive;
+        }
+    }
+    Ok(differs)
+}
+
+struct Entries {
+    count: u64,
+    first: Id,
+    last: Id,
+}
+
+fn write_entries(link: &mut Link, key: &[u8], output: &mut Output) -> Result<Entries, String> {
+    let mut all = Entries { count: list(link, &[b"XRANGE", key, b"-", b"+"])?, first: Id::MIN, last: Id::MIN };
+    let (blank, mut nodes_count, mut node, mut node_bytes) = (output.blank()?, 0, Vec::new(), 0);
+    for index in 0..all.count {
+        link.array()?;
+        all.last = id_of(&link.text()?, link)?;
+        if index == 0 {
+            all.first = all.last;
+        }
+        let words: Vec<Vec<u8>> = (0..link.array()?).map(|_| link.text()).collect::<Result<_, _>>()?;
+        node_bytes += words.iter().map(Vec::len).sum::<usize>();
+        node.push(NodeEntry { id: all.last, words });
+        if index + 1 == all.count || node.len() == NODE_ENTRIES || node_bytes >= NODE_BYTES {
+            output.put(&write_node(&std::mem::take(&mut node)))?;
+            (nodes_count, node_bytes) = (nodes_count + 1, 0);
+        }
+    }
+    output.fill(blank, nodes_count).map(|()| all)
+}
+
+struct Group<'a> {
+    key: &'a [u8],
+    name: &'a [u8],
+    has_active: bool,
+}
+
+impl Group<'_> {
+    /// Writes the pending entries and the consumers.
+    ///
+    /// Redis wants each pending entry twice: by id, and under its consumer. Both lists come from one reading, so they agree:
+    /// `| size of the name 2 | name | TIMES, seen 8, active 8 |` and `| size 2 | name | PENDING, id 16 |` are sorted into the second.
+    fn write(&self, link: &mut Link, output: &mut Output) -> Result<(), String> {
+        let mut sorter = Sorter::new()?;
+        self.write_pending(link, &mut sorter, output)?;
+        let now_ms = now_ms(link)?;
+        for _ in 0..list(link, &[b"XINFO", b"CONSUMERS", self.key, self.name])? {
+            let [name, idle, inactive] = link.map(["name", "idle", "inactive"])?;
+            let times = [idle, inactive].map(|age| number(&age).map_or(UNKNOWN, |age_ms| now_ms.saturating_sub(age_ms)));
+            sorter.push(&[&(name.len() as u16).to_le_bytes(), &name, &[TIMES], times.map(u64::to_le_bytes).as_flattened()])?;
+        }
+        let mut records = sorter.finish()?;
+        let (consumers_blank, mut consumers_count) = (output.blank()?, 0);
+        while let Some(first) = records.peek().map(Vec::from) {
+            let (owner, tail) = first.split_at(first.len() - TAIL_BYTES);
+            // A consumer that was deleted since its entries were read has no times.
+            let now = [now_ms.to_le_bytes(); 2];
+            let times = tail.strip_prefix(&[TIMES]).unwrap_or(now.as_flattened());
+            output.text(&owner[size_of::<u16>()..])?;
+            output.put(if self.has_active { times } else { &times[..size_of::<u64>()] })?;
+            let (blank, mut count) = (output.blank()?, 0);
+            while let Some(tail) = records.peek().and_then(|record| record.strip_prefix(owner)) {
+                if let Some(id) = tail.strip_prefix(&[PENDING]) {
+                    output.put(id)?;
+                    count += 1;
+                }
+                records.advance()?;
+            }
+            output.fill(blank, count)?;
+            consumers_count += 1;
+        }
+        output.fill(consumers_blank, consumers_count)
+    }
+
+    fn write_pending(&self, link: &mut Link, sorter: &mut Sorter, output: &mut Output) -> Result<(), String> {
+        let (blank, mut count, mut next) = (output.blank()?, 0, Some(Id::MIN));
+        while let Some(start) = next.take() {
+            let (now_ms, start) = (now_ms(link)?, format!("{}-{}", start.ms, start.sequence));
+            for _ in 0..list(link, &[b"XPENDING", self.key, self.name, start.as_bytes(), b"+", PENDING_AT_ONCE])? {
+                link.array()?;
+                let (id, consumer) = (id_of(&link.text()?, link)?, link.text()?);
+                let raw_id = [id.ms.to_be_bytes(), id.sequence.to_be_bytes()];
+                output.put(raw_id.as_flattened())?;
+                output.put(&now_ms.saturating_sub(link.number()? as u64).to_le_bytes())?;
+                output.length(link.number()? as u64)?;
+                sorter.push(&[&(consumer.len() as u16).to_le_bytes(), &consumer, &[PENDING], raw_id.as_flattened()])?;
+                (count, next) = (count + 1, id.next());
+            }
+        }
+        output.fill(blank, count)
+    }
+}
+
+/// Sends a command, and returns the count of its reply's elements: 0 if the stream or the group is gone.
+fn list(link: &mut Link, words: &[&[u8]]) -> Result<u64, String> {
+    link.send(words);
+    match link.head_if_present()? {
+        Some(Head::Array(count)) => Ok(count),
+        None => Ok(0),
+        Some(_) => Err(link.unexpected()),
+    }
+}
+
+/// The node's clock, by which it tells ages.
+fn now_ms(link: &mut Link) -> Result<u64, String> {
+    list(link, &[b"TIME"])?;
+    let time = number(&link.text()?).zip(number(&link.text()?));
+    time.map(|(seconds, micros)| seconds.saturating_mul(1000).saturating_add(micros / 1000)).ok_or_else(|| link.unexpected())
+}
+
+fn write_id(id: Id, output: &mut Output) -> Result<(), String> {
+    output.length(id.ms)?;
+    output.length(id.sequence)
+}
+
+fn id_of(text: &[u8], link: &Link) -> Result<Id, String> {
+    Id::parse(text).map_err(|_| link.unexpected())
+}
+
+fn number(text: &[u8]) -> Option<u64> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Redis' -1, for a count of read entries or a time.
+const UNKNOWN: u64 = u64::MAX;
+/// The kinds of sorted records, and their size from the kind on.
+const TIMES: u8 = 0;
+const PENDING: u8 = 1;
+const TAIL_BYTES: usize = 17;
+/// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+/// The node computes a reply to XPENDING in one step.
+const PENDING_AT_ONCE: &[u8] = b"1000";

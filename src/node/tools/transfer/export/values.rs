@@ -1,0 +1,160 @@
+//! Reads the values of a batch of keys by DUMP, and writes them as records.
+//!
+//! ```text
+//!   MEMORY USAGE of each key --> small: DUMP and PEXPIRETIME, pipelined --> the payload without its tail is the record's value
+//!                            \-> large, or in a form that the server lacks: `large`
+//! ```
+//!
+//! Lives here: this choice, and the forms that each server loads. Not here: which keys there are (`source`).
+
+use super::file::Version;
+use super::form;
+use super::large::{self, Links};
+use super::output::Output;
+use super::replies::{Head, Link};
+use crate::call::Kind;
+use crate::node::tools::transfer::arguments::Family;
+use crate::types::keys::dump::body::{write_length, write_text};
+use crate::types::keys::dump::packed::Reader;
+
+pub(in crate::node::tools::transfer) struct Key<'a> {
+    pub name: &'a [u8],
+    pub deadline_ms: Option<u64>,
+    /// `None` for a large value.
+    pub dump: Option<Vec<u8>>,
+}
+
+/// The outcome of writing one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::node::tools::transfer) enum Written {
+    /// In a form that needs this version.
+    Stored(Version),
+    /// Expired or deleted since it was listed.
+    Gone,
+    /// Its type is that of a program which embeds the node.
+    Embedded,
+    /// No server was named that has a form for them.
+    ExpiringFields,
+}
+
+/// Gives `take` those of the keys that still exist, with the connection at rest. Returns how many are gone.
+pub(in crate::node::tools::transfer) fn read(
+    link: &mut Link,
+    names: &[&[u8]],
+    mut take: impl FnMut(&mut Link, Key<'_>) -> Result<(), String>,
+) -> Result<u64, String> {
+    names.iter().for_each(|name| link.send(&[b"MEMORY", b"USAGE", name]));
+    let (mut groups, mut group_bytes, mut found_count) = (vec![Vec::new()], 0, 0);
+    for &name in names {
+        let size = match link.head()? {
+            Head::Number(size) => size as u64,
+            Head::Null => continue,
+            _ => return Err(link.unexpected()),
+        };
+        if group_bytes > GROUP_BYTES {
+            groups.push(Vec::new());
+            group_bytes = 0;
+        }
+        group_bytes += size.min(DUMP_BYTES_MAX);
+        groups.last_mut().into_iter().for_each(|group| group.push(Wanted { name, is_small: size <= DUMP_BYTES_MAX }));
+    }
+    for group in groups {
+        for key in read_group(link, &group)? {
+            take(link, key)?;
+            found_count += 1;
+        }
+    }
+    Ok(names.len() as u64 - found_count)
+}
+
+struct Wanted<'a> {
+    name: &'a [u8],
+    is_small: bool,
+}
+
+fn read_group<'a>(link: &mut Link, group: &[Wanted<'a>]) -> Result<Vec<Key<'a>>, String> {
+    for wanted in group {
+        if wanted.is_small {
+            link.send(&[b"DUMP", wanted.name]);
+        }
+        link.send(&[b"PEXPIRETIME", wanted.name]);
+    }
+    // The values may have grown since they were measured.
+    let (mut keys, mut room_bytes) = (Vec::new(), 2 * GROUP_BYTES);
+    for wanted in group {
+        let (mut dump, mut is_gone) = (None, false);
+        match wanted.is_small.then(|| link.head_or_error()).transpose()? {
+            Some(Head::Text(size)) if size <= room_bytes => (dump, room_bytes) = (Some(link.bytes(size)?), room_bytes - size),
+            Some(Head::Text(size)) => link.copy(size, |_| Ok(()))?,
+            Some(Head::Null) => is_gone = true,
+            Some(Head::Error(text)) if !text.starts_with("OOM") => return Err(link.refusal(&text)),
+            Some(Head::Error(_)) | None => {}
+            Some(_) => return Err(link.unexpected()),
+        }
+        let deadline_ms = link.number()?;
+        if !is_gone && deadline_ms != ABSENT {
+            keys.push(Key { name: wanted.name, deadline_ms: u64::try_from(deadline_ms).ok(), dump });
+        }
+    }
+    Ok(keys)
+}
+
+/// Writes the record of a key, or nothing.
+pub(in crate::node::tools::transfer) fn write(
+    links: Links<'_>,
+    key: &Key<'_>,
+    family: Option<Family>,
+    output: &mut Output,
+) -> Result<Written, String> {
+    let body = key.dump.as_deref().and_then(|dump| dump.get(..dump.len().checked_sub(TAIL_BYTES)?)?.split_first());
+    let mut put = |form: u8, value: &[u8], version: Version| {
+        output.key(form, key.name, key.deadline_ms)?;
+        output.put(value).map(|()| Written::Stored(version))
+    };
+    match (body, family) {
+        (Some((&form @ (form::STRING | form::LIST | form::SET | form::HASH | form::SORTED_SET), value)), _) => {
+            put(form, value, Version::Redis5)
+        }
+        (Some((&form @ form::STREAM, value)), _) => put(form, value, Version::Redis70),
+        (Some((&form @ form::STREAM_WITH_ACTIVE_TIMES, value)), None | Some(Family::Redis | Family::Valkey)) => {
+            put(form, value, Version::Redis72)
+        }
+        (Some((&form @ form::EXPIRING_HASH_OF_REDIS, value)), Some(Family::Redis)) => put(form, value, Version::Redis74),
+        (Some((&form::EXPIRING_HASH_OF_REDIS, value)), Some(Family::Valkey)) => {
+            put(form::EXPIRING_HASH_OF_VALKEY, &for_valkey(value).ok_or_else(|| links.main.unexpected())?, Version::Valkey9)
+        }
+        (Some((&form::EXPIRING_HASH_OF_REDIS, _)), _) => Ok(Written::ExpiringFields),
+        (Some((&form, _)), _) if Kind(form) >= Kind::FOREIGN => Ok(Written::Embedded),
+        _ => {
+            let start = output.size;
+            match large::write(links, key, family, output)? {
+                stored @ Written::Stored(_) => Ok(stored),
+                other => output.truncate(start).map(|()| other),
+            }
+        }
+    }
+}
+
+/// Turns Redis' form of a hash with expiring fields into Valkey's.
+fn for_valkey(value: &[u8]) -> Option<Vec<u8>> {
+    let (mut input, mut output) = (Reader { rest: value, ..Reader::default() }, Vec::new());
+    let (earliest_ms, count) = (u64::from_le_bytes(input.array()?), input.length()?);
+    write_length(count as usize, &mut output);
+    for _ in 0..count {
+        let deadline_ms =
+            input.length()?.checked_sub(1).map_or(u64::MAX, |distance_ms| earliest_ms.saturating_add(distance_ms));
+        write_text(&input.text()?, &mut output);
+        write_text(&input.text()?, &mut output);
+        output.extend(deadline_ms.to_le_bytes());
+    }
+    Some(output)
+}
+
+/// The largest value that is read by DUMP, which its core computes in one step.
+const DUMP_BYTES_MAX: u64 = 256 << 10;
+/// The values that are asked for at once.
+const GROUP_BYTES: u64 = 2 << 20;
+/// The version and the checksum of a payload.
+const TAIL_BYTES: usize = 10;
+/// PEXPIRETIME of no key.
+const ABSENT: i64 = -2;

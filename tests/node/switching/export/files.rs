@@ -1,0 +1,177 @@
+//! `pbcache export`: Redis and Valkey load the file and have the node's data, or there is no file.
+
+use std::process::Command;
+
+use support::redis::until;
+use support::redis_data::{self, Data};
+use support::redis_server::{Folder, RedisServer, Release};
+
+use super::{Run, client, fill, fill_large, node, ring, write};
+use crate::server::Server;
+
+fn export(node: &Server, folder: &Folder, options: &str) -> Run {
+    Run::of(&format!("export {}/dump.rdb --node {} {options}", folder.path().display(), node.address()))
+}
+
+fn names(folder: &Folder) -> Vec<String> {
+    std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+}
+
+fn head(folder: &Folder) -> String {
+    String::from_utf8_lossy(&std::fs::read(folder.path().join("dump.rdb")).unwrap()[..9]).into()
+}
+
+fn many_sets(prefix: &str, round: usize) -> String {
+    (0..500).map(|index| format!("SET {prefix}{round}:{index} x")).collect::<Vec<_>>().join("; ")
+}
+
+/// Starts a server from the exported file, with all of its checks.
+fn load(release: Release, folder: Folder) -> Option<RedisServer> {
+    RedisServer::start_in(release, folder, &["--sanitize-dump-payload", "yes"])
+}
+
+#[track_caller]
+fn assert_loads(release: Release, folder: Folder, expected: &Data) {
+    if let Some(server) = load(release, folder) {
+        redis_data::assert_equal(expected, &redis_data::read(&mut server.connect()));
+    }
+}
+
+/// The law of the way back. The release that is the source is also the judge of the file.
+#[test]
+fn import_and_export_give_each_server_its_data_back() {
+    let databases = "--max_item_size 4m --database 2=ordered --database 3=pinned --database 4=together";
+    let layouts = [(1, "--cores 1"), (1, "--cores 4"), (3, "--redis_cluster even --redundancy 2")];
+    for (release, (count, options)) in Release::ALL.into_iter().zip(layouts) {
+        let Some(source) = RedisServer::start(release, &[]) else { continue };
+        fill(&mut source.connect());
+        fill_large(&mut source.connect());
+        write(&mut source.connect(), "SAVE");
+        let (nodes, folder) = (ring(count, &format!("{databases} {options}")), Folder::new());
+        Run::of(&format!("import {}/dump.rdb --node {}", source.folder.path().display(), nodes[0].address())).expect(0, &[]);
+        let expected = redis_data::read(&mut source.connect());
+        export(&nodes[count - 1], &folder, "").expect(0, &[&format!("{} keys", expected.len())]);
+        if release == Release::Redis7 {
+            let check = Run::of_command(Command::new("redis-check-rdb").arg(folder.path().join("dump.rdb")));
+            check.expect(0, &["Checksum OK", &format!("{} keys read", expected.len())]);
+        }
+        assert_loads(release, folder, &expected);
+    }
+}
+
+#[test]
+fn the_version_is_the_oldest_that_holds_the_data() {
+    let (node, folder) = (node(""), Folder::new());
+    let mut client = client(&node);
+    export(&node, &folder, "").expect(0, &["0 keys"]);
+    for (commands, expected, loaders) in [
+        ("HSET h f v", "REDIS0009", "Redis 5.0 or later"),
+        ("XGROUP CREATE s g $ MKSTREAM", "REDIS0010", "Redis 7.0 or later"),
+        ("XGROUP CREATECONSUMER s g ann", "REDIS0011", "--for redis-7.0"),
+    ] {
+        write(&mut client, commands);
+        export(&node, &folder, "--replace").expect(0, &[loaders]);
+        assert_eq!(head(&folder), expected);
+    }
+    export(&node, &folder, "--replace --for redis-7.0").expect(0, &["Redis 7.0 or later"]);
+    assert_loads(Release::Redis7, folder, &redis_data::read(&mut client));
+}
+
+#[test]
+fn expiring_fields_are_written_for_the_named_family() {
+    let node = node("");
+    let mut client = client(&node);
+    let fields: Vec<String> = (0..1500).map(|index| format!("{index} {}", "x".repeat(1000))).collect();
+    fields.chunks(100).for_each(|fields| write(&mut client, &format!("HSET big {}", fields.join(" "))));
+    write(&mut client, "HSET small 7 a 8 b 1400 c; PEXPIREAT small 4102444800999; SET plain 1");
+    for key in ["small", "big"] {
+        write(&mut client, &format!("HPEXPIREAT {key} 4102444800500 FIELDS 1 7; HPEXPIREAT {key} 4102444800001 FIELDS 1 1400"));
+    }
+    let expected = redis_data::read(&mut client);
+    for (release, server, version) in [(Release::Redis8, "redis", "REDIS0012"), (Release::Valkey9, "valkey", "VALKEY080")] {
+        let folder = Folder::new();
+        export(&node, &folder, "").expect(1, &["--for redis", "--for valkey"]);
+        assert_eq!(names(&folder), [""; 0]);
+        export(&node, &folder, &format!("--for {server}")).expect(0, &["3 keys"]);
+        assert_eq!(head(&folder), version);
+        assert_loads(release, folder, &expected);
+    }
+    let folder = Folder::new();
+    export(&node, &folder, "--for redis-7.0").expect(1, &["expiring fields", "--skip"]);
+    export(&node, &folder, "--for redis-7.0 --skip").expect(0, &["1 written", "skipped: 2 keys"]);
+    assert_eq!(head(&folder), "REDIS0009");
+}
+
+#[test]
+fn client_flags_are_lost_only_with_consent() {
+    let (node, folder) = (node("--database 2=ordered --ordered_prefix lock: --database 3=pinned,prefix=eu:"), Folder::new());
+    for key in ["plain", "lock:a", "eu:a"] {
+        node.connect().ask(format!("set {key} 5 0 1\r\nx\r\nset {key}0 0 0 1\r\nx\r\n"), "STORED\r\nSTORED\r\n");
+    }
+    // These only share their names with items that have flags.
+    write(&mut client(&node), "SET eu:a y; SELECT 5; SET plain y");
+    export(&node, &folder, "").expect(1, &["client flags", "--skip"]);
+    assert_eq!(names(&folder), [""; 0]);
+    export(&node, &folder, "--skip").expect(0, &["8 keys", "client flags of 3 keys"]);
+    assert_loads(Release::Redis7, folder, &redis_data::read(&mut client(&node)));
+}
+
+#[test]
+fn a_file_is_replaced_only_on_request_and_only_by_a_whole_one() {
+    let (node, folder) = (node(""), Folder::new());
+    let path = folder.path().join("dump.rdb");
+    write(&mut client(&node), "SETRANGE long 900000 x");
+    std::fs::write(&path, "precious").unwrap();
+    export(&node, &folder, "").expect(1, &["exists already", "--replace"]);
+    let line = format!("trap '' XFSZ; ulimit -f 100; exec \"$0\" export dump.rdb --replace --node {}", node.address());
+    let mut limited = Command::new("bash");
+    Run::of_command(limited.args(["-c", &line, env!("CARGO_BIN_EXE_pbcache")]).current_dir(folder.path()))
+        .expect(1, &["make room"]);
+    assert_eq!((std::fs::read_to_string(&path).unwrap(), names(&folder)), ("precious".into(), vec!["dump.rdb".into()]));
+    Run::of(&format!("export {} --replace --node {}", folder.path().display(), node.address())).expect(1, &["no regular file"]);
+    export(&node, &folder, "--replace").expect(0, &["1 key "]);
+    assert_eq!(names(&folder), ["dump.rdb"]);
+}
+
+/// SCAN passes over a node that is away, and DUMP answers that its keys are absent.
+#[test]
+fn a_ring_that_loses_a_node_gives_no_file() {
+    let (mut nodes, folder) = (ring(2, ""), Folder::new());
+    (0..20).for_each(|round| _ = client(&nodes[0]).ask(&many_sets("key", round)));
+    // The file appears when the tool has found the ring settled. Many keys keep it busy until the node is gone.
+    let lost = nodes.pop().unwrap();
+    let run = std::thread::scope(|scope| {
+        let run = scope.spawn(|| export(&nodes[0], &folder, ""));
+        until(|| !names(&folder).is_empty());
+        drop(lost);
+        run.join().unwrap()
+    });
+    run.expect(1, &[]);
+    export(&nodes[0], &folder, "").expect(1, &["is not settled", "pbcache ring wait settled"]);
+    assert_eq!(names(&folder), [""; 0]);
+}
+
+/// Redis does not start from a file with a key twice, or with pending entries that no consumer has.
+#[test]
+fn a_file_that_is_written_under_load_has_each_lasting_key_once() {
+    let (node, folder) = (node("--cores 2 --max_item_size 4m"), Folder::new());
+    let mut writer = client(&node);
+    fill_large(&mut writer);
+    (0..10).for_each(|round| _ = writer.ask(&many_sets("old", round)));
+    std::thread::scope(|scope| {
+        let run = scope.spawn(|| export(&node, &folder, ""));
+        for round in (0..200).take_while(|_| !run.is_finished()) {
+            writer.ask(&many_sets("new", round));
+            writer.ask(&format!(
+                "XAUTOCLAIM big-stream g c{round} 0 0 COUNT 50 JUSTID; XGROUP DELCONSUMER big-stream g c{}",
+                round / 2
+            ));
+            writer.ask(&format!("HDEL big-hash {round}; XADD big-stream * f v; XREADGROUP GROUP late c STREAMS big-stream >"));
+        }
+        run.join().unwrap().expect(0, &[]);
+    });
+    let Some(redis) = load(Release::Redis8, folder) else { return };
+    let mut reader = redis.connect();
+    assert_eq!(reader.value(&[b"KEYS", b"old*"]).into_list().len(), 5000);
+    assert_eq!(reader.ask("LLEN big-list; HEXISTS big-hash 1499"), "1500; 1");
+}
