@@ -253,10 +253,16 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let mut file = Output::scratch()?;
-        file.put(Version::Redis74.head().as_bytes())?;
+        file.put(Version::Redis88.head().as_bytes())?;
         file.database(database)?;
         match values::write(Links { main: links.main, side: links.side }, key, Some(Family::Redis), &mut file)? {
             Written::Stored(_) => self.import(file, progress)?,
+            Written::Reduced(_) => {
+                let stream = key_name(database.into(), key.name);
+                progress
+                    .tell(&format!("warning: {stream} forgets the ids by which it recognises a producer's repeated entries"));
+                self.import(file, progress)?;
+            }
             // Only its own program can take such a value apart.
             Written::Embedded => match links.main.connection.ask(&[b"DUMP", key.name])? {
                 Reply::Text(dump) => self.restore(key, &dump),

@@ -1,6 +1,9 @@
 //! `pbcache export`: Redis and Valkey load the file and have the node's data, or there is no file.
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::{Arc, Mutex};
 
 use support::redis::until;
 use support::redis_data::{self, Data};
@@ -50,7 +53,9 @@ fn import_and_export_give_each_server_its_data_back() {
         let (nodes, folder) = (ring(count, &format!("{databases} {options}")), Folder::new());
         Run::of(&format!("import {}/dump.rdb --node {}", source.folder.path().display(), nodes[0].address())).expect(0, &[]);
         let expected = redis_data::read(&mut source.connect());
-        export(&nodes[count - 1], &folder, "").expect(0, &[&format!("{} keys", expected.len())]);
+        // A large stream is imported by commands, which leaves its consumers with two times.
+        let options = if release == Release::Redis7 { "--for redis-7.0" } else { "" };
+        export(&nodes[count - 1], &folder, options).expect(0, &[&format!("{} keys", expected.len())]);
         if release == Release::Redis7 {
             let check = Run::of_command(Command::new("redis-check-rdb").arg(folder.path().join("dump.rdb")));
             check.expect(0, &["Checksum OK", &format!("{} keys read", expected.len())]);
@@ -133,22 +138,74 @@ fn a_file_is_replaced_only_on_request_and_only_by_a_whole_one() {
     assert_eq!(names(&folder), ["dump.rdb"]);
 }
 
-/// SCAN passes over a node that is away, and DUMP answers that its keys are absent.
+/// Passes the three connections of an export on to a node, and runs `event` before the first request with `word`.
+fn proxy(node: SocketAddr, word: &'static str, event: impl FnOnce() + Send + 'static) -> SocketAddr {
+    let (listener, event) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Some(event))));
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().take(3).map(Result::unwrap) {
+            let (mut server, event, mut buffer) = (TcpStream::connect(node).unwrap(), event.clone(), vec![0; 1 << 16]);
+            [&client, &server].into_iter().for_each(|socket| socket.set_nodelay(true).unwrap());
+            let (mut replies, mut answers) = (server.try_clone().unwrap(), client.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut replies, &mut answers));
+            std::thread::spawn(move || {
+                while let Ok(count @ 1..) = client.read(&mut buffer) {
+                    let is_due = String::from_utf8_lossy(&buffer[..count]).contains(word);
+                    event.lock().unwrap().take_if(|_| is_due).into_iter().for_each(|event| event());
+                    server.write_all(&buffer[..count]).unwrap();
+                }
+                server.shutdown(Shutdown::Both)
+            });
+        }
+    });
+    address
+}
+
+/// SCAN passes over a node that is away, and its stand-in answers that its keys are absent.
 #[test]
 fn a_ring_that_loses_a_node_gives_no_file() {
-    let (mut nodes, folder) = (ring(2, ""), Folder::new());
-    (0..20).for_each(|round| _ = client(&nodes[0]).ask(&many_sets("key", round)));
-    // The file appears when the tool has found the ring settled. Many keys keep it busy until the node is gone.
-    let lost = nodes.pop().unwrap();
-    let run = std::thread::scope(|scope| {
-        let run = scope.spawn(|| export(&nodes[0], &folder, ""));
-        until(|| !names(&folder).is_empty());
-        drop(lost);
-        run.join().unwrap()
-    });
-    run.expect(1, &[]);
-    export(&nodes[0], &folder, "").expect(1, &["is not settled", "pbcache ring wait settled"]);
-    assert_eq!(names(&folder), [""; 0]);
+    for word in ["SCAN", "USAGE"] {
+        let (mut nodes, folder) = (ring(2, ""), Folder::new());
+        client(&nodes[0]).ask(&many_sets("key", 0));
+        let (lost, mut observer) = (nodes.pop(), nodes[0].connect());
+        let address = proxy(nodes[0].address(), word, move || {
+            drop(lost);
+            until(|| observer.stat("peers", "links_lost") != "0");
+        });
+        Run::of(&format!("export {}/dump.rdb --node {address}", folder.path().display())).expect(1, &["ring wait settled"]);
+        if word == "SCAN" {
+            export(&nodes[0], &folder, "").expect(1, &["is not settled"]);
+        }
+        assert_eq!(names(&folder), [""; 0]);
+    }
+}
+
+#[test]
+fn streams_keep_the_state_of_redis_8_where_the_server_has_it() {
+    let node = node("");
+    let mut client = client(&node);
+    for (key, size) in [("small", 1), ("big", 300_000)] {
+        write(&mut client, &format!("XADD {key} 1-1 f {}; XADD {key} 2-1 f v; XGROUP CREATE {key} g 0", "x".repeat(size)));
+        write(&mut client, &format!("XREADGROUP GROUP g ann STREAMS {key} >; XCFGSET {key} IDMP-DURATION 5000"));
+    }
+    for (commands, loaders) in [
+        ("PING", "Redis 8.6"),
+        ("XNACK small g FAIL IDS 1 1-1; XNACK big g FAIL IDS 1 2-1; XADD small IDMP p 1 * f v", "Redis 8.8"),
+    ] {
+        let folder = Folder::new();
+        write(&mut client, commands);
+        export(&node, &folder, "").expect(0, &[loaders]);
+        let Some(redis) = load(Release::Redis8, folder) else { return };
+        redis_data::assert_equal(&redis_data::read(&mut client), &redis_data::read(&mut redis.connect()));
+        assert!(redis.connect().ask("XINFO STREAM big").contains("idmp-duration 5000"));
+    }
+    let folder = Folder::new();
+    export(&node, &folder, "--for valkey").expect(1, &["XNACK", "--skip"]);
+    export(&node, &folder, "--for valkey --skip").expect(0, &["2 written", "in 2 streams"]);
+    let Some(valkey) = load(Release::Valkey9, folder) else { return };
+    assert_eq!(valkey.connect().ask("XAUTOCLAIM big g bob 1000000000 0 JUSTID"), "0-0 2-1 ");
+    write(&mut client, "XADD big IDMP p 1 * f v");
+    export(&node, &Folder::new(), "").expect(1, &["\"big\"", "idempotent producers"]);
 }
 
 /// Redis does not start from a file with a key twice, or with pending entries that no consumer has.

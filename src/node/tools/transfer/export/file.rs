@@ -28,7 +28,11 @@ pub(in crate::node::tools::transfer) enum Version {
     Redis72 = 11,
     /// Hashes with expiring fields.
     Redis74 = 12,
-    /// Valkey's own form of these.
+    /// Idempotent producers of streams.
+    Redis86 = 13,
+    /// Pending entries that XNACK has released.
+    Redis88 = 14,
+    /// Valkey's own form of hashes with expiring fields.
     Valkey9 = 80,
 }
 
@@ -43,6 +47,8 @@ impl Version {
             Self::Redis70 => "Redis 7.0 or later, and Valkey",
             Self::Redis72 => "Redis 7.2 or later, and Valkey; for Redis 7.0, export with --for redis-7.0",
             Self::Redis74 => "Redis 7.4 or later",
+            Self::Redis86 => "Redis 8.6 or later",
+            Self::Redis88 => "Redis 8.8 or later",
             Self::Valkey9 => "Valkey 9.0 or later",
         }
     }

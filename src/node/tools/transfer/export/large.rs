@@ -24,7 +24,7 @@ pub(in crate::node::tools::transfer) struct Links<'a> {
     pub side: &'a mut Link,
 }
 
-/// Writes the record of a key. Unless the result is `Written::Stored`, the caller drops what was written.
+/// Writes the record of a key. If the key is not stored after all, the caller drops what was written.
 pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
     let link = &mut *links.main;
     link.send(&[b"TYPE", key.name]);

@@ -40,6 +40,9 @@ mod form {
     pub const STREAM_WITH_ACTIVE_TIMES: u8 = 21;
     pub const EXPIRING_HASH_OF_VALKEY: u8 = 22;
     pub const EXPIRING_HASH_OF_REDIS: u8 = 24;
+    pub const STREAM_WITH_PRODUCERS: u8 = 26;
+    pub const STREAM_WITH_RELEASED_ENTRIES: u8 = 27;
+    pub const STREAMS: [u8; 4] = [STREAM, STREAM_WITH_ACTIVE_TIMES, STREAM_WITH_PRODUCERS, STREAM_WITH_RELEASED_ENTRIES];
 }
 
 pub(super) fn run(export: &Export) -> Result<(), String> {
@@ -57,6 +60,7 @@ fn write(export: &Export, progress: &Progress) -> Result<String, String> {
         export,
         counts: Counts::new(export.may_skip),
         flagged_count: 0,
+        reduced_count: 0,
         version: Version::default(),
         database: None,
     };
@@ -82,6 +86,7 @@ struct Writer<'a> {
     counts: Counts,
     /// Keys that lose their client flags.
     flagged_count: u64,
+    reduced_count: u64,
     version: Version,
     /// That of the last batch.
     database: Option<u8>,
@@ -117,7 +122,11 @@ impl Writer<'_> {
 
     fn count(&mut self, written: Written, key: impl Fn() -> String) -> Result<(), String> {
         match written {
-            Written::Stored(version) => {
+            Written::Reduced(_) if !self.export.may_skip => {
+                return Err(format!("{} would lose {REDUCTION}; add --skip to write such streams without that", key()));
+            }
+            Written::Stored(version) | Written::Reduced(version) => {
+                self.reduced_count += u64::from(written != Written::Stored(version));
                 self.counts.stored += 1;
                 self.version = self.version.max(version);
             }
@@ -145,6 +154,9 @@ impl Writer<'_> {
         if self.flagged_count > 0 {
             report += &format!("lost: the client flags of {}\n", counted(self.flagged_count, "key"));
         }
+        if self.reduced_count > 0 {
+            report += &format!("lost: {REDUCTION}, in {}\n", counted(self.reduced_count, "stream"));
+        }
         report += &format!("{}: {size}, RDB version {}\n", self.export.file.display(), self.version as u8);
         report += &format!("it loads into {}\n", self.version.loaders());
         if let Some(last) = self.database.filter(|last| *last >= REDIS_DATABASES) {
@@ -154,5 +166,6 @@ impl Writer<'_> {
     }
 }
 
+const REDUCTION: &str = "the state of idempotent producers or of XNACK";
 /// Redis' default. It does not start from a file with more.
 const REDIS_DATABASES: u8 = 16;

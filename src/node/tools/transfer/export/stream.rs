@@ -17,12 +17,14 @@ use crate::types::stream::{Id, NodeEntry, write_node};
 
 pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
     let Links { main, side } = links;
-    let has_active = family != Some(Family::Redis70) && has_active_times(main, side, key.name)?;
-    output.key(if has_active { form::STREAM_WITH_ACTIVE_TIMES } else { form::STREAM }, key.name, key.deadline_ms)?;
+    let Some(needs) = Needs::of(main, side, key.name)? else { return Ok(Written::Gone) };
+    let form = needs.form().min(newest_form(family));
+    output.key(form, key.name, key.deadline_ms)?;
     let entries = write_entries(main, key.name, output)?;
     main.send(&[b"XINFO", b"STREAM", key.name]);
     let Some(Head::Array(count)) = main.head_if_present()? else { return Ok(Written::Gone) };
-    let [last, deleted, added] = main.pick(count, ["last-generated-id", "max-deleted-entry-id", "entries-added"])?;
+    let [last, deleted, added, ledger @ ..] =
+        main.pick(count, ["last-generated-id", "max-deleted-entry-id", "entries-added", "iids-added", "iids-duplicates"])?;
     let added_count = number(&added).unwrap_or(0).max(entries.count);
     output.length(entries.count)?;
     for id in [id_of(&last, main)?.max(entries.last), entries.first, id_of(&deleted, main)?] {
@@ -31,27 +33,88 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
     output.length(added_count)?;
     let groups_count = list(main, &[b"XINFO", b"GROUPS", key.name])?;
     output.length(groups_count)?;
+    let mut is_reduced = needs.has_receipts || (needs.window != WINDOW_DEFAULT && form < form::STREAM_WITH_PRODUCERS);
     for _ in 0..groups_count {
         let [name, last, read] = main.map(["name", "last-delivered-id", "entries-read"])?;
         output.text(&name)?;
         write_id(id_of(&last, main)?, output)?;
         output.length(number(&read).map_or(UNKNOWN, |read_count| read_count.min(added_count)))?;
-        Group { key: key.name, name: &name, has_active }.write(side, output)?;
+        let mut group = Group { key: key.name, name: &name, form, is_reduced: false };
+        group.write(side, output)?;
+        is_reduced |= group.is_reduced;
     }
-    Ok(Written::Stored(if has_active { Version::Redis72 } else { Version::Redis70 }))
-}
-
-/// Whether the last success of some consumer is not its last attempt. The form of Redis 7.0 has one time for both.
-fn has_active_times(main: &mut Link, side: &mut Link, key: &[u8]) -> Result<bool, String> {
-    let mut differs = false;
-    for _ in 0..list(main, &[b"XINFO", b"GROUPS", key])? {
-        let [group] = main.map(["name"])?;
-        for _ in 0..list(side, &[b"XINFO", b"CONSUMERS", key, &group])? {
-            let [idle, inactive] = side.map(["idle", "inactive"])?;
-            differs |= idle != inactive;
+    if form >= form::STREAM_WITH_PRODUCERS {
+        // The 0 counts the producers: no command but DUMP shows their ids.
+        let figures = needs.window.into_iter().chain([0]).chain(ledger.map(|count| number(&count).unwrap_or(0)));
+        for figure in figures {
+            output.length(figure)?;
         }
     }
-    Ok(differs)
+    Ok(if is_reduced { Written::Reduced(version_of(form)) } else { Written::Stored(version_of(form)) })
+}
+
+/// The newest form of streams that a server loads.
+pub(super) fn newest_form(family: Option<Family>) -> u8 {
+    match family {
+        Some(Family::Redis70) => form::STREAM,
+        Some(Family::Valkey) => form::STREAM_WITH_ACTIVE_TIMES,
+        Some(Family::Redis) | None => form::STREAM_WITH_RELEASED_ENTRIES,
+    }
+}
+
+pub(super) fn version_of(form: u8) -> Version {
+    match form {
+        form::STREAM_WITH_RELEASED_ENTRIES => Version::Redis88,
+        form::STREAM_WITH_PRODUCERS => Version::Redis86,
+        form::STREAM_WITH_ACTIVE_TIMES => Version::Redis72,
+        _ => Version::Redis70,
+    }
+}
+
+/// The parts of a stream that the form of Redis 7.0 lacks.
+struct Needs {
+    /// The last success of some consumer is not its last attempt.
+    has_active_times: bool,
+    /// The seconds and the count of XCFGSET.
+    window: [u64; 2],
+    /// It remembers ids of idempotent producers.
+    has_receipts: bool,
+    /// XNACK has left a pending entry without a consumer.
+    has_released: bool,
+}
+
+impl Needs {
+    /// `None` if the stream is gone.
+    fn of(main: &mut Link, side: &mut Link, key: &[u8]) -> Result<Option<Self>, String> {
+        main.send(&[b"XINFO", b"STREAM", key]);
+        let Some(Head::Array(count)) = main.head_if_present()? else { return Ok(None) };
+        let [seconds, size, receipts] =
+            main.pick(count, ["idmp-duration", "idmp-maxsize", "iids-tracked"])?.map(|text| number(&text));
+        let window = seconds.zip(size).map_or(WINDOW_DEFAULT, <[u64; 2]>::from);
+        let mut needs = Self { has_active_times: false, window, has_receipts: receipts > Some(0), has_released: false };
+        for _ in 0..list(main, &[b"XINFO", b"GROUPS", key])? {
+            let [group] = main.map(["name"])?;
+            for _ in 0..list(side, &[b"XINFO", b"CONSUMERS", key, &group])? {
+                let [idle, inactive] = side.map(["idle", "inactive"])?;
+                needs.has_active_times |= idle != inactive;
+            }
+            // Only a released entry is idle for so long.
+            if list(side, &[b"XPENDING", key, &group, b"IDLE", i64::MAX.to_string().as_bytes(), b"-", b"+", b"1"])? > 0 {
+                side.connection.skip_reply()?;
+                needs.has_released = true;
+            }
+        }
+        Ok(Some(needs))
+    }
+
+    fn form(&self) -> u8 {
+        match self {
+            Self { has_released: true, .. } => form::STREAM_WITH_RELEASED_ENTRIES,
+            Self { window, .. } if *window != WINDOW_DEFAULT => form::STREAM_WITH_PRODUCERS,
+            Self { has_active_times: true, .. } => form::STREAM_WITH_ACTIVE_TIMES,
+            _ => form::STREAM,
+        }
+    }
 }
 
 struct Entries {
@@ -83,7 +146,9 @@ fn write_entries(link: &mut Link, key: &[u8], output: &mut Output) -> Result<Ent
 struct Group<'a> {
     key: &'a [u8],
     name: &'a [u8],
-    has_active: bool,
+    form: u8,
+    /// The form has no released entries, so they went to a consumer with an empty name.
+    is_reduced: bool,
 }
 
 impl Group<'_> {
@@ -91,7 +156,8 @@ impl Group<'_> {
     ///
     /// Redis wants each pending entry twice: by id, and under its consumer. Both lists come from one reading, so they agree:
     /// `| size of the name 2 | name | TIMES, seen 8, active 8 |` and `| size 2 | name | PENDING, id 16 |` are sorted into the second.
-    fn write(&self, link: &mut Link, output: &mut Output) -> Result<(), String> {
+    /// Released entries, `| RELEASED | id 16 |`, come last.
+    fn write(&mut self, link: &mut Link, output: &mut Output) -> Result<(), String> {
         let mut sorter = Sorter::new()?;
         self.write_pending(link, &mut sorter, output)?;
         let now_ms = now_ms(link)?;
@@ -102,13 +168,13 @@ impl Group<'_> {
         }
         let mut records = sorter.finish()?;
         let (consumers_blank, mut consumers_count) = (output.blank()?, 0);
-        while let Some(first) = records.peek().map(Vec::from) {
+        while let Some(first) = records.peek().filter(|record| !record.starts_with(RELEASED)).map(Vec::from) {
             let (owner, tail) = first.split_at(first.len() - TAIL_BYTES);
             // A consumer that was deleted since its entries were read has no times.
             let now = [now_ms.to_le_bytes(); 2];
             let times = tail.strip_prefix(&[TIMES]).unwrap_or(now.as_flattened());
             output.text(&owner[size_of::<u16>()..])?;
-            output.put(if self.has_active { times } else { &times[..size_of::<u64>()] })?;
+            output.put(if self.form >= form::STREAM_WITH_ACTIVE_TIMES { times } else { &times[..size_of::<u64>()] })?;
             let (blank, mut count) = (output.blank()?, 0);
             while let Some(tail) = records.peek().and_then(|record| record.strip_prefix(owner)) {
                 if let Some(id) = tail.strip_prefix(&[PENDING]) {
@@ -120,10 +186,20 @@ impl Group<'_> {
             output.fill(blank, count)?;
             consumers_count += 1;
         }
-        output.fill(consumers_blank, consumers_count)
+        output.fill(consumers_blank, consumers_count)?;
+        if self.form < form::STREAM_WITH_RELEASED_ENTRIES {
+            return Ok(());
+        }
+        let (blank, mut count) = (output.blank()?, 0);
+        while let Some(id) = records.peek().and_then(|record| record.strip_prefix(RELEASED)) {
+            output.put(id)?;
+            count += 1;
+            records.advance()?;
+        }
+        output.fill(blank, count)
     }
 
-    fn write_pending(&self, link: &mut Link, sorter: &mut Sorter, output: &mut Output) -> Result<(), String> {
+    fn write_pending(&mut self, link: &mut Link, sorter: &mut Sorter, output: &mut Output) -> Result<(), String> {
         let (blank, mut count, mut next) = (output.blank()?, 0, Some(Id::MIN));
         while let Some(start) = next.take() {
             let (now_ms, start) = (now_ms(link)?, format!("{}-{}", start.ms, start.sequence));
@@ -132,9 +208,16 @@ impl Group<'_> {
                 let (id, consumer) = (id_of(&link.text()?, link)?, link.text()?);
                 let raw_id = [id.ms.to_be_bytes(), id.sequence.to_be_bytes()];
                 output.put(raw_id.as_flattened())?;
-                output.put(&now_ms.saturating_sub(link.number()? as u64).to_le_bytes())?;
+                // A released entry has the idle time -1, and the delivery time 0.
+                let idle_ms = u64::try_from(link.number()?).ok();
+                output.put(&idle_ms.map_or(0, |idle_ms| now_ms.saturating_sub(idle_ms)).to_le_bytes())?;
                 output.length(link.number()? as u64)?;
-                sorter.push(&[&(consumer.len() as u16).to_le_bytes(), &consumer, &[PENDING], raw_id.as_flattened()])?;
+                if idle_ms.is_none() && self.form >= form::STREAM_WITH_RELEASED_ENTRIES {
+                    sorter.push(&[RELEASED, raw_id.as_flattened()])?;
+                } else {
+                    self.is_reduced |= idle_ms.is_none();
+                    sorter.push(&[&(consumer.len() as u16).to_le_bytes(), &consumer, &[PENDING], raw_id.as_flattened()])?;
+                }
                 (count, next) = (count + 1, id.next());
             }
         }
@@ -178,6 +261,9 @@ const UNKNOWN: u64 = u64::MAX;
 const TIMES: u8 = 0;
 const PENDING: u8 = 1;
 const TAIL_BYTES: usize = 17;
+/// The size of no name.
+const RELEASED: &[u8] = &[0xff; 2];
+const WINDOW_DEFAULT: [u64; 2] = [100, 100];
 /// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;

@@ -8,10 +8,10 @@
 //! Lives here: this choice, and the forms that each server loads. Not here: which keys there are (`source`).
 
 use super::file::Version;
-use super::form;
 use super::large::{self, Links};
 use super::output::Output;
 use super::replies::{Head, Link};
+use super::{form, stream};
 use crate::call::Kind;
 use crate::node::tools::transfer::arguments::Family;
 use crate::types::keys::dump::body::{write_length, write_text};
@@ -29,6 +29,8 @@ pub(in crate::node::tools::transfer) struct Key<'a> {
 pub(in crate::node::tools::transfer) enum Written {
     /// In a form that needs this version.
     Stored(Version),
+    /// The same, but a stream has lost the ids or settings of its producers, or the release of entries.
+    Reduced(Version),
     /// Expired or deleted since it was listed.
     Gone,
     /// Its type is that of a program which embeds the node.
@@ -115,9 +117,8 @@ pub(in crate::node::tools::transfer) fn write(
         (Some((&form @ (form::STRING | form::LIST | form::SET | form::HASH | form::SORTED_SET), value)), _) => {
             put(form, value, Version::Redis5)
         }
-        (Some((&form @ form::STREAM, value)), _) => put(form, value, Version::Redis70),
-        (Some((&form @ form::STREAM_WITH_ACTIVE_TIMES, value)), None | Some(Family::Redis | Family::Valkey)) => {
-            put(form, value, Version::Redis72)
+        (Some((&form, value)), _) if form::STREAMS.contains(&form) && form <= stream::newest_form(family) => {
+            put(form, value, stream::version_of(form))
         }
         (Some((&form @ form::EXPIRING_HASH_OF_REDIS, value)), Some(Family::Redis)) => put(form, value, Version::Redis74),
         (Some((&form::EXPIRING_HASH_OF_REDIS, value)), Some(Family::Valkey)) => {
@@ -128,7 +129,7 @@ pub(in crate::node::tools::transfer) fn write(
         _ => {
             let start = output.size;
             match large::write(links, key, family, output)? {
-                stored @ Written::Stored(_) => Ok(stored),
+                stored @ (Written::Stored(_) | Written::Reduced(_)) => Ok(stored),
                 other => output.truncate(start).map(|()| other),
             }
         }
