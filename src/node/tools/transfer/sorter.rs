@@ -142,8 +142,8 @@ fn read_record(input: &mut BufReader<File>) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Records that are sorted in memory, with their places. Two vectors that double may take twice as much.
-const RUN_BYTES: usize = 8 << 20;
-/// Runs that are merged at once. Two levels sort 8 GB.
+const RUN_BYTES: usize = 4 << 20;
+/// Runs that are merged at once. Two levels sort 4 GB.
 const FAN_IN: usize = 32;
 
 #[cfg(test)]

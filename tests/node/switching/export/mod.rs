@@ -43,8 +43,9 @@ fn node(options: &str) -> Server {
     Server::start(&format!("--cores 1 {options}").split_whitespace().collect::<Vec<_>>())
 }
 
-/// A settled ring.
+/// A settled ring. The tools fail if a node counts as away, which it must not merely because the machine is busy.
 fn ring(count: usize, options: &str) -> Vec<Server> {
+    let options = &format!("--failure_timeout 2000 {options}");
     let mut nodes = vec![node(options)];
     for _ in 1..count {
         nodes.push(node(&format!("{options} --join {}", nodes[0].address())));
