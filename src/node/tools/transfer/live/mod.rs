@@ -1,10 +1,106 @@
-//! A live Redis or Valkey as the source of an import.
+//! A live Redis or Valkey as the source of an import: a server, a replica, or all masters of a cluster.
 //!
-//! Lives here: its entry point. Not here: files (`files`).
+//! ```text
+//!   once       `psync`: a snapshot, as for a replica      or, where that is forbidden, `scan`: SCAN and DUMP
+//!   --follow   `link`: snapshot and commands into a `queue` --> `stream`: to the node --> `switch`: compare, pause, compare
+//! ```
+//!
+//! Lives here: the import that reads once, and `--check`. Not here: the course of `--follow` (`follow`), the servers (`source`).
 
+mod cluster;
+mod fingerprint;
+mod follow;
+mod key_list;
+mod link;
+mod psync;
+mod queue;
+mod requests;
+mod scan;
+mod source;
+mod stream;
+mod switch;
+
+use self::psync::Answer;
+use self::source::{Server, Source};
 use super::arguments::Import;
 use super::connection::Endpoint;
+use super::counts::Counts;
+use super::progress::{Progress, Total};
+use super::rdb::{self, Key, Sink, Value};
+use super::survey::Survey;
+use super::target::Target;
+use super::{Stop, say};
 
-pub(super) fn run(_import: &Import, _servers: &[Endpoint]) -> Result<(), String> {
-    Err("this build cannot read a live Redis; import its dump.rdb".into())
+pub(super) fn run(import: &Import, endpoints: &[Endpoint]) -> Result<(), String> {
+    if import.follows && endpoints.len() > 1 {
+        return Err("--follow takes one source; name one node of a cluster, or run one import for each server".into());
+    }
+    let mut sources = endpoints.iter().map(Source::discover).collect::<Result<Vec<_>, _>>()?;
+    let progress = Progress::start();
+    let Some(node) = &import.node else {
+        let mut survey = Survey::new(import);
+        let read = sources.iter_mut().try_for_each(|source| read(source, "checking", &mut survey, &progress));
+        progress.end();
+        read?;
+        return survey.report(import.may_skip);
+    };
+    let mut target = Target::connect(node, import)?;
+    if import.follows {
+        return follow::run(import, sources.remove(0), target, &progress);
+    }
+    let written = sources
+        .iter_mut()
+        .try_for_each(|source| read(source, "importing", &mut target, &progress).and_then(|()| target.end_source(&progress)))
+        .and_then(|()| target.finish(&progress));
+    if written.is_err() {
+        // The first error is the one to tell.
+        _ = target.abandon(&progress);
+    }
+    progress.end();
+    written?;
+    say(&target.pipeline.counts.text());
+    Ok(())
+}
+
+fn read(source: &mut Source, verb: &str, sink: &mut dyn Sink, progress: &Progress) -> Result<(), Stop> {
+    progress.begin(&format!("{verb} {}", source.name), Total::Keys(Some(source.keys_count()?)));
+    for server in &mut source.servers {
+        read_server(server, &mut Watched { sink, progress }, progress)?;
+    }
+    source.check_slots()
+}
+
+fn read_server(server: &mut Server, sink: &mut dyn Sink, progress: &Progress) -> Result<(), Stop> {
+    let address = server.endpoint.address.clone();
+    let mut connection = psync::ask_for_snapshot(&server.endpoint)?;
+    let why = match psync::answer(&mut connection) {
+        Ok(Answer::Snapshot(_)) => {
+            psync::snapshot_end(&mut connection).map_err(Stop::Source)?;
+            return rdb::read(&mut connection, &format!("the snapshot of {address}"), sink).map(drop);
+        }
+        Ok(Answer::NotNow(why)) => return Err(Stop::Source(psync::not_now(&address, &why))),
+        Ok(Answer::Continue(_)) => "it sends no snapshot".into(),
+        // Some proxies of hosted services close the connection instead of answering.
+        Ok(Answer::Refused(why)) | Err(why) => why,
+    };
+    progress.tell(&format!("{address} refuses PSYNC ({why}), so it is read by SCAN and DUMP; later writes may be missed"));
+    scan::read(server, sink)
+}
+
+/// A sink whose keys count as progress, and which ends when the user asks for that.
+struct Watched<'a> {
+    sink: &'a mut dyn Sink,
+    progress: &'a Progress,
+}
+
+impl Sink for Watched<'_> {
+    fn key(&mut self, key: &Key<'_>, value: &mut Value<'_, '_>) -> Result<(), Stop> {
+        requests::check_stop()?;
+        self.progress.advance(1);
+        self.sink.key(key, value)
+    }
+
+    fn counts(&mut self) -> &mut Counts {
+        self.sink.counts()
+    }
 }

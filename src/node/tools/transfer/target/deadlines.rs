@@ -103,7 +103,7 @@ impl Hold {
         pipeline.drain()
     }
 
-    fn release_keys(&self, pipeline: &mut Pipeline, database: u8, keys: &[&[u8]]) -> Result<(), Stop> {
+    pub(super) fn release_keys(&self, pipeline: &mut Pipeline, database: u8, keys: &[&[u8]]) -> Result<(), Stop> {
         if self.has_fields {
             let kinds = ask_each(pipeline, database, keys.iter().map(|key| [&b"TYPE"[..], key]))?;
             let hashes = keys.iter().zip(kinds).filter(|(_, kind)| kind.text() == Some(b"hash"));

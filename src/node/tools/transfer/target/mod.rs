@@ -12,6 +12,7 @@
 //! Lives here: the choice of the commands for a key, and the numbers of databases. Not here: batches and replies (`pipeline`).
 
 mod deadlines;
+pub(super) mod following;
 mod pieces;
 mod pipeline;
 mod replay;
