@@ -50,11 +50,14 @@ pub(super) struct Summary {
     pub size: u64,
     pub version: u16,
     pub has_checksum: bool,
+    /// The database of the commands behind the snapshot. A replica passes its master's stream on, and adds no SELECT.
+    pub stream_database: u64,
 }
 
 /// Reads one file. `name` stands for it in messages.
 pub(super) fn read(source: &mut dyn BufRead, name: &str, sink: &mut dyn Sink) -> Result<Summary, Stop> {
-    let mut file = File { input: Input::new(source), version: 0, database: 0, key: Vec::new(), is_in_key: false };
+    let mut file =
+        File { input: Input::new(source), version: 0, database: 0, stream_database: 0, key: Vec::new(), is_in_key: false };
     file.read(name, sink).map_err(|stop| match stop {
         Stop::Source(middle) => {
             let place = if file.is_in_key { format!(", in {}", key_name(file.database, &file.key)) } else { String::new() };
@@ -93,6 +96,7 @@ struct File<'s> {
     input: Input<'s>,
     version: u16,
     database: u64,
+    stream_database: u64,
     key: Vec<u8>,
     is_in_key: bool,
 }
@@ -151,7 +155,11 @@ impl File<'_> {
             NOTE => {
                 self.read_name()?;
                 let is_about_log = matches!(&self.key[..], b"aof-base" | b"aof-preamble");
+                let is_about_stream = self.key == b"repl-stream-db";
                 self.read_name()?;
+                if is_about_stream {
+                    self.stream_database = crate::call::parse_integer(&self.key).unwrap_or(0).max(0) as u64;
+                }
                 if is_about_log && self.key == b"1" { sink.expect_commands() } else { Ok(()) }
             }
             FUNCTIONS => {
@@ -177,7 +185,7 @@ impl File<'_> {
         if found != 0 && found != expected {
             return Err(Stop::Source(format!("is damaged: its checksum at byte {} is wrong", size - 8)));
         }
-        Ok(Summary { size, version: self.version, has_checksum: found != 0 })
+        Ok(Summary { size, version: self.version, has_checksum: found != 0, stream_database: self.stream_database })
     }
 }
 
