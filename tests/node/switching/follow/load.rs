@@ -1,6 +1,6 @@
 //! A seeded load of all writing commands on few keys, many of which expire within milliseconds.
 //!
-//! A command that the server lacks or refuses changes nothing, so one list serves all releases.
+//! Blocking commands reach a replica as their plain relatives. A command that the server lacks or refuses changes nothing, so one list serves all releases.
 //!
 //! Lives here: the commands. Not here: the servers.
 
@@ -74,7 +74,7 @@ const COMMANDS: &str = "
     HSETEX $h PX $ms FIELDS 2 $m $n PX $n; HSETEX $h FNX EX $sec FIELDS 1 $m $n; HSETEX $h FXX KEEPTTL FIELDS 1 $m $n
     HSETEX $h FIELDS 1 $m $n PX $ms
     LPUSH $l $m $m; RPUSH $l $m $m $n; LPUSHX $l $m; RPUSHX $l $m; LPOP $l; RPOP $l 2; LSET $l 1 $m; LINSERT $l BEFORE $m $n
-    LREM $l 1 $m; LTRIM $l 1 -1; LMOVE $l $l $side $side; RPOPLPUSH $l $l; LMPOP 2 $l $l $side COUNT 2; BLPOP $l $l 0.001
+    LREM $l 1 $m; LTRIM $l 1 -1; LMOVE $l $l $side $side; RPOPLPUSH $l $l; LMPOP 2 $l $l $side COUNT 2
     SORT $l ALPHA STORE $l; SORT $e ALPHA DESC LIMIT 0 3 STORE $l
     SADD $e $m $m $n; SADD $e $n $n; SREM $e $m; SPOP $e; SPOP $e 2; SMOVE $e $e $m; SUNIONSTORE $e $e $e; SINTERSTORE $e $e $e
     SDIFFSTORE $e $e $e

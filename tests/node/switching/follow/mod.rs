@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use support::random::Random;
-use support::redis::{Redis, until};
-use support::redis_data;
+use support::redis::{Redis, Value, until};
+use support::redis_data::{self, Data};
 use support::redis_server::{RedisServer, Release};
 
 use self::follower::{Tool, client, node, ring};
@@ -101,11 +101,11 @@ fn databases_that_are_swapped_during_the_switch_get_their_true_deadlines() {
     let tool = Tool::follow(&url(&source.address()), &node);
     let swapper = std::thread::spawn(move || {
         for index in 0.. {
-            writer.send(&format!("SET k{} v EX 9000; SWAPDB 0 1", index % 50));
-            if writer.answer() != "OK" || writer.answer() != "OK" {
+            writer.send(&format!("SET k{} v EX 9000; SWAPDB 0 1; WAIT 1 1000", index % 50));
+            // WAIT keeps the writer from outrunning the node.
+            if (0..3).any(|_| writer.answer() == "closed") {
                 return;
             }
-            std::thread::sleep(Duration::from_millis(1));
         }
     });
     until(|| client(&node).ask("EXISTS k3") == "1");
@@ -189,7 +189,20 @@ fn assert_same(source: &RedisServer, node: &Server) {
     let mut expected = redis_data::read(&mut reader);
     // A hash whose fields have all expired is listed until the source frees it.
     expected.retain(|_, parts| parts[0].bytes() == b"stream" || !parts[2].clone().into_list().is_empty());
-    redis_data::assert_equal(&expected, &redis_data::read(&mut client(node)));
+    redis_data::assert_equal(&without_estimates(expected), &without_estimates(redis_data::read(&mut client(node))));
+}
+
+/// Servers differ in when they cache the estimate of a HyperLogLog.
+fn without_estimates(mut data: Data) -> Data {
+    for parts in data.values_mut() {
+        if let [_, _, Value::List(values)] = &mut parts[..]
+            && let [Value::Text(bytes)] = &mut values[..]
+            && bytes.starts_with(b"HYLL")
+        {
+            bytes[8..16].fill(0);
+        }
+    }
+    data
 }
 
 fn url(address: &str) -> String {

@@ -64,10 +64,9 @@ fn a_replica_is_switched_once_the_writers_have_stopped() {
 #[test]
 fn a_user_follows_through_tls_with_the_rights_that_the_manual_names() {
     let (authority, port, folder) = (Authority::new(), free_port(), Folder::new());
-    let options = authority.expand(&format!(
-        "--tls-port {port} --tls-cert-file @node.pem --tls-key-file @node.key --tls-auth-clients no \
-         --user mover on >secret ~* +@read +@connection +psync +replconf +info +client|pause +client|unpause"
-    ));
+    let options = authority
+        .expand(&format!("--tls-port {port} --tls-cert-file @node.pem --tls-key-file @node.key --tls-auth-clients no"))
+        + " --user mover on >secret ~* +@read +@connection +psync +replconf +info +client|pause +client|unpause";
     let Some(source) = filled(Release::Redis7, &options.split_whitespace().collect::<Vec<_>>()) else { return };
     let (node, file) = (node("1"), folder.path().join("password"));
     let words = authority.expand(&format!("--source_tls_ca @ca.pem --source_password_file {}", file.display()));
