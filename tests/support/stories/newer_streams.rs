@@ -97,6 +97,7 @@ pub fn call(client: &mut Redis, words: &[impl AsRef<str>]) -> Value {
 
 /// Sends random commands to both, some in a transaction or a script, and compares the replies and the streams.
 pub fn compare(redis: &mut Redis, node: &mut Redis, seed: u64, count: usize) {
+    keep_in_one_node(redis);
     let mut commands = Commands::new(seed);
     [&mut *redis, &mut *node].into_iter().for_each(Commands::prepare);
     for step in 0..count {
@@ -110,6 +111,11 @@ pub fn compare(redis: &mut Redis, node: &mut Redis, seed: u64, count: usize) {
             assert_eq!(state(node), state(redis), "seed {seed}, step {step}: {words:?}");
         }
     }
+}
+
+/// Redis ends a trim with `ACKED` at the end of one of its nodes, although later ones have entries that could go.
+pub fn keep_in_one_node(redis: &mut Redis) {
+    assert_eq!(redis.ask("CONFIG SET stream-node-max-bytes 0 stream-node-max-entries 10000"), "OK");
 }
 
 fn send(client: &mut Redis, words: &[String], way: u64) -> Value {

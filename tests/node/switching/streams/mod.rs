@@ -44,6 +44,7 @@ fn random_commands_are_answered_as_by_redis() {
 #[test]
 fn random_commands_have_the_events_of_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
+    newer_streams::keep_in_one_node(&mut redis.connect());
     let server = Server::start(&["--cores", "1"]);
     let [expected, found] = [redis.address(), server.address().to_string()].map(|address| {
         let [mut client, mut listener] = [(); 2].map(|()| Redis::connect(&address));
@@ -75,6 +76,7 @@ fn released_entries_and_receipts_outlive_a_kill() {
             let run = site.start(&options);
             let mut client = connect(&run.server);
             load(&mut client, 2, 250);
+            client.ask("XGROUP CREATE s0 last 0; XADD s0 9999999999999 f v; XNACK s0 last FAIL IDS 1 9999999999999 FORCE");
             if durability == "snapshot" {
                 assert_eq!(client.ask("SAVE"), "OK");
             }
@@ -92,6 +94,7 @@ fn a_node_takes_every_command_of_an_append_only_file() {
     let options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"];
     let Some(redis) = RedisServer::start(Release::Redis8, &options) else { return };
     let (server, mut source) = (Server::start(&["--cores", "2"]), redis.connect());
+    newer_streams::keep_in_one_node(&mut source);
     load(&mut source, 3, 700);
     source
         .ask("XTRIM s0 MAXLEN ~ 2 LIMIT 500 DELREF; XADD s1 ACKED MAXLEN ~ 3 LIMIT 500 * f v; XADD s2 MINID ~ 1 LIMIT 9 * f v");
