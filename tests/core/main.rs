@@ -7,6 +7,7 @@
 mod deadlines;
 mod direct;
 mod engine;
+mod fields;
 mod fuzz;
 mod placement;
 mod protocol;

@@ -1,7 +1,7 @@
 //! Stories of hashes whose fields expire.
 //!
 //! Lives here: random commands beside Redis, and hashes that must stay whole while some of their fields expire.
-//! Not here: the nodes, and the model with its own clock (`node/switching/fields`).
+//! Not here: the nodes (`node/switching/fields`), the model with its own clock (`core/fields`).
 
 use pbcache::call::Random;
 

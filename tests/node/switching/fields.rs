@@ -1,10 +1,7 @@
 //! Hashes whose fields expire, on a lone node.
 //!
-//! Lives here: running nodes, beside Redis and Valkey. Not here: engines with a clock of their own (`model`), stored bytes (`formats`),
+//! Lives here: running nodes, beside Redis and Valkey. Not here: a model and the stored bytes (`core/fields`),
 //! rings (`cluster/redis/fields`).
-
-mod formats;
-mod model;
 
 use support::redis::{Redis, Value, until};
 use support::redis_data;

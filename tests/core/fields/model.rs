@@ -1,6 +1,6 @@
 //! Engines with a clock of their own, against a plain model: a field is seen until its deadline, whenever its memory is freed.
 //!
-//! Lives here: the model, a replica that purges at other times, and the bounds of memory. Not here: sockets (`mod`).
+//! Lives here: the model, a replica that purges at other times, and the bounds of memory. Not here: sockets (`node/switching/fields`).
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The stored bytes of hashes with deadlines, format 1. Other nodes and files have them, so they never change.
 //!
-//! Lives here: the packed form, the changes, and the laws of forms. Not here: the frames and records around them (`disk/formats`).
+//! Lives here: the packed form, the changes, and the laws of forms. Not here: the frames and records around them (`node/disk/formats`).
 
 use pbcache::call::images::{Form, Value};
 use pbcache::call::{Content, Keys as _, Kind};
