@@ -30,7 +30,7 @@ use super::connection::{Connection, Endpoint};
 use super::counts::{Counts, Unit, key_name};
 use super::members::Members;
 use super::progress::Progress;
-use super::rdb::{self, Key, Kind, Part, Sink, Value};
+use super::rdb::{self, Key, Kind, Part, Sink, Text, Value};
 use crate::runtime::os::clock::unix_ms;
 use crate::types::keys::dump::body::{write_length, write_text};
 
@@ -226,23 +226,24 @@ impl Target {
         self.pipeline.send(purpose, database, name, &words[..5 + usize::from(self.replaces)])
     }
 
-    fn set(
-        &mut self,
-        &Place { database, name, deadline_ms, purpose }: &Place<'_>,
-        value: &mut Value<'_, '_>,
-    ) -> Result<(), Stop> {
+    fn set(&mut self, &Place { database, name, deadline_ms, purpose }: &Place<'_>, text: Text<'_>) -> Result<(), Stop> {
         let pipeline = &mut self.pipeline;
-        value.walk(&mut |part| {
-            let Part::Element(text) = part else { return Ok(()) };
-            pipeline.begin(purpose, database, name, if deadline_ms.is_some() { 5 } else { 3 } + usize::from(!self.replaces))?;
-            pipeline.word(b"SET")?;
-            pipeline.word(name)?;
-            pipeline.text(text)?;
-            if !self.replaces {
-                pipeline.word(b"NX")?;
+        // A node receives a value that ends its command into the item's own memory. Any other must fit into its input buffer.
+        let is_long = self.replaces && (BUFFERED_BYTES_MAX..self.members.facts.item_bytes_max).contains(&text.length());
+        pipeline.begin(purpose, database, name, if deadline_ms.is_some() && !is_long { 5 } else { 3 } + usize::from(!self.replaces))?;
+        pipeline.word(b"SET")?;
+        pipeline.word(name)?;
+        pipeline.text(text)?;
+        if !self.replaces {
+            pipeline.word(b"NX")?;
+        }
+        match deadline_ms {
+            None => Ok(()),
+            Some(ms) if is_long => {
+                pipeline.send(Purpose::Own, database, name, &[b"PEXPIREAT", name, ms.to_string().as_bytes()])
             }
-            deadline_ms.map_or(Ok(()), |deadline_ms| pipeline.word(b"PXAT").and_then(|()| pipeline.number(deadline_ms)))
-        })
+            Some(ms) => pipeline.word(b"PXAT").and_then(|()| pipeline.number(ms)),
+        }
     }
 
     /// `purpose` tells whether the key counts as one of a snapshot, or as a command.
@@ -261,7 +262,7 @@ impl Target {
         let place = Place { database, name: key.name, deadline_ms, purpose };
         let piece_bytes = PIECE_BYTES.min(self.members.facts.item_bytes_max / 4);
         if value.kind() == Kind::String {
-            self.set(&place, value)
+            value.walk(&mut |part| if let Part::Element(text) = part { self.set(&place, text) } else { Ok(()) })
         } else if !value.fits(piece_bytes)? {
             pieces::store(self, &place, value, piece_bytes as usize)
         } else if value.may_have_field_deadlines() {
@@ -293,4 +294,6 @@ struct Place<'a> {
 
 /// Most bytes of a collection in one command. A core takes them in one step, while its other clients wait.
 const PIECE_BYTES: u64 = 64 << 10;
+/// Longest string that is sent with its deadline behind it.
+const BUFFERED_BYTES_MAX: u64 = 1 << 20;
 const GUARD_PERIOD: Duration = Duration::from_secs(2);

@@ -16,10 +16,10 @@ use std::io::Read;
 use arrayvec::ArrayVec;
 
 use super::pipeline::Purpose;
-use super::{Hold, Target};
+use super::{Hold, Place, Target};
 use crate::node::tools::transfer::commands::{Command, Effect, NAME_BYTES_MAX};
 use crate::node::tools::transfer::counts::{Counts, Unit};
-use crate::node::tools::transfer::rdb::{self, Key, Sink, Value};
+use crate::node::tools::transfer::rdb::{self, Key, Sink, Text, Value};
 use crate::node::tools::transfer::{Stop, spool};
 use crate::runtime::os::clock::unix_ms;
 
@@ -95,7 +95,12 @@ impl Replay {
             "restore" if command.length(3) > PAYLOAD_TAIL_BYTES => return self.restore(command, target),
             name @ ("setex" | "psetex") if command.count() == 4 => {
                 if let Some(true_ms) = deadline(command, 2, if name == "setex" { "ex" } else { "px" }) {
-                    return set_with_deadline(command, hold.key(true_ms), database, target);
+                    return set_with_deadline(command, 3, hold.key(true_ms), database, target);
+                }
+            }
+            "set" if command.count() == 5 && command.has(3, "pxat") => {
+                if let Some(true_ms) = deadline(command, 4, "pxat") {
+                    return set_with_deadline(command, 2, hold.key(true_ms), database, target);
                 }
             }
             name @ ("hexpire" | "hpexpire" | "hexpireat" | "hpexpireat") => {
@@ -206,13 +211,10 @@ fn send(command: &Command, edits: &Edits, keys: &[usize], database: u8, target: 
     })
 }
 
-fn set_with_deadline(command: &Command, held_ms: u64, database: u8, target: &mut Target) -> Result<(), Stop> {
-    let pipeline = &mut target.pipeline;
-    pipeline.begin(Purpose::Command, database, command.word(1), 5)?;
-    pipeline.word(b"SET")?;
-    [1, 3].into_iter().try_for_each(|index| pipeline.streamed(command.length(index), |output| command.copy(index, output)))?;
-    pipeline.word(b"PXAT")?;
-    pipeline.number(held_ms)
+/// `at` is the place of the value among the words.
+fn set_with_deadline(command: &Command, at: usize, held_ms: u64, database: u8, target: &mut Target) -> Result<(), Stop> {
+    let place = Place { database, name: command.word(1), deadline_ms: Some(held_ms), purpose: Purpose::Command };
+    target.set(&place, Text::Long { length: command.length(at), copy: &mut |output| command.copy(at, output) })
 }
 
 /// `HPEXPIREAT key time GT|LT FIELDS count field..`, judged here by the true deadlines. A log also has the fields that were not changed.
