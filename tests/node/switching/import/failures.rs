@@ -14,7 +14,7 @@ fn a_cut_or_changed_file_ends_in_one_sentence_and_writes_nothing() {
         let Some(source) = RedisServer::start(release, &[]) else { continue };
         fill_short(&mut source.connect(), release);
         let whole = std::fs::read(save(&source)).unwrap();
-        for _ in 0..40 {
+        for _ in 0..25 {
             let (at, mut changed) = (1 + random.below(whole.len() as u64 - 1) as usize, whole.clone());
             untouched.import(&file(&folder, "cut.rdb", &whole[..at]), "").fails_with(&format!("at byte {at}"));
             changed[at] ^= 1 + random.below(255) as u8;

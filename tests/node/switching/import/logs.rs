@@ -11,8 +11,10 @@ fn change(client: &mut Redis, release: Release) {
         client,
         "SELECT 0; SETEX session 5000 s; EXPIRE session 6000 GT; PERSIST soon; RENAME list moved; MOVE set 4; PUBLISH c m",
     );
-    write(client, "COPY zset copied DB 5; SUNIONSTORE union ints wide; PFCOUNT log; XREADGROUP GROUP g d STREAMS stream >");
+    write(client, "COPY zset copied DB 5; SUNIONSTORE union ints wide; XREADGROUP GROUP g d STREAMS stream >");
     write(client, &format!("HINCRBYFLOAT hash n 0.5; GETEX number EX 5000; PEXPIREAT number {LATE_MS} GT; SET px px EX 5000"));
+    // The log has this PFCOUNT, but a node keeps no cached estimate in the value, so the key cannot be compared.
+    write(client, "PFADD seen a; PFCOUNT seen; DEL seen");
     let mut restore = |key: &[u8]| {
         let dump = client.value(&[b"DUMP", key]);
         assert_eq!(client.value(&[b"RESTORE", &[key, b"-copy"].concat(), b"5000000", dump.bytes()]).bytes(), b"OK");
