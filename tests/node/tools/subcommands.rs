@@ -107,7 +107,7 @@ fn man_page_and_completions_name_every_option_and_order() {
         }
     }
     assert!(!run("completions zsh", 0).contains("[:PORT]"), "a colon separates zsh's fields");
-    assert!(run("completions fish", 0).contains("ring top man completions\" -l io"), "values are offered");
+    assert!(run("completions fish", 0).contains("ring top import export man completions\" -l io"), "values are offered");
     assert!(run("completions csh", 2).contains("bash|zsh|fish"));
 }
 
