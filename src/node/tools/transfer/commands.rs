@@ -249,12 +249,30 @@ impl Command {
             "script" => Some(Effect::None),
             // The log has it when the cached estimate of a HyperLogLog has changed.
             "pfcount" => find("pfcount").map(Effect::Write),
+            "xadd" if self.is_repeated_entry() => Some(Effect::None),
             "xgroup" => find(&format!("xgroup|{}", self.word(1).to_ascii_lowercase().escape_ascii())).map(Effect::Write),
             name => find(name)
                 .filter(|spec| spec.flags & (flag::WRITE | flag::SERVER | flag::INTERNAL) == flag::WRITE)
                 .map(Effect::Write),
         };
         effect.unwrap_or(Effect::Unknown)
+    }
+
+    /// Whether an XADD is one that its server has recognised as a producer's repetition, and so has not executed. Redis 8.8 logs it as
+    /// it came, with `*` in place of an id. A node that has forgotten the first one by then would add the entry twice.
+    fn is_repeated_entry(&self) -> bool {
+        let (mut at, mut is_idempotent) = (2, false);
+        loop {
+            let is_among = |tokens: &[&str]| tokens.iter().any(|token| self.has(at, token));
+            is_idempotent |= is_among(&["idmp", "idmpauto"]);
+            at += match () {
+                () if is_among(&["nomkstream", "keepref", "delref", "acked"]) => 1,
+                () if is_among(&["maxlen", "minid"]) => 2 + usize::from(matches!(self.word(at + 1), b"=" | b"~")),
+                () if is_among(&["limit", "idmpauto"]) => 2,
+                () if is_among(&["idmp"]) => 3,
+                () => return is_idempotent && self.word(at) == b"*",
+            };
+        }
     }
 
     /// The name in lower case; nothing if no command could have it.

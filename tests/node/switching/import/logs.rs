@@ -50,6 +50,22 @@ fn the_folders_of_all_releases_arrive_whole_and_a_second_import_changes_nothing(
     }
 }
 
+/// Symptom: an entry arrived twice. Cause: Redis logs a repeated entry too, and the node had forgotten the first. Cure: it is left out.
+#[test]
+fn an_entry_that_redis_has_recognised_as_a_repetition_is_not_replayed() {
+    let Some(source) = RedisServer::start(Release::Redis8, &["--appendonly", "yes", "--appendfsync", "always"]) else { return };
+    let add = "XADD s MAXLEN ~ 9 IDMP p i * f 1; XADD s IDMPAUTO q * f 2";
+    write(&mut source.connect(), &format!("{add}; {add}; XADD s * idmp *"));
+    let increment = std::fs::read(source.folder.path().join("appendonlydir/appendonly.aof.1.incr.aof")).unwrap();
+    // New settings make the node forget its producers, as time would.
+    let first_repetition = increment.windows(4).enumerate().filter(|(_, word)| word == b"XADD").nth(2).unwrap().0;
+    let start = increment[..first_repetition].iter().rposition(|&byte| byte == b'*').unwrap();
+    let bytes = [&increment[..start], &log("XCFGSET s IDMP-MAXSIZE 7"), &increment[start..]].concat();
+    let nodes = Nodes::start(1, "--cores 2");
+    nodes.import_pipe(&bytes).succeeds_with("replayed, 0 skipped");
+    nodes.assert_has(&data(&source));
+}
+
 #[test]
 fn the_log_decides_when_a_key_or_a_field_ends() {
     let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
