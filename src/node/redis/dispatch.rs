@@ -82,15 +82,7 @@ pub(in crate::node) fn answer(
             let homes = jobs::Homes::of(&node.options, redis);
             on_worker(redis, question, request, move |place, words, answer| homes.answer(place, words[2], answer))
         }
-        // Compiling may take long, and so may other nodes.
-        Some(Query::Script(query @ (Script::Load | Script::Flush))) => {
-            let (keyspace, question) = (redis.keyspace.clone(), question.clone());
-            redis.workers.run(move || {
-                let bytes = written(&question, |words, answer| server::scripts::answer(&keyspace, query, &words[2..], answer));
-                reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
-            });
-            Response::Later
-        }
+        Some(Query::Script(query @ (Script::Load | Script::Flush))) => change_scripts(redis, query, question, request),
         // One step of SCAN on a lone node is short.
         Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
             allow(node, query).map_or_else(|refusal| refused(&refusal), |()| walk(node, redis, query, question, request))
@@ -103,6 +95,17 @@ pub(in crate::node) fn answer(
 pub(in crate::node) fn flush_all(redis: &RedisState, request: &ControlRequest) -> bool {
     let question = OwnedQuestion { name: "flushall", words: vec![b"flushall".into()], is_resp3: false, database: 0 };
     orders::under_lock(redis, &question, request).map(|order| orders::pass_on(&redis.keyspace.cores, order)).is_some()
+}
+
+/// Lets a worker load or flush scripts: compiling may take long, and so may other nodes.
+fn change_scripts(redis: &mut RedisState, query: Script, question: &OwnedQuestion, request: &ControlRequest) -> Response {
+    let ControlRequest { core, ticket, framing, .. } = *request;
+    let (keyspace, question) = (redis.keyspace.clone(), question.clone());
+    redis.workers.run(move || {
+        let bytes = written(&question, |words, answer| server::scripts::answer(&keyspace, query, &words[2..], answer));
+        reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
+    });
+    Response::Later
 }
 
 /// Lets a worker answer as a sentinel, because it may have to ask other nodes.

@@ -230,7 +230,12 @@ impl Target {
         let pipeline = &mut self.pipeline;
         // A node receives a value that ends its command into the item's own memory. Any other must fit into its input buffer.
         let is_long = self.replaces && (BUFFERED_BYTES_MAX..self.members.facts.item_bytes_max).contains(&text.length());
-        pipeline.begin(purpose, database, name, if deadline_ms.is_some() && !is_long { 5 } else { 3 } + usize::from(!self.replaces))?;
+        pipeline.begin(
+            purpose,
+            database,
+            name,
+            if deadline_ms.is_some() && !is_long { 5 } else { 3 } + usize::from(!self.replaces),
+        )?;
         pipeline.word(b"SET")?;
         pipeline.word(name)?;
         pipeline.text(text)?;
