@@ -34,6 +34,10 @@ fn the_folders_of_all_releases_arrive_whole_and_a_second_import_changes_nothing(
         let Some(source) = RedisServer::start(release, &options) else { continue };
         let mut client = source.connect();
         fill_short(&mut client, release);
+        if preamble == "no" {
+            // Such a base has a pending entry as an XCLAIM, which ignores a deleted one, also in Redis.
+            write(&mut client, "XACK stream g 1-1");
+        }
         write(&mut client, "BGREWRITEAOF");
         until(|| {
             ["in_progress", "scheduled"].iter().all(|state| client.ask("INFO").contains(&format!("aof_rewrite_{state}:0")))
