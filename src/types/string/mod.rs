@@ -453,8 +453,9 @@ fn msetex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         work.answer.flag(false);
         return Ok(Done::Answered);
     }
+    let registry = work.registry;
     let deadline_of = |keys: &mut dyn Keys, key| match set.ending {
-        Ending::Keep => keys.peek(key).and_then(|old| old.deadline),
+        Ending::Keep => keys.peek(key).and_then(|old| registry.key_deadline(&old)),
         _ => asked,
     };
     for pair in pairs.clone() {

@@ -35,6 +35,16 @@ fn an_ordered_database_answers_as_redis_and_lets_fields_expire() {
     fields::compare(&mut client, &mut redis.connect(), "{tag}", 3, 500);
 }
 
+/// Symptom: a string that replaced a hash expired with the hash's last field. Cause: `KEEPTTL` kept the item's end. Cure: the key's own.
+#[test]
+fn keepttl_does_not_keep_the_deadline_of_a_field() {
+    let server = Server::start(&["--cores", "4"]);
+    let mut client = connect(&server);
+    client.ask("HSETEX a EX 99 FIELDS 1 f 1; HSETEX b EX 99 FIELDS 1 f 1; HSETEX c EX 99 FIELDS 1 f 1; EXPIREAT c 4000000000");
+    assert_eq!(client.ask("SET a 1 KEEPTTL; MSETEX 2 b 1 c 1 KEEPTTL"), "OK; 1");
+    assert_eq!(client.ask("EXPIRETIME a; EXPIRETIME b; EXPIRETIME c"), "-1; -1; 4000000000");
+}
+
 #[test]
 fn commands_have_the_events_of_redis() {
     let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
