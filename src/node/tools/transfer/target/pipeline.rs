@@ -8,6 +8,7 @@
 //!
 //! Lives here: batches, SELECT, counting replies. Not here: which commands carry a key (`target`, `pieces`) or a log (`replay`).
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::ops::Range;
 
@@ -21,6 +22,8 @@ pub(in crate::node::tools::transfer) struct Pipeline {
     endpoint: Endpoint,
     connection: Connection,
     selected: u8,
+    /// The databases that this connection has selected with success.
+    selectable: BTreeSet<u8>,
     filling: Batch,
     flying: Batch,
     /// Words that the last command still lacks.
@@ -70,9 +73,20 @@ struct Ticket {
 
 impl Pipeline {
     pub(super) fn new(endpoint: &Endpoint, connection: Connection, counts: Counts) -> Self {
-        let (filling, flying) = Default::default();
+        let (filling, flying, selectable) = Default::default();
         let endpoint = endpoint.clone();
-        Self { endpoint, connection, selected: 0, filling, flying, words_left: 0, counts, piece_refusal: None, refusals: None }
+        Self {
+            endpoint,
+            connection,
+            selected: 0,
+            selectable,
+            filling,
+            flying,
+            words_left: 0,
+            counts,
+            piece_refusal: None,
+            refusals: None,
+        }
     }
 
     /// Sends a whole command. `key` names it in errors.
@@ -130,8 +144,15 @@ impl Pipeline {
         if std::mem::replace(&mut self.selected, database) == database {
             return Ok(());
         }
-        // If the node refused a pipelined SELECT, the commands behind it would write to the wrong database.
-        self.ask(database, &[b"SELECT", database.to_string().as_bytes()]).map(drop)
+        let mut digits = itoa::Buffer::new();
+        let words = [b"SELECT", digits.format(database).as_bytes()];
+        if self.selectable.contains(&database) {
+            return self.send(Purpose::Own, database, b"", &words);
+        }
+        // If the node refused a pipelined SELECT, the commands behind it would write to the wrong database. So the first one waits.
+        self.ask(database, &words)?;
+        self.selectable.insert(database);
+        Ok(())
     }
 
     /// Waits until the node has answered all commands.
@@ -173,7 +194,7 @@ impl Pipeline {
         _ = self.connection.set_read_timeout(std::time::Duration::from_secs(5));
         self.connection.close();
         self.connection = Connection::log_in(&self.endpoint).map_err(Stop::Target)?;
-        (self.filling, self.flying, self.selected, self.words_left) = Default::default();
+        (self.filling, self.flying, self.selected, self.selectable, self.words_left) = Default::default();
         Ok(())
     }
 
