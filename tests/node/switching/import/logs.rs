@@ -21,8 +21,8 @@ fn change(client: &mut Redis, release: Release) {
     };
     restore(b"stream");
     if release != Release::Redis7 {
-        restore(b"fields");
-        write(client, "HSETEX fields EX 5000 FIELDS 1 ex 4; HEXPIRE fields 7000 LT FIELDS 2 a b; MSETEX 2 m ex n 2 EX 5000");
+        restore(b"aging");
+        write(client, "HSETEX aging EX 5000 FIELDS 1 ex 4; HEXPIRE aging 7000 LT FIELDS 2 a b; MSETEX 2 m ex n 2 EX 5000");
     }
 }
 

@@ -139,7 +139,7 @@ fn fill_short(client: &mut Redis, release: Release) {
     if release != Release::Redis7 {
         write(
             client,
-            &format!("HSET fields a 1 b 2 c 3; HPEXPIREAT fields {LATE_MS} FIELDS 1 a; HEXPIRE fields 5000 FIELDS 1 b"),
+            &format!("HSET aging a 1 b 2 c 3; HPEXPIREAT aging {LATE_MS} FIELDS 1 a; HEXPIRE aging 5000 FIELDS 1 b"),
         );
         write(client, &format!("HSET wide-fields a {long} b 2; HEXPIRE wide-fields 5000 FIELDS 1 a"));
     }
