@@ -137,10 +137,7 @@ fn fill_short(client: &mut Redis, release: Release) {
     );
     write(client, "XREADGROUP GROUP g c COUNT 2 STREAMS stream >; XDEL stream 1-1; SELECT 3; SET other 3; SELECT 0");
     if release != Release::Redis7 {
-        write(
-            client,
-            &format!("HSET aging a 1 b 2 c 3; HPEXPIREAT aging {LATE_MS} FIELDS 1 a; HEXPIRE aging 5000 FIELDS 1 b"),
-        );
+        write(client, &format!("HSET aging a 1 b 2 c 3; HPEXPIREAT aging {LATE_MS} FIELDS 1 a; HEXPIRE aging 5000 FIELDS 1 b"));
         write(client, &format!("HSET wide-fields a {long} b 2; HEXPIRE wide-fields 5000 FIELDS 1 a"));
     }
 }
