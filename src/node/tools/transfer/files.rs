@@ -79,7 +79,7 @@ fn prepare(source: &Source, survey: &Survey, target: &mut Target, progress: &Pro
     for database in target.used_databases().into_iter().chain(target.members.facts.prefix_database) {
         if !target.is_empty(database)? {
             source.read("deleting the keys of", &mut Eraser { target, counts: Counts::new(true) }, progress)?;
-            return target.pipeline.drain();
+            return target.clear_window(progress);
         }
     }
     Ok(())

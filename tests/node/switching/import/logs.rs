@@ -112,6 +112,17 @@ fn a_log_leaves_the_other_keys_of_the_node_alone() {
     assert_eq!(nodes.connect().ask("MGET mine n; DBSIZE; SELECT 1; KEYS *"), "1 1; 2; OK; b");
 }
 
+/// Symptom: another key of the node was deleted. Cause: its deadline in 2103 was taken for a held one. Cure: it is postponed first.
+#[test]
+fn a_log_does_not_end_a_key_whose_true_deadline_looks_held() {
+    let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 2"));
+    write(&mut nodes.connect(), "SET far 1 EXAT 4200000000; HSETEX h EXAT 4200000000 FIELDS 1 far 1");
+    let path = file(&folder, "timed.aof", &log("SET n 1 EX 5000; HSETEX g EX 5000 FIELDS 1 f 1"));
+    nodes.import(&path, "").succeeds_with("2 replayed");
+    let deadlines = nodes.connect().ask("EXPIRETIME far; HEXPIRETIME h FIELDS 1 far");
+    assert!(deadlines.split("; ").all(|deadline| deadline.parse::<i64>().unwrap() >= 4_200_000_000), "{deadlines}");
+}
+
 #[test]
 fn a_torn_end_is_dropped_with_a_warning() {
     let (folder, nodes) = (Folder::new(), Nodes::start(1, "--cores 1"));

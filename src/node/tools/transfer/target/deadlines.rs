@@ -39,6 +39,11 @@ impl Hold {
         Self { first_ms: unix_ms().saturating_sub(3 * YEAR_MS), has_keys: false, has_fields: false, has_late_fields: false }
     }
 
+    /// A hold whose release moves all deadlines in the window behind it.
+    pub(super) fn postponing() -> Self {
+        Self { first_ms: WINDOW_MS.end, has_keys: true, has_fields: true, has_late_fields: false }
+    }
+
     /// The deadline that the node gets for a key.
     pub(super) fn key(&mut self, true_ms: u64) -> u64 {
         let held_ms = self.held(true_ms);
@@ -65,11 +70,6 @@ impl Hold {
     pub fn true_deadline(&self, reported_ms: i64) -> Option<u64> {
         let held_ms = u64::try_from(reported_ms).ok().filter(|ms| WINDOW_MS.contains(ms))?;
         Some(held_ms - WINDOW_MS.start + self.first_ms)
-    }
-
-    pub(super) fn absorb(&mut self, other: &Self) {
-        self.has_keys |= other.has_keys;
-        self.has_fields |= other.has_fields;
     }
 
     pub(super) fn release(

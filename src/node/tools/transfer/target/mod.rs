@@ -71,7 +71,7 @@ impl Target {
         })
     }
 
-    /// From now on no key or field expires on the node, until `release_deadlines`. Targets that write to one ring share one `hold`.
+    /// From now on no key or field expires on the node, until `release_deadlines`.
     pub fn hold_deadlines(&mut self, hold: Hold) -> Result<(), Stop> {
         if !self.members.facts.allows_scans {
             let sentence =
@@ -84,14 +84,23 @@ impl Target {
 
     /// Gives all keys and fields their true deadlines, which removes the expired ones. The time grows with the number of keys.
     pub fn release_deadlines(&mut self, progress: &Progress) -> Result<(), Stop> {
-        let facts = &self.members.facts;
-        let mut databases: Vec<u8> = self.used.keys().copied().collect();
-        databases.extend(facts.prefix_database.filter(|number| !self.used.contains_key(number)));
-        if let Some(hold) = &self.hold {
-            hold.release(&mut self.pipeline, &databases, facts.has_slots, progress)?;
+        if let Some(hold) = self.hold {
+            self.release(hold, progress)?;
         }
         self.hold = None;
         Ok(())
+    }
+
+    /// Postpones the true deadlines that `release_deadlines` would take for held ones, and so would bring forward by decades.
+    pub fn clear_window(&mut self, progress: &Progress) -> Result<(), Stop> {
+        self.release(Hold::postponing(), progress)
+    }
+
+    fn release(&mut self, hold: Hold, progress: &Progress) -> Result<(), Stop> {
+        let facts = &self.members.facts;
+        let mut databases: Vec<u8> = self.used.keys().copied().collect();
+        databases.extend(facts.prefix_database.filter(|number| !self.used.contains_key(number)));
+        hold.release(&mut self.pipeline, &databases, facts.has_slots, progress)
     }
 
     /// Waits for all replies, releases the deadlines, and fails unless the whole ring is known to have evicted nothing.
@@ -110,17 +119,6 @@ impl Target {
             self.pipeline.ask(database, &[b"DEL", &name])?;
         }
         self.release_deadlines(progress)
-    }
-
-    /// Takes over the counts and the held deadlines of a target that has written another source to the same ring.
-    pub fn absorb(&mut self, mut other: Self) -> Result<(), Stop> {
-        other.pipeline.drain()?;
-        self.pipeline.counts.add(other.pipeline.counts);
-        self.used.extend(other.used);
-        if let Some(theirs) = other.hold {
-            self.hold.get_or_insert(theirs).absorb(&theirs);
-        }
-        Ok(())
     }
 
     /// Ends one source, so that the next one's FLUSHALL spares its databases.
