@@ -67,19 +67,6 @@ impl Counts {
         !self.skipped.is_empty()
     }
 
-    /// Adds the counts of another source.
-    pub fn add(&mut self, other: Self) {
-        self.read += other.read;
-        self.stored += other.stored;
-        self.expired += other.expired;
-        self.replayed += other.replayed;
-        self.ended += other.ended;
-        for (row, Skipped { count, first }) in other.skipped {
-            self.skipped.entry(row).or_insert(Skipped { count: 0, first }).count += count;
-        }
-        self.warnings.extend(other.warnings);
-    }
-
     /// The final report.
     pub fn text(&self) -> String {
         let [stored, expired, skipped] = [self.stored, self.expired, self.skipped(Unit::Key)].map(grouped);

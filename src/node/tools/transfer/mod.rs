@@ -10,8 +10,6 @@
 //!
 //! Lives here: the choice of the work, output and exit codes. Not here: the command line (`arguments`), each kind of source.
 
-#![allow(dead_code, reason = "parts are used only by `live`, `memcached` and `export`")]
-
 mod arguments;
 mod commands;
 mod connection;

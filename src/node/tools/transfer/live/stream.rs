@@ -130,8 +130,6 @@ impl<'a> Streams<'a> {
             self.apply(index).map_err(|stop| self.streams[index].explain(stop))?;
         }
         self.target.pipeline.drain()?;
-        // During the switch a key may expire on the node before its last command comes. The comparison mends that.
-        self.target.pipeline.refusals.iter_mut().for_each(Vec::clear);
         for stream in &mut self.streams {
             let offset = stream.reader.offset();
             stream.link().acknowledge(offset);

@@ -36,7 +36,8 @@ pub(super) fn run(mut streams: Streams<'_>, may_skip: bool) -> Result<String, Fa
     streams.progress.begin("catching up", Total::None);
     streams.catch_up()?;
     streams.written = Some(KeyList::default());
-    streams.target.pipeline.refusals = Some(Vec::new());
+    // A key may now expire on the node before its last command comes. The comparison mends that.
+    streams.target.pipeline.ignores_refusals = true;
     let mut switch = Switch {
         streams,
         may_skip,

@@ -48,8 +48,6 @@ pub(super) struct Key<'a> {
 /// The facts about a file that was read to its end.
 pub(super) struct Summary {
     pub size: u64,
-    pub version: u16,
-    pub has_checksum: bool,
     /// The database of the commands behind the snapshot. A replica passes its master's stream on, and adds no SELECT.
     pub stream_database: u64,
 }
@@ -185,7 +183,7 @@ impl File<'_> {
         if found != 0 && found != expected {
             return Err(Stop::Source(format!("is damaged: its checksum at byte {} is wrong", size - 8)));
         }
-        Ok(Summary { size, version: self.version, has_checksum: found != 0, stream_database: self.stream_database })
+        Ok(Summary { size, stream_database: self.stream_database })
     }
 }
 

@@ -13,7 +13,8 @@ pub fn start_again(target: &mut Target, may_skip: bool) -> Result<(), Stop> {
     target.pipeline.reconnect()?;
     target.members = Members::watch(target.pipeline.idle(0)?)?;
     target.used.keys().try_for_each(|database| target.pipeline.ask(*database, &[b"FLUSHDB"]).map(drop))?;
-    (target.pipeline.counts, target.pipeline.refusals, target.pipeline.piece_refusal) = (Counts::new(may_skip), None, None);
+    (target.pipeline.counts, target.pipeline.ignores_refusals, target.pipeline.piece_refusal) =
+        (Counts::new(may_skip), false, None);
     (target.hold, target.unfinished) = (Some(Hold::starting_now()), None);
     Ok(())
 }

@@ -31,16 +31,8 @@ pub(in crate::node::tools::transfer) struct Pipeline {
     pub counts: Counts,
     /// The first error for a piece of the present key.
     pub(super) piece_refusal: Option<String>,
-    /// If this is `Some`, refused commands of a log are added here for the caller to mend, and neither counted nor fatal.
-    pub refusals: Option<Vec<Refusal>>,
-}
-
-/// A command of a log that the node has answered with an error, and not executed.
-pub(in crate::node::tools::transfer) struct Refusal {
-    /// The number at the node.
-    pub database: u8,
-    pub keys: Vec<Vec<u8>>,
-    pub reply: String,
+    /// Refused commands of a log are neither counted nor fatal, because the caller compares and mends their keys.
+    pub ignores_refusals: bool,
 }
 
 /// The meaning of a command's reply.
@@ -60,7 +52,6 @@ pub(in crate::node::tools::transfer) enum Purpose {
 struct Batch {
     tickets: Vec<Ticket>,
     answered_count: usize,
-    /// Each key behind its length in two bytes.
     keys: Vec<u8>,
     sent_bytes: u64,
 }
@@ -68,7 +59,7 @@ struct Batch {
 struct Ticket {
     purpose: Purpose,
     database: u8,
-    keys: Range<usize>,
+    key: Range<usize>,
 }
 
 impl Pipeline {
@@ -85,7 +76,7 @@ impl Pipeline {
             words_left: 0,
             counts,
             piece_refusal: None,
-            refusals: None,
+            ignores_refusals: false,
         }
     }
 
@@ -102,19 +93,10 @@ impl Pipeline {
             self.turn()?;
         }
         let start = self.filling.keys.len();
-        self.filling.tickets.push(Ticket { purpose, database, keys: start..start });
-        self.add_key(key);
+        self.filling.keys.extend_from_slice(key);
+        self.filling.tickets.push(Ticket { purpose, database, key: start..start + key.len() });
         self.words_left = words_count;
         write_header(&mut self.connection, b'*', words_count as u64).map_err(|error| self.broken(&error))
-    }
-
-    /// Notes a further key of the last command.
-    pub(super) fn add_key(&mut self, key: &[u8]) {
-        let Batch { tickets, keys, .. } = &mut self.filling;
-        let key = &key[..key.len().min(u16::MAX.into())];
-        keys.extend((key.len() as u16).to_le_bytes());
-        keys.extend_from_slice(key);
-        tickets.last_mut().into_iter().for_each(|ticket| ticket.keys.end = keys.len());
     }
 
     pub(super) fn word(&mut self, word: &[u8]) -> Result<(), Stop> {
@@ -224,17 +206,11 @@ impl Pipeline {
         let is_about_data =
             matches!(code.kind, ErrorKind::Other | ErrorKind::TooLarge | ErrorKind::WrongType | ErrorKind::NoGroup)
                 && !(code.is_uncertain() || code.is_transient() || code.is_not_copied);
-        match (ticket.purpose, &mut self.refusals) {
-            (purpose, _) if purpose == Purpose::Own || !is_about_data => return Err(self.failure(&key, &reply)),
-            (Purpose::Piece, _) => _ = self.piece_refusal.get_or_insert_with(|| reason(&reply)),
-            (Purpose::Command, Some(refusals)) => {
-                refusals.push(Refusal {
-                    database: ticket.database,
-                    keys: self.flying.keys_of(ticket).map(Vec::from).collect(),
-                    reply,
-                });
-            }
-            (Purpose::Command, None) => self.counts.skip(Unit::Command, &format!("a command on {key}"), &reason(&reply))?,
+        match ticket.purpose {
+            purpose if purpose == Purpose::Own || !is_about_data => return Err(self.failure(&key, &reply)),
+            Purpose::Piece => _ = self.piece_refusal.get_or_insert_with(|| reason(&reply)),
+            Purpose::Command if self.ignores_refusals => {}
+            Purpose::Command => self.counts.skip(Unit::Command, &format!("a command on {key}"), &reason(&reply))?,
             _ => self.counts.skip(Unit::Key, &key, &reason(&reply))?,
         }
         Ok(())
@@ -270,17 +246,8 @@ impl Pipeline {
 }
 
 impl Batch {
-    fn keys_of(&self, ticket: &Ticket) -> impl Iterator<Item = &[u8]> {
-        let mut rest = &self.keys[ticket.keys.clone()];
-        std::iter::from_fn(move || {
-            let (length, behind) = rest.split_first_chunk()?;
-            rest = behind;
-            rest.split_off(..usize::from(u16::from_le_bytes(*length)))
-        })
-    }
-
     fn subject(&self, ticket: &Ticket) -> String {
-        key_name(ticket.database.into(), self.keys_of(ticket).next().unwrap_or_default())
+        key_name(ticket.database.into(), &self.keys[ticket.key.clone()])
     }
 }
 

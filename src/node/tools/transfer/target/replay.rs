@@ -202,7 +202,6 @@ fn send(command: &Command, edits: &Edits, keys: &[usize], database: u8, target: 
     let pipeline = &mut target.pipeline;
     let removed_count = edits.iter().filter(|(_, edit)| matches!(edit, Edit::Remove)).count();
     pipeline.begin(Purpose::Command, database, command.word(*keys.first().unwrap_or(&1)), command.count() - removed_count)?;
-    keys.iter().skip(1).for_each(|index| pipeline.add_key(command.word(*index)));
     (0..command.count()).try_for_each(|index| match edits.iter().find(|(at, _)| *at == index).map(|(_, edit)| *edit) {
         None => pipeline.streamed(command.length(index), |output| command.copy(index, output)),
         Some(Edit::Token(token)) => pipeline.word(token.as_bytes()),
