@@ -56,7 +56,9 @@ const SHORT_EXAMPLES: &str = "Examples:
 
 /// The text of `-h`. It fits on a screen of 24 lines.
 pub(super) fn short() -> String {
-    let mut text = format!("{ABOUT}\n\nUsage: {USAGE}\n\nCommon options:\n");
+    // The subcommands that describe the program come last, and are left to `--help`.
+    let usage = USAGE.split_once("\n       pbcache man").map_or(USAGE, |(usage, _)| usage);
+    let mut text = format!("{ABOUT}\n\nUsage: {usage}\n\nCommon options:\n");
     for (name, summary) in SHORT_OPTIONS {
         let row = table::find(name);
         let short = row.short.map_or(String::new(), |short| format!("-{short},"));
