@@ -14,6 +14,7 @@
 //! Lives here: this choice, and that thread. Not here: cards and their cache (`cluster::topology`), the messages (`events`).
 
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -36,7 +37,8 @@ pub(in crate::node) struct Election {
     options: Arc<Options>,
     run_id: String,
     /// Whether nothing is known that keeps this node from being ready. It does not block.
-    seems_ready: Box<dyn Fn() -> bool + Send + Sync>,
+    /// The wrapper keeps the public `RedisState` as safe to unwind as it was.
+    seems_ready: AssertUnwindSafe<Box<dyn Fn() -> bool + Send + Sync>>,
     keyspace: Keyspace,
     cards: Cards,
     /// The last roster of the ring that had a master. Its lock keeps the messages in the order of the changes.
@@ -58,7 +60,7 @@ impl Election {
             name: sentinel.name.clone(),
             options: Arc::new(options.clone()),
             run_id: redis.run_id.clone(),
-            seems_ready: Box::new(seems_ready),
+            seems_ready: AssertUnwindSafe(Box::new(seems_ready)),
             keyspace: redis.keyspace.clone(),
             cards: Cards::default(),
             announced: Mutex::default(),
@@ -108,7 +110,7 @@ impl Election {
     }
 
     fn collect(&self, survey: &Survey, age_max: impl Fn(&str) -> Duration) -> Roster {
-        let own = card(&self.options, &self.keyspace.cores.shared, (self.seems_ready)()).unwrap_or_default();
+        let own = card(&self.options, &self.keyspace.cores.shared, (self.seems_ready.0)()).unwrap_or_default();
         let mut members = survey.members(own, &self.keyspace, &self.cards, Request::SentinelCard, age_max);
         members.retain(|member| member.card.sentinel.as_ref().is_some_and(|candidacy| candidacy.name == self.name));
         // A proxy node or a leaving one names itself only if no owner is ready. The sort is stable, so ids decide a tie.
@@ -120,7 +122,7 @@ impl Election {
     fn note_readiness(&self) {
         let (shared, published) = (&self.keyspace.cores.shared, &self.keyspace.published);
         let since_ms = &shared.services.ready_since_ms;
-        if !readiness::ask_filled(shared, published) || !(self.seems_ready)() {
+        if !readiness::ask_filled(shared, published) || !(self.seems_ready.0)() {
             since_ms.store(0, Release);
         } else if since_ms.load(Acquire) == 0 && published.check_refusals().is_empty() {
             since_ms.store(unix_ms(), Release);
