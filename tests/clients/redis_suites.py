@@ -27,6 +27,8 @@ DIFFERENT = {
     "test_latency_latest": "LATENCY without a threshold",
     "test_latency_reset": "LATENCY without a threshold",
     "test_info_with_non_utf8_errorstat": "codes of errors that are no capital letters",
+    # Redis 8.2.2 has corrected this, and the suite expects the correction only of a server that reports that version.
+    "test_xgroup_setid": "a negative lag of a group",
     "test_command_list": "300 commands",
     "test_large_responses": "values of 5 MB",
 }
