@@ -57,6 +57,8 @@ pub(super) struct ClientState {
     pub paused: bool,
     /// The next command has let others go first: the waiters for its keys, or the messages for this client.
     pub has_given_way: bool,
+    /// The slot of the last `UNSUBSCRIBE`'s reply, which waits until the earlier messages have come.
+    pub unsubscribe_slot: Option<u32>,
     /// The command that may wait for a key, which may never come.
     pub key_wait: Option<blocking::KeyWait>,
     /// The state of `MULTI` and `WATCH`.
@@ -105,6 +107,7 @@ impl ClientState {
             dumping: false,
             paused: false,
             has_given_way: false,
+            unsubscribe_slot: None,
             key_wait: None,
             transaction: None,
             unfinished: None,

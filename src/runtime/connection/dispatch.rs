@@ -107,7 +107,10 @@ fn take_whole(
             Outcome::Blocked
         }
         Step::Control { control: Control::Channels(channels), .. }
-            if !channels.listens && client.listening.is_some() && redis::awaits_messages(client, requester, context) =>
+            if !channels.listens
+                && client.listening.is_some()
+                && redis::gets_invalidations(requester)
+                && redis::awaits_messages(client, requester, context) =>
         {
             Outcome::Blocked
         }

@@ -208,6 +208,11 @@ impl Replies {
         self.slots.push_back(Slot::Ready { start, end: self.stash.bytes.len(), part: None });
     }
 
+    /// Whether the slot with this number still lacks its reply.
+    pub(super) fn is_waiting(&self, number: u32) -> bool {
+        matches!(self.slots.get(number.wrapping_sub(self.first) as usize), Some(Slot::Waiting(..)))
+    }
+
     /// Adds bytes that answer no request, before the first waiting slot.
     pub fn push_ahead(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.stash.bytes.len();

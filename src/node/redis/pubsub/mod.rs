@@ -31,7 +31,7 @@ use crate::node::ring::members::RingState;
 use crate::node::start::{StartError, start_thread};
 use crate::routing::{Reader, ShardId, Ticket};
 use crate::runtime::connection;
-use crate::runtime::connection::redis::pubsub::Message;
+use crate::runtime::connection::redis::pubsub::{Message, UNSUBSCRIBE};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedControl};
 use crate::types::glob;
@@ -119,6 +119,9 @@ impl Channels {
             ChannelRequest::Flushed => self.trackers.tell_all(),
             ChannelRequest::RedirectLost { reader } => self.trackers.lose_redirect(reader),
             ChannelRequest::TrackAtMost { keys_max } => self.trackers.remember(keys_max),
+            ChannelRequest::Ask { mut words, .. } if words.len() == 2 && words[0] == UNSUBSCRIBE => {
+                self.cores.send(core.0.into(), ToCore::Reply { ticket, bytes: words.swap_remove(1) });
+            }
             ChannelRequest::Ask { words, is_resp3 } => {
                 let protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
                 let mut bytes = Vec::new();

@@ -274,9 +274,14 @@ pub(super) fn awaits_invalidations(
     head: &Head,
     context: &mut Context,
 ) -> bool {
-    (requester.identity.tracking.is_some() || requester.identity.is_target)
+    gets_invalidations(requester)
         && matches!(head, Head::Resp(head) if head.is_ping())
         && awaits_messages(client, requester, context)
+}
+
+#[inline]
+pub(super) fn gets_invalidations(requester: &Requester<'_>) -> bool {
+    requester.identity.tracking.is_some() || requester.identity.is_target
 }
 
 /// Lets the messages in flight reach a client before its command. Returns true if the command must be retried after them.
@@ -295,12 +300,31 @@ pub(super) fn awaits_messages(client: &mut ClientState, requester: &Requester<'_
 }
 
 /// Handles `SUBSCRIBE` and its relatives.
-pub(super) fn change_listening(client: &mut ClientState, requester: &Requester<'_>, channels: Channels<'_>, context: &Context) {
+///
+/// Only the reply to an `UNSUBSCRIBE` waits for the messages in flight. If the connection did, a `SUBSCRIBE` behind it would miss messages.
+pub(super) fn change_listening(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    channels: Channels<'_>,
+    context: &mut Context,
+) {
     let (ticket, protocol) = (client.next_ticket(requester), client.session.resp_protocol());
+    let reply_waits = !channels.listens && client.listening.is_some() && !gets_invalidations(requester);
+    if reply_waits {
+        context.tell_news();
+    }
     let listening = client.listening.get_or_insert_with(|| Box::new(Listening::new(context)));
-    client.replies.push_bytes(|output| {
-        listening.change(channels, protocol, output, |request| context.tell_channels(ticket, request));
-    });
+    let mut change =
+        |output: &mut Vec<u8>| listening.change(channels, protocol, output, |request| context.tell_channels(ticket, request));
+    if reply_waits {
+        let mut reply = Vec::new();
+        change(&mut reply);
+        context.tell_channels(ticket, ChannelRequest::Ask { words: vec![pubsub::UNSUBSCRIBE.into(), reply], is_resp3: false });
+        client.replies.push_waiting(None, None);
+        client.unsubscribe_slot = Some(ticket.slot);
+    } else {
+        client.replies.push_bytes(change);
+    }
     let (is_empty, is_monitor) = (listening.is_empty(), listening.is_monitor());
     client.session.set_listening(!is_empty);
     if is_empty && !is_monitor {
@@ -395,12 +419,16 @@ pub fn has_under_way(connection: &Connection) -> bool {
 /// Delivers a published message to a connection. Returns false if it no longer subscribes to anything.
 pub fn hear(connection: &mut Connection, message: &Message) -> bool {
     let Some(client) = connection.client() else { return false };
-    let is_listening = client.listening.is_some();
+    let is_listening = client.listening.is_some() || is_unsubscribing(client);
     if is_listening {
         let protocol = client.session.resp_protocol();
         tell(connection, message.message.len() + message.channel.len(), |output| message.put(protocol, output));
     }
     is_listening
+}
+
+fn is_unsubscribing(client: &ClientState) -> bool {
+    client.unsubscribe_slot.is_some_and(|slot| client.replies.is_waiting(slot))
 }
 
 /// Delivers an invalidation of some keys, or of all keys for `None`. `is_redirected` means that another client tracks them.
@@ -437,10 +465,11 @@ pub(super) fn tell(connection: &mut Connection, bytes: usize, write: impl FnOnce
         return cut_off(client, connection.descriptor);
     }
     pushes.queued_bytes += bytes + MESSAGE_BYTES;
-    match client.key_wait {
-        // Go ahead of the blocked command: its key may never arrive.
-        Some(_) => client.replies.push_ahead(write),
-        None => client.replies.push_bytes(write),
+    // Go ahead of a blocked command, whose key may never arrive, and of the reply to a later `UNSUBSCRIBE`.
+    if client.key_wait.is_some() || is_unsubscribing(client) {
+        client.replies.push_ahead(write);
+    } else {
+        client.replies.push_bytes(write);
     }
 }
 

@@ -30,6 +30,29 @@ fn a_message_does_not_overtake_an_unanswered_subscription() {
     assert_eq!(publisher.ask(&["PUBLISH nobody 1"; 1000].join("; ")), ["0"; 1000].join("; "));
 }
 
+/// Symptom: Celery lost the results of a group. Cause: its `SUBSCRIBE`s lay behind many `UNSUBSCRIBE`s, each of which stopped the connection
+/// until the pub/sub thread had answered. Cure: only their replies wait.
+#[test]
+fn a_subscription_behind_many_unsubscriptions_misses_no_message() {
+    for options in ["--cores 1", "--cores 4", "--cores 2 --io streams"] {
+        let server = start(options);
+        let [mut subscriber, mut publisher] = [(); 2].map(|()| connect(&server));
+        let each = |verb: &str| (0..100).map(|number| format!("{verb} {number}")).collect::<Vec<_>>().join("; ");
+        for _ in 0..5 {
+            subscriber.ask(&each("SUBSCRIBE"));
+            assert_eq!(publisher.ask("MULTI; PUBLISH 99 old; EXEC"), "OK; QUEUED; 1");
+            subscriber.send(&format!("{}; SUBSCRIBE news", each("UNSUBSCRIBE")));
+            let is_heard = publisher.ask("PUBLISH news done") == "1";
+            assert!(is_heard || options.ends_with("streams"), "{options}");
+            assert_eq!(subscriber.answer(), "message 99 old");
+            (0..100).for_each(|number| assert_eq!(subscriber.answer(), format!("unsubscribe {number} {}", 99 - number)));
+            assert_eq!(subscriber.answer(), "subscribe news 1");
+            assert!(!is_heard || subscriber.answer() == "message news done");
+            assert_eq!(subscriber.ask("UNSUBSCRIBE; GET k"), "unsubscribe news 0; nil");
+        }
+    }
+}
+
 #[test]
 fn a_client_that_goes_over_to_prefixes_hears_of_a_key_once() {
     let server = start("--cores 4");

@@ -202,6 +202,8 @@ pub(super) fn publication(call: Call, words: &[u8], is_answered: bool) -> Channe
     })
 }
 
+/// The question whose second word the pub/sub thread sends back as the reply, behind the messages that it has sent so far.
+pub(crate) const UNSUBSCRIBE: &[u8] = b"unsubscribe";
 /// The most unread message bytes of one subscriber by default: the hard limit of Redis' `client-output-buffer-limit pubsub`.
 const UNREAD_BYTES_MAX: usize = 32 << 20;
 /// The limit on the total length of one client's subscription names: 512 bytes for each of `limits::CHANNELS_PER_CLIENT_MAX`.
