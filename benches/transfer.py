@@ -28,6 +28,7 @@ for i = 0, ARGV[1] - 1 do
 end"""
 BATCHES_PER_S = 200
 FOLLOW_S = 6
+RATE_GOALS = {"import": " (goal: 300,000)"}
 
 
 def frame(*words: object) -> bytes:
@@ -111,7 +112,7 @@ def measure_files(options: argparse.Namespace, redis: list[str], pbcache: list[s
             runs["export"].append(run_tool([options.pbcache, "export", "back.rdb", "--replace", "--node", node.address], node))
     print(f"Redis loads its file: {spread([options.keys / seconds for seconds in loads], ',.0f')} keys a second")
     for name, rounds in runs.items():
-        print(f"{name}: {spread([options.keys / run.seconds for run in rounds], ',.0f')} keys a second (goal of an import: 300,000)")
+        print(f"{name}: {spread([options.keys / run.seconds for run in rounds], ',.0f')} keys a second{RATE_GOALS.get(name, '')}")
         print(f"  time over Redis' loading: {spread([run.seconds / load for run, load in zip(rounds, loads)], '.2f')}")
         print(f"  peak memory: {max(run.peak_mb for run in rounds):.0f} MB (goal: 64)")
         print(f"  another client's longest wait: {spread([run.longest_ping_ms for run in rounds], '.1f')} ms (goal: 10)")
