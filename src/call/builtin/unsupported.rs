@@ -16,8 +16,7 @@ const fn refused(group: Group, name: &'static str, arity: i8, flags: u32, line: 
 }
 
 const OPERATORS: u32 = ADMIN | NOSCRIPT;
-pub(crate) const NO_REPLICATION: &str =
-    "ERR Redis replication is not supported; copies come from a ring with --redundancy, backups from `pbcache backup`";
+pub(crate) const NO_REPLICATION: &str = "ERR Redis replication is not supported; follow a Redis with `pbcache import --follow`, replicate with --redundancy, back up with `pbcache backup`";
 const NO_MODULES: &str = "ERR Redis modules cannot be loaded; types of your own are compiled into the program";
 const NO_FUNCTIONS: &str = "ERR functions are not supported; send the code with EVAL or SCRIPT LOAD";
 const NO_FUNCTION: &str = "ERR Function not found";
