@@ -3,6 +3,7 @@
 //! Lives here: the steps of a turn that only the I/O backends call otherwise. Not here: any logic.
 
 pub use crate::engine::direct::DirectMistake;
+pub use crate::engine::flash::simulated as flash;
 use crate::runtime::core::Core;
 pub use crate::runtime::tls::records::pair::Pair as TlsPair;
 

@@ -27,6 +27,7 @@ use crate::limits;
 use crate::sync::Padded;
 use crate::time::Seconds;
 
+pub(crate) mod blocks;
 mod body;
 pub mod deferred;
 mod lines;
@@ -34,6 +35,7 @@ mod pool;
 mod system;
 mod tail;
 
+pub(crate) use blocks::Blocks;
 pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, page_numbers, pages_bytes};
 pub(crate) use lines::LinesView;
 pub use lines::{Line, Lines};

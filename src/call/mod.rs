@@ -168,6 +168,12 @@ pub trait Keys {
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>>;
     /// The same without counting as a use (`TYPE`, `TTL`, `OBJECT`).
     fn peek(&mut self, key: &[u8]) -> Option<Stored<'_>>;
+    /// Works like `peek` for a command that ignores the value, which may be left out if it is on flash. A hash whose fields expire
+    /// always has its value.
+    #[doc(hidden)]
+    fn glance(&mut self, key: &[u8]) -> Option<Stored<'_>> {
+        self.peek(key)
+    }
     /// As `get`, where a part of a string is enough: `choose` is told its length, and tells which bytes. A long value lies in pieces, which
     /// `get` copies together.
     fn part(&mut self, key: &[u8], choose: &dyn Fn(usize) -> Range<usize>) -> Option<Part<'_>> {
@@ -383,13 +389,14 @@ impl Work<'_> {
     #[cold]
     fn run_telling_new_keys(&mut self, spec: &Spec, words: &[&[u8]]) -> Result<Done, Fault> {
         let (mut absent, mut seen) = (Vec::new(), HashSet::<_, ahash::RandomState>::default());
-        let note = |at: usize| absent.extend(Some(words[at]).filter(|key| self.keys.peek(key).is_none() && seen.insert(*key)));
+        let note =
+            |at: usize| absent.extend(Some(words[at]).filter(|key| self.keys.glance(key).is_none() && seen.insert(*key)));
         // The command itself refuses a wrong number of keys.
         _ = spec.each_key(words.len(), |at| words[at], note);
         let start = self.events.as_ref().map_or(0, |events| events.len());
         let done = (spec.run)(self, words)?;
         let database = self.keys.database();
-        let created = absent.into_iter().filter(|key| self.keys.peek(key).is_some());
+        let created = absent.into_iter().filter(|key| self.keys.glance(key).is_some());
         if let Some(events) = &mut self.events {
             events.splice(start..start, created.map(|key| Event { class: b'n', name: "new", database, key: key.into() }));
         }

@@ -2,15 +2,13 @@
 //!
 //! A request owns its buffer and returns with its result, so the kernel never holds memory that this module could free.
 //!
-//! Lives here: the requests, and aligned buffers. Not here: the system calls (`runtime`).
+//! Lives here: the requests. Not here: the system calls (`runtime`).
 
-use std::fmt;
-use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::errors::Fault;
-use crate::limits::DISK_BLOCK_BYTES;
+pub use crate::arena::blocks::Blocks;
 
 /// An I/O request: one operation on a file. Requests that are in flight together may be executed in any order.
 #[derive(Debug)]
@@ -99,67 +97,4 @@ pub trait Source {
     fn size(&mut self, path: &Path) -> Result<u64, Fault>;
     /// Fills `target`, or less of it at the end of the file. Address, length and offset are aligned for direct I/O.
     fn read(&mut self, path: &Path, offset: u64, target: &mut [u8]) -> Result<usize, Fault>;
-}
-
-/// A heap buffer whose address is aligned for direct I/O.
-#[derive(Default)]
-pub struct Blocks {
-    /// Never grows beyond its first capacity, so it never moves.
-    bytes: Vec<u8>,
-    start: usize,
-}
-
-impl Blocks {
-    /// Allocates `length` zero bytes.
-    pub fn zeroed(length: usize) -> Self {
-        let mut blocks = Self::with_capacity(length);
-        blocks.resize(length);
-        blocks
-    }
-
-    pub(super) fn with_capacity(capacity: usize) -> Self {
-        let mut bytes = Vec::<u8>::with_capacity(capacity + DISK_BLOCK_BYTES);
-        let start = bytes.as_ptr().addr().wrapping_neg() % DISK_BLOCK_BYTES;
-        bytes.resize(start, 0);
-        Self { bytes, start }
-    }
-
-    pub(super) fn capacity(&self) -> usize {
-        self.bytes.capacity() - self.start
-    }
-
-    /// Truncates the buffer, or extends it with zeros.
-    #[inline]
-    pub(super) fn resize(&mut self, length: usize) {
-        assert!(length <= self.capacity());
-        self.bytes.resize(self.start + length, 0);
-    }
-
-    #[inline]
-    pub(super) fn put(&mut self, bytes: &[u8]) {
-        assert!(bytes.len() <= self.bytes.capacity() - self.bytes.len());
-        self.bytes.extend_from_slice(bytes);
-    }
-}
-
-impl Deref for Blocks {
-    type Target = [u8];
-
-    #[inline]
-    fn deref(&self) -> &[u8] {
-        &self.bytes[self.start..]
-    }
-}
-
-impl DerefMut for Blocks {
-    #[inline]
-    fn deref_mut(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.start..]
-    }
-}
-
-impl fmt::Debug for Blocks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Blocks({} bytes)", self.len())
-    }
 }

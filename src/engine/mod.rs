@@ -24,7 +24,7 @@
 //!
 //! One writer, no locks, no clock, no I/O; other cores may read (`direct`). Everything that the engine holds is charged to the [`Arena`].
 //!
-//! Lives here: the contract. In reading order: `commands`, `store`, `eviction`, `replication`, `direct`, `notify`, `disk`, `upstream`.
+//! Lives here: the contract. In reading order: `commands`, `store`, `eviction`, `replication`, `direct`, `notify`, `disk`, `flash`, `upstream`.
 //! Not here: bytes of a protocol, other cores.
 //! The layout follows Segcache (NSDI'21), the eviction S3-FIFO (SOSP'23).
 
@@ -44,6 +44,7 @@ mod commands;
 pub(crate) mod direct;
 mod disk;
 mod eviction;
+pub(crate) mod flash;
 pub(crate) mod notify;
 mod replication;
 mod store;
@@ -197,6 +198,10 @@ pub struct Engine {
     /// `None` where no key has an upstream.
     loads: Option<Box<upstream::loads::Loads>>,
     journal: disk::Journal,
+    /// `None` without a flash tier.
+    flash: Option<Box<flash::Flash>>,
+    /// The running Redis command has met a value that cannot be read from flash.
+    has_unreadable: bool,
     /// `None` without an upstream that takes writes.
     unsaved: Option<Box<upstream::writes::Unsaved>>,
     /// Keys that have ended are looked for.
@@ -367,6 +372,8 @@ impl Engine {
             near: notify::near_cache::NearKeys::default(),
             loads: None,
             journal: disk::Journal::default(),
+            flash: None,
+            has_unreadable: false,
             unsaved: None,
             reaping: None,
             has_long: false,
@@ -472,7 +479,7 @@ impl Engine {
     }
 
     /// Visits readable items from `cursor` on, about `budget` of them; `None` when the walk is over. An item that is there
-    /// during the whole walk is visited at least once.
+    /// during the whole walk is visited at least once. Of a value on flash it shows only the length, as `Value::Dropped`.
     pub fn walk(&mut self, cursor: Cursor, now: Timestamp, budget: u32, visit: &mut dyn FnMut(Entry<'_>)) -> Option<Cursor> {
         let seconds = now.seconds();
         self.advance(now);
@@ -508,6 +515,7 @@ impl Engine {
         let records = self.index.live as u64;
         assert_eq!(records, self.log.live_items());
         self.verify_counts();
+        self.verify_flash();
     }
 
     /// Takes note of the time: a planned flush whose moment has come takes effect.

@@ -31,7 +31,7 @@ use super::start::host::{self, Finding};
 use super::start::listeners::Sockets;
 use super::start::{StartError, address_space, preflight, process, start_thread, tls};
 use super::statistics::Facts;
-use super::{Handover, Node, admin, ordered, rpc_server, users};
+use super::{Handover, Node, admin, flash, ordered, rpc_server, users};
 use crate::arena::Arena;
 use crate::call::Registry;
 use crate::call::databases::Databases;
@@ -78,6 +78,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
+    flash::open(keeper.config())?.map(|tier| shared.services.flash.set(tier));
     keeper.config().redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);

@@ -9,6 +9,7 @@
 //! | [`control`] | tools of all modules: requests to the cores and to other nodes, sums of counters | a request between nodes |
 //! | [`ring`] | joining, the member table, gossip, an operator's commands | a command of `pbcache ring` |
 //! | `users` | the table of users: its files, `ACL`, other nodes | a subcommand of `ACL` |
+//! | `flash` | the files of the flash tier, and its statistics | |
 //! | `disk` | the data folder: recovery, snapshots, backups, changes of the mode | a command about the disk |
 //! | `ordered` | ordered databases: their start, folder, statistics and log lines | |
 //! | `state` | effects that all protocols share: flush, memory limit, reset of counters | |
@@ -30,6 +31,7 @@ mod assembly;
 pub mod control;
 pub mod control_thread;
 mod disk;
+mod flash;
 pub mod memcached;
 pub mod options;
 mod ordered;

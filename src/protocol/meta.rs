@@ -61,6 +61,11 @@ enum Name {
 }
 
 impl Head {
+    /// Whether the reply to a hit has the value.
+    pub(super) fn shows_value(self) -> bool {
+        self.value || self.is_record
+    }
+
     pub(super) fn to_bytes(self) -> [u8; 6] {
         let flags = [self.quiet, self.value, self.encoded, self.cas_disabled].map(u8::from);
         [self.name as u8, flags[0], flags[1] | u8::from(self.wants_load_errors) << 1, flags[2], flags[3], self.is_record.into()]

@@ -320,6 +320,16 @@ impl Head {
         }
     }
 
+    /// Whether the reply to a get, with these words of its framing, has bytes of this item's value.
+    pub(crate) fn shows_value(&self, words: &[u8], item: &crate::command::Item<'_>) -> bool {
+        match self {
+            Head::Meta(head) => head.shows_value(),
+            Head::Http(head) => head.shows_value(words, item),
+            Head::Resp(head) => head.shows_value(),
+            Head::Text(_) | Head::Binary(_) => true,
+        }
+    }
+
     /// Whether its client gets an error, and no miss, when a load fails.
     pub(crate) fn wants_load_errors(&self) -> bool {
         matches!(self, Head::Http(_) | Head::Meta(meta::Head { wants_load_errors: true, .. }))

@@ -278,6 +278,9 @@ impl Context {
         if self.mesh.shared.services.scripts.runs.has_busy() {
             return Error::Line(crate::call::scripts::BUSY);
         }
+        if self.shard.engine.is_flash_slow() {
+            return Error::Line(crate::engine::flash::SLOW);
+        }
         if self.shard.engine.waits_for_disk() { Error::Line(DISK_SLOW) } else { Error::OutOfMemory }
     }
 

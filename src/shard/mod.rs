@@ -6,7 +6,8 @@
 //!                       +-- in a ring: `Turn`, which may ask and tell other nodes before it answers
 //! ```
 //!
-//! Lives here: routing and local execution; the way to a disk and back (`disk`); answers that wait for an upstream (`upstream`).
+//! Lives here: routing and local execution; the way to a disk and back (`disk`); answers that wait for an upstream (`upstream`)
+//! or for a cold value (`flash`).
 //! Not here: how a command travels (`runtime::mesh::record`), protocols, sockets.
 
 use crate::cluster::{Cluster, Turn};
@@ -21,6 +22,7 @@ pub use crate::routing::{Place, Routes, ShardId};
 use crate::time::{Monotonic, Timestamp};
 
 mod disk;
+pub(crate) mod flash;
 pub(crate) mod replay;
 pub(crate) mod upstream;
 

@@ -81,7 +81,7 @@ fn drop_key(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn is_same(keys: &mut dyn Keys, words: &[&[u8]]) -> bool {
-    let version = keys.peek(words[2]).map_or(0, |stored| stored.version);
+    let version = keys.glance(words[2]).map_or(0, |stored| stored.version);
     words[3].first_chunk().is_some_and(|bytes| u64::from_le_bytes(*bytes) == version)
 }
 

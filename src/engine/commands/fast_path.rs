@@ -146,6 +146,8 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
+        #[cfg(feature = "planted_faults")]
+        self.spill_for_test();
         if self.listeners.is_active() || !self.lent.is_empty() || !matches!(key.encoding, Encoding::Plain) {
             return Err(NotPlain);
         }

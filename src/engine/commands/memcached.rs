@@ -53,6 +53,8 @@ impl Engine {
         if now != self.now {
             self.advance(now);
         }
+        #[cfg(feature = "planted_faults")]
+        self.spill_for_test();
         if self.listeners.is_active()
             | !self.lent.is_empty()
             | self.journal.is_guarding
@@ -158,7 +160,7 @@ impl Engine {
     fn item_of<'e>(&'e self, record: Record<'e>, fetched: bool, now: Seconds) -> Item<'e> {
         let expiry = record.life_end();
         Item {
-            value: self.log.value(record),
+            value: self.value(record),
             client_flags: record.client_flags(),
             cas: record.cas(),
             expiry,
@@ -205,6 +207,13 @@ impl Engine {
                     self.index.touch(place, true);
                 }
                 return Reply::Error(Error::WrongType);
+            }
+            if record.stub().is_some() && !self.defer_get() {
+                match self.find_value(hash, key.bytes, now) {
+                    Ok(Some(_)) => {}
+                    Ok(None) => return self.get_absent(key, get, now),
+                    Err(refusal) => return refusal.reply(),
+                }
             }
         }
         let header = self.log.front(location, record_bytes);
@@ -304,7 +313,7 @@ impl Engine {
     pub(in crate::engine) fn relocate(&mut self, found: Found, queue: Queue, group: u8, spare: usize) -> bool {
         let record = self.log.record(found.location);
         let (bytes, stamp) = (record.record_bytes(), record.stamp());
-        let extent = record.is_extended().then(|| record.extent_id());
+        let extent = record.extent();
         if !self.log.has_room(queue, group, bytes, spare) {
             return false;
         }
@@ -341,7 +350,14 @@ impl Engine {
         }
         let hash = self.index.hash(key);
         for _ in 0..TRIES_MAX {
-            let found = self.find(hash, key.bytes, now.seconds());
+            let found = match store.mode {
+                StoreMode::Append | StoreMode::Prepend => self.find_value(hash, key.bytes, now),
+                _ => Ok(self.find(hash, key.bytes, now.seconds())),
+            };
+            let found = match found {
+                Ok(found) => found,
+                Err(refusal) => return refusal.reply(),
+            };
             let plan = match found {
                 Some(found) => self.plan_present(key.bytes, hash, found, store, value, now),
                 None => plan_absent(key.bytes, hash, store, value, now),
@@ -471,14 +487,16 @@ impl Engine {
     fn arithmetic<'e>(&mut self, key: &Key<'_>, arithmetic: Arithmetic, now: Timestamp) -> Reply<'e> {
         let hash = self.index.hash(key);
         for _ in 0..TRIES_MAX {
-            let Some(found) = self.find(hash, key.bytes, now.seconds()) else {
-                return self.create_number(key, hash, arithmetic, now);
+            let found = match self.find_value(hash, key.bytes, now) {
+                Ok(Some(found)) => found,
+                Ok(None) => return self.create_number(key, hash, arithmetic, now),
+                Err(refusal) => return refusal.reply(),
             };
             let record = self.log.record(found.location);
             if record.typing().kind != Kind::STRING {
                 return Reply::Error(Error::WrongType);
             }
-            let old = self.log.value(record);
+            let old = self.value(record);
             if old.is_empty() || old.len() > limits::INLINE_VALUE_BYTES_MAX {
                 return Reply::Error(Error::NonNumeric);
             }

@@ -152,6 +152,8 @@ impl Long {
         }
         let mut value = record.value();
         if record.is_extended() {
+            // Only the owner can read a value on flash.
+            record.extent()?;
             copy_pages(shard, &value[EXTENT_ID_BYTES..], &mut self.joined)?;
             value = attempt.is_valid(shard).then_some(&self.joined)?;
         }

@@ -145,7 +145,9 @@ impl Pour {
             Some((id, offset)) => self.pour_segment(engine, (id, offset), copier, put),
             None => {
                 // A successor with less memory evicts the items that it has read first.
-                let id = [Queue::Kept, Queue::Small, Queue::Main].into_iter().find_map(|queue| engine.log.oldest(queue))?;
+                let id = [Queue::KeptCold, Queue::Kept, Queue::Cold, Queue::Small, Queue::Main]
+                    .into_iter()
+                    .find_map(|queue| engine.log.oldest(queue))?;
                 match engine.log.extent(id).value_record() {
                     Some(location) => self.pour_record(engine, (location, engine.hash_at(location)), copier, put),
                     None => {

@@ -46,7 +46,8 @@ impl Engine {
             | (!self.fields.is_empty() && self.expire_fields(now))
             | self.continue_crawl(now)
             | self.sweep_covers(now)
-            | self.free_ahead(now, budget);
+            | self.free_ahead(now, budget)
+            | (self.has_flash() && self.tick_flash(now));
         if self.may_refuse {
             self.note_kept();
             self.note_dead();

@@ -28,9 +28,11 @@
 //! saves 1 to 2 % of the misses. Once main seems stale, the counters of reinserted items are reset to 0, so that formerly popular
 //! items leave after one lap.
 //!
+//! With a flash tier, an unused item is spilled instead of evicted: see `flash::spill`.
+//!
 //! Submodules: `reclaim` decides how much memory to free, `maintenance` runs the background work, and `crawler` removes single
 //! expired items. `queue_size` sizes the small queue, and `rebalance` moves memory between shards. `noeviction` protects `keep`
-//! databases, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
+//! databases and spills their values, `volatile` evicts only items with an expiry, and `fields` frees the expired fields of hashes.
 //!
 //! Lives here: choosing victims, draining. Not here: whether memory is short (`reclaim`), the queues (`store::segment`).
 //! The policy is S3-FIFO (SOSP'23), applied to segments; grouping by TTL follows Segcache (NSDI'21).
@@ -46,7 +48,8 @@ pub(super) mod volatile;
 
 use super::Engine;
 use super::commands::memcached::Found;
-use super::store::index::{Ghost, IndexPlace};
+use super::flash::Readiness;
+use super::store::index::{Ghost, IndexPlace, Slot};
 use super::store::segment::{self, Location, Queue};
 use crate::key::Key;
 use crate::time::{Expiry, Seconds, Timestamp};
@@ -73,6 +76,14 @@ pub(super) enum Reason {
     Purge,
 }
 
+/// The queues from which victims are taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Supply {
+    Usual,
+    /// The queue of `keep` databases, whose values can only be spilled.
+    Kept,
+}
+
 impl Engine {
     /// Keeps the small queue within its share while nothing is evicted, by passing its oldest extents to main unchanged.
     pub(super) fn promote(&mut self) {
@@ -83,19 +94,26 @@ impl Engine {
             if extent.state == segment::State::Open {
                 return;
             }
-            self.log.pass(id);
+            self.log.pass(id, Queue::Main);
         }
     }
 
     /// Continues the running drain, or starts on a new victim, until its memory is freed or `is_enough` holds. Returns false if
     /// there is no victim.
-    pub(super) fn free_one(&mut self, now: Seconds, round: usize, mut is_enough: impl FnMut(&mut Self) -> bool) -> bool {
+    pub(super) fn free_one(
+        &mut self,
+        supply: Supply,
+        now: Seconds,
+        round: usize,
+        mut is_enough: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
         self.uses_more = (round / ROUNDS_PER_USE) as u32;
-        if self.drain.is_none() && !self.choose(now) {
+        if self.drain.is_none() && !self.choose(supply, now) {
             return false;
         }
+        // With a flash tier, purging a compacted cold segment would evict stubs that have room.
         if round >= PATIENT_ROUNDS
-            && let Some(drain) = &mut self.drain
+            && let Some(drain) = self.drain.as_mut().filter(|drain| self.flash.is_none() || drain.reason == Reason::Eviction)
         {
             drain.reason = Reason::Purge;
         }
@@ -162,18 +180,23 @@ impl Engine {
         }
     }
 
-    /// Picks the next victim and starts to drain it; a long value is evicted at once. False if there is no victim.
-    pub(super) fn choose(&mut self, now: Seconds) -> bool {
+    /// Picks the next victim and starts to drain it; a long value is evicted at once. False if there is no victim, or if it must
+    /// wait for the flash tier.
+    pub(super) fn choose(&mut self, supply: Supply, now: Seconds) -> bool {
         if self.compact() {
             return true;
         }
         for _ in 0..VALUES_PASSED_MAX {
-            let Some(id) = self.next_victim() else { return false };
+            let Some(id) = self.next_victim(supply).filter(|id| self.may_examine(*id)) else { return false };
             self.note_victim(id);
             let extent = self.log.extent(id);
+            let (queue, is_sealed) = (extent.queue, extent.state == segment::State::Sealed);
             match extent.value_record() {
                 // Draining would gain nothing: its records are evicted with their long values.
-                None if extent.is_of_heads() && extent.state == segment::State::Sealed => self.log.pass(id),
+                None if extent.is_of_heads() && is_sealed && !queue.is_cold() => self.log.pass(id, queue.warm()),
+                None if is_sealed && self.spills_from(queue) && self.holds_nothing_to_spill(id) => {
+                    self.log.pass(id, queue.cold())
+                }
                 None => {
                     self.start(id, Reason::Eviction);
                     return true;
@@ -186,26 +209,55 @@ impl Engine {
             }
         }
         // Every long value was used lately: evict the oldest extent anyway.
-        let Some(id) = self.log.oldest(Queue::Main).or_else(|| self.log.oldest(Queue::Small)) else { return false };
+        let oldest = match supply {
+            Supply::Usual => self.log.oldest(Queue::Main).or_else(|| self.log.oldest(Queue::Small)),
+            Supply::Kept => self.log.oldest(Queue::Kept),
+        };
+        let Some(id) = oldest.filter(|id| self.may_examine(*id)) else { return false };
         match self.log.extent(id).value_record() {
             None => self.start(id, Reason::Eviction),
-            Some(location) => self.evict_at(location),
+            Some(location) => {
+                let hash = self.hash_at(location);
+                self.place_of(location, hash).map(|place| self.evict_value(id, Found { place, location }, hash));
+            }
         }
         true
     }
 
     /// The next extent to examine. Main gets no precedence for items that were passed to it unexamined: a loop over slightly more
     /// keys than fit would always miss.
-    fn next_victim(&mut self) -> Option<u32> {
-        if let Some(queue) = self.laps.catching_up {
+    fn next_victim(&mut self, supply: Supply) -> Option<u32> {
+        if let Some(queue) = self.laps.catching_up.or((supply == Supply::Kept).then_some(Queue::Kept)) {
             return self.log.oldest(queue);
+        }
+        let cold = self.log.oldest(Queue::Cold).filter(|_| !self.options.eviction_disabled);
+        if cold.is_some() && self.is_cold_queue_over() {
+            return cold;
         }
         let first = self.queue_size.next(self.log.queue_bytes(Queue::Small), self.log.queue_bytes(Queue::Main));
         let second = if first == Queue::Small { Queue::Main } else { Queue::Small };
-        self.log.oldest(first).or_else(|| self.log.oldest(second))
+        self.log.oldest(first).or_else(|| self.log.oldest(second)).or(cold)
     }
 
-    /// Evicts a long value, or moves it to the end of main. True if memory was freed.
+    /// Whether the unused items of a queue go to the flash tier or to the cold queue, instead of being evicted.
+    #[inline]
+    fn spills_from(&self, queue: Queue) -> bool {
+        self.has_flash() && !queue.is_cold()
+    }
+
+    /// Whether a victim may be examined now. A cache evicts while the flash tier is hindered; precious items then stay.
+    fn may_examine(&mut self, id: u32) -> bool {
+        let queue = self.log.extent(id).queue;
+        let is_precious = self.is_precious_queue(queue);
+        !self.spills_from(queue)
+            || match self.flash_readiness(is_precious) {
+                Readiness::Ready => true,
+                Readiness::Waiting => false,
+                Readiness::Hindered(_) => !is_precious,
+            }
+    }
+
+    /// Evicts a long value, or moves it to the end of a queue. True if memory was freed.
     fn keep_or_evict_value(&mut self, id: u32, location: Location, now: Seconds) -> bool {
         self.statistics.judged += 1;
         let hash = self.hash_at(location);
@@ -218,20 +270,25 @@ impl Engine {
         let queue = self.log.extent(id).queue;
         let record = self.log.record(location);
         if slot.frequency() < self.uses_needed(queue, self.log.extent_bytes(record)) && !self.is_unsaved(record.key()) {
-            self.evict(place, hash, true);
-            return true;
+            return self.evict_value(id, Found { place, location }, hash);
         }
-        let frequency = self.frequency_after(queue, slot.frequency());
-        self.index.update(place, super::store::index::Slot::live(location, frequency, slot.fetched()));
-        self.log.pass(id);
+        self.count_lap(place, queue);
+        self.log.pass(id, queue.warm());
         false
     }
 
-    fn evict_at(&mut self, location: Location) {
-        let hash = self.hash_at(location);
-        if let Some(place) = self.place_of(location, hash) {
-            self.evict(place, hash, true);
+    /// Evicts or spills an unused long value. False if that has freed no memory.
+    fn evict_value(&mut self, id: u32, found: Found, hash: u64) -> bool {
+        let queue = self.log.extent(id).queue;
+        if !self.spills_from(queue) {
+            self.evict(found.place, hash, true);
+        } else if self.can_spill(self.log.record(found.location)) {
+            return self.spill_or_evict(found, hash);
+        } else {
+            self.log.pass(id, queue.cold());
+            return false;
         }
+        true
     }
 
     /// Whether tombstones take more than their share of the memory.
@@ -265,6 +322,7 @@ impl Engine {
         self.statistics.evicted_nonzero += u64::from(record.expiry() != Expiry::NEVER);
         self.statistics.evicted_time_s = u64::from(record.idle_s(self.now.seconds()));
         let (bytes, queue) = (record.record_bytes() + self.log.extent_bytes(record), self.queue_of(location));
+        let queue = if queue == Queue::Small { queue } else { Queue::Main };
         self.note_loss(location);
         self.reap(location);
         self.queue_size.evicted(queue, bytes, self.log.held_bytes());
@@ -281,7 +339,7 @@ impl Engine {
             self.tombstone_bytes -= record.record_bytes();
         }
         if record.is_extended() {
-            self.log.remove_extent(found.location);
+            self.release_value(found.location);
         }
         self.log.kill(found.location);
         match ghost {
@@ -308,13 +366,17 @@ impl Engine {
     /// The queue of an item. For a long value, that is the queue of its extent, not of its record.
     pub(super) fn queue_of(&self, location: Location) -> Queue {
         let record = self.log.record(location);
-        let id = if record.is_extended() { record.extent_id() } else { self.log.extent_of(location) };
+        let id = record.extent().unwrap_or_else(|| self.log.extent_of(location));
         self.log.extent(id).queue
     }
 
-    /// The counter of an item that stays when its segment of `queue` is drained.
-    fn frequency_after(&self, queue: Queue, frequency: u32) -> u32 {
-        if queue == Queue::Small || self.queue_size.main_is_stale() { 0 } else { frequency.saturating_sub(1) }
+    /// Lowers the counter of an item that has stayed when its turn in `queue` came.
+    #[inline]
+    fn count_lap(&mut self, place: IndexPlace, queue: Queue) {
+        let slot = self.index.slot(place);
+        let frequency =
+            if queue == Queue::Small || self.queue_size.main_is_stale() { 0 } else { slot.frequency().saturating_sub(1) };
+        self.index.update(place, Slot::live(slot.location(), frequency, slot.fetched()));
     }
 
     /// Examines up to `budget` records of the segment being drained, and frees the segment when all are done.
@@ -368,6 +430,29 @@ impl Engine {
         self.relocate(found, queue, group, 0) || (self.lease_for_drain() && self.relocate(found, queue, group, 0))
     }
 
+    /// Works like `keep_or_evict` for a readable record that may go to the flash tier.
+    #[inline(never)]
+    fn keep_or_spill(&mut self, found: Found, hash: u64, reason: Reason) -> bool {
+        let (record, extent) = (self.log.record(found.location), self.log.extent(self.log.extent_of(found.location)));
+        let (queue, group, uses) = (extent.queue, extent.group, self.index.slot(found.place).frequency());
+        let (is_head, can_spill) = (record.is_extended(), self.can_spill(record));
+        let is_used = reason == Reason::Eviction && uses >= self.uses_needed(queue, record.record_bytes()) + self.uses_more;
+        if !is_head && is_used && self.move_precious(found, queue.warm(), group) {
+            self.count_lap(found.place, queue);
+            return true;
+        }
+        if !is_head && can_spill {
+            return self.spill_or_evict(found, hash);
+        }
+        // A head follows its long value, so that a queue without values to spill becomes empty.
+        let target = if is_head && !self.queue_of(found.location).is_cold() { queue.warm() } else { queue.cold() };
+        if self.relocate(found, target, group, 0) || (self.lease_beyond_limit() && self.relocate(found, target, group, 0)) {
+            return true;
+        }
+        let may_evict = !self.is_precious_queue(queue);
+        may_evict.then(|| self.evict(found.place, hash, true)).is_some()
+    }
+
     /// Moves or evicts one record of the segment being drained. False if there is no space for a record that must stay.
     fn keep_or_evict(&mut self, location: Location, hash: u64, reason: Reason, now: Seconds) -> bool {
         self.statistics.judged += 1;
@@ -380,12 +465,15 @@ impl Engine {
         let slot = self.index.slot(place);
         let extent = self.log.extent(self.log.extent_of(location));
         let queue = extent.queue;
-        if queue == Queue::Kept || self.options.eviction_disabled {
+        if self.spills_from(queue) && matches!(reason, Reason::Eviction | Reason::Purge) {
+            return self.keep_or_spill(Found { place, location }, hash, reason);
+        }
+        if self.is_precious_queue(queue) {
             // All records of a segment go to one group, so they need at most one new segment.
             let group = extent.group;
             return self.move_precious(Found { place, location }, queue, group);
         }
-        let extended = record.is_extended();
+        let (extended, is_stub) = (record.extent().is_some(), record.stub().is_some());
         // Group by the remaining TTL, which may be much shorter than when the item was written.
         let group = self.log.group_of(record.expiry(), now);
         let stays = match reason {
@@ -396,9 +484,9 @@ impl Engine {
             Reason::Eviction if record.is_tombstone() && !self.has_many_tombstones() => true,
             Reason::Eviction => slot.frequency() >= self.uses_needed(queue, record.record_bytes()) + self.uses_more,
         };
-        let target = if reason == Reason::Eviction { Queue::Main } else { queue };
+        let target = if reason == Reason::Eviction && !is_stub { Queue::Main } else { queue };
         let found = Found { place, location };
-        let is_moved = match extended {
+        let is_moved = match extended || (stays && queue.is_cold()) {
             true => self.move_precious(found, target, group),
             false => {
                 stays
@@ -411,9 +499,7 @@ impl Engine {
         }
         // For a long value only the head was moved: its counter changes when the value is examined.
         if reason == Reason::Eviction && !extended {
-            let slot = self.index.slot(place);
-            let frequency = self.frequency_after(queue, slot.frequency());
-            self.index.update(place, super::store::index::Slot::live(slot.location(), frequency, slot.fetched()));
+            self.count_lap(place, queue);
         }
         true
     }

@@ -14,12 +14,16 @@
 //! A kept segment with many dead bytes is compacted like others, but its records must find space elsewhere. If they do not, it
 //! returns to its queue with the remaining records. A new key is refused if its index chain is full of kept items.
 //!
+//! With a flash tier, the queues of such items do supply victims, whose values are spilled. Each core does so ahead of need.
+//!
 //! Lives here: which items are kept, and their bytes. Not here: refusals (`reclaim`), draining segments (`eviction`), which
 //! databases are kept (`call::databases`).
 
+use super::Supply;
 use crate::arena::PAGE_BYTES;
 use crate::call::databases::Databases;
 use crate::engine::Engine;
+use crate::engine::flash::Readiness;
 use crate::engine::store::put::Form;
 use crate::engine::store::segment::Queue;
 use crate::engine::store::write::Write;
@@ -61,7 +65,7 @@ impl Engine {
         if !self.keeps {
             return 0;
         }
-        let bytes = self.log.queue_bytes(Queue::Kept);
+        let bytes = self.log.queue_bytes(Queue::Kept) + self.log.queue_bytes(Queue::KeptCold);
         bytes + (self.index.bytes() as u128 * bytes as u128 / self.log.held_bytes().max(1) as u128) as usize
     }
 
@@ -87,3 +91,49 @@ impl Engine {
         bytes.saturating_sub(before)
     }
 }
+
+/// Spilling the values that may not be evicted.
+impl Engine {
+    /// The queues whose values can be spilled for a write, unless the flash tier is hindered. `may_keep`: the write lacks memory,
+    /// and not room within the bound of kept items.
+    pub(super) fn precious_supply(&mut self, may_keep: bool) -> Option<Supply> {
+        if !self.has_flash() || (may_keep && !self.options.eviction_disabled) {
+            return None;
+        }
+        let (usual_bytes, kept_bytes) =
+            (self.log.queue_bytes(Queue::Small) + self.log.queue_bytes(Queue::Main), self.log.queue_bytes(Queue::Kept));
+        let supply =
+            if may_keep && usual_bytes > kept_bytes { Some(Supply::Usual) } else { (kept_bytes > 0).then_some(Supply::Kept) };
+        supply.filter(|_| !matches!(self.flash_readiness(true), Readiness::Hindered(_)))
+    }
+
+    /// The queues from which this shard should spill in its tick, so that the writes of all cores find memory.
+    pub(super) fn supply_ahead(&mut self) -> Option<Supply> {
+        let may_keep = self.precious_shortage()?;
+        // A shard with few values keeps them, unless a write waits.
+        let (own_bytes, all_bytes) = match may_keep {
+            true => (self.log.held_bytes() + self.index.bytes(), self.arena.used_bytes()),
+            false => (self.kept_bytes(), self.arena.kept_bytes()),
+        };
+        let is_due = 2 * own_bytes * usize::from(self.options.cores) >= all_bytes || self.arena.wanted_bytes() > 0;
+        if is_due { self.precious_supply(may_keep) } else { None }
+    }
+
+    /// Whether spills must make room for items that may not be evicted: `Some(false)` within the bound of kept items, `Some(true)`
+    /// within the memory, as for `precious_supply`.
+    pub(super) fn precious_shortage(&self) -> Option<bool> {
+        if !self.has_flash() || !self.may_refuse {
+            return None;
+        }
+        let (arena, cores) = (&self.arena, usize::from(self.options.cores));
+        let wanted_bytes = Some(arena.wanted_bytes()).filter(|bytes| *bytes <= arena.limit_bytes()).unwrap_or(0);
+        let margin = (AHEAD_SEGMENTS * cores * self.log.segment_bytes()).min(arena.limit_bytes() / 16) + wanted_bytes;
+        if self.keeps && arena.kept_bytes() + margin > arena.kept_bytes_max() {
+            return Some(false);
+        }
+        (self.options.eviction_disabled && !arena.has_free(margin)).then_some(true)
+    }
+}
+
+/// Segments for each core that spills keep free.
+const AHEAD_SEGMENTS: usize = 4;

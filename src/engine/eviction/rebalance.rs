@@ -37,10 +37,17 @@ struct Pace {
     lag: i64,
 }
 
+impl Laps {
+    /// Makes the runtime wake each other core once.
+    pub fn wake_others(&mut self, cores: u16) {
+        self.wakeups_count = cores;
+    }
+}
+
 impl Engine {
     /// Advances the pace by an extent that eviction is about to examine.
     pub(super) fn note_victim(&mut self, id: u32) {
-        if self.options.cores == 1 {
+        if self.options.cores == 1 || !matches!(self.log.extent(id).queue, Queue::Small | Queue::Main) {
             return;
         }
         let (extent, held_bytes) = (self.log.extent(id), self.held_bytes());
@@ -59,7 +66,7 @@ impl Engine {
         let lap_bytes = queue_bytes.max(if queue == Queue::Small { held_bytes / 3 } else { held_bytes });
         pace.position = pace.position.max(self.arena.lap_front(queue as usize).saturating_sub(STEP)) + distance(lap_bytes);
         if self.arena.advance_lap_front(queue as usize, pace.position) / STEP < pace.position / STEP {
-            self.laps.wakeups_count = self.options.cores;
+            self.laps.wake_others(self.options.cores);
         }
     }
 

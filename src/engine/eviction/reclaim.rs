@@ -26,7 +26,7 @@
 
 use std::sync::Arc;
 
-use super::Reason;
+use super::{Reason, Supply};
 use crate::arena::PAGE_BYTES;
 use crate::call::{Fault, flag};
 use crate::command::{Call, Error};
@@ -174,7 +174,7 @@ impl Engine {
         self.be_patient();
         match gathered {
             // Other cores evict for this one as long as they can, so each write gets the full timeout.
-            Ok(()) if self.hand.is_some() => self.waiting_since = Timestamp::default(),
+            Ok(()) if self.hand.is_some() || self.has_flash() => self.waiting_since = Timestamp::default(),
             Ok(()) => {}
             Err(Refusal::Final(_)) => self.statistics.out_of_memory += 1,
             Err(_) => self.arena.want(self.bytes_of(demand)),
@@ -201,13 +201,19 @@ impl Engine {
                     self.arena.want(self.log.segment_bytes());
                 }
                 self.claim(self.bytes_of(demand));
-                if !self.free_one(now.seconds(), victims, |engine| engine.has_pages_for(demand)) {
+                if !self.free_one(Supply::Usual, now.seconds(), victims, |engine| engine.has_pages_for(demand)) {
+                    break;
+                }
+            } else if let Some(supply) =
+                self.precious_supply(may_keep).filter(|_| demand.value_bytes() < self.arena.limit_bytes())
+            {
+                if !self.free_one(supply, now.seconds(), victims, |_| false) {
                     break;
                 }
             } else if victims >= DEAD_SEGMENTS_MAX {
                 break;
             } else if !(self.free_dead(now) || (may_expire && self.evict_expiring(uses_max, now.seconds()))) {
-                return Err(if self.waits_for_others(may_expire, now) { Refusal::Busy } else { FULL });
+                return Err(if self.waits_for_others(may_expire || self.has_flash(), now) { Refusal::Busy } else { FULL });
             }
             victims += 1;
         }
@@ -245,7 +251,7 @@ impl Engine {
     /// Whether kept items stay within their bound with this demand.
     fn may_keep(&mut self, demand: Demand<'_>) -> bool {
         let more_bytes = match demand {
-            Demand::Record(need) if need.queue == Queue::Kept => {
+            Demand::Record(need) if need.queue.is_kept() => {
                 let fits_open = self.log.fits_open(need.queue, need.group, need.record_bytes);
                 need.more_bytes + if fits_open { 0 } else { self.log.segment_bytes() }
             }
@@ -273,7 +279,7 @@ impl Engine {
     }
 
     /// Whether a write that would be refused should wait for other cores to free dead memory; idle cores are asleep. With
-    /// `may_expire`, they may also evict items with an expiry.
+    /// `may_expire`, they may also evict items with an expiry, or spill.
     fn waits_for_others(&mut self, may_expire: bool, now: Timestamp) -> bool {
         if !self.arena.has_dead_beside(self.options.core, now.seconds()) {
             self.waiting_since = Timestamp::default();
@@ -321,6 +327,18 @@ impl Engine {
             }
         }
         true
+    }
+
+    /// Leases a segment for stubs, if necessary beyond the limit: without it, no spill could free memory.
+    pub(in crate::engine) fn lease_beyond_limit(&mut self) -> bool {
+        if self.lease_for_drain() {
+            return true;
+        }
+        let bytes = self.arena.excess_bytes() + self.log.segment_bytes();
+        self.arena.note_credit(0, bytes);
+        let is_leased = self.lease();
+        self.arena.note_credit(bytes, 0);
+        is_leased
     }
 
     fn lease(&mut self) -> bool {
@@ -423,7 +441,7 @@ impl Engine {
                 return true;
             }
             let held = self.held_bytes();
-            if !self.choose(now.seconds()) {
+            if !self.choose(Supply::Usual, now.seconds()) {
                 return false;
             }
             self.arena.satisfy(held.saturating_sub(self.held_bytes()));
@@ -434,12 +452,18 @@ impl Engine {
         if self.drain.is_none() && self.catch_up(now) && self.drain.is_none() {
             return true;
         }
+        if self.drain.is_none()
+            && self.supply_ahead().is_some_and(|supply| self.choose(supply, now.seconds()))
+            && self.drain.is_none()
+        {
+            return true;
+        }
         if self.log.free_pages_count() > PAGES_KEPT_MAX {
             self.log.give_pages_back(PAGES_KEPT_MAX);
         }
         if self.drain.is_none() && self.short_of_free() {
             self.claim(self.log.segment_bytes());
-            self.choose(now.seconds());
+            self.choose(Supply::Usual, now.seconds());
         }
         if self.drain.is_none() && !self.is_arena_full() {
             self.compact_ahead(now);
@@ -458,15 +482,15 @@ impl Engine {
             return false;
         }
         self.laps.catching_up = Some(queue);
-        let has_freed =
-            self.log.give_back(self.reserve_count()) + self.log.give_pages_back(0) > 0 || self.choose(now.seconds());
+        let has_freed = self.log.give_back(self.reserve_count()) + self.log.give_pages_back(0) > 0
+            || self.choose(Supply::Usual, now.seconds());
         self.laps.catching_up = None;
         has_freed
     }
 
     /// Whether stores will have to free their own memory unless ticks come soon.
     pub(crate) fn wants_tick(&self) -> bool {
-        self.drain.is_some() || !self.log.leaving.is_empty() || self.short_of_free()
+        self.drain.is_some() || !self.log.leaving.is_empty() || self.short_of_free() || self.has_flash_work()
     }
 
     /// Under a volatile policy: whether this shard should evict now, before a write has to wait, or while a write of another core
@@ -505,11 +529,12 @@ impl Engine {
     }
 
     /// Publishes the second from which other cores should wait for a tick of this core before they refuse a write.
-    pub(super) fn note_dead(&self) {
+    pub(super) fn note_dead(&mut self) {
+        let can_spill = self.precious_shortage().and_then(|may_keep| self.precious_supply(may_keep)).is_some();
         let has_free = self.log.free_count() > self.spare() || self.log.free_pages_count() > 0 || !self.log.leaving.is_empty();
         let is_draining = self.drain.is_some_and(|drain| matches!(drain.reason, Reason::Expired | Reason::Compaction));
         let is_sparse = self.is_near_refusal() && self.log.sparsest(self.log.free_count() == 0).is_some();
-        let can_give = is_draining || is_sparse || self.has_expiring();
+        let can_give = is_draining || is_sparse || self.has_expiring() || can_spill;
         let second = if self.is_sweeping() || can_give || (has_free && self.options.eviction_disabled) {
             0
         } else {
@@ -530,6 +555,8 @@ impl Engine {
         // A request also wakes the cores that have dead memory.
         let others_give = || self.arena.has_dead_beside(self.options.core, now.seconds());
         let stays = || match self.hand {
+            // The request stays while any core can spill for it, this one included.
+            _ if self.has_flash() => self.precious_shortage().is_some() && self.arena.has_dead_beside(u16::MAX, now.seconds()),
             // Cores with victims can always free something, so the request must end when it is met.
             Some(_) => self.owes_expiring() && (self.has_expiring() || others_give()),
             None => others_give(),

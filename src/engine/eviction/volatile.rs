@@ -15,7 +15,7 @@
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
 use crate::engine::store::index::Slot;
-use crate::engine::store::segment::{Location, Queue, State};
+use crate::engine::store::segment::{Location, State};
 use crate::time::Seconds;
 
 /// Which items may be evicted, outside the databases that are kept.
@@ -62,7 +62,7 @@ impl Engine {
     fn may_hold_victims(&self, id: usize, state: State) -> bool {
         self.log.extent_if(id).is_some_and(|extent| {
             let expires = |location| self.is_volatile(location);
-            extent.state == state && extent.queue != Queue::Kept && extent.value_record().map_or(extent.may_expire, expires)
+            extent.state == state && !extent.queue.is_kept() && extent.value_record().map_or(extent.may_expire, expires)
         })
     }
 
@@ -71,7 +71,7 @@ impl Engine {
         while let Some((location, next)) = self.log.next_record(id, offset) {
             let record = self.log.record(location);
             // A long value is examined with its own extent, and a tombstone is needed until it expires.
-            if !record.is_extended() && !record.is_tombstone() && self.is_volatile(location) {
+            if record.extent().is_none() && !record.is_tombstone() && self.is_volatile(location) {
                 any_stays |= self.judge_expiring(location, uses_max, now);
             }
             offset = next;

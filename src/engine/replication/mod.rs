@@ -23,6 +23,7 @@ pub(super) mod record_tombstones;
 use std::cmp::Ordering;
 
 use super::commands::memcached::{Found, Refusal, TRIES_MAX};
+use super::flash::Fetch;
 use super::store::index::{IndexPlace, Slot};
 use super::store::item::{Record, Shape, Stamp, TypeField};
 use super::store::segment::{Location, Queue};
@@ -68,6 +69,11 @@ impl Engine {
         let hash = self.index.hash(&incoming.key);
         for _ in 0..TRIES_MAX {
             let here = self.locate(hash, incoming.key.bytes, seconds);
+            if let Some((place, location)) = here.filter(|(_, location)| self.ties_with_other_stub(incoming, *location))
+                && self.load(Found { place, location }, hash) == Fetch::Evicted
+            {
+                continue;
+            }
             match here {
                 Some((_, location)) if self.order(incoming, location) != Ordering::Greater => {
                     return Merge::Kept { version: self.log.record(location).version() };
@@ -100,24 +106,45 @@ impl Engine {
         Merge::Busy
     }
 
-    /// The item or tombstone of a key, as a replica. Does not count as a use.
+    /// Whether a string and the local one on flash have the same version but other bytes, so that only these can order them.
+    fn ties_with_other_stub(&self, incoming: &Replica<'_>, location: Location) -> bool {
+        let record = self.log.record(location);
+        record.version() == incoming.version
+            && (incoming.typing.kind == Kind::STRING || incoming.typing.kind != record.typing().kind)
+            && record.stub().is_some_and(|stub| !stub.matches(&incoming.value.to_vec()))
+    }
+
+    /// The item or tombstone of a key, as a replica. Does not count as a use. A value on flash is read by a blocking call, and
+    /// is `Value::Dropped` if that fails and the item may not be evicted.
     pub fn copy_of(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Replica<'_>> {
+        let slot = self.slot_with_value(key, now)?;
+        Some(self.incoming(slot))
+    }
+
+    /// Works like `copy_of`, but never reads a value on flash: that may be `Value::Dropped`.
+    pub(crate) fn header_of(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Replica<'_>> {
+        if now != self.now {
+            self.advance(now);
+        }
+        let (place, _) = self.locate(self.index.hash(key), key.bytes, now.seconds())?;
+        Some(self.incoming(self.index.slot(place)))
+    }
+
+    #[inline]
+    fn slot_with_value(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Slot> {
         if now != self.now {
             self.advance(now);
         }
         let hash = self.index.hash(key);
-        let (place, _) = self.locate(hash, key.bytes, now.seconds())?;
-        Some(self.incoming(self.index.slot(place)))
+        let (place, location) = self.locate(hash, key.bytes, now.seconds())?;
+        let is_evicted = self.has_stubs() && self.load(Found { place, location }, hash) == Fetch::Evicted;
+        (!is_evicted).then(|| self.index.slot(place))
     }
 
     /// The replica of a key, with the last command's delta if that is known.
     pub fn copy_with_changes(&mut self, key: &Key<'_>, now: Timestamp) -> Option<(Replica<'_>, Option<Since<'_>>)> {
-        if now != self.now {
-            self.advance(now);
-        }
-        let hash = self.index.hash(key);
-        let (place, _) = self.locate(hash, key.bytes, now.seconds())?;
-        let replica = self.incoming(self.index.slot(place));
+        let slot = self.slot_with_value(key, now)?;
+        let replica = self.incoming(slot);
         Some((replica, self.changes_to(replica.version)))
     }
 
@@ -421,7 +448,7 @@ impl Engine {
     pub(super) fn replica<'e>(&'e self, record: Record<'e>, key: Key<'e>) -> Replica<'e> {
         Replica {
             key,
-            value: self.log.value(record),
+            value: self.value(record),
             client_flags: record.client_flags(),
             version: record.version(),
             cas_override: record.cas_override(),
@@ -442,13 +469,15 @@ impl Engine {
         if marks != Ordering::Equal || incoming.tombstone {
             return marks;
         }
-        let values = match (incoming.value, self.log.value(record)) {
+        let values = match (incoming.value, self.value(record)) {
             // One copy may have freed expired fields that the other still stores.
             _ if [incoming.typing.kind, record.typing().kind] == [Kind::EXPIRING_HASH; 2] => Ordering::Equal,
             // Equal collections may store their elements in different orders.
             (there, here) if incoming.typing.kind != Kind::STRING && incoming.typing.kind == record.typing().kind => {
                 there.len().cmp(&here.len())
             }
+            // The checksum on flash is that of the incoming bytes, or the local ones are unreadable.
+            (_, Value::Dropped { .. }) => Ordering::Equal,
             (Value::Bytes(there), Value::Bytes(here)) => there.cmp(here),
             // Rare, and long: compared on the heap.
             (there, here) => there.to_vec().cmp(&here.to_vec()),
@@ -558,7 +587,7 @@ impl Engine {
             self.tombstone_bytes -= old.record_bytes();
         }
         if extended {
-            self.log.remove_extent(found.location);
+            self.release_value(found.location);
         }
         self.log.kill(found.location);
         self.index.update(found.place, Slot::live(target, 0, false));

@@ -9,7 +9,7 @@
 //! Lives here: when a body may grow. Not here: its memory (`arena`), all other writes (`put`).
 
 use super::index::Slot;
-use super::item::{self, Stamp};
+use super::item;
 use super::write::{Source, Write};
 use crate::call::{Kind, Splice};
 use crate::command::Value;
@@ -33,8 +33,7 @@ impl Engine {
         }
         let version = self.version_of(write, now);
         self.note_restamp(location, version, None);
-        let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
-        item::restamp(self.log.header_mut(location), stamp);
+        item::restamp(self.log.header_mut(location), write.stamp(version));
         self.restamp(location, version, now);
         self.index.update(place, Slot::live(location, self.index.slot(place).frequency(), write.fetched));
         self.index.touch(place, false);

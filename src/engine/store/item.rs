@@ -15,7 +15,8 @@
 //! A record has an 18-byte header, and only the optional fields that are set. The version contains the time of writing, and the
 //! last use is stored relative to it: exact for the first 68 minutes, then in steps of 4 s up to 5.7 hours, 16 s up to a day, and
 //! 128 s up to a week, where it saturates. If the value is an extent of the log, the record holds the extent's 4-byte number
-//! instead, then the numbers of its pages if it has any, and the bytes after the last whole page.
+//! instead, then the numbers of its pages if it has any, and the bytes after the last whole page. If the value is on flash, the record
+//! has the same bit, and holds a `flash::Stub`.
 //!
 //! Redis keys may be longer than the word can express. The excess length is in the type field, which other records lack: so long
 //! keys cost short ones neither bytes nor time.
@@ -30,6 +31,7 @@ use std::ops::Range;
 
 use crate::call::Kind;
 use crate::command::{Item, Set, Typing};
+use crate::engine::flash::Stub;
 use crate::time::{Expiry, Seconds, Timestamp};
 use crate::version::Version;
 
@@ -224,7 +226,7 @@ impl<'a> Record<'a> {
         Stamp { version: self.version(), expiry: self.expiry(), stale: self.stale(), token_sent: self.token_sent() }
     }
 
-    /// Whether the value is an extent of the log.
+    /// Whether the value lies outside the record: in an extent of the log, or on flash.
     #[inline]
     pub fn is_extended(&self) -> bool {
         self.word() & EXTENT_BIT != 0
@@ -291,10 +293,16 @@ impl<'a> Record<'a> {
         &self.bytes[start..start + (self.word() & VALUE_MASK) as usize]
     }
 
-    /// The number of the value's extent; only for a record that `is_extended`.
-    pub fn extent_id(&self) -> u32 {
-        debug_assert!(self.is_extended());
-        u32_at(self.value(), 0)
+    /// The number of the value's extent. `None` if the value lies in the record, or on flash.
+    #[inline]
+    pub fn extent(&self) -> Option<u32> {
+        self.is_extended().then(|| u32_at(self.value(), 0)).filter(|id| id & STUB_BIT == 0)
+    }
+
+    /// The place of the value, if it is on flash.
+    #[inline]
+    pub fn stub(&self) -> Option<Stub> {
+        if self.is_extended() { Stub::decode(self.value()) } else { None }
     }
 
     #[inline]
@@ -329,9 +337,8 @@ impl<'a> Record<'a> {
         Expiry(self.expiry().0.saturating_sub(self.grace_s()))
     }
 
-    /// The shape that this record has.
-    #[cfg(test)]
-    pub fn shape(&self) -> Shape {
+    /// The shape that this record has, without its spare capacity.
+    pub fn exact_shape(&self) -> Shape {
         Shape {
             key_bytes: self.key().len(),
             value_bytes: self.value().len(),
@@ -339,7 +346,7 @@ impl<'a> Record<'a> {
             cas_override: self.cas_override(),
             extended: self.is_extended(),
             tombstone: self.is_tombstone(),
-            type_field: TypeField(TypeField::new(self.typing(), self.key().len()).0 | (self.room() as u32) << ROOM_SHIFT),
+            type_field: TypeField::new(self.typing(), self.key().len()),
         }
     }
 
@@ -519,12 +526,13 @@ pub(in crate::engine) fn set_version(header: &mut [u8], version: Version) {
     header[16..18].copy_from_slice(&marks.to_le_bytes());
 }
 
-/// Whether a memcached read must examine the record further: it has expired, was flushed, is a tombstone, or has a type field.
+/// Whether a memcached read must examine the record further: it has expired, was flushed, is a tombstone, has a type field,
+/// or its value may be on flash.
 #[inline]
 pub(in crate::engine) fn is_special(header: &[u8], now: Seconds, fence: Version) -> bool {
     Expiry(u32_at(header, 8)).expired(now)
         || Version::from_bits(u64_at(header, 0)) < fence
-        || u32_at(header, 12) & (TOMBSTONE_BIT | TYPE_BIT) != 0
+        || u32_at(header, 12) & (TOMBSTONE_BIT | TYPE_BIT | EXTENT_BIT) != 0
 }
 
 /// Whether a header has a mark that meta commands look at.
@@ -702,6 +710,10 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 pub(super) const HEADER_BYTES: usize = 18;
 /// Bytes of an extent's number in a record.
 pub(in crate::engine) const EXTENT_ID_BYTES: usize = 4;
+/// Set in the first four bytes of a stub, and in no extent's number.
+pub(in crate::engine) const STUB_BIT: u32 = 1 << 31;
+/// The marks in a header, with the time of the last use.
+pub(in crate::engine) const MARKS: Range<usize> = 16..18;
 /// Records start and end at multiples of this.
 pub(in crate::engine) const UNIT_BYTES: usize = 2;
 /// Longest value in a record.
@@ -765,7 +777,7 @@ mod tests {
                 shape.write(&mut bytes, &key, stamp);
                 bytes[shape.value_offset()..][..value.len()].copy_from_slice(value);
                 let record = Record::new(&bytes);
-                assert_eq!((record.key(), record.value(), record.shape()), (&key[..], value, shape));
+                assert_eq!((record.key(), record.value(), record.exact_shape()), (&key[..], value, shape));
                 assert_eq!((record.stamp(), record.typing()), (stamp, typing));
                 assert_eq!(record.cas(), cas_override.unwrap_or(5 << 40));
                 let record_bytes = size_by_header(&bytes[..HEADER_BYTES]).unwrap_or_else(|front| size(&bytes[..front]));

@@ -66,22 +66,14 @@ impl Engine {
 
     /// Writes an item, and returns its version. After a refusal the item is unchanged, but other items may have been evicted.
     pub(in crate::engine) fn put(&mut self, write: &Write<'_>, now: Timestamp) -> Result<Version, Refusal> {
-        if matches!(write.source, Source::Append(_)) && self.announce_append(write) {
-            let written = self.put(write, now);
-            self.end_patch(written.is_ok());
+        self.overtake_load(write.key);
+        if matches!(write.source, Source::Append(_) | Source::Prepend(_))
+            && let Some(written) = self.put_on_stub(write, now).or_else(|| self.put_as_patch(write, now))
+        {
             return written;
         }
-        self.overtake_load(write.key);
         let value_bytes = self.source_bytes(write);
-        let mut shape = Shape {
-            key_bytes: write.key.len(),
-            value_bytes,
-            client_flags: write.client_flags,
-            cas_override: write.cas_override,
-            extended: false,
-            tombstone: write.tombstone,
-            type_field: TypeField::new(write.typing, write.key.len()),
-        };
+        let mut shape = write.shape(value_bytes);
         if value_bytes <= limits::COPIED_VALUE_BYTES_MAX
             && let Some(joined) = self.joined(write, &shape)
         {
@@ -104,8 +96,33 @@ impl Engine {
         let pages = if let Form::Pages(count) = form { count } else { 0 };
         let more_bytes = self.more_bytes(write, &form);
         let need = Need { queue: self.queue_for(write), group, record_bytes: shape.record_bytes(), pages, more_bytes };
-        if !self.has_room(&need) {
-            self.make_room(&need, now).inspect_err(|refusal| self.want_body_again(&form, *refusal))?;
+        self.make_record_room(write, &need, now).inspect_err(|refusal| self.want_body_again(&form, *refusal))?;
+        self.count_tombstone(write, &shape);
+        let version = self.version_of(write, now);
+        let target = self.place_for(write, &need, version);
+        shape.write(self.log.room_mut(target, shape.record_bytes()), write.key, write.stamp(version));
+        self.write_value(write, form, &shape, (target, need.queue));
+        self.link(write, target);
+        Ok(version)
+    }
+
+    /// Executes an append that is logged and replicated as a patch. `None` for any other write.
+    fn put_as_patch(&mut self, write: &Write<'_>, now: Timestamp) -> Option<Result<Version, Refusal>> {
+        let written = self.announce_append(write).then(|| self.put(write, now))?;
+        self.end_patch(written.is_ok());
+        Some(written)
+    }
+
+    /// Makes sure that the log and the index can take the record of a write.
+    #[inline(always)]
+    pub(in crate::engine) fn make_record_room(
+        &mut self,
+        write: &Write<'_>,
+        need: &Need,
+        now: Timestamp,
+    ) -> Result<(), Refusal> {
+        if !self.has_room(need) {
+            self.make_room(need, now)?;
             return Err(Refusal::Again);
         }
         if write.found.is_none() && self.tombstones > 0 {
@@ -114,14 +131,23 @@ impl Engine {
         if self.may_refuse && write.found.is_none() {
             self.make_index_room(write.hash, now)?;
         }
-        self.count_tombstone(write, &shape);
+        Ok(())
+    }
+
+    /// Writes a second record of an unchanged item, among the items that are in use. The caller enters it in the index.
+    pub(in crate::engine) fn write_again(&mut self, write: &Write<'_>, now: Timestamp) -> Result<Location, Refusal> {
+        let mut shape = write.shape(self.source_bytes(write));
+        let form = self.form_of(write, &mut shape, now)?;
+        let (queue, group) =
+            (if self.is_kept(write.key) { Queue::Kept } else { Queue::Main }, self.log.group_of(write.expiry, now.seconds()));
+        let pages = if let Form::Pages(count) = form { count } else { 0 };
+        let need = Need { queue, group, record_bytes: shape.record_bytes(), pages, more_bytes: self.more_bytes(write, &form) };
+        self.make_record_room(write, &need, now)?;
         let version = self.version_of(write, now);
-        let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
-        let target = self.place_for(write, &need, version);
-        shape.write(self.log.room_mut(target, shape.record_bytes()), write.key, stamp);
-        self.write_value(write, form, &shape, (target, need.queue));
-        self.link(write, target);
-        Ok(version)
+        let target = self.log.append(queue, group, need.record_bytes, write.expiry, version);
+        shape.write(self.log.room_mut(target, need.record_bytes), write.key, write.stamp(version));
+        self.write_value(write, form, &shape, (target, queue));
+        Ok(target)
     }
 
     /// Fast path of `put` for most records restored at startup: a short string of a new key, with space available at once. False
@@ -210,7 +236,7 @@ impl Engine {
 
     /// The pieces of the value after a write, in order.
     fn pieces<'a>(&'a self, write: &Write<'a>) -> [Option<Value<'a>>; 2] {
-        let old = write.found.map(|found| self.log.value(self.log.record(found.location)));
+        let old = write.found.map(|found| self.value(self.log.record(found.location)));
         match write.source {
             Source::New(value) => [Some(value), None],
             Source::Large(_) => [None, None],
@@ -261,7 +287,7 @@ impl Engine {
     }
 
     /// Points the index at a record just written, and counts the old record as dead.
-    pub(super) fn link(&mut self, write: &Write<'_>, target: Location) {
+    pub(in crate::engine) fn link(&mut self, write: &Write<'_>, target: Location) {
         self.statistics.items_total += 1;
         self.note_record(target, write.hash);
         write.found.into_iter().for_each(|found| self.unschedule_fields(found.location));
@@ -272,7 +298,7 @@ impl Engine {
             let record = self.log.record(found.location);
             self.counts.replace(record, write);
             if record.is_extended() {
-                self.log.remove_extent(found.location);
+                self.release_value(found.location);
             }
             self.log.kill(found.location);
             let frequency = (self.index.slot(found.place).frequency() + 1).min(3);
@@ -315,7 +341,7 @@ impl Engine {
     fn put_over(&mut self, write: &Write<'_>, shape: &Shape, now: Timestamp) -> Version {
         let Some(found) = write.found else { unreachable!("written over nothing") };
         let version = self.version_of(write, now);
-        let stamp = Stamp { version, expiry: write.expiry, stale: write.stale, token_sent: write.token_sent };
+        let stamp = write.stamp(version);
         self.count_tombstone(write, shape);
         self.unschedule_fields(found.location);
         let at = shape.value_offset();
@@ -391,7 +417,10 @@ impl Engine {
             return Queue::Kept;
         }
         match write.found.filter(|_| !write.tombstone || !self.keeps) {
-            Some(found) => self.log.extent(self.log.extent_of(found.location)).queue,
+            Some(found) => match self.log.extent(self.log.extent_of(found.location)).queue {
+                Queue::Cold => Queue::Small,
+                queue => queue,
+            },
             None => {
                 if self.returning == Some(write.hash) {
                     return Queue::Main;

@@ -6,6 +6,7 @@
 //!
 //! Lives here: the description of a write. Not here: its execution (`put`).
 
+use super::item::{Shape, Stamp, TypeField};
 use crate::command::{Replica, Typing, Value};
 use crate::engine::commands::memcached::Found;
 use crate::time::Expiry;
@@ -70,6 +71,19 @@ impl<'a> Write<'a> {
     pub(in crate::engine) fn like(self, replica: &Replica<'_>) -> Self {
         let Replica { client_flags, cas_override, expiry, version, stale, token_sent, tombstone, typing, .. } = *replica;
         Self { client_flags, cas_override, expiry, version: Some(version), stale, token_sent, tombstone, typing, ..self }
+    }
+
+    /// The shape of a record that holds a value of this length.
+    #[inline(always)]
+    pub(in crate::engine) fn shape(&self, value_bytes: usize) -> Shape {
+        let Self { key, client_flags, cas_override, tombstone, typing, .. } = *self;
+        let type_field = TypeField::new(typing, key.len());
+        Shape { key_bytes: key.len(), value_bytes, client_flags, cas_override, extended: false, tombstone, type_field }
+    }
+
+    #[inline(always)]
+    pub(in crate::engine) fn stamp(&self, version: Version) -> Stamp {
+        Stamp { version, expiry: self.expiry, stale: self.stale, token_sent: self.token_sent }
     }
 
     pub(in crate::engine) fn new(key: &'a [u8], hash: u64, found: Option<Found>, source: Source<'a>) -> Self {

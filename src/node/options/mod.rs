@@ -17,6 +17,7 @@ mod disk;
 pub(super) mod environment;
 #[cfg(feature = "program")]
 mod file;
+pub(crate) mod flash;
 pub(super) mod help;
 pub(crate) mod jobs;
 pub(super) mod machine;
@@ -83,6 +84,7 @@ pub struct Config {
     pub(crate) wants_epoll: bool,
     pub(crate) crossing: Crossing,
     pub(crate) disk: DiskOptions,
+    pub(crate) flash: flash::FlashOptions,
     pub(crate) pinned: Pinned,
     pub(in crate::node) ordered: OrderedOptions,
     pub(crate) redis: RedisOptions,
@@ -370,6 +372,7 @@ impl Config {
         }
         Ok(Self {
             disk,
+            flash: flash::FlashOptions::checked(values, &options)?,
             ordered,
             pinned,
             wants_epoll: values.text("io") == Some("epoll"),
@@ -394,6 +397,7 @@ impl From<Options> for Config {
     fn from(options: Options) -> Self {
         Self {
             disk: DiskOptions::none(&options),
+            flash: flash::FlashOptions::default(),
             pinned: Pinned::NONE,
             ordered: OrderedOptions::default(),
             redis: RedisOptions::default(),
@@ -424,6 +428,7 @@ impl Options {
         let refused = [
             &disk::NAMES,
             crossing::NAMES,
+            flash::NAMES,
             jobs::NAMES,
             monitoring::NAMES,
             ordered::NAMES,

@@ -396,6 +396,16 @@ pub const ROWS: &[Row] = &[
         .doc("Start even if non-evictable data on disk is damaged or missing. The node keeps the damaged files aside. Give this option for one start only."),
     row(DISK, "ignore_redis_files", Nothing, "")
         .doc("Start although a dump.rdb or an append-only file of Redis lies in --data_dir or in Redis' `dir`. The node neither loads nor changes these files; `pbcache import` loads them."),
+    row(DISK, "flash", Many("PATH:SIZE"), "")
+        .bounds(Form("a file and its size, such as /mnt/ssd/pbcache:100g; with --data_dir, the size alone"))
+        .doc("Keep cold values in this file, so that the node holds more than fits in memory. Keys stay in memory. Give one file for each device."),
+    row(DISK, "flash_write_mb", One("MB"), "0")
+        .bounds(Number(0, 1 << 20))
+        .note(", 0 for no limit")
+        .doc("Beyond this many MB a second, a cache evicts the values that were never read instead of writing them to --flash. This limits wear."),
+    row(DISK, "flash_compression", One("METHOD"), "none")
+        .bounds(Words(&["none", "lz4"]))
+        .doc("Compress the values that go to --flash. Files with compressed values open with any setting."),
     row(DISK, "memory_file", One("FILE"), "")
         .short('e')
         .bounds(Form("the path of a file"))

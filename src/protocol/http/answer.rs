@@ -67,6 +67,13 @@ const WITHOUT_BODY: u8 = 1 << 6;
 const MAX_AGE: u8 = 1 << 7;
 
 impl Head {
+    /// Whether the reply to a hit has bytes of the value.
+    pub(in crate::protocol) fn shows_value(self, words: &[u8], item: &Item<'_>) -> bool {
+        let verdict = || Conditions { head: self, words }.judge(item.cas, item.value.len());
+        self.form != Form::Head
+            && (self.form != Form::Get || words.is_empty() || matches!(verdict(), Verdict::Whole | Verdict::Part(..)))
+    }
+
     /// The same of a request that was read at this second.
     pub(super) fn at(self, second: u32) -> Self {
         Self { second, ..self }

@@ -181,6 +181,11 @@ impl Head {
         self.form == Form::Flag
     }
 
+    /// Whether the reply to a hit has the value.
+    pub(in crate::protocol) fn shows_value(self) -> bool {
+        !matches!(self.form, Form::Flag | Form::Length | Form::Type)
+    }
+
     /// Whether it is of one key of `MGET`.
     #[inline]
     pub(crate) fn is_of_array(self) -> bool {

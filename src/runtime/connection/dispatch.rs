@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use super::client::{ClientState, Requester};
 use super::redis::txn::postponed;
 use super::redis::{self, blocking, pipeline_order, scripts};
-use super::{direct, ordered, pins, upstream};
+use super::{direct, flash, ordered, pins, upstream};
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
 use crate::cluster::txn::mset_sender::{self, Taken};
@@ -238,6 +238,12 @@ fn execute_here(
     };
     let has_failed = reply.is_error() && redis::count_error(&reply, framing, &mut context.commands);
     if let Reply::Busy = reply {
+        if flash::defer(context, context.shard.id, client.next_ticket(requester), command, framing) {
+            client.replies.push_waiting(Some(sent(command, framing, context)), framing.head.part());
+            client.input.starved_since = None;
+            context.commands.count(number, false);
+            return Outcome::Done;
+        }
         if !client.input.starved_too_long(context.at) {
             return retry_overtaken(client, requester, command, framing, context, output);
         }

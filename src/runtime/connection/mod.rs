@@ -20,6 +20,7 @@ mod dispatch;
 pub(super) mod embedded;
 pub(super) mod fast_execute;
 mod fast_path;
+pub(super) mod flash;
 mod http;
 mod input;
 pub(crate) mod large_value;

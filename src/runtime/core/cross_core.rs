@@ -18,7 +18,7 @@ use crate::observe::Client;
 use crate::protocol::{self, Head, fast_path};
 use crate::routing::{Place, ShardId, Ticket};
 use crate::runtime::connection::redis::tracking;
-use crate::runtime::connection::upstream;
+use crate::runtime::connection::{flash, upstream};
 use crate::runtime::mesh::CorePeer;
 use crate::runtime::mesh::record::{Received, Request, Writer};
 use crate::time::Monotonic;
@@ -28,7 +28,7 @@ use crate::version::Version;
 pub(in crate::runtime) enum Served {
     /// Its reply is in `Core::scratch`.
     Answered,
-    /// The cluster or an upstream has taken the request, and sends the reply later.
+    /// The cluster, an upstream or the flash tier has taken the request, and sends the reply later.
     Later,
     /// Nothing was done, and the request must be retried.
     Busy,
@@ -287,6 +287,13 @@ impl Core {
             Admission::Refused => Reply::Error(Error::Line(UPSTREAM_AWAY)),
         };
         if let Reply::Busy = reply {
+            if flash::defer(context, core, *ticket, command, framing) {
+                if !is_counted {
+                    context.commands.count(number, false);
+                }
+                *starved_since = None;
+                return Served::Later;
+            }
             let since = *starved_since.get_or_insert(context.at);
             if context.at < since + limits::STARVED_MS_MAX {
                 return Served::Busy;

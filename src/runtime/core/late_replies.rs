@@ -1,4 +1,4 @@
-//! Delivers replies that come after their request's turn: from other nodes, and from upstreams.
+//! Delivers replies that come after their request's turn: from other nodes, from upstreams, and from the flash tier.
 //!
 //! ```text
 //!   reply --wait for the log, under `--durability always`--+--> the slot of a client of this core
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Core;
 use crate::buffer::Buffer;
 use crate::cluster::Origin;
+use crate::limits;
 use crate::routing::{ShardId, Ticket};
 use crate::runtime::mesh::record::ReplyBytes;
 
@@ -55,6 +56,18 @@ impl Core {
             self.place(ticket, ReplyBytes::Carried(Box::new(reply)));
         } else {
             self.send_to_core(recipient, &mut reply, position > 0);
+        }
+    }
+
+    /// Works like `deliver`, but copies a short reply, so that the caller can reuse `reply`. It is left empty.
+    pub(super) fn deliver_copy(&mut self, recipient: Recipient, reply: &mut Buffer, position: u64) {
+        if position > 0 || !reply.bodies.is_empty() || reply.bytes.len() > limits::INLINE_VALUE_BYTES_MAX {
+            self.deliver(recipient, std::mem::take(reply), position);
+        } else if recipient.core == self.id() {
+            self.place(recipient.ticket, ReplyBytes::Inline(&reply.bytes));
+            reply.clear();
+        } else {
+            self.send_to_core(recipient, reply, false);
         }
     }
 

@@ -13,6 +13,7 @@
 //! | `cross_core`, `parked` | execute the requests of other cores, and set aside those that must wait |
 //! | `cluster` | connects the `cluster` state machine to the links |
 //! | `disk` | runs the I/O of the log and of snapshots |
+//! | `flash` | runs the I/O of the flash tier, and answers the reads that have waited for it |
 //! | `upstream_loads`, `upstream_writes` | exchange loads and writes with the threads of upstreams |
 //! | `late_replies`, `ordered` | deliver the replies of other nodes, of upstreams, and of the ordered thread |
 //! | `embedded` | serves an embedding program's requests |
@@ -27,6 +28,7 @@ pub(crate) mod cluster;
 pub(super) mod cross_core;
 pub(crate) mod disk;
 pub(crate) mod embedded;
+mod flash;
 mod late_replies;
 pub(super) mod ordered;
 mod parked;
@@ -46,6 +48,7 @@ use self::cluster::{Bridge, Resolve};
 use self::disk::DiskState;
 use self::disk::reply_gate::Holding;
 use self::embedded::Lane;
+use self::flash::FlashIo;
 use self::late_replies::Unsent;
 use self::parked::Parked;
 use self::stats::Publisher;
@@ -153,6 +156,8 @@ pub struct Core {
     pub(super) lane: Option<Box<Lane>>,
     /// `None` where no key has an upstream.
     pub(super) loading: Option<Box<Loading>>,
+    /// `None` without a flash tier.
+    pub(super) flash: Option<Box<FlashIo>>,
     unsent: Unsent,
     publisher: Publisher,
     inbox: Receiver<ToCore>,
@@ -201,6 +206,7 @@ impl Core {
     /// A core without connections.
     pub fn new(mut deps: CoreDeps) -> Self {
         let loading = Loading::begin(&mut deps.shard, &deps.mesh.shared);
+        let flash = FlashIo::begin(&mut deps.shard, &deps.mesh.shared);
         let crossing = deps.mesh.shared.services.crossing.get().copied().unwrap_or_default();
         deps.mesh.access.open(&mut deps.shard.engine, crossing);
         let (now, ns) = deps.mesh.shared.clock.read_ns();
@@ -241,6 +247,7 @@ impl Core {
             saving: Saving::default(),
             lane: None,
             loading,
+            flash,
             unsent: Unsent::default(),
             publisher,
             bridge: Bridge::new(deps.resolver),
@@ -597,6 +604,7 @@ impl Core {
             || self.context.mesh.must_catch_up()
             || self.has_news_for_nodes()
             || self.has_news_of_disk()
+            || self.has_news_of_flash()
             || self.has_lane_work()
             || self.has_news_of_loads()
             || self.has_letters()

@@ -191,17 +191,21 @@ impl Streams {
         }
     }
 
-    /// Logs the changes, and makes sure that the core's task runs again in time.
+    /// Logs the changes, starts the I/O of the flash tier, and makes sure that the core's task runs again in time.
     fn attend_disk(&self, core: &mut Core) {
-        if !core.has_disk() {
+        if !core.has_disk() && core.flash.is_none() {
             return;
         }
         let has_more = core.log_turn();
         while let Some(job) = core.poll_job() {
             core.delegate(job);
         }
-        let tick = if has_more { Some(DISK_PAUSE) } else { core.has_disk_work().then_some(disk::TICK) };
-        if self.disk_tick.replace(tick) != tick || core.has_news_of_disk() {
+        while let Some(ask) = core.context.shard.engine.poll_flash() {
+            core.delegate_flash(ask);
+        }
+        let has_work = core.has_disk_work() || core.context.shard.engine.has_flash_work();
+        let tick = if has_more { Some(DISK_PAUSE) } else { has_work.then_some(disk::TICK) };
+        if self.disk_tick.replace(tick) != tick || core.has_news_of_disk() || core.has_news_of_flash() {
             self.doorbell.wake();
         }
     }
@@ -214,6 +218,7 @@ impl Streams {
             let any = core.pull()
                 | core.pull_inbox()
                 | core.pull_disk()
+                | core.attend_flash()
                 | core.attend_lane()
                 | core.retry_replies()
                 | core.attend_loads()

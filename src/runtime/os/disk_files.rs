@@ -166,7 +166,7 @@ fn open(path: &Path, creates: bool) -> io::Result<Arc<File>> {
 }
 
 /// Makes a file at least `bytes` long, with its blocks reserved where the file system can do that.
-fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+pub(crate) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
     if bytes == 0 {
         return Ok(());
     }

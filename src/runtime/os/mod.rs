@@ -9,6 +9,7 @@ pub(crate) mod disk_files;
 pub(crate) mod disk_reserve;
 pub(crate) mod doorbell;
 pub(super) mod epoll;
+pub(crate) mod flash_files;
 pub(crate) mod sys;
 pub(crate) mod text_file;
 pub(crate) mod uring;

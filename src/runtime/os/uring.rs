@@ -56,6 +56,8 @@ pub(in crate::runtime) enum Op {
     Disk,
     /// The disk's own tick. `Tick` may be ten times as long, and already armed.
     DiskTick,
+    /// A read or write of the flash tier.
+    Flash,
 }
 
 /// The operations in the public API. This enum is released and cannot grow, so all later operations count as `Cancel`.
@@ -118,6 +120,7 @@ impl Mark {
             7 => Op::Connect,
             9 => Op::Disk,
             10 => Op::DiskTick,
+            11 => Op::Flash,
             _ => Op::Cancel,
         }
     }
@@ -133,7 +136,7 @@ impl Mark {
             Op::Wake => Kind::Wake,
             Op::Tick => Kind::Tick,
             Op::Connect => Kind::Connect,
-            Op::Cancel | Op::Disk | Op::DiskTick => Kind::Cancel,
+            Op::Cancel | Op::Disk | Op::DiskTick | Op::Flash => Kind::Cancel,
         }
     }
 

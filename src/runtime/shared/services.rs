@@ -119,6 +119,8 @@ pub struct Services {
     pub(crate) jobs: Arc<crate::call::jobs::Jobs>,
     /// `--note`.
     pub(crate) note: std::sync::OnceLock<String>,
+    /// Set before the cores start, if the node has a flash tier.
+    pub(crate) flash: std::sync::OnceLock<crate::runtime::os::flash_files::Tier>,
     /// Set before the cores start, if the node is a sentinel.
     pub(crate) sentinel: std::sync::OnceLock<SentinelOptions>,
     /// Since when a sentinel has been ready, in Unix milliseconds; 0 while it is not.
@@ -198,6 +200,7 @@ impl Services {
             scripts,
             jobs: Arc::default(),
             note: Default::default(),
+            flash: Default::default(),
             sentinel: Default::default(),
             ready_since_ms: AtomicU64::new(0),
             crossing: Default::default(),

@@ -90,11 +90,11 @@ fn set(work: &mut Work<'_>, words: &[&[u8]], unit_ms: i64, start_ms: u64, comman
 
 /// `None` if there is no such key.
 fn deadline_of(work: &mut Work<'_>, key: &[u8]) -> Option<Deadline> {
-    work.keys.peek(key).map(|stored| work.registry.key_deadline(&stored))
+    work.keys.glance(key).map(|stored| work.registry.key_deadline(&stored))
 }
 
 fn set_deadline(work: &mut Work<'_>, key: &[u8], deadline: Deadline) -> Result<(), Fault> {
-    match work.keys.peek(key).map(|stored| stored.kind) {
+    match work.keys.glance(key).map(|stored| stored.kind) {
         Some(Kind::EXPIRING_HASH) => expiring::set_key_deadline(work, key, deadline),
         _ => work.keys.expire(key, deadline).map(drop),
     }

@@ -109,7 +109,7 @@ fn delete(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn exists(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let there = words[1..].iter().filter(|key| work.keys.peek(key).is_some());
+    let there = words[1..].iter().filter(|key| work.keys.glance(key).is_some());
     work.answer.integer(there.count() as i64);
     Ok(Done::Answered)
 }
@@ -121,7 +121,7 @@ fn touch(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 fn type_of(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let kind = work.keys.peek(words[1]).map(|stored| stored.kind);
+    let kind = work.keys.glance(words[1]).map(|stored| stored.kind);
     let name = kind.map_or("none", |kind| work.registry.type_of(kind).map_or("unknown", |row| row.name));
     work.answer.simple(name);
     Ok(Done::Answered)
@@ -131,7 +131,7 @@ const NO_SUCH_KEY: Fault = Fault::Line("ERR no such key");
 
 fn rename(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (key, target) = (words[1], words[2]);
-    if work.keys.peek(key).is_none() {
+    if work.keys.glance(key).is_none() {
         return Err(NO_SUCH_KEY);
     }
     move_to(work, key, target)?;
@@ -141,10 +141,10 @@ fn rename(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 
 fn renamenx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (key, target) = (words[1], words[2]);
-    if work.keys.peek(key).is_none() {
+    if work.keys.glance(key).is_none() {
         return Err(NO_SUCH_KEY);
     }
-    let is_free = work.keys.peek(target).is_none();
+    let is_free = work.keys.glance(target).is_none();
     if is_free {
         move_to(work, key, target)?;
     }
@@ -191,7 +191,7 @@ fn copy(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     if key == target {
         return Err(Fault::Line("ERR source and destination objects are the same"));
     }
-    let done = (replaces || work.keys.peek(target).is_none()) && copy_to(work, key, target)?;
+    let done = (replaces || work.keys.glance(target).is_none()) && copy_to(work, key, target)?;
     if done {
         work.event(b'g', "copy_to", target);
     }

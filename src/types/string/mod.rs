@@ -272,7 +272,7 @@ fn set(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         }
         old.is_some()
     } else {
-        (set.if_absent || set.if_present) && work.keys.peek(key).is_some()
+        (set.if_absent || set.if_present) && work.keys.glance(key).is_some()
     };
     let may_set = match set.comparison {
         Some(comparison) => comparison.holds(text(work.keys, key)?.map(|text| text.bytes), words[set.compared_word])?,
@@ -285,7 +285,7 @@ fn set(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         return Ok(Done::Answered);
     }
     if set.ending == Ending::Keep {
-        deadline = work.keys.peek(key).and_then(|old| work.registry.key_deadline(&old));
+        deadline = work.keys.glance(key).and_then(|old| work.registry.key_deadline(&old));
     }
     store(work, key, value, deadline, deadline.is_some() && set.ending != Ending::Keep)?;
     if !set.shows_old {
@@ -313,7 +313,7 @@ fn store(work: &mut Work<'_>, key: &[u8], value: &[u8], deadline: Deadline, tell
 }
 
 fn setnx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let is_there = work.keys.peek(words[1]).is_some();
+    let is_there = work.keys.glance(words[1]).is_some();
     if !is_there {
         store(work, words[1], words[2], None, false)?;
     }
@@ -422,7 +422,7 @@ fn msetnx(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         return Err(Fault::Arity);
     }
     let pairs = words[1..].chunks_exact(2);
-    if pairs.clone().any(|pair| work.keys.peek(pair[0]).is_some()) {
+    if pairs.clone().any(|pair| work.keys.glance(pair[0]).is_some()) {
         work.answer.flag(false);
         return Ok(Done::Answered);
     }
@@ -449,13 +449,13 @@ fn msetex(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let asked = set.ending.deadline(words, work.now, "msetex")?;
     let pairs = words[places.clone()].chunks_exact(2);
     let is_conditional = set.if_absent || set.if_present;
-    if is_conditional && pairs.clone().any(|pair| work.keys.peek(pair[0]).is_some() == set.if_absent) {
+    if is_conditional && pairs.clone().any(|pair| work.keys.glance(pair[0]).is_some() == set.if_absent) {
         work.answer.flag(false);
         return Ok(Done::Answered);
     }
     let registry = work.registry;
     let deadline_of = |keys: &mut dyn Keys, key| match set.ending {
-        Ending::Keep => keys.peek(key).and_then(|old| registry.key_deadline(&old)),
+        Ending::Keep => keys.glance(key).and_then(|old| registry.key_deadline(&old)),
         _ => asked,
     };
     for pair in pairs.clone() {

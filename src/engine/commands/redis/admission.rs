@@ -61,7 +61,12 @@ impl Engine {
         for (call, words) in calls {
             let mut run = |engine: &mut Self| {
                 let mut keys = Here { is_tracked: call.is_tracked, ..Here::new(engine, call.database, now) };
+                let start = answer.len();
                 runner.run_among(call, words, &mut keys, answer);
+                if let Err(fault) = engine.take_unreadable() {
+                    answer.truncate(start);
+                    runner.refuse(call, &fault, answer);
+                }
             };
             if call.writes && self.may_overdraw(call.database) {
                 self.overdraw(run);

@@ -58,6 +58,7 @@ impl Engine {
             version: stored.version,
         });
         self.trim_joined();
+        self.take_unreadable().map_err(|_| NoCopy::Left)?;
         Ok(Snapshot { value, database: self.numbers.number_of(place), now, seed: self.random.number() })
     }
 

@@ -102,7 +102,10 @@ impl Engine {
         self.note_loan(&key);
         self.begin_writing();
         let mut here = Here::new(self, database, now);
-        let Stored { kind, value, deadline, client_flags, version } = here.get(name)?;
+        let Some(Stored { kind, value, deadline, client_flags, version }) = here.get(name) else {
+            self.has_unreadable = false;
+            return None;
+        };
         let form = match value {
             Content::Packed(bytes) => images::Form::Packed(bytes.to_vec()),
             // A structure is moved, whatever its length; `take_back` returns it.

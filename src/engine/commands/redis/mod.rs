@@ -23,6 +23,7 @@ use crate::call::scripts::{Host, is_script};
 use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored, flag};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::engine::Engine;
+use crate::engine::flash::{self, Fetch};
 use crate::engine::store::item;
 use crate::engine::store::write::{Source, Write};
 use crate::key::{Key, KeyBuffer, NAME_REFUSED};
@@ -60,6 +61,14 @@ pub(in crate::engine) struct Here<'e> {
     is_scripted: bool,
     /// The client uses `CLIENT TRACKING`, which covers the keys that its script reads.
     is_tracked: bool,
+}
+
+/// How a handler looks at a key: `Keys::get`, `Keys::peek` or `Keys::glance`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Look {
+    Use,
+    Peek,
+    Glance,
 }
 
 impl<'e> Here<'e> {
@@ -112,6 +121,11 @@ impl Engine {
         }
         if self.may_refuse && call.writes && self.keeps_no_more(call, now) {
             return Reply::Error(Error::OutOfMemory);
+        }
+        if self.has_stubs()
+            && let Some(reply) = self.fetch_for_call(key, call, value)
+        {
+            return reply;
         }
         let mut answer = std::mem::take(&mut self.answer);
         answer.clear();
@@ -213,7 +227,7 @@ impl Engine {
         if call.is_tracked && !matches!(done, Err(Fault::Busy)) {
             self.note_reads(call, words);
         }
-        done
+        if self.has_unreadable { self.take_unreadable().and(done) } else { done }
     }
 
     /// Largest structure of one key, in bytes: `--collection_memory`. In a ring, a type that cannot be sent in parts is limited
@@ -327,16 +341,28 @@ impl Here<'_> {
         Ok(is_changed)
     }
 
-    fn show(&mut self, name: &[u8], is_use: bool) -> Option<Stored<'_>> {
-        let Located { found, record_bytes, value_offset, value_bytes, is_extended, .. } = self.locate(name)?;
-        if is_use {
+    /// Makes sure that the engine has the bytes of a value outside its record. `None` if it is on flash and cannot be read.
+    #[inline(never)]
+    fn load(&mut self, found: Found, hash: u64) -> Option<()> {
+        let fetch = self.engine.load(found, hash);
+        self.engine.has_unreadable |= fetch == Fetch::Unreadable;
+        self.shown = self.shown.filter(|_| fetch == Fetch::Ready);
+        (fetch == Fetch::Ready).then_some(())
+    }
+
+    fn show(&mut self, name: &[u8], look: Look) -> Option<Stored<'_>> {
+        let Located { hash, found, record_bytes, value_offset, value_bytes, is_extended } = self.locate(name)?;
+        if is_extended && look != Look::Glance {
+            self.load(found, hash)?;
+        }
+        if look == Look::Use {
             self.note_use(found);
         }
         let has_cache_life = self.engine.has_cache_life(found.location);
-        let Engine { log, joined, .. } = &mut *self.engine;
+        let Engine { log, flash, joined, .. } = &mut *self.engine;
         let (record, value) = if is_extended {
             let record = log.record_of(found.location, record_bytes);
-            (record, content(log.value(record), joined))
+            (record, content(flash::value_of(flash.as_deref(), log, record), joined))
         } else {
             let bytes = log.front(found.location, record_bytes);
             (item::Record::new(bytes), Content::Packed(&bytes[value_offset..][..value_bytes]))
@@ -372,7 +398,7 @@ impl Here<'_> {
     fn is_first_of_refused_kind(&mut self, name: &[u8]) -> bool {
         self.engine.refuses_field_expiry
             && !self.is_returned
-            && self.peek(name).is_none_or(|stored| stored.kind != Kind::EXPIRING_HASH)
+            && self.glance(name).is_none_or(|stored| stored.kind != Kind::EXPIRING_HASH)
     }
 
     /// A `put` that must not run out of memory, because its command has written other keys already.
@@ -515,6 +541,7 @@ fn content<'v>(value: Value<'v>, joined: &'v mut Vec<u8>) -> Content<'v> {
     match value {
         Value::Bytes(bytes) => Content::Packed(bytes),
         Value::Large(large) => Content::Large(large),
+        Value::Dropped { .. } => Content::Packed(b""),
         value => {
             joined.clear();
             joined.reserve_exact(value.len());
@@ -529,7 +556,7 @@ const NAME: Fault = Fault::Line(NAME_REFUSED);
 
 impl Keys for Here<'_> {
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>> {
-        self.show(key, true)
+        self.show(key, Look::Use)
     }
 
     fn defer(&mut self, offset: usize, source: Box<dyn deferred::Source>) -> Option<Box<dyn deferred::Source>> {
@@ -537,27 +564,34 @@ impl Keys for Here<'_> {
     }
 
     fn peek(&mut self, key: &[u8]) -> Option<Stored<'_>> {
-        self.show(key, false)
+        self.show(key, Look::Peek)
+    }
+
+    fn glance(&mut self, key: &[u8]) -> Option<Stored<'_>> {
+        self.show(key, Look::Glance)
     }
 
     fn part(&mut self, name: &[u8], choose: &dyn Fn(usize) -> Range<usize>) -> Option<Part<'_>> {
         let mut buffer = KeyBuffer::new();
         let key = self.key(name, &mut buffer)?;
-        let (_, found) = self.find(&key)?;
+        let (hash, found) = self.find(&key)?;
         self.note_use(found);
-        let engine = &mut *self.engine;
-        let record = engine.log.record(found.location);
-        let (kind, value) = (record.typing().kind, engine.log.value(record));
+        let record = self.engine.log.record(found.location);
+        let (kind, length) = (record.typing().kind, self.engine.log.value(record).len());
         if kind != Kind::STRING {
             return Some(Part { kind, length: 0, bytes: b"" });
         }
-        let (length, range) = (value.len(), choose(value.len()));
-        let bytes = match value {
+        let range = choose(length);
+        if record.is_extended() && !range.is_empty() {
+            self.load(found, hash)?;
+        }
+        let Engine { log, flash, joined, .. } = &mut *self.engine;
+        let bytes = match flash::value_of(flash.as_deref(), log, log.record(found.location)) {
             Value::Bytes(bytes) => bytes.get(range).unwrap_or(b""),
             value => {
-                engine.joined.clear();
-                value.each_slice_of(range, |slice| engine.joined.extend_from_slice(slice));
-                &engine.joined
+                joined.clear();
+                value.each_slice_of(range, |slice| joined.extend_from_slice(slice));
+                joined
             }
         };
         Some(Part { kind, length, bytes })
@@ -566,6 +600,12 @@ impl Keys for Here<'_> {
     fn put(&mut self, name: &[u8], put: Put<'_>) -> Result<(), Fault> {
         if self.is_prepared {
             return self.put_prepared(name, put);
+        }
+        // The command has taken an unreadable key for an absent one. A structure that it has taken out must still return.
+        if self.engine.has_unreadable
+            && !self.locate_again(name).is_some_and(|old| self.engine.log.lacks_large(old.found.location))
+        {
+            return Err(Fault::Line(flash::UNREADABLE));
         }
         if put.kind == Kind::STREAM && self.engine.refuses_streams {
             return Err(crate::call::STREAMS_NOT_SHARED);
@@ -629,6 +669,9 @@ impl Keys for Here<'_> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.key(name, &mut buffer) else { return false };
         let found = self.find(&key);
+        if self.engine.has_unreadable && !found.is_some_and(|(_, found)| self.engine.log.lacks_large(found.location)) {
+            return false;
+        }
         if let Some((hash, found)) = found {
             self.engine.listeners.invalidate(key.bytes);
             self.engine.delete_found(key.bytes, hash, found, self.now);
@@ -676,7 +719,7 @@ impl Keys for Here<'_> {
     fn rename(&mut self, name: &[u8], target: &[u8]) -> Result<bool, Fault> {
         let mut buffer = KeyBuffer::new();
         let target = Key::in_database(target, self.database, &mut buffer).ok_or(NAME)?;
-        let Some(Stored { kind, value: Content::Large(_), deadline, client_flags, .. }) = self.peek(name) else {
+        let Some(Stored { kind, value: Content::Large(_), deadline, client_flags, .. }) = self.glance(name) else {
             return Ok(false);
         };
         let (expiry, typing) = Typing::ending(kind, deadline);
@@ -761,7 +804,7 @@ impl Keys for Here<'_> {
 
     fn relieve(&mut self) -> bool {
         self.shown = None;
-        self.engine.make_arena_room(limits::MADE_SPACE_BYTES_MAX / 16, self.now).is_ok()
+        self.engine.blocking_on_flash(|engine| engine.make_arena_room(limits::MADE_SPACE_BYTES_MAX / 16, self.now).is_ok())
     }
 
     fn databases_count(&self) -> u8 {

@@ -85,7 +85,13 @@ impl Host for Here<'_> {
         if self.engine.has_writing_upstreams() {
             upstream::check(step.spec, step.words, &Here::new(self.engine, database, now))?;
         }
-        let mut run = |engine: &mut Engine| run(&mut Here { named, is_scripted: true, ..Here::new(engine, database, now) });
+        if self.engine.has_stubs() {
+            self.engine.load_for_step(step, database)?;
+        }
+        let mut run = |engine: &mut Engine| {
+            let done = run(&mut Here { named, is_scripted: true, ..Here::new(engine, database, now) });
+            engine.take_unreadable().and(done)
+        };
         if step.spec.flags & flag::WRITE == 0 {
             let done = run(self.engine);
             if self.is_tracked {

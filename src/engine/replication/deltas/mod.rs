@@ -155,7 +155,8 @@ impl Engine {
         if record.version() >= incoming.version {
             return Some(Merge::Kept { version: record.version() });
         }
-        let is_base = record.version() == base && !record.is_tombstone() && !incoming.tombstone;
+        // Asking for the whole value is cheaper than a blocking read of a base on flash.
+        let is_base = record.version() == base && !record.is_tombstone() && record.stub().is_none() && !incoming.tombstone;
         let marks = (record.client_flags(), record.cas_override(), record.stale(), record.token_sent(), record.typing().kind);
         let theirs = (incoming.client_flags, incoming.cas_override, incoming.stale, incoming.token_sent, incoming.typing.kind);
         if !is_base || marks != theirs || incoming.expiry.expired(seconds) {

@@ -85,11 +85,12 @@ impl Engine {
         }
     }
 
-    /// The length of a string, if it may be patched. It must lack the marks of meta commands, which any new value clears.
+    /// The length of a string, if it may be patched. It must be in memory, and lack the marks of meta commands,
+    /// which any new value clears.
     pub(in crate::engine) fn patchable_bytes(&self, location: Location) -> Option<usize> {
         let record = self.log.record(location);
         let is_plain = record.typing().kind == Kind::STRING && !record.is_tombstone() && !has_meta_marks(record);
-        is_plain.then(|| self.log.value(record).len())
+        (is_plain && record.stub().is_none()).then(|| self.log.value(record).len())
     }
 
     /// Merges patches into a string that has the base version, for `merge_changes`. `None` if the whole value must be sent.

@@ -23,6 +23,35 @@ pub(in crate::engine) enum Queue {
     Main,
     /// For items of databases that are never evicted: only dead records are freed.
     Kept,
+    /// With a flash tier: for stubs, and for unused items that cannot spill.
+    Cold,
+    /// The cold queue of the databases that are never evicted.
+    KeptCold,
+}
+
+impl Queue {
+    pub const ALL: [Self; 5] = [Self::Small, Self::Main, Self::Kept, Self::Cold, Self::KeptCold];
+
+    #[inline]
+    pub fn is_kept(self) -> bool {
+        matches!(self, Self::Kept | Self::KeptCold)
+    }
+
+    #[inline]
+    pub fn is_cold(self) -> bool {
+        matches!(self, Self::Cold | Self::KeptCold)
+    }
+
+    /// The queue for an item of this one that has been used.
+    #[inline]
+    pub fn warm(self) -> Self {
+        if self.is_kept() { Self::Kept } else { Self::Main }
+    }
+
+    /// The queue for an item of this one that has not.
+    pub fn cold(self) -> Self {
+        if self.is_kept() { Self::KeptCold } else { Self::Cold }
+    }
 }
 
 /// The stage of an extent's life.
@@ -43,7 +72,7 @@ pub(in crate::engine) struct Extent {
     pub group: u8,
     pub state: State,
     /// Generation: distinguishes this extent from earlier ones with the same number.
-    pub(super) birth: u32,
+    pub birth: u32,
     /// Bytes from the start that hold records, dead ones included.
     pub used_bytes: u32,
     pub live_bytes: u32,

@@ -16,11 +16,11 @@
 //!   any length             the structure of a type, on the heap, charged to the arena with the size that it reports
 //! ```
 //!
-//! Each queue is FIFO over all TTL groups; a third one holds `keep` databases. A long value is an extent of its own, so that it
+//! Each queue is FIFO over all TTL groups; others hold `keep` databases and stubs. A long value is an extent of its own, so that it
 //! is evicted alone and weighed by its bytes. Its record (header, key, number of the extent) lies in a segment like any other.
 //!
 //! Lives here: the locations of bytes, live and dead counts. Submodules: `extent` (metadata), `queues` (order), `holes` (reuse of
-//! dead records), `lazy_free` (freeing in pieces). Not here: keys (`index`), victims (`eviction`), the record layout (`item`).
+//! dead records), `lazy_free` (freeing in pieces), `prefetch`. Not here: keys (`index`), victims (`eviction`), the record layout (`item`).
 //! Unsafe lives here: records are read and written at addresses computed from their location.
 
 use std::ptr::NonNull;
@@ -42,12 +42,14 @@ use crate::version::Version;
 mod extent;
 mod holes;
 mod lazy_free;
+mod prefetch;
 mod queues;
 
 use self::lazy_free::Leaving;
 use extent::Content;
 pub(in crate::engine) use extent::{Extent, Queue, State};
 use holes::{BIRTHS, Hole, Holes};
+pub(in crate::engine) use prefetch::prefetch_record;
 use queues::Queues;
 
 /// The start of a record, in units of 2 bytes from the arena's base.
@@ -68,7 +70,7 @@ pub(in crate::engine) struct Log {
     /// take no memory until they are written.
     owner: Vec<u32>,
     queues: Queues,
-    open: [[u32; GROUPS_MAX]; 3],
+    open: [[u32; GROUPS_MAX]; Queue::ALL.len()],
     free: Vec<Segment>,
     free_pages: Vec<u32>,
     /// Number of sealed segments, and their live bytes.
@@ -108,7 +110,7 @@ impl Log {
             extents: Slab::new(),
             owner: vec![0; arena.segments_count() as usize],
             queues: Queues::new(arena.segment_bytes()),
-            open: [[NONE; GROUPS_MAX]; 3],
+            open: [[NONE; GROUPS_MAX]; _],
             free: Vec::new(),
             free_pages: Vec::new(),
             sealed_count: 0,
@@ -317,7 +319,7 @@ impl Log {
         unsafe { std::ptr::copy_nonoverlapping(from.add(offset), to.add(target_offset), bytes) };
     }
 
-    /// The value of a record, without a copy.
+    /// The value of a record, without a copy. Of a value on flash, only the length: see `Engine::value`.
     #[inline]
     pub fn value<'l>(&'l self, record: Record<'l>) -> Value<'l> {
         if record.is_extended() { self.extended_value(record) } else { Value::Bytes(record.value()) }
@@ -325,7 +327,10 @@ impl Log {
 
     #[cold]
     fn extended_value<'l>(&'l self, record: Record<'l>) -> Value<'l> {
-        match &self.extents[record.extent_id() as usize].content {
+        let Some(id) = record.extent() else {
+            return Value::Dropped { bytes: record.stub().map_or(0, |stub| stub.value_bytes as usize) };
+        };
+        match &self.extents[id as usize].content {
             Content::Body(body, _) => Value::Body(body),
             // SAFETY: the record's pages are leased until its extent is removed, which takes `&mut self`.
             Content::Pages(..) => Value::Pages(unsafe { Pages::new(&self.arena, &record.value()[EXTENT_ID_BYTES..]) }),
@@ -338,38 +343,39 @@ impl Log {
 
     /// Takes the structure of a record out, to be changed. `None` if it has none.
     pub fn take_large(&mut self, location: Location) -> Option<Box<dyn Large>> {
-        let record = self.record(location);
-        let id = record.is_extended().then(|| record.extent_id())?;
+        let id = self.record(location).extent()?;
         if let Content::Large(large, ..) = &mut self.extents[id as usize].content { large.take() } else { None }
     }
 
     /// Whether a record has a structure, even one that is taken out.
     pub fn is_large(&self, location: Location) -> bool {
-        let record = self.record(location);
-        record.is_extended() && matches!(self.extents[record.extent_id() as usize].content, Content::Large(..))
+        self.large_extent(location).is_some()
+    }
+
+    fn large_extent(&self, location: Location) -> Option<u32> {
+        self.record(location).extent().filter(|id| matches!(self.extent(*id).content, Content::Large(..)))
     }
 
     /// The version that names a structure's full copy on disk, or `Version::NONE`. `None` if the record has no structure.
     pub fn copy_name(&self, location: Location) -> Option<Version> {
-        self.is_large(location).then(|| self.extent(self.record(location).extent_id()).version_max)
+        self.large_extent(location).map(|id| self.extent(id).version_max)
     }
 
     /// Sets that name, if the record has a structure.
     pub fn set_copy_name(&mut self, location: Location, name: Version) {
-        if self.is_large(location) {
-            self.extent_mut(self.record(location).extent_id()).version_max = name;
+        if let Some(id) = self.large_extent(location) {
+            self.extent_mut(id).version_max = name;
         }
     }
 
     /// Whether the structure of a record is taken out.
     pub fn lacks_large(&self, location: Location) -> bool {
-        let record = self.record(location);
-        record.is_extended() && matches!(self.extents[record.extent_id() as usize].content, Content::Large(None, ..))
+        self.record(location).extent().is_some_and(|id| matches!(self.extent(id).content, Content::Large(None, ..)))
     }
 
     /// Puts a structure back, and charges its new size even beyond the limit: the next ticks free memory.
     pub fn return_large(&mut self, location: Location, large: Box<dyn Large>) {
-        let id = self.record(location).extent_id();
+        let Some(id) = self.record(location).extent() else { return };
         let extent = &mut self.extents[id as usize];
         let Content::Large(place, before, _) = &mut extent.content else { return };
         let after = large.footprint_bytes();
@@ -395,7 +401,7 @@ impl Log {
 
     #[cold]
     fn footprint_of(&self, record: Record<'_>) -> usize {
-        self.extents[record.extent_id() as usize].footprint_bytes(self.segment_bytes())
+        record.extent().map_or(0, |id| self.extent(id).footprint_bytes(self.segment_bytes()))
     }
 
     /// Whether `append` will succeed. `spare` free segments are not to be touched.
@@ -476,10 +482,10 @@ impl Log {
         id
     }
 
-    /// Moves an extent to the end of main.
-    pub fn pass(&mut self, id: u32) {
+    /// Moves an extent to the end of a queue.
+    pub fn pass(&mut self, id: u32, queue: Queue) {
         self.queues.unlink(id, &mut self.extents);
-        self.queues.push(Queue::Main, id, &mut self.extents);
+        self.queues.push(queue, id, &mut self.extents);
     }
 
     /// See [`Queues::oldest`].
@@ -540,10 +546,11 @@ impl Log {
     /// Counts a record as dead. The caller has removed or moved its slot, and removes its body if it had one.
     pub fn kill(&mut self, location: Location) {
         let record = self.record(location);
-        let (bytes, extended, has_type_field) = (record.record_bytes() as u32, record.is_extended(), record.has_type_field());
+        let (bytes, extended, has_type_field) =
+            (record.record_bytes() as u32, record.extent().is_some(), record.has_type_field());
         let id = self.extent_of(location);
         let extent = &mut self.extents[id as usize];
-        if has_type_field && extent.state != State::Draining {
+        if has_type_field && extent.state != State::Draining && !extent.queue.is_cold() {
             self.holes.put(bytes as usize, Hole { location, birth: extent.birth });
         }
         extent.heads_bytes -= if extended { bytes } else { 0 };
@@ -591,7 +598,8 @@ impl Log {
             let id = self.extent_of(hole.location);
             let Some(extent) = self.extents.get_mut(id as usize).filter(|extent| extent.birth == hole.birth) else { continue };
             let expiry_max_s = expiry_max_of(expiry);
-            let is_alike = (queue == Queue::Kept) == (extent.queue == Queue::Kept)
+            let is_alike = queue.is_kept() == extent.queue.is_kept()
+                && !extent.queue.is_cold()
                 && (group == extent.group || expiry_max_s <= extent.expiry_max_s);
             if !is_alike || extent.state == State::Draining {
                 continue;
@@ -628,8 +636,7 @@ impl Log {
 
     /// Appends `tail` to a record's body. False, with nothing changed, if it has none, a reader holds it or the arena is full.
     pub fn extend_body(&mut self, location: Location, tail: Value<'_>) -> bool {
-        let record = self.record(location);
-        let Some(id) = record.is_extended().then(|| record.extent_id()) else { return false };
+        let Some(id) = self.record(location).extent() else { return false };
         let Extent { content: Content::Body(body, _), queue, .. } = &mut self.extents[id as usize] else { return false };
         let Some(body) = Arc::get_mut(body) else { return false };
         let (mut at, before) = (body.len(), body.footprint_bytes());
@@ -660,8 +667,7 @@ impl Log {
 
     /// Releases the long value of the record at `location`. Readers that hold a body keep it; pages are free at once.
     pub fn remove_extent(&mut self, location: Location) {
-        let record = self.record(location);
-        let id = record.extent_id();
+        let Some(id) = self.record(location).extent() else { return };
         self.queues.unlink(id, &mut self.extents);
         let extent = self.extents.remove(id as usize);
         self.values_bytes -= extent.footprint_bytes(self.segment_bytes());
@@ -737,10 +743,11 @@ impl Log {
     pub fn overwrite(&mut self, location: Location, at: usize, bytes: &[u8]) -> bool {
         let record = self.record(location);
         let (value_offset, record_bytes) = (record.value_offset(), record.record_bytes());
-        let Some(id) = record.is_extended().then(|| record.extent_id()) else {
+        if !record.is_extended() {
             self.front_mut(location, record_bytes)[value_offset + at..][..bytes.len()].copy_from_slice(bytes);
             return true;
-        };
+        }
+        let Some(id) = record.extent() else { return false };
         match &mut self.extents[id as usize].content {
             Content::Body(body, _) => Arc::get_mut(body).map(|body| body.write(at, bytes)).is_some(),
             Content::Pages(..) => {
@@ -795,7 +802,7 @@ impl Log {
             queued += usize::from(extent.state == State::Draining);
             if let Some(location) = extent.value_record() {
                 values_bytes += extent.footprint_bytes(self.segment_bytes());
-                assert!(live(location) && self.record(location).extent_id() == id as u32);
+                assert!(live(location) && self.record(location).extent() == Some(id as u32));
                 if let Value::Pages(pages) = self.value(self.record(location)) {
                     numbers.extend(pages.numbers());
                 }
@@ -815,9 +822,9 @@ impl Log {
                     let record = self.record(location);
                     assert!(expiry_max_of(record.expiry()) <= extent.expiry_max_s && record.version() <= extent.version_max);
                     let lasts = expiry_max_of(record.expiry()) == NEVER_S;
-                    assert!(extent.may_expire || lasts || record.is_extended() || record.is_tombstone());
+                    assert!(extent.may_expire || lasts || record.extent().is_some() || record.is_tombstone());
                     (items, bytes) = (items + 1, bytes + record.record_bytes() as u32);
-                    heads_bytes += if record.is_extended() { record.record_bytes() as u32 } else { 0 };
+                    heads_bytes += if record.extent().is_some() { record.record_bytes() as u32 } else { 0 };
                 }
                 offset = next;
             }
@@ -863,16 +870,6 @@ fn eighths(live_bytes: u32, segment_shift: u32) -> usize {
     (live_bytes as usize * 8) >> segment_shift
 }
 
-/// Prefetches the first cache lines of a record: three for header, key and a value of 100 bytes. Reading the length first would
-/// pay only from values of about 400 bytes on. The target is L2: the 48 lines of 16 keys exceed the misses that L1 can have in
-/// flight (24 on Zen 4), and then the prefetch itself stalls. At 10 million items, a batch of 16 takes 89 ns a key with L2, and
-/// 114 ns with L1.
-#[inline]
-pub(in crate::engine) fn prefetch_record(base: *const u8, location: Location) {
-    let address = base.wrapping_add(location.0 as usize * UNIT_BYTES);
-    AHEAD_BYTES.into_iter().for_each(|bytes| arena::prefetch_far(address.wrapping_add(bytes)));
-}
-
 /// An expiry as `Extent::expiry_max_s` counts it.
 pub(in crate::engine) fn expiry_max_of(expiry: Expiry) -> u32 {
     if expiry == Expiry::NEVER { NEVER_S } else { expiry.0 }
@@ -889,9 +886,6 @@ const GROUPS_MAX: usize = 24;
 const LOG_TTL_MAX: u32 = 22;
 /// Each group keeps two segments open; this many segments per group keep their unused space below 3 %.
 const SEGMENTS_PER_GROUP: usize = 32;
-/// Offsets in a record whose cache lines are prefetched. The last is mostly in the same line as the one before it, and then costs
-/// little. Otherwise the command would wait for it (records start anywhere in a line: 5 ns a get on average).
-const AHEAD_BYTES: [usize; 4] = [0, 64, 128, 140];
 /// Bits of a location: 256 GiB of records on a node. Units of 4 bytes would reach twice as far and pad every item by 1.5 bytes
 /// instead of 0.5.
 pub(super) const LOCATION_BITS: u32 = 37;

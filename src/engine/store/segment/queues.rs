@@ -1,4 +1,4 @@
-//! Keeps the extents of a log in the small, main and kept queues: doubly linked lists, oldest first.
+//! Keeps the extents of a log in their queues: doubly linked lists, oldest first.
 //!
 //! Lives here: their order and their bytes. Not here: the content of an extent (`extent`), which queue gives a victim (`eviction`).
 
@@ -6,9 +6,9 @@ use slab::Slab;
 
 use super::{Extent, GROUPS_MAX, NONE, Queue, State};
 
-/// The three queues.
+/// All queues.
 pub(super) struct Queues {
-    ends: [QueueEnds; 3],
+    ends: [QueueEnds; Queue::ALL.len()],
     segment_bytes: usize,
 }
 
@@ -22,7 +22,7 @@ struct QueueEnds {
 
 impl Queues {
     pub fn new(segment_bytes: usize) -> Self {
-        Self { ends: [QueueEnds { head: NONE, tail: NONE, bytes: 0 }; 3], segment_bytes }
+        Self { ends: [QueueEnds { head: NONE, tail: NONE, bytes: 0 }; _], segment_bytes }
     }
 
     pub fn bytes(&self, queue: Queue) -> usize {
@@ -85,7 +85,7 @@ impl Queues {
     /// Checks links and sums, and returns how many extents are queued.
     pub fn verify(&self, extents: &Slab<Extent>) -> usize {
         let mut queued = 0;
-        for queue in [Queue::Small, Queue::Main, Queue::Kept] {
+        for queue in Queue::ALL {
             let (mut id, mut previous, mut bytes) = (self.ends[queue as usize].head, NONE, 0);
             while id != NONE {
                 let extent = &extents[id as usize];

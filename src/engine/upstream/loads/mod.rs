@@ -38,7 +38,7 @@ use self::pace::Pace;
 use self::stale::Sight;
 pub(crate) use self::table::LoadId;
 use self::table::{Overdue, Table};
-pub(crate) use self::waiter::{Asker, Request};
+pub(crate) use self::waiter::{Asker, Request, Waiter};
 pub(crate) use crate::resp::errors::UPSTREAM_AWAY;
 
 /// The loads of one core.

@@ -57,7 +57,7 @@ impl Request<'_> {
 }
 
 impl Waiter {
-    pub(super) fn new(request: &Request<'_>, since: Monotonic) -> Self {
+    pub(in crate::engine) fn new(request: &Request<'_>, since: Monotonic) -> Self {
         let Request { asker, command: Command { key, verb, value }, words } = *request;
         let mut bytes = Vec::with_capacity(request.kept_bytes());
         bytes.extend_from_slice(key.bytes);

@@ -14,6 +14,7 @@ use slab::Slab;
 use super::Pump;
 use super::driver::Delay;
 use crate::disk::{Action, Fault};
+use crate::engine::flash;
 use crate::runtime::core::disk::TICK;
 use crate::runtime::os::disk_files::Job;
 use crate::runtime::os::uring::{Mark, Op};
@@ -24,6 +25,8 @@ static TICK_TIME: Delay = Delay::new(TICK);
 #[derive(Default)]
 pub(super) struct Transfers {
     jobs: Slab<Job>,
+    /// The requests of the flash tier.
+    pub asks: Slab<flash::Ask>,
     pub is_ticking: bool,
 }
 
@@ -31,6 +34,7 @@ impl Drop for Transfers {
     /// Leaks the jobs that a broken io_uring has left. A device may still use their blocks, and cannot be cancelled.
     fn drop(&mut self) {
         self.jobs.drain().for_each(std::mem::forget);
+        self.asks.drain().for_each(std::mem::forget);
     }
 }
 
@@ -48,10 +52,15 @@ impl Pump {
             unsafe { uring.push(&entry.user_data(mark.0)) };
         }
         if !self.transfers.is_ticking && self.core.has_disk_work() {
-            self.transfers.is_ticking = true;
-            self.driver.tick(Op::DiskTick, &TICK_TIME);
+            self.arm_disk_tick();
         }
         has_more
+    }
+
+    pub(super) fn arm_disk_tick(&mut self) {
+        if !std::mem::replace(&mut self.transfers.is_ticking, true) {
+            self.driver.tick(Op::DiskTick, &TICK_TIME);
+        }
     }
 
     pub(super) fn handle_disk(&mut self, mark: Mark, result: i32) {
@@ -66,11 +75,12 @@ impl Pump {
     /// Waits for the jobs in flight. Called when all sockets are closed.
     pub(super) fn finish_transfers(&mut self) -> io::Result<()> {
         loop {
-            for completion in std::mem::take(&mut self.completions).iter().filter(|completion| completion.mark.op() == Op::Disk)
-            {
-                self.handle_disk(completion.mark, completion.result);
+            for completion in std::mem::take(&mut self.completions) {
+                if matches!(completion.mark.op(), Op::Disk | Op::Flash) {
+                    self.handle_completion(completion);
+                }
             }
-            if self.transfers.jobs.is_empty() {
+            if self.transfers.jobs.is_empty() && self.transfers.asks.is_empty() {
                 return Ok(());
             }
             self.driver.enter(1, None)?;

@@ -88,7 +88,8 @@ impl Pump {
     /// Whether a connection is blocked by something whose end does not wake the core.
     fn has_blocked_without_news(&self) -> bool {
         // Completions of the disk and its tick end a wait for the disk.
-        let waits_for_disk = self.transfers.is_ticking && self.core.context.shard.engine.waits_for_disk();
+        let engine = &self.core.context.shard.engine;
+        let waits_for_disk = self.transfers.is_ticking && (engine.waits_for_disk() || engine.awaits_flash());
         let has_news = |connection: &Connection| connection.waits_for_replies() || (waits_for_disk && connection.is_starved());
         self.blocked.iter().any(|&id| !self.core.connections.get(id as usize).is_some_and(has_news))
     }

@@ -7,7 +7,7 @@
 //!
 //! The submodules follow the life of a socket. `accept` and `dial` open it, `receive` and `burst` read it, `send` writes it,
 //! `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `scheduling` sets the thread's policy,
-//! and `drain` shuts the core down. `disk` submits file I/O, and `tls` handles encrypted sockets. Only `driver`, and
+//! and `drain` shuts the core down. `disk` and `flash` submit file I/O, and `tls` handles encrypted sockets. Only `driver`, and
 //! the parking in `idle`, differ between io_uring and epoll.
 //!
 //! A new kind of I/O gets an `Op` for its [`Mark`], a method of `Driver`, an arm in `handle_completion`, and a file.
@@ -22,6 +22,7 @@ mod dial;
 mod disk;
 mod drain;
 mod driver;
+mod flash;
 mod idle;
 mod moves;
 mod receive;
@@ -305,6 +306,7 @@ impl Pump {
             self.close_dismissed();
         }
         any |= self.core.pull_disk();
+        any |= self.core.attend_flash();
         any |= self.core.attend_lane();
         self.take_over_arrivals();
         let more_replies = self.retry_blocked();
@@ -325,6 +327,7 @@ impl Pump {
             self.sweep();
         }
         let more_records = self.core.has_disk() && self.attend_disk();
+        let more_flash = self.core.flash.is_some() && self.submit_flash();
         if any {
             self.idle_ticks = 0;
             self.core.context.end_turn();
@@ -342,6 +345,7 @@ impl Pump {
             || more_pieces
             || more_replies
             || more_records
+            || more_flash
             || !self.completions.is_empty()
             || !self.dying_fds.is_empty()
     }
@@ -355,6 +359,7 @@ impl Pump {
             Op::Doorbell => self.arm_doorbell(),
             Op::Connect => self.handle_connect(mark, result),
             Op::Disk => self.handle_disk(mark, result),
+            Op::Flash => self.handle_flash(mark, result),
             Op::DiskTick => self.transfers.is_ticking = false,
             Op::Tick => {
                 self.ticking = false;

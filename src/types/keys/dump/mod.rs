@@ -102,7 +102,7 @@ impl Options {
 pub(super) fn restore(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (key, dump) = (words[1], words[3]);
     let options = Options::parse(words)?;
-    if !options.replaces && work.keys.peek(key).is_some() {
+    if !options.replaces && work.keys.glance(key).is_some() {
         return Err(Fault::Line("BUSYKEY Target key name already exists."));
     }
     let time = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;

@@ -1,0 +1,252 @@
+//! Brings cold values into the read table for the commands that need their bytes, and returns hot ones to memory.
+//!
+//! ```text
+//!   fetch:  the table or a write buffer has it --> ready        otherwise a read begins, and the command is `Busy` until it ends
+//!   load:   for a caller that cannot be retried; the core waits for the disk
+//!   a read fails:  a cache evicts the item, and has a miss; a precious item stays, and the command gets an error
+//! ```
+//!
+//! Lives here: these ways to a value. Not here: the keys of Redis commands (`calls`), replies after the read (`deferred`).
+
+use super::reads::{Sequel, Urgency};
+use super::stub::{Address, Stub};
+use super::{Flash, UNREADABLE};
+use crate::command::{Error, Replica, Value};
+use crate::engine::Engine;
+use crate::engine::commands::memcached::{Found, Refusal};
+use crate::engine::store::item::Record;
+use crate::engine::store::segment::{Location, Log};
+use crate::engine::store::write::{Source, Write};
+use crate::key::{Key, KeyBuffer};
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// The state of a value that a caller needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fetch {
+    /// `Engine::value` has its bytes until the next tick, or the next `load`.
+    Ready,
+    /// Ask again in a later turn.
+    Waiting,
+    /// It could not be read, and its item was evicted.
+    Evicted,
+    /// It could not be read, and its item may not be evicted.
+    Unreadable,
+}
+
+impl Engine {
+    /// The value of a record, without a copy. A cold value that is not in the read table is `Value::Dropped`.
+    #[inline]
+    pub(in crate::engine) fn value<'e>(&'e self, record: Record<'e>) -> Value<'e> {
+        if record.is_extended() { value_of(self.flash.as_deref(), &self.log, record) } else { Value::Bytes(record.value()) }
+    }
+
+    /// Whether any value of this shard is cold.
+    #[inline(always)]
+    pub(crate) fn has_stubs(&self) -> bool {
+        self.flash.as_ref().is_some_and(|flash| flash.holdings.values_count > 0)
+    }
+
+    /// Finds the item of a key like `find`, for a command that needs its value.
+    #[inline]
+    pub(in crate::engine) fn find_value(&mut self, hash: u64, key: &[u8], now: Timestamp) -> Result<Option<Found>, Refusal> {
+        let Some(found) = self.find(hash, key, now.seconds()) else { return Ok(None) };
+        if !self.has_stubs() {
+            return Ok(Some(found));
+        }
+        match self.fetch(found, hash) {
+            Fetch::Ready => Ok(Some(found)),
+            Fetch::Evicted => Ok(None),
+            Fetch::Waiting => Err(Refusal::Busy),
+            Fetch::Unreadable => Err(Refusal::Final(Error::Line(UNREADABLE))),
+        }
+    }
+
+    /// Asks for the value of an item, for a command that is retried while it is `Busy`.
+    #[inline]
+    pub(in crate::engine) fn fetch(&mut self, found: Found, hash: u64) -> Fetch {
+        match self.log.record(found.location).stub() {
+            None => Fetch::Ready,
+            Some(stub) => self.fetch_cold(found, hash, stub),
+        }
+    }
+
+    #[cold]
+    fn fetch_cold(&mut self, found: Found, hash: u64, stub: Stub) -> Fetch {
+        let fetch = self.request(found, hash, stub, Urgency::Client);
+        if fetch == Fetch::Ready {
+            self.note_cold_hit(stub.address, hash);
+        }
+        fetch
+    }
+
+    /// Asks for the value of a key for background work, such as handoff. It is no use of the item. `Ready` for an absent key too.
+    pub(crate) fn fetch_quietly(&mut self, key: &Key<'_>) -> Fetch {
+        match self.find_stub(key) {
+            Some(ColdItem { found, hash, stub }) => self.request(found, hash, stub, Urgency::Background),
+            None => Fetch::Ready,
+        }
+    }
+
+    fn request(&mut self, found: Found, hash: u64, stub: Stub, urgency: Urgency) -> Fetch {
+        let Some(flash) = self.flash.as_deref_mut() else { return Fetch::Unreadable };
+        if flash.is_blocking {
+            return self.load(found, hash);
+        }
+        if flash.reads.get(stub.address).is_none() && !flash.reads.has_room(urgency) {
+            return Fetch::Waiting;
+        }
+        let read = flash.reads.begin(stub, flash.writes.buffered(&stub), urgency, self.now);
+        if !read.has_ended() {
+            read.held_at = Some(self.now);
+            return Fetch::Waiting;
+        }
+        read.held_at = read.held_at.filter(|_| read.is_shared);
+        if read.has_failed() { self.give_up(found, hash) } else { Fetch::Ready }
+    }
+
+    /// Makes sure that `value` has the bytes of an item, if necessary with a blocking read. Never `Waiting`.
+    #[cold]
+    pub(in crate::engine) fn load(&mut self, found: Found, hash: u64) -> Fetch {
+        let (Some(stub), Some(flash)) = (self.log.record(found.location).stub(), self.flash.as_deref_mut()) else {
+            return Fetch::Ready;
+        };
+        // A long script would fill the memory with the values that it has read.
+        if flash.reads.get(stub.address).is_none() && !flash.reads.has_room(Urgency::Client) {
+            flash.reads.sweep(self.now);
+        }
+        if !flash.reads.begin(stub, flash.writes.buffered(&stub), Urgency::Client, self.now).has_ended() {
+            let mut ask = flash.reads.ask(stub);
+            let result = flash.device.run(&mut ask);
+            flash.statistics.blocking_reads_count += 1;
+            self.handle_flash(ask, result);
+        }
+        match self.value(self.log.record(found.location)) {
+            Value::Dropped { .. } => self.give_up(found, hash),
+            _ => Fetch::Ready,
+        }
+    }
+
+    /// Handles an item whose value could not be read.
+    pub(super) fn give_up(&mut self, found: Found, hash: u64) -> Fetch {
+        if self.is_precious_queue(self.queue_of(found.location)) {
+            return Fetch::Unreadable;
+        }
+        self.flash.iter_mut().for_each(|flash| flash.statistics.evicted_unreadable += 1);
+        self.evict(found.place, hash, false);
+        Fetch::Evicted
+    }
+
+    /// Counts a command's use of a value in the read table. After the second one, the value returns to memory.
+    pub(super) fn note_cold_hit(&mut self, address: Address, hash: u64) {
+        let Some(flash) = self.flash.as_deref_mut() else { return };
+        flash.statistics.hits_count += 1;
+        if flash.reads.is_second_hit(hash)
+            && let Some(read) = flash.reads.get_mut(address)
+        {
+            read.sequel.get_or_insert(Sequel::Promote(hash));
+        }
+    }
+
+    /// Executes a write that builds on a cold value, like `put`. A write that only changes the header reads nothing.
+    #[cold]
+    pub(in crate::engine) fn put_on_stub(&mut self, write: &Write<'_>, now: Timestamp) -> Option<Result<Version, Refusal>> {
+        let found = write.found()?;
+        let stub = self.log.record(found.location).stub()?;
+        if matches!(write.source, Source::Append(tail) | Source::Prepend(tail) if tail.is_empty()) {
+            return Some(self.put_stub(write, stub, now));
+        }
+        match self.load(found, write.hash) {
+            Fetch::Ready => None,
+            Fetch::Evicted | Fetch::Waiting => Some(Err(Refusal::Again)),
+            Fetch::Unreadable => Some(Err(Refusal::Final(Error::Line(UNREADABLE)))),
+        }
+    }
+
+    /// The readable item of a key, if its value is cold. Changes nothing.
+    pub(super) fn find_stub(&self, key: &Key<'_>) -> Option<ColdItem> {
+        let hash = self.index.hash(key);
+        let place = self.index.find(hash, |location| self.log.record(location).key() == key.bytes)?;
+        let location = self.index.slot(place).location();
+        let record = self.log.record(location);
+        let stub = record.stub()?;
+        let is_readable = !record.has_ended(self.now) && record.version() >= self.fence && !self.is_covered(record);
+        is_readable.then_some(ColdItem { found: Found { place, location }, hash, stub })
+    }
+
+    /// The item whose value lies at an address, if it has not changed since its read began.
+    pub(super) fn find_address(&self, hash: u64, address: Address) -> Option<Found> {
+        let is_it = |location: Location| self.log.record(location).stub().is_some_and(|stub| stub.address == address);
+        let place = self.index.find(hash, is_it)?;
+        Some(Found { place, location: self.index.slot(place).location() })
+    }
+
+    /// Carries out the sequels of the reads that have ended, and drops the values that nothing needs any more.
+    pub(super) fn finish_reads(&mut self, now: Timestamp) {
+        let mut at = 0;
+        while let Some(flash) = self.flash.as_deref_mut()
+            && let Some(&address) = flash.reads.ended.get(at)
+        {
+            at += 1;
+            let left = match flash.reads.get_mut(address).and_then(|read| read.sequel) {
+                Some(Sequel::Promote(hash)) => self.promote_value(hash, address, now).and(None),
+                Some(sequel @ Sequel::Move(hash)) => (!self.move_value(hash, address, now)).then_some(sequel),
+                None => continue,
+            };
+            if let Some(read) = self.flash.as_mut().and_then(|flash| flash.reads.get_mut(address)) {
+                read.sequel = left;
+            }
+        }
+        self.flash.iter_mut().for_each(|flash| flash.reads.sweep(now));
+        self.check_cold_waiters(now);
+    }
+
+    /// Returns a value to memory, unless its key was written meanwhile. `None` if it stays cold.
+    fn promote_value(&mut self, hash: u64, address: Address, now: Timestamp) -> Option<()> {
+        // The log gets the value again, because its place on flash is given up.
+        self.may_write().ok()?;
+        let value = self.flash.as_ref()?.reads.get(address)?.value()?.to_vec();
+        let (mut key, refused_count) = (KeyBuffer::new(), self.statistics.out_of_memory);
+        for _ in 0..PROMOTION_TRIES_MAX {
+            let found = self.find_address(hash, address)?;
+            let record = self.log.record(found.location);
+            key.clear();
+            key.try_extend_from_slice(record.key()).ok()?;
+            let source = Source::New(Value::Bytes(&value));
+            let replica = Replica { value: Value::EMPTY, ..self.replica_at(found.location) };
+            let write = Write::new(&key, hash, Some(found), source).like(&replica);
+            let written = self.write_again(&write, now);
+            // No client was refused.
+            self.statistics.out_of_memory = refused_count;
+            match written {
+                Ok(target) => {
+                    self.replace_record(found, target);
+                    self.flash.as_mut()?.statistics.promoted_count += 1;
+                    return Some(());
+                }
+                Err(Refusal::Again) => {}
+                Err(_) => break,
+            }
+        }
+        None
+    }
+}
+
+/// Implements `Engine::value`, for callers that borrow other fields of the engine.
+#[inline(never)]
+pub(in crate::engine) fn value_of<'e>(flash: Option<&'e Flash>, log: &'e Log, record: Record<'e>) -> Value<'e> {
+    let read = flash.and_then(|flash| flash.reads.get(record.stub()?.address)?.value());
+    read.map_or_else(|| log.value(record), Value::Bytes)
+}
+
+/// A readable item whose value is on flash.
+#[derive(Clone, Copy)]
+pub(super) struct ColdItem {
+    pub found: Found,
+    /// The hash of its key in the index.
+    pub hash: u64,
+    pub stub: Stub,
+}
+
+/// A promotion frees memory once or twice, and otherwise leaves the value cold.
+const PROMOTION_TRIES_MAX: usize = 3;

@@ -1,0 +1,168 @@
+//! Empties this shard's part of the victim regions.
+//!
+//! ```text
+//!   scan the cold queues --> a stub in a victim --+-- expired, or an unread value of the cache's oldest region --> removed
+//!                                                 +-- else: read --> appended to an open region --> its stub gets the new address
+//! ```
+//!
+//! The files have no index: the scan finds the live values, and only those are read. So a region that has rotted can be freed too.
+//! Compaction may move a stub behind the scan, which is repeated until the shard's count of live bytes in the victims is 0.
+//!
+//! Lives here: the scan, and moving one value. Not here: the choice of victims (`regions`), their reuse (`holdings`).
+
+use std::collections::HashMap;
+
+use super::reads::{Sequel, Urgency};
+use super::regions::{Lane, Victim};
+use super::spill::Hindrance;
+use super::stub::{Address, Stub};
+use super::writes::Appending;
+use crate::command::Value;
+use crate::engine::Engine;
+use crate::engine::commands::memcached::Found;
+use crate::engine::store::segment::Location;
+use crate::time::Timestamp;
+
+/// The progress of one shard in a round of cleaning.
+#[derive(Default)]
+pub(super) struct Scan {
+    round: u32,
+    /// The victims in which this shard has had values, by region.
+    victims: HashMap<u32, Victim, ahash::RandomState>,
+    /// The extent that is being scanned, its `birth`, and the offset of its next record.
+    extent: usize,
+    birth: u32,
+    offset: u32,
+    passes_count: u32,
+    /// Values that are being read to be moved.
+    moves_count: usize,
+    /// Bytes of the cache's oldest regions that may still be copied because they were read.
+    spared_bytes: u64,
+}
+
+impl Engine {
+    /// Takes a step of the cleaning. Returns whether another can be taken at once.
+    pub(super) fn clean_flash(&mut self, now: Timestamp) -> bool {
+        let Some(flash) = self.flash.as_deref_mut() else { return false };
+        let regions = &flash.holdings.regions;
+        if regions.review(now) {
+            self.laps.wake_others(self.options.cores);
+        }
+        let (round, scan) = (regions.round(), &mut flash.scan);
+        if round != scan.round {
+            let own = regions.victims().into_iter().filter(|victim| flash.holdings.live_bytes_in(victim.region) > 0);
+            let victims: HashMap<_, _, _> = own.map(|victim| (victim.region, victim)).collect();
+            let live_bytes: u64 = victims.keys().map(|region| u64::from(flash.holdings.live_bytes_in(*region))).sum();
+            *scan = Scan {
+                round,
+                victims,
+                moves_count: scan.moves_count,
+                spared_bytes: live_bytes / SPARED_PART,
+                ..Scan::default()
+            };
+        }
+        // A victim that is empty may be reused before the round ends.
+        scan.victims.retain(|region, _| flash.holdings.live_bytes_in(*region) > 0);
+        if scan.victims.is_empty() {
+            return false;
+        }
+        if scan.extent < self.log.extents_end() {
+            return self.scan_slice(now);
+        }
+        if scan.moves_count > 0 {
+            return false;
+        }
+        (scan.extent, scan.offset, scan.passes_count) = (0, 0, scan.passes_count + 1);
+        if scan.passes_count >= PASSES_MAX {
+            scan.victims.drain().for_each(|(region, _)| regions.spare(region, now));
+        }
+        true
+    }
+
+    /// Examines some records. Returns false if the scan must wait for reads.
+    fn scan_slice(&mut self, now: Timestamp) -> bool {
+        let mut budget = SLICE_RECORDS;
+        while budget > 0
+            && let Some(flash) = self.flash.as_deref_mut().filter(|flash| flash.scan.extent < self.log.extents_end())
+        {
+            budget -= 1;
+            let scan = &mut flash.scan;
+            let extent = self.log.extent_if(scan.extent).filter(|extent| extent.queue.is_cold());
+            // Another segment may have got this number since the last slice.
+            let birth = extent.map(|extent| extent.birth).filter(|birth| scan.offset == 0 || *birth == scan.birth);
+            let Some((location, next)) = birth.and_then(|_| self.log.next_record(scan.extent as u32, scan.offset)) else {
+                (scan.extent, scan.offset) = (scan.extent + 1, 0);
+                continue;
+            };
+            let stub = self.log.record(location).stub();
+            let victim = stub.and_then(|stub| scan.victims.get(&flash.holdings.regions.region_of(&stub)?)).copied();
+            if victim.is_some() && !flash.reads.has_room(Urgency::Background) {
+                return false;
+            }
+            (scan.birth, scan.offset) = (birth.unwrap_or_default(), next);
+            if let Some((stub, victim)) = stub.zip(victim) {
+                budget = budget.saturating_sub(RECORDS_PER_VALUE);
+                self.clean_value(location, stub, victim, now);
+            }
+        }
+        true
+    }
+
+    /// Removes the value of a stub in a victim, or begins its move.
+    fn clean_value(&mut self, location: Location, stub: Stub, victim: Victim, now: Timestamp) {
+        let hash = self.hash_at(location);
+        let Some(place) = self.place_of(location, hash) else { return };
+        let (found, record) = (Found { place, location }, self.log.record(location));
+        if record.unreadable(now.seconds(), self.fence) || self.is_covered(record) {
+            return self.remove_unreadable(found, hash, now.seconds());
+        }
+        let may_evict = victim.is_evicted && !self.is_precious_queue(self.queue_of(location));
+        let Some(flash) = self.flash.as_deref_mut() else { return };
+        if may_evict {
+            let was_read = self.index.slot(place).frequency() > 0;
+            match flash.scan.spared_bytes.checked_sub(stub.stored_bytes.into()).filter(|_| was_read) {
+                Some(bytes) => flash.scan.spared_bytes = bytes,
+                None => return self.evict_for(found, hash, Hindrance::DiskFull),
+            }
+        }
+        let read = flash.reads.begin(stub, flash.writes.buffered(&stub), Urgency::Background, now);
+        flash.scan.moves_count += usize::from(read.sequel.replace(Sequel::Move(hash)) != Some(Sequel::Move(hash)));
+    }
+
+    /// Copies a value that has been read to an open region. Returns false if it must wait for a write buffer.
+    pub(super) fn move_value(&mut self, hash: u64, address: Address, now: Timestamp) -> bool {
+        if self.flash.as_ref().is_some_and(|flash| flash.writes.is_crowded(Lane::Survivors) && !flash.writes.has_failed()) {
+            return false;
+        }
+        self.flash.iter_mut().for_each(|flash| flash.scan.moves_count -= 1);
+        let Some(found) = self.find_address(hash, address) else { return true };
+        let is_precious = self.is_precious_queue(self.queue_of(found.location));
+        let has_room = self.make_stub_room(found.location);
+        let Some(flash) = self.flash.as_deref_mut() else { return true };
+        let Some(value) = flash.reads.get(address).and_then(|read| read.value()) else {
+            self.give_up(found, hash);
+            return true;
+        };
+        let lane = if is_precious { Lane::Survivors } else { Lane::Cache };
+        let appending = Appending { lane, is_compressed: flash.options.is_compressed, now };
+        let may_append = has_room && !flash.writes.is_crowded(Lane::Survivors);
+        match may_append.then(|| flash.writes.append(Value::Bytes(value), appending, &mut flash.holdings)) {
+            Some(Ok(stub)) => {
+                flash.statistics.moved_count += 1;
+                self.exchange_for_stub(found, stub);
+            }
+            // It stays where it is, and the next pass tries again.
+            _ if is_precious => {}
+            _ => self.evict_for(found, hash, Hindrance::DiskFull),
+        }
+        true
+    }
+}
+
+/// Records that one tick examines: about ten microseconds. A value in a victim counts as `RECORDS_PER_VALUE`.
+const SLICE_RECORDS: usize = 2048;
+const RECORDS_PER_VALUE: usize = 32;
+/// Scans after which a victim that is still not empty is given up.
+const PASSES_MAX: u32 = 4;
+/// At most one part in this many of the cache's oldest regions is copied, so a cache writes at most 1.25 bytes for each that it spills.
+const SPARED_PART: u64 = 6;

@@ -1,0 +1,244 @@
+//! The flash tier of one shard: keys stay in memory, and cold values lie in files.
+//!
+//! ```text
+//!   memory:  small --> main --(spill)--> cold queue: | header | key | stub: length, address, checksum |
+//!                       ^                                                       |
+//!                       '------------- the second hit ------ read table <--- region of a file <--- write buffer
+//! ```
+//!
+//! A *stub* stands in a record in the place of its value. Everything but the bytes of the value stays in memory, so only a command
+//! that shows or changes them reads the disk. The files hold nothing but values; the stubs say which of their bytes are live.
+//!
+//! Rule 1: `Engine::value` gives the bytes of a stub while the read table has them, and otherwise `Value::Dropped` with their length.
+//! Code that needs the bytes first calls `fetch`, which may answer "wait", or `load`, which blocks the core.
+//! Rule 2: bytes from a file count only if they match the stub's checksum.
+//! Rule 3: a write buffer is kept, and serves reads, until its write has succeeded.
+//! Rule 4: a region is reused only when no stub, no I/O and no durable record of the log points into it.
+//!
+//! | module | job |
+//! |---|---|
+//! | `stub`, `ask` | the bytes of a stub; I/O requests for the runtime |
+//! | `regions`, `holdings` | the node's regions and its choice of victims; this shard's live bytes in them |
+//! | `writes`, `reads` | write buffers; the read table |
+//! | `spill`, `cleaning` | values leave memory; victim regions are emptied |
+//! | `access`, `calls`, `deferred` | cold values for commands; for Redis commands; for reads that are answered later |
+//! | `statistics`, `simulated` | counts; a device for tests |
+//!
+//! Lives here: the tier's state, its I/O and its tick. Not here: system calls (`runtime::core::flash`), opening files (`node::flash`).
+//! Regions follow CacheLib's BlockCache, and stubs memcached's extstore.
+
+use std::sync::Arc;
+
+use super::Engine;
+use crate::arena::Arena;
+use crate::time::Timestamp;
+
+mod access;
+mod ask;
+mod calls;
+mod cleaning;
+mod deferred;
+mod holdings;
+mod reads;
+mod regions;
+#[cfg(feature = "planted_faults")]
+pub mod simulated;
+mod spill;
+mod statistics;
+mod stub;
+mod writes;
+
+pub(crate) use self::access::Fetch;
+pub(super) use self::access::value_of;
+pub(crate) use self::ask::{Action, Ask, Device, Errno};
+use self::cleaning::Scan;
+use self::deferred::Deferral;
+pub(crate) use self::deferred::Shown;
+use self::holdings::Holdings;
+use self::reads::Reads;
+pub(crate) use self::regions::Regions;
+pub(super) use self::spill::Readiness;
+pub(crate) use self::statistics::Statistics;
+pub(crate) use self::stub::Stub;
+use self::writes::Writes;
+
+/// The error reply to a command whose value is on a disk that fails, and may not be evicted.
+pub(crate) const UNREADABLE: &str = "ERR the value cannot be read from the --flash file; try again, or set or delete the key";
+/// The error reply to a command that has waited too long for the disk.
+pub(crate) const SLOW: &str = "ERR the disk of --flash does not answer in time; try again";
+
+/// The settings of the tier, for one shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// Shorter values stay in memory.
+    pub value_bytes_min: usize,
+    pub is_compressed: bool,
+    /// Beyond this rate, a cache evicts the values that were never read; 0 for no limit.
+    pub write_bytes_per_s: u64,
+    /// Stubs outlive the process, so a write ends only when its bytes are durable.
+    pub is_durable: bool,
+}
+
+/// The flash tier of one engine.
+pub(super) struct Flash {
+    options: Options,
+    device: Arc<dyn Device>,
+    holdings: Holdings,
+    writes: Writes,
+    reads: Reads,
+    scan: Scan,
+    deferral: Deferral,
+    /// The caller cannot be retried, so all I/O is done at once by `device`.
+    is_blocking: bool,
+    /// The bytes of buffers that are charged to the arena.
+    charged_bytes: usize,
+    arena: Arc<Arena>,
+    statistics: Statistics,
+    /// For tests: all values are spilled before each command.
+    #[cfg(feature = "planted_faults")]
+    spills_at_once: bool,
+}
+
+impl Flash {
+    fn poll(&mut self, now: Timestamp) -> Option<Ask> {
+        self.reads.poll().or_else(|| self.writes.poll(self.options.is_durable, now))
+    }
+
+    /// Charges the buffers to the arena. A long value takes more than their budget for a moment.
+    fn recharge(&mut self) {
+        let bytes = self.writes.memory_bytes() + self.reads.memory_bytes();
+        match std::mem::replace(&mut self.charged_bytes, bytes) {
+            before if before < bytes => self.arena.charge_used(bytes - before),
+            before if before > bytes => self.arena.discharge(before - bytes),
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Flash {
+    fn drop(&mut self) {
+        self.arena.discharge(self.charged_bytes);
+    }
+}
+
+/// Methods for the runtime.
+impl Engine {
+    /// Spills cold values to these regions from now on. `device` serves the callers that cannot wait for `poll_flash`.
+    pub(crate) fn use_flash(&mut self, options: Options, regions: Arc<Regions>, device: Arc<dyn Device>) {
+        let share_bytes = self.arena.limit_bytes() / usize::from(self.options.cores.max(1));
+        let mut flash = Box::new(Flash {
+            options,
+            device,
+            writes: Writes::new(share_bytes, options.write_bytes_per_s),
+            reads: Reads::new(share_bytes),
+            holdings: Holdings::new(regions),
+            scan: Scan::default(),
+            deferral: Deferral::default(),
+            is_blocking: false,
+            charged_bytes: 0,
+            arena: self.arena.clone(),
+            statistics: Statistics::default(),
+            #[cfg(feature = "planted_faults")]
+            spills_at_once: false,
+        });
+        flash.recharge();
+        self.flash = Some(flash);
+    }
+
+    #[inline]
+    pub(crate) fn has_flash(&self) -> bool {
+        self.flash.is_some()
+    }
+
+    /// Returns the next I/O request. The caller must pass each one to `handle_flash`.
+    pub(crate) fn poll_flash(&mut self) -> Option<Ask> {
+        self.flash.as_mut()?.poll(self.now)
+    }
+
+    /// Takes the result of an I/O request: the number of bytes that it has transferred.
+    pub(crate) fn handle_flash(&mut self, ask: Ask, result: Result<usize, Errno>) {
+        let Some(flash) = self.flash.as_deref_mut() else { return };
+        let result = ask.judge(result);
+        match ask.action {
+            Action::Read { value, blocks } => flash.reads.handle(value, blocks, result, &mut flash.statistics),
+            Action::Write { blocks, .. } => {
+                drop(blocks);
+                flash.writes.handle(ask.address, result, self.now, &mut flash.statistics);
+            }
+        }
+    }
+
+    /// Whether `poll_flash` has a request.
+    #[inline]
+    pub(crate) fn has_flash_news(&self) -> bool {
+        self.flash.as_ref().is_some_and(|flash| flash.reads.has_news() || flash.writes.has_news(self.now))
+    }
+
+    /// Whether the tier needs a tick soon, because I/O is under way or a region waits to be freed.
+    #[inline]
+    pub(crate) fn has_flash_work(&self) -> bool {
+        self.flash
+            .as_ref()
+            .is_some_and(|flash| !flash.reads.is_empty() || flash.writes.has_sealed() || flash.holdings.has_work())
+    }
+
+    /// Whether a read or a write is under way, whose end is news for the commands that are `Busy`.
+    pub(crate) fn awaits_flash(&self) -> bool {
+        self.flash.as_ref().is_some_and(|flash| flash.reads.has_asked() || flash.writes.has_sealed())
+    }
+
+    /// Whether I/O has been under way for so long that a `Busy` command probably waits for it.
+    pub(crate) fn is_flash_slow(&self) -> bool {
+        self.flash.as_ref().is_some_and(|flash| flash.writes.waited_ms(self.now).max(flash.reads.waited_ms(self.now)) > SLOW_MS)
+    }
+
+    /// Runs work whose caller cannot retry it. Where a command would be `Busy` for the tier, the core waits for the disk instead.
+    pub(crate) fn blocking_on_flash<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let was_blocking = self.flash.as_mut().is_some_and(|flash| std::mem::replace(&mut flash.is_blocking, true));
+        let result = work(self);
+        self.flash.iter_mut().for_each(|flash| flash.is_blocking = was_blocking);
+        result
+    }
+
+    /// Executes the requests of `poll_flash` with blocking calls.
+    pub(crate) fn run_flash_asks(&mut self) {
+        let Some(device) = self.flash.as_ref().map(|flash| flash.device.clone()) else { return };
+        while let Some(mut ask) = self.poll_flash() {
+            let result = device.run(&mut ask);
+            self.handle_flash(ask, result);
+        }
+    }
+
+    /// Does a slice of the tier's background work. Returns whether more can be done at once.
+    #[cold]
+    pub(in crate::engine) fn tick_flash(&mut self, now: Timestamp) -> bool {
+        self.finish_reads(now);
+        let has_more = self.clean_flash(now);
+        self.release_regions();
+        let Some(flash) = self.flash.as_deref_mut() else { return false };
+        flash.writes.refill_budget(now);
+        flash.holdings.publish();
+        flash.recharge();
+        if flash.is_blocking {
+            self.run_flash_asks();
+        }
+        has_more
+    }
+
+    /// Checks the balance: each region's live bytes are the lengths of the stubs that point into it. For tests: O(items).
+    pub(in crate::engine) fn verify_flash(&self) {
+        let Some(flash) = &self.flash else { return };
+        let mut stubs = Vec::new();
+        for line in 0..self.index.count {
+            self.index.visit_line(line, |slot| {
+                let stub = self.log.record(slot.location()).stub();
+                assert!(stub.is_none() || self.queue_of(slot.location()).is_cold(), "cleaning would miss this stub");
+                stubs.extend(stub);
+            });
+        }
+        flash.holdings.verify(&mut stubs);
+    }
+}
+
+/// I/O that takes longer than this is named as the cause when a command times out, in milliseconds.
+const SLOW_MS: u64 = 1000;

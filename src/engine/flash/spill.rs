@@ -1,0 +1,282 @@
+//! Moves values from memory to the flash tier, as the third outcome of eviction.
+//!
+//! ```text
+//!   a record of a drained segment:   used --> stays     long enough --> spilled     too short --> the cold queue, as it is
+//!                                                          '-- the tier cannot take it: evicted, or it stays if it is precious
+//! ```
+//!
+//! Eviction itself spills, so no background thread can fall behind. It asks `flash_readiness` before it takes a victim, and a store
+//! waits while the write buffers are in flight. Items of `keep` databases, and all under `-M`, are *precious*: they are drained
+//! only to be spilled, and when the tier is full they stay, so that writes are refused as on a node without flash.
+//!
+//! The cold queue holds stubs and the items that cannot spill. A cache evicts from it while it takes three quarters of the memory.
+//!
+//! Lives here: these decisions, and the exchange of a value for its stub. Not here: the order of victims (`eviction`), buffers (`writes`).
+
+use super::regions::Lane;
+use super::stub::Stub;
+use super::writes::{Appending, NoRegion};
+use crate::call::Kind;
+use crate::command::Value;
+use crate::engine::Engine;
+use crate::engine::commands::memcached::{Found, Refusal};
+use crate::engine::eviction::reclaim::Need;
+use crate::engine::store::index::Slot;
+use crate::engine::store::item::{self, Record, Shape};
+use crate::engine::store::segment::{Location, Queue};
+use crate::engine::store::write::Write;
+use crate::key::KeyBuffer;
+use crate::limits;
+use crate::time::Timestamp;
+use crate::version::Version;
+
+/// Whether the tier takes values now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) enum Readiness {
+    Ready,
+    /// It will soon: a write or the cleaning is under way.
+    Waiting,
+    Hindered(Hindrance),
+}
+
+/// Why a value cannot be spilled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine) enum Hindrance {
+    DiskFull,
+    /// The disk is slow, or its writes fail.
+    DiskSlow,
+    WriteBudget,
+    /// There is no segment for the stub.
+    Memory,
+}
+
+/// Methods for eviction.
+impl Engine {
+    /// Whether the values of a victim can be spilled now. In blocking work, waits for the disk first.
+    pub(in crate::engine) fn flash_readiness(&mut self, is_precious: bool) -> Readiness {
+        let readiness = self.readiness_now(is_precious);
+        // A transaction cannot be retried, so it waits for the disk before its overdraft runs out.
+        let overdrawn_bytes = self.arena.excess_bytes() + self.arena.kept_bytes().saturating_sub(self.arena.kept_bytes_max());
+        let is_urgent = self.credit_bytes.is_some() && overdrawn_bytes > self.overdraft_bytes_max() / 2;
+        if readiness != Readiness::Waiting || !(is_urgent || self.flash.as_ref().is_some_and(|flash| flash.is_blocking)) {
+            return readiness;
+        }
+        self.run_flash_asks();
+        // Buffers that the runtime has in flight cannot be awaited here. The next victim gets a buffer beyond their bound.
+        match self.readiness_now(is_precious) {
+            Readiness::Waiting if self.has_region(lane_of(is_precious)) => Readiness::Ready,
+            readiness => readiness,
+        }
+    }
+
+    fn readiness_now(&mut self, is_precious: bool) -> Readiness {
+        let (lane, now) = (lane_of(is_precious), self.now);
+        let has_region = self.has_region(lane);
+        let Some(flash) = self.flash.as_deref_mut() else { return Readiness::Hindered(Hindrance::DiskFull) };
+        let patience_ms = if is_precious { limits::STARVED_MS_MAX } else { CACHE_PATIENCE_MS };
+        if is_precious && flash.holdings.is_kept_full() {
+            return Readiness::Hindered(Hindrance::DiskFull);
+        }
+        if flash.writes.is_crowded(lane) {
+            let is_slow = flash.writes.has_failed() || flash.writes.waited_ms(now) > patience_ms;
+            return if is_slow { Readiness::Hindered(Hindrance::DiskSlow) } else { Readiness::Waiting };
+        }
+        if has_region {
+            flash.writes.starved_since = None;
+            return Readiness::Ready;
+        }
+        let waited_ms = now.unix_ms.abs_diff(flash.writes.starved_since.get_or_insert(now).unix_ms);
+        let is_full = flash.holdings.regions.is_exhausted() || waited_ms > patience_ms;
+        if is_full { Readiness::Hindered(Hindrance::DiskFull) } else { Readiness::Waiting }
+    }
+
+    /// Whether a lane has, or can get, the disk space for the values of one segment.
+    fn has_region(&self, lane: Lane) -> bool {
+        let bytes = self.log.segment_bytes();
+        self.flash.as_ref().is_some_and(|flash| flash.holdings.regions.can_take(lane) || flash.writes.has_room(lane, bytes))
+    }
+
+    /// Whether the items of a queue may not be evicted.
+    pub(in crate::engine) fn is_precious_queue(&self, queue: Queue) -> bool {
+        queue.is_kept() || self.options.eviction_disabled
+    }
+
+    /// Whether a cache should evict from the cold queue, which otherwise would leave no memory for hot values.
+    pub(in crate::engine) fn is_cold_queue_over(&self) -> bool {
+        self.log.queue_bytes(Queue::Cold) > 0
+            && (self.log.queue_bytes(Queue::Cold) + self.index.bytes()) / COLD_QUARTERS > self.held_bytes() / 4
+    }
+
+    /// Whether a segment has only records that cannot spill, so that it can join the cold queue without a copy.
+    pub(in crate::engine) fn holds_nothing_to_spill(&self, id: u32) -> bool {
+        let mut offset = 0;
+        while let Some((location, next)) = self.log.next_record(id, offset) {
+            let record = self.log.record(location);
+            if record.is_extended() || self.can_spill(record) {
+                return false;
+            }
+            offset = next;
+        }
+        true
+    }
+
+    /// Whether the value of a record is of a kind and a length for the tier.
+    pub(in crate::engine) fn can_spill(&self, record: Record<'_>) -> bool {
+        let Some(flash) = &self.flash else { return false };
+        let value = self.log.value(record);
+        // Background work reads the deadlines in an expiring hash, and the values that go to an upstream.
+        !matches!(value, Value::Large(_) | Value::Dropped { .. })
+            && (flash.options.value_bytes_min.max(1)..=flash.holdings.regions.value_bytes_max()).contains(&value.len())
+            && record.typing().kind != Kind::EXPIRING_HASH
+            && !self.is_saved(record.key())
+    }
+
+    /// Spills a value of which `can_spill` holds, or evicts its item if the tier is hindered. False if it is precious and stays.
+    pub(in crate::engine) fn spill_or_evict(&mut self, found: Found, hash: u64) -> bool {
+        let is_precious = self.is_precious_queue(self.queue_of(found.location));
+        let Err(hindrance) = self.spill(found, is_precious) else { return true };
+        if !is_precious {
+            self.evict_for(found, hash, hindrance);
+        }
+        !is_precious
+    }
+
+    pub(super) fn evict_for(&mut self, found: Found, hash: u64, hindrance: Hindrance) {
+        if let Some(flash) = &mut self.flash {
+            match hindrance {
+                Hindrance::DiskFull => flash.statistics.evicted_disk_full += 1,
+                Hindrance::DiskSlow => flash.statistics.evicted_disk_slow += 1,
+                Hindrance::WriteBudget => flash.statistics.evicted_write_budget += 1,
+                Hindrance::Memory => {}
+            }
+        }
+        self.evict(found.place, hash, true);
+    }
+
+    fn spill(&mut self, found: Found, is_precious: bool) -> Result<(), Hindrance> {
+        // A drain that has begun does not wait: it takes at most a segment of buffers more.
+        if let Readiness::Hindered(hindrance) = self.readiness_now(is_precious) {
+            return Err(hindrance);
+        }
+        let is_read = self.index.slot(found.place).fetched();
+        if !is_precious && !is_read && self.flash.as_ref().is_some_and(|flash| flash.writes.is_over_budget()) {
+            return Err(Hindrance::WriteBudget);
+        }
+        if !self.make_stub_room(found.location) {
+            return Err(Hindrance::Memory);
+        }
+        let Some(flash) = self.flash.as_deref_mut() else { return Err(Hindrance::DiskFull) };
+        let value = self.log.value(self.log.record(found.location));
+        let appending = Appending { lane: lane_of(is_precious), is_compressed: flash.options.is_compressed, now: self.now };
+        let stub = flash.writes.append(value, appending, &mut flash.holdings).map_err(|NoRegion| Hindrance::DiskFull)?;
+        flash.statistics.spilled_count += 1;
+        flash.statistics.spilled_bytes += u64::from(stub.value_bytes);
+        self.exchange_for_stub(found, stub);
+        Ok(())
+    }
+
+    /// Makes sure that `exchange_for_stub` finds space for this record.
+    pub(super) fn make_stub_room(&mut self, location: Location) -> bool {
+        let (queue, group) = (self.queue_of(location).cold(), self.log.extent(self.log.extent_of(location)).group);
+        let bytes = self.log.record(location).value_offset() + STUB_BYTES_MAX;
+        self.log.has_room(queue, group, bytes, 0) || self.lease_beyond_limit()
+    }
+
+    /// Gives an item a record with this stub, and frees its old value. Nothing that a client can see changes.
+    pub(super) fn exchange_for_stub(&mut self, found: Found, stub: Stub) {
+        let (record, payload) = (self.log.record(found.location), stub.encode());
+        let (queue, group) = (self.queue_of(found.location).cold(), self.log.extent(self.log.extent_of(found.location)).group);
+        let shape = Shape { value_bytes: payload.len(), extended: true, ..record.exact_shape() };
+        let (stamp, mut key) = (record.stamp(), KeyBuffer::new());
+        // No record has a key that is too long for the buffer.
+        _ = key.try_extend_from_slice(record.key());
+        let target = self.log.append(queue, group, shape.record_bytes(), stamp.expiry, stamp.version);
+        let room = self.log.room_mut(target, shape.record_bytes());
+        shape.write(room, &key, stamp);
+        room[shape.value_offset()..][..payload.len()].copy_from_slice(&payload);
+        self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub));
+        self.replace_record(found, target);
+    }
+
+    /// Points the index at a new record of the same item, which takes over the time of its last use.
+    pub(super) fn replace_record(&mut self, found: Found, target: Location) {
+        self.log.copy(found.location, item::MARKS.start, target, item::MARKS.start, item::MARKS.len());
+        self.release_value(found.location);
+        self.log.kill(found.location);
+        self.index.update(found.place, Slot::live(target, 0, self.index.slot(found.place).fetched()));
+    }
+
+    /// Frees the value of a record that is about to die, if that value lies outside the record.
+    #[inline(never)]
+    pub(in crate::engine) fn release_value(&mut self, location: Location) {
+        match (self.log.record(location).stub(), &mut self.flash) {
+            (Some(stub), Some(flash)) => flash.holdings.remove(&stub),
+            _ => self.log.remove_extent(location),
+        }
+    }
+
+    /// Writes an item whose value is on flash already, like `put`. The source of `write` is ignored.
+    pub(in crate::engine) fn put_stub(&mut self, write: &Write<'_>, stub: Stub, now: Timestamp) -> Result<Version, Refusal> {
+        let payload = stub.encode();
+        let shape = Shape { extended: true, ..write.shape(payload.len()) };
+        let queue = if self.is_kept(write.key) { Queue::KeptCold } else { Queue::Cold };
+        let group = self.log.group_of(write.expiry, now.seconds());
+        self.make_record_room(write, &Need { queue, group, record_bytes: shape.record_bytes(), pages: 0, more_bytes: 0 }, now)?;
+        let version = self.version_of(write, now);
+        let target = self.log.append(queue, group, shape.record_bytes(), write.expiry, version);
+        let room = self.log.room_mut(target, shape.record_bytes());
+        shape.write(room, write.key, write.stamp(version));
+        room[shape.value_offset()..][..payload.len()].copy_from_slice(&payload);
+        self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub));
+        self.link(write, target);
+        Ok(version)
+    }
+}
+
+/// For tests that must meet cold values everywhere.
+#[cfg(feature = "planted_faults")]
+impl Engine {
+    /// Spills all values before each command from now on.
+    pub(crate) fn spill_at_once(&mut self) {
+        self.flash.iter_mut().for_each(|flash| (flash.spills_at_once, flash.options.value_bytes_min) = (true, 1));
+    }
+
+    /// Spills all values and writes them to the disk, if `spill_at_once` was called.
+    pub(in crate::engine) fn spill_for_test(&mut self) {
+        use crate::engine::eviction::Supply;
+        if !self.flash.as_ref().is_some_and(|flash| flash.spills_at_once && !flash.deferral.has_begun()) {
+            return;
+        }
+        self.blocking_on_flash(|engine| {
+            for (supply, queue) in [(Supply::Usual, Queue::Small), (Supply::Usual, Queue::Main), (Supply::Kept, Queue::Kept)] {
+                let is_due = |engine: &Self| engine.log.queue_bytes(queue) > 0 && !engine.is_cold_queue_over();
+                for _ in 0..TEST_ROUNDS_MAX {
+                    if !is_due(engine) || !engine.free_one(supply, engine.now.seconds(), TEST_ROUNDS_MAX, |_| false) {
+                        break;
+                    }
+                }
+            }
+            engine.be_patient();
+            engine.flash.iter_mut().for_each(|flash| flash.writes.seal_all(engine.now));
+            while let Some(flash) = engine.flash.as_deref_mut()
+                && let Some(mut ask) = flash.writes.poll(flash.options.is_durable, engine.now)
+            {
+                let result = flash.device.run(&mut ask);
+                engine.handle_flash(ask, result);
+            }
+        });
+    }
+}
+
+fn lane_of(is_precious: bool) -> Lane {
+    if is_precious { Lane::Kept } else { Lane::Cache }
+}
+
+/// A cache evicts instead of waiting longer than this for one write or for a free region, in milliseconds.
+const CACHE_PATIENCE_MS: u64 = 500;
+/// Quarters of a shard's memory that the cold queue and the index may take.
+const COLD_QUARTERS: usize = 3;
+/// The longest stub, with the padding of its record.
+const STUB_BYTES_MAX: usize = 20;
+#[cfg(feature = "planted_faults")]
+const TEST_ROUNDS_MAX: usize = 1000;

@@ -1,0 +1,118 @@
+//! The bytes that stand in a record for a value on flash. The log stores them too, so they never change.
+//!
+//! ```text
+//!   | length 4 | address 6 | checksum 4 | stored length 4, if compressed |        little-endian
+//!
+//!   length  = the value's 30 bits | is compressed 1 | is a stub 1: the number of an extent never has this bit
+//!   address = offset in the file 44 bits | number of the file 4
+//! ```
+//!
+//! The checksum is the low half of XXH3 of the plain value. Bytes that match it are the value, wherever they came from, so a torn,
+//! misdirected or reused block needs no test of its own. A compressed value is one LZ4 block.
+//!
+//! Lives here: this layout. Not here: the rest of a record (`store::item`).
+
+use arrayvec::ArrayVec;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::engine::store::item::STUB_BIT;
+
+/// The position of a byte in the tier's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Address(u64);
+
+impl Address {
+    pub const FILES_MAX: usize = 16;
+    pub const FILE_BYTES_MAX: u64 = 1 << OFFSET_BITS;
+
+    pub fn new(file: usize, offset: u64) -> Self {
+        debug_assert!(file < Self::FILES_MAX && offset < Self::FILE_BYTES_MAX);
+        Self((file as u64) << OFFSET_BITS | offset)
+    }
+
+    pub fn file(self) -> usize {
+        (self.0 >> OFFSET_BITS) as usize
+    }
+
+    pub fn offset(self) -> u64 {
+        self.0 % Self::FILE_BYTES_MAX
+    }
+}
+
+/// The place of a value on flash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stub {
+    pub address: Address,
+    pub value_bytes: u32,
+    /// Its length in the file, which is less than `value_bytes` if it is compressed.
+    pub stored_bytes: u32,
+    pub checksum: u32,
+}
+
+impl Stub {
+    pub fn checksum_of(value: &[u8]) -> u32 {
+        xxh3_64(value) as u32
+    }
+
+    pub fn is_compressed(&self) -> bool {
+        self.stored_bytes != self.value_bytes
+    }
+
+    /// Whether these bytes are the value.
+    pub fn matches(&self, value: &[u8]) -> bool {
+        value.len() == self.value_bytes as usize && Self::checksum_of(value) == self.checksum
+    }
+
+    pub fn encode(&self) -> ArrayVec<u8, { PLAIN_BYTES + 4 }> {
+        let length = self.value_bytes | STUB_BIT | if self.is_compressed() { COMPRESSED_BIT } else { 0 };
+        let mut bytes = [0; PLAIN_BYTES + 4];
+        bytes[..4].copy_from_slice(&length.to_le_bytes());
+        bytes[4..10].copy_from_slice(&self.address.0.to_le_bytes()[..6]);
+        bytes[10..PLAIN_BYTES].copy_from_slice(&self.checksum.to_le_bytes());
+        bytes[PLAIN_BYTES..].copy_from_slice(&self.stored_bytes.to_le_bytes());
+        let mut bytes = ArrayVec::from(bytes);
+        bytes.truncate(PLAIN_BYTES + if self.is_compressed() { 4 } else { 0 });
+        bytes
+    }
+
+    /// `None` if these bytes are no stub.
+    #[inline]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let ([a, b, c, d, e, f], rest) = rest.split_first_chunk()?;
+        let (checksum, rest) = rest.split_first_chunk()?;
+        let length = u32::from_le_bytes(*length);
+        let value_bytes = length % COMPRESSED_BIT;
+        let stored_bytes = match length & COMPRESSED_BIT {
+            0 => rest.is_empty().then_some(value_bytes)?,
+            _ => Some(u32::from_le_bytes(rest.try_into().ok()?)).filter(|bytes| *bytes < value_bytes)?,
+        };
+        let address = Address(u64::from_le_bytes([*a, *b, *c, *d, *e, *f, 0, 0]));
+        let stub = Self { address, value_bytes, stored_bytes, checksum: u32::from_le_bytes(*checksum) };
+        (length & STUB_BIT != 0 && stored_bytes > 0).then_some(stub)
+    }
+}
+
+const OFFSET_BITS: u32 = 44;
+const COMPRESSED_BIT: u32 = 1 << 30;
+/// Length of the stub of a value that is not compressed.
+const PLAIN_BYTES: usize = 14;
+
+const _: () = assert!(crate::limits::ITEM_BYTES_MAX < COMPRESSED_BIT as usize);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_stub_never_change() {
+        let plain = Stub { address: Address::new(2, 0x0123_4567_89ab), value_bytes: 4096, stored_bytes: 4096, checksum: 7 };
+        let bytes = [0, 0x10, 0, 0x80, 0xab, 0x89, 0x67, 0x45, 0x23, 0x21, 7, 0, 0, 0];
+        assert_eq!((&plain.encode()[..], Stub::decode(&bytes)), (&bytes[..], Some(plain)));
+        let compressed = Stub { stored_bytes: 258, ..plain };
+        let bytes = [0, 0x10, 0, 0xc0, 0xab, 0x89, 0x67, 0x45, 0x23, 0x21, 7, 0, 0, 0, 2, 1, 0, 0];
+        assert_eq!((&compressed.encode()[..], Stub::decode(&bytes)), (&bytes[..], Some(compressed)));
+        assert!((0..bytes.len()).all(|cut| Stub::decode(&bytes[..cut]).is_none()));
+        assert_eq!(Stub::checksum_of(b""), 0x38d3_94c2);
+    }
+}

@@ -1,0 +1,58 @@
+//! Threads that read and write the flash files for a core without an io_uring.
+//!
+//! Several threads read, because a flash device is fast only with several requests at once. One more writes, so that no read
+//! waits behind a write.
+//!
+//! Lives here: the threads and their queues, which the engine's bounds keep short. Not here: the system calls (`os::flash_files`).
+
+use std::io;
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use crate::engine::flash::{Action, Ask, Device, Errno};
+use crate::routing::ShardId;
+use crate::runtime::os::flash_files::FlashFiles;
+use crate::runtime::shared::Shared;
+
+/// A finished request, and the number of bytes that it has transferred.
+type Finished = (Ask, Result<usize, Errno>);
+
+/// The core's handle to the threads, which end when it is dropped.
+pub(super) struct Workers {
+    reads: Sender<Ask>,
+    writes: Sender<Ask>,
+    finished: Receiver<Finished>,
+}
+
+impl Workers {
+    pub fn start(files: &Arc<FlashFiles>, shared: &Arc<Shared>, core: ShardId) -> io::Result<Self> {
+        let ((reads, read_queue), (writes, write_queue), (results, finished)) = (unbounded(), unbounded(), unbounded());
+        for queue in std::iter::repeat_n(read_queue, READERS_COUNT).chain([write_queue]) {
+            let (files, shared, results): (_, _, Sender<Finished>) = (files.clone(), shared.clone(), results.clone());
+            std::thread::Builder::new().name(format!("pbcache-flash-{}", core.0)).spawn(move || {
+                for mut ask in queue {
+                    let result = files.run(&mut ask);
+                    _ = results.send((ask, result));
+                    shared.cores[usize::from(core.0)].ring_doorbell();
+                }
+            })?;
+        }
+        Ok(Self { reads, writes, finished })
+    }
+
+    pub fn submit(&mut self, ask: Ask) {
+        let queue = if let Action::Read { .. } = ask.action { &self.reads } else { &self.writes };
+        _ = queue.send(ask);
+    }
+
+    pub fn has_finished(&self) -> bool {
+        !self.finished.is_empty()
+    }
+
+    pub fn poll(&mut self) -> Option<Finished> {
+        self.finished.try_recv().ok()
+    }
+}
+
+const READERS_COUNT: usize = 4;
