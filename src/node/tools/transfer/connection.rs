@@ -15,6 +15,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::call::parse_integer;
 use crate::resp::Element;
+use crate::resp::errors::{self, ErrorCode};
 
 /// A server, and the means to get in.
 #[derive(Clone)]
@@ -43,9 +44,10 @@ pub(super) struct Connection {
 
 /// The first line of a reply.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Header<'a> {
-    Status(&'a [u8]),
-    Error(&'a [u8]),
+pub(super) enum Header {
+    /// [`Connection::status`] has its text.
+    Status,
+    Error(String),
     Integer(i64),
     Null,
     /// This many bytes follow, and a line end.
@@ -134,6 +136,20 @@ impl Connection {
         self.reply()
     }
 
+    /// Asks a node a question about all keys of its ring. `has_slots` is for database 0 with `--redis_cluster`, where only a transaction
+    /// sees beyond the node's slots.
+    pub fn ask_ring(&mut self, has_slots: bool, words: &[&[u8]]) -> Result<Reply, String> {
+        if !has_slots {
+            return self.ask(words);
+        }
+        [&[&b"MULTI"[..]], words, &[b"EXEC"]].into_iter().try_for_each(|words| self.send(words))?;
+        match [self.reply()?, self.reply()?, self.reply()?] {
+            [error @ Reply::Error(_), ..] | [_, error @ Reply::Error(_), _] => Ok(error),
+            [.., Reply::Array(mut replies)] => Ok(replies.pop().unwrap_or(Reply::Null)),
+            [.., other] => Ok(other),
+        }
+    }
+
     /// Reads a whole reply of at most `REPLY_BYTES_MAX`.
     pub fn reply(&mut self) -> Result<Reply, String> {
         self.nested_reply(&mut { REPLY_BYTES_MAX }, REPLY_DEPTH_MAX)
@@ -142,15 +158,11 @@ impl Connection {
     fn nested_reply(&mut self, bytes_left: &mut u64, depth_left: usize) -> Result<Reply, String> {
         let mut charge = |bytes: u64| bytes_left.checked_sub(bytes.saturating_add(64)).map(|left| *bytes_left = left).is_some();
         Ok(match self.header()? {
-            Header::Status(text) if charge(text.len() as u64) => Reply::Text(text.into()),
-            Header::Error(text) if charge(text.len() as u64) => Reply::Error(printable(text)),
+            Header::Status if charge(self.status().len() as u64) => Reply::Text(self.status().into()),
+            Header::Error(text) if charge(text.len() as u64) => Reply::Error(text),
             Header::Integer(number) if charge(0) => Reply::Integer(number),
             Header::Null if charge(0) => Reply::Null,
-            Header::Bulk(length) if charge(length) => {
-                let mut text = Vec::with_capacity(length as usize);
-                self.copy_bulk(length, &mut text)?;
-                Reply::Text(text)
-            }
+            Header::Bulk(length) if charge(length) => Reply::Text(self.bulk(length)?),
             Header::Array(count) if charge(0) && depth_left > 0 => {
                 Reply::Array((0..count).map(|_| self.nested_reply(bytes_left, depth_left - 1)).collect::<Result<_, _>>()?)
             }
@@ -164,21 +176,21 @@ impl Connection {
         while left_count > 0 {
             left_count -= 1;
             match self.header()? {
-                Header::Error(text) => error = Some(printable(text)),
-                Header::Bulk(length) => self.copy_bulk(length, &mut io::sink())?,
+                Header::Error(text) => error = Some(text),
+                Header::Bulk(length) => self.copy_bulk(length, |_| Ok(()))?,
                 Header::Array(count) => left_count = left_count.saturating_add(count),
-                Header::Status(_) | Header::Integer(_) | Header::Null => {}
+                Header::Status | Header::Integer(_) | Header::Null => {}
             }
         }
         Ok(error)
     }
 
-    pub fn header(&mut self) -> Result<Header<'_>, String> {
+    pub fn header(&mut self) -> Result<Header, String> {
         self.read_line()?;
         let number = self.line.get(1..).and_then(|digits| parse_integer(digits.trim_ascii_end()));
         Ok(match (Element::first(&self.line), number) {
-            (Some(Element::Status(text)), _) => Header::Status(text),
-            (Some(Element::Error(text)), _) => Header::Error(text),
+            (Some(Element::Status(_)), _) => Header::Status,
+            (Some(Element::Error(text)), _) => Header::Error(printable(text)),
             (Some(Element::Integer(_)), Some(number)) => Header::Integer(number),
             (Some(Element::Array(count)), _) => Header::Array(count),
             (Some(element), _) if element.is_null() => Header::Null,
@@ -187,10 +199,35 @@ impl Connection {
         })
     }
 
-    /// Reads the bytes behind `Header::Bulk`, and their line end. `output` must not fail.
-    pub fn copy_bulk(&mut self, length: u64, output: &mut impl Write) -> Result<(), String> {
-        let copied = io::copy(&mut (&mut self.input).take(length), output).and_then(|_| self.input.read_exact(&mut [0; 2]));
-        copied.map_err(|error| self.broken(&error))
+    /// The text of the `Header::Status` that was just read.
+    pub fn status(&self) -> &[u8] {
+        self.line[1..].trim_ascii_end()
+    }
+
+    /// Reads the bytes behind `Header::Bulk` into memory. The caller has checked the length.
+    pub fn bulk(&mut self, length: u64) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::with_capacity(length as usize);
+        self.copy_bulk(length, |piece| {
+            bytes.extend_from_slice(piece);
+            Ok(())
+        })?;
+        Ok(bytes)
+    }
+
+    /// Gives `take` the next `length` bytes piece by piece, and reads the line end that both protocols have behind a value.
+    pub fn copy_bulk(&mut self, mut length: u64, mut take: impl FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
+        while length > 0 {
+            let piece = match self.fill_buf() {
+                Ok([]) => return Err(self.broken(&ErrorKind::UnexpectedEof.into())),
+                Ok(bytes) => &bytes[..bytes.len().min(length as usize)],
+                Err(error) => return Err(self.broken(&error)),
+            };
+            let count = piece.len();
+            take(piece)?;
+            self.consume(count);
+            length -= count as u64;
+        }
+        self.read_exact(&mut [0; 2]).map_err(|error| self.broken(&error))
     }
 
     /// Reads a line of any protocol, and returns it without its end.
@@ -295,6 +332,12 @@ pub(super) fn write_header(output: &mut impl Write, mark: u8, count: u64) -> io:
     output.write_all(&[mark])?;
     output.write_all(itoa::Buffer::new().format(count).as_bytes())?;
     output.write_all(b"\r\n")
+}
+
+/// Whether the error for a read says that a client has deleted the key or its group meanwhile, or has made a key of another type.
+pub(super) fn is_about_changed_key(error: &str) -> bool {
+    matches!(ErrorCode::of(error.as_bytes()).kind, errors::ErrorKind::WrongType | errors::ErrorKind::NoGroup)
+        || error.starts_with("ERR no such key")
 }
 
 /// An error's text, which may repeat a key, without control characters.

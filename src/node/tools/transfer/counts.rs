@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Stop, counted, quoted};
-use crate::node::control::units::grouped;
+use super::{Stop, quoted};
+use crate::node::control::units::{counted, grouped};
 
 #[derive(Default)]
 pub(super) struct Counts {

@@ -2,8 +2,9 @@
 //!
 //! Lives here: comparing the members' counters with those at the start. Not here: collecting them (`redis::server::transfer`).
 
+use super::Stop;
 use super::connection::{Connection, Reply};
-use super::{Stop, counted};
+use crate::node::control::units::counted;
 use crate::node::redis::server::transfer::{Facts, HEAD};
 
 /// The node's limits, and the ring's members at the start of a transfer.

@@ -14,6 +14,7 @@ mod arguments;
 mod commands;
 mod connection;
 mod counts;
+mod cursor;
 mod export;
 mod files;
 mod live;
@@ -89,9 +90,4 @@ impl From<Stop> for String {
 fn quoted(word: &[u8]) -> String {
     let shown = &word[..word.len().min(100)];
     format!("\"{}\"{}", shown.escape_ascii(), if shown.len() < word.len() { "..." } else { "" })
-}
-
-/// `1 key`, `2,004 keys`.
-fn counted(count: u64, noun: &str) -> String {
-    format!("{} {noun}{}", crate::node::control::units::grouped(count), if count == 1 { "" } else { "s" })
 }

@@ -135,7 +135,7 @@ impl Step {
     fn line(&self, done: u64, elapsed: Duration) -> String {
         let amount = match self.total {
             Total::Bytes(_) => |count| units::bytes(count as f64),
-            Total::Keys(_) => |count| super::counted(count, "key"),
+            Total::Keys(_) => |count| units::counted(count, "key"),
             Total::None => return self.text.clone(),
         };
         let Some((part, total)) = self.part(done).zip(self.total()).filter(|_| done > 0) else {

@@ -14,13 +14,13 @@
 use serde::Serialize;
 
 use super::arguments::{DatabaseMap, Family, Import, Sources};
-use super::connection::{Access, Connection, Endpoint, Reply};
+use super::connection::{Access, Connection, Endpoint, Header, Reply};
 use super::counts::key_name;
 use super::export::Links;
 use super::export::file::{END, Version};
 use super::export::layout::Layout;
 use super::export::output::Output;
-use super::export::replies::{Head, Link};
+use super::export::replies::Link;
 use super::export::source::{Batch, Source};
 use super::export::values::{self, Key, Written};
 use super::members::Members;
@@ -233,9 +233,9 @@ impl<'a> Writer<'a> {
 
     fn count_restored(&mut self, database: u8) -> Result<(), String> {
         for name in std::mem::take(&mut self.restored) {
-            match self.link.head_or_error()? {
-                Head::Error(text) if text.starts_with("BUSYKEY") => self.counts.present += 1,
-                Head::Error(text) => {
+            match self.link.header_or_error()? {
+                Header::Error(text) if text.starts_with("BUSYKEY") => self.counts.present += 1,
+                Header::Error(text) => {
                     return Err(format!("for {}, {}", key_name(database.into(), &name), self.link.refusal(&text)));
                 }
                 _ => self.counts.copied += 1,

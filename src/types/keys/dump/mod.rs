@@ -23,8 +23,8 @@ use crate::types::stream;
 
 /// Version that dumps are written with: the first in which scores are 8 bytes.
 const VERSION_WRITTEN: u16 = 8;
-/// Version and checksum.
-const TAIL_BYTES: usize = 10;
+/// The version and the checksum at the end of a dump.
+pub(crate) const TAIL_BYTES: usize = 10;
 
 /// The line of servers that has written a dump. From form 22 on, the two give one number different meanings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

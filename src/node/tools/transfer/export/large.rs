@@ -9,11 +9,12 @@ use std::io::Read;
 
 use super::file::Version;
 use super::output::Output;
-use super::replies::{Head, Link};
+use super::replies::Link;
 use super::values::{Key, Written};
 use super::{form, stream};
 use crate::call::parse_double;
 use crate::node::tools::transfer::arguments::Family;
+use crate::node::tools::transfer::connection::Header;
 use crate::node::tools::transfer::sorter::failure;
 
 /// Two connections to one node, in the database of a key.
@@ -40,15 +41,15 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
     };
     link.send(words);
     output.key(form, key.name, key.deadline_ms)?;
-    match link.head_if_present()? {
-        None | Some(Head::Array(0)) => return Ok(Written::Gone),
-        Some(Head::Text(size)) => {
+    match link.header_if_present()? {
+        None | Some(Header::Array(0)) => return Ok(Written::Gone),
+        Some(Header::Bulk(size)) => {
             output.length(size)?;
-            link.copy(size, |piece| output.put(piece))?;
+            link.connection.copy_bulk(size, |piece| output.put(piece))?;
         }
-        Some(Head::Array(count)) => {
+        Some(Header::Array(count)) => {
             let count = if form == form::SORTED_SET { count / 2 } else { count };
-            output.length(count)?;
+            output.length(count as u64)?;
             for _ in 0..count {
                 copy_text(link, output)?;
                 if form == form::SORTED_SET {
@@ -62,15 +63,15 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
 }
 
 fn copy_text(link: &mut Link, output: &mut Output) -> Result<(), String> {
-    let Head::Text(size) = link.head()? else { return Err(link.unexpected()) };
+    let Header::Bulk(size) = link.header()? else { return Err(link.unexpected()) };
     output.length(size)?;
-    link.copy(size, |piece| output.put(piece))
+    link.connection.copy_bulk(size, |piece| output.put(piece))
 }
 
 /// The form of a hash depends on the deadlines of all its fields, so the fields wait in scratch files.
 fn write_hash(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
     links.main.send(&[b"HGETALL", key.name]);
-    let Some(Head::Array(texts_count)) = links.main.head_if_present()? else { return Ok(Written::Gone) };
+    let Some(Header::Array(texts_count)) = links.main.header_if_present()? else { return Ok(Written::Gone) };
     let mut fields = Fields::new()?;
     let (mut batch, mut batch_bytes) = (Vec::new(), 0);
     for left_count in (0..texts_count / 2).rev() {
@@ -108,12 +109,12 @@ fn deadlines(link: &mut Link, key: &[u8], fields: &[Field]) -> Result<Vec<i64>, 
     let mut words = vec![b"HPEXPIRETIME", key, b"FIELDS", count.as_bytes()];
     words.extend(fields.iter().map(|field| &field.name[..]));
     link.send(&words);
-    match link.head_or_error()? {
-        Head::Array(count) if count == fields.len() as u64 => fields.iter().map(|_| link.number()).collect(),
-        Head::Error(text) if text.starts_with("WRONGTYPE") => Ok(vec![DELETED; fields.len()]),
+    match link.header_or_error()? {
+        Header::Array(count) if count == fields.len() => fields.iter().map(|_| link.number()).collect(),
+        Header::Error(text) if text.starts_with("WRONGTYPE") => Ok(vec![DELETED; fields.len()]),
         // Releases before 0.9.0 have no such deadlines.
-        Head::Error(text) if text.starts_with("ERR unknown command") => Ok(vec![PERSISTENT; fields.len()]),
-        Head::Error(text) => Err(link.refusal(&text)),
+        Header::Error(text) if text.starts_with("ERR unknown command") => Ok(vec![PERSISTENT; fields.len()]),
+        Header::Error(text) => Err(link.refusal(&text)),
         _ => Err(link.unexpected()),
     }
 }

@@ -25,9 +25,9 @@ use self::values::Written;
 use super::arguments::{Export, Family};
 use super::counts::{Counts, Unit, key_name};
 use super::progress::{Progress, Total};
+use super::say;
 use super::sorter::Sorter;
-use super::{counted, say};
-use crate::node::control::units::{self, grouped};
+use crate::node::control::units::{self, counted, grouped};
 
 /// The forms of values that are written. The numbers are those of `rdb.h` in Redis and in Valkey.
 mod form {

@@ -11,7 +11,9 @@
 use super::layout::Layout;
 use super::replies::Link;
 use super::watch::Watch;
-use crate::node::tools::transfer::connection::Endpoint;
+use crate::node::tools::transfer::Stop;
+use crate::node::tools::transfer::connection::{Endpoint, Reply};
+use crate::node::tools::transfer::cursor::Cursor;
 use crate::node::tools::transfer::memcached::client::{Client, Word};
 use crate::node::tools::transfer::progress::Progress;
 use crate::node::tools::transfer::sorter::{Sorted, Sorter};
@@ -64,35 +66,21 @@ impl Source {
         let has_slots = String::from_utf8_lossy(&self.main.text()?).contains("cluster_enabled:1");
         for database in 0..self.layout.databases_count {
             self.main.select(database)?;
-            let mut cursor = b"0".to_vec();
-            loop {
-                self.scan(&cursor, has_slots && database == 0)?;
-                cursor = self.main.text()?;
-                for _ in 0..self.main.array()? {
-                    keys.push(&[&[database], &self.main.text()?])?;
-                    progress.advance(1);
-                }
+            let mut cursor = Cursor::default();
+            while let Some(names) = cursor.next(SCAN_COUNT, |words| self.ask_ring(has_slots && database == 0, words))? {
+                names.iter().try_for_each(|name| keys.push(&[&[database], name]))?;
+                progress.advance(names.len() as u64);
                 self.tend()?;
-                if cursor == b"0" {
-                    break;
-                }
             }
         }
         self.verify()
     }
 
-    /// Reads up to the next cursor. A node with slots shows the keys of the others only inside a transaction.
-    fn scan(&mut self, cursor: &[u8], has_slots: bool) -> Result<(), String> {
-        let (link, scan): (_, &[&[u8]]) = (&mut self.main, &[b"SCAN", cursor, b"COUNT", SCAN_COUNT]);
-        if has_slots {
-            [&[&b"MULTI"[..]], scan, &[b"EXEC"]].into_iter().for_each(|words| link.send(words));
-            link.text()?;
-            link.text()?;
-            link.array()?;
-        } else {
-            link.send(scan);
+    fn ask_ring(&mut self, has_slots: bool, words: &[&[u8]]) -> Result<Reply, Stop> {
+        match self.main.connection.ask_ring(has_slots, words).map_err(Stop::Source)? {
+            Reply::Error(text) => Err(Stop::Source(self.main.refusal(&text))),
+            reply => Ok(reply),
         }
-        link.array().map(drop)
     }
 
     pub fn select(&mut self, database: u8) -> Result<(), String> {
@@ -125,7 +113,8 @@ impl Batch {
     }
 }
 
-const SCAN_COUNT: &[u8] = b"5000";
+/// A page of the longest names has 10 MB.
+const SCAN_COUNT: usize = 5000;
 const BATCH_BYTES: usize = 32 << 10;
 /// About the size of a request without its key.
 const REQUEST_BYTES: usize = 32;

@@ -9,9 +9,10 @@ use super::file::Version;
 use super::form;
 use super::large::Links;
 use super::output::Output;
-use super::replies::{Head, Link};
+use super::replies::Link;
 use super::values::{Key, Written};
 use crate::node::tools::transfer::arguments::Family;
+use crate::node::tools::transfer::connection::Header;
 use crate::node::tools::transfer::sorter::Sorter;
 use crate::types::stream::{Id, NodeEntry, write_node};
 
@@ -22,7 +23,7 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
     output.key(form, key.name, key.deadline_ms)?;
     let entries = write_entries(main, key.name, output)?;
     main.send(&[b"XINFO", b"STREAM", key.name]);
-    let Some(Head::Array(count)) = main.head_if_present()? else { return Ok(Written::Gone) };
+    let Some(Header::Array(count)) = main.header_if_present()? else { return Ok(Written::Gone) };
     let [last, deleted, added, ledger @ ..] =
         main.pick(count, ["last-generated-id", "max-deleted-entry-id", "entries-added", "iids-added", "iids-duplicates"])?;
     let added_count = number(&added).unwrap_or(0).max(entries.count);
@@ -87,7 +88,7 @@ impl Needs {
     /// `None` if the stream is gone.
     fn of(main: &mut Link, side: &mut Link, key: &[u8]) -> Result<Option<Self>, String> {
         main.send(&[b"XINFO", b"STREAM", key]);
-        let Some(Head::Array(count)) = main.head_if_present()? else { return Ok(None) };
+        let Some(Header::Array(count)) = main.header_if_present()? else { return Ok(None) };
         let [seconds, size, receipts] =
             main.pick(count, ["idmp-duration", "idmp-maxsize", "iids-tracked"])?.map(|text| number(&text));
         let window = seconds.zip(size).map_or(WINDOW_DEFAULT, <[u64; 2]>::from);
@@ -228,8 +229,8 @@ impl Group<'_> {
 /// Sends a command, and returns the count of its reply's elements: 0 if the stream or the group is gone.
 fn list(link: &mut Link, words: &[&[u8]]) -> Result<u64, String> {
     link.send(words);
-    match link.head_if_present()? {
-        Some(Head::Array(count)) => Ok(count),
+    match link.header_if_present()? {
+        Some(Header::Array(count)) => Ok(count as u64),
         None => Ok(0),
         Some(_) => Err(link.unexpected()),
     }

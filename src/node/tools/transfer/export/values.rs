@@ -10,10 +10,12 @@
 use super::file::Version;
 use super::large::{self, Links};
 use super::output::Output;
-use super::replies::{Head, Link};
+use super::replies::Link;
 use super::{form, stream};
 use crate::call::Kind;
 use crate::node::tools::transfer::arguments::Family;
+use crate::node::tools::transfer::connection::Header;
+use crate::types::keys::dump::TAIL_BYTES;
 use crate::types::keys::dump::body::{write_length, write_text};
 use crate::types::keys::dump::packed::Reader;
 
@@ -29,7 +31,7 @@ pub(in crate::node::tools::transfer) struct Key<'a> {
 pub(in crate::node::tools::transfer) enum Written {
     /// In a form that needs this version.
     Stored(Version),
-    /// The same, but a stream has lost the ids or settings of its producers, or the release of entries.
+    /// A stream is stored in a form of this version, without the ids or settings of its producers, or the release of entries.
     Reduced(Version),
     /// Expired or deleted since it was listed.
     Gone,
@@ -48,9 +50,9 @@ pub(in crate::node::tools::transfer) fn read(
     names.iter().for_each(|name| link.send(&[b"MEMORY", b"USAGE", name]));
     let (mut groups, mut group_bytes, mut found_count) = (vec![Vec::new()], 0, 0);
     for &name in names {
-        let size = match link.head()? {
-            Head::Number(size) => size as u64,
-            Head::Null => continue,
+        let size = match link.header()? {
+            Header::Integer(size) => size as u64,
+            Header::Null => continue,
             _ => return Err(link.unexpected()),
         };
         if group_bytes > GROUP_BYTES {
@@ -85,12 +87,14 @@ fn read_group<'a>(link: &mut Link, group: &[Wanted<'a>]) -> Result<Vec<Key<'a>>,
     let (mut keys, mut room_bytes) = (Vec::new(), 2 * GROUP_BYTES);
     for wanted in group {
         let (mut dump, mut is_gone) = (None, false);
-        match wanted.is_small.then(|| link.head_or_error()).transpose()? {
-            Some(Head::Text(size)) if size <= room_bytes => (dump, room_bytes) = (Some(link.bytes(size)?), room_bytes - size),
-            Some(Head::Text(size)) => link.copy(size, |_| Ok(()))?,
-            Some(Head::Null) => is_gone = true,
-            Some(Head::Error(text)) if !text.starts_with("OOM") => return Err(link.refusal(&text)),
-            Some(Head::Error(_)) | None => {}
+        match wanted.is_small.then(|| link.header_or_error()).transpose()? {
+            Some(Header::Bulk(size)) if size <= room_bytes => {
+                (dump, room_bytes) = (Some(link.connection.bulk(size)?), room_bytes - size)
+            }
+            Some(Header::Bulk(size)) => link.connection.copy_bulk(size, |_| Ok(()))?,
+            Some(Header::Null) => is_gone = true,
+            Some(Header::Error(text)) if !text.starts_with("OOM") => return Err(link.refusal(&text)),
+            Some(Header::Error(_)) | None => {}
             Some(_) => return Err(link.unexpected()),
         }
         let deadline_ms = link.number()?;
@@ -155,7 +159,5 @@ fn for_valkey(value: &[u8]) -> Option<Vec<u8>> {
 const DUMP_BYTES_MAX: u64 = 256 << 10;
 /// The values that are asked for at once.
 const GROUP_BYTES: u64 = 2 << 20;
-/// The version and the checksum of a payload.
-const TAIL_BYTES: usize = 10;
 /// PEXPIRETIME of no key.
 const ABSENT: i64 = -2;

@@ -8,13 +8,13 @@
 //!
 //! Lives here: reading one side. Not here: the verdict (`switch`).
 
-use std::io::{self, Read, Write};
+use std::io::Read;
 
 use xxhash_rust::xxh3::Xxh3;
 
 use super::scan::{ask_deadline, read_deadline};
 use super::source::{Commands, refusal};
-use crate::node::tools::transfer::connection::{Connection, Header, Reply};
+use crate::node::tools::transfer::connection::{Connection, Header, Reply, is_about_changed_key};
 
 #[derive(Clone, Default)]
 pub(super) struct Fingerprint {
@@ -142,8 +142,7 @@ impl Reader<'_> {
         let count = match self.connection.header()? {
             Header::Bulk(length) => return self.read_string(length, key),
             Header::Array(count) => count,
-            Header::Error(why) if !CHANGED.iter().any(|start| why.starts_with(start)) => {
-                let why = why.escape_ascii().to_string();
+            Header::Error(why) if !is_about_changed_key(&why) => {
                 return Err(refusal(self.connection.address(), "a read", &why));
             }
             _ => {
@@ -206,6 +205,13 @@ impl Reader<'_> {
         Ok(())
     }
 
+    fn hash_bulk(&mut self, length: u64) -> Result<(), String> {
+        self.connection.copy_bulk(length, |piece| {
+            self.hasher.0.update(piece);
+            Ok(())
+        })
+    }
+
     fn read_string(&mut self, length: u64, key: &mut Fingerprint) -> Result<(), String> {
         let mut head = [0; 16];
         let head = &mut head[..length.min(16) as usize];
@@ -215,7 +221,7 @@ impl Reader<'_> {
         }
         self.hasher.0.reset();
         self.hasher.0.update(head);
-        self.connection.copy_bulk(length - head.len() as u64, &mut self.hasher)?;
+        self.hash_bulk(length - head.len() as u64)?;
         self.bytes += length;
         key.add(self.hasher.0.digest128());
         Ok(())
@@ -311,7 +317,7 @@ impl Reader<'_> {
                 Header::Array(count) => left_count = left_count.saturating_add(count),
                 Header::Bulk(length) => {
                     self.hasher.0.update(&length.to_le_bytes());
-                    self.connection.copy_bulk(length, &mut self.hasher)?;
+                    self.hash_bulk(length)?;
                     self.bytes += length + prefix.len() as u64 + PART_BYTES;
                 }
                 _ => return Err(self.unexpected()),
@@ -354,17 +360,6 @@ impl Hasher {
     }
 }
 
-impl Write for Hasher {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.update(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 /// The least id of a stream entry above this one. Redis before 6.2 has no exclusive ranges.
 fn id_after(id: &[u8]) -> Option<Vec<u8>> {
     let (ms, sequence) = str::from_utf8(id).ok()?.split_once('-')?;
@@ -377,5 +372,3 @@ const PAGE_PARTS: usize = 256;
 const PART_BYTES: u64 = 64;
 /// The start of 2102.
 const DEADLINE_MS_MAX: u64 = 4_165_516_800_000;
-/// The errors for a key that has changed since its type was read.
-const CHANGED: [&[u8]; 3] = [b"WRONGTYPE", b"NOGROUP", b"ERR no such key"];

@@ -11,11 +11,11 @@ use super::link::{RECONNECT_TIME, RETRY_PERIOD};
 use super::source::Source;
 use super::stream::Streams;
 use super::{requests, switch};
-use crate::node::control::units;
+use crate::node::control::units::{self, counted};
 use crate::node::tools::transfer::arguments::Import;
 use crate::node::tools::transfer::progress::{Progress, Total};
 use crate::node::tools::transfer::target::{Hold, Target, following};
-use crate::node::tools::transfer::{Stop, counted, say};
+use crate::node::tools::transfer::{Stop, say};
 
 /// The end of an attempt, with its sentence.
 #[derive(Clone)]

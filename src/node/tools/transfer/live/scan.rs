@@ -3,16 +3,18 @@
 //! Lives here: these commands, and the size of their batches. Not here: the payloads (`rdb`).
 
 use std::collections::BTreeSet;
-use std::io::{BufReader, Read};
+use std::io::{BufReader, Read, Write};
 
 use super::source::{Commands, Server, refusal};
 use crate::limits::DATABASES_MAX;
 use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::{Connection, Header, Reply};
 use crate::node::tools::transfer::counts::{Unit, key_name};
+use crate::node::tools::transfer::cursor::Cursor;
 use crate::node::tools::transfer::rdb::{self, Key, Sink};
 use crate::node::tools::transfer::spool::{self, Spool};
 use crate::runtime::os::clock::unix_ms;
+use crate::types::keys::dump::TAIL_BYTES;
 
 /// The number of keys whose values are requested at once. The server buffers all their replies, so long values get short batches.
 pub(super) struct BatchSize(usize);
@@ -32,36 +34,19 @@ impl BatchSize {
     }
 }
 
-/// The state of a SCAN.
-#[derive(Default)]
-pub(super) struct Cursor(Option<Vec<u8>>);
-
-impl Cursor {
-    /// The next keys, or `None` at the end. `ask` runs a command.
-    pub fn next(
-        &mut self,
-        count: usize,
-        ask: impl FnOnce(&[&[u8]]) -> Result<Reply, Stop>,
-    ) -> Result<Option<Vec<Vec<u8>>>, Stop> {
-        if self.0.as_deref() == Some(b"0") {
-            return Ok(None);
-        }
-        let page = ask(&[b"SCAN", self.0.as_deref().unwrap_or(b"0"), b"COUNT", count.to_string().as_bytes()])?;
-        let [Reply::Text(cursor), keys] = page.elements() else {
-            return Err(Stop::Source("a reply to SCAN has an unknown form; check the address".into()));
-        };
-        self.0 = Some(cursor.clone());
-        Ok(Some(keys.elements().iter().filter_map(Reply::text).map(Vec::from).collect()))
-    }
-
-    pub fn next_of(&mut self, server: &mut Server, database: u64, count: usize) -> Result<Option<Vec<Vec<u8>>>, Stop> {
-        self.next(count, |words| {
-            server.with(database, |connection| match connection.ask(words).map_err(Stop::Source)? {
-                Reply::Error(why) => Err(Stop::Source(refusal(connection.address(), "SCAN", &why))),
-                page => Ok(page),
-            })
+/// The next keys of a database of the source, or `None` at its end.
+pub(super) fn next_keys(
+    cursor: &mut Cursor,
+    server: &mut Server,
+    database: u64,
+    count: usize,
+) -> Result<Option<Vec<Vec<u8>>>, Stop> {
+    cursor.next(count, |words| {
+        server.with(database, |connection| match connection.ask(words).map_err(Stop::Source)? {
+            Reply::Error(why) => Err(Stop::Source(refusal(connection.address(), "SCAN", &why))),
+            page => Ok(page),
         })
-    }
+    })
 }
 
 /// Gives all keys of a server to the sink.
@@ -80,7 +65,7 @@ pub(super) fn read(server: &mut Server, sink: &mut dyn Sink) -> Result<(), Stop>
     let mut size = BatchSize::new();
     for database in databases {
         let mut cursor = Cursor::default();
-        while let Some(keys) = cursor.next_of(server, database, size.keys_count())? {
+        while let Some(keys) = next_keys(&mut cursor, server, database, size.keys_count())? {
             if !keys.is_empty() {
                 size.learn(keys.len(), copy(server, database, &keys, sink)?);
             }
@@ -101,14 +86,20 @@ pub(super) fn copy(server: &mut Server, database: u64, names: &[Vec<u8>], sink: 
             payload.clear();
             let failed = |why| Stop::Source(format!("{why} at {}; import again", key_name(database, name)));
             match connection.header().map_err(failed)? {
-                Header::Bulk(length) => connection.copy_bulk(length, &mut payload).map_err(failed)?,
+                Header::Bulk(length) => {
+                    let keep = |piece: &[u8]| payload.write_all(piece).map_err(|error| spool::failure(error).into());
+                    connection.copy_bulk(length, keep).map_err(failed)?;
+                }
                 Header::Null => {}
-                Header::Error(why) => return Err(failed(format!("the source answers DUMP with \"{}\"", why.escape_ascii()))),
+                Header::Error(why) => return Err(failed(format!("the source answers DUMP with \"{why}\""))),
                 _ => return Err(failed("the source's reply to DUMP has an unknown form".into())),
             }
             bytes += payload.size();
             sink.counts().read += 1;
-            match (read_deadline(connection, commands, asked_ms).map_err(failed)?, payload.size().checked_sub(TAIL_BYTES)) {
+            match (
+                read_deadline(connection, commands, asked_ms).map_err(failed)?,
+                payload.size().checked_sub(TAIL_BYTES as u64),
+            ) {
                 (Some(deadline_ms), Some(end)) => {
                     let mut version = [0; 2];
                     payload.section(end..payload.size()).read_exact(&mut version).map_err(spool::failure)?;
@@ -143,5 +134,3 @@ pub(super) fn read_deadline(
 
 const BATCH_BYTES: u64 = 4 << 20;
 pub(super) const BATCH_KEYS_MAX: usize = 1000;
-/// A payload ends with its version and its checksum.
-const TAIL_BYTES: u64 = 10;

@@ -20,15 +20,17 @@ use std::time::{Duration, Instant};
 use super::fingerprint;
 use super::follow::{Failure, time};
 use super::key_list::{KeyList, Listed};
-use super::scan::{self, BATCH_KEYS_MAX, BatchSize, Cursor};
+use super::scan::{self, BATCH_KEYS_MAX, BatchSize};
 use super::source::Source;
 use super::stream::Streams;
 use crate::limits::RESP_KEY_BYTES_MAX;
+use crate::node::control::units::counted;
+use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::Reply;
 use crate::node::tools::transfer::counts::{Counts, key_name};
+use crate::node::tools::transfer::cursor::Cursor;
 use crate::node::tools::transfer::progress::Total;
 use crate::node::tools::transfer::target::{Purpose, following};
-use crate::node::tools::transfer::{Stop, counted};
 use crate::runtime::os::clock::unix_ms;
 
 /// Returns the report. After a failure the source is not paused.
@@ -217,7 +219,7 @@ impl Switch<'_> {
             for database in self.streams.source.servers[server].databases()?.into_keys() {
                 let mut cursor = Cursor::default();
                 while let Some(names) =
-                    cursor.next_of(&mut self.streams.source.servers[server], database, self.size.keys_count())?
+                    scan::next_keys(&mut cursor, &mut self.streams.source.servers[server], database, self.size.keys_count())?
                 {
                     self.visit(Place { server, database }, names, Origin::Source)?;
                 }

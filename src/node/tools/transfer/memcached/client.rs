@@ -12,7 +12,6 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::limits::KEY_BYTES_MAX;
 use crate::node::tools::transfer::connection::{Access, Connection, Endpoint};
-use crate::node::tools::transfer::export::replies::copy_value;
 use crate::node::tools::transfer::quoted;
 use crate::resp::errors::{Detail, ErrorCode};
 use crate::runtime::os::clock::unix_ms;
@@ -126,7 +125,7 @@ impl Client {
 
     /// Gives `take` the value of an item, piece by piece.
     pub fn value(&mut self, item: Item, take: impl FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
-        copy_value(&mut self.connection, item.size, take)?;
+        self.connection.copy_bulk(item.size, take)?;
         if !self.has_meta {
             self.line()?;
         }

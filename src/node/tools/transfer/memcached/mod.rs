@@ -26,8 +26,8 @@ use super::members::Members;
 use super::progress::{Progress, Total};
 use super::sorter::{Sorted, Sorter};
 use super::survey::Survey;
-use super::{counted, rdb, say};
-use crate::node::control::units::grouped;
+use super::{rdb, say};
+use crate::node::control::units::{counted, grouped};
 use crate::runtime::os::clock::unix_ms;
 use crate::types::keys::dump::body::write_length;
 

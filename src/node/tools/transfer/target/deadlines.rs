@@ -15,6 +15,7 @@
 use super::pipeline::{Pipeline, Purpose};
 use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::Reply;
+use crate::node::tools::transfer::cursor::{Cursor, Page};
 use crate::node::tools::transfer::progress::{Progress, Total};
 use crate::runtime::os::clock::unix_ms;
 
@@ -84,26 +85,20 @@ impl Hold {
         }
         let mut total = 0;
         for &database in databases {
-            total += ask_ring(pipeline, database, has_slots, &[b"DBSIZE"])?.integer().unwrap_or(0) as u64;
+            total += pipeline.ask_ring(database, has_slots, &[b"DBSIZE"])?.integer().unwrap_or(0) as u64;
         }
         progress.begin("setting deadlines", Total::Keys(Some(total)));
         for &database in databases {
-            let mut cursor = b"0".to_vec();
-            loop {
-                let page = ask_ring(pipeline, database, has_slots, &[b"SCAN", &cursor, b"COUNT", b"1000"])?;
-                let keys;
-                (cursor, keys) = split_page(&page)?;
+            let mut cursor = Cursor::default();
+            while let Some(keys) = cursor.next(KEYS_AT_ONCE, |words| pipeline.ask_ring(database, has_slots, words))? {
                 self.release_keys(pipeline, database, &keys)?;
                 progress.advance(keys.len() as u64);
-                if cursor == b"0" {
-                    break;
-                }
             }
         }
         pipeline.drain()
     }
 
-    pub(super) fn release_keys(&self, pipeline: &mut Pipeline, database: u8, keys: &[&[u8]]) -> Result<(), Stop> {
+    pub(super) fn release_keys(&self, pipeline: &mut Pipeline, database: u8, keys: &[Vec<u8>]) -> Result<(), Stop> {
         if self.has_fields {
             let kinds = ask_each(pipeline, database, keys.iter().map(|key| [&b"TYPE"[..], key]))?;
             let hashes = keys.iter().zip(kinds).filter(|(_, kind)| kind.text() == Some(b"hash"));
@@ -134,8 +129,8 @@ impl Hold {
         let replies = ask_each(pipeline, database, steps)?;
         let (mut open, mut pages) = (Vec::new(), Vec::new());
         for (FieldScan { key, .. }, reply) in scans.into_iter().zip(&replies) {
-            let (cursor, names) = split_page(reply)?;
-            open.extend((cursor != b"0").then_some(FieldScan { key, cursor }));
+            let Page { next, names } = Page::of(reply)?;
+            open.extend(next.map(|cursor| FieldScan { key, cursor: cursor.into() }));
             pages.extend((!names.is_empty()).then(|| (key, names.len().to_string(), names)));
         }
         let questions = pages
@@ -156,21 +151,6 @@ impl Hold {
     }
 }
 
-/// Asks a question about all keys of the ring. With `--redis_cluster`, only a transaction sees beyond the node's slots.
-pub(super) fn ask_ring(pipeline: &mut Pipeline, database: u8, has_slots: bool, words: &[&[u8]]) -> Result<Reply, Stop> {
-    if !has_slots || database != 0 {
-        return pipeline.ask(database, words);
-    }
-    let replies = ask_each(pipeline, database, [&[&b"MULTI"[..]], words, &[b"EXEC"]].into_iter())?;
-    match replies.last().map(Reply::elements) {
-        Some([Reply::Error(why)]) => {
-            Err(Stop::Target(format!("the node answers \"{why}\" for a scan; import again when it is well")))
-        }
-        Some([reply]) => Ok(reply.clone()),
-        _ => Err(unexpected()),
-    }
-}
-
 fn ask_each<'a, W: AsRef<[&'a [u8]]>>(
     pipeline: &mut Pipeline,
     database: u8,
@@ -184,17 +164,8 @@ fn ask_each<'a, W: AsRef<[&'a [u8]]>>(
     (0..count).map(|_| pipeline.reply("the scan of its deadlines")).collect()
 }
 
-/// The cursor and the names in a reply of SCAN or HSCAN.
-fn split_page(page: &Reply) -> Result<(Vec<u8>, Vec<&[u8]>), Stop> {
-    let [Reply::Text(cursor), names] = page.elements() else { return Err(unexpected()) };
-    Ok((cursor.clone(), names.elements().iter().filter_map(Reply::text).collect()))
-}
-
-fn unexpected() -> Stop {
-    Stop::Target("the node's reply to a scan has an unknown form; use the node's own release of pbcache".into())
-}
-
 const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 /// From 2102 to the start of 2106. The node's last date is in February 2106.
 const WINDOW_MS: std::ops::Range<u64> = 4_291_747_200_000 - 4 * YEAR_MS..4_291_747_200_000;
+const KEYS_AT_ONCE: usize = 1000;
 const HASHES_AT_ONCE: usize = 32;

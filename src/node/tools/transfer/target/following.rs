@@ -2,7 +2,7 @@
 //!
 //! Lives here: starting again, and deadlines for single keys. Not here: the reasons (`live`).
 
-use super::{Hold, Target, deadlines};
+use super::{Hold, Target};
 use crate::node::tools::transfer::Stop;
 use crate::node::tools::transfer::connection::Reply;
 use crate::node::tools::transfer::counts::Counts;
@@ -31,7 +31,7 @@ pub fn databases(target: &Target) -> Vec<(u8, u64)> {
 
 /// Asks a question about all keys of the ring.
 pub fn ask_ring(target: &mut Target, database: u8, words: &[&[u8]]) -> Result<Reply, Stop> {
-    deadlines::ask_ring(&mut target.pipeline, database, target.members.facts.has_slots, words)
+    target.pipeline.ask_ring(database, target.members.facts.has_slots, words)
 }
 
 /// Gives these keys and their fields the true deadlines. Later commands still have theirs held back.
@@ -39,5 +39,5 @@ pub fn release_keys(target: &mut Target, database: u8, keys: &[Vec<u8>]) -> Resu
     let Some(hold) = &mut target.hold else { return Ok(()) };
     // From now on a hash may have true and held deadlines, which the node cannot compare.
     hold.has_late_fields = true;
-    hold.release_keys(&mut target.pipeline, database, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())
+    hold.release_keys(&mut target.pipeline, database, keys)
 }

@@ -165,7 +165,7 @@ impl Target {
 
     pub fn is_empty(&mut self, database: u8) -> Result<bool, Stop> {
         let has_slots = self.members.facts.has_slots;
-        Ok(deadlines::ask_ring(&mut self.pipeline, database, has_slots, &[b"DBSIZE"])?.integer() == Some(0))
+        Ok(self.pipeline.ask_ring(database, has_slots, &[b"DBSIZE"])?.integer() == Some(0))
     }
 
     /// Looks for evictions now and then, so that a long import into a small ring fails early.

@@ -156,13 +156,23 @@ impl Pipeline {
 
     /// Runs a command after all others, and returns its reply unless that is an error.
     pub fn ask(&mut self, database: u8, words: &[&[u8]]) -> Result<Reply, Stop> {
-        self.idle(database)?.send(words).map_err(Stop::Target)?;
-        self.reply(&format!("{} in database {database}", words[0].escape_ascii()))
+        self.ask_ring(database, false, words)
+    }
+
+    /// As [`Self::ask`], for a question about all keys of the ring.
+    pub(super) fn ask_ring(&mut self, database: u8, has_slots: bool, words: &[&[u8]]) -> Result<Reply, Stop> {
+        let reply = self.idle(database)?.ask_ring(has_slots && database == 0, words);
+        self.judge(reply, &format!("{} in database {database}", words[0].escape_ascii()))
     }
 
     /// Reads the reply to a command that was sent through [`Self::idle`].
     pub(super) fn reply(&mut self, subject: &str) -> Result<Reply, Stop> {
-        match self.connection.reply().map_err(Stop::Target)? {
+        let reply = self.connection.reply();
+        self.judge(reply, subject)
+    }
+
+    fn judge(&self, reply: Result<Reply, String>, subject: &str) -> Result<Reply, Stop> {
+        match reply.map_err(Stop::Target)? {
             Reply::Error(reply) => Err(self.failure(subject, &reply)),
             reply => Ok(reply),
         }
