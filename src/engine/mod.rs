@@ -210,7 +210,7 @@ pub struct Engine {
     has_long: bool,
     /// Another node of the ring could not keep the copy of a stream.
     pub(crate) refuses_streams: bool,
-    /// The same for a hash whose fields expire.
+    /// Another node of the ring could not keep the copy of a hash whose fields expire.
     pub(crate) refuses_field_expiry: bool,
     /// The totals; what is now is put together when asked.
     statistics: Statistics,

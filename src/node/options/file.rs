@@ -63,7 +63,7 @@ pub(super) fn read_exact(path: &str) -> Result<String, String> {
     Ok(text.into_owned())
 }
 
-/// The same with plain spaces and quotes.
+/// The text of a file, with plain spaces and quotes.
 fn read_text(path: &str) -> Result<String, String> {
     // Lines that were copied from a web page or a word processor bring its typography along.
     let plain = |letter| match letter {

@@ -63,7 +63,7 @@ impl Listener {
         Session::new(protocol::Options { protocols, ..options })
     }
 
-    /// The same, and marks the session if this is the node's sentinel port.
+    /// The session of a new client, which is marked if this is the node's sentinel port.
     pub(super) fn session_for(&self, options: protocol::Options, services: &Services) -> Session {
         let mut session = self.session(options);
         let is_own = |port| self.name.parse().is_ok_and(|address: SocketAddr| address.port() == port);

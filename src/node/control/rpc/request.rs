@@ -30,7 +30,7 @@ pub(crate) enum Request<'a> {
     SyncLog,
     /// The node's host and ports for Redis cluster clients, in JSON.
     ClusterCard,
-    /// The same for Sentinel clients, with the node's readiness. Release 0.8 and earlier refuse it.
+    /// The node's host, ports and readiness for Sentinel clients, in JSON. Release 0.8 and earlier refuse it.
     SentinelCard,
     /// The node's `--note`.
     Note,

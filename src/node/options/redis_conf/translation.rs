@@ -87,7 +87,7 @@ impl Translation {
         self.take_all(name).pop()
     }
 
-    /// The same, unless its value is empty: Redis' way to turn something off.
+    /// Takes the last directive of a name, unless its value is empty: Redis' way to turn something off.
     pub fn take_filled(&mut self, name: &str) -> Option<Directive> {
         self.take(name).filter(|directive| !directive.value().is_empty())
     }

@@ -49,7 +49,7 @@ impl Transaction {
         self.push_within(call, words, limits::HELD_BYTES_MAX);
     }
 
-    /// The same with the node's own limit, in bytes.
+    /// Adds a command, or drops it if the queue would exceed `bytes_max`.
     pub(super) fn push_within(&mut self, call: Call, words: &[u8], bytes_max: usize) {
         if call.is_first {
             (self.batch, self.count, self.has_messages) = (Batch { bytes: Vec::with_capacity(USUAL_BYTES) }, 0, false);
@@ -166,7 +166,7 @@ fn reach_of(context: &Context, call: Call, words: &[u8]) -> Reach {
 
 /// The error for a transaction that exceeds the connection's queue limit.
 pub const TOO_LONG: &str = "EXECABORT Transaction discarded because it is longer than 8 MB.";
-/// The same with Redis' defaults.
+/// The error for too long a transaction on a node that takes long values.
 pub(super) const TOO_LONG_WITH_VALUE: &str =
     "EXECABORT Transaction discarded because it is longer than 8 MB and --max_item_size together.";
 /// The initial capacity of a transaction, in bytes: the largest size that the allocator keeps in a thread's own cache.
