@@ -391,7 +391,7 @@ impl Stop {
 const RESP_STRANGER_REFUSED: &[u8] =
     b"-ERR out of memory reading request: too many clients have not logged in; log in first\r\n";
 const RESP_REFUSED: &[u8] =
-    b"-ERR out of memory reading request: a core buffers at most 8 MB of unfinished requests; send shorter commands\r\n";
+    b"-ERR out of memory reading request: a core buffers at most 8 MB of unfinished requests; send shorter commands, or raise --max_item_size\r\n";
 /// The error for too long a request on a node that takes long values.
 const RESP_LONG_VALUES_REFUSED: &[u8] =
     b"-ERR out of memory reading request: unfinished requests exceed the free memory, or twice --max_item_size; send shorter commands\r\n";

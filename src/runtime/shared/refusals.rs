@@ -34,7 +34,7 @@ pub(crate) struct Refusals {
     pub expects_redis: AtomicBool,
     /// Clients need TLS, which nodes could avoid without a secret.
     pub needs_node_secret: AtomicBool,
-    /// With Redis' defaults, `--max_item_size`: requests and transactions must have room for such values. Otherwise 0.
+    /// `--max_item_size` if it was raised, or with Redis' defaults: requests and transactions must have room for such values. Otherwise 0.
     pub long_value_bytes: AtomicUsize,
     /// The thread starts with the first client too many, and ends with this sender.
     queue: OnceLock<Sender<Surplus>>,

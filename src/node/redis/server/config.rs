@@ -160,9 +160,9 @@ pub(in crate::node) fn guard(config: &options::Config, refusals: &Refusals) {
     let protected = config.redis.all_settings().filter(|(name, _)| name == "protected-mode").last();
     refusals.is_protected.store(protected.is_some_and(|(_, value)| value.eq_ignore_ascii_case("yes")), Relaxed);
     refusals.expects_redis.store(config.redis.conf.is_on(), Relaxed);
-    refusals
-        .long_value_bytes
-        .store(if config.redis.conf.is_on() { config.options.item_bytes_max as usize } else { 0 }, Relaxed);
+    let value_bytes = config.options.item_bytes_max as usize;
+    let takes_long_values = config.redis.conf.is_on() || value_bytes > crate::limits::ITEM_BYTES_DEFAULT;
+    refusals.long_value_bytes.store(if takes_long_values { value_bytes } else { 0 }, Relaxed);
     refusals.needs_node_secret.store(config.needs_node_secret(), Relaxed);
 }
 
