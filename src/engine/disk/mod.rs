@@ -450,7 +450,7 @@ impl Journal {
         self.entries.push(what, (key, hash), version, value);
         self.position += 1;
         if self.holds_answers {
-            self.hold(key);
+            self.hold(key, hash);
         }
         if self.entries.record_bytes > limits::JOURNAL_TURN_BYTES_MAX && self.gate == Gate::Open {
             (self.gate, self.is_guarding) = (Gate::Behind, true);
@@ -458,9 +458,10 @@ impl Journal {
     }
 
     #[inline(never)]
-    fn hold(&mut self, key: &[u8]) {
+    fn hold(&mut self, key: &[u8], hash: u64) {
         self.shown = self.position;
-        if !key.is_empty() {
+        // Unlike a key with an empty name, an entry without a key has no hash.
+        if !key.is_empty() || hash != 0 {
             self.unsynced.insert(Key::new(key).whole_hash(), self.position);
         }
     }

@@ -358,8 +358,7 @@ impl Loader {
     #[inline(always)]
     fn own_key<'k>(&self, shard: &Shard, key: Key<'k>, buffer: &'k mut KeyBuffer) -> Option<Key<'k>> {
         let key = if self.moves.is_empty() { key } else { moved(key, self.moves.iter().copied(), buffer)? };
-        (matches!(shard.route(key.hash), Place::Here) && (1..=limits::ITEM_KEY_BYTES_MAX).contains(&key.bytes.len()))
-            .then_some(key)
+        (matches!(shard.route(key.hash), Place::Here) && key.bytes.len() <= limits::ITEM_KEY_BYTES_MAX).then_some(key)
     }
 
     fn remove_flushed(&mut self, engine: &mut Engine) {

@@ -147,7 +147,7 @@ fn read_head(mut note: &[u8]) -> Option<(Head<'_>, &[u8])> {
     let ([kind], version) = (take(&mut note)?, Version::from_bits(u64::from_le_bytes(take(&mut note)?)));
     let key_bytes = usize::from(u16::from_le_bytes(take(&mut note)?));
     let (key, rest) = note.split_at_checked(key_bytes)?;
-    let is_sound = Engine::is_possible(version) && (1..=limits::ITEM_KEY_BYTES_MAX).contains(&key_bytes);
+    let is_sound = Engine::is_possible(version) && key_bytes <= limits::ITEM_KEY_BYTES_MAX;
     is_sound.then_some((Head { kind, version, key }, rest))
 }
 
