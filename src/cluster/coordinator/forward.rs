@@ -12,7 +12,7 @@
 use super::{coalesce, cross_core, pins};
 use crate::buffer::Buffer;
 use crate::call::words::with_words;
-use crate::cluster::links::{LinkId, LinkState};
+use crate::cluster::links::{self, LinkId, LinkState};
 use crate::cluster::mistakes::planted;
 use crate::cluster::reply::{self, reject};
 use crate::cluster::state::operations::{OpState, OperationId, PlainRef, PlainRequest, Stage};
@@ -82,7 +82,10 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
         Origin::Peer(PeerRequest { node: Some(node), .. }) => view.node(node).map(|node| node.node_hash),
         _ => None,
     };
-    let command = Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value };
+    // The command must end within its own life, and within that of its request.
+    let left_ms = life_ms.min((op.started_at + limits::PEER_OPERATION_MS_MAX) - moment.at);
+    let transfer_ms = links::transfer_ms(value).min(left_ms.saturating_sub(limits::PEER_LEASE_MS));
+    let command = Forward { hops, follows, life_ms, transfer_ms, repeated_since, passed_on, meta, value };
     requests.execute(links, link, id, command, moment);
     coalesce::on_forwarded(turn, id, ahead_count);
 }
@@ -111,6 +114,7 @@ pub(super) fn send_plain(
         hops: 1,
         follows: false,
         life_ms: limits::PEER_LEASE_MS,
+        transfer_ms: 0,
         repeated_since: Version::NONE,
         passed_on: None,
         meta: encoded.meta,
@@ -181,7 +185,7 @@ pub(in crate::cluster) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bo
     if sent && op.effect != Effect::Pure {
         // A meta get waits too, or it could take the right to refill a stale item from a later get. But any node may repeat it.
         op.may_be_executed |= !op.effect.is_read();
-        op.not_before = until;
+        op.not_before = until + links::transfer_ms(op.stored.value());
         if is_once {
             reply::fail(turn, id, Error::Interrupted);
             return false;

@@ -12,6 +12,7 @@
 //!
 //!   state         the states above              link       the fields and timers of one link
 //!   send_buffer   the unsent frames of a link   capacity   the longest value that a node accepts
+//!   transfer      the time for a long value
 //! ```
 //!
 //! Only this module decides whether a node is reachable, and that never changes the ownership of keys. A node that makes contact
@@ -19,7 +20,7 @@
 //!
 //! A command carries the other core's clock as it was last heard over the link, and that core executes it only within
 //! `PEER_LEASE_MS` of that reading. After that time the command can go to another node, whatever happened to the link
-//! (`may_execute_until`).
+//! (`may_execute_until`). A long value has more time (`transfer`).
 //!
 //! Lives here: state, timeouts and backoff of links, their output. Not here: requests in flight (`state::requests`), the peers'
 //! leases (`leases`), sockets.
@@ -28,6 +29,7 @@ mod capacity;
 mod link;
 mod send_buffer;
 mod state;
+mod transfer;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -49,6 +51,7 @@ pub use self::link::Link;
 use self::link::{Activity, Sign};
 pub(super) use self::send_buffer::SendBuffer;
 pub use self::state::{LinkState, Reach};
+pub(super) use self::transfer::transfer_ms;
 
 old_paths!(cluster::links);
 
@@ -573,13 +576,22 @@ impl Links {
         target.outstanding += 1;
         let activity = target.activity_mut();
         if is_first {
-            activity.heard_at = at;
+            (activity.heard_at, activity.busy_until) = (at, Monotonic::LONG_AGO);
         }
         if !activity.is_ready {
             activity.is_ready = true;
             self.outputs.ready.push_back(link);
         }
         &mut activity.outgoing
+    }
+
+    /// Lets a link be silent for longer, while the request that it has just got is on its way.
+    #[inline]
+    pub(super) fn allow_transfer(&mut self, link: LinkId, transfer_ms: u64, at: Monotonic) {
+        if transfer_ms > 0 {
+            let link = self.activity_mut(link);
+            link.busy_until = link.busy_until.max(at + (transfer_ms + limits::PEER_SILENCE_MS_MAX));
+        }
     }
 
     /// The send buffer of a link, for appending to a request that waits there.
@@ -755,7 +767,10 @@ impl Links {
             (limits::PEER_CONNECT_MS_MAX + self.extra_ms, limits::PEER_SILENCE_MS_MAX + self.extra_ms);
         let is_timed_out = |(id, link): &(LinkId, &Link)| match link.state {
             LinkState::Connecting(since) | LinkState::Probing(since) => at - since > connect_ms,
-            LinkState::Up => link.outstanding > 0 && at - self.activity(*id).heard_at > silence_ms,
+            LinkState::Up => {
+                let Activity { heard_at, busy_until, .. } = *self.activity(*id);
+                link.outstanding > 0 && at - heard_at > silence_ms && at > busy_until
+            }
             LinkState::Draining(until) => (link.outstanding == 0 && !self.activity(*id).is_relaying) || at >= until,
             LinkState::Idle | LinkState::Down(_) | LinkState::Removed => false,
         };

@@ -14,7 +14,7 @@
 use super::operations::{Attempt, OperationId};
 use super::slots::Slots;
 use crate::call::batch;
-use crate::cluster::links::{LinkId, Links, SendBuffer};
+use crate::cluster::links::{self, LinkId, Links, SendBuffer};
 use crate::cluster::view::PeerId;
 use crate::command::{Call, Replica, Value};
 use crate::limits;
@@ -173,6 +173,8 @@ pub(in crate::cluster) struct Forward<'a> {
     pub(in crate::cluster) follows: bool,
     /// The time for which it may be executed.
     pub(in crate::cluster) life_ms: u64,
+    /// The time that its value may take to arrive, beside its life.
+    pub(in crate::cluster) transfer_ms: u64,
     /// See `Operation::repeated_since`.
     pub(in crate::cluster) repeated_since: Version,
     /// The hash of the id of the node that it came from, if that is another node.
@@ -241,6 +243,7 @@ impl Requests {
         let before = output.bytes.len();
         frame::write(output, (kind, flags, hops, id), moment.stamp, value, meta);
         let bytes = output.bytes.len() - before;
+        links.allow_transfer(link, links::transfer_ms(value), moment.at);
         self.charge(id, bytes);
     }
 
@@ -282,7 +285,7 @@ impl Requests {
         command: Forward<'_>,
         moment: Moment,
     ) {
-        let Forward { hops, follows, life_ms, repeated_since, passed_on, meta, value } = command;
+        let Forward { hops, follows, life_ms, transfer_ms, repeated_since, passed_on, meta, value } = command;
         let translated = links.other_tables(link).and_then(|agreement| translate(agreement, meta, value));
         let (meta, value) = translated.as_ref().map_or((meta, value), |(meta, words)| (meta, Value::Bytes(words)));
         let is_plain = repeated_since.is_none() && passed_on.is_none();
@@ -302,7 +305,7 @@ impl Requests {
                 batch.push(output, (id, follows), stamp, meta, value);
             }
             _ => {
-                let flags = ExecuteFlags::FOLLOWS.when(follows)
+                let flags = ExecuteFlags::FOLLOWS.when(follows).with_transfer(transfer_ms)
                     | ExecuteFlags::REPEATED.when(repeated_since.is_some())
                     | ExecuteFlags::PASSED_ON.when(passed_on.is_some());
                 frame::write(target.in_order(), (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
@@ -317,6 +320,7 @@ impl Requests {
             }
         }
         let bytes = target.frames.bytes.len() + target.commands.bytes.len() - before;
+        links.allow_transfer(link, transfer_ms, moment.at);
         self.charge(id, bytes);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!              1          2              4      8        16        32         64         128
-//!   EXECUTE                                     follows  repeated  passed on
+//!   EXECUTE    time for the transfer ..         follows  repeated  passed on
 //!   REPLY                                                                                more
 //!   REFUSED                                                                   overtaken
 //!   DONE       lease                     clean  settled  gave all  whole      dropped
@@ -176,4 +176,19 @@ pub fn part_uses(flags: u8) -> u8 {
     flags >> PART_USES_SHIFT
 }
 
+impl ExecuteFlags {
+    /// Adds time for a long value to arrive, at most `TRANSFER_MS_MAX`. It is rounded down. Releases before 0.10 give none.
+    pub(crate) const fn with_transfer(self, transfer_ms: u64) -> Self {
+        Self(self.0 | ((transfer_ms / TRANSFER_UNIT_MS) as u8 & TRANSFER_MASK))
+    }
+
+    /// The milliseconds by which the command may arrive later than its life allows.
+    pub(super) const fn transfer_ms(self) -> u64 {
+        (self.0 & TRANSFER_MASK) as u64 * TRANSFER_UNIT_MS
+    }
+}
+
+pub(crate) const TRANSFER_UNIT_MS: u64 = 512;
+pub(crate) const TRANSFER_MS_MAX: u64 = TRANSFER_MASK as u64 * TRANSFER_UNIT_MS;
+const TRANSFER_MASK: u8 = 7;
 const PART_USES_SHIFT: u32 = 2;

@@ -52,6 +52,7 @@ pub use flags::{
     BeginFlags, ExecuteFlags, FoundFlags, PartFlags, PutDoneFlags, PutsFlags, RefusedFlags, ReplyFlags, ReportFlags,
     VersionsFlags, part_uses,
 };
+pub(crate) use flags::{TRANSFER_MS_MAX, TRANSFER_UNIT_MS};
 
 old_paths!(peer::frame);
 
@@ -340,9 +341,11 @@ impl Head {
     }
 
     /// The moment of the receiver's clock from which on the command of this frame must not be executed, where that clock says `at` now.
+    /// The time that its sender has given for the transfer does not count.
     pub fn deadline(&self, at: Monotonic) -> Monotonic {
         let age_ms = u64::from((at.ms() as u32).wrapping_sub(self.heard_ms));
-        (at + u64::from(self.life) * LIFE_UNIT_MS).minus_ms(age_ms)
+        let transfer_ms = if self.kind == Kind::Execute { ExecuteFlags::of(self).transfer_ms() } else { 0 };
+        (at + u64::from(self.life) * LIFE_UNIT_MS).minus_ms(age_ms.saturating_sub(transfer_ms))
     }
 
     /// Whether the copy in this frame is a hint or a part of a transfer, and no new write.

@@ -18,6 +18,7 @@ use pbcache::peer::agreement::{Feature, Kept, Offer, PROTOCOL, PROTOCOL_MIN, pro
 use pbcache::peer::frame::{self, HEAD_BYTES, Head, Horizon, Kind, MemberVerb, PutDone};
 use pbcache::peer::handshake::Identity;
 use pbcache::peer::stream::Stream;
+use pbcache::time::Monotonic;
 use pbcache::types;
 
 use super::samples::{NOW, Samples, local};
@@ -48,6 +49,22 @@ fn samples_of(protocol: u16) -> Samples {
     samples.add("answer with a disk", std::mem::take(&mut called.output.bytes));
     samples.add("begin flags", vec![frame::BeginFlags::SHARED.bits()]);
     samples
+}
+
+/// The three lowest flags of a command give its value 512 ms each. Once it has arrived, it has no more than its usual life.
+#[test]
+fn the_flags_of_a_command_extend_its_deadline_by_the_transfer() {
+    let left_ms = |kind: Kind, flags: u8, age_ms: u64| {
+        let mut bytes = [0; HEAD_BYTES];
+        bytes[8..12].copy_from_slice(&[kind as u8, flags, 1, 150]);
+        let at = Monotonic::from_ms(100_000);
+        let head = Head { heard_ms: (at.ms() - age_ms) as u32, ..Head::read(&bytes, 0, Horizon::at(NOW)).unwrap() };
+        head.deadline(at) - at
+    };
+    assert_eq!([0, 299, 300].map(|age_ms| left_ms(Kind::Execute, 8, age_ms)), [300, 1, 0]);
+    assert_eq!([0, 512, 811, 812].map(|age_ms| left_ms(Kind::Execute, 8 + 1, age_ms)), [300, 300, 1, 0]);
+    assert_eq!([3883, 3884].map(|age_ms| left_ms(Kind::Execute, 7, age_ms)), [1, 0]);
+    assert_eq!(left_ms(Kind::Batch, 7, 300), 0);
 }
 
 /// The recorded samples whose names begin so, oldest protocol first.
