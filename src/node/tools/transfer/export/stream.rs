@@ -5,6 +5,8 @@
 //!
 //! Lives here: these questions, and the order of the parts. Not here: the picture of the form and its nodes (`types::stream::dump`).
 
+use std::io::Read;
+
 use super::file::Version;
 use super::form;
 use super::large::Links;
@@ -14,11 +16,19 @@ use super::values::{Key, Written};
 use crate::node::tools::transfer::arguments::Family;
 use crate::node::tools::transfer::connection::Header;
 use crate::node::tools::transfer::sorter::Sorter;
+use crate::resp::errors::{ErrorCode, ErrorKind};
+use crate::types::keys::dump;
 use crate::types::stream::{Id, NodeEntry, write_node};
 
 pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, output: &mut Output) -> Result<Written, String> {
     let Links { main, side } = links;
     let Some(needs) = Needs::of(main, side, key.name)? else { return Ok(Written::Gone) };
+    if needs.has_receipts
+        && newest_form(family) >= form::STREAM_WITH_PRODUCERS
+        && let Some(written) = write_dump(main, key, output)?
+    {
+        return Ok(written);
+    }
     let form = needs.form().min(newest_form(family));
     output.key(form, key.name, key.deadline_ms)?;
     let entries = write_entries(main, key.name, output)?;
@@ -52,6 +62,29 @@ pub(super) fn write(links: Links<'_>, key: &Key<'_>, family: Option<Family>, out
         }
     }
     Ok(if is_reduced { Written::Reduced(version_of(form)) } else { Written::Stored(version_of(form)) })
+}
+
+/// Writes a stream by DUMP, the only command that shows its producers' ids. `None`, with nothing written, if it is too long for that.
+fn write_dump(link: &mut Link, key: &Key<'_>, output: &mut Output) -> Result<Option<Written>, String> {
+    link.send(&[b"MEMORY", b"USAGE", key.name]);
+    if number(&link.text()?) > Some(DUMP_BYTES_MAX) {
+        return Ok(None);
+    }
+    link.send(&[b"DUMP", key.name]);
+    let size = match link.header_or_error()? {
+        Header::Bulk(size) if size > dump::TAIL_BYTES as u64 => size,
+        Header::Null => return Ok(Some(Written::Gone)),
+        Header::Error(text) if ErrorCode::of(text.as_bytes()).kind == ErrorKind::OutOfMemory => return Ok(None),
+        Header::Error(text) => return Err(link.refusal(&text)),
+        _ => return Err(link.unexpected()),
+    };
+    let mut form = [0];
+    link.connection.read_exact(&mut form).map_err(|error| link.connection.broken(&error))?;
+    let [form] = form;
+    output.key(form, key.name, key.deadline_ms)?;
+    link.connection.copy_bulk(size - 1, |piece| output.put(piece))?;
+    output.truncate(output.size - dump::TAIL_BYTES as u64)?;
+    Ok(Some(if form::STREAMS.contains(&form) { Written::Stored(version_of(form)) } else { Written::Gone }))
 }
 
 /// The newest form of streams that a server loads.
@@ -268,5 +301,7 @@ const WINDOW_DEFAULT: [u64; 2] = [100, 100];
 /// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
+/// The longest stream with producers that is read by DUMP, which its core computes in one step.
+const DUMP_BYTES_MAX: u64 = 32 << 20;
 /// The node computes a reply to XPENDING in one step.
 const PENDING_AT_ONCE: &[u8] = b"1000";

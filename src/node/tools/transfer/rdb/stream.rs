@@ -46,8 +46,12 @@ pub(in crate::node::tools::transfer) enum Part<'a> {
         duration_s: u64,
         size: u64,
     },
-    /// The stream remembers ids of an idempotent producer.
-    Producer,
+    /// The stream remembers that a message of an idempotent producer has become this entry.
+    Receipt {
+        producer: &'a [u8],
+        message: &'a [u8],
+        id: Id,
+    },
 }
 
 /// The milliseconds in the upper half, and the sequence in the lower.
@@ -121,11 +125,7 @@ pub(super) fn walk(walk: &mut Walk<'_, '_, '_>, form: u8, buffer: &mut Vec<u8>) 
     if form >= 26 {
         let [duration_s, size] = [walk.input.length()?, walk.input.length()?];
         give(walk, Part::Idempotence { duration_s, size })?;
-        for _ in 0..walk.input.length()? {
-            walk.input.skip_text()?;
-            (0..walk.input.length()?).try_for_each(|_| walk.input.skip_text().and_then(|()| walk.input.skip_lengths(2)))?;
-            give(walk, Part::Producer)?;
-        }
+        (0..walk.input.length()?).try_for_each(|_| producer(walk, buffer))?;
         walk.input.skip_lengths(2)?;
     }
     Ok(())
@@ -150,6 +150,17 @@ fn group(walk: &mut Walk<'_, '_, '_>, form: u8, name: &mut Vec<u8>) -> Result<()
         (0..walk.input.length()?).try_for_each(|_| Id::read_raw(walk.input).and_then(|id| give(walk, Part::Released(id))))?;
     }
     give(walk, Part::GroupEnd)
+}
+
+fn producer(walk: &mut Walk<'_, '_, '_>, message: &mut Vec<u8>) -> Result<(), Stop> {
+    let mut producer = Vec::new();
+    walk.load(&mut producer)?;
+    for _ in 0..walk.input.length()? {
+        walk.load(message)?;
+        let id = Id::read(walk.input)?;
+        give(walk, Part::Receipt { producer: &producer, message, id })?;
+    }
+    Ok(())
 }
 
 fn give(walk: &mut Walk<'_, '_, '_>, part: Part<'_>) -> Result<(), Stop> {

@@ -1,10 +1,11 @@
 //! The commands that rebuild a long stream with its groups.
 //!
-//! An entry may be pending after it was deleted, but XCLAIM takes only entries that exist. So each group is built first, on stand-ins
-//! for its pending entries, while the true entries wait in a spool:
+//! An entry may be pending, or have a producer's receipt, after it was deleted. But XCLAIM and XIDMPRECORD take only entries that exist.
+//! So groups and receipts are built first, on stand-ins, while the true entries wait in a spool:
 //!
 //! ```text
 //!   each group:  XGROUP CREATE | XADD stand-ins | XCLAIM each for its consumer | XTRIM all | XSETID 0-0
+//!   a receipt:   XADD a stand-in | XIDMPRECORD | XTRIM all | XSETID 0-0
 //!   then:        XADD the entries | XSETID | XGROUP SETID
 //! ```
 //!
@@ -74,11 +75,12 @@ impl Stream {
             // With the defaults left out, the stream keeps a form that older servers load.
             Part::Idempotence { duration_s: 100, size: 100 } => Ok(()),
             Part::Idempotence { duration_s, size } => {
-                self.defer(&[b"XCFGSET", draft.name, b"IDMP-DURATION", &text(duration_s), b"IDMP-MAXSIZE", &text(size)])
+                draft.send(b"XCFGSET", &[b"IDMP-DURATION", &text(duration_s), b"IDMP-MAXSIZE", &text(size)])
             }
-            Part::Producer => {
-                draft.pipeline.counts.warn("long streams forget the ids by which they recognise a producer's repeated entries");
-                Ok(())
+            Part::Receipt { producer, message, id } => {
+                draft.send(b"XADD", &[&text(id), b"", b""])?;
+                draft.send(b"XIDMPRECORD", &[producer, message, &text(id)])?;
+                remove_stand_ins(draft)
             }
         }
     }
