@@ -1,9 +1,11 @@
 //! Internals for the project's own tests and benches. Only the feature `planted_faults` has this module, and any release may change it.
 //!
-//! Lives here: the steps of a turn that only the I/O backends call otherwise. Not here: any logic.
+//! Lives here: the steps of a turn that only the I/O backends call otherwise, and private parsers for the fuzzer. Not here: any logic.
 
 pub use crate::engine::direct::DirectMistake;
 pub use crate::engine::flash::simulated as flash;
+#[cfg(feature = "program")]
+pub use crate::node::tools::transfer::listing::{RdbKey, RdbListing, RdbReading, list_rdb};
 use crate::runtime::core::Core;
 pub use crate::runtime::tls::records::pair::Pair as TlsPair;
 

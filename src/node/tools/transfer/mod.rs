@@ -32,6 +32,8 @@ use std::io::Write;
 
 use self::arguments::{Export, Import, Sources};
 pub(super) use self::arguments::{export_command, import_command};
+#[cfg(feature = "planted_faults")]
+pub(crate) use self::rdb::listing;
 use crate::node::options::Refusal;
 
 /// Runs `pbcache import` with the words behind it. Returns the exit code.

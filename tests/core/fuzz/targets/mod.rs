@@ -10,6 +10,7 @@ mod files;
 mod lone;
 mod ordered;
 mod peer;
+mod rdb;
 mod restore;
 mod tls;
 
@@ -21,13 +22,14 @@ pub struct Target {
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "text", run: clients::text, seeds: Vec::new },
     Target { name: "meta", run: clients::meta, seeds: Vec::new },
     Target { name: "binary", run: clients::binary, seeds: Vec::new },
     Target { name: "http", run: clients::http, seeds: Vec::new },
     Target { name: "resp", run: clients::resp, seeds: Vec::new },
     Target { name: "restore", run: restore::run, seeds: restore::seeds },
+    Target { name: "rdb", run: rdb::run, seeds: rdb::seeds },
     Target { name: "tls", run: tls::run, seeds: tls::seeds },
     Target { name: "peer", run: peer::run, seeds: peer::seeds },
     Target { name: "ordered", run: ordered::run, seeds: ordered::seeds },

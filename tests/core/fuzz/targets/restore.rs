@@ -43,7 +43,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 const CRC: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_REDIS);
-const VALUES: [&str; 7] = [
+const VALUES: [&str; 10] = [
     "PING;SET k value",
     "PING;PFADD k a b c",
     "PING;RPUSH k a 1 -70000 b",
@@ -51,6 +51,9 @@ const VALUES: [&str; 7] = [
     "PING;HSET k a 1 b c",
     "PING;ZADD k 1 a -inf b 2.5 c",
     "PING;XADD k 1-1 a b;XADD k 1-2 a c;XADD k 2-0 d e f g;XGROUP CREATE k g 0;XREADGROUP GROUP g c COUNT 2 STREAMS k >;XDEL k 1-1",
+    "PING;HSET k a 1 b c;HEXPIRE k 100 FIELDS 1 a",
+    "PING;XADD k IDMP p m * a b;XADD k IDMPAUTO q * a c",
+    "PING;XADD k 1-1 a b;XGROUP CREATE k g 0;XREADGROUP GROUP g c STREAMS k >;XNACK k g FAIL IDS 1 1-1",
 ];
 /// Forms that only Redis writes: a number, an LZF string, an intset, ziplists and listpacks, and quicklists of both.
 const PACKED: [&[u8]; 10] = [

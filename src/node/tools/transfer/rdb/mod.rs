@@ -11,6 +11,8 @@
 //! Lives here: the records. Not here: lengths and texts (`input`), values (`value`, `stream`). The numbers are those of Redis' `rdb.h`.
 
 mod input;
+#[cfg(feature = "planted_faults")]
+pub(crate) mod listing;
 pub(super) mod stream;
 mod value;
 
