@@ -6,7 +6,29 @@ mod export;
 mod fields;
 mod follow;
 mod import;
+mod long_values;
 mod newer_commands;
 mod redis_conf;
 mod sentinel;
 mod streams;
+
+use support::redis_server::Folder;
+
+use crate::server::Server;
+
+/// A node that logs each write to this folder before it answers. Dropping it kills it, and the next one loads the log.
+fn logging_node(folder: &Folder, cores: &str) -> Server {
+    let folder = folder.path().display().to_string();
+    Server::start(&[
+        "--cores",
+        cores,
+        "--max_item_size",
+        "4m",
+        "--durability",
+        "always",
+        "--node_id",
+        "target",
+        "--data_dir",
+        &folder,
+    ])
+}

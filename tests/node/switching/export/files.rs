@@ -11,6 +11,7 @@ use support::redis_server::{Folder, RedisServer, Release};
 
 use super::{Run, client, fill, fill_large, node, ring, write};
 use crate::server::Server;
+use crate::switching::logging_node;
 
 fn export(node: &Server, folder: &Folder, options: &str) -> Run {
     Run::of(&format!("export {}/dump.rdb --node {} {options}", folder.path().display(), node.address()))
@@ -62,6 +63,19 @@ fn import_and_export_give_each_server_its_data_back() {
         }
         assert_loads(release, folder, &expected);
     }
+}
+
+#[test]
+fn a_node_that_has_loaded_its_log_exports_all_of_it() {
+    let (log, folder) = (Folder::new(), Folder::new());
+    let expected = {
+        let node = logging_node(&log, "1");
+        fill(&mut client(&node));
+        fill_large(&mut client(&node));
+        redis_data::read(&mut client(&node))
+    };
+    export(&logging_node(&log, "2"), &folder, "").expect(0, &[&format!("{} keys", expected.len())]);
+    assert_loads(Release::Redis8, folder, &expected);
 }
 
 #[test]
@@ -204,8 +218,36 @@ fn streams_keep_the_state_of_redis_8_where_the_server_has_it() {
     export(&node, &folder, "--for valkey --skip").expect(0, &["2 written", "in 2 streams"]);
     let Some(valkey) = load(Release::Valkey9, folder) else { return };
     assert_eq!(valkey.connect().ask("XAUTOCLAIM big g bob 1000000000 0 JUSTID"), "0-0 2-1 ");
-    write(&mut client, "XADD big IDMP p 1 * f v");
-    export(&node, &Folder::new(), "").expect(1, &["\"big\"", "idempotent producers"]);
+}
+
+/// Symptom: a long stream forgot its producers, so a repeated message became a second entry. Cause: such streams were read and built
+/// by commands that lack these ids. Cure: DUMP reads them, and XIDMPRECORD builds them.
+#[test]
+fn a_long_stream_keeps_its_producers_through_import_ring_copy_and_export() {
+    let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
+    let (mut writer, folder) = (source.connect(), Folder::new());
+    (1..=4).for_each(|id| write(&mut writer, &format!("XADD s {id}-1 f {}", "x".repeat(200_000))));
+    write(&mut writer, "XCFGSET s IDMP-DURATION 5000; XGROUP CREATE s g 0; XREADGROUP GROUP g ann COUNT 1 STREAMS s >");
+    let messages = "XADD s IDMP q 1 * f v; XADD s IDMP p 1 * f v; XADD s IDMPAUTO q * f w; XADD s IDMP p 2 * f v";
+    let ids = writer.ask(messages);
+    write(&mut writer, &format!("XDEL s {}; SAVE", ids.split("; ").nth(1).unwrap()));
+    let (old, new) = (ring(2, "--cores 2"), node(""));
+    Run::of(&format!("import {}/dump.rdb --node {}", source.folder.path().display(), old[0].address())).expect(0, &[]);
+    Run::of(&format!("ring copy {} --node {}", old[1].address(), new.address())).expect(0, &["1 item copied"]);
+    export(&new, &folder, "").expect(0, &["Redis 8.6"]);
+    let Some(back) = load(Release::Redis8, folder) else { return };
+    for mut reader in [client(&old[0]), client(&new), back.connect()] {
+        assert_eq!(reader.ask(messages), ids);
+        redis_data::assert_equal(&redis_data::read(&mut writer), &redis_data::read(&mut reader));
+    }
+}
+
+#[test]
+fn a_stream_that_is_too_long_for_dump_loses_its_producers_only_with_consent() {
+    let node = node("--memory_size 400");
+    let mut client = client(&node);
+    (0..34).for_each(|message| write(&mut client, &format!("XADD s IDMP p {message} * f {}", "x".repeat(1_000_000))));
+    export(&node, &Folder::new(), "").expect(1, &["\"s\"", "idempotent producers", "--skip"]);
 }
 
 /// Redis does not start from a file with a key twice, or with pending entries that no consumer has.

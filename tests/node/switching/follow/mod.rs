@@ -15,12 +15,13 @@ use std::time::Duration;
 use support::random::Random;
 use support::redis::{Redis, Value, until};
 use support::redis_data::{self, Data};
-use support::redis_server::{RedisServer, Release};
+use support::redis_server::{Folder, RedisServer, Release};
 
 use self::follower::{Tool, client, node, ring};
 use self::load::Load;
 use self::proxy::Proxy;
 use crate::server::Server;
+use crate::switching::logging_node;
 
 #[test]
 fn following_redis_7_on_four_cores_ends_equal() {
@@ -40,6 +41,13 @@ fn following_valkey_on_four_cores_ends_equal() {
 #[test]
 fn following_redis_8_in_a_ring_ends_equal() {
     follow_a_random_load(Release::Redis8, &ring()[0], IN_A_RING);
+}
+
+#[test]
+fn following_into_a_node_with_a_log_ends_equal_after_a_kill() {
+    let folder = Folder::new();
+    let Some(source) = follow_a_random_load(Release::Redis8, &logging_node(&folder, "2"), STANDALONE) else { return };
+    assert_same(&source, &logging_node(&folder, "2"));
 }
 
 /// Symptom: with a lag, a node lets a key expire just before its PERSIST arrives, and an HSET makes a hash without its other fields.
@@ -149,9 +157,9 @@ fn commands_between_databases_follow_the_map_and_no_message_is_published() {
     assert_eq!(subscriber.answer(), "message news new");
 }
 
-/// The load runs before the snapshot, during it, and behind a link that is held up and cut.
-fn follow_a_random_load(release: Release, node: &Server, rare: &[&str]) {
-    let Some(source) = RedisServer::start(release, &["--repl-backlog-size", "64mb"]) else { return };
+/// The load runs before the snapshot, during it, and behind a link that is held up and cut. Returns the source, if it is installed.
+fn follow_a_random_load(release: Release, node: &Server, rare: &[&str]) -> Option<RedisServer> {
+    let source = RedisServer::start(release, &["--repl-backlog-size", "64mb"])?;
     let (proxy, mut writer, mut load) = (Proxy::start(&source.address()), source.connect(), Load(Random(seed())));
     load.run(&mut writer, 1000, &[]);
     let mut tool = Tool::start(&format!("{} --follow", url(&proxy.address)), node);
@@ -164,6 +172,7 @@ fn follow_a_random_load(release: Release, node: &Server, rare: &[&str]) {
             proxy.cut_after(1 + load.0.below(5000) as usize);
         }
         load.run(&mut writer, 200, rare);
+        load.wake_a_waiter(&source.address());
         std::thread::sleep(Duration::from_millis(load.0.below(load::SHORT_MS / 2)));
     }
     proxy.hold(false);
@@ -180,6 +189,7 @@ fn follow_a_random_load(release: Release, node: &Server, rare: &[&str]) {
     assert_same(&source, node);
     let statistics = writer.ask("INFO stats");
     assert!(statistics.contains("sync_full:1\r") && !statistics.contains("sync_partial_ok:0\r"), "{statistics}");
+    Some(source)
 }
 
 #[track_caller]
@@ -189,17 +199,26 @@ fn assert_same(source: &RedisServer, node: &Server) {
     let mut expected = redis_data::read(&mut reader);
     // A hash whose fields have all expired is listed until the source frees it.
     expected.retain(|_, parts| parts[0].bytes() == b"stream" || !parts[2].clone().into_list().is_empty());
-    redis_data::assert_equal(&without_estimates(expected), &without_estimates(redis_data::read(&mut client(node))));
+    redis_data::assert_equal(&comparable(expected), &comparable(redis_data::read(&mut client(node))));
 }
 
-/// Servers differ in when they cache the estimate of a HyperLogLog.
-fn without_estimates(mut data: Data) -> Data {
+/// Servers differ in when they cache the estimate of a HyperLogLog. Valkey tells no replica of a consumer whose XREADGROUP has found nothing.
+fn comparable(mut data: Data) -> Data {
     for parts in data.values_mut() {
         if let [_, _, Value::List(values)] = &mut parts[..]
             && let [Value::Text(bytes)] = &mut values[..]
             && bytes.starts_with(b"HYLL")
         {
             bytes[8..16].fill(0);
+        }
+        if let [Value::Text(kind), _, Value::List(values)] = &mut parts[..]
+            && kind == b"stream"
+        {
+            let is_idle_reader =
+                |pair: &[Value]| matches!(pair, [Value::Text(name), Value::Number(0)] if name.starts_with(b"r"));
+            while let Some(at) = values.windows(2).position(is_idle_reader) {
+                values.drain(at..at + 2);
+            }
         }
     }
     data

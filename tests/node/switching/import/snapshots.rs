@@ -1,6 +1,7 @@
 //! RDB files arrive whole, and `--check` tells about them.
 
 use super::*;
+use crate::switching::logging_node;
 
 /// Collections that go in pieces, under names with and without a hash tag, and in a database whose names are hashed differently.
 fn fill_long(client: &mut Redis, release: Release) {
@@ -55,6 +56,17 @@ fn the_files_of_all_releases_arrive_whole_and_a_second_import_changes_nothing() 
             nodes.assert_has(&expected);
         }
     }
+}
+
+/// Symptom: the key with an empty name was gone after a restart. Cause: the loader took it for damage. Cure: it bounds only the longest name.
+#[test]
+fn imported_data_survives_a_kill_of_a_node_with_a_log() {
+    let Some(source) = RedisServer::start(Release::Redis8, &[]) else { return };
+    fill_short(&mut source.connect(), Release::Redis8);
+    fill_long(&mut source.connect(), Release::Redis8);
+    let folder = Folder::new();
+    Nodes(vec![logging_node(&folder, "2")]).import(&save(&source), "").succeeds_with("0 expired, 0 skipped");
+    Nodes(vec![logging_node(&folder, "1")]).assert_has(&data(&source));
 }
 
 #[test]

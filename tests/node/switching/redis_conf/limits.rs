@@ -62,8 +62,7 @@ fn a_queue_of_half_the_memory_survives_a_kill() {
     assert_eq!(site.connect().ask("LLEN {k}queue"), JOBS_COUNT.to_string());
 }
 
-/// Writes at the keys' coordinator in a ring of two, kills that node, and reads from the other. A write through the other node would have
-/// only 300 ms to arrive, which a loaded machine may exceed.
+/// Writes at the keys' coordinator in a ring of two, kills that node, and reads from the other.
 fn through_ring(memory: &str, write: impl Fn(&mut Redis), check: impl Fn(&mut Redis)) {
     let sites = [Site::new(), Site::new()];
     let members = format!("127.0.0.1:{},127.0.0.1:{}", sites[0].port, sites[1].port);
