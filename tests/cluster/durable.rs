@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use support::redis::Redis;
+use support::redis::{Redis, until};
 
 use super::ring::{Ring, value_of};
 use crate::changes::changing::settled;
@@ -110,6 +110,62 @@ fn a_node_that_returns_with_its_log_is_not_refilled() {
     nodes.ring.kill(0);
     nodes.ring.expect_all(&[2], &keys);
 }
+
+#[test]
+fn expiring_fields_and_producers_come_through_a_join_hints_and_kills() {
+    let mut nodes = DurableRing::start("fields", "always");
+    let client = |nodes: &DurableRing, node| Redis::connect(&nodes.ring.id(node));
+    let early = write_fields_and_messages(&mut client(&nodes, 0), "early");
+    nodes.folders.with_options(3, "1", |options| nodes.ring.join(0, options));
+    settled(&nodes.ring, &[3, 0]);
+    nodes.ring.kill(2);
+    let missed = write_fields_and_messages(&mut client(&nodes, 0), "missed");
+    (0..2).chain([3]).for_each(|node| nodes.ring.kill(node));
+    (0..4).for_each(|node| nodes.restart(node, "1"));
+    settled(&nodes.ring, &[2, 0]);
+    nodes.ring.kill(0);
+    let mut reader = client(&nodes, 2);
+    for Written { key, fields_count, id } in early.into_iter().chain(missed) {
+        let deadlines = format!("HPEXPIRETIME {key} FIELDS 3 0 1 2");
+        until(|| reader.ask(&deadlines) == format!("{LATE_MS} -2 -1"));
+        assert_eq!(reader.ask(&format!("HLEN {key}")), (fields_count - 1).to_string(), "{key}");
+        assert_eq!(add_message(&mut reader, &key), id, "{key}");
+        assert_eq!(reader.ask(&format!("XLEN {key}:stream")), "1", "{key}");
+    }
+}
+
+/// A hash whose field 0 ends late and field 1 soon, and a stream with one message of a producer.
+struct Written {
+    key: String,
+    fields_count: usize,
+    id: String,
+}
+
+/// Each write is repeated until it succeeds, because a node may just have died.
+fn write_fields_and_messages(client: &mut Redis, prefix: &str) -> Vec<Written> {
+    let write = |number: usize| {
+        let (key, fields_count) = (format!("{prefix}{number}"), if number.is_multiple_of(10) { 1500 } else { 3 });
+        let fields: String = (0..fields_count).map(|field| format!(" {field} value")).collect();
+        let hash =
+            format!("DEL {key}; HSET {key}{fields}; HPEXPIREAT {key} {LATE_MS} FIELDS 1 0; HPEXPIRE {key} 900 FIELDS 1 1");
+        until(|| client.ask(&hash).ends_with(&format!("; {fields_count}; 1; 1")));
+        let stream = format!("XGROUP CREATE {key}:stream g 0 MKSTREAM; XCFGSET {key}:stream IDMP-DURATION 5000");
+        until(|| client.ask(&stream).ends_with("; OK"));
+        Written { id: add_message(client, &key), key, fields_count }
+    };
+    (0..40).map(write).collect()
+}
+
+fn add_message(client: &mut Redis, key: &str) -> String {
+    let mut id = String::new();
+    until(|| {
+        id = client.ask(&format!("XADD {key}:stream IDMP producer message * f v"));
+        id.starts_with(|letter: char| letter.is_ascii_digit())
+    });
+    id
+}
+
+const LATE_MS: u64 = 4_102_444_800_123;
 
 #[test]
 fn a_removed_node_brings_back_none_of_its_items() {
