@@ -307,8 +307,8 @@ impl<'a> Iterator for Tokens<'a> {
         if self.words.is_empty() {
             return None;
         }
-        // Most flags are one letter.
-        let end = if let [_] | [_, b' ', ..] = self.words { 1 } else { scan::word_end(self.words, 0) };
+        // Most flags are one letter. No word is empty, though the words from another node may begin with a space.
+        let end = if let [_] | [_, b' ', ..] = self.words { 1 } else { scan::word_end(self.words, 1) };
         let word = &self.words[..end];
         self.words = &self.words[scan::word_start(self.words, end)..];
         Some(word)
