@@ -33,11 +33,13 @@
 //!   with a hash tag   | 0 | 127 | 255 | name           without   | 0 | 127 | 255 | { | name | } |
 //! ```
 //!
-//! The keys of a pinned database have one of 4,096 hash tags in front of the name: see `pins`.
+//! The keys of a pinned database have one of 4,096 hash tags in front of the name: see `pins`. The losers of conflicts have a
+//! hidden database: see `losers`.
 //!
 //! Lives here: hashing and the arithmetic of places. Not here: who owns a bucket (`placement`), where an item lies (`engine`).
 //! Hash tags follow the Redis Cluster specification, *Hash tags*.
 
+pub(crate) mod losers;
 pub(crate) mod pins;
 
 use arrayvec::ArrayVec;
@@ -233,6 +235,7 @@ impl<'a> Key<'a> {
                 store_name(&name, buffer)?;
             }
             Encoding::Database(0) => store_name(self.bytes, buffer)?,
+            Encoding::Database(losers::PLACE) => losers::store(self.bytes, buffer)?,
             Encoding::Database(place @ pins::PLACE_FIRST..=pins::PLACE_LAST) => store_pinned(place, self.bytes, buffer)?,
             Encoding::Database(number @ BASE64_FIRST..=BASE64_LAST) => {
                 let mut bytes = [0; KEY_BYTES_MAX];
@@ -280,7 +283,7 @@ pub fn database_of(key: &[u8]) -> (u8, &[u8]) {
             (*place, name)
         }
         [0, place, b'{', _, _, _, b'}', name @ ..] if pins::is_pinned(*place) => (*place, name),
-        [0, ..] => (0, unescaped(key)),
+        [0, ..] => losers::subject_of(key).map_or_else(|| (0, unescaped(key)), |subject| (losers::PLACE, subject)),
         key => (0, key),
     }
 }
@@ -377,8 +380,13 @@ pub fn routing_part(key: &[u8]) -> &[u8] {
 }
 
 fn tag_of(key: &[u8]) -> &[u8] {
-    if let Some([b'{', name @ .., b'}']) = key.strip_prefix(&ESCAPE) {
-        return name;
+    if let Some(escaped) = key.strip_prefix(&ESCAPE) {
+        if let [b'{', name @ .., b'}'] = escaped {
+            return name;
+        }
+        if let Some(subject) = losers::subject_of(key) {
+            return routing_part(subject);
+        }
     }
     let Some(open) = memchr::memchr(b'{', key) else { return key };
     let rest = &key[open + 1..];

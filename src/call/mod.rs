@@ -29,6 +29,7 @@ pub(crate) mod glob;
 pub mod images;
 pub mod jobs;
 mod long_double;
+pub(crate) mod losers;
 pub(crate) mod monitor;
 pub(crate) mod movable;
 pub(crate) mod pubsub;
@@ -306,6 +307,25 @@ pub trait Keys {
     #[doc(hidden)]
     fn remove_record(&mut self, _name: &[u8]) -> Result<(), Fault> {
         Err(Fault::Line(builtin::NOT_AMONG_OTHERS))
+    }
+
+    /// The versions of a key that have lost a conflict, as `losers` encodes them; `None` if there are none.
+    ///
+    /// # Errors
+    /// The keys are not those of one core.
+    #[doc(hidden)]
+    fn losers(&mut self, _key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        Err(Fault::Line(builtin::NOT_AMONG_OTHERS))
+    }
+
+    /// Removes these versions.
+    #[doc(hidden)]
+    fn remove_losers(&mut self, _key: &[u8]) {}
+
+    /// The version of the delete of an absent key; 0 if none is known.
+    #[doc(hidden)]
+    fn deleted_at(&mut self, _key: &[u8]) -> u64 {
+        0
     }
 
     /// Length of the longest answer, in bytes. A transaction's answers count together.

@@ -164,6 +164,12 @@ pub enum Mistake {
     /// A core that has stood still takes that time for a split.
     #[cfg(feature = "planted_faults")]
     StandstillIgnored,
+    /// A write that another node's version replaces before its verdict is not set aside.
+    #[cfg(feature = "planted_faults")]
+    ReplacedForgotten,
+    /// A resolution removes the losers only on its coordinator.
+    #[cfg(feature = "planted_faults")]
+    ResolutionUncopied,
     /// Every job is sent again when its node goes away.
     #[cfg(feature = "planted_faults")]
     JobRepeated,

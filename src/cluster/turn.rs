@@ -436,6 +436,7 @@ impl Turn<'_> {
         purge::unowned_slice(self);
         anti_entropy::tick(self);
         reload::tick(self);
+        conflicts::delivery::tick(self);
         watermark::tick(self);
         hint_log::tick(self);
     }

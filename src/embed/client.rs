@@ -13,7 +13,9 @@ use serde::de::DeserializeOwned;
 use super::meta::{self, Line};
 use super::near_cache::Nearby;
 use super::pending::Decode;
-use super::{Codec, Error, Home, Item, Json, NearBuilder, Pending, Record, Reply, Ttl, Typed, jobs, reply};
+use super::{
+    Codec, Conflict, Error, Home, Item, Json, NearBuilder, Pending, Record, Reply, Resolution, Ttl, Typed, jobs, record, reply,
+};
 use crate::call::batch::fits_arity;
 use crate::call::databases::pins::Pinned;
 use crate::call::{Registry, flag};
@@ -151,6 +153,33 @@ impl Client {
     /// The node that coordinates a key now.
     pub fn home(&self, key: impl AsRef<[u8]>) -> Pending<Home> {
         self.call_by_prefix(&[b"JOB", b"HOME", key.as_ref()]).map(jobs::home)
+    }
+
+    /// The keys with this prefix that have an unresolved [`Conflict`], sorted. Walks over the keys of each core that has any.
+    ///
+    /// The prefix also chooses the database, as that of a key does.
+    pub fn conflicts(&self, prefix: impl AsRef<[u8]>) -> Pending<Vec<Vec<u8>>> {
+        let (prefix, queue) = (prefix.as_ref(), &self.0.queues[0]);
+        let command = Command::new(reply::encode(&[b"CONFLICT", b"LIST", prefix]), Form::Resp);
+        Pending::send(queue, Command { place: self.place_of(prefix), ..command }, reply::decode).map(record::texts_of)
+    }
+
+    /// Reads the winning and the losing versions of a key at one moment; `None` if it has no unresolved conflict.
+    pub fn conflict(&self, key: impl AsRef<[u8]>) -> Pending<Option<Conflict>> {
+        let key = key.as_ref().to_vec();
+        self.call_by_prefix(&[b"CONFLICT", b"GET", &key]).map(|reply| Conflict::of_reply(key, reply))
+    }
+
+    /// Writes the key of a conflict and removes its losers, in one step.
+    ///
+    /// Ends with [`Error::Changed`] if the key was written or resolved since `conflict` was read, or has a further loser.
+    pub fn resolve(&self, conflict: &Conflict, resolution: Resolution) -> Pending<()> {
+        let words = match conflict.words(resolution) {
+            Ok(words) => words,
+            Err(error) => return Pending::known(Err(error)),
+        };
+        let resolved = self.call_by_prefix(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        resolved.map(|reply| if reply == Reply::Integer(1) { Ok(()) } else { Err(Error::Changed) })
     }
 
     /// The same cache with values of type `T`, stored as JSON.

@@ -22,7 +22,7 @@ pub enum Error {
     Away,
     /// The command may have been executed, or a part of it: the sentence says what came between.
     Unknown(String),
-    /// The item of a `cas` has another version, or is gone.
+    /// The item of a `cas` or a `resolve` has another version, or is gone.
     Changed,
     /// The key is empty or longer than 250 bytes, or longer than 186 with spaces or control characters in it.
     BadKey,

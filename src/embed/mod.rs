@@ -12,6 +12,7 @@
 
 mod builder;
 mod client;
+mod conflict;
 mod error;
 mod item;
 mod jobs;
@@ -25,6 +26,7 @@ mod typed;
 
 pub use self::builder::{Builder, Doors};
 pub use self::client::Client;
+pub use self::conflict::{Conflict, Resolution, Sibling, SiblingValue};
 pub use self::error::Error;
 pub use self::item::{Item, Ttl};
 pub use self::jobs::Home;

@@ -65,12 +65,12 @@ impl Record {
     }
 }
 
-fn texts_of(reply: Reply) -> Result<Vec<Vec<u8>>, Error> {
+pub(super) fn texts_of(reply: Reply) -> Result<Vec<Vec<u8>>, Error> {
     let Reply::Array(elements) = reply else { return Err(Error::garbled()) };
     elements.into_iter().map(text_of).collect()
 }
 
-fn text_of(reply: Reply) -> Result<Vec<u8>, Error> {
+pub(super) fn text_of(reply: Reply) -> Result<Vec<u8>, Error> {
     if let Reply::Bytes(bytes) = reply { Ok(bytes) } else { Err(Error::garbled()) }
 }
 

@@ -481,6 +481,18 @@ impl Engine {
     /// Visits readable items from `cursor` on, about `budget` of them; `None` when the walk is over. An item that is there
     /// during the whole walk is visited at least once. Of a value on flash it shows only the length, as `Value::Dropped`.
     pub fn walk(&mut self, cursor: Cursor, now: Timestamp, budget: u32, visit: &mut dyn FnMut(Entry<'_>)) -> Option<Cursor> {
+        self.walk_chosen(cursor, now, budget, |key| !crate::key::losers::is_key(key), visit)
+    }
+
+    /// As `walk`, over the items with some keys. The losers of conflicts are items that no client sees as keys.
+    fn walk_chosen(
+        &mut self,
+        cursor: Cursor,
+        now: Timestamp,
+        budget: u32,
+        is_chosen: impl Fn(&[u8]) -> bool,
+        visit: &mut dyn FnMut(Entry<'_>),
+    ) -> Option<Cursor> {
         let seconds = now.seconds();
         self.advance(now);
         self.show_all();
@@ -490,6 +502,7 @@ impl Engine {
                 && !record.unreadable(seconds, engine.fence)
                 && !record.has_ended(now)
                 && !engine.is_covered(record)
+                && is_chosen(record.key())
             {
                 visit(Entry { key: record.key(), item: engine.item(slot, seconds) });
             }

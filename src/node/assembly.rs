@@ -64,7 +64,8 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let check_behind = check_behind(&config, security)?;
     let sockets = Sockets::claim(&mut config)?;
     let (is_cluster, settings) = (config.redis.is_cluster, config.redis.all_settings().collect());
-    let modes = Modes { is_cluster, is_embedded: config.is_embedded, is_closed_to_clients: config.is_closed_to_clients };
+    let (is_closed_to_clients, keeps_losers) = (config.is_closed_to_clients, !config.jobs.kept.is_empty());
+    let modes = Modes { is_cluster, is_embedded: config.is_embedded, is_closed_to_clients, keeps_losers };
     let (options, scripts, crossing) = (config.options.clone(), config.scripts, config.crossing);
     let jobs = std::mem::take(&mut config.jobs);
     let (pinned, ordered) = (config.pinned.clone(), config.ordered.clone());
@@ -358,6 +359,8 @@ struct Modes {
     is_cluster: bool,
     is_embedded: bool,
     is_closed_to_clients: bool,
+    /// Some database has `--conflicts keep`.
+    keeps_losers: bool,
 }
 
 /// What the cores share.
@@ -376,6 +379,7 @@ fn shared(options: &Options, plan: Option<&RingPlan>, modes: Modes, pinned: Pinn
                 .limited_to(options.databases)
                 .in_cluster(modes.is_cluster)
                 .with_pinned(pinned)
+                .keeping_losers(modes.keeps_losers)
                 .with_ordered(ordered),
         )),
         listening: AtomicU32::new(options.cores.into()),

@@ -69,12 +69,14 @@ pub enum Feature {
     SharedLinks = 10,
     /// Copies of new writes share a frame and its answer, and so do replies that were not ready at once.
     BatchedCopies = 11,
+    /// Items that hold the losers of conflicts, and the frames that bring a loser to its coordinator.
+    Losers = 12,
 }
 
 /// The features of every node of this release.
 const FEATURES: u64 = {
     use Feature::{
-        BatchedCopies, HeldKeys, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks, Unsaved, Wakeups,
+        BatchedCopies, HeldKeys, Losers, Patches, Pins, PulledReplies, Readers, Records, Runs, SharedLinks, Unsaved, Wakeups,
     };
     1 << PulledReplies as u8
         | 1 << HeldKeys as u8
@@ -87,6 +89,7 @@ const FEATURES: u64 = {
         | 1 << Wakeups as u8
         | 1 << SharedLinks as u8
         | 1 << BatchedCopies as u8
+        | 1 << Losers as u8
 };
 
 /// The part of its former life that a node has restored from disk.

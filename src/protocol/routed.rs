@@ -1,4 +1,4 @@
-//! Requests of HTTP and meta clients that a Redis command serves: records and jobs.
+//! Requests of HTTP and meta clients that a Redis command serves: records, jobs and conflicts.
 //!
 //! ```text
 //!   PUT /_/record/R/ITEM, a body --step--> Call { hset }, key R, the body --spell--> $4 hset  $1 R  $4 ITEM  $5 hello
@@ -24,6 +24,8 @@ pub(super) struct Arguments<'a> {
     pub name: Option<&'a [u8]>,
     /// The value of the request is the last word.
     pub has_value: bool,
+    /// The last words, if they were translated from the value.
+    pub translated: Vec<Vec<u8>>,
 }
 
 /// The verb of a step that runs this row. `None` if the registry lacks the row.
@@ -78,6 +80,7 @@ pub fn spell<'a>(
     if arguments.has_value {
         answer.bulk_of(command.value.len(), |output| command.value.each_slice(|slice| output.extend_from_slice(slice)));
     }
+    arguments.translated.iter().for_each(|word| answer.bulk(word));
     let key = Key::named(&buffer[key_end - name.len()..key_end], database).ok_or(MALFORMED)?;
     let verb = Verb::Call(Call { is_long: false, has_more_keys: records::is_delete(spec), database, ..call });
     Ok((Command { key, verb, value: Value::Bytes(buffer) }, Framing { head: framing.head, words }))

@@ -20,6 +20,7 @@ pub mod bits;
 pub(crate) mod blocking;
 pub mod channel;
 pub mod collection;
+mod conflict;
 pub mod counts;
 mod geo;
 pub mod glob;
@@ -84,4 +85,5 @@ const FAMILIES: &[(Option<Type>, &[Definition])] = &[
     (None, crate::call::jobs::commands::COMMANDS),
     (Some(hash::expiring::TYPE), hash::expiring::COMMANDS),
     (None, builtin::sentinel::COMMANDS),
+    (None, conflict::COMMANDS),
 ];

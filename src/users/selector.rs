@@ -92,6 +92,9 @@ impl Selector {
         forbidden.or_else(|| match command.spec.name {
             "sort" | "sort_ro" => sort_pattern(words).filter(|_| !self.reads_prefix(b"")),
             "record|del" => words.get(2).filter(|name| !self.deletes_tag(name)).map(|_| 2),
+            "conflict|list" => {
+                (!self.reads_prefix(words.get(2).copied().unwrap_or_default())).then_some(words.len().min(3) - 1)
+            }
             "client|tracking" => self.forbidden_broadcast(words),
             _ => None,
         })

@@ -52,6 +52,7 @@ pub fn may_be_queued(spec: &Spec) -> bool {
     !["connection", "cluster", "pubsub"].contains(&spec.group)
         && !["debug", "monitor", "save", "shutdown", "swapdb"].contains(&spec.name)
         && !spec.name.starts_with("sentinel")
+        && !super::losers::are_reached_by(spec)
 }
 
 /// The handler of the commands that no core runs. It always fails.

@@ -35,6 +35,7 @@ pub(crate) enum Query {
     Sentinel(Sentinel),
     BgRewriteAof,
     BgSave,
+    ConflictList,
     Debug,
     FlushAll,
     FunctionFlush,

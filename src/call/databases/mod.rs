@@ -124,6 +124,12 @@ impl Databases {
         Self { pinned, ..self }
     }
 
+    /// Sets whether the losers of conflicts are exempt from eviction.
+    pub(crate) fn keeping_losers(mut self, are_kept: bool) -> Self {
+        self.kept[usize::from(key::losers::PLACE)] = are_kept;
+        self
+    }
+
     /// Marks these databases as ordered.
     pub(crate) fn with_ordered(self, ordered: OrderedKeys) -> Self {
         Self { ordered, ..self }

@@ -139,4 +139,4 @@ impl Absences {
 
 /// Absences that have ended and are remembered, and for how long: links may come and go before the other core has told all its writes.
 const ENDED_MAX: usize = 128;
-const REMEMBERED_MS: u64 = 300_000;
+pub(super) const REMEMBERED_MS: u64 = 300_000;

@@ -13,14 +13,20 @@
 //! anybody.
 //!
 //! Lives here: the verdict. Not here: times without a link (`absences`), a stand-in's writes (`runs`), deleted records (`records`), counts and names (`report`), the
-//! delete that may follow (`reload`), which version wins (`engine::replication`).
+//! delete that may follow (`reload`), which version wins (`engine::replication`). With `--conflicts keep`, `replaced` holds a write until
+//! its verdict, `losers` queues a loser, `delivery` brings it to its coordinator, `store` writes it there, `held` counts it,
+//! `commands` serves its readers, and `upgrades` looks after nodes of older releases.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use self::absences::{Absence, Absences, Clocks};
+use self::held::Held;
+use self::losers::Losers;
 use self::own_writes::{OwnWrite, own_write, written};
+use self::replaced::Replaced;
 use self::runs::{Run, Runs};
+use self::upgrades::Upgrades;
 use super::links::LinkId;
 use super::mistakes::planted;
 use super::view::PeerId;
@@ -32,15 +38,23 @@ use crate::peer::frame::{self, Frame, FrameError, Kind};
 use crate::version::Version;
 
 mod absences;
+pub(super) mod commands;
+pub(super) mod delivery;
+mod held;
+mod losers;
 mod own_writes;
 mod records;
 pub(super) mod reload;
+mod replaced;
 mod report;
 mod runs;
+mod store;
+mod upgrades;
 
 pub(crate) use self::report::Conflict;
 pub use self::report::Conflicts;
 pub(super) use self::runs::on_runs_answer;
+pub(super) use self::upgrades::is_last_holder;
 
 /// What one core knows of splits.
 #[derive(Default)]
@@ -57,12 +71,16 @@ pub(super) struct Splits {
     /// Keys to be deleted, each with the CAS of its winner.
     reloads: VecDeque<(Box<[u8]>, u64)>,
     reload_bytes: usize,
+    replaced: Replaced,
+    losers: Losers,
+    held: Held,
+    upgrades: Upgrades,
 }
 
 impl Splits {
-    /// Whether runs or deletes wait to be sent.
+    /// Whether runs, deletes or losers wait to be sent.
     pub fn is_busy(&self) -> bool {
-        !self.reloads.is_empty() || !self.runs.is_empty()
+        !self.reloads.is_empty() || !self.runs.is_empty() || !self.losers.is_empty() || self.upgrades.is_walking()
     }
 
     /// The next key to be deleted, with the CAS that it must still have.
@@ -125,6 +143,8 @@ pub(super) fn on_link_lost(turn: &mut Turn<'_>, link: LinkId) {
 pub(super) fn tick(turn: &mut Turn<'_>) {
     runs::tick(turn);
     records::tick(turn);
+    held::tick(turn);
+    upgrades::tick(turn);
     let Cluster { view, links, splits, .. } = &mut *turn.cluster;
     if splits.absences.is_empty() {
         return;
@@ -134,8 +154,9 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
         view.has(node) && links.overlapping(node).any(|other| other == link)
     });
     if splits.absences.is_empty() {
-        (splits.own, splits.taken) = Default::default();
+        (splits.own, splits.taken, splits.replaced) = Default::default();
     }
+    splits.replaced.sweep(turn.at, !splits.runs.is_empty());
 }
 
 /// This core has not run for as long as a lease lasts.
@@ -159,7 +180,8 @@ pub(super) fn base_of(turn: &mut Turn<'_>, key: &Key<'_>) -> Option<Version> {
 
 /// This core has written a key over `base`: the absent nodes that rank before it are to hear of that.
 pub(super) fn on_written(turn: &mut Turn<'_>, key: &Key<'_>, base: Version) {
-    let Some(last) = turn.engine.copy_of(key, turn.now).map(|here| written(&here)) else { return };
+    let last = turn.engine.copy_of(key, turn.now).map(|here| written(&here));
+    let Some(last) = last.filter(|_| !crate::key::losers::is_key(key.bytes)) else { return };
     let (bucket, buckets) = (turn.bucket_of(key.hash), turn.buckets());
     let Cluster { cache, view, links, splits, options, .. } = &mut *turn.cluster;
     for node in view.cached_ranking(cache, bucket).take_while(|&node| node != view.me) {
@@ -183,14 +205,15 @@ fn on_copy_after_absence(turn: &mut Turn<'_>, sender: PeerId, incoming: &Replica
     let key = &incoming.key;
     // Most copies come from the first owner, for which nobody stands in while it is there.
     if turn.owners(turn.bucket_of(key.hash)).first() == Some(&sender) {
-        return;
+        return replaced::set_aside(turn, key, incoming.version);
     }
     let here = records::last_write(turn, key);
     let own = here.and_then(|here| own_write(turn, key, here));
-    let splits = &mut turn.cluster.splits;
     if let Some(own) = own {
-        splits.remember(key.whole_hash(), own);
+        turn.cluster.splits.remember(key.whole_hash(), own);
     }
+    replaced::set_aside(turn, key, incoming.version);
+    let splits = &mut turn.cluster.splits;
     // Two nodes may have the same bits, and the clock at the end of an absence has observed the other side's versions.
     let matters = splits.absences.has_lasting() || turn.engine.may_have_given(incoming.version);
     if matters && here.is_none_or(|here| here.version < incoming.version) {
@@ -201,6 +224,14 @@ fn on_copy_after_absence(turn: &mut Turn<'_>, sender: PeerId, incoming: &Replica
     }
 }
 
+/// The item of a key is about to be removed, because other nodes have it or a newer one.
+#[inline]
+pub(super) fn on_removal(turn: &mut Turn<'_>, key: &Key<'_>) {
+    if !turn.cluster.splits.absences.is_empty() {
+        replaced::set_aside(turn, key, Version::MAX);
+    }
+}
+
 /// Whether a `Versions` has the runs of a stand-in.
 pub(super) fn has_runs(frame: &Frame<'_>) -> bool {
     frame.head.flags & runs::RUNS != 0
@@ -208,13 +239,16 @@ pub(super) fn has_runs(frame: &Frame<'_>) -> bool {
 
 /// Another node tells what it has written in the place of this one.
 pub(super) fn serve(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output: &mut Buffer) -> Result<(), FrameError> {
-    let mut list = frame.list()?;
+    let (mut list, mut wanted) = (frame.list()?, Vec::new());
     while let Some((key, run)) = Run::read(&mut list, turn.horizon())? {
         if let Some(sender) = from.node.filter(|_| turn.routes.core_of(key.hash) == turn.core) {
             judge(turn, sender, &key, run);
+            if turn.cluster.splits.losers.wants(key.bytes, run.last.version) {
+                frame::write_version_of(key.bytes, run.last.version, &mut wanted);
+            }
         }
     }
-    frame::write(output, (Kind::Differ, 0, 0, from.id), turn.stamp(), Value::EMPTY, |_| {});
+    frame::write(output, (Kind::Differ, 0, 0, from.id), turn.stamp(), Value::Bytes(&wanted), |_| {});
     Ok(())
 }
 
@@ -247,6 +281,11 @@ fn judge(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, run: Run) {
     splits.report.note(Conflict { place, name: name.into(), node, unix_ms, has_won });
     if !winner.is_deleted && splits.report.reloads(place) && !splits.add_reload(key.bytes, winner.cas) {
         splits.report.note_reload(false);
+    }
+    if splits.report.keeps(place) {
+        // The lookup above may have found that the item's record is deleted.
+        records::tick(turn);
+        losers::on_verdict(turn, sender, key, own.written, theirs);
     }
 }
 

@@ -7,9 +7,10 @@
 //!
 //! Lives here: these two cases. Not here: every other verdict (`conflicts`), the delete itself (`engine::replication::record_tombstones`).
 
-use super::Conflict;
+use super::absences::Absence;
 use super::own_writes::{own_write, written};
 use super::runs::Written;
+use super::{Conflict, losers, replaced};
 use crate::call::databases::records::Record;
 use crate::cluster::Turn;
 use crate::engine::Covered;
@@ -26,26 +27,32 @@ pub(super) fn last_write(turn: &mut Turn<'_>, key: &Key<'_>) -> Option<Written> 
 
 /// Judges the items that deleted records have taken with them since the last tick.
 pub(super) fn tick(turn: &mut Turn<'_>) {
-    let (covered, missed_count) = turn.engine.take_covered(!turn.cluster.splits.absences.is_empty());
+    let splits = &turn.cluster.splits;
+    let value_bytes_max = if splits.report.keeps_any() { turn.engine.losers_bytes_max() } else { 0 };
+    let (covered, missed_count) = turn.engine.take_covered(!splits.absences.is_empty(), value_bytes_max);
     (0..missed_count).for_each(|_| turn.cluster.splits.report.note_unchecked());
     covered.iter().for_each(|covered| judge(turn, covered));
 }
 
-fn judge(turn: &mut Turn<'_>, &Covered { ref key, version, deleted_at }: &Covered) {
+fn judge(turn: &mut Turn<'_>, &Covered { ref key, version, deleted_at, ref loser }: &Covered) {
     let key = Key::new(key);
+    let is_kept = turn.cluster.splits.report.keeps_key(key.bytes);
+    if is_kept {
+        replaced::add(turn, &key, version, |_| loser.clone());
+    }
     let is_own = own_write(turn, &key, Written { version, cas: 0, is_deleted: false }).is_some();
     // Only the first owner judges here: it hears of any other node's writes by their runs.
     if !is_own || is_own_delete(turn, &key, deleted_at) || turn.owners(turn.bucket_of(key.hash)).first() != Some(&turn.me()) {
         return;
     }
-    let mut absences = turn.cluster.splits.absences.iter();
-    let Some(absence) = absences.find(|absence| absence.spans_own(version) && absence.meets_theirs(deleted_at, deleted_at))
-    else {
-        return;
-    };
+    let has_both = |absence: &&Absence| absence.spans_own(version) && absence.meets_theirs(deleted_at, deleted_at);
+    let Some(absence) = turn.cluster.splits.absences.iter().find(has_both) else { return };
     let node = turn.cluster.view.id_of(turn.cluster.links.link(absence.link).node).as_str().into();
     let (place, name) = database_of(key.bytes);
     turn.cluster.splits.report.note(Conflict { place, name: name.into(), node, unix_ms: turn.now.unix_ms, has_won: false });
+    if is_kept {
+        losers::keep(turn, key.bytes, version, loser.clone());
+    }
 }
 
 /// Whether this core has given the delete of a key's record its version. Two nodes may have the same bits.

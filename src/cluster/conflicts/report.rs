@@ -2,19 +2,26 @@
 //!
 //! Only a conflict takes the lock.
 //!
-//! Lives here: this record, and `--conflicts`. Not here: the verdict (`conflicts`), `stats conflicts` (`node::memcached::conflicts`).
+//! Lives here: this record, and `--conflicts`. Not here: the verdict (`conflicts`), `stats conflicts` (`node::memcached::jobs`).
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use crate::key::database_of;
+
 /// The conflicts of one node.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Conflicts {
     policy: OnceLock<Policy>,
+    /// The ids of the databases whose losers are kept.
+    kept_places: OnceLock<Vec<u8>>,
     found: AtomicU64,
+    kept: AtomicU64,
+    not_kept: AtomicU64,
+    unresolved: AtomicU64,
     reloaded: AtomicU64,
     not_reloaded: AtomicU64,
     unchecked: AtomicU64,
@@ -31,8 +38,55 @@ struct Policy {
 struct Latest {
     /// The newest first.
     conflicts: VecDeque<Conflict>,
-    /// The minute of the last line in the log, and its lines.
-    logged: (u64, u32),
+    found_lines: Lines,
+    loss_lines: Lines,
+}
+
+/// The lines of one kind in the log.
+#[derive(Debug, Default)]
+struct Lines {
+    /// The minute of the last one.
+    minute: u64,
+    /// Those of that minute, logged or not.
+    count: u32,
+}
+
+impl Lines {
+    /// Whether one more may be logged.
+    fn admit(&mut self, unix_ms: u64) -> bool {
+        let minute = unix_ms / 60_000;
+        *self = Self { minute, count: if self.minute == minute { self.count.saturating_add(1) } else { 1 } };
+        self.count <= LINES_PER_MINUTE_MAX
+    }
+}
+
+/// The reason why a loser is not kept.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Loss {
+    /// The node that wrote it could not hand it over.
+    Gone,
+    OlderRelease,
+    TooLarge,
+    KeyFull,
+    CoreFull,
+    NoMemory,
+}
+
+impl Loss {
+    fn sentence(self) -> &'static str {
+        match self {
+            Self::Gone => {
+                "it exceeds --max_item_size, or its node had no memory for it or has stopped; raise that size or --memory_size"
+            }
+            Self::OlderRelease => "its node runs a release that cannot hand it over; upgrade all nodes",
+            Self::TooLarge => {
+                "the key and its losers would exceed the size of an item; raise --max_item_size, or resolve the key"
+            }
+            Self::KeyFull => "the key has as many losers as it may; resolve it",
+            Self::CoreFull => "its core holds as many losers as it may; resolve the keys that CONFLICT LIST shows",
+            Self::NoMemory => "there is no memory for it; raise --memory_size",
+        }
+    }
 }
 
 /// A key that both sides have written.
@@ -54,13 +108,23 @@ impl Conflicts {
         self.policy.get_or_init(|| Policy { reloaded_places, hides_keys });
     }
 
+    /// Says once of which databases, by their places, the losers of conflicts are kept.
+    pub fn keep(&self, places: Vec<u8>) {
+        self.kept_places.get_or_init(|| places);
+    }
+
+    /// The losers that were not kept since the start.
+    pub fn not_kept_count(&self) -> u64 {
+        self.not_kept.load(Relaxed)
+    }
+
     /// The names of the latest keys, the newest first.
     pub fn names(&self) -> Vec<Box<[u8]>> {
         self.latest().into_iter().map(|conflict| conflict.name).collect()
     }
 
     /// Names, meanings and values of the counts.
-    pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 4] {
+    pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 6] {
         [
             ("conflicts_found", "Keys that were written on both sides of a split", &self.found),
             ("conflicts_reloaded", "Deletes of such keys that were sent, with --conflicts reload", &self.reloaded),
@@ -70,8 +134,15 @@ impl Conflicts {
                 "Writes during an outage that were not checked for conflicts, for lack of memory",
                 &self.unchecked,
             ),
+            ("conflicts_kept", "Losing versions that were stored for clients, with --conflicts keep", &self.kept),
+            ("conflicts_not_kept", "Losing versions that were lost in spite of --conflicts keep", &self.not_kept),
         ]
         .map(|(name, help, count)| (name, help, count.load(Relaxed)))
+    }
+
+    /// Name, meaning and value of the gauge.
+    pub(crate) fn unresolved(&self) -> (&'static str, &'static str, u64) {
+        ("conflicts_unresolved", "Keys whose losing versions this node holds, replicas included", self.unresolved.load(Relaxed))
     }
 
     /// The newest first.
@@ -83,6 +154,35 @@ impl Conflicts {
         self.policy.get().is_some_and(|policy| policy.reloaded_places.contains(&place))
     }
 
+    pub(crate) fn keeps(&self, place: u8) -> bool {
+        self.kept_places.get().is_some_and(|places| places.contains(&place))
+    }
+
+    pub(crate) fn keeps_any(&self) -> bool {
+        self.kept_places.get().is_some_and(|places| !places.is_empty())
+    }
+
+    /// Whether the losers of this stored key are kept.
+    pub(super) fn keeps_key(&self, key: &[u8]) -> bool {
+        self.keeps(database_of(key).0)
+    }
+
+    pub(super) fn note_kept(&self) {
+        self.kept.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn note_not_kept(&self, name: &[u8], loss: Loss, unix_ms: u64) {
+        self.not_kept.fetch_add(1, Relaxed);
+        if self.lock().loss_lines.admit(unix_ms) {
+            log::warn!("the losing version of {} is not kept: {}", self.shown(name), loss.sentence());
+        }
+    }
+
+    /// One core's number of keys with losers has changed.
+    pub(super) fn note_unresolved(&self, before: u64, now: u64) {
+        self.unresolved.fetch_add(now.wrapping_sub(before), Relaxed);
+    }
+
     pub(in crate::cluster) fn note_reload(&self, is_sent: bool) {
         (if is_sent { &self.reloaded } else { &self.not_reloaded }).fetch_add(1, Relaxed);
     }
@@ -92,19 +192,26 @@ impl Conflicts {
     }
 
     pub(super) fn note(&self, conflict: Conflict) {
-        let (minute, mut latest) = (conflict.unix_ms / 60_000, self.lock());
-        let lines_count = if latest.logged.0 == minute { latest.logged.1.saturating_add(1) } else { 1 };
-        latest.logged = (minute, lines_count);
+        let mut latest = self.lock();
+        let is_logged = latest.found_lines.admit(conflict.unix_ms);
         latest.conflicts.truncate(LATEST_MAX - 1);
         latest.conflicts.push_front(conflict.clone());
         drop(latest);
         self.found.fetch_add(1, Relaxed);
-        if lines_count <= LINES_PER_MINUTE_MAX {
-            let key = match self.policy.get().is_some_and(|policy| policy.hides_keys) {
-                true => "a key".into(),
-                false => format!("the key '{}'", conflict.name.escape_ascii()),
+        if is_logged {
+            let outcome = match self.keeps(conflict.place) {
+                true => "; read both versions with CONFLICT GET, and resolve it",
+                false => ", and the earlier write is lost; see stats conflicts",
             };
-            log::warn!("{key} was written on both sides of a split, and the earlier write is lost; see stats conflicts");
+            log::warn!("{} was written on both sides of a split{outcome}", self.shown(&conflict.name));
+        }
+    }
+
+    /// A key as the log names it.
+    fn shown(&self, name: &[u8]) -> String {
+        match self.policy.get().is_some_and(|policy| policy.hides_keys) {
+            true => "a key".into(),
+            false => format!("the key '{}'", name.escape_ascii()),
         }
     }
 

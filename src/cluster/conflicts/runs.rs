@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!   value of a VERSIONS with the flag 64:  | key bytes u16 | key | last u64 | first u64 | base u64 | CAS u64 | deleted u8 |  again and again
-//!   the answer is an empty DIFFER
+//!   value of the answer, a DIFFER:         | key bytes u16 | key | last u64 |     for each run that has lost, if its loser is wanted
 //! ```
 //!
 //! Lives here: their store, their bytes, and when they are sent. Not here: the verdict of their receiver (`conflicts`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::cluster::Turn;
 use crate::cluster::links::{LinkId, LinkState};
@@ -48,10 +48,14 @@ pub(super) struct Runs {
 #[derive(Default)]
 struct Queue {
     runs: BTreeMap<Box<[u8]>, Run>,
+    /// Runs that no further write joins, because another node's version has replaced their last one. They are sent first.
+    sealed: VecDeque<(Box<[u8]>, Run)>,
     /// The routing hash of one of its keys.
     hash: u64,
     /// Runs that were sent, and stay until they are answered.
     list: Vec<u8>,
+    /// The keys of these runs, each with its last version.
+    listed: Vec<(Box<[u8]>, Version)>,
     is_under_way: bool,
 }
 
@@ -94,9 +98,27 @@ impl Runs {
         true
     }
 
+    /// Whether a run of this key may end with its present item, and has no answer yet.
+    pub fn has(&self, key: &[u8]) -> bool {
+        self.queues.values().any(|queue| queue.runs.contains_key(key) || queue.listed.iter().any(|(other, _)| **other == *key))
+    }
+
+    /// Ends the runs of a key whose last write has this version, so that their verdict is about that write. Returns their number.
+    pub fn seal(&mut self, key: &[u8], version: Version) -> usize {
+        let mut count = 0;
+        for queue in self.queues.values_mut() {
+            if queue.runs.get(key).is_some_and(|run| run.last.version == version) {
+                queue.sealed.extend(queue.runs.remove_entry(key));
+                count += 1;
+            }
+            count += queue.listed.iter().filter(|(other, last)| *last == version && **other == *key).count();
+        }
+        count
+    }
+
     fn remove(&mut self, link: LinkId) {
-        let runs = self.queues.remove(&link.0).unwrap_or_default().runs;
-        self.bytes -= runs.keys().map(|key| bytes_of(key)).sum::<usize>();
+        let Queue { runs, sealed, .. } = self.queues.remove(&link.0).unwrap_or_default();
+        self.bytes -= runs.keys().chain(sealed.iter().map(|(key, _)| key)).map(|key| bytes_of(key)).sum::<usize>();
     }
 }
 
@@ -115,6 +137,7 @@ pub(in crate::cluster) fn on_runs_answer(turn: &mut Turn<'_>, link: LinkId, has_
     queue.is_under_way = false;
     if has_arrived {
         queue.list.clear();
+        queue.listed.drain(..).for_each(|(key, version)| turn.cluster.splits.replaced.end_run(&key, version));
         send(turn, link);
     }
 }
@@ -122,7 +145,7 @@ pub(in crate::cluster) fn on_runs_answer(turn: &mut Turn<'_>, link: LinkId, has_
 fn send(turn: &mut Turn<'_>, link: LinkId) {
     let Some(queue) = turn.cluster.splits.runs.queues.get(&link.0).filter(|queue| !queue.is_under_way) else { return };
     let (node, hash) = (turn.cluster.links.link(link).node, queue.hash);
-    if (queue.runs.is_empty() && queue.list.is_empty()) || !turn.cluster.view.has(node) {
+    if (queue.runs.is_empty() && queue.sealed.is_empty() && queue.list.is_empty()) || !turn.cluster.view.has(node) {
         return turn.cluster.splits.runs.remove(link);
     }
     let Some(target) = open_link(turn, node, hash) else { return };
@@ -132,10 +155,11 @@ fn send(turn: &mut Turn<'_>, link: LinkId) {
     let (moment, Runs { queues, bytes }) = (turn.moment(), &mut turn.cluster.splits.runs);
     let Some(queue) = queues.get_mut(&link.0) else { return };
     while queue.list.len() < LIST_BYTES
-        && let Some((key, run)) = queue.runs.pop_first()
+        && let Some((key, run)) = queue.sealed.pop_front().or_else(|| queue.runs.pop_first())
     {
         *bytes -= bytes_of(&key);
         run.write(&key, &mut queue.list);
+        queue.listed.push((key, run.last.version));
     }
     queue.is_under_way = true;
     let list = queue.list.clone();
@@ -144,7 +168,7 @@ fn send(turn: &mut Turn<'_>, link: LinkId) {
 }
 
 /// The link for a hash, if it is up and has room. One that is down is tried again.
-fn open_link(turn: &mut Turn<'_>, node: PeerId, hash: u64) -> Option<LinkId> {
+pub(super) fn open_link(turn: &mut Turn<'_>, node: PeerId, hash: u64) -> Option<LinkId> {
     let link = turn.reach(node, hash).link()?;
     let links = &turn.cluster.links;
     (links.link(link).state == LinkState::Up && turn.cluster.requests.has_room(links, link)).then_some(link)

@@ -83,6 +83,8 @@ enum Outcome {
     /// The request keeps its place until the writes before it are replicated.
     AfterCopies,
     Copy,
+    /// The command has written its key, and removed the losers of a conflict.
+    Resolved,
 }
 
 /// The place that can execute a command at once, without a message to another node; `None` if there is none.
@@ -444,10 +446,14 @@ fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let needs_none = with_command(turn, id, |turn, execute| {
         let links = reads::choose_peers(turn, id, &execute.command)?;
         if !links.is_empty() {
-            turn.cluster.operations.enter(id, OpState::Reading { waiting: links.len() as u32 });
+            let waiting = links.len() as u32;
+            turn.cluster.operations.enter(id, OpState::Reading { waiting });
             let attempt = turn.cluster.operations.attempt(id);
             for &(node, link) in &links {
                 fetch::fetch(turn, link, &execute.command, Purpose::Read(attempt, node));
+            }
+            if let more @ 1.. = conflicts::commands::fetch_losers(turn, attempt, &execute.command, &links) {
+                turn.cluster.operations.set(id, OpState::Reading { waiting: waiting + more });
             }
         }
         Some(links.is_empty())
@@ -642,6 +648,7 @@ fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
         Outcome::Done => reply::finish(turn, id),
         Outcome::Loading => {}
         Outcome::AfterCopies => turn.cluster.operations.enter(id, OpState::Queued),
+        Outcome::Resolved => conflicts::commands::copy_resolution(turn, id),
         Outcome::Overtaken => reply::fail(turn, id, Error::Interrupted),
         Outcome::Copy => {
             turn.cluster.operations.enter(id, OpState::Writing { waiting: 0 });
@@ -730,7 +737,7 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     if let Some(base) = base.flatten() {
         with_plain_key(command, |key| conflicts::on_written(turn, key, base));
     }
-    begin_copies(turn, id, version)
+    if conflicts::commands::reaches_losers(turn, command) { Outcome::Resolved } else { begin_copies(turn, id, version) }
 }
 
 /// Prepares the replication of the version that a request has written.

@@ -17,7 +17,7 @@ use crate::buffer::Buffer;
 use crate::cluster::disk::sync_acks;
 use crate::cluster::state::requests::{Purpose, Request};
 use crate::cluster::view::{PeerId, View};
-use crate::cluster::{Cluster, Mistake, PeerRequest, Turn};
+use crate::cluster::{Cluster, Mistake, PeerRequest, Turn, conflicts};
 use crate::command::{Replica, Value};
 use crate::engine::Cursor;
 use crate::key::{Key, PARTITIONS_COUNT, bucket_of, partition_of, partition_of_hash};
@@ -207,7 +207,12 @@ pub(in crate::cluster) fn release_unowned(turn: &mut Turn<'_>, key: &[u8]) {
         let backlog = hints.target(owner);
         hints.get(owner, key.bytes).is_some() || backlog.dirty_version(partition).is_some() || backlog.tail() != Tail::NONE
     };
-    if !mine && !owners.iter().chain(&pending).any(lacks) && !turn.cluster.pins.has(key.hash) {
+    if !mine
+        && !owners.iter().chain(&pending).any(lacks)
+        && !turn.cluster.pins.has(key.hash)
+        && !conflicts::is_last_holder(turn, &key)
+    {
+        conflicts::on_removal(turn, &key);
         turn.engine.forget(&key, turn.now);
     }
 }
@@ -220,6 +225,7 @@ pub(in crate::cluster) fn release_refused(turn: &mut Turn<'_>, key: &[u8], known
     let is_old = turn.engine.copy_of(&plain, now).is_some_and(|copy| copy.version < known);
     let is_awaited = turn.cluster.links.others().any(|other| turn.cluster.hints.get(other, key).is_some());
     if is_old && !is_awaited && !turn.keeps(me, plain.hash) && !turn.cluster.pins.has(plain.hash) {
+        conflicts::on_removal(turn, &plain);
         turn.engine.forget(&plain, now);
     }
     release_unowned(turn, key);
@@ -326,6 +332,7 @@ pub(in crate::cluster) fn purge_slice(turn: &mut Turn<'_>) {
         });
         for (key, through) in keys {
             let key = Key::new(&key);
+            conflicts::on_removal(turn, &key);
             if !is_spared(turn, &key) && turn.engine.invalidate_through(&key, through, turn.now) {
                 turn.cluster.watermark.reset();
                 turn.cluster.handoffs.purges.purged += 1;

@@ -157,6 +157,7 @@ pub(super) fn serve(
             super::upstream::writes::serve(turn, from, frame, output)
         }
         Kind::Versions if conflicts::has_runs(frame) => conflicts::serve(turn, from, frame, output),
+        Kind::Versions if conflicts::delivery::has_loser(frame) => conflicts::delivery::serve(turn, from, frame, output),
         Kind::Versions => anti_entropy::serve_versions(turn, from, frame, output),
         Kind::Missing => serve_missing(turn, from, frame, output),
         _ => Err(FrameError("an answer where a request was expected")),

@@ -176,7 +176,11 @@ fn dispatch(
         Purpose::Subscription(key_hash) => blocking::on_answer(turn, key_hash, Some(frame)),
         Purpose::Reader(number) => subscriber::on_answer(turn, number, Some((frame, sent_at))),
         Purpose::Unsaved(link, list) => crate::cluster::upstream::writes::on_answer(turn, link, &list, frame),
-        Purpose::Runs(link) => conflicts::on_runs_answer(turn, link, frame.head.kind == Kind::Differ),
+        Purpose::Runs(link) => {
+            conflicts::delivery::on_verdicts(turn, link, frame);
+            conflicts::on_runs_answer(turn, link, frame.head.kind == Kind::Differ);
+        }
+        Purpose::Loser(serial) => conflicts::delivery::on_loser_answer(turn, serial, frame.head.kind == Kind::Differ),
         Purpose::Sync if waited_for_clock => retry(turn),
         Purpose::Sync => {}
         Purpose::Probe(node, bytes) => mixed_versions::on_probed(turn, node, bytes, Some(frame)),
@@ -233,6 +237,8 @@ fn check_answer(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>) -> Result<
     };
     if frame.head.kind == Kind::Found && !frame.meta.is_empty() {
         let key = frame::read_replica(frame.meta, frame.value, horizon)?.replica.key;
+        // A command may ask for the losers of its key too.
+        let key = crate::key::losers::subject_of(key.bytes).map_or(key, crate::key::Key::new);
         let is_other = turn
             .cluster
             .operations
@@ -265,6 +271,7 @@ pub(in crate::cluster) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool
         Purpose::Pending(sent) => handoff::on_copy_lost(turn, &sent),
         Purpose::Repair | Purpose::Sync | Purpose::Digests(..) | Purpose::Unsaved(..) => {}
         Purpose::Runs(link) => conflicts::on_runs_answer(turn, link, false),
+        Purpose::Loser(serial) => conflicts::delivery::on_loser_answer(turn, serial, false),
         Purpose::Probe(node, bytes) => mixed_versions::on_probed(turn, node, bytes, None),
         Purpose::Versions(..) => turn.cluster.repair.answered(),
         Purpose::Replay(sent) => handoff::on_replay_lost(turn, &sent),

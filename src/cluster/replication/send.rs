@@ -30,7 +30,7 @@ use crate::cluster::state::requests::{Moment, NewCopy, Purpose, Request};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, PeerRequest, Turn};
 use crate::command::{Replica, Value};
-use crate::key::{Key, name_if_misrouted};
+use crate::key::{Key, losers, name_if_misrouted};
 use crate::peer::agreement::Feature;
 use crate::peer::frame::{self, Along, Frame, FrameError, Kind, PART_BYTES, PartFlags, PutDone};
 use crate::placement::REDUNDANCY_MAX;
@@ -153,11 +153,12 @@ pub(in crate::cluster) fn send(
         && !crate::cluster::mistakes::planted!(turn.cluster.options, CopiesUnmarked);
     let (replica, changes) = turn.engine.copy_with_changes(key, turn.now)?;
     let (version, purpose) = (replica.version, purpose(replica.version));
-    if let Some(name) = name_if_misrouted(key.bytes)
-        && turn.cluster.links.agreement(to.node).is_some_and(|agreement| agreement.misroutes_keys())
-    {
-        // That node cannot read the replica, and would reject it for ever, so the ring would never settle for its upgrade. It
-        // acknowledges a tombstone that deletes nothing instead.
+    let agreement = || turn.cluster.links.agreement(to.node);
+    let misrouted = name_if_misrouted(key.bytes).filter(|_| agreement().is_some_and(|other| other.misroutes_keys()));
+    let losers = || losers::subject_of(key.bytes).filter(|_| agreement().is_some_and(|other| !other.has(Feature::Losers)));
+    if let Some(name) = misrouted.or_else(losers) {
+        // That node cannot read the replica, and would reject it for ever, so the ring would never settle for its upgrade, or it
+        // would show losers as a key. It acknowledges a tombstone that deletes nothing instead.
         let nothing = turn.engine.tombstone(Key::new(name), Version::NONE.next(), turn.now);
         put(turn.cluster, &nothing, &Destination { along: Along::default(), ..to }, moment, purpose);
         return Some(version);

@@ -64,6 +64,8 @@ pub enum Purpose {
     Unsaved(LinkId, Box<[u8]>),
     /// Writes that this core has coordinated in the place of the core at the other end of this link.
     Runs(LinkId),
+    /// The loser of a conflict with this serial number.
+    Loser(u64),
     /// The announcement of dirty partitions.
     Begin(PeerId, u32),
     /// The announcement of keys that are missing on a node.

@@ -44,6 +44,8 @@ struct Group {
     hash: u64,
     token: u64,
     reply: Buffer,
+    /// The framing of an error that replaces the reply.
+    head: Head,
     awaited: Option<Box<crate::engine::Awaited>>,
     /// See [`plan::takes_away`].
     takes_away: bool,
@@ -64,7 +66,7 @@ impl Groups {
         let hears = |group: &&mut Group| group.sent.contains(&id) && !(group.takes_away && error == Error::Line(NOT_COPIED));
         for group in self.0.iter_mut().filter(hears) {
             group.reply.clear();
-            let framing = Framing { head: Head::Resp(resp::Head::raw()), words: b"" };
+            let framing = Framing { head: group.head, words: b"" };
             protocol::encode(&framing, b"", &Reply::Error(error), &mut group.reply);
         }
     }
@@ -76,6 +78,13 @@ pub(in crate::cluster) struct Member {
     flow: Flow,
     /// The version of its item or tombstone.
     version: Option<Version>,
+}
+
+impl Member {
+    /// A key that is replicated whatever its version was.
+    pub(in crate::cluster) fn written(name: KeyName, flow: Flow) -> Self {
+        Self { name, flow, version: None }
+    }
 }
 
 /// The keys of a group in the order of their replicas, if the group may be executed now. `is_known` tells whether a key needs no
@@ -145,11 +154,22 @@ pub(in crate::cluster) fn with_touched(turn: &mut Turn<'_>, mut members: Vec<Mem
 /// Replicates the keys of a group that was executed. Its request ends here; the reply waits for the replicas.
 pub(in crate::cluster) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64, members: &[Member]) {
     let takes_away = replication::takes_away(turn, id);
+    let head = with_command(turn, id, |_, execute| Head::from_bytes(&execute.framing)).flatten();
+    let head = head.unwrap_or(Head::Resp(resp::Head::raw()));
     let Some(op) = turn.op(id) else { return };
     let reply = std::mem::take(&mut op.write_state().reply);
     let awaited = op.write_state().awaited.take();
-    let mut group =
-        Group { origin: op.origin, hash: op.hash, token, reply, awaited, takes_away, sent: Vec::new(), postponed: Vec::new() };
+    let mut group = Group {
+        origin: op.origin,
+        hash: op.hash,
+        token,
+        reply,
+        head,
+        awaited,
+        takes_away,
+        sent: Vec::new(),
+        postponed: Vec::new(),
+    };
     reply::end(turn, id);
     let mut slow_flow = None;
     for member in members {

@@ -113,7 +113,7 @@ impl Listeners {
 
     /// Adds an event on a stored key, if events are wanted.
     pub fn notify(&mut self, class: u8, name: &'static str, key: &[u8], numbers: &Databases) {
-        if self.wants_events {
+        if self.wants_events && !crate::key::losers::is_key(key) {
             let (place, key) = database_of(key);
             self.events.push(Event { class, name, database: numbers.number_of(place), key: key.into() });
         }

@@ -20,8 +20,8 @@ use std::collections::HashMap;
 
 use arrayvec::ArrayVec;
 
-use crate::call::Fault;
 use crate::call::databases::records::Record;
+use crate::call::{Fault, losers};
 use crate::command::{Replica, Value};
 use crate::engine::commands::memcached::{Found, Refusal};
 use crate::engine::eviction::crawler::TICK_LINES;
@@ -48,6 +48,8 @@ pub(in crate::engine) struct Covers {
     /// that did not fit the list.
     covered: Option<Vec<Covered>>,
     missed_count: u64,
+    /// The bytes that further values in `covered` may take.
+    room_bytes: usize,
     #[cfg(feature = "planted_faults")]
     mistake: Option<CoverMistake>,
 }
@@ -57,6 +59,8 @@ pub(crate) struct Covered {
     pub key: Box<[u8]>,
     pub version: Version,
     pub deleted_at: Version,
+    /// Its bytes as a loser, if they had room.
+    pub loser: Option<Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -309,8 +313,11 @@ impl Engine {
         let item = self.log.record(found.location);
         if self.covers.covered.is_some() && !item.is_tombstone() && self.may_have_given(item.version()) {
             let deleted_at = Record::of_key(item.key()).map_or(Version::NONE, |record| self.covers.version_of(record));
+            let bytes_max = self.covers.room_bytes.min(self.options.item_bytes_max as usize);
+            let loser = (bytes_max > 0).then(|| losers::encode(&self.replica(item, Key::new(item.key())), bytes_max)).flatten();
+            self.covers.room_bytes -= loser.as_ref().map_or(0, Vec::len);
             match self.covers.covered.as_mut().filter(|covered| covered.len() < COVERED_MAX) {
-                Some(covered) => covered.push(Covered { key: item.key().into(), version: item.version(), deleted_at }),
+                Some(covered) => covered.push(Covered { key: item.key().into(), version: item.version(), deleted_at, loser }),
                 None => self.covers.missed_count += 1,
             }
         }
@@ -319,8 +326,9 @@ impl Engine {
     }
 
     /// Takes the items that record deletes have removed since the last call, and the number of unlisted ones. With
-    /// `goes_on`, further ones are listed.
-    pub(crate) fn take_covered(&mut self, goes_on: bool) -> (Vec<Covered>, u64) {
+    /// `goes_on`, further ones are listed, with up to `value_bytes_max` of their values.
+    pub(crate) fn take_covered(&mut self, goes_on: bool, value_bytes_max: usize) -> (Vec<Covered>, u64) {
+        self.covers.room_bytes = value_bytes_max;
         let covered = std::mem::replace(&mut self.covers.covered, goes_on.then(Vec::new));
         (covered.unwrap_or_default(), std::mem::take(&mut self.covers.missed_count))
     }

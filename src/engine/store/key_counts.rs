@@ -13,7 +13,7 @@ use super::item::Record;
 use super::segment::NEVER_S;
 use super::write::Write;
 use crate::engine::Engine;
-use crate::key::database_of;
+use crate::key::{database_of, losers};
 use crate::time::{Expiry, Timestamp};
 use crate::version::Version;
 
@@ -59,8 +59,8 @@ impl Engine {
             ttl_s: count.ttl_s.saturating_sub(count.expires * u64::from(now.seconds().0)),
             ..*count
         };
-        let databases =
-            (0..=u8::MAX).zip(self.counts.places.iter().map(as_of_now)).filter(|(_, count)| count.keys > 0).collect();
+        let is_shown = |(place, count): &(u8, KeyCount)| count.keys > 0 && *place != losers::PLACE;
+        let databases = (0..=u8::MAX).zip(self.counts.places.iter().map(as_of_now)).filter(is_shown).collect();
         Census { databases, is_exact }
     }
 
@@ -109,6 +109,11 @@ impl Counts {
     /// Counts the new expiry of a readable item.
     pub fn set_expiry(&mut self, record: Record<'_>, expiry: Expiry) {
         self.move_expiry(record.key(), record.expiry(), expiry);
+    }
+
+    /// The number of keys in the database with this id.
+    pub fn keys_in(&self, place: u8) -> u64 {
+        self.places[usize::from(place)].keys
     }
 
     /// The ids of the databases that have keys with an expiry.

@@ -22,7 +22,8 @@ pub(super) fn stats(jobs: &Jobs) -> Lines {
 
 /// Completes `stats handoff`.
 pub(super) fn with_conflicts(mut lines: Lines, conflicts: &Conflicts) -> Lines {
-    lines.extend(conflicts.counts().map(|(name, _, count)| (name.into(), count.to_string())));
+    let figures = conflicts.counts().into_iter().chain([conflicts.unresolved()]);
+    lines.extend(figures.map(|(name, _, count)| (name.into(), count.to_string())));
     lines
 }
 
@@ -46,11 +47,16 @@ pub(super) fn conflicts(shared: &Shared, hides_keys: bool) -> Lines {
 /// Completes `stats settings`.
 pub(super) fn with_settings(mut lines: Lines, shared: &Shared) -> Lines {
     let (databases, services) = (&shared.databases, &shared.services);
-    let reloaded = (0..databases.count).filter(|&number| services.conflicts.reloads(databases.place_of(number)));
-    let conflicts = match reloaded.map(|number| format!("{number}=reload")).collect::<Vec<_>>() {
-        words if words.is_empty() => "count".into(),
-        words if words.len() == usize::from(databases.count) => "reload".into(),
-        words => words.join(","),
+    let mode_of = |number: u8| match databases.place_of(number) {
+        place if services.conflicts.reloads(place) => "reload",
+        place if services.conflicts.keeps(place) => "keep",
+        _ => "count",
+    };
+    let conflicts = if (0..databases.count).all(|number| mode_of(number) == mode_of(0)) {
+        mode_of(0).into()
+    } else {
+        let chosen = (0..databases.count).filter(|&number| mode_of(number) != "count");
+        chosen.map(|number| format!("{number}={}", mode_of(number))).collect::<Vec<_>>().join(",")
     };
     let note = services.note.get().filter(|note| !note.is_empty()).map_or("none".into(), |note| note.replace(' ', "%20"));
     lines.extend([("pbcache_conflicts".into(), conflicts), ("pbcache_note".into(), note)]);

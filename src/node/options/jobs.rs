@@ -21,6 +21,8 @@ pub(crate) struct JobSettings {
     note: String,
     /// The numbers of the databases whose keys are deleted after a conflict.
     reloaded: Vec<u8>,
+    /// The numbers of the databases whose losers are kept.
+    pub kept: Vec<u8>,
 }
 
 impl JobSettings {
@@ -29,20 +31,22 @@ impl JobSettings {
         if note.len() > NOTE_BYTES_MAX || note.contains(char::is_control) {
             return Err(wrong("note", note));
         }
-        let (mut by_default, mut by_number) = (false, vec![None; options.databases.into()]);
+        let (mut by_default, mut by_number) = ("count", vec![None; options.databases.into()]);
         for word in values.list("conflicts") {
             let (number, mode) = word.split_once('=').map_or((None, word), |(number, mode)| (Some(number), mode));
-            if !["count", "reload"].contains(&mode) {
+            if !["count", "reload", "keep"].contains(&mode) {
                 return Err(wrong("conflicts", word));
             }
             match number.map(|number| by_number.get_mut(number.parse::<usize>().ok()?)) {
-                None => by_default = mode == "reload",
-                Some(Some(reloads)) => *reloads = Some(mode == "reload"),
+                None => by_default = mode,
+                Some(Some(own)) => *own = Some(mode),
                 Some(None) => return Err(wrong("conflicts", word)),
             }
         }
-        let reloaded = (0..options.databases).filter(|&number| by_number[usize::from(number)].unwrap_or(by_default)).collect();
-        Ok(Self { jobs: Vec::new(), note: note.into(), reloaded })
+        let with = |mode| {
+            (0..options.databases).filter(|&number| by_number[usize::from(number)].unwrap_or(by_default) == mode).collect()
+        };
+        Ok(Self { jobs: Vec::new(), note: note.into(), reloaded: with("reload"), kept: with("keep") })
     }
 
     /// Gives them to the cores of a node.
@@ -50,8 +54,9 @@ impl JobSettings {
         static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
         shared.services.jobs.install(&self.jobs, || STARTED.elapsed().as_micros() as u64);
         shared.services.note.get_or_init(|| self.note.clone());
-        let places = self.reloaded.iter().map(|&number| shared.databases.place_of(number)).collect();
-        shared.services.conflicts.configure(places, options.dump_disabled);
+        let places = |numbers: &[u8]| numbers.iter().map(|&number| shared.databases.place_of(number)).collect();
+        shared.services.conflicts.configure(places(&self.reloaded), options.dump_disabled);
+        shared.services.conflicts.keep(places(&self.kept));
     }
 }
 

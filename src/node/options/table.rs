@@ -364,8 +364,8 @@ pub const ROWS: &[Row] = &[
         .note(", 0 for no limit")
         .doc("Items per second that each core sends to a returning or joining node."),
     row(RING, "conflicts", Many("MODE"), "count")
-        .bounds(Form("count or reload, for all databases or for one below --databases: 4=reload"))
-        .doc("How to resolve a key that both sides of a network split have written. `count` keeps the later write; `reload` deletes the key, so that the next reader loads it from its source."),
+        .bounds(Form("count, reload or keep, for all databases or for one below --databases: 4=reload"))
+        .doc("How to resolve a key that both sides of a network split have written. `count` keeps the later write; `reload` deletes the key, so that the next reader loads it from its source; `keep` also stores the earlier write, until a client resolves the conflict."),
     row(RING, "note", One("TEXT"), "")
         .bounds(Form("a line of at most 256 bytes"))
         .doc("Text that JOB HOME shows for the keys of this node, such as the URL of the program that embeds the node."),

@@ -82,6 +82,7 @@ pub(in crate::node) fn answer(
             let homes = jobs::Homes::of(&node.options, redis);
             on_worker(redis, question, request, move |place, words, answer| homes.answer(place, words[2], answer))
         }
+        Some(Query::ConflictList) => list_conflicts(node, redis, question, request),
         Some(Query::Script(query @ (Script::Load | Script::Flush))) => change_scripts(redis, query, question, request),
         // One step of SCAN on a lone node is short.
         Some(Query::Keyspace(query)) if query != Keyspace::Scan || !redis.keyspace.is_alone() => {
@@ -106,6 +107,14 @@ fn change_scripts(redis: &mut RedisState, query: Script, question: &OwnedQuestio
         reply_to(&keyspace.cores, core, ticket, framing, &Reply::Text(&bytes), false);
     });
     Response::Later
+}
+
+/// Lets a worker answer `CONFLICT LIST`, which walks over keys and tells their names, as `KEYS` does.
+fn list_conflicts(node: &NodeState, redis: &mut RedisState, question: &OwnedQuestion, request: &ControlRequest) -> Response {
+    let (keyspace, allowed) = (redis.keyspace.clone(), allow(node, Keyspace::Keys));
+    on_worker(redis, question, request, move |place, words, answer| {
+        allowed.and_then(|()| super::keyspace::losers::list(&keyspace, place, &words[2..], answer))
+    })
 }
 
 /// Lets a worker answer as a sentinel, because it may have to ask other nodes.
@@ -215,6 +224,7 @@ fn execute(
         Query::Absent(query) => unsupported::answer(query, words, answer)?,
         Query::Cluster(query) => Sight::of(node, redis, None)?.answer(query, question.database, &words[2..], answer)?,
         Query::ReadMode => cluster::check_enabled(node).map(|()| answer.ok())?,
+        Query::ConflictList => return Err(NOT_AMONG_OTHERS.into()),
         Query::Shutdown | Query::LoginDelay | Query::JobHome | Query::Sentinel(_) => return Err(NOT_AMONG_OTHERS.into()),
         Query::Connection | Query::Channels | Query::Client(_) | Query::Order(_) | Query::Sample | Query::Save => {
             return Err(NOT_AMONG_OTHERS.into());

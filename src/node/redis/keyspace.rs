@@ -33,7 +33,7 @@ use crate::cluster::Cluster;
 use crate::cluster::view::{Node, PeerId, View};
 use crate::command::{Command, Delete, Value, Verb};
 use crate::engine::{Cursor, Entry};
-use crate::key::{Key, database_of};
+use crate::key::{self, Key, database_of};
 use crate::limits;
 use crate::node::control::rpc::{self, Caller, Request, RpcClient};
 use crate::node::control::upstream_writes;
@@ -48,6 +48,7 @@ use crate::time::Timestamp;
 use crate::types::glob;
 
 mod exact;
+pub(super) mod losers;
 
 old_paths!(node::redis::keyspace);
 
@@ -339,7 +340,10 @@ impl Keyspace {
         if database == 0 && upstream_writes::pending_count(&self.cores) > 0 {
             return Err(upstream_writes::NO_FLUSH.into());
         }
-        if !self.has_others(database)? {
+        let keeps_losers = self.cores.shared.services.conflicts.keeps_any();
+        let in_conflict = if keeps_losers { losers::keys_with_losers(self, |_| true)? } else { Vec::new() };
+        let (own, others): (Vec<_>, Vec<_>) = in_conflict.into_iter().partition(|key| database_of(key).0 == database);
+        if others.is_empty() && !self.has_others(database)? {
             let is_flushed = match self.is_alone() {
                 true => self.cores.tell_all(|core| core.context.shard.engine.flush_now()),
                 false => ring::flush(&self.cores),
@@ -351,6 +355,7 @@ impl Keyspace {
             *has_failed = !found.names.chunks(DELETED_AT_ONCE).all(|names| self.delete(database, names));
             !*has_failed
         })?;
+        let has_failed = has_failed || !own.chunks(DELETED_AT_ONCE).all(|keys| self.delete(key::losers::PLACE, keys));
         if has_failed { Err("ERR not everything could be flushed; flush again".into()) } else { Ok(()) }
     }
 
@@ -580,7 +585,7 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
         // A line without items is a step, too.
         let budget = (wanted - piece.looked_at + 4).min(LOOKS_AT_ONCE - steps).min(LOOKS_BETWEEN_BYTES);
         steps += budget;
-        next = exact::walk(engine, (from, lines_count), now, budget, &mut |entry: Entry<'_>| {
+        let mut visit = |entry: Entry<'_>| {
             let (database, name) = database_of(entry.key);
             if !look.is_in_slots(name)
                 || cluster.as_ref().is_some_and(|cluster| !tells_of(cluster, look.tellers.as_ref(), entry.key))
@@ -599,7 +604,11 @@ fn look_at_core(core: &mut Core, look: &Look, spot: u64, wanted: u32, registry: 
                 bytes += name.len();
                 piece.names.push(name.to_vec());
             }
-        });
+        };
+        next = match look.names_of {
+            Some(key::losers::PLACE) => engine.walk_losers(from, now, budget, &mut visit),
+            _ => exact::walk(engine, (from, lines_count), now, budget, &mut visit),
+        };
     }
     let lines = if look.tellers.is_some() { (lines_count as u64) << LINES_SHIFT } else { 0 };
     piece.next = next.map(|next| spot_of(next) | lines);

@@ -23,6 +23,7 @@
 
 mod answer;
 mod chunks;
+mod conflicts;
 pub(crate) mod credentials;
 mod fast_path;
 mod head;

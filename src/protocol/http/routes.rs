@@ -7,6 +7,8 @@
 //! | `GET`, `PUT`, `DELETE /_/record/R/ITEM` | `HGET`, `HSET`, `HDEL` | the bytes or a miss; 201 or 204; 204 or 404 |
 //! | `POST`, `GET /_/job/NAME/KEY` | `JOB RUN`, `JOB READ` | JSON |
 //! | `GET /_/where/KEY` | `JOB HOME` | JSON |
+//! | `GET /_/conflicts`, `GET /_/conflicts/PREFIX` | `CONFLICT LIST` | JSON |
+//! | `GET /_/conflict/KEY`; `POST /_/conflict/KEY/VERSIONS` | `CONFLICT GET`; `CONFLICT RESOLVE` | JSON or a miss; 204 or 409 |
 //!
 //! A long answer is translated while the client reads, and goes out in chunks; where the connection ends behind it, without them.
 //!
@@ -15,7 +17,7 @@
 use super::answer::{self, Form, Head, Status};
 use super::head::Method;
 use super::json::Json;
-use super::{Refusal, target};
+use super::{Refusal, conflicts, target};
 use crate::arena::deferred::{Progress, Source};
 use crate::buffer::Buffer;
 use crate::command::{Reply, Value};
@@ -40,6 +42,9 @@ enum Subject {
     Item,
     Job,
     Home,
+    Conflicts,
+    Conflict,
+    Resolution,
 }
 
 /// How the answer of a command is shown. The number travels between nodes.
@@ -47,7 +52,7 @@ enum Subject {
 pub(super) enum Shown {
     /// As JSON.
     Json = 4,
-    /// The same, but an empty aggregate is a miss.
+    /// The same, but an empty aggregate or a null is a miss.
     Record = 5,
     /// A text as it is.
     Item = 6,
@@ -57,18 +62,20 @@ pub(super) enum Shown {
     Deleted = 8,
     /// As JSON; the body of the request is an argument, unless it is empty.
     Job = 9,
+    /// By whether a conflict was resolved; the body of the request is the resolution.
+    Resolved = 10,
 }
 
 impl Shown {
     pub fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Json, Self::Record, Self::Item, Self::Stored, Self::Deleted, Self::Job]
+        [Self::Json, Self::Record, Self::Item, Self::Stored, Self::Deleted, Self::Job, Self::Resolved]
             .into_iter()
             .find(|shown| *shown as u8 == byte)
     }
 
     /// Whether the body of the request is a word of the command.
     pub fn takes_body(self) -> bool {
-        matches!(self, Self::Stored | Self::Job)
+        matches!(self, Self::Stored | Self::Job | Self::Resolved)
     }
 }
 
@@ -85,6 +92,12 @@ impl<'a> Route<'a> {
             (b"job", Some(job), Some(key)) => (Subject::Job, key, Some(job)),
             (b"job", Some(_), None) => return Err((Status::BadRequest, "the key is missing: /_/job/NAME/KEY is wanted")),
             (b"where", Some(_), _) => (Subject::Home, &path[b"where/".len()..], None),
+            (b"conflicts", None | Some(b""), None) => {
+                return Ok(Some(Self { key: Key::new(b""), name: b"", subject: Subject::Conflicts }));
+            }
+            (b"conflicts", Some(_), _) => (Subject::Conflicts, &path[b"conflicts/".len()..], None),
+            (b"conflict", Some(key), None) => (Subject::Conflict, key, None),
+            (b"conflict", Some(key), Some(versions)) => (Subject::Resolution, key, Some(versions)),
             _ => return Ok(None),
         };
         if key.is_empty() || name.is_some_and(|name| name.contains(&b'/') || target::key(name).is_err()) {
@@ -112,8 +125,12 @@ impl<'a> Route<'a> {
             (Subject::Job, Method::Store) => return Ok(("job|run", Shown::Job)),
             (Subject::Job, Method::Get | Method::Head) => return Ok(("job|read", Shown::Json)),
             (Subject::Home, Method::Get | Method::Head) => return Ok(("job|home", Shown::Json)),
+            (Subject::Conflicts, Method::Get | Method::Head) => return Ok(("conflict|list", Shown::Json)),
+            (Subject::Conflict, Method::Get | Method::Head) => return Ok(("conflict|get", Shown::Record)),
+            (Subject::Resolution, Method::Store) => return Ok(("conflict|resolve", Shown::Resolved)),
+            (Subject::Conflict | Subject::Resolution, _) => "a conflict is resolved with POST /_/conflict/KEY/VERSIONS",
             (Subject::Record, _) => "a record is written item by item: PUT /_/record/RECORD/ITEM",
-            (Subject::Names | Subject::Home, _) => "this path is read-only; use GET or HEAD",
+            (Subject::Names | Subject::Home | Subject::Conflicts, _) => "this path is read-only; use GET or HEAD",
             (Subject::Job, _) => "a job is run with POST, or with GET if it changes nothing",
         };
         Err((Status::MethodNotAllowed, refusal))
@@ -129,7 +146,12 @@ pub(in crate::protocol) fn arguments<'a>(
 ) -> Arguments<'a> {
     let has_value = head.form == Form::Call(Shown::Stored) || (head.form == Form::Call(Shown::Job) && !body.is_empty());
     let is_named = !name.is_empty() && crate::key::decode_percent(name, decoded).is_some();
-    Arguments { name: is_named.then_some(decoded.as_slice()), has_value }
+    let translated = match head.form {
+        // The command refuses an empty word. Rights are checked before there is a body, and need one too.
+        Form::Call(Shown::Resolved) => conflicts::words(&body.to_vec()).unwrap_or_else(|| vec![Vec::new()]),
+        _ => Vec::new(),
+    };
+    Arguments { name: is_named.then_some(decoded.as_slice()), has_value, translated }
 }
 
 /// Writes the answer of a command.
@@ -153,6 +175,9 @@ pub(super) fn encode(head: Head, shown: Shown, reply: &Reply<'_>, output: &mut B
             });
             output.put_body(body.clone());
         }
+        Outcome::Refused(line) if shown == Shown::Resolved && line.starts_with(b"ERR syntax") => {
+            answer::words_of(head, Status::BadRequest, NO_RESOLUTION, output);
+        }
         Outcome::Refused(line) => answer::words_of(head, status_of(line), line.strip_prefix(b"ERR ").unwrap_or(line), output),
         Outcome::Failed(error) => answer::fail(head, error, output),
     }
@@ -162,7 +187,8 @@ fn encode_whole(head: Head, shown: Shown, bytes: &[u8], output: &mut Buffer) {
     let Some(first) = Element::first(bytes) else { return answer::fail(head, routed::MALFORMED, output) };
     let is_empty = matches!(first, Element::Array(0) | Element::Set(0) | Element::Push(0) | Element::Map(0));
     match (shown, first.as_text(), first.as_number()) {
-        (Shown::Record, ..) if is_empty => answer::miss(head, b"", output),
+        (Shown::Resolved, _, Some(b"0")) => answer::words_of(head, Status::Conflict, CHANGED, output),
+        (Shown::Record, ..) if is_empty || first.is_null() => answer::miss(head, b"", output),
         (Shown::Item, ..) if first.is_null() => answer::miss(head, b"", output),
         (Shown::Item, Some(text), _) => {
             answer::start(head, Status::Ok, output);
@@ -171,7 +197,8 @@ fn encode_whole(head: Head, shown: Shown, bytes: &[u8], output: &mut Buffer) {
             answer::end(head, Some(text.len()), output);
             output.put(if head.has_body() { text } else { b"" });
         }
-        (Shown::Stored | Shown::Deleted, Some(count), _) | (Shown::Stored | Shown::Deleted, _, Some(count)) => {
+        (Shown::Stored | Shown::Deleted, Some(count), _)
+        | (Shown::Stored | Shown::Deleted | Shown::Resolved, _, Some(count)) => {
             let status = match (shown, count == b"0") {
                 (Shown::Stored, false) => Status::Created,
                 (Shown::Deleted, true) => Status::NotFound,
@@ -265,6 +292,9 @@ impl Source for Translated {
     }
 }
 
+const CHANGED: &[u8] = b"the key has other versions by now, or no conflict; read it again";
+const NO_RESOLUTION: &[u8] =
+    br#"the body is no resolution; send JSON such as {"version":"7"} or {"type":"string","value":"a"}"#;
 const JSON_FIELDS: &[u8] = b"Content-Type: application/json\r\nX-Content-Type-Options: nosniff\r\nCache-Control: no-cache\r\n";
 
 #[cfg(test)]

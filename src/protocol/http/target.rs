@@ -5,7 +5,7 @@
 //!   /get/?key=KEY, /get?key=KEY the same (Velour Fog); without `key=` they are the keys `get/` and `get`
 //!   /_/key/KEY                  any key, also one that begins with `_/`
 //!   /_/healthz, /_/readyz       for probes
-//!   /_/record/, job/, where/    see `routes`; nothing else below `/_/` is there
+//!   /_/record/, job/, ..        see `routes`; nothing else below `/_/` is there
 //!   http://HOST/KEY             as a proxy is asked: the same, with HOST instead of the field
 //!   *                           of OPTIONS: the server
 //! ```

@@ -64,7 +64,7 @@ pub(in crate::protocol) fn arguments<'a>(head: Head, words: &[u8], decoded: &'a 
     let (item, mut bytes) = (item_of(words), [0; KEY_BYTES_MAX]);
     let count = STANDARD.decode_slice(item, &mut bytes).ok().filter(|_| head.encoded);
     let is_named = !item.is_empty() && decoded.try_extend_from_slice(count.map_or(item, |count| &bytes[..count])).is_ok();
-    Arguments { name: is_named.then_some(decoded.as_slice()), has_value: head.name == Name::Store }
+    Arguments { name: is_named.then_some(decoded.as_slice()), has_value: head.name == Name::Store, translated: Vec::new() }
 }
 
 /// Writes the answer of the command.

@@ -155,7 +155,8 @@ fn call<'a>(
         conversation.tracks = conversation.tracks.behind();
     }
     let is_queued = conversation.queue != Queue::No;
-    if (spec.flags & flag::SERVER != 0 && !(is_queued && may_be_queued(spec))) || (is_queued && records::is_delete(spec)) {
+    let is_alone = || records::is_delete(spec) || crate::call::losers::are_reached_by(spec);
+    if (spec.flags & flag::SERVER != 0 && !(is_queued && may_be_queued(spec))) || (is_queued && is_alone()) {
         return question(session, conversation, spec.name, (value, is_line), quiet, consumed);
     }
     let framing = framing(Head::new(Form::Raw, conversation.resp3, quiet), b"");

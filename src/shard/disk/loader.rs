@@ -22,7 +22,7 @@ use crate::call::{Kind, Large};
 use crate::command::{Replica, Typing, Value};
 use crate::disk::{Origin, Record, Recovered};
 use crate::engine::{Engine, Entries, Overflow, Recovery, Restored, is_planted};
-use crate::key::{Key, KeyBuffer, database_of};
+use crate::key::{Key, KeyBuffer, database_of, losers};
 use crate::limits;
 use crate::routing::{Place, Routes, ShardId};
 use crate::shard::Shard;
@@ -434,6 +434,14 @@ fn moved<'k>(key: Key<'k>, mut moves: impl Iterator<Item = (u8, u8)>, buffer: &'
     if let Some(record) = records::Record::of_tombstone(key.bytes) {
         let place = moves.find(|(source, _)| *source == record.place).map_or(record.place, |(_, target)| target);
         return Some(records::Record { place, ..record }.tombstone(buffer));
+    }
+    if let Some(subject) = losers::subject_of(key.bytes) {
+        let (place, name) = database_of(subject);
+        let Some((_, target)) = moves.find(|(source, _)| *source == place) else { return Some(key) };
+        let mut stored = KeyBuffer::new();
+        buffer.clear();
+        losers::store(Key::in_database(name, target, &mut stored)?.bytes, buffer)?;
+        return Some(Key::new(buffer));
     }
     let (place, name) = database_of(key.bytes);
     match moves.find(|(source, _)| *source == place) {

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Submodules: `located` finds items, `admission` runs transactions, `scripts` hosts scripts, and `script_keys` records their keys.
-//! `key_locks` locks keys, `blocking` reports keys to blocked clients, `ordered` bounds the requests of ordered databases, and
-//! `jobs` supports job threads.
+//! `key_locks` locks keys, `blocking` reports keys to blocked clients, `ordered` bounds the requests of ordered databases,
+//! `jobs` supports job threads, and `losers` reaches the losers of conflicts.
 //!
 //! Lives here: the engine as [`Keys`]. Not here: the commands' handlers (`types`), parsing (`protocol`).
 
@@ -35,6 +35,7 @@ mod blocking;
 mod jobs;
 mod key_locks;
 mod located;
+mod losers;
 pub(crate) mod ordered;
 pub(crate) mod script_keys;
 mod scripts;
@@ -687,6 +688,18 @@ impl Keys for Here<'_> {
     fn remove_record(&mut self, name: &[u8]) -> Result<(), Fault> {
         self.shown = None;
         self.engine.delete_record(Record::new(self.database, name).ok_or(Fault::Line(records::NAME_REFUSED))?, self.now)
+    }
+
+    fn losers(&mut self, name: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        Ok(losers::read(self, name))
+    }
+
+    fn remove_losers(&mut self, name: &[u8]) {
+        losers::delete(self, name);
+    }
+
+    fn deleted_at(&mut self, name: &[u8]) -> u64 {
+        losers::version_of_delete(self, name).unwrap_or(0)
     }
 
     fn expire(&mut self, name: &[u8], deadline: Deadline) -> Result<bool, Fault> {

@@ -262,6 +262,8 @@ fn put_jobs(families: &mut Families, services: &crate::runtime::shared::services
     for (name, help, count) in services.conflicts.counts() {
         families.put(&format!("pbcache_{name}"), Counter, help, vec![], count);
     }
+    let (name, help, count) = services.conflicts.unresolved();
+    families.put(&format!("pbcache_{name}"), Gauge, help, vec![], count);
 }
 
 fn put_users(families: &mut Families, counts: Counts) {

@@ -1,0 +1,63 @@
+//! Gives commands and the ring access to the items that hold the losers of conflicts.
+//!
+//! Lives here: reading, removing, counting and finding them. Not here: their keys (`key::losers`), their values (`call::losers`),
+//! who writes them (`cluster::conflicts`).
+
+use super::Here;
+use crate::engine::{Cursor, Engine, Entry};
+use crate::key::{Key, KeyBuffer, losers};
+use crate::time::Timestamp;
+
+pub(super) fn read(here: &mut Here<'_>, name: &[u8]) -> Option<Vec<u8>> {
+    let (mut stored, mut buffer) = (KeyBuffer::new(), KeyBuffer::new());
+    let key = Key::in_database(here.key(name, &mut stored)?.bytes, losers::PLACE, &mut buffer)?;
+    here.shown = None;
+    here.engine.copy_of(&key, here.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec())
+}
+
+pub(super) fn delete(here: &mut Here<'_>, name: &[u8]) -> Option<()> {
+    let (mut stored, mut buffer) = (KeyBuffer::new(), KeyBuffer::new());
+    let key = Key::in_database(here.key(name, &mut stored)?.bytes, losers::PLACE, &mut buffer)?;
+    let (hash, found) = here.find(&key)?;
+    here.engine.delete_found(key.bytes, hash, found, here.now);
+    Some(())
+}
+
+/// The version of the delete of an absent key, or of its record, as long as this core knows it.
+pub(super) fn version_of_delete(here: &mut Here<'_>, name: &[u8]) -> Option<u64> {
+    let mut buffer = KeyBuffer::new();
+    let key = here.key(name, &mut buffer)?;
+    here.shown = None;
+    let version = here.engine.copy_of(&key, here.now).map(|tombstone| tombstone.version).unwrap_or_default();
+    Some(version.max(here.engine.record_deleted_at(&key)).bits())
+}
+
+impl Engine {
+    /// Visits the items that hold losers, as `walk` visits all others.
+    pub(crate) fn walk_losers(
+        &mut self,
+        cursor: Cursor,
+        now: Timestamp,
+        budget: u32,
+        visit: &mut dyn FnMut(Entry<'_>),
+    ) -> Option<Cursor> {
+        if self.losers_count() == 0 {
+            return None;
+        }
+        self.walk_chosen(cursor, now, budget, losers::is_key, visit)
+    }
+
+    /// The keys that have losers on this core, replicas included. O(1).
+    pub(crate) fn losers_count(&self) -> u64 {
+        self.counts.keys_in(losers::PLACE)
+    }
+
+    /// The bytes of losers up to which this core keeps further ones. Any single item fits.
+    pub(crate) fn losers_bytes_max(&self) -> usize {
+        let share_bytes = self.arena.limit_bytes() / usize::from(self.options.cores.max(1));
+        (share_bytes / LOSERS_PART).max(self.options.item_bytes_max as usize)
+    }
+}
+
+/// Losers take at most 1 / `LOSERS_PART` of a core's share of the memory.
+const LOSERS_PART: usize = 16;
