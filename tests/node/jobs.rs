@@ -147,7 +147,7 @@ fn wrong_names_and_keys_are_refused() {
     assert!(refusal(cache.call("JOB RUNKEYS steps 3 a".split(' ')).wait()).starts_with("ERR "));
     assert!(refusal(cache.job_on("steps", ["a"; 257], &[]).wait()).contains("256 keys"));
     let wrong = [Node::builder().job("a b", add), Node::builder().job("a", add).job("a", steps)];
-    let options = [("conflicts", "keep"), ("conflicts", "16=reload"), ("note", "two\nlines")];
+    let options = [("conflicts", "merge"), ("conflicts", "16=reload"), ("note", "two\nlines")];
     for builder in wrong.into_iter().chain(options.map(|(name, value)| Node::builder().option(name, value))) {
         assert!(matches!(builder.start(), Err(Error::Start(_))));
     }

@@ -21,7 +21,7 @@ pub struct Site {
     pub root: PathBuf,
     pub data: PathBuf,
     pub node_id: &'static str,
-    port: u16,
+    pub port: u16,
 }
 
 /// A node and one Redis client. Dropping it is a crash.

@@ -4,6 +4,7 @@
 
 mod beside;
 mod changes;
+mod conflicts;
 mod files;
 mod http;
 mod memcached;

@@ -74,13 +74,13 @@ fn name_of(key: u64) -> String {
     format!("k{key}")
 }
 
-fn report_of(world: &mut World, node: usize) -> Arc<Conflicts> {
+pub(super) fn report_of(world: &mut World, node: usize) -> Arc<Conflicts> {
     let report = Arc::<Conflicts>::default();
     world.nodes[node].cores.iter_mut().for_each(|core| core.cluster.as_mut().unwrap().share_conflicts(report.clone()));
     report
 }
 
-fn cut(world: &mut World, is_left: impl Fn(usize) -> bool) {
+pub(super) fn cut(world: &mut World, is_left: impl Fn(usize) -> bool) {
     for (from, row) in world.cut.iter_mut().enumerate() {
         row.iter_mut().enumerate().for_each(|(to, is_cut)| *is_cut = is_left(from) != is_left(to));
     }

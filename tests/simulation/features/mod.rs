@@ -3,6 +3,7 @@
 mod conflicts;
 mod jobs;
 mod loads;
+mod losers;
 mod near;
 pub(crate) mod records;
 pub(crate) mod saved;

@@ -1,6 +1,11 @@
 //! Conflicts on running nodes. Two nodes that stand still in turn write apart, as the sides of a split do.
 //!
-//! Lives here: `stats conflicts` and `--conflicts reload`. Not here: the law `conflict-seen` (`tests/simulation/features/conflicts.rs`).
+//! Lives here: `stats conflicts` and `--conflicts reload`. Not here: `--conflicts keep` (`keep`), the law `conflict-seen` (`tests/simulation/features/conflicts.rs`).
+
+#[path = "../../../examples/cart/src/cable.rs"]
+mod cable;
+mod keep;
+pub(crate) mod ring;
 
 use crate::disk::folder::until;
 use crate::server::Server;
