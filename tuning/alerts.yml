@@ -40,6 +40,11 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} had no memory to check some writes of an outage for conflicts" }
+      - alert: PbcacheConflictsNotKept
+        expr: increase(pbcache_conflicts_not_kept_total[15m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} has lost writes of a split in spite of --conflicts keep; its log tells why" }
       - alert: PbcacheHintsOld
         expr: pbcache_hint_oldest_seconds > 600
         for: 5m
