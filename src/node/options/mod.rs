@@ -304,7 +304,7 @@ impl Config {
 
     /// The lines of `stats settings` for options that nothing changes after the start, and that `Options` lacks.
     pub(in crate::node) fn fixed_settings(&self) -> Vec<(String, String)> {
-        let settings = self.monitoring.settings().into_iter().chain(self.redis.settings());
+        let settings = self.monitoring.settings().into_iter().chain(self.redis.settings()).chain(self.flash.settings());
         settings.map(|(name, value)| (format!("pbcache_{name}"), value)).collect()
     }
 
@@ -372,7 +372,7 @@ impl Config {
         }
         Ok(Self {
             disk,
-            flash: flash::FlashOptions::checked(values, &options)?,
+            flash: flash::FlashOptions::checked(values, &mut options)?,
             ordered,
             pinned,
             wants_epoll: values.text("io") == Some("epoll"),

@@ -20,11 +20,13 @@ pub(super) struct Setting {
     pub value: String,
     /// `PBCACHE_PORT` or `node.conf, line 3`; `None` on the command line.
     pub origin: Option<String>,
+    /// The name under which `-o` has given it.
+    pub extended: Option<String>,
 }
 
 impl Setting {
     pub fn new(name: &'static str, value: impl ToString) -> Self {
-        Self { name, value: value.to_string(), origin: None }
+        Self { name, value: value.to_string(), origin: None, extended: None }
     }
 
     /// A sentence about this setting, behind its origin.
@@ -132,7 +134,10 @@ fn extended(word: &str) -> Result<Setting, String> {
         None => Err(format!("option -o {name} needs a value; expected {}.", row.bounds)),
     };
     match table::extended(name) {
-        Some(Extended::Option(option)) => Ok(Setting::new(option, within(table::find(option))?)),
+        Some(Extended::Option(option)) => {
+            let value = if option == "flash" { super::flash::of_ext_path(value)? } else { within(table::find(option))? };
+            Ok(Setting { extended: Some(name.into()), ..Setting::new(option, value) })
+        }
         Some(Extended::InertValue(bounds)) => {
             within(&Row { bounds, ..*table::find("extended") }).map(|_| Setting::new("extended", name))
         }

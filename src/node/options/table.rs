@@ -406,6 +406,10 @@ pub const ROWS: &[Row] = &[
     row(DISK, "flash_compression", One("METHOD"), "none")
         .bounds(Words(&["none", "lz4"]))
         .doc("Compress the values that go to --flash. Files with compressed values open with any setting."),
+    // A stub takes 14 bytes, and a read a whole block, so values below the default gain little.
+    row(DISK, "flash_value_min", One("BYTES"), "256")
+        .bounds(Size(0, 1 << 30))
+        .doc("Shorter values stay in memory instead of going to --flash."),
     row(DISK, "memory_file", One("FILE"), "")
         .short('e')
         .bounds(Form("the path of a file"))
@@ -574,7 +578,7 @@ pub const ROWS: &[Row] = &[
     row(MEMCACHED, "extended", Many("NAME[=VALUE],..."), "")
         .short('o')
         .bounds(Form("the settings of memcached's -o"))
-        .doc("memcached's -o settings. `idle_timeout` and `ssl_*` work, tuning settings have no effect, and `ext_*` and `proxy_*` are refused."),
+        .doc("memcached's -o settings. `idle_timeout`, `ssl_*`, `ext_path` and `ext_item_size` work, tuning settings have no effect, and `proxy_*` is refused."),
 ];
 
 /// What one of memcached's `-o` settings means here.
@@ -613,6 +617,20 @@ const EXTENDED: &[(&str, Extended)] = &[
     ("ssl_ca_cert", Extended::Option("tls_ca")),
     ("ssl_verify_mode", Extended::Option("tls_clients")),
     ("ssl_min_version", Extended::Option("tls_min")),
+    ("ext_path", Extended::Option("flash")),
+    ("ext_item_size", Extended::Option("flash_value_min")),
+    ("ext_item_age", InertValue(U32)),
+    ("ext_low_ttl", InertValue(U32)),
+    ("ext_page_size", InertValue(U32)),
+    ("ext_wbuf_size", InertValue(U32)),
+    ("ext_threads", InertValue(U32)),
+    ("ext_io_depth", InertValue(U32)),
+    ("ext_recache_rate", InertValue(U32)),
+    ("ext_compact_under", InertValue(U32)),
+    ("ext_drop_under", InertValue(U32)),
+    ("ext_max_sleep", InertValue(U32)),
+    ("ext_max_frag", InertValue(Form("a fraction"))),
+    ("ext_drop_unread", Inert),
     ("ssl_keyformat", Inert),
     ("ssl_ciphers", Inert),
     ("ssl_wbuf_size", InertValue(U32)),
@@ -661,8 +679,7 @@ const EXTENDED: &[(&str, Extended)] = &[
 ];
 
 /// Families of settings that mean something that pbcache does not do yet.
-const EXTENDED_REFUSED: &[(&str, &str)] =
-    &[("ext_", "storage on flash is not supported"), ("proxy_", "there is no proxy; any node of a ring answers for every key")];
+const EXTENDED_REFUSED: &[(&str, &str)] = &[("proxy_", "there is no proxy; any node of a ring answers for every key")];
 
 /// memcached options that mean something that pbcache does not do yet: refused, so that nobody relies on them.
 pub const REFUSED: &[(char, &str, &str)] = &[];

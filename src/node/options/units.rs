@@ -15,6 +15,7 @@ pub(super) fn size(text: &str) -> Option<u64> {
         "k" | "kb" | "ki" | "kib" => 1 << 10,
         "m" | "mb" | "mi" | "mib" => 1 << 20,
         "g" | "gb" | "gi" | "gib" => 1 << 30,
+        "t" | "tb" | "ti" | "tib" => 1 << 40,
         _ => return None,
     };
     number(digits)?.checked_mul(unit)

@@ -4,6 +4,7 @@
 
 mod config;
 mod environment;
+mod flash;
 pub mod manifests;
 
 use std::net::SocketAddr;
@@ -145,7 +146,7 @@ fn memory_is_given_in_mb_or_with_a_unit() {
         means(&format!("-t 2 --memory_size {text}"), |options| (options.cores, options.memory_mb) = (2, mb));
     }
     let allowed = "expected a whole number of MB, or with k, m or g, at most 16384g, or 1% to 100%.";
-    for wrong in ["1t", "g", "1b", "1i", "0%", "101%", "7.5%", "%", "1,024", "1.5g", "16385g", "17592186044416g"] {
+    for wrong in ["1p", "g", "1b", "1i", "0%", "101%", "7.5%", "%", "1,024", "1.5g", "16385g", "17592186044416g"] {
         refused(&format!("--memory_size {wrong}"), &format!("option --memory_size has the value '{wrong}'; {allowed}"));
     }
 }
@@ -392,7 +393,6 @@ fn extended_settings_are_held_against_bounds_or_refused() {
     refused("-o hashpower=99", "option -o hashpower has the value '99'; expected 12 to 32.");
     refused("-o hash_algorithm=md5", "option -o hash_algorithm has the value 'md5'; expected jenkins, murmur3 or xxh3.");
     refused("-o slab_automove_ratio=0", "option -o slab_automove_ratio has the value '0'; expected a number above 0.");
-    refused("-o ext_path=/x:1G", "option -o ext_path is refused: storage on flash is not supported.");
     refused(
         "-o proxy_config=/x",
         "option -o proxy_config is refused: there is no proxy; any node of a ring answers for every key.",
