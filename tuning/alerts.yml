@@ -122,6 +122,26 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations: { summary: "the recovery of {{ $labels.instance }} makes no progress" }
+      - alert: PbcacheFlashNearlyFull
+        expr: pbcache_flash_kept_bytes / pbcache_flash_kept_limit_bytes > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "values that may not be evicted fill {{ $value | humanizePercentage }} of their room on the flash of {{ $labels.instance }}; at 100 % it refuses writes" }
+      - alert: PbcacheFlashReadsFail
+        expr: increase(pbcache_flash_read_errors_total[15m]) + increase(pbcache_flash_checksum_errors_total[15m]) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} cannot read some values from flash; `stats flash` tells why" }
+      - alert: PbcacheFlashWritesFail
+        expr: increase(pbcache_flash_write_errors_total[5m]) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.instance }} cannot write to flash; `stats flash` tells why" }
+      - alert: PbcacheFlashSlow
+        expr: rate(pbcache_flash_evictions_disk_slow_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} evicts because its flash does not keep up with the writes" }
       - alert: PbcacheOrderedGroupsDown
         expr: pbcache_ordered_groups - pbcache_ordered_groups_serving > 0
         for: 1m

@@ -174,6 +174,7 @@ impl ControlPlane {
             tuning_hint: None,
             job_threads: Default::default(),
             groups_watch: None,
+            flash_watch: None,
         };
         match self.start(&mut node) {
             Ok(()) => {
@@ -200,6 +201,7 @@ impl ControlPlane {
         node.handover.keeper = keeper.spawn(cores.clone())?;
         node.ordered = ordered.map(|ordered| ordered.start(cores, &options, plan.as_ref(), registry)).transpose()?;
         node.groups_watch = ordered::watch::Watch::start(cores, published)?;
+        node.flash_watch = flash::troubles::Watch::start(&cores.shared)?;
         node.job_threads.start(cores, &Routes::new(options.cores, options.buckets), registry)?;
         tls::start(&cores.shared, &cores.inboxes)?;
         claim_process(cores, &options, published);

@@ -74,6 +74,7 @@ pub struct Node {
     job_threads: control::jobs::JobThreads,
     ordered: Option<ordered::Running>,
     groups_watch: Option<ordered::watch::Watch>,
+    flash_watch: Option<flash::troubles::Watch>,
     control: Option<JoinHandle<()>>,
     admin: Option<Admin>,
     handover: Handover,
@@ -218,6 +219,7 @@ impl Node {
         ordered::ring::hand_over(&self.cores.shared);
         control::upstream_writes::drain(&self.cores);
         self.groups_watch.take().into_iter().for_each(ordered::watch::Watch::stop);
+        self.flash_watch.take().into_iter().for_each(flash::troubles::Watch::stop);
         self.hand_out();
         let Handover { keeper, drained, memory_file, sockets } = self.handover;
         let keeper = keeper.and_then(disk::Running::stop);

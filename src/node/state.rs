@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::control::figures::{self, CoreFigures, ProcessFigures, WatchFigures, WatchTotals};
 use super::control::{Cores, Memory, Response};
 use super::disk::Persistence;
+use super::flash::statistics::FlashFigures;
 use super::options::Options;
 use super::ring;
 use super::ring::members::RingState;
@@ -45,6 +46,7 @@ pub(crate) struct NodeState {
     /// The cores' counts at the last reset; empty before the first. The cores count on: `/metrics` never goes back.
     totals_at_reset: Vec<(Counters, Statistics)>,
     logins_at_reset: Counts,
+    flash_at_reset: Option<FlashFigures>,
     /// The lines of `Config::fixed_settings`.
     pub(super) fixed_settings: Vec<(String, String)>,
     watch_totals: Arc<WatchTotals>,
@@ -113,6 +115,7 @@ impl NodeState {
             planned_flush: None,
             totals_at_reset: Vec::new(),
             logins_at_reset: Counts::default(),
+            flash_at_reset: None,
             fixed_settings: Vec::new(),
             watch_totals,
         }
@@ -180,10 +183,22 @@ impl NodeState {
         self.watch_totals.reset();
         self.cores.shared.services.upstreams.reset_counters();
         self.logins_at_reset = Counts::of(self.users().users());
-        self.totals_at_reset = self.cores.ask(|core| {
-            core.context.shard.observer.prefixes.clear();
-            (core.context.shard.counters, core.context.shard.engine.statistics())
+        // One question for both, so that the causes of evictions still add up to their total.
+        let totals = self.cores.ask(|core| {
+            let shard = &mut core.context.shard;
+            shard.observer.prefixes.clear();
+            ((shard.counters, shard.engine.statistics()), shard.engine.flash_statistics().unwrap_or_default())
         });
+        let flash: Vec<_>;
+        (self.totals_at_reset, flash) = totals.into_iter().unzip();
+        self.flash_at_reset = FlashFigures::of(&self.cores.shared, &flash);
+    }
+
+    /// The figures of the flash tier since the last reset; `None` without one.
+    pub(super) fn flash(&self) -> Option<FlashFigures> {
+        self.cores.shared.services.flash.get()?;
+        let cores = self.cores.ask(|core| core.context.shard.engine.flash_statistics().unwrap_or_default());
+        Some(FlashFigures::of(&self.cores.shared, &cores)?.since(self.flash_at_reset.as_ref()))
     }
 
     /// Logins and refusals since the last reset.

@@ -1,4 +1,4 @@
-// A standalone node with a log is killed and started again while its page is open.
+// A standalone node with a log is killed and started again while its page is open. Then a node fills its flash tier.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,6 +15,7 @@ async function restart(options) {
   await start(0, options);
   await sees("the recovery is shown", "#disk", /Start20 items from/);
   await sees("the page listens again", "#verdict .ok", "20 items");
+  check("a node without --flash shows no tier", await page.isHidden("h2:text('Flash tier')"));
   await looks("disk");
   await view("overview");
   await sees("the loss at a crash comes first", "#answer .notice", "Neither a restart nor a crash loses");
@@ -25,9 +26,24 @@ async function restart(options) {
   await kill(0);
 }
 
+async function spill(options) {
+  await page.goto("about:blank");
+  await start(0, options);
+  await talk(1000, (key) => `set key${key} 0 0 80000\r\n${"v".repeat(80000)}\r\n`);
+  await page.goto(`${urls[0]}#node`);
+  await sees("the flash tier is shown", "#flash", /of 32.0 MiB in \d+ values.*Evictionsdisk full: \d+.*Errorsnone/);
+  await looks("flash");
+  checkConsole(/net::ERR_/);
+  await kill(0);
+}
+
 export async function keeping() {
   const folder = mkdtempSync(path.join(tmpdir(), "pbcache-page-"));
-  await restart(["--cores", "1", "--redundancy", "1", "--durability", "always", "--data_dir", folder]).finally(() =>
-    rmSync(folder, { recursive: true }),
-  );
+  const alone = ["--cores", "1", "--redundancy", "1"];
+  try {
+    await restart([...alone, "--durability", "always", "--data_dir", path.join(folder, "data")]);
+    await spill([...alone, "--flash", `${folder}/flash:32m`]);
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
 }

@@ -210,6 +210,10 @@ impl Reads {
         }
     }
 
+    pub fn asked_count(&self) -> usize {
+        self.asked_count
+    }
+
     pub fn has_asked(&self) -> bool {
         self.asked_count > 0
     }

@@ -52,6 +52,16 @@ struct Table {
     regions: Box<[Region]>,
     free: VecDeque<u32>,
     victims: Vec<Victim>,
+    turnover: Turnover,
+}
+
+/// Regions that were opened and freed since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Turnover {
+    pub opened_count: u64,
+    /// Freed as the oldest of the cache, and in any other way.
+    pub evicted_count: u64,
+    pub reclaimed_count: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -131,6 +141,7 @@ impl Regions {
                 regions: vec![Region::default(); count].into(),
                 free: VecDeque::new(),
                 victims: Vec::new(),
+                turnover: Turnover::default(),
             }),
         }
     }
@@ -163,6 +174,15 @@ impl Regions {
 
     pub fn region_bytes(&self) -> u64 {
         self.region_bytes
+    }
+
+    pub fn turnover(&self) -> Turnover {
+        lock(&self.table).turnover
+    }
+
+    /// O(regions).
+    pub fn live_bytes_by_file(&self) -> Vec<u64> {
+        self.firsts.windows(2).map(|file| (file[0]..file[1]).map(|region| self.live_bytes_of(region)).sum()).collect()
     }
 
     /// The bytes of values that may not be evicted, as of the cores' last ticks.
@@ -225,6 +245,7 @@ impl Regions {
     pub(super) fn take(&self, lane: Lane, now: Timestamp) -> Option<u32> {
         let mut table = lock(&self.table);
         let region = if self.can_take(lane) { table.free.pop_front()? } else { return None };
+        table.turnover.opened_count += 1;
         self.free_count.store(table.free.len() as u32, Relaxed);
         table.regions[region as usize] =
             Region { holders_count: 1, is_kept: lane != Lane::Cache, written_ms: now.unix_ms, ..Region::default() };
@@ -251,6 +272,9 @@ impl Regions {
         if entry.holders_count == 0 {
             *entry = Region::default();
             table.free.push_back(region);
+            let is_evicted = table.victims.iter().any(|victim| victim.region == region && victim.is_evicted);
+            table.turnover.evicted_count += u64::from(is_evicted);
+            table.turnover.reclaimed_count += u64::from(!is_evicted);
             self.free_count.store(table.free.len() as u32, Relaxed);
             self.is_exhausted.store(false, Relaxed);
             self.forget_victim(&mut table, region);

@@ -144,7 +144,11 @@ impl Engine {
     pub(super) fn evict_for(&mut self, found: Found, hash: u64, hindrance: Hindrance) {
         if let Some(flash) = &mut self.flash {
             match hindrance {
-                Hindrance::DiskFull => flash.statistics.evicted_disk_full += 1,
+                Hindrance::DiskFull => {
+                    flash.statistics.evicted_disk_full += 1;
+                    flash.statistics.evicted_bytes +=
+                        self.log.record(found.location).stub().map_or(0, |stub| stub.stored_bytes.into());
+                }
                 Hindrance::DiskSlow => flash.statistics.evicted_disk_slow += 1,
                 Hindrance::WriteBudget => flash.statistics.evicted_write_budget += 1,
                 Hindrance::Memory => {}

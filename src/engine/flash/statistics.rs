@@ -27,12 +27,21 @@ pub struct Statistics {
     pub blocking_reads_count: u64,
     /// Cold values that commands have used.
     pub hits_count: u64,
-    /// Evictions by cause. All others of the engine have the cause that keys and short values fill the memory.
+    /// Evictions by cause. The five add up to those of the engine.
     pub evicted_disk_full: u64,
     pub evicted_disk_slow: u64,
     pub evicted_write_budget: u64,
     /// Values of a cache that were dropped because they could not be read.
     pub evicted_unreadable: u64,
+    /// Keys and short values have filled the memory.
+    pub evicted_memory: u64,
+    /// The stored bytes of the cold values among `evicted_disk_full`.
+    pub evicted_bytes: u64,
+    /// Reads and writes under way now, and the age of the oldest.
+    pub pending_count: u64,
+    pub waited_ms: u64,
+    /// A failed write is being repeated now.
+    pub has_failed_write: bool,
     pub read_errors_count: u64,
     pub checksum_errors_count: u64,
     pub write_errors_count: u64,
@@ -41,10 +50,17 @@ pub struct Statistics {
 }
 
 impl Engine {
-    /// `None` without a flash tier. O(1).
+    /// `None` without a flash tier. O(reads under way).
     pub(crate) fn flash_statistics(&self) -> Option<Statistics> {
         let flash = self.flash.as_ref()?;
+        let Statistics { evicted_disk_full, evicted_disk_slow, evicted_write_budget, evicted_unreadable, .. } =
+            flash.statistics;
+        let explained_count = evicted_disk_full + evicted_disk_slow + evicted_write_budget + evicted_unreadable;
         Some(Statistics {
+            evicted_memory: self.statistics.evicted.saturating_sub(explained_count),
+            pending_count: (flash.reads.asked_count() + flash.writes.sealed_count()) as u64,
+            waited_ms: flash.writes.waited_ms(self.now).max(flash.reads.waited_ms(self.now)),
+            has_failed_write: flash.writes.has_failed(),
             values_count: flash.holdings.values_count,
             live_bytes: flash.holdings.live_bytes,
             ..flash.statistics

@@ -208,6 +208,10 @@ impl Writes {
             .is_some_and(|head| head.left_bytes() >= bytes + bytes / PADDING_PART + DISK_BLOCK_BYTES)
     }
 
+    pub fn sealed_count(&self) -> usize {
+        self.sealed.len()
+    }
+
     pub fn has_sealed(&self) -> bool {
         !self.sealed.is_empty()
     }

@@ -2,6 +2,9 @@
 //!
 //! Lives here: the start of the tier. Not here: its options (`options::flash`), its work (`engine::flash`).
 
+pub(super) mod statistics;
+pub(super) mod troubles;
+
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;

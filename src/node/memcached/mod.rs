@@ -23,7 +23,7 @@ use crate::node::ring::settle_waiters::Waits;
 use crate::node::ring::status::Status;
 use crate::node::start::ending::Ending;
 use crate::node::state::NodeState;
-use crate::node::{ordered, ring, users};
+use crate::node::{flash, ordered, ring, users};
 use crate::observe::prefixes::Prefixes;
 use crate::protocol::Head;
 use crate::routing::{ShardId, Ticket};
@@ -100,25 +100,11 @@ impl MemcachedState {
             "" => {
                 let process = ProcessFigures { watch: self.watching.figures(), ..node.process() };
                 let lines = node.logins().with_stats(stats::general(&node.figures(), &process, &node.options));
-                let lines = stats::with_backend(lines, &node.cores.shared.services);
+                let mut lines = stats::with_backend(lines, &node.cores.shared.services);
+                lines.extend(node.flash().iter().flat_map(|flash| flash.extstore_lines()));
                 Response::Stats(tls::with_stats(lines, &node.cores.shared.services.tls))
             }
-            "settings" => {
-                let limit_bytes = node.memory.limit_bytes() as u64;
-                let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
-                let lines = stats::with_pinned(lines, &node.cores.shared.databases.pinned);
-                let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
-                let lines = users::figures::with_settings(lines, node.users().users());
-                let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);
-                let lines = upstream_stats::with_settings(lines, &node.cores.shared.services.upstreams);
-                let lines = ordered::figures::with_settings(lines, &node.cores.shared, &node.ring);
-                let lines = jobs::with_settings(lines, &node.cores.shared);
-                let lines = stats::with_backend(lines, &node.cores.shared.services);
-                let mut lines = stats::with_crossing(lines, &node.cores.shared.services);
-                lines.extend(node.ring.options.settings());
-                lines.extend_from_slice(&node.fixed_settings);
-                Response::Stats(disk::with_settings(lines, &node.persistence.settings()))
-            }
+            "settings" => Response::Stats(self.settings(node)),
             "ordered" if node.cores.shared.services.ordered.get().is_some() => {
                 Response::Stats(ordered::figures::stats(&node.ring))
             }
@@ -148,7 +134,8 @@ impl MemcachedState {
                 let now = node.cores.shared.clock.now();
                 Response::Stats(stats::conns(&stats::connections(&sockets::list(), &connections, now, node.started)))
             }
-            "extstore" => Response::Stats(Lines::new()),
+            "extstore" => Response::Stats(flash::statistics::extstore_pages(&node.cores.shared)),
+            "flash" => node.flash().map_or(Response::error("ERROR"), |flash| Response::Stats(flash.lines(""))),
             "reset" => {
                 node.reset();
                 Response::Reply(Reply::Reset)
@@ -157,6 +144,25 @@ impl MemcachedState {
             "cachedump" => dumps::cachedump(node, words.next(), words.next()),
             _ => Response::error("ERROR"),
         }
+    }
+
+    /// `stats settings`.
+    fn settings(&self, node: &NodeState) -> Lines {
+        let limit_bytes = node.memory.limit_bytes() as u64;
+        let lines = stats::settings(&node.options, limit_bytes, node.verbosity(), self.tuning_wanting);
+        let lines = stats::with_pinned(lines, &node.cores.shared.databases.pinned);
+        let lines = tls::with_settings(lines, node.cores.shared.services.tls.settings());
+        let lines = users::figures::with_settings(lines, node.users().users());
+        let lines = stats::with_script_limits(lines, &node.cores.shared.services.scripts.runs);
+        let lines = upstream_stats::with_settings(lines, &node.cores.shared.services.upstreams);
+        let lines = ordered::figures::with_settings(lines, &node.cores.shared, &node.ring);
+        let lines = flash::statistics::with_settings(lines, &node.cores.shared);
+        let lines = jobs::with_settings(lines, &node.cores.shared);
+        let lines = stats::with_backend(lines, &node.cores.shared.services);
+        let mut lines = stats::with_crossing(lines, &node.cores.shared.services);
+        lines.extend(node.ring.options.settings());
+        lines.extend_from_slice(&node.fixed_settings);
+        disk::with_settings(lines, &node.persistence.settings())
     }
 
     /// Answers `stats handoff wait` when everything has gone where it belongs, or the time is over.

@@ -57,7 +57,10 @@ impl FlashOptions {
                 Some(extended) => options.notices.push(format!("-o {extended}")),
                 None if values.number(name) == Values(Vec::new()).number(name) => {}
                 None => {
-                    return conflict(&[name], format!("option --{name} has no effect without --flash; give --flash PATH:SIZE."));
+                    return conflict(
+                        &[name],
+                        format!("option --{name} has no effect without --flash; give --flash PATH:SIZE."),
+                    );
                 }
             }
         }

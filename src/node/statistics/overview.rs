@@ -13,6 +13,7 @@ use crate::latency::{self, Histogram};
 use crate::metrics::ROWS;
 use crate::node::control::figures::{Lines, resident_bytes};
 use crate::node::control::units::{counted, duration, grouped};
+use crate::node::flash::statistics::FlashFigures;
 use crate::node::ring::survey::link_state;
 use crate::node::start::host;
 use crate::placement::OwnersCache;
@@ -128,6 +129,8 @@ pub struct StatsFacts {
     totals: serde_json::Map<String, serde_json::Value>,
     cores: Vec<CoreNow>,
     latencies: Vec<LatencyNow>,
+    /// `None` without a flash tier.
+    flash: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
 /// The statistics of one core.
@@ -177,6 +180,8 @@ pub struct Figures {
     item_bytes: u64,
     cores: Vec<CoreNow>,
     peers: Vec<PeerNow>,
+    /// `None` without a flash tier.
+    flash: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
 /// The statistics that are plotted, and kept for a day.
@@ -197,7 +202,7 @@ pub(in crate::node) struct Sample {
     memory_limit_bytes: u64,
     /// Requests by duration: the buckets of `latency`, not cumulative.
     latency: [u64; latency::BUCKETS],
-    /// The last four are `None` on a node without a ring, a `--data_dir` or upstreams.
+    /// The last four are `None` on a node without a ring, a `--data_dir` or a flash tier, or upstreams.
     nodes_unreachable: Option<usize>,
     hints_pending: Option<u64>,
     disk_written_bytes: Option<u64>,
@@ -454,7 +459,8 @@ pub fn stats(facts: &Facts) -> StatsFacts {
         p99_s: histogram.quantile_s(0.99).unwrap_or(0.0),
         p999_s: histogram.quantile_s(0.999).unwrap_or(0.0),
     };
-    StatsFacts { totals, cores: cores(facts, &snapshots), latencies: told.map(latency).collect() }
+    let flash = FlashFigures::published(&facts.shared).map(|flash| flash.json());
+    StatsFacts { totals, cores: cores(facts, &snapshots), latencies: told.map(latency).collect(), flash }
 }
 
 fn cores(facts: &Facts, snapshots: &[Snapshot]) -> Vec<CoreNow> {
@@ -488,6 +494,7 @@ pub fn figures(facts: &Facts) -> Figures {
         peers: facts
             .view()
             .map_or_else(Vec::new, |view| view.members().map(|id| peer_now(facts, &view, &snapshots, id)).collect()),
+        flash: FlashFigures::published(&facts.shared).map(|flash| flash.json()),
     }
 }
 
@@ -498,6 +505,7 @@ pub(in crate::node) fn sample(facts: &Facts, snapshots: &[Snapshot]) -> Sample {
     snapshots.iter().flat_map(|core| &core.kinds).for_each(|kind| all.merge(kind));
     let peers: Option<Vec<_>> =
         facts.view().map(|view| view.others().map(|peer| member_now(facts, &view, snapshots, peer)).collect());
+    let has_disk = facts.options.data_dir.is_some() || facts.shared.services.flash.get().is_some();
     Sample {
         unix_ms: facts.shared.clock.now().unix_ms,
         gets: sum(|core| core.counters.get_hits + core.counters.get_misses),
@@ -515,7 +523,7 @@ pub(in crate::node) fn sample(facts: &Facts, snapshots: &[Snapshot]) -> Sample {
         latency: all.buckets,
         nodes_unreachable: peers.as_ref().map(|peers| peers.iter().filter(|peer| peer.away_s.is_some()).count()),
         hints_pending: peers.map(|peers| peers.iter().map(|peer| peer.hints_pending).sum()),
-        disk_written_bytes: facts.options.data_dir.as_ref().and_then(|_| disk_written_bytes()),
+        disk_written_bytes: has_disk.then(disk_written_bytes).flatten(),
         upstream_calls: facts
             .shared
             .services
@@ -527,7 +535,7 @@ pub(in crate::node) fn sample(facts: &Facts, snapshots: &[Snapshot]) -> Sample {
     }
 }
 
-/// Bytes that the process has written to storage, by the kernel's count: logs, snapshots and ordered databases together.
+/// Bytes that the process has written to storage, by the kernel's count: logs, snapshots, flash and ordered databases together.
 fn disk_written_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/io").ok()?;
     text.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
@@ -539,6 +547,12 @@ pub fn verdicts(facts: &Facts, snapshots: &[Snapshot]) -> Vec<Verdict> {
     let mut say = |level: Level, text: String| found.push(Verdict { level, text });
     facts.ailments().into_iter().for_each(|text| say(Level::Bad, text));
     facts.disk_trouble().into_iter().for_each(|text| say(Level::Bad, text));
+    crate::sync::lock(&facts.shared.services.flash_troubles).iter().for_each(|text| say(Level::Bad, text.clone()));
+    if let Some(flash) = FlashFigures::published(&facts.shared)
+        && let Some(percent @ 90..100) = (100 * flash.get("kept_bytes")).checked_div(flash.get("kept_limit_bytes"))
+    {
+        say(Level::Warn, format!("the values that may not be evicted fill {percent} % of their room on flash"));
+    }
     if let Some(view) = &facts.view() {
         for peer in view.others() {
             let (now, id) = (member_now(facts, view, snapshots, peer), view.id_of(peer).as_str());

@@ -36,7 +36,9 @@ impl Publisher {
     pub fn write(&mut self, context: &Context) {
         self.due_ms = context.at.ms() + limits::BOARD_PERIOD_MS;
         take(&mut self.snapshot, context);
-        context.mesh.own_state().board.write(&mut self.snapshot);
+        let board = &context.mesh.own_state().board;
+        board.write(&mut self.snapshot);
+        context.shard.engine.flash_statistics().into_iter().for_each(|statistics| board.write_flash(statistics));
     }
 }
 

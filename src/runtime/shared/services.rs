@@ -153,6 +153,8 @@ pub struct Services {
     may_have_other_ring: AtomicBool,
     /// The current disk failure, as a sentence for the admin page.
     pub(crate) disk_trouble: Mutex<Option<String>>,
+    /// The same for the troubles of the flash tier.
+    pub(crate) flash_troubles: Mutex<Vec<String>>,
     /// See `keep_doorbell`.
     doorbells: Mutex<Vec<Arc<Descriptors>>>,
     /// The certificate, and which listeners speak TLS.
@@ -221,6 +223,7 @@ impl Services {
             may_have_other_ring: AtomicBool::new(false),
             is_fill_awaited: AtomicBool::new(false),
             disk_trouble: Mutex::default(),
+            flash_troubles: Mutex::default(),
             doorbells: Mutex::default(),
             tls: Tls::default(),
             upstreams: Upstreams::default(),

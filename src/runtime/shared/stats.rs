@@ -12,13 +12,14 @@
 //! Lives here: the contents of the board, and their order. Not here: the reports made from them (`node::statistics`,
 //! `node::admin`), when the board is written (`io::event_loop`, `io::fallback`).
 
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicU64, fence};
 
 use super::disk_watermarks::Watermarks;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::{Figures, TransferFigures};
-use crate::engine::Statistics;
+use crate::engine::{Statistics, flash};
 use crate::latency::{Histogram, KINDS};
 use crate::limits;
 use crate::metrics::Counters;
@@ -166,6 +167,8 @@ pub struct Board {
     words: Box<[AtomicU64]>,
     /// The number of other nodes that the board has room for.
     peers: usize,
+    /// The statistics of the core's flash tier. They lie beside the words, because the public `Snapshot` can get no field.
+    flash: Mutex<flash::Statistics>,
     /// The marks of the core's log. Unlike the words, they are always current.
     pub(in crate::runtime) watermarks: Watermarks,
     /// The core's exchange with other threads about its unsaved upstream writes.
@@ -178,7 +181,14 @@ impl Board {
         let mut count = 0;
         Snapshot::empty(peers).visit(&mut |_| count += 1);
         let words = (0..count).map(|_| AtomicU64::new(0)).collect();
-        Self { stamp: AtomicU64::new(0), words, peers, watermarks: Watermarks::default(), post: Default::default() }
+        Self {
+            stamp: AtomicU64::new(0),
+            words,
+            peers,
+            flash: Mutex::default(),
+            watermarks: Watermarks::default(),
+            post: Default::default(),
+        }
     }
 
     /// Returns an empty snapshot of this board's size, to write or to read into.
@@ -198,6 +208,18 @@ impl Board {
             }
         });
         self.stamp.store(stamp + 2, Release);
+    }
+
+    /// Writes the statistics of the flash tier, unless a reader has them: the core does not wait, and soon writes again.
+    pub(in crate::runtime) fn write_flash(&self, statistics: flash::Statistics) {
+        if let Ok(mut flash) = self.flash.try_lock() {
+            *flash = statistics;
+        }
+    }
+
+    /// The statistics of the core's flash tier; all zero without one.
+    pub(crate) fn flash(&self) -> flash::Statistics {
+        *crate::sync::lock(&self.flash)
     }
 
     /// Reads the board, and retries during a write, which takes a microsecond. The retries are bounded, because a core may be

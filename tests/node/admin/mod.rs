@@ -7,6 +7,7 @@ pub(crate) mod api;
 pub(crate) mod asking;
 mod browse;
 mod exporter;
+mod flash;
 mod items;
 mod others;
 mod prometheus;
@@ -123,7 +124,8 @@ fn promtool_finds_nothing_wrong_with_the_metrics() {
     let Ok(_) = Command::new("promtool").arg("--version").output() else {
         return skip::because("promtool is not installed: the metrics are not judged by it");
     };
-    let (server, port) = start(&["--cores", "2"]);
+    let file = flash::File::new("promtool");
+    let (server, port) = start(&["--cores", "2", &file.option(48)]);
     server.connect().ask("set k 0 0 1\r\nx\r\n", "STORED\r\n");
     let text = until(port, "/metrics", |answer| sample(&answer.body, "pbcache_items", "") == 1.0).body;
     let judge = |text: &str| {
@@ -320,7 +322,9 @@ fn the_alert_rules_and_the_dashboard_ask_for_metrics_that_are_there() {
     let ring = ["--advertise", "127.0.0.9:5", "--ringnode", "127.0.0.9:5", "--ringnode", "127.0.0.8:5"];
     let authority = crate::tls::Authority::new();
     let tls = authority.expand("--cores 1 --tls auto --tls_cert @node.pem --tls_key @node.key");
-    let (server, port) = start(&tls.split(' ').chain(ring).chain(all_features().split(' ')).collect::<Vec<_>>());
+    let file = flash::File::new("alerts");
+    let features = format!("{} {}", all_features(), file.option(32));
+    let (server, port) = start(&tls.split(' ').chain(ring).chain(features.split(' ')).collect::<Vec<_>>());
     server.connect().ask("mn\r\n", "MN\r\n");
     server.connect().send("get k\r\n");
     let there = until(port, "/metrics", |answer| answer.body.contains("pbcache_request_seconds_bucket"));

@@ -9,6 +9,7 @@
 
 use super::families::{Families, Kind, Labels};
 use crate::node::control::figures::Lines;
+use crate::node::flash::statistics::FlashFigures;
 use crate::node::memcached::stats;
 use crate::node::statistics::Facts;
 use crate::runtime::shared::stats::Snapshot;
@@ -45,6 +46,26 @@ const GENERAL: &[(&str, &str, Kind, &str)] = &[
     ("moves_within_lru", "lru_crawler_moves_within_lru", Counter, "Moves within LRU lists; there are none"),
     ("total_malloced", "malloced_bytes", Gauge, "Bytes of leased segments"),
     ("accepting_conns", "accepting_connections", Gauge, "1 while connections are accepted"),
+    // Only a node with a flash tier has these stats.
+    ("extstore_compact_lost", "extstore_compact_lost", Counter, "Values lost by cleaning; it loses none"),
+    ("extstore_compact_rescues", "extstore_compact_rescued", Counter, "Values that cleaning has copied"),
+    ("extstore_compact_skipped", "extstore_compact_skipped", Counter, "Values skipped by cleaning; counted as evicted"),
+    ("extstore_page_allocs", "extstore_pages_allocated", Counter, "Regions opened for writing"),
+    ("extstore_page_evictions", "extstore_pages_evicted", Counter, "Regions freed by evicting their values"),
+    ("extstore_page_reclaims", "extstore_pages_reclaimed", Counter, "Regions freed without evictions"),
+    ("extstore_pages_free", "extstore_pages_free", Gauge, "Regions that are free"),
+    ("extstore_pages_used", "extstore_pages_used", Gauge, "Regions in use"),
+    ("extstore_objects_evicted", "extstore_objects_evicted", Counter, "Evictions because the files were full"),
+    ("extstore_objects_read", "extstore_objects_read", Counter, "Reads of the disk"),
+    ("extstore_objects_written", "extstore_objects_written", Counter, "Values written to the disk"),
+    ("extstore_objects_used", "extstore_objects_used", Gauge, "Values on flash"),
+    ("extstore_bytes_evicted", "extstore_bytes_evicted", Counter, "Bytes evicted from full files"),
+    ("extstore_bytes_written", "extstore_bytes_written", Counter, "Bytes written to the disk"),
+    ("extstore_bytes_read", "extstore_bytes_read", Counter, "Bytes read from the disk"),
+    ("extstore_bytes_used", "extstore_bytes_used", BareCounter, "Bytes of values on flash"),
+    ("extstore_bytes_fragmented", "extstore_bytes_fragmented", Gauge, "Bytes without a value in the regions in use"),
+    ("extstore_limit_maxbytes", "extstore_bytes_limit", Gauge, "Bytes of all regions"),
+    ("extstore_io_queue", "extstore_io_queue_depth", Gauge, "Reads and writes under way"),
 ];
 
 /// The metrics from `stats settings`. The exporter reports them for a memcached with a crawler, which almost all have.
@@ -108,6 +129,7 @@ pub fn collect(facts: &Facts, snapshots: &[Snapshot], families: &mut Families) {
     // The exporter's client takes `total_malloced` from `stats slabs`.
     let mut general = stats::general(&cores, &facts.process_figures(), &facts.options);
     general.extend(slabs.iter().filter(|(name, _)| name == "total_malloced").cloned());
+    general.extend(FlashFigures::published(&facts.shared).iter().flat_map(FlashFigures::extstore_lines));
     put_general(families, &general, facts.shared.services.clients.most());
     put_settings(families, &stats::settings(&facts.options, facts.memory.limit_bytes() as u64, 0, 0));
     put_items(families, &stats::items(&cores));

@@ -17,6 +17,7 @@ use crate::cluster::view::View;
 use crate::latency;
 use crate::metrics::ROWS;
 use crate::node::control::figures;
+use crate::node::flash::statistics::FlashFigures;
 use crate::node::start::host;
 use crate::node::statistics::{Facts, peer_total};
 use crate::node::users::figures::Counts;
@@ -88,6 +89,9 @@ pub fn collect(facts: &Facts, snapshots: &[Snapshot], families: &mut Families) {
         put_peers(families, facts, view, snapshots);
     }
     put_node(families, facts);
+    if let Some(flash) = FlashFigures::published(&facts.shared) {
+        families.put_rows("pbcache_flash_", &vec![], &flash.rows);
+    }
     put_scripts(families, &facts.shared.services.scripts);
     put_jobs(families, &facts.shared.services);
     put_users(families, Counts::of(&facts.shared.services.users));

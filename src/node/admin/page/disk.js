@@ -1,8 +1,9 @@
-// This node's log, snapshots and last recovery.
+// This node's log, snapshots, last recovery and flash tier.
 
 import { get, load } from "./api.js";
 import { $, badge, bar, left, prose, table } from "./dom.js";
 import { bytes, counted, number, seconds, sentence } from "./format.js";
+import { state } from "./state.js";
 
 const PROMISES = {
   none: "a crash loses all items",
@@ -11,7 +12,7 @@ const PROMISES = {
   always: "every acknowledged write is on disk",
 };
 const LOG_LEVELS = { ok: "ok", rewriting: "warn", failed: "bad", abandoned: "bad" };
-const COLUMNS = [left("Subject", ([subject]) => subject), prose("State", ([, ...state]) => state)];
+const COLUMNS = [left("Subject", ([subject]) => subject), prose("State", ([, ...parts]) => parts)];
 
 function logRows(disk) {
   if (disk.log_state === "off") return [];
@@ -46,3 +47,34 @@ function rowsOf(disk) {
 }
 
 export const loadDisk = () => load($("#disk"), get("storage"), (disk, place) => table(place, COLUMNS, rowsOf(disk)));
+
+const CAUSES = { disk_full: "disk full", disk_slow: "disk slow", write_budget: "write budget", unreadable: "unreadable", memory: "memory full" };
+
+const filling = (used, limit, label) => [bar(used / limit || 0, label), `${bytes(used)} of ${bytes(limit)}`];
+
+function flashErrors({ read_errors, checksum_errors, write_errors, last_error }) {
+  if (read_errors + checksum_errors + write_errors === 0) return ["none"];
+  const counts = `${counted(read_errors, "read")}, ${counted(checksum_errors, "checksum")}, ${counted(write_errors, "write")}`;
+  return [badge("bad", counts), ` ${last_error ?? ""}`];
+}
+
+function flashRows(flash) {
+  const evictions = Object.entries(CAUSES).flatMap(([cause, text]) => {
+    const count = flash[`evictions_${cause}`];
+    return count > 0 ? `${text}: ${number(count)}` : [];
+  });
+  return [
+    ["Values", ...filling(flash.live_bytes, flash.limit_bytes, "Flash in use"), ` in ${counted(flash.values, "value")}`],
+    ...(flash.kept_bytes > 0 ? [["Not evictable", ...filling(flash.kept_bytes, flash.kept_limit_bytes, "Room for values that are kept")]] : []),
+    ["Read", `${bytes(flash.read_bytes)} for ${counted(flash.hits, "hit")}; ${counted(flash.blocking_reads, "blocking read")}`],
+    ["Written", `${bytes(flash.written_bytes)} for ${bytes(flash.spilled_bytes)} spilled`],
+    ["Evictions", evictions.join("; ") || "none"],
+    ["Errors", ...flashErrors(flash)],
+  ];
+}
+
+export function showFlash() {
+  const flash = state.figures.at(-1)?.flash;
+  $("#flash").parentElement.hidden = !flash;
+  if (flash) table($("#flash"), COLUMNS, flashRows(flash));
+}

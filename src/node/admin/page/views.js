@@ -2,7 +2,7 @@
 
 import { startSearch } from "./browse.js";
 import { loadClients } from "./clients.js";
-import { loadDisk } from "./disk.js";
+import { loadDisk, showFlash } from "./disk.js";
 import { $, all, update } from "./dom.js";
 import { loadGrid, showHandoff } from "./handoff.js";
 import { loadMemory, loadOwners, loadTop } from "./keys.js";
@@ -23,7 +23,7 @@ const VIEWS = new Map([
   ["#ring", { draw: [showHandoff], poll: [loadMembers, loadOrdered, loadGrid] }],
   ["#clients", { poll: [loadClients] }],
   ["#keys", { poll: [loadOwners, loadTop], open: [startSearch, loadMemory] }],
-  ["#node", { draw: [showMachine], poll: [loadDisk, loadUpstreams], open: [loadOptions] }],
+  ["#node", { draw: [showMachine, showFlash], poll: [loadDisk, loadUpstreams], open: [loadOptions] }],
 ]);
 
 const chosen = () => (VIEWS.has(location.hash) ? location.hash : "#overview");

@@ -117,7 +117,10 @@ pub(crate) fn info(node: &NodeState, redis: &mut RedisState, place: u8, names: &
     let mut text = String::new();
     let has_upstreams = !node.cores.shared.services.upstreams.rules().is_empty();
     let ordered = node.cores.shared.services.ordered.get().map(|_| ("ordered", true));
-    for (name, is_default) in SECTIONS.into_iter().chain(has_upstreams.then_some(("upstreams", true))).chain(ordered) {
+    let flash = node.cores.shared.services.flash.get().map(|_| ("flash", true));
+    for (name, is_default) in
+        SECTIONS.into_iter().chain(has_upstreams.then_some(("upstreams", true))).chain(ordered).chain(flash)
+    {
         if everything || is(name) || (default && is_default) {
             if !text.is_empty() {
                 text.push_str("\r\n");
@@ -156,6 +159,7 @@ fn section(figures: &Figures<'_>, name: &str, text: &mut String) {
         "cluster" => lines([("cluster_enabled", u8::from(figures.node.cores.shared.databases.is_cluster()).to_string())]),
         "keyspace" => keyspace(figures),
         "ordered" => crate::node::ordered::figures::info(&figures.node.ring),
+        "flash" => figures.node.flash().map(|flash| flash.lines("flash_")).unwrap_or_default(),
         "upstreams" => upstream_stats::info(&figures.node.cores.shared.services.upstreams),
         _ => Vec::new(),
     };

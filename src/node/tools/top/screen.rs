@@ -101,7 +101,7 @@ impl Screen {
             put(style, format!("{mark} {}", text(verdict, "text")));
         }
         put(Style::Plain, String::new());
-        self.totals().into_iter().for_each(|line| put(Style::Plain, line));
+        self.totals().into_iter().chain(self.flash()).for_each(|line| put(Style::Plain, line));
         put(Style::Plain, format!("{:<10}{}", "Last", self.bars(columns.min(BARS_SHOWN + 11).saturating_sub(11))));
         let has_peers = list(&self.sample.ring, "nodes").len() > 1;
         for table in std::iter::once(self.cores()).chain(has_peers.then(|| self.nodes())) {
@@ -171,6 +171,21 @@ impl Screen {
                 whole(number(now, "connections"))
             ),
         ]
+    }
+
+    /// `None` for a node without a flash tier.
+    fn flash(&self) -> Option<String> {
+        let flash = self.sample.now.get("flash").filter(|flash| flash.is_object())?;
+        let rate = |name: &'static str| self.rate(&|figures| number(&figures["flash"], name));
+        Some(format!(
+            "{:<10}{} of {}, {} values, {} reads/s, {}/s written",
+            "Flash",
+            bytes(number(flash, "live_bytes")),
+            bytes(number(flash, "limit_bytes")),
+            whole(number(flash, "values")),
+            whole(rate("reads")),
+            bytes(rate("written_bytes"))
+        ))
     }
 
     /// Bound below which this share of the commands of the last second lie.

@@ -4,7 +4,9 @@
 
 use serde::Serialize;
 
+use crate::node::control::units::counted;
 use crate::node::disk::Status;
+use crate::node::flash::statistics::FlashFigures;
 use crate::node::options::Durability;
 
 /// The losses of this node alone. In a ring, other replicas make up for them.
@@ -67,6 +69,15 @@ impl Losses {
             };
         }
         losses
+    }
+
+    /// Adds the failed reads of the flash tier: the log has no copy of a cold value, so its promises do not cover them.
+    pub fn with_flash(mut self, flash: Option<FlashFigures>) -> Self {
+        if let Some(count @ 1..) = flash.map(|flash| flash.failed_reads_count()) {
+            self.text += &format!(" Also, {} of the flash tier failed, so values may be lost already.", counted(count, "read"));
+            self.remedy = Some("Check the disk of --flash; `stats flash` has the errors.");
+        }
+        self
     }
 }
 

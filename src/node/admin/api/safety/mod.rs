@@ -31,6 +31,7 @@ use super::{asked, json_of};
 use crate::node::admin::metrics::families::{Families, Kind::Gauge};
 use crate::node::control::Cores;
 use crate::node::disk::Persistence;
+use crate::node::flash::statistics::FlashFigures;
 use crate::node::ring::ordered::counted;
 use crate::node::statistics::Facts;
 
@@ -122,7 +123,8 @@ pub(in crate::node) async fn collect(surveyor: &Surveyor, persistence: &Persiste
 
 async fn safety(surveyor: &Surveyor, persistence: &Persistence, timeout: Duration) -> Safety {
     let facts = &surveyor.facts;
-    let loss = Losses::of(&persistence.last_status(), facts.shared.databases.ordered.is_on());
+    let loss = Losses::of(&persistence.last_status(), facts.shared.databases.ordered.is_on())
+        .with_flash(FlashFigures::published(&facts.shared));
     let Some(view) = facts.view() else { return of_standalone(facts, loss) };
     let redundancy = view.ring.redundancy();
     let replication = tokio::time::timeout(timeout, surveyed(surveyor)).await.ok().flatten().unwrap_or_else(|| Replication {
