@@ -28,6 +28,7 @@ failureTimeoutMs: 500
 # Networks that may connect, pods and kubelets among them. By default the private ranges.
 incomingNetworks: []
 # Further options of the node, such as "--database=1=keep".
+# "--flash=100g" puts a flash tier on the pod's volume; add its size to `persistence.size`.
 extraArgs: []
 extraEnv: []
 extraVolumes: []
