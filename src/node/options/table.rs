@@ -408,7 +408,7 @@ pub const ROWS: &[Row] = &[
         .doc("Compress the values that go to --flash. Files with compressed values open with any setting."),
     // A stub takes 14 bytes, and a read a whole block, so values below the default gain little.
     row(DISK, "flash_value_min", One("BYTES"), "256")
-        .bounds(Size(0, 1 << 30))
+        .bounds(Number(0, 1 << 30))
         .doc("Shorter values stay in memory instead of going to --flash."),
     row(DISK, "memory_file", One("FILE"), "")
         .short('e')

@@ -39,7 +39,7 @@ fn files_are_listed_or_lie_in_the_data_folder() {
 
 #[test]
 fn tuning_needs_a_tier() {
-    for (name, value) in [("flash_write_mb", "5"), ("flash_compression", "lz4"), ("flash_value_min", "1k")] {
+    for (name, value) in [("flash_write_mb", "5"), ("flash_compression", "lz4"), ("flash_value_min", "512")] {
         refused(
             &format!("--{name} {value}"),
             &format!("option --{name} has no effect without --flash; give --flash PATH:SIZE."),
