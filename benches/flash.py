@@ -85,10 +85,11 @@ class Server:
         self.load(f"--keys {keys} --ratio get:1 --connections 4 --depth 16 {options}", 0.01)
 
     def fill_gently(self, keys: int) -> None:
-        """Stores the keys at a rate that extstore's flusher can follow."""
-        rate = self.bench.options.fill_rate
-        options = f"--no_load --keys {keys} --ratio set:1 --distribution sequential --connections 1 --rate {rate} --arrival constant"
-        self.load(options, 1.02 * keys / rate)
+        """Stores the keys at a rate that extstore's flusher can follow, and again more slowly if some are missing."""
+        options = f"--no_load --keys {keys} --ratio set:1 --distribution sequential --connections 1 --arrival constant"
+        for rate in (self.bench.options.fill_rate / divisor for divisor in (1, 2, 4)):
+            if self.stats()["curr_items"] < keys:
+                self.load(f"{options} --rate {rate}", 1.02 * keys / rate)
 
     def gets(self, options: str) -> Any:
         return self.load(f"--no_load --ratio get:1 {options}", self.bench.options.seconds)
@@ -174,7 +175,8 @@ def print_shares(servers: dict[str, Server]) -> None:
     """A server that misses, or hits memory more often, has had less work."""
     for name, server in servers.items():
         stats = server.stats()
-        print(f"  {name}: {stats['get_hits'] / stats['cmd_get']:.1%} hits, {stats['get_extstore'] / stats['get_hits']:.1%} of them cold")
+        print(f"  {name}: {stats['evictions']:,} evictions, {stats['get_hits'] / stats['cmd_get']:.1%} hits,",
+              f"{stats['get_extstore'] / stats['get_hits']:.1%} of them cold")
 
 
 def kept(bench: Bench) -> None:
@@ -314,7 +316,7 @@ def main() -> None:
     parser.add_argument("--memory_mb", type=int, default=64)
     parser.add_argument("--file_mb", type=int, default=1024)
     parser.add_argument("--fill_rate", type=int, default=20_000, help="sets a second before `cold` and `latency`")
-    parser.add_argument("--wrap_mb", type=int, default=512, help="the file of `writes`")
+    parser.add_argument("--wrap_mb", type=int, default=512, help="the file of `writes`; a store cannot fill 70 %% of less than 128")
     parser.add_argument("--records", type=int, default=3_000_000, help="records of `kill`")
     parser.add_argument("--records_memory_mb", type=int, default=256, help="memory of `kill`")
     parser.add_argument("--rounds", type=int, default=3)
@@ -322,6 +324,7 @@ def main() -> None:
     options = parser.parse_args()
     if not set(options.only.split(",")) <= set(parts):
         parser.error(f"--only takes {', '.join(parts)}")
+    os.environ.setdefault("RUST_LOG", "error")
     for name in options.only.split(","):
         with ExitStack() as stack:
             parts[name](Bench(options, stack))
