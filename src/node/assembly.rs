@@ -79,7 +79,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
-    flash::open(keeper.config())?.map(|tier| shared.services.flash.set(tier));
+    keeper.open_flash().map_err(StartError)?.map(|tier| shared.services.flash.set(tier));
     keeper.config().redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);
@@ -108,7 +108,8 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     };
     let (inboxes, threads, drained) = starter.start_cores(&mut keeper, &sockets)?;
     let cores = Cores { inboxes, shared };
-    let handover = Handover { keeper: None, drained, memory_file: keeper.memory_file.take(), sockets };
+    let handover =
+        Handover { keeper: None, drained, memory_file: keeper.memory_file.take(), flash: keeper.flash.clone(), sockets };
     meet.iter().for_each(|meet| drop(meet.send(cores.clone())));
     let memory = Memory { arena, reserve_bytes };
     let rest =
@@ -288,6 +289,7 @@ fn check(config: &Config) -> Result<Backend, StartError> {
     let io = preflight::choose_backend(config).map_err(StartError)?;
     Budget::new(options, false)?;
     config.memory_file().map(MemoryFile::check).transpose()?;
+    flash::check(config, flash::Past::default()).map_err(StartError)?;
     if config.takeover().is_some() {
         // A pipe can be read only once.
         let is_plain = |path: &&Path| path.is_file() || !path.exists();

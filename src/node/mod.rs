@@ -93,6 +93,7 @@ struct Handover {
     /// The cores wait here after their drain.
     drained: disk::Stage,
     memory_file: Option<disk::MemoryFile>,
+    flash: Option<Arc<flash::Flash>>,
     sockets: Arc<start::listeners::Sockets>,
 }
 
@@ -221,7 +222,7 @@ impl Node {
         self.groups_watch.take().into_iter().for_each(ordered::watch::Watch::stop);
         self.flash_watch.take().into_iter().for_each(flash::troubles::Watch::stop);
         self.hand_out();
-        let Handover { keeper, drained, memory_file, sockets } = self.handover;
+        let Handover { keeper, drained, memory_file, flash, sockets } = self.handover;
         let keeper = keeper.and_then(disk::Running::stop);
         for core in 0..self.threads.len() {
             self.cores.send(core, ToCore::Drain);
@@ -236,6 +237,7 @@ impl Node {
                 result = result.and(Err(format!("a core ended with an error: {error}")));
             }
         }
+        drop(flash);
         self.ordered.take().into_iter().for_each(|ordered| ordered.stop(&self.cores.shared));
         self.job_threads.stop(&self.cores);
         self.cores.shared.services.upstreams.stop();

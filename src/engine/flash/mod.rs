@@ -59,7 +59,7 @@ use self::reads::Reads;
 pub(crate) use self::regions::Regions;
 pub(super) use self::spill::Readiness;
 pub(crate) use self::statistics::Statistics;
-pub(crate) use self::stub::Stub;
+pub(crate) use self::stub::{Address, Stub};
 use self::writes::Writes;
 
 /// The error reply to a command whose value is on a disk that fails, and may not be evicted.

@@ -113,6 +113,11 @@ impl Regions {
         (1 << (total_bytes / count_min).max(1).ilog2()).clamp(REGION_BYTES_MIN, REGION_BYTES_MAX)
     }
 
+    /// Whether `region_bytes_for` can give this size.
+    pub fn is_region_size(bytes: u64) -> bool {
+        bytes.is_power_of_two() && (REGION_BYTES_MIN..=REGION_BYTES_MAX).contains(&bytes)
+    }
+
     /// The least number of regions: each core has three open, and needs free ones for cleaning.
     pub fn count_min(cores: u16) -> u64 {
         8 * (u64::from(cores) + 1)

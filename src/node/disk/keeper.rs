@@ -19,9 +19,11 @@ use super::status::Published;
 use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, logging, numbers, recovery, snapshots};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
+use crate::node::flash::{Flash, Past};
 use crate::node::options::{Config, Durability};
 use crate::node::start::{StartError, supervisor};
 use crate::runtime::core::Core;
+use crate::runtime::os::flash_files::Tier;
 use crate::sync::lock;
 
 /// The disk's part of the control plane.
@@ -34,6 +36,8 @@ pub struct Keeper {
     pub(super) folder: Option<Folder>,
     /// Set by `recover`. The node takes it, and fills it at its stop.
     pub memory_file: Option<MemoryFile>,
+    /// The node shares it, and unlocks the files when its cores have ended.
+    pub(in crate::node) flash: Option<Arc<Flash>>,
     pub(super) membership: Option<Membership>,
     pub(super) databases: &'static Databases,
     pub(super) logging: Logging,
@@ -73,6 +77,7 @@ impl Keeper {
             socket: None,
             folder,
             memory_file: None,
+            flash: None,
             membership: None,
             databases: Databases::plain(),
             logging: Logging::default(),
@@ -85,6 +90,15 @@ impl Keeper {
         recovery::choose_mode(&mut keeper).map_err(StartError)?;
         keeper.publish();
         Ok(keeper)
+    }
+
+    /// Locks the files of `--flash`, and returns the cores' part of them.
+    pub(in crate::node) fn open_flash(&mut self) -> Result<Option<Tier>, String> {
+        self.flash = Flash::open(&self.config, Past::default())?.map(Arc::new);
+        let Some(flash) = &self.flash else { return Ok(None) };
+        flash.stamp(super::seed(), false)?;
+        flash.open_regions();
+        flash.tier(&self.config).map(Some)
     }
 
     pub fn config(&self) -> &Config {

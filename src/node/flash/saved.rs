@@ -1,0 +1,61 @@
+//! The record of a flash tier that `state` or a memory file keeps beside its stubs.
+//!
+//! Each start gives the files a new identity before it writes a value. So stubs meet only the files that they were written with:
+//! not those of another node, not an older copy, and not files that a later start has reused. With a data folder, a crash may come
+//! between any two of these steps:
+//!
+//! ```text
+//!   state: identity 1, next 2  -->  each head: identity 2  -->  state: identity 2  -->  regions are written
+//! ```
+//!
+//! Lives here: the record, and which file it means. Not here: the steps (`disk::tier`).
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::head::Found;
+use crate::engine::flash::{Address, Regions};
+
+/// The names of the fields are part of the format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedTier {
+    pub identity: u64,
+    /// The identity that a start was giving to the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<u64>,
+    pub region_bytes: u32,
+    pub files: Vec<SavedFile>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedFile {
+    pub number: u8,
+    pub size_bytes: u64,
+    /// Absolute, or a name in the data folder, which may be moved.
+    pub path: String,
+}
+
+impl SavedTier {
+    pub fn is_valid(&self) -> bool {
+        let is_valid =
+            |file: &SavedFile| usize::from(file.number) < Address::FILES_MAX && file.size_bytes <= Address::FILE_BYTES_MAX;
+        Regions::is_region_size(self.region_bytes.into()) && self.files.iter().all(is_valid)
+    }
+
+    pub(super) fn has_identity(&self, identity: u64) -> bool {
+        identity == self.identity || Some(identity) == self.next
+    }
+
+    /// The entry of a file with this head.
+    pub(super) fn entry_of(&self, found: Found) -> Option<&SavedFile> {
+        let Found::Whole(head) = found else { return None };
+        self.files.iter().find(|file| self.has_identity(head.identity) && file.number == head.number)
+    }
+}
+
+impl SavedFile {
+    pub(super) fn path_in(&self, data_dir: Option<&Path>) -> PathBuf {
+        data_dir.unwrap_or(Path::new("")).join(&self.path)
+    }
+}
