@@ -337,7 +337,7 @@ impl Engine {
                 self.delete_found(key.bytes, hash, found, now);
             }
         }
-        reply
+        if let Reply::Error(Error::OutOfMemory) = reply { Reply::Error(self.memory_error()) } else { reply }
     }
 
     fn try_store(&mut self, key: &Key<'_>, store: &Store, value: Value<'_>, now: Timestamp) -> Reply<'static> {

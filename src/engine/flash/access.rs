@@ -4,13 +4,14 @@
 //!   fetch:  the table or a write buffer has it --> ready        otherwise a read begins, and the command is `Busy` until it ends
 //!   load:   for a caller that cannot be retried; the core waits for the disk
 //!   a read fails:  a cache evicts the item, and has a miss; a precious item stays, and the command gets an error
+//!   the disk is hung:  the same for `fetch`, but background work waits and `load` fails: neither evicts
 //! ```
 //!
 //! Lives here: these ways to a value. Not here: the keys of Redis commands (`calls`), replies after the read (`deferred`).
 
-use super::reads::{Sequel, Urgency};
+use super::reads::{Read, Sequel, Urgency};
 use super::stub::{Address, Stub};
-use super::{Flash, UNREADABLE};
+use super::{Finished, Flash, UNREADABLE};
 use crate::command::{Error, Replica, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::{Found, Refusal};
@@ -30,7 +31,7 @@ pub(crate) enum Fetch {
     Waiting,
     /// It could not be read, and its item was evicted.
     Evicted,
-    /// It could not be read, and its item may not be evicted.
+    /// It could not be read, and its item stays: it may not be evicted, or the disk has not answered in time.
     Unreadable,
 }
 
@@ -97,6 +98,9 @@ impl Engine {
             return Fetch::Waiting;
         }
         let read = flash.reads.begin(stub, flash.writes.buffered(&stub), urgency, self.now);
+        if read.has_timed_out() && urgency == Urgency::Background {
+            return Fetch::Waiting;
+        }
         if !read.has_ended() {
             read.held_at = Some(self.now);
             return Fetch::Waiting;
@@ -108,31 +112,47 @@ impl Engine {
     /// Makes sure that `value` has the bytes of an item, if necessary with a blocking read. Never `Waiting`.
     #[cold]
     pub(in crate::engine) fn load(&mut self, found: Found, hash: u64) -> Fetch {
-        let (Some(stub), Some(flash)) = (self.log.record(found.location).stub(), self.flash.as_deref_mut()) else {
-            return Fetch::Ready;
-        };
+        let Some(stub) = self.log.record(found.location).stub() else { return Fetch::Ready };
+        let is_stalled = self.is_device_stalled();
+        let Some(flash) = self.flash.as_deref_mut() else { return Fetch::Unreadable };
+        let buffered = flash.writes.buffered(&stub);
+        if (is_stalled || flash.reads.is_hung())
+            && buffered.is_none()
+            && !flash.reads.get(stub.address).is_some_and(Read::has_ended)
+        {
+            return Fetch::Unreadable;
+        }
         // A long script would fill the memory with the values that it has read.
         if flash.reads.get(stub.address).is_none() && !flash.reads.has_room(Urgency::Client) {
             flash.reads.sweep(self.now);
         }
-        if !flash.reads.begin(stub, flash.writes.buffered(&stub), Urgency::Client, self.now).has_ended() {
-            let mut ask = flash.reads.ask(stub);
-            let result = flash.device.run(&mut ask);
+        if !flash.reads.begin(stub, buffered, Urgency::Client, self.now).has_ended() {
             flash.statistics.blocking_reads_count += 1;
+            let Some(Finished { ask, result }) = flash.device.run_in_time(flash.reads.ask(stub)) else {
+                return Fetch::Unreadable;
+            };
             self.handle_flash(ask, result);
         }
         match self.value(self.log.record(found.location)) {
+            Value::Dropped { .. } if self.has_timed_out(stub.address) => Fetch::Unreadable,
             Value::Dropped { .. } => self.give_up(found, hash),
             _ => Fetch::Ready,
         }
     }
 
-    /// Handles an item whose value could not be read.
+    pub(super) fn has_timed_out(&self, address: Address) -> bool {
+        self.flash.as_ref().and_then(|flash| flash.reads.get(address)).is_some_and(Read::has_timed_out)
+    }
+
+    /// Handles an item whose value could not be read. A cache evicts it even after a timeout: a key that has missed must not return.
     pub(super) fn give_up(&mut self, found: Found, hash: u64) -> Fetch {
         if self.is_precious_queue(self.queue_of(found.location)) {
             return Fetch::Unreadable;
         }
-        self.flash.iter_mut().for_each(|flash| flash.statistics.evicted_unreadable += 1);
+        let is_slow = self.log.record(found.location).stub().is_some_and(|stub| self.has_timed_out(stub.address));
+        if let Some(Flash { statistics, .. }) = self.flash.as_deref_mut() {
+            *if is_slow { &mut statistics.evicted_disk_slow } else { &mut statistics.evicted_unreadable } += 1;
+        }
         self.evict(found.place, hash, false);
         Fetch::Evicted
     }

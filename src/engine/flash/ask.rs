@@ -29,10 +29,37 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Errno(pub i32);
 
+/// A request that has ended, and the number of bytes that it has transferred.
+pub(crate) struct Finished {
+    pub ask: Ask,
+    pub result: Result<usize, Errno>,
+}
+
 /// The tier's files, for blocking calls.
 pub(crate) trait Device: Send + Sync {
     /// Executes a request, and returns the number of bytes that it has transferred.
     fn run(&self, ask: &mut Ask) -> Result<usize, Errno>;
+
+    /// Works like `run`, for a request that moves between threads.
+    fn finish(&self, mut ask: Ask) -> Finished {
+        Finished { result: self.run(&mut ask), ask }
+    }
+
+    /// Works like `finish`, but returns `None` if the caller cannot wait any longer. The request then stays in flight, because a
+    /// write that was repeated could land after its region's reuse. The device must not be stalled.
+    fn run_in_time(&self, ask: Ask) -> Option<Finished> {
+        Some(self.finish(ask))
+    }
+
+    /// Whether a request of `run_in_time` is still in flight.
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
+    /// Returns that request once it has ended.
+    fn poll_late(&self) -> Option<Finished> {
+        None
+    }
 }
 
 impl Ask {

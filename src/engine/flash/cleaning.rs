@@ -135,7 +135,7 @@ impl Engine {
             return false;
         }
         self.flash.iter_mut().for_each(|flash| flash.scan.moves_count -= 1);
-        let Some(found) = self.find_address(hash, address) else { return true };
+        let Some(found) = self.find_address(hash, address).filter(|_| !self.has_timed_out(address)) else { return true };
         let is_precious = self.is_precious_queue(self.queue_of(found.location));
         let has_room = self.make_stub_room(found.location);
         let Some(flash) = self.flash.as_deref_mut() else { return true };

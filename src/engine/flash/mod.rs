@@ -50,7 +50,7 @@ mod writes;
 
 pub(crate) use self::access::Fetch;
 pub(super) use self::access::value_of;
-pub(crate) use self::ask::{Action, Ask, Device, Errno};
+pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished};
 use self::cleaning::Scan;
 use self::deferred::Deferral;
 pub(crate) use self::deferred::Shown;
@@ -66,6 +66,9 @@ use self::writes::Writes;
 pub(crate) const UNREADABLE: &str = "ERR the value cannot be read from the --flash file; try again, or set or delete the key";
 /// The error reply to a command that has waited too long for the disk.
 pub(crate) const SLOW: &str = "ERR the disk of --flash does not answer in time; try again";
+
+/// The error reply to a write that lacks memory because no value can be written to the disk.
+pub(crate) const UNWRITABLE: &str = "ERR memory is full, and the disk of --flash fails or does not answer; check that disk";
 
 /// The settings of the tier, for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +97,7 @@ pub(super) struct Flash {
     charged_bytes: usize,
     arena: Arc<Arena>,
     statistics: Statistics,
+    ticked_at: Timestamp,
     /// For tests: all values are spilled before each command.
     #[cfg(feature = "planted_faults")]
     spills_at_once: bool,
@@ -102,6 +106,13 @@ pub(super) struct Flash {
 impl Flash {
     fn poll(&mut self, now: Timestamp) -> Option<Ask> {
         self.reads.poll().or_else(|| self.writes.poll(self.options.is_durable, now))
+    }
+
+    /// Advances the timeouts. A jump of the clock, or a long turn of the core, says nothing about the disk, and counts little.
+    fn pass_time(&mut self, now: Timestamp) {
+        let elapsed_ms = now.unix_ms.abs_diff(std::mem::replace(&mut self.ticked_at, now).unix_ms).min(TICK_MS_MAX);
+        self.reads.pass_time(elapsed_ms);
+        self.writes.pass_time(elapsed_ms, &self.holdings.regions);
     }
 
     /// Charges the buffers to the arena. A long value takes more than their budget for a moment.
@@ -138,6 +149,7 @@ impl Engine {
             charged_bytes: 0,
             arena: self.arena.clone(),
             statistics: Statistics::default(),
+            ticked_at: Timestamp::default(),
             #[cfg(feature = "planted_faults")]
             spills_at_once: false,
         });
@@ -203,15 +215,26 @@ impl Engine {
     /// Executes the requests of `poll_flash` with blocking calls.
     pub(crate) fn run_flash_asks(&mut self) {
         let Some(device) = self.flash.as_ref().map(|flash| flash.device.clone()) else { return };
-        while let Some(mut ask) = self.poll_flash() {
-            let result = device.run(&mut ask);
+        while !self.is_device_stalled()
+            && let Some(Finished { ask, result }) = self.poll_flash().and_then(|ask| device.run_in_time(ask))
+        {
             self.handle_flash(ask, result);
         }
+    }
+
+    /// Whether a blocking call has timed out, and is still in flight. Takes its result if it has ended.
+    fn is_device_stalled(&mut self) -> bool {
+        let Some(flash) = self.flash.as_ref().filter(|flash| flash.device.is_stalled()) else { return false };
+        let Some(Finished { ask, result }) = flash.device.poll_late() else { return true };
+        self.handle_flash(ask, result);
+        false
     }
 
     /// Does a slice of the tier's background work. Returns whether more can be done at once.
     #[cold]
     pub(in crate::engine) fn tick_flash(&mut self, now: Timestamp) -> bool {
+        self.is_device_stalled();
+        self.flash.iter_mut().for_each(|flash| flash.pass_time(now));
         self.finish_reads(now);
         let has_more = self.clean_flash(now);
         self.release_regions();
@@ -242,3 +265,7 @@ impl Engine {
 
 /// I/O that takes longer than this is named as the cause when a command times out, in milliseconds.
 const SLOW_MS: u64 = 1000;
+/// A disk that ends no request for this many milliseconds is hung. Commands learn that before their own timeout.
+const HUNG_MS: u64 = crate::limits::STARVED_MS_MAX * 4 / 5;
+/// While I/O is under way, a sound core ticks far more often than this, in milliseconds.
+const TICK_MS_MAX: u64 = 250;

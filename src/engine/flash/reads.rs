@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   queued --poll--> asked --handle--> ready or failed --> dropped by a tick, once nothing needs it
+//!      '--------------'--the disk is hung--> timed out
 //! ```
 //!
 //! A value has one entry, however many commands want it. The table is no cache: a value that is read again returns to memory.
@@ -11,6 +12,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
+use super::HUNG_MS;
 use super::ask::{Action, Ask, Errno};
 use super::deferred::ColdRead;
 use super::statistics::Statistics;
@@ -25,6 +27,8 @@ pub(super) struct Reads {
     /// By `Urgency`.
     queues: [VecDeque<Address>; 2],
     asked_count: usize,
+    /// For how long reads have been in flight without one ending, in milliseconds.
+    silent_ms: u64,
     /// The entries that are ready or have failed.
     pub ended: Vec<Address>,
     /// The entries whose waiters are to be answered.
@@ -34,6 +38,7 @@ pub(super) struct Reads {
     bytes_max: usize,
     /// Buffers of `SPARE_BYTES`.
     spare: Vec<Blocks>,
+    spare_waiters: Vec<VecDeque<ColdRead>>,
     /// Fingerprints of the values that were hit lately: see `is_second_hit`.
     recent: Box<[u32]>,
     /// When the waiters were last checked for timeouts.
@@ -45,6 +50,8 @@ pub(super) struct Read {
     pub stub: Stub,
     state: State,
     since: Timestamp,
+    /// Its requests in flight. They keep the entry, and so the region, until they end.
+    asked_count: u8,
     /// When a `Busy` command last asked for it. Its retry finds the entry for `HOLD_MS` from then.
     pub held_at: Option<Timestamp>,
     /// A command on several keys holds it, so the command of one key does not end the hold.
@@ -58,6 +65,7 @@ enum State {
     Asked,
     Ready { blocks: Blocks, range: Range<usize> },
     Failed,
+    TimedOut,
 }
 
 /// The use of a value after its read, by the hash of its key in the index.
@@ -83,16 +91,21 @@ impl Read {
     }
 
     pub fn has_failed(&self) -> bool {
-        matches!(self.state, State::Failed)
+        matches!(self.state, State::Failed | State::TimedOut)
+    }
+
+    /// Whether it has failed only because the disk is hung, which says nothing about the value.
+    pub fn has_timed_out(&self) -> bool {
+        matches!(self.state, State::TimedOut)
     }
 
     pub fn has_ended(&self) -> bool {
-        matches!(self.state, State::Ready { .. } | State::Failed)
+        !matches!(self.state, State::Queued | State::Asked)
     }
 
     fn is_needed(&self, now: Timestamp) -> bool {
         let is_held = self.held_at.is_some_and(|at| now.unix_ms.abs_diff(at.unix_ms) < HOLD_MS);
-        is_held || !self.has_ended() || !self.waiters.is_empty() || self.sequel.is_some()
+        is_held || !self.has_ended() || self.asked_count > 0 || !self.waiters.is_empty() || self.sequel.is_some()
     }
 }
 
@@ -102,11 +115,13 @@ impl Reads {
             table: HashMap::default(),
             queues: Default::default(),
             asked_count: 0,
+            silent_ms: 0,
             ended: Vec::new(),
             due: VecDeque::new(),
             bytes: 0,
             bytes_max: (share_bytes / TABLE_PART).clamp(TABLE_BYTES_MIN, TABLE_BYTES_MAX),
             spare: Vec::new(),
+            spare_waiters: Vec::new(),
             recent: vec![0; (share_bytes / BYTES_PER_RECENT).max(1)].into(),
             checked_at: Timestamp::default(),
         }
@@ -130,7 +145,31 @@ impl Reads {
 
     /// Whether another command may begin its reads. Background work leaves half of the table to clients.
     pub fn has_room(&self, urgency: Urgency) -> bool {
-        self.bytes < if urgency == Urgency::Client { self.bytes_max } else { self.bytes_max / 2 }
+        match urgency {
+            // A read of a hung disk times out at once, and takes no buffer.
+            Urgency::Client => self.bytes < self.bytes_max || self.is_hung(),
+            Urgency::Background => self.bytes < self.bytes_max / 2 && !self.is_hung(),
+        }
+    }
+
+    pub fn is_hung(&self) -> bool {
+        self.silent_ms >= HUNG_MS
+    }
+
+    /// Lets all reads time out once the disk is hung.
+    pub fn pass_time(&mut self, elapsed_ms: u64) {
+        if self.asked_count == 0 || self.is_hung() {
+            return;
+        }
+        self.silent_ms += elapsed_ms;
+        if self.is_hung() {
+            self.queues.iter_mut().for_each(VecDeque::clear);
+            for (address, read) in self.table.iter_mut().filter(|(_, read)| !read.has_ended()) {
+                read.state = State::TimedOut;
+                self.ended.push(*address);
+                self.due.push_back(*address);
+            }
+        }
     }
 
     /// The most memory that the reads of one command may take, unless it has a single value.
@@ -140,6 +179,7 @@ impl Reads {
 
     /// Returns the entry of a value, and begins its read if there is none. `buffered` has its stored bytes if they are not written yet.
     pub fn begin(&mut self, stub: Stub, buffered: Option<&[u8]>, urgency: Urgency, now: Timestamp) -> &mut Read {
+        let is_hung = self.is_hung();
         self.table.entry(stub.address).or_insert_with(|| {
             self.bytes += memory_bytes_of(&stub);
             let state = if let Some(stored) = buffered {
@@ -147,11 +187,15 @@ impl Reads {
                 let mut blocks = blocks_of(&mut self.spare, stored.len());
                 blocks.copy_from_slice(stored);
                 unpack(&stub, blocks, 0)
+            } else if is_hung {
+                self.ended.push(stub.address);
+                State::TimedOut
             } else {
                 self.queues[urgency as usize].push_back(stub.address);
                 State::Queued
             };
-            Read { stub, state, since: now, held_at: None, is_shared: false, waiters: VecDeque::new(), sequel: None }
+            let waiters = self.spare_waiters.pop().unwrap_or_default();
+            Read { stub, state, since: now, asked_count: 0, held_at: None, is_shared: false, waiters, sequel: None }
         })
     }
 
@@ -202,6 +246,9 @@ impl Reads {
     fn remove(&mut self, address: Address) {
         let Some(read) = self.table.remove(&address) else { return };
         self.bytes -= memory_bytes_of(&read.stub);
+        if (1..=SPARE_WAITERS_MAX).contains(&read.waiters.capacity()) && self.spare_waiters.len() < ASKED_MAX {
+            self.spare_waiters.push(read.waiters);
+        }
         if let State::Ready { blocks, .. } = read.state
             && (SPARE_BYTES..=SPARE_BYTES + DISK_BLOCK_BYTES).contains(&blocks.capacity())
             && self.bytes + (self.spare.len() + 1) * (SPARE_BYTES + DISK_BLOCK_BYTES) <= self.bytes_max
@@ -235,7 +282,7 @@ impl Reads {
 
     /// Makes the request for the value of an entry that has not ended. A blocking call may overtake an earlier request.
     pub fn ask(&mut self, stub: Stub) -> Ask {
-        self.table.entry(stub.address).and_modify(|read| read.state = State::Asked);
+        self.table.entry(stub.address).and_modify(|read| (read.state, read.asked_count) = (State::Asked, read.asked_count + 1));
         self.asked_count += 1;
         let span = span_of(&stub);
         let blocks = blocks_of(&mut self.spare, (span.end - span.start) as usize);
@@ -244,15 +291,18 @@ impl Reads {
 
     /// Takes the result of the read of the value at this address.
     pub fn handle(&mut self, address: Address, blocks: Blocks, result: Result<(), Errno>, statistics: &mut Statistics) {
-        self.asked_count -= 1;
+        (self.asked_count, self.silent_ms) = (self.asked_count - 1, 0);
         statistics.reads_count += 1;
         statistics.read_bytes += blocks.len() as u64;
-        // After a blocking call has overtaken this read, the address may have been reused for another value.
-        let is_awaited = |read: &&mut Read| {
-            let span = span_of(&read.stub);
-            matches!(read.state, State::Asked) && span.end - span.start == blocks.len() as u64
-        };
-        let Some(read) = self.table.get_mut(&address).filter(is_awaited) else { return };
+        let Some(read) = self.table.get_mut(&address) else { return };
+        read.asked_count -= 1;
+        // A blocking call has overtaken this request.
+        if read.value().is_some() {
+            return;
+        }
+        if !read.has_ended() {
+            self.ended.push(address);
+        }
         read.state = match result {
             Ok(()) => unpack(&read.stub, blocks, address.offset() as usize % DISK_BLOCK_BYTES),
             Err(errno) => {
@@ -261,7 +311,6 @@ impl Reads {
             }
         };
         statistics.checksum_errors_count += u64::from(result.is_ok() && read.has_failed());
-        self.ended.push(address);
         if !read.waiters.is_empty() {
             self.due.push_back(address);
         }
@@ -325,6 +374,8 @@ const TABLE_BYTES_MIN: usize = 512 << 10;
 const TABLE_BYTES_MAX: usize = 4 << 20;
 /// Buffers of this size are reused: they take any value of up to one block.
 const SPARE_BYTES: usize = 2 * DISK_BLOCK_BYTES;
+/// Lists of waiters are reused up to this capacity.
+const SPARE_WAITERS_MAX: usize = 4;
 /// A shard remembers one recent hit for this many bytes of its memory.
 const BYTES_PER_RECENT: usize = 16 << 10;
 /// Milliseconds for which a value waits for the retry of a `Busy` command.

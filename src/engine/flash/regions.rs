@@ -37,6 +37,8 @@ pub(crate) struct Regions {
     /// Live bytes in the regions of values that may not be evicted.
     kept_bytes: AtomicU64,
     free_count: AtomicU32,
+    /// Counts the regions that were freed, and wraps.
+    freed_count: AtomicU32,
     /// Counts the choices of victims.
     round: AtomicU32,
     /// No review is due before this time, in Unix milliseconds; `u64::MAX` until `open`, and while there are victims.
@@ -138,6 +140,7 @@ impl Regions {
             live_bytes: (0..count).map(|_| AtomicU32::new(0)).collect(),
             kept_bytes: AtomicU64::new(0),
             free_count: AtomicU32::new(0),
+            freed_count: AtomicU32::new(0),
             round: AtomicU32::new(0),
             review_ms: AtomicU64::new(u64::MAX),
             is_exhausted: AtomicBool::new(false),
@@ -214,6 +217,10 @@ impl Regions {
         (fits && region < *self.firsts.get(file + 1)?).then_some(region)
     }
 
+    pub(super) fn freed_count(&self) -> u32 {
+        self.freed_count.load(Relaxed)
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.is_open.load(Acquire)
     }
@@ -282,6 +289,7 @@ impl Regions {
             table.turnover.reclaimed_count += u64::from(!is_evicted);
             self.free_count.store(table.free.len() as u32, Relaxed);
             self.is_exhausted.store(false, Relaxed);
+            self.freed_count.fetch_add(1, Relaxed);
             self.forget_victim(&mut table, region);
         }
     }

@@ -16,8 +16,9 @@
 use super::regions::Lane;
 use super::stub::Stub;
 use super::writes::{Appending, NoRegion};
+use super::{HUNG_MS, UNWRITABLE};
 use crate::call::Kind;
-use crate::command::Value;
+use crate::command::{Error, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::{Found, Refusal};
 use crate::engine::eviction::reclaim::Need;
@@ -26,7 +27,6 @@ use crate::engine::store::item::{self, Record, Shape};
 use crate::engine::store::segment::{Location, Queue};
 use crate::engine::store::write::Write;
 use crate::key::KeyBuffer;
-use crate::limits;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -62,38 +62,43 @@ impl Engine {
             return readiness;
         }
         self.run_flash_asks();
+        let is_stalled = self.is_device_stalled();
         // Buffers that the runtime has in flight cannot be awaited here. The next victim gets a buffer beyond their bound.
         match self.readiness_now(is_precious) {
+            Readiness::Waiting if is_stalled => Readiness::Waiting,
             Readiness::Waiting if self.has_region(lane_of(is_precious)) => Readiness::Ready,
             readiness => readiness,
         }
     }
 
-    fn readiness_now(&mut self, is_precious: bool) -> Readiness {
-        let (lane, now) = (lane_of(is_precious), self.now);
-        let has_region = self.has_region(lane);
-        let Some(flash) = self.flash.as_deref_mut() else { return Readiness::Hindered(Hindrance::DiskFull) };
-        let patience_ms = if is_precious { limits::STARVED_MS_MAX } else { CACHE_PATIENCE_MS };
+    pub(in crate::engine) fn readiness_now(&self, is_precious: bool) -> Readiness {
+        let Some(flash) = self.flash.as_deref() else { return Readiness::Hindered(Hindrance::DiskFull) };
+        let (lane, patience_ms) = (lane_of(is_precious), if is_precious { HUNG_MS } else { CACHE_PATIENCE_MS });
         if is_precious && flash.holdings.is_kept_full() {
             return Readiness::Hindered(Hindrance::DiskFull);
         }
-        if flash.writes.is_crowded(lane) {
-            let is_slow = flash.writes.has_failed() || flash.writes.waited_ms(now) > patience_ms;
-            return if is_slow { Readiness::Hindered(Hindrance::DiskSlow) } else { Readiness::Waiting };
-        }
-        if has_region {
-            flash.writes.starved_since = None;
+        let has_region = self.has_region(lane);
+        if has_region && !flash.writes.is_crowded(lane) {
             return Readiness::Ready;
         }
-        let waited_ms = now.unix_ms.abs_diff(flash.writes.starved_since.get_or_insert(now).unix_ms);
-        let is_full = flash.holdings.regions.is_exhausted() || waited_ms > patience_ms;
+        // Without the disk, cleaning frees no region either.
+        if flash.writes.has_failed() || flash.writes.silent_ms > patience_ms || (!has_region && flash.reads.is_hung()) {
+            return Readiness::Hindered(Hindrance::DiskSlow);
+        }
+        let is_full = !has_region && (flash.holdings.regions.is_exhausted() || flash.writes.starved_ms > patience_ms);
         if is_full { Readiness::Hindered(Hindrance::DiskFull) } else { Readiness::Waiting }
     }
 
-    /// Whether a lane has, or can get, the disk space for the values of one segment.
+    /// Whether a lane can get the disk space for any victim. The rest of its open region may be too short for a long value.
     fn has_region(&self, lane: Lane) -> bool {
-        let bytes = self.log.segment_bytes();
-        self.flash.as_ref().is_some_and(|flash| flash.holdings.regions.can_take(lane) || flash.writes.has_room(lane, bytes))
+        self.flash.as_ref().is_some_and(|flash| flash.holdings.regions.can_take(lane))
+    }
+
+    /// The error for a write that has found no memory. It names the disk if that is why no value could be spilled.
+    #[cold]
+    pub(in crate::engine) fn memory_error(&self) -> Error {
+        let is_for_disk = self.may_refuse && self.readiness_now(true) == Readiness::Hindered(Hindrance::DiskSlow);
+        if is_for_disk { Error::Line(UNWRITABLE) } else { Error::OutOfMemory }
     }
 
     /// Whether the items of a queue may not be evicted.
@@ -262,10 +267,10 @@ impl Engine {
             }
             engine.be_patient();
             engine.flash.iter_mut().for_each(|flash| flash.writes.seal_all(engine.now));
-            while let Some(flash) = engine.flash.as_deref_mut()
-                && let Some(mut ask) = flash.writes.poll(flash.options.is_durable, engine.now)
+            while let Some(flash) = engine.flash.as_deref_mut().filter(|flash| !flash.device.is_stalled())
+                && let Some(ask) = flash.writes.poll(flash.options.is_durable, engine.now)
+                && let Some(super::Finished { ask, result }) = flash.device.run_in_time(ask)
             {
-                let result = flash.device.run(&mut ask);
                 engine.handle_flash(ask, result);
             }
         });

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::ask::{Action, Ask, Errno};
 use super::holdings::Holdings;
-use super::regions::Lane;
+use super::regions::{Lane, Regions};
 use super::statistics::Statistics;
 use super::stub::{Address, Stub};
 use crate::arena::Blocks;
@@ -37,8 +37,11 @@ pub(super) struct Writes {
     joined: Vec<u8>,
     compressed: Vec<u8>,
     budget: Budget,
-    /// Since when a spill has found no free region.
-    pub starved_since: Option<Timestamp>,
+    /// For how long the oldest buffer has been the oldest, in milliseconds.
+    pub silent_ms: u64,
+    /// For how long spills could take no region while none was freed, and the count of freed regions when that began.
+    pub starved_ms: u64,
+    freed_count: u32,
 }
 
 /// The open region of a lane.
@@ -94,7 +97,9 @@ impl Writes {
             joined: Vec::new(),
             compressed: Vec::new(),
             budget: Budget { bytes_per_s, left_bytes: bytes_per_s as i64, refilled_at: Timestamp::default() },
-            starved_since: None,
+            silent_ms: 0,
+            starved_ms: 0,
+            freed_count: 0,
         }
     }
 
@@ -186,6 +191,9 @@ impl Writes {
             return;
         }
         let Sealed { blocks, .. } = self.sealed.remove(at);
+        if at == 0 {
+            self.silent_ms = 0;
+        }
         statistics.written_bytes += blocks.len() as u64;
         if let Some(mut blocks) = Arc::into_inner(blocks)
             && (self.buffer_bytes..=self.buffer_bytes + DISK_BLOCK_BYTES).contains(&blocks.capacity())
@@ -201,11 +209,12 @@ impl Writes {
         self.sealed_bytes() >= (SEALED_MAX + usize::from(lane == Lane::Survivors)) * self.buffer_bytes
     }
 
-    /// Whether the open region of a lane has room for so many bytes.
-    pub fn has_room(&self, lane: Lane, bytes: usize) -> bool {
-        self.heads[lane as usize]
-            .as_ref()
-            .is_some_and(|head| head.left_bytes() >= bytes + bytes / PADDING_PART + DISK_BLOCK_BYTES)
+    pub fn pass_time(&mut self, elapsed_ms: u64, regions: &Regions) {
+        self.silent_ms += if self.sealed.is_empty() { 0 } else { elapsed_ms };
+        let freed_count = regions.freed_count();
+        let is_fed = std::mem::replace(&mut self.freed_count, freed_count) != freed_count || regions.can_take(Lane::Cache);
+        // The wait begins when there is something to clean.
+        self.starved_ms = if is_fed || regions.is_exhausted() { 0 } else { self.starved_ms + elapsed_ms };
     }
 
     pub fn sealed_count(&self) -> usize {

@@ -2,6 +2,7 @@
 //!
 //! `PBCACHE_DISK_SWITCHES` names a folder. While it has a file `hang`, no request (`Ask`) reaches the disk, and the file
 //! `hanging` appears once a request waits. While it has a file `fail`, every request ends with an error.
+//! The files `flash-hang`, `flash-hanging` and `flash-fail` do the same for the flash tier, and leave the log alone.
 //!
 //! Lives here: these switches. Not here: torn writes and power loss, which the simulator's disk has.
 
@@ -18,6 +19,33 @@ pub(in crate::runtime) struct Planted {
 impl Default for Planted {
     fn default() -> Self {
         Self { switches: std::env::var_os("PBCACHE_DISK_SWITCHES").map(PathBuf::from), asks: VecDeque::new() }
+    }
+}
+
+/// The switches of the flash tier.
+#[derive(Debug)]
+pub(in crate::runtime) struct FlashSwitches(Option<PathBuf>);
+
+impl FlashSwitches {
+    pub fn read() -> Self {
+        Self(std::env::var_os("PBCACHE_DISK_SWITCHES").map(PathBuf::from))
+    }
+
+    /// Whether a request that is about to reach the disk must wait.
+    pub fn holds_request(&self) -> bool {
+        let folder = self.0.as_ref().filter(|folder| folder.join("flash-hang").exists());
+        folder.map(|folder| std::fs::write(folder.join("flash-hanging"), "")).is_some()
+    }
+
+    pub fn fails(&self) -> bool {
+        self.0.as_ref().is_some_and(|folder| folder.join("flash-fail").exists())
+    }
+
+    /// Blocks while the disk hangs. For a thread that runs its own requests.
+    pub fn wait(&self) {
+        while self.holds_request() {
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
     }
 }
 

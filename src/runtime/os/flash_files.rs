@@ -22,11 +22,17 @@ pub(crate) struct Tier {
 #[derive(Debug)]
 pub(crate) struct FlashFiles {
     files: Vec<File>,
+    #[cfg(feature = "planted_faults")]
+    pub(in crate::runtime) switches: super::disk_faults::FlashSwitches,
 }
 
 impl FlashFiles {
     pub fn new(files: Vec<File>) -> Self {
-        Self { files }
+        Self {
+            files,
+            #[cfg(feature = "planted_faults")]
+            switches: super::disk_faults::FlashSwitches::read(),
+        }
     }
 
     /// The file of a request.
@@ -37,6 +43,13 @@ impl FlashFiles {
 
 impl Device for FlashFiles {
     fn run(&self, ask: &mut Ask) -> Result<usize, Errno> {
+        #[cfg(feature = "planted_faults")]
+        {
+            self.switches.wait();
+            if self.switches.fails() {
+                return Err(Errno(libc::EIO));
+            }
+        }
         let (file, offset) = (self.file_of(ask), ask.address.offset());
         let result = match &mut ask.action {
             Action::Read { blocks, .. } => file.read_exact_at(blocks, offset).map(|()| blocks.len()),

@@ -121,7 +121,7 @@ impl Engine {
             return Reply::Error(Error::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
         if self.may_refuse && call.writes && self.keeps_no_more(call, now) {
-            return Reply::Error(Error::OutOfMemory);
+            return Reply::Error(self.memory_error());
         }
         if self.has_stubs()
             && let Some(reply) = self.fetch_for_call(key, call, value)
@@ -167,7 +167,7 @@ impl Engine {
             Ok(Done::Wait { patience_ms, null_array }) => Reply::Wait(Wait { patience_ms, null_array }),
             Err(Fault::Busy) => Reply::Busy,
             Err(Fault::WrongType) => Reply::Error(Error::WrongType),
-            Err(Fault::Full) => Reply::Error(Error::OutOfMemory),
+            Err(Fault::Full) => Reply::Error(self.memory_error()),
             Err(Fault::TooLarge) => Reply::Error(Error::TooLarge),
             Err(Fault::Line(line)) => Reply::Error(Error::Line(line)),
             Err(fault) => {

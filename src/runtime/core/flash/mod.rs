@@ -7,14 +7,16 @@
 //!
 //! Lives here: these steps. Not here: the tier's decisions (`engine::flash`), its files (`os::flash_files`, `node::flash`).
 
+mod timed;
 mod workers;
 
 use std::sync::Arc;
 
+use self::timed::TimedFiles;
 use self::workers::Workers;
 use super::Core;
 use super::late_replies::Recipient;
-use crate::engine::flash::{Ask, Device};
+use crate::engine::flash::{Ask, Device, Finished};
 use crate::runtime::os::flash_files::FlashFiles;
 use crate::runtime::shared::Shared;
 use crate::shard::{self, Shard};
@@ -22,6 +24,7 @@ use crate::shard::{self, Shard};
 /// A core's way to the files of the tier.
 pub(in crate::runtime) struct FlashIo {
     pub files: Arc<FlashFiles>,
+    timed: Arc<TimedFiles>,
     /// Started by the first request that no io_uring takes.
     workers: Option<Workers>,
 }
@@ -30,12 +33,13 @@ impl FlashIo {
     /// Gives a shard the node's tier. Returns `None` if there is none.
     pub(in crate::runtime) fn begin(shard: &mut Shard, shared: &Shared) -> Option<Box<Self>> {
         let tier = shared.services.flash.get()?;
-        shard.engine.use_flash(tier.options, tier.regions.clone(), tier.files.clone());
+        let timed = Arc::new(TimedFiles::new(tier.files.clone(), shard.id));
+        shard.engine.use_flash(tier.options, tier.regions.clone(), timed.clone());
         #[cfg(feature = "planted_faults")]
         if std::env::var_os("PBCACHE_SPILL_AT_ONCE").is_some() {
             shard.engine.spill_at_once();
         }
-        Some(Box::new(Self { files: tier.files.clone(), workers: None }))
+        Some(Box::new(Self { files: tier.files.clone(), timed, workers: None }))
     }
 }
 
@@ -48,7 +52,8 @@ impl Core {
 
     fn attend_tier(&mut self) -> bool {
         let mut any = false;
-        while let Some((ask, result)) = self.flash.as_mut().and_then(|io| io.workers.as_mut()?.poll()) {
+        self.flash.iter().for_each(|io| io.timed.begin_turn(self.context.shard.cluster.is_some() && !self.draining));
+        while let Some(Finished { ask, result }) = self.flash.as_mut().and_then(|io| io.workers.as_mut()?.poll()) {
             self.context.shard.engine.handle_flash(ask, result);
             any = true;
         }

@@ -10,13 +10,10 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use crate::engine::flash::{Action, Ask, Device, Errno};
+use crate::engine::flash::{Action, Ask, Device, Finished};
 use crate::routing::ShardId;
 use crate::runtime::os::flash_files::FlashFiles;
 use crate::runtime::shared::Shared;
-
-/// A finished request, and the number of bytes that it has transferred.
-type Finished = (Ask, Result<usize, Errno>);
 
 /// The core's handle to the threads, which end when it is dropped.
 pub(super) struct Workers {
@@ -31,9 +28,8 @@ impl Workers {
         for queue in std::iter::repeat_n(read_queue, READERS_COUNT).chain([write_queue]) {
             let (files, shared, results): (_, _, Sender<Finished>) = (files.clone(), shared.clone(), results.clone());
             std::thread::Builder::new().name(format!("pbcache-flash-{}", core.0)).spawn(move || {
-                for mut ask in queue {
-                    let result = files.run(&mut ask);
-                    _ = results.send((ask, result));
+                for ask in queue {
+                    _ = results.send(files.finish(ask));
                     shared.cores[usize::from(core.0)].ring_doorbell();
                 }
             })?;

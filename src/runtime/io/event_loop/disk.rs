@@ -7,6 +7,7 @@
 
 use std::io;
 use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
 
 use io_uring::{opcode, squeue, types};
 use slab::Slab;
@@ -20,6 +21,8 @@ use crate::runtime::os::disk_files::Job;
 use crate::runtime::os::uring::{Mark, Op};
 
 static TICK_TIME: Delay = Delay::new(TICK);
+/// A stop waits this long for the requests of the flash tier. No acknowledged write depends on them.
+const FLASH_PATIENCE: Duration = Duration::from_millis(crate::limits::STARVED_MS_MAX);
 
 /// The jobs that are in flight in the io_uring.
 #[derive(Default)]
@@ -27,6 +30,9 @@ pub(super) struct Transfers {
     jobs: Slab<Job>,
     /// The requests of the flash tier.
     pub asks: Slab<flash::Ask>,
+    /// Those that an injected fault keeps from the kernel.
+    #[cfg(feature = "planted_faults")]
+    pub held_asks: Vec<usize>,
     pub is_ticking: bool,
 }
 
@@ -74,16 +80,17 @@ impl Pump {
 
     /// Waits for the jobs in flight. Called when all sockets are closed.
     pub(super) fn finish_transfers(&mut self) -> io::Result<()> {
+        let start = Instant::now();
         loop {
             for completion in std::mem::take(&mut self.completions) {
                 if matches!(completion.mark.op(), Op::Disk | Op::Flash) {
                     self.handle_completion(completion);
                 }
             }
-            if self.transfers.jobs.is_empty() && self.transfers.asks.is_empty() {
+            if self.transfers.jobs.is_empty() && (self.transfers.asks.is_empty() || start.elapsed() > FLASH_PATIENCE) {
                 return Ok(());
             }
-            self.driver.enter(1, None)?;
+            self.driver.enter(1, self.transfers.jobs.is_empty().then_some(TICK))?;
             self.collect();
         }
     }

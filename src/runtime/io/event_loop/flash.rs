@@ -15,20 +15,36 @@ use crate::runtime::os::uring::{Mark, Op};
 impl Pump {
     /// Submits the requests of this turn. Returns whether there is more to do at once.
     pub(super) fn submit_flash(&mut self) -> bool {
-        while let Some(mut ask) = self.core.context.shard.engine.poll_flash() {
-            let (Some(uring), Some(io)) = (self.driver.uring(), &self.core.flash) else {
+        #[cfg(feature = "planted_faults")]
+        for index in std::mem::take(&mut self.transfers.held_asks) {
+            self.push_flash(index);
+        }
+        while let Some(ask) = self.core.context.shard.engine.poll_flash() {
+            if self.driver.uring().is_some() {
+                let index = self.transfers.asks.insert(ask);
+                self.push_flash(index);
+            } else {
                 self.core.delegate_flash(ask);
-                continue;
-            };
-            let entry = submission(&io.files, &mut ask);
-            let mark = Mark::of(Op::Flash, 0, self.transfers.asks.insert(ask) as u32);
-            // SAFETY: the blocks are on the heap, and the request keeps them until `handle_flash`. The core keeps the files.
-            unsafe { uring.push(&entry.user_data(mark.0)) };
+            }
         }
         if self.core.context.shard.engine.has_flash_work() {
             self.arm_disk_tick();
         }
         self.core.has_news_of_flash()
+    }
+
+    fn push_flash(&mut self, index: usize) {
+        let (Some(uring), Some(io)) = (self.driver.uring(), &self.core.flash) else { return };
+        let mark = Mark::of(Op::Flash, 0, index as u32);
+        #[cfg(feature = "planted_faults")]
+        if io.files.switches.holds_request() {
+            return self.transfers.held_asks.push(index);
+        } else if io.files.switches.fails() {
+            return self.handle_flash(mark, -libc::EIO);
+        }
+        let entry = submission(&io.files, &mut self.transfers.asks[index]);
+        // SAFETY: the blocks are on the heap, and the request keeps them until `handle_flash`. The core keeps the files.
+        unsafe { uring.push(&entry.user_data(mark.0)) };
     }
 
     pub(super) fn handle_flash(&mut self, mark: Mark, result: i32) {
