@@ -206,6 +206,12 @@ pub enum Mistake {
     /// A plain set is answered when the first of its two copies is taken.
     #[cfg(feature = "planted_faults")]
     SecondCopyUnawaited,
+    /// A transfer skips the items whose values are on flash.
+    #[cfg(feature = "planted_faults")]
+    ColdItemsSkipped,
+    /// A replica is rejected while the write buffers of the flash tier are in flight.
+    #[cfg(feature = "planted_faults")]
+    BusyReplicasRefused,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

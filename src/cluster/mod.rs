@@ -11,7 +11,7 @@
 //!                  handoff/        hints and transfers                conflicts/      keys that both sides of a split wrote
 //!                  flush           flush_all, in two rounds           drain           a planned stop
 //!                  mixed_versions  other releases or options          standstill      pauses of this core
-//!   features       txn/  blocking  near_cache/  upstream/  disk/
+//!   features       txn/  blocking  near_cache/  upstream/  disk/  flash/
 //!   tests          mistakes        faults that the simulator injects
 //! ```
 //!
@@ -63,6 +63,7 @@ mod conflicts;
 pub(crate) mod coordinator;
 mod disk;
 mod drain;
+mod flash;
 mod flush;
 pub mod handoff;
 mod inbound;
@@ -188,6 +189,7 @@ pub struct Cluster {
     resaves: BTreeSet<Arc<[u8]>>,
     waiting: upstream::replies::Waiting,
     departures: upstream::batches::Departures,
+    flash: flash::Waits,
     cache: OwnersCache,
     scratch: Buffer,
     /// Millisecond of the last request for which leases matter.
@@ -274,6 +276,7 @@ impl Cluster {
             resaves: BTreeSet::new(),
             waiting: Default::default(),
             departures: Default::default(),
+            flash: Default::default(),
             cache: OwnersCache::default(),
             scratch: Buffer::default(),
             active_at: Monotonic::LONG_AGO,
@@ -320,6 +323,7 @@ impl Cluster {
             || !self.confirmations.is_empty()
             || !self.parts.is_empty()
             || !self.arrivals.is_empty()
+            || !self.flash.is_empty()
             || self.readers.is_on()
             || self.splits.is_busy()
     }
@@ -393,6 +397,11 @@ impl Cluster {
     /// The reason why a node does not take what this core has for it, if waiting may not help.
     pub(crate) fn obstacle(&self, node: PeerId) -> Option<Obstacle> {
         handoff::obstacle(self, node)
+    }
+
+    /// The stored key that has last caused `Obstacle::Unreadable`.
+    pub(crate) fn unreadable_key(&self) -> &[u8] {
+        self.flash.unreadable_key.as_deref().unwrap_or_default()
     }
 
     /// How far this core is with bringing a node what it lacks.

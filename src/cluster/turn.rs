@@ -28,7 +28,7 @@ use super::state::requests::Moment;
 use super::txn::mset_sender;
 use super::upstream::loads;
 use super::view::{Owners, PeerId, View};
-use super::{Cluster, Mistake, blocking, flush, leases, mixed_versions, reply, standstill, view_change};
+use super::{Cluster, Mistake, blocking, flash, flush, leases, mixed_versions, reply, standstill, view_change};
 use crate::buffer::Buffer;
 use crate::command::Command;
 use crate::engine::Engine;
@@ -217,14 +217,27 @@ impl Turn<'_> {
                 self.cluster.leases.end_of_node(node, &self.cluster.links);
             }
         }
-        let result = match invalidation::concern(self, frame) {
+        let is_queued = self.cluster.flash.requests.has_replicas() && flash::requests::queue_behind(self, from, frame);
+        let result = if is_queued { Ok(()) } else { self.dispatch_request(from, frame, others, output) };
+        coordinator::advance_woken(self);
+        result
+    }
+
+    /// Serves a request that has just arrived, or has waited for the flash tier.
+    #[inline]
+    pub(super) fn dispatch_request(
+        &mut self,
+        from: PeerRequest,
+        frame: &Frame<'_>,
+        others: &mut dyn OtherCores,
+        output: &mut Buffer,
+    ) -> Result<(), FrameError> {
+        match invalidation::concern(self, frame) {
             true => invalidation::serve(self, from, frame, output, |turn, from, frame, output| {
                 inbound::serve(turn, from, frame, others, output)
             }),
             false => inbound::serve(self, from, frame, others, output),
-        };
-        coordinator::advance_woken(self);
-        result
+        }
     }
 
     /// Handles a response to a request of this core.
@@ -296,7 +309,8 @@ impl Turn<'_> {
         blocking::on_link_lost(self, link);
         self.cluster.progress.on_link_lost(link, was_up, self.at);
         handoff::on_link_lost(self, node, was_up);
-        for purpose in self.cluster.requests.take_lost(link, |_| true) {
+        for purpose in self.cluster.requests.take_lost(link, |_| true).into_iter().chain(flash::replicas::take_lost(self, link))
+        {
             responses::lost(self, purpose, was_up, until);
         }
         responses::retry(self);
@@ -389,6 +403,9 @@ impl Turn<'_> {
 
     /// What is to be done now and then. Cheap when it is called too often.
     pub fn tick(&mut self) {
+        if !self.cluster.flash.is_empty() {
+            flash::resume(self);
+        }
         sync_acks::release(self);
         invalidation::collect(self, None);
         handoff::pace(self);

@@ -76,7 +76,7 @@ fn lacks_witness(turn: &mut Turn<'_>, key: &Key<'_>, answered: &[PeerId]) -> boo
     if is_owner && may_have_missed_writes(turn, key.hash, answered) {
         return true;
     }
-    let version = turn.engine.copy_of(key, turn.now).map(|copy| copy.version).unwrap_or_default();
+    let version = turn.engine.header_of(key, turn.now).map(|copy| copy.version).unwrap_or_default();
     let Cluster { view, links, leases, handoffs, .. } = &*turn.cluster;
     if is_owner && version.max(turn.engine.record_deleted_at(key)) > handoffs.inherited_through() {
         return false;

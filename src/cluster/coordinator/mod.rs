@@ -37,6 +37,7 @@ pub(super) mod records;
 use self::cross_core::Way;
 use self::records::Obstacle;
 use super::drain::Drain;
+use super::flash::commands::Verdict;
 use super::links::{LinkId, Reach};
 use super::near_cache::invalidation;
 use super::replication::fetch::{self, Fetched};
@@ -49,9 +50,10 @@ use super::txn::mset_ranks::{self, RankedSet};
 use super::txn::{locks, same_tag};
 use super::upstream::{loads, replies};
 use super::view::PeerId;
-use super::{Cluster, Mistake, Origin, Turn, conflicts, replication};
+use super::{Cluster, Mistake, Origin, Turn, conflicts, flash, replication};
 use crate::call::databases::records::Record;
 use crate::command::{Command, Effect, Error, Get, Reply, Verb};
+use crate::engine::flash::{Fetch, SLOW, Urgency};
 use crate::key::Encoding;
 use crate::limits;
 use crate::observe::Client;
@@ -114,7 +116,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
     let is_only_mine = is_only_mine && !turn.engine.may_await(command) && !mset_ranks::concern(turn, command);
     let is_only_mine = is_only_mine && !false_misses::are_away(turn, command);
     if (is_only_mine && Record::deleted_by(command).is_none() && !turn.engine.is_job_apart(command))
-        || (is_plain_get(&command.verb) && reads::is_local(turn, command))
+        || (is_plain_get(&command.verb) && reads::is_local(turn, command) && !flash::commands::needs_operation(turn, command))
     {
         return Some(Place::Here);
     }
@@ -510,6 +512,14 @@ fn try_at_next_tick(turn: &mut Turn<'_>, id: OperationId) {
     turn.cluster.operations.park(id);
 }
 
+/// Retries a `Busy` request at the next tick, or as soon as the flash tier has made progress.
+fn try_when_ready(turn: &mut Turn<'_>, id: OperationId) {
+    try_at_next_tick(turn, id);
+    if turn.engine.has_flash() {
+        flash::commands::wait(turn, id);
+    }
+}
+
 /// Continues a request after all its fetches were answered or lost.
 fn read_answered(turn: &mut Turn<'_>, id: OperationId) {
     match turn.op(id).map(|op| op.scope) {
@@ -567,8 +577,9 @@ fn run(turn: &mut Turn<'_>, id: OperationId) {
         return run_claim(turn, id);
     }
     let outcome = with_command(turn, id, |turn, execute| match may_repeat(turn, id, &execute.command) {
-        true => execute_by_rank(turn, id, execute),
-        false => Outcome::Overtaken,
+        Some(true) => execute_by_rank(turn, id, execute),
+        Some(false) => Outcome::Overtaken,
+        None => Outcome::Busy,
     });
     go_on(turn, id, outcome.unwrap_or(Outcome::Done));
 }
@@ -620,7 +631,7 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
             turn.engine.note_changes_of_all_keys();
             turn.engine.begin_touches();
             match (execute(turn), turn.engine.take_touches()) {
-                (Some(Outcome::Busy), _) => try_at_next_tick(turn, id),
+                (Some(Outcome::Busy), _) => try_when_ready(turn, id),
                 (_, touches) => {
                     let members = same_tag::with_touched(turn, members, touches);
                     same_tag::copy(turn, id, token, &members);
@@ -644,7 +655,7 @@ fn run_claim(turn: &mut Turn<'_>, id: OperationId) {
 fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
     invalidation::collect(turn, Some(id));
     match outcome {
-        Outcome::Busy => try_at_next_tick(turn, id),
+        Outcome::Busy => try_when_ready(turn, id),
         Outcome::Done => reply::finish(turn, id),
         Outcome::Loading => {}
         Outcome::AfterCopies => turn.cluster.operations.enter(id, OpState::Queued),
@@ -658,37 +669,68 @@ fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
 }
 
 /// Whether a command may be executed again after an unreachable node may have executed it. It may not if others have written its
-/// key since: the older command would overwrite their write.
-fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> bool {
-    let Some(since) = turn.op(id).map(|op| op.repeated_since).filter(|since| since.is_some()) else { return true };
+/// key since: the older command would overwrite their write. `None` until a cold value is read.
+fn may_repeat(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> Option<bool> {
+    let Some(since) = turn.op(id).map(|op| op.repeated_since).filter(|since| since.is_some()) else { return Some(true) };
     if turn.is_planted(Mistake::RepeatedBlindly) {
-        return true;
+        return Some(true);
     }
-    with_plain_key(command, |plain| match (turn.engine.copy_of(plain, turn.now), command.verb) {
-        (None, _) => turn.engine.record_deleted_at(plain) <= since,
-        (Some(replica), _) if replica.version <= since => true,
+    with_plain_key(command, |plain| match (turn.engine.header_of(plain, turn.now), command.verb) {
+        (None, _) => Some(turn.engine.record_deleted_at(plain) <= since),
+        (Some(replica), _) if replica.version <= since => Some(true),
         // A tombstone may be that of another client, which has deleted the value of this request or of a later one.
-        (Some(replica), Verb::Store(_)) => !replica.tombstone && replica.value.to_vec() == command.value.to_vec(),
-        (Some(_), _) => false,
+        (Some(replica), Verb::Store(_)) if !replica.tombstone => {
+            match turn.engine.fetch_replica(plain, Urgency::Client, turn.now) {
+                Fetch::Ready => {
+                    turn.engine.header_of(plain, turn.now).map(|here| here.value.to_vec() == command.value.to_vec())
+                }
+                Fetch::Waiting => None,
+                Fetch::Evicted | Fetch::Unreadable => Some(false),
+            }
+        }
+        (Some(_), _) => Some(false),
     })
+}
+
+/// Whether a `Busy` request has waited so long that it gets an error.
+fn is_starved(turn: &mut Turn<'_>, id: OperationId) -> bool {
+    let at = turn.at;
+    turn.op(id).is_some_and(|op| at >= op.started_at + BUSY_MS_MAX)
+}
+
+/// The outcome of a command that must not reach the engine now: it waits for a cold value, an upstream or a job, or has failed.
+#[inline]
+fn admit(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>, framing: &Framing<'_>) -> Option<Outcome> {
+    let command = &execute.command;
+    if turn.engine.has_stubs() {
+        match flash::commands::admit(turn, id, command) {
+            Verdict::Execute => {}
+            Verdict::Later(_) if !is_starved(turn, id) => return Some(Outcome::Busy),
+            Verdict::Later(error) | Verdict::Fail(error) => {
+                reply::put_reply(turn, id, execute, &Reply::Error(error));
+                return Some(Outcome::Done);
+            }
+        }
+    }
+    if turn.engine.has_upstreams() {
+        match loads::admit(turn, id, command, framing) {
+            loads::Verdict::Execute => {}
+            loads::Verdict::Later => return Some(Outcome::Busy),
+            loads::Verdict::Waits => return Some(Outcome::Loading),
+            loads::Verdict::Done => return Some(Outcome::Done),
+            loads::Verdict::Stored(version) => return Some(begin_copies(turn, id, version)),
+        }
+    }
+    // The requests of a key share one chain, so no two of them check this at once.
+    (turn.engine.is_job_apart(command) && turn.engine.waits_for_job(command, 0)).then_some(Outcome::Busy)
 }
 
 fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execute<'_>) -> Outcome {
     let Some(framing) = Head::from_bytes(&execute.framing) else { return Outcome::Done };
     let framing = Framing { head: framing, words: execute.words };
     let command = &execute.command;
-    if turn.engine.has_upstreams() {
-        match loads::admit(turn, id, command, &framing) {
-            loads::Verdict::Execute => {}
-            loads::Verdict::Later => return Outcome::Busy,
-            loads::Verdict::Waits => return Outcome::Loading,
-            loads::Verdict::Done => return Outcome::Done,
-            loads::Verdict::Stored(version) => return begin_copies(turn, id, version),
-        }
-    }
-    // The requests of a key share one chain, so no two of them check this at once.
-    if turn.engine.is_job_apart(command) && turn.engine.waits_for_job(command, 0) {
-        return Outcome::Busy;
+    if let Some(outcome) = admit(turn, id, execute, &framing) {
+        return outcome;
     }
     let base = conflicts::may_stand_in(turn).then(|| with_plain_key(command, |key| conflicts::base_of(turn, key)));
     turn.engine.poll_change();
@@ -698,11 +740,11 @@ fn execute_command(turn: &mut Turn<'_>, id: OperationId, execute: &frame::Execut
     let mut reply = turn.engine.execute(command, turn.now);
     let Some(op) = turn.cluster.operations.get(id) else { return Outcome::Done };
     if let Reply::Busy = reply {
-        if turn.at < op.started_at + limits::STARVED_MS_MAX * 4 / 5 {
+        if turn.at < op.started_at + BUSY_MS_MAX {
             turn.engine.close_receipt();
             return Outcome::Busy;
         }
-        reply = Reply::Error(Error::OutOfMemory);
+        reply = Reply::Error(if turn.engine.is_flash_slow() { Error::Line(SLOW) } else { Error::OutOfMemory });
     }
     let absent = matches!((&command.verb, &reply), (Verb::Delete(delete), Reply::NotFound) if !delete.invalidate);
     if matches!((&command.verb, &reply), (Verb::Delete(_), Reply::NotFound)) && op.repeated_since.is_some() {
@@ -757,3 +799,5 @@ fn begin_copies(turn: &mut Turn<'_>, id: OperationId, version: Version) -> Outco
 
 /// Most hops of a command before it is executed: the first receiver executes or forwards it, the second executes it.
 pub(super) const HOPS_MAX: u8 = 2;
+/// Longest wait of a `Busy` request, in milliseconds: it gets its error before its sender gives up.
+const BUSY_MS_MAX: u64 = limits::STARVED_MS_MAX * 4 / 5;

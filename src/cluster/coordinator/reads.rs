@@ -158,7 +158,7 @@ pub(in crate::cluster) fn repair(turn: &mut Turn<'_>, id: OperationId, command: 
             continue;
         };
         with_plain_key(command, |key| {
-            if turn.engine.copy_of(key, turn.now).is_some_and(|replica| replica.version > version) {
+            if turn.engine.header_of(key, turn.now).is_some_and(|replica| replica.version > version) {
                 turn.cluster.figures.repaired += 1;
                 send::send(turn, key, Destination::new(node, link, Along::default()), |_| Purpose::Repair);
             }
@@ -172,6 +172,6 @@ pub(in crate::cluster) fn authority_flag(turn: &mut Turn<'_>, key: &Key<'_>) -> 
     let authoritative = turn.cluster.leases.all_peers_up(turn.at)
         && !turn.is_missing(key.hash)
         && turn.owns(me, key.hash)
-        && (has_lost_nothing(turn) || turn.engine.copy_of(key, turn.now).is_some());
+        && (has_lost_nothing(turn) || turn.engine.header_of(key, turn.now).is_some());
     FoundFlags::AUTHORITATIVE.when(authoritative || turn.is_planted(Mistake::AlwaysAuthoritative))
 }

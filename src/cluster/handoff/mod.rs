@@ -277,6 +277,11 @@ pub(super) fn obstacle(Cluster { handoffs, hints, view, links, .. }: &Cluster, n
     handoffs[node].refusals.obstacle()
 }
 
+/// An item that must reach a node cannot be read from flash.
+pub(super) fn on_unreadable(turn: &mut Turn<'_>, node: PeerId) {
+    transfer::on_refused(turn, node, Obstacle::Unreadable, true);
+}
+
 /// The obstacle that a response with refused copies tells of. A node whose sync has failed refuses the whole request.
 fn obstacle_in(turn: &Turn<'_>, node: PeerId, response: &Frame<'_>) -> Obstacle {
     let is_disk = match response.head.kind {

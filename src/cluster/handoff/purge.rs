@@ -222,7 +222,7 @@ pub(in crate::cluster) fn release_unowned(turn: &mut Turn<'_>, key: &[u8]) {
 /// fence is left of it would be back. What the owner has as well stays: this node may be an owner, too, under a view of which it has not heard yet.
 pub(in crate::cluster) fn release_refused(turn: &mut Turn<'_>, key: &[u8], known: Version) {
     let (plain, me, now) = (Key::new(key), turn.me(), turn.now);
-    let is_old = turn.engine.copy_of(&plain, now).is_some_and(|copy| copy.version < known);
+    let is_old = turn.engine.header_of(&plain, now).is_some_and(|copy| copy.version < known);
     let is_awaited = turn.cluster.links.others().any(|other| turn.cluster.hints.get(other, key).is_some());
     if is_old && !is_awaited && !turn.keeps(me, plain.hash) && !turn.cluster.pins.has(plain.hash) {
         conflicts::on_removal(turn, &plain);

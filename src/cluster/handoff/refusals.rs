@@ -20,6 +20,8 @@ pub(crate) enum Obstacle {
     Disk,
     /// It cannot be reached, and this node, which leaves, has the only copies.
     Away,
+    /// This node cannot read an item for it from flash, and no other owner has repaired the item.
+    Unreadable,
 }
 
 /// The refusals of one node since it last took everything.

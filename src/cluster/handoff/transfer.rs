@@ -217,7 +217,7 @@ fn estimate(turn: &mut Turn<'_>, node: PeerId, transfer: &Transfer) {
     (figures.items, figures.bytes) = (figures.items.max(part(all.items_count)), figures.bytes.max(part(all.item_bytes)));
 }
 
-/// Small copies on their way into frames, and the keys of long ones, which go alone.
+/// Small copies on their way into frames, and the keys of long and cold ones, which go alone.
 #[derive(Default)]
 struct Shipment {
     frames: Vec<Parcel>,
@@ -289,14 +289,19 @@ impl Shipment {
         }
         for (link, key, Label { partition, uses, exempt, is_precious }) in self.long {
             let key = Key::new(&key);
-            let Some(replica) = turn.engine.copy_of(&key, turn.now) else { continue };
+            let Some(replica) = turn.engine.header_of(&key, turn.now) else { continue };
+            if matches!(replica.value, Value::Dropped { .. }) && planted!(turn.cluster.options, ColdItemsSkipped) {
+                continue;
+            }
             let bytes = (key.bytes.len() + replica.value.len()) as u64;
             let (partitions, precious) = ([partition].into(), u64::from(is_precious));
             let purpose = |_| Purpose::Stream(SentCopies { node, generation, partitions, precious, bytes });
             let along = Along { exempt, ..Along::default() };
-            send::send(turn, &key, Destination::new(node, link, along).replayed(uses), purpose);
-            turn.cluster.handoffs[node].window.spend(1);
-            turn.cluster.figures.streamed += 1;
+            // The item of a cache is evicted if its read fails.
+            if send::send(turn, &key, Destination::new(node, link, along).replayed(uses), purpose).is_some() {
+                turn.cluster.handoffs[node].window.spend(1);
+                turn.cluster.figures.streamed += 1;
+            }
         }
     }
 }
@@ -360,7 +365,7 @@ fn send_hot(turn: &mut Turn<'_>, node: PeerId, transfer: &mut Transfer, shipment
         let key = Key::new(&bytes);
         let (uses, partition) = (turn.engine.uses(&key), turn.partition_of(key.hash));
         let label = Label { partition, uses, exempt: true, is_precious: turn.engine.is_precious(&key) };
-        let Some(replica) = turn.engine.copy_of(&key, now) else { continue };
+        let Some(replica) = turn.engine.header_of(&key, now) else { continue };
         match turn.cluster.links.reach(node, key.hash, buckets, at) {
             Reach::There(link) => shipment.add(link, &replica, label),
             Reach::Away | Reach::Unknown => _ = transfer.failed.insert(partition),

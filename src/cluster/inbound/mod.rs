@@ -29,7 +29,7 @@ use super::near_cache::invalidation;
 use super::replication::{anti_entropy, receive, send};
 use super::reply::reject::{follows_refused, refuse, refuse_key};
 use super::state::operations::Passage;
-use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts};
+use super::{Cluster, Mistake, Origin, PeerRequest, Turn, conflicts, flash};
 use crate::buffer::Buffer;
 use crate::call::batch;
 use crate::command::{Call, Command, Effect, Error, Get, Item, Reply, Value, Verb};
@@ -424,13 +424,16 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
         refuse(turn, from, output);
         return Ok(());
     }
+    if turn.engine.has_stubs() && flash::requests::postpone_fetch(turn, from, frame, &key) {
+        return Ok(());
+    }
     // This fetch reads the writes that are still being replicated: executed again, they would apply twice.
     turn.cluster.operations.written(key.whole_hash()).into_iter().for_each(|id| turn.cluster.operations.note_seen(id));
     let (flags, stamp) = (grant_lease(turn, from).bits() | reads::authority_flag(turn, &key).bits(), turn.stamp());
     let head = (Kind::Found, flags, 0, from.id);
     let lacks = from.node.and_then(|node| handoff::lacked_by(turn, node, &key));
     let (is_marked, is_precious) = (turn.engine.marks_copy(key.bytes, turn.now), turn.engine.is_precious(&key));
-    let copy = turn.engine.copy_of(&key, turn.now);
+    let copy = turn.engine.header_of(&key, turn.now);
     let whole = from.node.zip(copy.as_ref().filter(|replica| !send::is_apart(replica)));
     let fit = whole.map_or(Fit::Fits, |(node, replica)| turn.cluster.links.fit(node, replica.value.len()));
     if let Some((node, replica)) = whole.filter(|_| fit == Fit::TooLong && !is_precious) {
@@ -440,10 +443,14 @@ fn serve_fetch(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, output
         return Ok(());
     }
     match copy {
-        Some(replica) if send::is_apart(&replica) || fit != Fit::Fits => {
+        // The version of a value that is not read suffices for a requester that has it too. Any other one repeats its fetch.
+        Some(replica) if send::is_apart(&replica) || fit != Fit::Fits || matches!(replica.value, Value::Dropped { .. }) => {
+            let is_sent = send::is_apart(&replica) || fit != Fit::Fits;
             let head = (Kind::Found, flags | FoundFlags::APART.bits(), 0, from.id);
             frame::write(output, head, stamp, Value::EMPTY, |meta| frame::write_replica(&replica, Along::default(), meta));
-            send::send_to_asker(turn, from, &key);
+            if is_sent {
+                send::send_to_asker(turn, from, &key);
+            }
         }
         Some(replica) => {
             frame::write(output, head, stamp, replica.value, |meta| {

@@ -18,7 +18,7 @@ use crate::cluster::state::output::ReplySink;
 use crate::cluster::state::requests::{InFlight, Purpose};
 use crate::cluster::txn::locks;
 use crate::cluster::view::PeerId;
-use crate::cluster::{Mistake, Origin, Turn, blocking, conflicts, drain, flush, handoff, mixed_versions, reply};
+use crate::cluster::{Mistake, Origin, Turn, blocking, conflicts, drain, flash, flush, handoff, mixed_versions, reply};
 use crate::command::{Error, Value};
 use crate::limits;
 use crate::peer::frame::{self, Frame, FrameError, Kind, Outcome, Outcomes, PutDone, ReplyFlags, ReportFlags};
@@ -168,6 +168,7 @@ fn dispatch(
         }),
         Purpose::Read(attempt, node) => return coordinator::on_found(turn, attempt, node, frame),
         Purpose::Refetch(attempt, node) => return replication::on_refetched(turn, attempt, node, frame),
+        Purpose::Unreadable(node, key) => return flash::repair::on_answer(turn, node, &key, frame),
         Purpose::Copy(attempt, node) => replication::on_copy_answer(turn, attempt, node, Outcome::of(frame, turn.horizon())?),
         Purpose::Copies(node, attempts) => return on_copies_answer(turn, node, attempts, frame),
         Purpose::Fence(number, round) => return flush::on_answer(turn, number, round, frame),
@@ -261,6 +262,7 @@ pub(in crate::cluster) fn lost(turn: &mut Turn<'_>, purpose: Purpose, sent: bool
             replication::begin_anew(turn, attempt.id, Version::NONE)
         }
         Purpose::Refetch(..) => {}
+        Purpose::Unreadable(_, key) => flash::repair::on_lost(turn, &key),
         Purpose::Subscription(key_hash) => blocking::on_answer(turn, key_hash, None),
         Purpose::Reader(number) => subscriber::on_answer(turn, number, None),
         Purpose::Copy(attempt, node) => replication::on_copy_failed(turn, attempt, node),
@@ -298,6 +300,7 @@ pub(in crate::cluster) fn retry(turn: &mut Turn<'_>) {
     for purpose in send::take_failed(turn) {
         lost(turn, purpose, true, at);
     }
+    turn.cluster.flash.commands.clear();
     for id in turn.cluster.operations.take_parked() {
         coordinator::try_again(turn, id);
     }

@@ -388,7 +388,7 @@ pub(in crate::cluster) fn serve_versions(
         let Some(node) = from.node.filter(|_| is_at_rest && turn.owns(me, key.hash)) else { continue };
         let partition = turn.partition_of(key.hash);
         let fence = turn.engine.fence().max(turn.engine.partition_fence(partition).next());
-        let here = turn.engine.copy_of(&key, now).map(|copy| copy.version);
+        let here = turn.engine.header_of(&key, now).map(|copy| copy.version);
         match here {
             Some(here) if here > version && here <= through => {
                 turn.cluster.figures.repair_stale_found += 1;

@@ -200,7 +200,7 @@ pub(in crate::cluster) fn committed_through(turn: &Turn<'_>) -> Version {
 pub(in crate::cluster) fn hint_timed_out(turn: &mut Turn<'_>) {
     while let Some((version, key, source)) = turn.cluster.uncommitted.timed_out(turn.at) {
         let key = Key::new(&key);
-        if turn.engine.copy_of(&key, turn.now).is_none_or(|copy| copy.version != version) {
+        if turn.engine.header_of(&key, turn.now).is_none_or(|copy| copy.version != version) {
             // A newer version has arrived, with its own hints where they are needed.
             continue;
         }

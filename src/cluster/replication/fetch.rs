@@ -40,7 +40,7 @@ pub(in crate::cluster) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &F
     conflicts::on_copy(turn, node, &put.replica);
     if FoundFlags::APART.is_in(&frame.head) {
         // The replica is sent separately. The fetch is repeated until it has arrived.
-        let is_here = turn.engine.copy_of(&key, turn.now).is_some_and(|here| here.version >= version);
+        let is_here = turn.engine.header_of(&key, turn.now).is_some_and(|here| here.version >= version);
         return Ok(if is_here { Fetched::Here(version) } else { Fetched::Busy });
     }
     let taken = merge_marked(turn, &put.replica, false, frame::is_marked(frame.meta));
@@ -69,7 +69,7 @@ pub(in crate::cluster) fn fetch(turn: &mut Turn<'_>, link: LinkId, command: &Com
 
 /// Merges another node's replica, unless a newer version was here, is gone, and still has hints for other nodes.
 pub(super) fn merge_past(turn: &mut Turn<'_>, incoming: &Replica<'_>, exempt: bool) -> Merge {
-    if incoming.typing.kind != call::Kind::STRING && !incoming.tombstone && !is_well_formed(turn, incoming) {
+    if !is_usable(turn, incoming) {
         // Treat it as a miss, like an evicted item. Closing the link would bring the same replica again and again.
         return merge_past(turn, &turn.engine.tombstone(incoming.key, incoming.version.previous(), turn.now), exempt);
     }
@@ -90,6 +90,12 @@ pub(super) fn merge_marked(turn: &mut Turn<'_>, incoming: &Replica<'_>, exempt: 
     merged
 }
 
+/// Whether commands can work on a replica's value.
+#[inline]
+pub(in crate::cluster) fn is_usable(turn: &Turn<'_>, incoming: &Replica<'_>) -> bool {
+    incoming.typing.kind == call::Kind::STRING || incoming.tombstone || is_well_formed(turn, incoming)
+}
+
 /// Whether a replica's packed form is valid, which commands rely on. A type that this node lacks passes: no command reads it.
 fn is_well_formed(turn: &Turn<'_>, incoming: &Replica<'_>) -> bool {
     turn.engine.registry().type_of(incoming.typing.kind).is_none_or(|row| match incoming.value {
@@ -108,7 +114,7 @@ pub(super) fn merge_arrival(turn: &mut Turn<'_>, incoming: &Replica<'_>, arrival
 
 fn newer_and_gone(turn: &mut Turn<'_>, incoming: &Replica<'_>) -> Option<Merge> {
     let newest = turn.cluster.hints.newest(incoming.key.bytes);
-    let has_gone = newest > incoming.version && turn.engine.copy_of(&incoming.key, turn.now).is_none();
+    let has_gone = newest > incoming.version && turn.engine.header_of(&incoming.key, turn.now).is_none();
     has_gone.then_some(Merge::Kept { version: newest })
 }
 

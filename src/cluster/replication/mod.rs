@@ -234,7 +234,7 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, 
         let partition = turn.partition_of(hash);
         with_plain_key(command, |key| {
             let Reach::There(link) = reach else {
-                let Some(replica) = turn.engine.copy_of(key, now) else { return };
+                let Some(replica) = turn.engine.header_of(key, now) else { return };
                 return turn.cluster.hints.add(node, key.bytes, replica.version, partition, now);
             };
             let to = Destination::new(node, link, Along::default()).with_base(true);
@@ -306,7 +306,7 @@ fn lost_to(turn: &mut Turn<'_>, attempt: Attempt, node: PeerId, other: Version) 
     turn.engine.observe(other);
     let here = with_command(turn, attempt.id, |turn, execute| {
         with_plain_key(&execute.command, |key| {
-            turn.engine.copy_of(key, turn.now).map_or(Version::NONE, |replica| replica.version)
+            turn.engine.header_of(key, turn.now).map_or(Version::NONE, |replica| replica.version)
         })
     });
     let forgotten = turn.is_planted(Mistake::ConflictForgotten);
@@ -411,7 +411,7 @@ pub(super) fn begin_anew(turn: &mut Turn<'_>, id: OperationId, found: Version) {
     let Some((version, hash)) = turn.op(id).map(|op| (op.write_state().version, op.key_hash)) else { return };
     let renewed = with_command(turn, id, |turn, execute| {
         with_plain_key(&execute.command, |plain| {
-            let here = turn.engine.copy_of(plain, turn.now).map(|replica| replica.version);
+            let here = turn.engine.header_of(plain, turn.now).map(|replica| replica.version);
             let is_here = found <= version && here.is_some_and(|here| here >= version);
             if is_here { turn.engine.bump_version_of(plain, turn.now) } else { None }
         })

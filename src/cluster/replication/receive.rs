@@ -14,6 +14,7 @@ use arrayvec::ArrayVec;
 use super::fetch::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked};
 use crate::buffer::Buffer;
 use crate::cluster::disk::sync_acks;
+use crate::cluster::flash::requests::{postpone_part, postpone_replica};
 use crate::cluster::handoff::transfer;
 use crate::cluster::reply::reject::refuse;
 use crate::cluster::{Mistake, PeerRequest, Turn, conflicts};
@@ -69,6 +70,9 @@ pub(in crate::cluster) fn serve_put(
     let merge =
         |turn: &mut Turn<'_>, put: &Put<'_>| Some(merge_marked(turn, &put.replica, put.exempt, frame::is_marked(frame.meta)));
     let done = take_copy(turn, from, &frame.head, put, frame.head.flags, merge);
+    if done == PutDone::Busy && postpone_replica(turn, from, frame, refused_before) {
+        return Ok(());
+    }
     put_done(turn, from, done, is_full(turn, frame, refused_before), (!waits).then_some(output));
     Ok(())
 }
@@ -87,11 +91,14 @@ pub(in crate::cluster) fn serve_change(
         return Ok(());
     }
     if turn.is_planted(Mistake::BaseIgnored) {
-        base = turn.engine.copy_of(&put.replica.key, turn.now).map_or(base, |here| here.version);
+        base = turn.engine.header_of(&put.replica.key, turn.now).map_or(base, |here| here.version);
     }
     let merge = |turn: &mut Turn<'_>, put: &Put<'_>| turn.engine.merge_changes(&put.replica, base, turn.now);
     let waits = waits_for_sync(turn, frame, &put);
     let done = take_copy(turn, from, &frame.head, put, 0, merge);
+    if done == PutDone::Busy && postpone_replica(turn, from, frame, refused_before) {
+        return Ok(());
+    }
     put_done(turn, from, done, is_full(turn, frame, refused_before), (!waits).then_some(output));
     Ok(())
 }
@@ -107,6 +114,9 @@ pub(in crate::cluster) fn serve_part(
     let refused_before = turn.engine.refused_count();
     if turn.routes.core_of(put.replica.key.hash) != turn.core {
         refuse(turn, from, output);
+        return Ok(());
+    }
+    if postpone_part(turn, from, frame, &put.replica.key) {
         return Ok(());
     }
     let waits = PartFlags::LAST.is_in(&frame.head) && waits_for_sync(turn, frame, &put);
@@ -146,21 +156,26 @@ pub(in crate::cluster) fn serve_new_puts(
         }
         for put in some.drain(..) {
             waits |= waits_for_sync(turn, frame, &put);
-            outcomes.0.push(take_new_copy(turn, from, frame, put));
+            let Some(outcome) = take_new_copy(turn, from, frame, put) else { return Ok(()) };
+            outcomes.0.push(outcome);
         }
     }
     respond(turn, from, (Kind::PutsDone, 0), (!waits).then_some(output), |meta| outcomes.write(meta));
     Ok(())
 }
 
+/// `None` if the whole frame is postponed.
 #[inline]
-fn take_new_copy(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, put: Put<'_>) -> Outcome {
+fn take_new_copy(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, put: Put<'_>) -> Option<Outcome> {
     if turn.routes.core_of(put.replica.key.hash) != turn.core {
-        return Outcome::REFUSED;
+        return Some(Outcome::REFUSED);
     }
     let refused_before = turn.engine.refused_count();
     let done = take_copy(turn, from, &frame.head, put, 0, merge_whole);
-    Outcome { done, flags: refusal_flags(turn, done == PutDone::Busy, is_full(turn, frame, refused_before)) }
+    if done == PutDone::Busy && postpone_replica(turn, from, frame, refused_before) {
+        return None;
+    }
+    Some(Outcome { done, flags: refusal_flags(turn, done == PutDone::Busy, is_full(turn, frame, refused_before)) })
 }
 
 /// Serves a batch of small replicas that this node has missed.
@@ -178,6 +193,9 @@ pub(in crate::cluster) fn serve_puts(
         }
         let is_here = turn.routes.core_of(put.replica.key.hash) == turn.core;
         if !is_here || take_copy(turn, from, &frame.head, put, uses, merge_whole) == PutDone::Busy {
+            if is_here && postpone_replica(turn, from, frame, refused_before) {
+                return Ok(());
+            }
             refused |= 1 << count;
         }
         count += 1;
@@ -274,7 +292,7 @@ fn take_part(
     if flags.contains(PartFlags::FIRST) {
         turn.cluster.arrivals.0.retain(|other| !is_same(other));
         note_copy(turn, from, put);
-        if let Some(here) = turn.engine.copy_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
+        if let Some(here) = turn.engine.header_of(&replica.key, turn.now).filter(|here| here.version >= replica.version) {
             return Ok(Came::Answer(PutDone::Kept(here.version)));
         }
         let has_room = turn.cluster.arrivals.0.len() < ARRIVING_MAX;

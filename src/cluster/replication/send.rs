@@ -28,7 +28,7 @@ use crate::call;
 use crate::cluster::links::{Fit, LinkId, Reach};
 use crate::cluster::state::requests::{Moment, NewCopy, Purpose, Request};
 use crate::cluster::view::PeerId;
-use crate::cluster::{Cluster, PeerRequest, Turn};
+use crate::cluster::{Cluster, PeerRequest, Turn, flash};
 use crate::command::{Replica, Value};
 use crate::key::{Key, losers, name_if_misrouted};
 use crate::peer::agreement::Feature;
@@ -63,6 +63,32 @@ impl<'a> Destination<'a> {
     /// Marks the replica as a replay of a missed item rather than a new write. `uses` is the item's local use count.
     pub(in crate::cluster) fn replayed(self, uses: u8) -> Self {
         Self { is_replayed: true, uses, ..self }
+    }
+}
+
+/// A `Destination` that outlives its caller.
+pub(in crate::cluster) struct OwnedDestination {
+    pub node: PeerId,
+    pub link: LinkId,
+    pub is_replayed: bool,
+    uses: u8,
+    exempt: bool,
+    missing: Box<[u64]>,
+    committed_through: Option<Version>,
+}
+
+impl From<&Destination<'_>> for OwnedDestination {
+    fn from(to: &Destination<'_>) -> Self {
+        let &Destination { node, link, is_replayed, uses, along: Along { exempt, missing, committed_through }, .. } = to;
+        Self { node, link, is_replayed, uses, exempt, missing: missing.into(), committed_through }
+    }
+}
+
+impl OwnedDestination {
+    /// It has no base version, because other commands have run since.
+    pub(in crate::cluster) fn borrowed(&self) -> Destination<'_> {
+        let &Self { node, link, is_replayed, uses, exempt, ref missing, committed_through } = self;
+        Destination { is_replayed, uses, ..Destination::new(node, link, Along { exempt, missing, committed_through }) }
     }
 }
 
@@ -141,8 +167,25 @@ impl AlongAll {
     }
 }
 
-/// Sends this core's replica of a key. Returns its version; `None` if there is no replica.
+/// Sends this core's replica of a key, at once or when its value has been read from flash. Returns its version; `None` if there
+/// is no replica.
+#[inline]
 pub(in crate::cluster) fn send(
+    turn: &mut Turn<'_>,
+    key: &Key<'_>,
+    to: Destination<'_>,
+    purpose: impl FnOnce(Version) -> Purpose,
+) -> Option<Version> {
+    if !(turn.engine.has_stubs() && flash::replicas::must_wait(turn, key, to.is_replayed)) {
+        return send_at_once(turn, key, to, purpose);
+    }
+    let version = turn.engine.header_of(key, turn.now)?.version;
+    flash::replicas::postpone(turn, key, &to, purpose(version));
+    Some(version)
+}
+
+/// Sends a replica whose value is in memory or in the read table.
+fn send_at_once(
     turn: &mut Turn<'_>,
     key: &Key<'_>,
     to: Destination<'_>,
@@ -355,7 +398,7 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
     let Some(place) = parts.sending.iter().position(|sending| sending.serial == serial) else { return };
     let sending = &mut parts.sending[place];
     while sending.under_way < sending.window() {
-        let replica = turn.engine.copy_of(&Key::new(&sending.key), turn.now);
+        let replica = turn.engine.header_of(&Key::new(&sending.key), turn.now);
         let Some((replica, large)) = replica.and_then(|replica| match replica.value {
             Value::Large(large) if replica.version == sending.version => Some((replica, large)),
             _ => None,

@@ -34,6 +34,8 @@ pub enum Purpose {
     Read(Attempt, PeerId),
     /// A fetch of a node's version that is newer than the command's write.
     Refetch(Attempt, PeerId),
+    /// A fetch of a key whose value cannot be read from flash.
+    Unreadable(PeerId, Box<[u8]>),
     /// A replica of a command's write.
     Copy(Attempt, PeerId),
     /// Several such replicas in one frame.

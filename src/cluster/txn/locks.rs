@@ -171,7 +171,7 @@ fn has_lapsed(turn: &mut Turn<'_>, id: OperationId, held: u64) -> bool {
     let has_lapsed = with_command(turn, id, |turn, execute| {
         with_plain_key(&execute.command, |key| {
             turn.engine.record_deleted_at(key).bits() <= held
-                && turn.engine.copy_of(key, turn.now).is_none_or(|copy| copy.tombstone && copy.version.bits() <= held)
+                && turn.engine.header_of(key, turn.now).is_none_or(|copy| copy.tombstone && copy.version.bits() <= held)
         })
     });
     has_lapsed == Some(true)

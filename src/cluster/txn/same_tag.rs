@@ -23,7 +23,7 @@ use crate::cluster::near_cache::invalidation;
 use crate::cluster::replication::{self, send};
 use crate::cluster::reply::{self, with_command};
 use crate::cluster::state::operations::{NewOperation, OpState, OperationId, Passage};
-use crate::cluster::{Origin, Turn, conflicts};
+use crate::cluster::{Origin, Turn, conflicts, flash};
 use crate::command::{Call, Command, Effect, Error, Reply, Value, Verb};
 use crate::engine::Touches;
 use crate::key::{Key, KeyBuffer, KeyName};
@@ -102,6 +102,10 @@ pub(in crate::cluster) fn admit(
         let mut buffer = KeyBuffer::new();
         let key = Key::in_database(&name.name, name.database, &mut buffer).filter(|key| key.hash == hash)?;
         let key_hash = key.whole_hash();
+        // The holder then locks the keys one by one, and each lock waits for the other owners.
+        if turn.engine.has_stubs() && key_hash != own_key_hash && flash::commands::awaits_other_owners(turn, &key) {
+            return None;
+        }
         // The peers were read already for the key that routed the request.
         let is_known = key_hash == own_key_hash || (is_known(turn, &key) && !turn.cluster.operations.is_refetching(key_hash));
         let is_ready = match turn.cluster.holds.get(key_hash, turn.at) {
@@ -113,7 +117,7 @@ pub(in crate::cluster) fn admit(
         if !is_ready || (flow == Flow::Stays && !turn.cluster.operations.written(key_hash).is_empty()) {
             return None;
         }
-        let version = turn.engine.copy_of(&key, turn.now).map(|copy| copy.version);
+        let version = turn.engine.header_of(&key, turn.now).map(|copy| copy.version);
         members.push(Member { name, flow, version });
     }
     members.sort_by_key(|member| member.flow);
@@ -207,8 +211,8 @@ pub(in crate::cluster) fn copy(turn: &mut Turn<'_>, id: OperationId, token: u64,
 fn written(turn: &mut Turn<'_>, member: &Member) -> Option<(Version, bool)> {
     let mut buffer = KeyBuffer::new();
     let key = Key::in_database(&member.name.name, member.name.database, &mut buffer)?;
-    let (copy, changes) = turn.engine.copy_with_changes(&key, turn.now)?;
-    (Some(copy.version) != member.version).then(|| (copy.version, changes.is_none() && send::is_apart(&copy)))
+    let (version, is_apart) = turn.engine.header_of(&key, turn.now).map(|copy| (copy.version, send::is_apart(&copy)))?;
+    (Some(version) != member.version).then(|| (version, is_apart && turn.engine.changes_to(version).is_none()))
 }
 
 /// Creates a request that only replicates this version of a key. No client waits for it, except through its group.

@@ -89,7 +89,7 @@ impl Engine {
         }
     }
 
-    fn request(&mut self, found: Found, hash: u64, stub: Stub, urgency: Urgency) -> Fetch {
+    pub(super) fn request(&mut self, found: Found, hash: u64, stub: Stub, urgency: Urgency) -> Fetch {
         let Some(flash) = self.flash.as_deref_mut() else { return Fetch::Unreadable };
         if flash.is_blocking {
             return self.load(found, hash);
@@ -223,16 +223,21 @@ impl Engine {
 
     /// Returns a value to memory, unless its key was written meanwhile. `None` if it stays cold.
     fn promote_value(&mut self, hash: u64, address: Address, now: Timestamp) -> Option<()> {
+        let value = self.flash.as_ref()?.reads.get(address)?.value()?.to_vec();
+        self.bring_back(hash, address, &value, now)
+    }
+
+    /// Works like `promote_value`, with the bytes of the value.
+    pub(super) fn bring_back(&mut self, hash: u64, address: Address, value: &[u8], now: Timestamp) -> Option<()> {
         // The log gets the value again, because its place on flash is given up.
         self.may_write().ok()?;
-        let value = self.flash.as_ref()?.reads.get(address)?.value()?.to_vec();
         let (mut key, refused_count) = (KeyBuffer::new(), self.statistics.out_of_memory);
         for _ in 0..PROMOTION_TRIES_MAX {
             let found = self.find_address(hash, address)?;
             let record = self.log.record(found.location);
             key.clear();
             key.try_extend_from_slice(record.key()).ok()?;
-            let source = Source::New(Value::Bytes(&value));
+            let source = Source::New(Value::Bytes(value));
             let replica = Replica { value: Value::EMPTY, ..self.replica_at(found.location) };
             let write = Write::new(&key, hash, Some(found), source).like(&replica);
             let written = self.write_again(&write, now);

@@ -114,6 +114,9 @@ impl Holdings {
             self.kept_bytes = self.kept_bytes.wrapping_add_signed(change_bytes.into());
         }
         self.regions.note_live(region, change_bytes);
+        if stub.is_compressed() {
+            self.regions.note_saved(i64::from(stub.value_bytes - stub.stored_bytes) * i64::from(change_bytes.signum()));
+        }
         if holding.live_bytes == 0 && !holding.is_open {
             self.emptied.push(region);
         }

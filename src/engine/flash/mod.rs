@@ -22,6 +22,7 @@
 //! | `writes`, `reads` | write buffers; the read table |
 //! | `spill`, `cleaning` | values leave memory; victim regions are emptied |
 //! | `access`, `calls`, `deferred` | cold values for commands; for Redis commands; for reads that are answered later |
+//! | `replication` | cold values for other nodes |
 //! | `statistics`, `simulated` | counts; a device for tests |
 //!
 //! Lives here: the tier's state, its I/O and its tick. Not here: system calls (`runtime::core::flash`), opening files (`node::flash`).
@@ -41,6 +42,7 @@ mod deferred;
 mod holdings;
 mod reads;
 mod regions;
+mod replication;
 #[cfg(feature = "planted_faults")]
 pub mod simulated;
 mod spill;
@@ -56,7 +58,9 @@ use self::deferred::Deferral;
 pub(crate) use self::deferred::Shown;
 use self::holdings::Holdings;
 use self::reads::Reads;
+pub(crate) use self::reads::Urgency;
 pub(crate) use self::regions::Regions;
+pub(crate) use self::replication::Presence;
 pub(super) use self::spill::Readiness;
 pub(crate) use self::statistics::Statistics;
 pub(crate) use self::stub::{Address, Stub};

@@ -79,7 +79,7 @@ pub(super) enum Sequel {
 
 /// Clients' reads go first.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Urgency {
+pub(crate) enum Urgency {
     Client,
     Background,
 }

@@ -36,6 +36,8 @@ pub(crate) struct Regions {
     live_bytes: Box<[AtomicU32]>,
     /// Live bytes in the regions of values that may not be evicted.
     kept_bytes: AtomicU64,
+    /// The bytes by which compression has shortened the live values.
+    saved_bytes: AtomicU64,
     free_count: AtomicU32,
     /// Counts the regions that were freed, and wraps.
     freed_count: AtomicU32,
@@ -139,6 +141,7 @@ impl Regions {
             cores: cores.into(),
             live_bytes: (0..count).map(|_| AtomicU32::new(0)).collect(),
             kept_bytes: AtomicU64::new(0),
+            saved_bytes: AtomicU64::new(0),
             free_count: AtomicU32::new(0),
             freed_count: AtomicU32::new(0),
             round: AtomicU32::new(0),
@@ -237,6 +240,16 @@ impl Regions {
 
     pub(super) fn note_live(&self, region: u32, change_bytes: i32) {
         self.live_bytes[region as usize].fetch_add(change_bytes as u32, Relaxed);
+    }
+
+    pub(super) fn note_saved(&self, change_bytes: i64) {
+        self.saved_bytes.fetch_add(change_bytes as u64, Relaxed);
+    }
+
+    /// The bytes of all live values in the files, and their length before compression. O(regions).
+    pub fn stored_and_plain_bytes(&self) -> [u64; 2] {
+        let stored_bytes = (0..self.count()).map(|region| self.live_bytes_of(region)).sum();
+        [stored_bytes, stored_bytes + self.saved_bytes.load(Relaxed)]
     }
 
     /// A core has `after` bytes that may not be evicted, and had `before`.

@@ -15,7 +15,7 @@ pub fn copy_here(options: &Options, cores: &Cores, key: &[u8]) -> Option<Value> 
     let (core, key) = (core_with(options, key), key.to_vec());
     cores.ask_one(core, move |core| {
         let now = core.context.now;
-        let Some(copy) = core.context.shard.engine.copy_of(&Key::new(&key), now) else { return Value::Null };
+        let Some(copy) = core.context.shard.engine.header_of(&Key::new(&key), now) else { return Value::Null };
         json!({ "version": copy.version.bits().to_string(), "written_unix_ms": copy.version.given_at().unix_ms, "size_bytes": copy.value.len(),
             "flags": copy.client_flags, "ttl_s": copy.expiry.remaining(now.seconds()), "is_deleted": copy.tombstone, "is_stale": copy.stale })
     })

@@ -384,6 +384,9 @@ pub struct Stamp {
 }
 
 /// Appends a frame; `meta` writes what is between head and value.
+///
+/// A replica whose value is `Value::Dropped` would arrive as an empty value. Its frame gets a malformed meta instead, which ends
+/// the link. The meta of a command says that its value was dropped.
 pub fn write(
     output: &mut Buffer,
     (kind, flags, hops, id): (Kind, u8, u8, u32),
@@ -396,7 +399,10 @@ pub fn write(
     let Stamp { clock, fence, sent_ms, heard_ms, life, view } = stamp;
     let mut head = Head { meta_bytes: 0, value_bytes, kind, flags, hops, life, id, sent_ms, clock, fence, heard_ms, view };
     head.write(&mut output.bytes);
-    meta(&mut output.bytes);
+    match value {
+        Value::Dropped { .. } if kind != Kind::Execute => output.bytes.push(0),
+        _ => meta(&mut output.bytes),
+    }
     head.meta_bytes = output.bytes.len() - start - HEAD_BYTES;
     output.bytes[start..start + 4].copy_from_slice(&(head.meta_bytes as u32).to_le_bytes());
     output.put_value(value);

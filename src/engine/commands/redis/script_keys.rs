@@ -42,7 +42,7 @@ impl Engine {
     /// The state of a key now.
     pub(crate) fn touch_of(&mut self, name: &KeyName, now: Timestamp) -> Touch {
         let mut buffer = KeyBuffer::new();
-        let copy = Key::in_database(&name.name, name.database, &mut buffer).and_then(|key| self.copy_of(&key, now));
+        let copy = Key::in_database(&name.name, name.database, &mut buffer).and_then(|key| self.header_of(&key, now));
         copy.map_or_else(Touch::default, |copy| Touch { version: Some(copy.version), value_bytes: copy.value.len() })
     }
 
