@@ -20,6 +20,7 @@ use crate::limits;
 use crate::node::control::Cores;
 use crate::node::control::rpc::{PeerReply, Request, RpcClient};
 use crate::node::ring;
+use crate::node::ring::room::FlashUse;
 use crate::runtime::shared::stats::{PeerFigures, Snapshot};
 
 /// How long what others have told is good enough.
@@ -39,9 +40,9 @@ pub struct NodeFigures {
     pub cores: u16,
     /// Items, copies for others among them.
     pub items: u64,
-    /// Their bytes.
+    /// Their bytes, in memory and on flash.
     pub item_bytes: u64,
-    /// Memory of items and index, and what it may have.
+    /// Memory of items and index with the values on flash, and what it may have.
     pub used_bytes: u64,
     /// See `used_bytes`.
     pub limit_bytes: u64,
@@ -171,13 +172,14 @@ pub fn own(id: &str, cores: &Cores, view: Option<&View>, (limit_bytes, pace): (u
         };
         view.others().map(of).filter(|owed| owed.hints > 0 || owed.dirty_partitions > 0 || owed.transfer.is_some()).collect()
     };
+    let flash = FlashUse::of(cores).unwrap_or_default();
     NodeFigures {
         id: id.into(),
         cores: cores.inboxes.len() as u16,
         items: sum(|core| core.engine.items_count),
-        item_bytes: sum(|core| core.engine.item_bytes),
-        used_bytes: sum(|core| core.engine.segment_bytes + core.engine.index_bytes),
-        limit_bytes: limit_bytes as u64,
+        item_bytes: sum(|core| core.engine.item_bytes) + flash.used_bytes,
+        used_bytes: sum(|core| core.engine.segment_bytes + core.engine.index_bytes) + flash.used_bytes,
+        limit_bytes: limit_bytes as u64 + flash.limit_bytes,
         pace,
         owes: view.map_or_else(Vec::new, owed),
         blocked_by: Vec::new(),
