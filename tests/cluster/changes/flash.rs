@@ -1,0 +1,43 @@
+//! Rings of real nodes with more kept data than memory.
+
+use super::changing::settled;
+use super::operator::ring_of;
+use crate::redis::collections::{answer, request};
+use crate::ring::Ring;
+
+const KEYS_COUNT: usize = 3200;
+
+/// Sends a command for each key, many at once, and checks the answers.
+fn for_all_keys(ring: &Ring, node: usize, command: &str) {
+    let mut client = ring.connect(node);
+    let value_of = |key: usize| format!("{key:05}").repeat(3000);
+    for first in (0..KEYS_COUNT).step_by(50) {
+        for key in first..first + 50 {
+            let words = [command, &format!("k{key}"), &value_of(key)];
+            client.send(&request(&words[..if command == "SET" { 3 } else { 2 }]));
+        }
+        for key in first..first + 50 {
+            let wanted = if command == "SET" { "OK".into() } else { value_of(key) };
+            assert!(answer(&mut client, &[command]) == [wanted], "{command} k{key}");
+        }
+    }
+}
+
+#[test]
+fn three_times_the_memory_outlives_a_kill_and_the_refill() {
+    let root = format!("{}/ring-flash-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::create_dir_all(&root).unwrap();
+    let flash = format!("{root}/{{ip}}:128m");
+    let options = ["--cores", "2", "--redundancy", "2", "--memory_size", "16", "--database", "0=keep", "--flash", &flash];
+    let mut ring = ring_of(&options, &[&[], &[]]);
+    for_all_keys(&ring, 0, "SET");
+    ring.kill(0);
+    for_all_keys(&ring, 1, "GET");
+    ring.options_of_all(&[&options[..], &["--join", &ring.id(1)]].concat());
+    ring.restart(0);
+    settled(&ring, &[0, 1]);
+    ring.kill(1);
+    for_all_keys(&ring, 0, "GET");
+    drop(ring);
+    std::fs::remove_dir_all(root).unwrap();
+}
