@@ -82,7 +82,7 @@ pub(crate) struct Snapshot {
 
 /// Why a core gives no snapshot.
 pub(crate) enum NoCopy {
-    /// A transaction on several cores has the key for a moment.
+    /// A transaction on several cores has the key for a moment, or its value is being read from flash.
     Lent,
     /// The key must be loaded first, which only the request itself can wait for.
     Left,

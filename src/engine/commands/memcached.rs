@@ -591,7 +591,7 @@ impl Refusal {
         if let Refusal::Final(_) = self { Fault::Full } else { Fault::Busy }
     }
 
-    fn reply<'e>(self) -> Reply<'e> {
+    pub(in crate::engine) fn reply<'e>(self) -> Reply<'e> {
         match self {
             Refusal::Final(error) => Reply::Error(error),
             Refusal::Busy | Refusal::Again => Reply::Busy,

@@ -57,6 +57,8 @@ impl Engine {
         }
         match self.fetch(found, hash) {
             Fetch::Ready => Ok(Some(found)),
+            // The retry loads the key from its upstream.
+            Fetch::Evicted if self.has_upstream(key) => Err(Refusal::Busy),
             Fetch::Evicted => Ok(None),
             Fetch::Waiting => Err(Refusal::Busy),
             Fetch::Unreadable => Err(Refusal::Final(Error::Line(UNREADABLE))),

@@ -2,8 +2,8 @@
 //!
 //! A handler cannot wait halfway. So all cold keys that the command names are read at once, it is `Busy` until the last one is in the
 //! read table, and it is refused whole if one cannot be read. Any other cold value that a handler meets is loaded by a blocking
-//! read: that of an undeclared key, or of a command whose values exceed the table. The list in `needs_values` therefore decides
-//! only about speed.
+//! read: that of an undeclared key, or of a command whose values exceed the table. A command that `needs_copies` excludes gets
+//! empty copies on the transaction thread, so it must ignore the bytes.
 //!
 //! Lives here: this step. Not here: a single value (`access`), reads that are answered later (`deferred`).
 
@@ -15,15 +15,16 @@ use crate::call::words::with_words;
 use crate::call::{Fault, Spec, batch};
 use crate::command::{Call, Error, Reply, Value};
 use crate::engine::Engine;
-use crate::key::{Key, KeyBuffer};
+use crate::key::Key;
 
 impl Engine {
     /// Asks for the cold values of a command. Returns its reply if it cannot run now.
     #[inline(never)]
     pub(in crate::engine) fn fetch_for_call(&mut self, key: &Key<'_>, call: Call, words: Value<'_>) -> Option<Reply<'static>> {
         let fetch = if call.has_more_keys || call.number == Call::EXEC {
-            let items = with_bytes(words, |words| self.cold_items_of(call, words));
-            self.fetch_all(&items)
+            let mut wanted = Wanted::new(self);
+            with_bytes(words, |words| wanted.add_call(self, call, words));
+            self.fetch_all(&wanted.items)
         } else {
             let item = self.find_stub(key)?;
             let spec = self.registry.spec(call.number)?;
@@ -36,6 +37,8 @@ impl Engine {
             self.fetch(item.found, item.hash)
         };
         match fetch {
+            // The retry loads the key from its upstream.
+            Fetch::Evicted if self.has_upstreams() => Some(Reply::Busy),
             Fetch::Ready | Fetch::Evicted => None,
             Fetch::Waiting => Some(Reply::Busy),
             Fetch::Unreadable => Some(Reply::Error(Error::Line(UNREADABLE))),
@@ -48,8 +51,10 @@ impl Engine {
         let mut is_unreadable = false;
         if needs_values(step.spec, step.words) {
             step.each_key(|name| {
-                let item = Key::in_database(name, database, &mut KeyBuffer::new()).and_then(|key| self.find_stub(&key));
-                is_unreadable |= item.is_some_and(|item| self.load(item.found, item.hash) == Fetch::Unreadable);
+                let fetch = self.find_named_stub(name, database).map(|item| self.load(item.found, item.hash));
+                // An upstream still has the value of an evicted key, and a write must not build on its absence.
+                is_unreadable |=
+                    fetch == Some(Fetch::Unreadable) || (fetch == Some(Fetch::Evicted) && self.has_writing_upstreams());
             });
         }
         if is_unreadable { Err(Fault::Line(UNREADABLE)) } else { Ok(()) }
@@ -61,38 +66,32 @@ impl Engine {
         if std::mem::take(&mut self.has_unreadable) { Err(Fault::Line(UNREADABLE)) } else { Ok(()) }
     }
 
-    /// The cold items that a command or a transaction needs, as far as the read table takes them.
-    fn cold_items_of(&self, call: Call, words: &[u8]) -> Vec<ColdItem> {
-        let mut items = Vec::new();
-        let mut room_bytes = self.flash.as_ref().map_or(0, |flash| flash.reads.bytes_max());
-        let mut collect = |(call, words): (Call, &[u8])| {
-            let Some(spec) = self.registry.spec(call.number) else { return };
-            if !with_words(words, call.is_line, |words| needs_values(spec, words)) {
-                return;
-            }
-            _ = batch::each_key(self.registry, call, words, |database, name| {
-                let item = Key::in_database(name, database, &mut KeyBuffer::new()).and_then(|key| self.find_stub(&key));
-                if let Some(item) = item.filter(|_| room_bytes > 0) {
-                    room_bytes = room_bytes.saturating_sub(reads::memory_bytes_of(&item.stub));
-                    items.push(item);
-                }
-            });
-        };
-        if call.number == Call::EXEC {
-            batch::calls(words).for_each(collect)
-        } else {
-            collect((call, words))
+    /// Asks for several values at once.
+    fn fetch_all(&mut self, items: &[ColdItem]) -> Fetch {
+        if self.flash.as_ref().is_none_or(|flash| flash.is_blocking) {
+            return Fetch::Ready;
         }
-        items
+        if !self.hold_all(items) {
+            return Fetch::Waiting;
+        }
+        let mut fetch = Fetch::Ready;
+        for &ColdItem { hash, stub, .. } in items {
+            // A command may name a key twice, and the first visit may have evicted it.
+            match self.find_address(hash, stub.address).map(|found| self.fetch(found, hash)) {
+                Some(failure @ (Fetch::Unreadable | Fetch::Evicted)) if fetch != Fetch::Unreadable => fetch = failure,
+                _ => {}
+            }
+        }
+        fetch
     }
 
-    /// Asks for several values at once. They get their entries together or not at all, so that two commands cannot each hold a part
-    /// of the table and wait for the rest.
-    fn fetch_all(&mut self, items: &[ColdItem]) -> Fetch {
-        let Some(flash) = self.flash.as_deref_mut().filter(|flash| !flash.is_blocking) else { return Fetch::Ready };
+    /// Begins the reads of several values, and returns whether all have ended. They get their entries together or not at all, so
+    /// that two commands cannot each hold a part of the table and wait for the rest.
+    pub(super) fn hold_all(&mut self, items: &[ColdItem]) -> bool {
+        let Some(flash) = self.flash.as_deref_mut() else { return true };
         let is_missing = |item: &ColdItem| flash.reads.get(item.stub.address).is_none();
         if items.iter().any(is_missing) && !flash.reads.has_room(Urgency::Client) {
-            return Fetch::Waiting;
+            return false;
         }
         let mut have_ended = true;
         for ColdItem { stub, .. } in items {
@@ -100,23 +99,53 @@ impl Engine {
             (read.held_at, read.is_shared) = (Some(self.now), true);
             have_ended &= read.has_ended();
         }
-        if !have_ended {
-            return Fetch::Waiting;
+        for item in items.iter().filter(|_| have_ended) {
+            flash.reads.get_mut(item.stub.address).into_iter().for_each(|read| read.is_shared = false);
         }
-        let mut fetch = Fetch::Ready;
-        for &ColdItem { hash, stub, .. } in items {
-            self.flash.iter_mut().filter_map(|flash| flash.reads.get_mut(stub.address)).for_each(|read| read.is_shared = false);
-            // A command may name a key twice, and the first visit may have evicted it.
-            if self.find_address(hash, stub.address).is_some_and(|found| self.fetch(found, hash) == Fetch::Unreadable) {
-                fetch = Fetch::Unreadable;
-            }
-        }
-        fetch
+        have_ended
     }
 }
 
+/// The cold items that commands need, as far as the read table takes them.
+pub(super) struct Wanted {
+    pub items: Vec<ColdItem>,
+    room_bytes: usize,
+}
+
+impl Wanted {
+    pub fn new(engine: &Engine) -> Self {
+        Self { items: Vec::new(), room_bytes: engine.flash.as_ref().map_or(0, |flash| flash.reads.bytes_max()) }
+    }
+
+    pub fn add(&mut self, item: Option<ColdItem>) {
+        if let Some(item) = item.filter(|_| self.room_bytes > 0) {
+            self.room_bytes = self.room_bytes.saturating_sub(reads::memory_bytes_of(&item.stub));
+            self.items.push(item);
+        }
+    }
+
+    /// Adds the items of a command or a transaction.
+    pub fn add_call(&mut self, engine: &Engine, call: Call, words: &[u8]) {
+        let mut add = |(call, words): (Call, &[u8])| {
+            let needs_values = |spec| with_words(words, call.is_line, |words| needs_values(spec, words));
+            if engine.registry.spec(call.number).is_some_and(needs_values) {
+                _ = batch::each_key(engine.registry, call, words, |database, name| {
+                    self.add(engine.find_named_stub(name, database))
+                });
+            }
+        };
+        if call.number == Call::EXEC { batch::calls(words).for_each(add) } else { add((call, words)) }
+    }
+}
+
+/// Whether a command on copies of its keys needs their values. A copy tells a length only by its bytes, and is stored whole after
+/// a new expiry.
+pub(crate) fn needs_copies(spec: &Spec, words: &[&[u8]]) -> bool {
+    needs_values(spec, words) || matches!(spec.name, "strlen" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist")
+}
+
 /// Whether a command looks at the values of its keys.
-fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
+pub(super) fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
     let is_option =
         |word: &&[u8]| ["get", "ifeq", "ifne", "ifdeq", "ifdne"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
     match spec.name {
@@ -128,7 +157,7 @@ fn needs_values(spec: &Spec, words: &[&[u8]]) -> bool {
     }
 }
 
-fn with_bytes<T>(value: Value<'_>, look: impl FnOnce(&[u8]) -> T) -> T {
+pub(super) fn with_bytes<T>(value: Value<'_>, look: impl FnOnce(&[u8]) -> T) -> T {
     match value {
         Value::Bytes(bytes) => look(bytes),
         value => look(&value.to_vec()),

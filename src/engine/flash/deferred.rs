@@ -16,7 +16,7 @@ use super::stub::Stub;
 use super::{SLOW, UNREADABLE};
 use crate::call::batch::Runner;
 use crate::call::images::{self, Images};
-use crate::call::{Deadline, Kind, flag};
+use crate::call::{Deadline, Fault, Kind, flag};
 use crate::command::{Command, Error, Item, Reply, Value, Verb};
 use crate::engine::upstream::loads::Waiter;
 use crate::engine::{Engine, Request};
@@ -221,8 +221,15 @@ impl Engine {
                 }
                 self.answer.clear();
                 let mut runner = Runner { registry: self.registry, now, random: &mut self.random, events: None };
-                runner.run_among(call, words, &mut images, &mut self.answer);
-                answer(&request, &Reply::Encoded(&self.answer));
+                // HTTP and the meta protocol have their own words for these errors.
+                match runner.run(call, words, &mut images, &mut self.answer) {
+                    Err(Fault::WrongType) => answer(&request, &Reply::Error(Error::WrongType)),
+                    Err(Fault::Line(line)) => answer(&request, &Reply::Error(Error::Line(line))),
+                    done => {
+                        done.err().iter().for_each(|fault| runner.refuse(call, fault, &mut self.answer));
+                        answer(&request, &Reply::Encoded(&self.answer));
+                    }
+                }
             }
             (_, _, Some(value)) => answer(&request, &Reply::Item(header.shown.with_value(Value::Bytes(value)))),
             (_, _, None) => answer(&request, &Reply::NotFound),

@@ -23,6 +23,7 @@
 //! | `spill`, `cleaning` | values leave memory; victim regions are emptied |
 //! | `access`, `calls`, `deferred` | cold values for commands; for Redis commands; for reads that are answered later |
 //! | `replication` | cold values for other nodes |
+//! | `ahead` | cold values for requests that wait behind others |
 //! | `statistics`, `simulated` | counts; a device for tests |
 //!
 //! Lives here: the tier's state, its I/O and its tick. Not here: system calls (`runtime::core::flash`), opening files (`node::flash`).
@@ -35,6 +36,7 @@ use crate::arena::Arena;
 use crate::time::Timestamp;
 
 mod access;
+mod ahead;
 mod ask;
 mod calls;
 mod cleaning;
@@ -53,6 +55,7 @@ mod writes;
 pub(crate) use self::access::Fetch;
 pub(super) use self::access::value_of;
 pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished};
+pub(crate) use self::calls::needs_copies;
 use self::cleaning::Scan;
 use self::deferred::Deferral;
 pub(crate) use self::deferred::Shown;

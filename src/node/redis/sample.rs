@@ -19,7 +19,7 @@ use super::txn::ring;
 use crate::call::{Registry, parse_integer};
 use crate::command::{Call, Command, Reply, Value, Verb};
 use crate::key::{Key, KeyName};
-use crate::limits::SAMPLE_COUNT_MAX;
+use crate::limits::{SAMPLE_COUNT_MAX, STARVED_MS_MAX};
 use crate::node::control::{Cores, Response, patiently};
 use crate::node::start::start_thread;
 use crate::node::state::NodeState;
@@ -135,8 +135,14 @@ impl Sample {
                 _ => None,
             }
         };
-        // Busy while a command on several cores has the key.
-        (0..TRIES_MAX).find_map(|_| self.cores.ask_one(core, question.clone()).flatten()).unwrap_or_default()
+        // Busy while a command on several cores has the key, or its value is being read from flash.
+        for _ in 0..TRIES_MAX {
+            match self.cores.ask_one(core, question.clone()) {
+                Some(None) => std::thread::sleep(BUSY_PAUSE),
+                answer => return answer.flatten().unwrap_or_default(),
+            }
+        }
+        BUSY.to_vec()
     }
 }
 
@@ -156,8 +162,10 @@ fn elements(parts: &[u8], count: usize) -> &[u8] {
 /// Elements of one slice.
 const SLICE: u64 = 10_000;
 const _: () = assert!(SLICE < SAMPLE_COUNT_MAX as u64);
-/// How often a key is looked at that another command has.
-const TRIES_MAX: usize = 1000;
+/// A busy key is asked for again after this pause, for as long as any command may wait.
+const BUSY_PAUSE: Duration = Duration::from_millis(1);
+const TRIES_MAX: u64 = STARVED_MS_MAX;
+const BUSY: &[u8] = b"-TRYAGAIN the key is locked, or its value is on a slow disk; ask again\r\n";
 /// Longest wait for a client to take a slice.
 const READER_WAIT: Duration = Duration::from_secs(60);
 const AWAY: &[u8] = b"-CLUSTERDOWN no node for this key could be reached\r\n";

@@ -129,6 +129,9 @@ pub(super) fn take_command(
         answer(&found.map_or(Reply::NotFound, Reply::Item));
     } else {
         let Some(mut borrowed) = mesh.access.borrow(core, *now) else { return false };
+        if borrowed.engine().gets_cold_value(command) {
+            return false;
+        }
         match borrowed.engine().execute(command, *now) {
             Reply::Busy => return false,
             reply => answer(&reply),

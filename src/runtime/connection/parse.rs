@@ -21,7 +21,7 @@ use super::dispatch::{self, Outcome};
 use super::input::Input;
 use super::redis::txn::postponed;
 use super::redis::{self, blocking, monitor, pipeline_order};
-use super::{Flow, bodies, fast_path, http, users};
+use super::{Flow, bodies, fast_path, flash, http, users};
 use crate::buffer::Buffer;
 use crate::protocol::http::GivenUp;
 use crate::protocol::{self, Session, Step};
@@ -210,12 +210,17 @@ fn run_batches(
             context.shard.prepare(batch.iter().filter_map(|planned| planned.step.key()));
         }
         let is_unusual = is_unusual(client, context);
-        for planned in &batch {
+        for (index, planned) in batch.iter().enumerate() {
             if output.total_bytes() >= output_end
                 || client.control_pending
                 || client.replies.are_enough()
                 || matches!(take_planned(client, requester, (planned, input), is_unusual, context, output), Outcome::Blocked)
             {
+                let later = batch[index + 1..].iter().filter_map(|planned| match &planned.step {
+                    Step::Command { command, .. } => Some(command),
+                    _ => None,
+                });
+                flash::read_ahead(client, later, context);
                 client.session.return_to(planned.before);
                 *at = planned.offset_before;
                 return Stop::Blocked;

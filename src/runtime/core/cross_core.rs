@@ -106,7 +106,7 @@ impl Core {
             if let Some(mut record) = peer.requests_in.oldest_plain() {
                 let (ticket, request, key) = record.plain_request();
                 if self.parked.holds_back(core, ticket, key.hash)
-                    || !self.serve_plain(ticket, &request, &key, &mut peer.replies_out)
+                    || !self.serve_plain(core, ticket, &request, &key, &mut peer.replies_out)
                 {
                     let request = Request {
                         ticket,
@@ -172,6 +172,7 @@ impl Core {
                     continue;
                 }
             }
+            self.context.shard.engine.read_ahead(&request.command);
             parked.starved_since = starved_since;
             self.parked.push(parked);
         }
@@ -180,8 +181,17 @@ impl Core {
 
     /// Executes a plain request of another core. Returns false if it needs the general path.
     #[inline(always)]
-    fn serve_plain(&mut self, ticket: Ticket, request: &fast_path::Request<'_>, key: &Key<'_>, replies: &mut Writer) -> bool {
-        let is_served = self.is_turn_of(&request.framing.head) && self.execute_plain(request, key);
+    fn serve_plain(
+        &mut self,
+        core: ShardId,
+        ticket: Ticket,
+        request: &fast_path::Request<'_>,
+        key: &Key<'_>,
+        replies: &mut Writer,
+    ) -> bool {
+        let is_served = (!self.may_follow_batches(&request.framing.head)
+            || self.run_batches_before(core, ticket, &request.command(*key)))
+            && self.execute_plain(request, key);
         if is_served {
             self.send_reply(ticket, replies);
         }
@@ -196,7 +206,7 @@ impl Core {
         replies: &mut Writer,
         starved_since: &mut Option<Monotonic>,
     ) -> bool {
-        if !self.is_turn_of(&request.framing.head) {
+        if self.may_follow_batches(&request.framing.head) && !self.run_batches_before(core, request.ticket, &request.command) {
             return false;
         }
         let served = self.execute_request(core, request, starved_since);
@@ -206,10 +216,10 @@ impl Core {
         !matches!(served, Served::Busy)
     }
 
-    /// Executes the batches that a Redis client's request must follow. Returns false while one of them is `Busy`.
+    /// Whether a request is a Redis client's, and batches of the sequencer are pending.
     #[inline(always)]
-    fn is_turn_of(&mut self, head: &Head) -> bool {
-        !matches!(head, Head::Resp(_)) || self.run_batches()
+    fn may_follow_batches(&self, head: &Head) -> bool {
+        matches!(head, Head::Resp(_)) && self.context.mesh.sequencer.is_pending(self.id())
     }
 
     #[inline(always)]

@@ -60,6 +60,8 @@ pub(crate) struct Entry {
     /// It has waited for as long as a request may, and fails where it would have to wait again.
     pub is_overdue: bool,
     pub role: Role,
+    /// Tells the transactions of one connection apart, unless `role` is `Alone`.
+    pub transaction: u8,
     head: Head,
     encoding: Encoding,
     has_hash_tag: bool,
@@ -195,8 +197,18 @@ impl Batch {
         &self.entries
     }
 
-    pub fn set_last_role(&mut self, role: Role) {
-        self.entries.last_mut().into_iter().for_each(|entry| entry.role = role);
+    /// The next request to execute, and the later ones of its connection, which follow it directly.
+    pub(super) fn next_of_connection(&self) -> &[Entry] {
+        let rest = &self.entries[self.done_count..];
+        &rest[..rest.iter().take_while(|entry| entry.ticket.connection == rest[0].ticket.connection).count()]
+    }
+
+    pub(super) fn has_replies(&self) -> bool {
+        !self.replies.is_empty()
+    }
+
+    pub fn set_last_role(&mut self, role: Role, transaction: u8) {
+        self.entries.last_mut().into_iter().for_each(|entry| (entry.role, entry.transaction) = (role, transaction));
     }
 
     /// Drops the requests from this index on.
@@ -294,6 +306,7 @@ impl Entry {
             writes: false,
             is_overdue: false,
             role: Role::Alone,
+            transaction: 0,
             head,
             encoding: key.encoding,
             has_hash_tag: key.has_hash_tag,

@@ -2,6 +2,7 @@
 //!
 //! A request that is `Busy` holds up all batches behind it. Claims and a slow disk are waited out before the submission, so three short
 //! causes remain: memory that another core is about to free, a key whose blocked clients are being served, and a `global` lock.
+//! On a node with a flash tier, a request that waits for its value or for memory is `stalled` instead.
 //!
 //! Lives here: these two ways, and the way of the replies. Not here: the effect of one request (`core::cross_core`), the loan (`mesh::access`).
 
@@ -9,9 +10,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering::Release;
 
 use super::{Batch, Entry, Role, Use};
-use crate::command::{Call, Reply, Verb};
+use crate::command::{Call, Command, Reply, Verb};
 use crate::engine::{Gate, Prefetch};
-use crate::routing::ShardId;
+use crate::routing::{ShardId, Ticket};
 use crate::runtime::connection::fast_execute;
 use crate::runtime::context::Context;
 use crate::runtime::core::Core;
@@ -28,26 +29,41 @@ impl Core {
             self.place_returns();
         }
         let has_submitted = self.has_staged() && self.submit_batches();
-        let is_pending = self.context.mesh.sequencer.is_pending(self.id());
+        let endpoint = &self.context.mesh.sequencer;
+        let (is_pending, stalled_count) = (endpoint.has_unstalled(), endpoint.stalled.requests_count());
         self.run_batches();
-        has_returns || has_submitted || is_pending
+        has_returns || has_submitted || is_pending || self.context.mesh.sequencer.stalled.requests_count() != stalled_count
     }
 
     /// Whether `attend_sequencer` would find something new.
     pub(in crate::runtime) fn has_news_of_sequencer(&self) -> bool {
         let endpoint = &self.context.mesh.sequencer;
-        endpoint.has_returns() || (endpoint.is_pending(self.id()) && endpoint.running.is_empty()) || self.has_ready_batches()
+        endpoint.has_returns() || (endpoint.has_unstalled() && endpoint.running.is_empty()) || self.has_ready_batches()
     }
 
     /// Whether a batch must be tried again soon.
     pub(in crate::runtime) fn has_waiting_batches(&self) -> bool {
-        !self.context.mesh.sequencer.running.is_empty() || self.has_delayed_batches()
+        let endpoint = &self.context.mesh.sequencer;
+        !endpoint.running.is_empty() || !endpoint.stalled.is_empty() || self.has_delayed_batches()
     }
 
     /// Executes the batches that were submitted so far. False if one of them is `Busy`.
     #[inline]
     pub(crate) fn run_batches(&mut self) -> bool {
-        !self.context.mesh.sequencer.is_pending(self.id()) || self.run_pending()
+        !self.context.mesh.sequencer.is_pending(self.id()) || self.run_all_pending()
+    }
+
+    /// Executes the batches that a request from the mesh must follow. False if one of them is `Busy`, or holds it back.
+    #[inline(never)]
+    pub(in crate::runtime) fn run_batches_before(&mut self, source: ShardId, ticket: Ticket, command: &Command<'_>) -> bool {
+        let is_done = !self.context.mesh.sequencer.has_unstalled() || self.run_pending();
+        let stalled = &self.context.mesh.sequencer.stalled;
+        is_done && (stalled.is_empty() || !stalled.holds_back(&self.context.shard.engine, source, ticket, command))
+    }
+
+    /// As `run_batches_now`, but only the requests that may name a claimed key must have been executed.
+    pub(crate) fn run_claimed_batches(&mut self) -> bool {
+        self.run_batches_now() || (self.context.mesh.sequencer.running.is_empty() && !self.stalls_claimed_key())
     }
 
     /// As `run_batches`, ahead of blocked clients: the thread that would serve them is waiting for this. A global lock is that
@@ -55,13 +71,23 @@ impl Core {
     pub(crate) fn run_batches_now(&mut self) -> bool {
         while !self.run_batches() && !self.context.mesh.sequencer.is_locked {
             let Context { mesh, shard, .. } = &mut self.context;
-            let Some(batch) = mesh.sequencer.running.front() else { break };
-            let command = batch.request(&batch.entries()[batch.done_count]).command;
-            if !shard.engine.lift_later_holds(&command, u64::MAX) {
+            let first =
+                mesh.sequencer.running.front().and_then(|batch| Some(batch.request(batch.entries().get(batch.done_count)?)));
+            if first.is_none_or(|request| !shard.engine.lift_later_holds(&request.command, u64::MAX)) {
                 return false;
             }
         }
         true
+    }
+
+    /// Works like `run_pending`, and retries the stalled requests first. False while any remain.
+    #[inline(never)]
+    fn run_all_pending(&mut self) -> bool {
+        let endpoint = &mut self.context.mesh.sequencer;
+        if !endpoint.stalled.is_empty() {
+            endpoint.stalled.take().into_iter().rev().for_each(|batch| endpoint.running.push_front(batch));
+        }
+        self.run_pending() && self.context.mesh.sequencer.stalled.is_empty()
     }
 
     #[inline(never)]
@@ -76,6 +102,10 @@ impl Core {
                 return false;
             }
             self.context.mesh.sequencer.shared.finish(&batch);
+            // The sender need not be woken for requests that are all stalled or deferred.
+            if !batch.has_replies() && self.context.shard.engine.has_flash() {
+                batch.source = self.id();
+            }
             if batch.source == self.id() { self.place_replies(batch) } else { self.context.mesh.sequencer.finished.push(batch) }
         }
         true
@@ -83,6 +113,9 @@ impl Core {
 
     /// Goes on with a batch. False if a request is `Busy`.
     fn run_batch(&mut self, batch: &mut Batch) -> bool {
+        if (batch.task.is_some() || batch.lock.is_some()) && !self.context.mesh.sequencer.stalled.is_empty() {
+            return false;
+        }
         if let Some(AssertUnwindSafe(task)) = batch.task.take() {
             task(self);
             self.context.mesh.sequencer.shared.tasks_count.fetch_sub(1, Release);
@@ -90,8 +123,15 @@ impl Core {
         if batch.lock.as_ref().is_some_and(|is_held| self.stops_at(is_held)) {
             return false;
         }
-        let start = batch.done_count;
-        while let Some(entry) = batch.entries().get(batch.done_count) {
+        let (start, has_flash) = (batch.done_count, self.context.shard.engine.has_flash());
+        while batch.done_count < batch.entries().len() {
+            if has_flash && let Some(is_stalled) = self.stall_ahead(batch, batch.done_count == start) {
+                if is_stalled {
+                    continue;
+                }
+                return false;
+            }
+            let entry = &batch.entries()[batch.done_count];
             if (batch.done_count - start).is_multiple_of(limits::BATCH_COMMANDS_MAX) {
                 let (engine, mut prefetch) = (&self.context.shard.engine, Prefetch::default());
                 let next = batch.entries()[batch.done_count..].iter().take(limits::BATCH_COMMANDS_MAX);
@@ -102,6 +142,13 @@ impl Core {
             let (ticket, served) = (entry.ticket, self.run_entry(batch, entry, &mut starved_since));
             match served {
                 Served::Busy => {
+                    // A key is locked only for a moment, and its blocked clients rely on the order of the batches.
+                    if has_flash
+                        && !self.context.shard.engine.is_lent(&batch.request(entry).command)
+                        && self.stall(batch, starved_since)
+                    {
+                        continue;
+                    }
                     batch.starved_since = starved_since;
                     return false;
                 }
@@ -156,6 +203,10 @@ impl Core {
         while let Some(entry) = batch.entries().get(batch.done_count).filter(|entry| is_short && is_quick(batch.verb(entry))) {
             let (engine, counters, request) = (borrowed.engine(), &mut shard.counters, batch.request(entry));
             let (command, mut has_failed) = (&request.command, false);
+            // Only the owner can read the values of a whole transaction first, or defer a get.
+            if engine.has_stubs() && (entry.role != Role::Alone || engine.gets_cold_value(command)) {
+                break;
+            }
             scratch.clear();
             let plain = batch.plain_request(entry);
             if plain.is_none_or(|plain| fast_execute::execute_on(engine, &plain, &command.key, now, counters, scratch).is_err())

@@ -7,13 +7,14 @@
 //! ```
 //!
 //! Rule 1: a submission enters the queues of all its cores in one step, so all cores see submissions in the same order.
-//! Rule 2: while a core has a batch to execute, no other request of a Redis client reaches its items. Only reads may pass reads.
+//! Rule 2: while a core has a batch to execute, no other request of a Redis client reaches its items. Only reads may pass reads,
+//! and requests on other keys those that wait for the flash tier.
 //! Rule 3: no submission names a key that the transaction thread has claimed, and that thread waits for the earlier ones.
 //!
 //! So a submission takes effect when it enters the queues, though each core executes its part later and alone. That needs one message each
 //! way, and no key stays locked. A request that has nothing to wait for never comes here, and neither does one of another protocol.
 //!
-//! Lives here: the queues, the claims, and one core's end of them. In reading order: `batch`, `submit`, `execute`, `global`. Not here: which requests
+//! Lives here: the queues, the claims, and one core's end of them. In reading order: `batch`, `submit`, `execute`, `stalled`, `global`. Not here: which requests
 //! come (`connection::redis::pipeline_order`).
 //! After Calvin (Thomson et al., SIGMOD 2012), with the lazy execution of Faleiro et al. (SIGMOD 2014).
 
@@ -26,10 +27,12 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 mod batch;
 mod execute;
 mod global;
+mod stalled;
 mod submit;
 
 pub(super) use self::batch::{Batch, Entry, Role};
 pub(crate) use self::global::GlobalLock;
+use self::stalled::Stalled;
 use super::core::Core;
 use super::core::disk::epochs::Epochs;
 use super::shared::CoreState;
@@ -93,6 +96,8 @@ pub(crate) struct Endpoint {
     outgoing: Vec<Batch>,
     /// Batches that have left the queue. Between two turns there are some only if the first is `Busy`.
     running: VecDeque<Batch>,
+    /// Requests that come before those of `running`, and wait for the flash tier.
+    stalled: Stalled,
     /// Batches of other cores that go back at the end of the turn.
     finished: Vec<Batch>,
     /// Empty batches by their `Use`: those of connections would all grow to the length of the sorted ones.
@@ -212,6 +217,7 @@ impl Endpoint {
             staged,
             outgoing,
             running,
+            stalled: Stalled::default(),
             finished,
             spare,
             spare_bytes: 0,
@@ -229,6 +235,12 @@ impl Endpoint {
     #[inline]
     pub(super) fn has_pending_writes(&self, core: ShardId) -> bool {
         self.shared.signals(core).writing_count.load(Acquire) > 0
+    }
+
+    /// Whether this core has pending batches besides the stalled ones.
+    #[inline]
+    fn has_unstalled(&self) -> bool {
+        self.shared.signals(self.id).pending_count.load(Acquire) as usize > self.stalled.batches_count()
     }
 
     pub(super) fn epochs(&self) -> &Epochs {

@@ -129,7 +129,8 @@ fn spans_cores(ready: &[Entry], has_unsynced: bool) -> bool {
 /// Sends a single request for another core through the mesh. False if it is none, or finds no room.
 fn hop(batch: &Batch, ready: &[Entry], context: &mut Context) -> bool {
     let [entry] = ready else { return false };
-    if entry.core == context.shard.id {
+    // In the mesh it could wait behind ever new stalled requests. In the sequencer it has its place among them.
+    if entry.core == context.shard.id || (context.shard.engine.has_flash() && context.mesh.sequencer.is_pending(entry.core)) {
         return false;
     }
     let plain = batch.plain_request(entry);

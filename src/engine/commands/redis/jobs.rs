@@ -12,6 +12,7 @@ use crate::call::jobs::apart::{NoCopy, Snapshot};
 use crate::call::words::with_words;
 use crate::command::{Command, Get, Value, Verb};
 use crate::engine::Engine;
+use crate::engine::flash::Fetch;
 use crate::key::Key;
 use crate::time::Timestamp;
 
@@ -49,6 +50,9 @@ impl Engine {
         // In a ring the request has waited for its load already.
         if self.has_upstreams() && self.options.replication.is_none() && self.may_wait_for_load(&command, now) {
             return Err(NoCopy::Left);
+        }
+        if self.fetch_name(name, place) == Fetch::Waiting {
+            return Err(NoCopy::Lent);
         }
         let value = Here::new(self, place, now).peek(name).map(|stored| images::Value {
             kind: stored.kind,

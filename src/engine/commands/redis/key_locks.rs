@@ -10,12 +10,14 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
-use super::Here;
+use super::{Here, Look};
 use crate::call::batch::{self, reach};
+use crate::call::databases::records;
 use crate::call::scripts::Reach;
 use crate::call::{Content, Fault, Keys as _, New, Put, Stored, images};
 use crate::command::{Call, Command, Value, Verb};
 use crate::engine::Engine;
+use crate::engine::flash::Fetch;
 use crate::key::{Key, KeyBuffer};
 use crate::time::Timestamp;
 
@@ -95,17 +97,41 @@ impl Engine {
 
     /// Locks a key, and gives its value to a command on several cores. Every other command on the key waits until `take_back`.
     pub fn lend(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<images::Value> {
+        self.lock_for_loan(name, database, now);
+        self.blocking_on_flash(|engine| engine.poll_loan(name, database, true, now)).ok()?
+    }
+
+    /// The first half of `lend`: locks the key.
+    pub(crate) fn lock_for_loan(&mut self, name: &[u8], database: u8, now: Timestamp) {
         let mut buffer = KeyBuffer::new();
-        let key = Key::in_database(name, database, &mut buffer)?;
+        let Some(key) = Key::in_database(name, database, &mut buffer) else { return };
         self.advance(now);
         self.reserve(key.whole_hash(), database);
         self.note_loan(&key);
+    }
+
+    /// The second half of `lend`: gives the value. Without `needs_value`, one on flash is not read, and may be given empty.
+    ///
+    /// # Errors
+    /// The value is on flash, and is `Waiting` or `Unreadable`. The key stays locked.
+    pub(crate) fn poll_loan(
+        &mut self,
+        name: &[u8],
+        database: u8,
+        needs_value: bool,
+        now: Timestamp,
+    ) -> Result<Option<images::Value>, Fetch> {
+        self.advance(now);
         self.begin_writing();
+        match needs_value.then(|| self.fetch_name(name, database)) {
+            Some(fetch @ (Fetch::Waiting | Fetch::Unreadable)) => Err(fetch),
+            _ => Ok(self.take_value(name, database, now)),
+        }
+    }
+
+    fn take_value(&mut self, name: &[u8], database: u8, now: Timestamp) -> Option<images::Value> {
         let mut here = Here::new(self, database, now);
-        let Some(Stored { kind, value, deadline, client_flags, version }) = here.get(name) else {
-            self.has_unreadable = false;
-            return None;
-        };
+        let Stored { kind, value, deadline, client_flags, version } = here.show(name, Look::Loan)?;
         let form = match value {
             Content::Packed(bytes) => images::Form::Packed(bytes.to_vec()),
             // A structure is moved, whatever its length; `take_back` returns it.
@@ -171,7 +197,7 @@ impl Engine {
 
     /// Whether a command must wait, because one of its keys is locked.
     #[cold]
-    pub(in crate::engine) fn is_lent(&self, command: &Command<'_>) -> bool {
+    pub(crate) fn is_lent(&self, command: &Command<'_>) -> bool {
         let is_binding = |claim: &Claim| claim.loans > 0 || (self.options.replication.is_none() && claim.is_held(self.now));
         let mut is_lent = false;
         self.each_hash(command, |hash| is_lent |= self.lent.claims.get(&hash).is_some_and(is_binding));
@@ -180,19 +206,18 @@ impl Engine {
 
     /// Whether a command or transaction may access undeclared keys in a database that has locked keys.
     fn may_reach_loan(&self, command: &Command<'_>) -> bool {
-        let call = match command.verb {
-            Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
-            _ => return false,
-        };
-        let words = match command.value {
-            Value::Bytes(bytes) => bytes,
-            value => &value.to_vec(),
-        };
-        let may_reach = |(call, words): (Call, &[u8])| {
-            self.lent.has_loans_in(call.database)
-                && reach::of_call(self.registry, &self.scripts, call, words) > Some(Reach::Closed)
-        };
-        if call.number == Call::EXEC { batch::calls(words).any(may_reach) } else { may_reach((call, words)) }
+        has_wide_call(command, |(call, words)| self.lent.has_loans_in(call.database) && self.may_reach(call, words))
+    }
+
+    /// Whether a command or transaction may access keys that `each_hash` does not visit.
+    pub(crate) fn has_unnamed_keys(&self, command: &Command<'_>) -> bool {
+        has_wide_call(command, |(call, words)| {
+            self.may_reach(call, words) || self.registry.spec(call.number).is_some_and(records::is_delete)
+        })
+    }
+
+    fn may_reach(&self, call: Call, words: &[u8]) -> bool {
+        reach::of_call(self.registry, &self.scripts, call, words) > Some(Reach::Closed)
     }
 
     /// Releases those holds on a command's keys that began well after the command, which has been `Busy` for `waited_ms`.
@@ -209,7 +234,7 @@ impl Engine {
     }
 
     /// Visits the whole hash of every key that a command or a transaction names.
-    pub(in crate::engine) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
+    pub(crate) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
         let call = match command.verb {
             Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
             _ => return visit(command.key.whole_hash()),
@@ -228,6 +253,19 @@ impl Engine {
             _ => visit_call((call, words)),
         }
     }
+}
+
+/// Whether `is_meant` holds for a command that may have several keys, or for a command of a transaction.
+fn has_wide_call(command: &Command<'_>, is_meant: impl Fn((Call, &[u8])) -> bool) -> bool {
+    let call = match command.verb {
+        Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
+        _ => return false,
+    };
+    let words = match command.value {
+        Value::Bytes(bytes) => bytes,
+        value => &value.to_vec(),
+    };
+    if call.number == Call::EXEC { batch::calls(words).any(is_meant) } else { is_meant((call, words)) }
 }
 
 /// Longest lock for blocked clients, in milliseconds. Serving them takes less than one. If their thread is busy for long, other

@@ -70,6 +70,8 @@ enum Look {
     Use,
     Peek,
     Glance,
+    /// A use whose caller has fetched the value if it needs it.
+    Loan,
 }
 
 impl<'e> Here<'e> {
@@ -353,10 +355,10 @@ impl Here<'_> {
 
     fn show(&mut self, name: &[u8], look: Look) -> Option<Stored<'_>> {
         let Located { hash, found, record_bytes, value_offset, value_bytes, is_extended } = self.locate(name)?;
-        if is_extended && look != Look::Glance {
+        if is_extended && matches!(look, Look::Use | Look::Peek) {
             self.load(found, hash)?;
         }
-        if look == Look::Use {
+        if matches!(look, Look::Use | Look::Loan) {
             self.note_use(found);
         }
         let has_cache_life = self.engine.has_cache_life(found.location);
@@ -705,8 +707,12 @@ impl Keys for Here<'_> {
     fn expire(&mut self, name: &[u8], deadline: Deadline) -> Result<bool, Fault> {
         let mut buffer = KeyBuffer::new();
         let Some(key) = self.key(name, &mut buffer) else { return Ok(false) };
-        let Some((_, found)) = self.find(&key) else { return Ok(false) };
+        let Some((hash, found)) = self.find(&key) else { return Ok(false) };
         self.engine.admit_expiry(key.bytes, deadline)?;
+        // The upstream gets the value with its new expiry.
+        if self.engine.is_saved(key.bytes) && self.engine.load(found, hash) != Fetch::Ready {
+            return Err(Fault::Line(flash::UNREADABLE));
+        }
         self.engine.listeners.invalidate(key.bytes);
         let record = self.engine.log.record(found.location);
         let (expiry, typing) = Typing::ending(record.typing().kind, deadline);

@@ -186,13 +186,17 @@ impl Engine {
             let Some(loads) = self.loads.as_deref_mut() else { return Reply::NotFound };
             if is_old && self.lent.is_empty() {
                 loads.count(ended.rule).stale += 1;
-                loads.shows_old = true;
                 // The read was tracked when it arrived.
                 let verb = if let Verb::Call(call) = command.verb {
                     Verb::Call(Call { is_tracked: false, ..call })
                 } else {
                     command.verb
                 };
+                // The waiter cannot be retried, so the core waits for an old value on flash.
+                if self.has_stubs() && self.header_of(&key, now).is_some() && self.copy_of(&key, now).is_none() {
+                    return Reply::Error(Error::Line(UPSTREAM_AWAY));
+                }
+                self.loads.iter_mut().for_each(|loads| loads.shows_old = true);
                 return self.execute(&Command { verb, ..command }, now);
             }
             if waiter.asker.wants_error || loads.rules[ended.rule].gives_error(ended.is_backlog) {

@@ -165,6 +165,13 @@ impl Engine {
 
     /// Executes a command that may give its key a new expiry. `note_touch` makes the entry.
     fn run_touching<'e>(&'e mut self, command: &Command<'_>, touch: Option<Exptime>, now: Timestamp) -> Reply<'e> {
+        // The upstream gets the value with its new expiry. It is cold if it was spilled before the node had this upstream.
+        if touch.is_some()
+            && self.has_stubs()
+            && let Err(refusal) = self.find_value(self.index.hash(&command.key), command.key.bytes, now)
+        {
+            return refusal.reply();
+        }
         match touch.and_then(|exptime| self.refusal_of_expiry(command.key.bytes, exptime != Exptime::NEVER)) {
             Some(line) => Reply::Error(Error::Line(line)),
             None => self.run_told(command, now),
@@ -218,6 +225,7 @@ impl Engine {
             && let Some(location) = self.location_of(key)
         {
             let replica = self.replica(self.log.record(location), Key::new(key));
+            debug_assert!(!matches!(replica.value, Value::Dropped { .. }), "the command has fetched a cold value");
             self.enter(Update::of(&replica), replica.typing.early_ms);
         }
     }

@@ -37,7 +37,7 @@ pub(super) fn carry(transactions: &mut Transactions, carry: &Carry) -> Vec<u8> {
         let mut images = match local::borrow(
             transactions,
             &keys,
-            &local::Demand { growth, writes: true, has_script: false, moment: None },
+            &local::Demand { growth, writes: true, has_script: false, moment: None, needed: None },
             Precedence::Newcomer,
         ) {
             Ok(images) => images,

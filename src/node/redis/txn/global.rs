@@ -70,7 +70,12 @@ pub(super) fn lock(transactions: &mut Transactions, batch: &Batch) -> Result<Opt
         return Ok(None);
     };
     let lock = GlobalLock::submit(sequencer, &shared);
-    if !local::await_batches(transactions, (0..shared.cores.len()).collect(), || shared.services.scripts.runs.has_busy()) {
+    if !local::await_batches(
+        transactions,
+        (0..shared.cores.len()).collect(),
+        crate::runtime::core::Core::run_batches_now,
+        || shared.services.scripts.runs.has_busy(),
+    ) {
         return Err(local::busy());
     }
     // To clients, a push just before the lock has already served its waiter. A flush must not remove that element.

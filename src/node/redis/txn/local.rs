@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{RecvTimeoutError, bounded};
 
+use super::cold_keys::{self, Loan};
 use super::cross_database::Queued;
 use super::tracking::TrackedReads;
 use super::{Precedence, Ran, Transactions, blocking, engines, out_of_memory, version_in};
@@ -52,6 +53,8 @@ pub(super) struct Demand {
     pub has_script: bool,
     /// The start time of a script that borrows keys while it runs. Keys that have expired since then are still lent.
     pub moment: Option<Timestamp>,
+    /// The keys whose values the commands look at. `None` for all keys.
+    pub needed: Option<BTreeSet<KeyName>>,
 }
 
 impl Demand {
@@ -62,17 +65,29 @@ impl Demand {
             writes: specs.any(|spec| spec.flags & flag::WRITE != 0),
             has_script: false,
             moment: None,
+            needed: None,
         }
     }
 
     /// As `of`, with the targets of `MOVE` and `COPY` in other databases.
     fn with_targets(transactions: &Transactions, batch: &Batch) -> Self {
-        let mut demand = Self::of(transactions.registry, batch);
+        let needed = cold_keys::needed_in_copies(transactions, batch);
+        let mut demand = Self { needed, ..Self::of(transactions.registry, batch) };
         for target in Queued::all(transactions, batch).filter_map(Queued::target) {
             demand.growth.add(target.database, target.name.len());
         }
         demand
     }
+}
+
+/// The result of `lend`. All keys are locked, whatever has failed.
+pub(super) struct Lent {
+    /// The copies, by database.
+    pub images: HashMap<u8, Images>,
+    /// Why the commands cannot run.
+    pub room: Result<(), Fault>,
+    /// The keys whose values could not be read from flash, each with its error. They have no copies.
+    pub unread: BTreeMap<KeyName, &'static str>,
 }
 
 /// The timeout and the remaining retries of one command that waits for memory or for the disk.
@@ -159,7 +174,8 @@ pub(super) fn borrow(
         if precedence == Precedence::Newcomer && needs_busy_core(transactions, keys) {
             return Err(busy());
         }
-        let (images, room) = lend(transactions, keys, demand, precedence);
+        let Lent { images, room, unread } = lend(transactions, keys, demand, precedence);
+        let room = unread.into_values().next().map_or(room, |line| Err(Fault::Line(line)));
         // The key's arrival is queued behind this request. The key stays locked until then, so it is served here at most once.
         let arrived: Vec<KeyName> = awaited.extract_if(.., |key| version_in(&images, key) != 0).collect();
         if arrived.is_empty() && room.is_ok() {
@@ -212,13 +228,18 @@ fn claim(transactions: &Transactions, keys: &BTreeMap<KeyName, usize>, precedenc
         Precedence::Newcomer | Precedence::Reader | Precedence::Admitted => false,
     };
     let pending = keys.values().copied().filter(|&core| !is_overtaken(core) && sequencer.is_pending(ShardId(core as u16)));
-    await_batches(transactions, pending.collect(), || false);
+    await_batches(transactions, pending.collect(), Core::run_claimed_batches, || false);
 }
 
-/// Waits until these cores have executed all batches submitted so far. Returns false if `gives_up` says so while a core is silent.
-pub(super) fn await_batches(transactions: &Transactions, mut pending: BTreeSet<usize>, gives_up: impl Fn() -> bool) -> bool {
+/// Waits until `run` has executed the batches of these cores. Returns false if `gives_up` says so while a core is silent.
+pub(super) fn await_batches(
+    transactions: &Transactions,
+    mut pending: BTreeSet<usize>,
+    run: fn(&mut Core) -> bool,
+    gives_up: impl Fn() -> bool,
+) -> bool {
     while !pending.is_empty() {
-        let asked: Vec<_> = pending.iter().map(|&core| (core, transactions.cores.start(core, Core::run_batches_now))).collect();
+        let asked: Vec<_> = pending.iter().map(|&core| (core, transactions.cores.start(core, run))).collect();
         for (core, is_done) in asked {
             let answer = loop {
                 match is_done.recv_timeout(SILENCE_LOOK) {
@@ -244,15 +265,15 @@ pub(super) fn lend(
     keys: &BTreeMap<KeyName, usize>,
     demand: &Demand,
     precedence: Precedence,
-) -> (HashMap<u8, Images>, Result<(), Fault>) {
+) -> Lent {
     claim(transactions, keys, precedence);
-    let Demand { ref growth, writes, has_script, moment } = *demand;
+    let Demand { ref growth, writes, has_script, moment, ref needed } = *demand;
     let (bytes, mut asked) = (growth.bytes, BTreeSet::new());
     let subjects = keys.iter().map(|(key, core)| {
         let grows = growth.databases.contains(&key.database) && asked.insert((*core, key.database));
-        (*core, (key.clone(), grows))
+        (*core, (key.clone(), grows, needed.as_ref().is_none_or(|needed| needed.contains(key))))
     });
-    let lent = engines::ask(transactions, subjects, move |engine, (key, grows), now| {
+    let lent = engines::ask(transactions, subjects, move |engine, (key, grows, is_needed), now| {
         let bounds = match precedence {
             Precedence::Newcomer | Precedence::Waiter { .. } | Precedence::Reader if writes && engine.may_write().is_err() => {
                 engine.may_write().err().map(|fault| Err(if fault == Fault::Busy { Fault::Line(DISK_SLOW) } else { fault }))
@@ -264,11 +285,19 @@ pub(super) fn lend(
                 Some(engine.admit(bytes, key.database, now).map(|()| engine.bounds(key.database)))
             }
         };
-        let value = engine.lend(&key.name, key.database, moment.unwrap_or(now));
-        (value, bounds, engine.follows_changes(), engine.saved_as(&key.name, key.database))
+        engine.lock_for_loan(&key.name, key.database, moment.unwrap_or(now));
+        (Loan::poll(engine, &key, is_needed, moment.unwrap_or(now)), (bounds, engine.follows_changes()))
     });
-    let (mut images, mut room) = (HashMap::<u8, Images>::new(), Ok(()));
-    for (key, (value, bounds, follows_changes, saved)) in keys.keys().zip(lent) {
+    let (mut loans, facts): (Vec<_>, Vec<_>) = lent.into_iter().unzip();
+    if loans.iter().any(|loan| loan.failure.is_some()) {
+        cold_keys::complete(transactions, keys, &mut loans, moment);
+    }
+    let (mut images, mut room, mut unread) = (HashMap::<u8, Images>::new(), Ok(()), BTreeMap::new());
+    for ((key, Loan { value, saved, failure }), (bounds, follows_changes)) in keys.keys().zip(loans).zip(facts) {
+        if let Some(line) = failure {
+            unread.insert(key.clone(), line);
+            continue;
+        }
         let images = images.entry(key.database).or_default();
         images.tells_changes |= follows_changes;
         images.bring(&key.name, value);
@@ -288,7 +317,7 @@ pub(super) fn lend(
             None => {}
         }
     }
-    (images, room)
+    Lent { images, room, unread }
 }
 
 /// Gives the keys back, with their new values. Returns false if a value did not fit, even with an overdraft on the memory limit.

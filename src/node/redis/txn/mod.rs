@@ -14,7 +14,7 @@
 //! `local` borrows the keys of a standalone node, through `engines`, and `ring` locks those of a ring. `blocking` serves blocked
 //! clients, `scripts` runs scripts, `watches` implements `WATCH`, and `tracking` notes reads for `CLIENT TRACKING`. `mixed`
 //! splits transactions that call the control plane, and `global` locks all keys. `cross_database` has `MOVE` and `COPY`, and
-//! `pause` has `CLIENT PAUSE` and `SWAPDB`.
+//! `pause` has `CLIENT PAUSE` and `SWAPDB`. `cold_keys` waits for values on flash.
 //!
 //! Lives here: the thread's loop, and the order of requests. Not here: the effects of commands (`types`), the locking protocol of
 //! a ring (`crate::txn`).
@@ -48,6 +48,7 @@ use crate::runtime::shared::requests::{ChannelRequest, ControlRequest, OwnedCont
 use crate::time::Timestamp;
 
 mod blocking;
+mod cold_keys;
 pub(super) mod cross_database;
 mod engines;
 pub(super) mod global;
@@ -105,6 +106,7 @@ pub(in crate::node) fn start_with(
         asking: None,
         receipts: Default::default(),
         paused: None,
+        postponed: Vec::new(),
     };
     start_thread("pbcache-together", move || transactions.run(&requests))?;
     Ok(cross_node)
@@ -139,6 +141,8 @@ struct Transactions {
     receipts: std::cell::RefCell<Vec<(usize, crate::engine::Receipt)>>,
     /// The current `CLIENT PAUSE`, and its deadline.
     paused: Option<(Pause, Instant)>,
+    /// The requests whose values are being read from flash, oldest first.
+    postponed: Vec<cold_keys::Postponed>,
 }
 
 /// The priority of a command over the clients that are blocked on its keys, and its treatment on a full node.
@@ -169,11 +173,12 @@ impl Transactions {
             let ends = [self.paused.map(|(_, until)| until), self.waiters.next_deadline().map(|(deadline, _)| deadline)];
             let next = ends.into_iter().flatten().chain(self.next_look()).chain(self.refused.next_try()).min();
             let patience = next.map_or(PATIENCE, |next| next.saturating_duration_since(Instant::now()).min(PATIENCE));
-            match requests.recv_timeout(patience) {
-                Ok(request) => self.handle(request),
+            match requests.recv_timeout(if self.postponed.is_empty() { patience } else { cold_keys::PAUSE }) {
+                Ok(request) => cold_keys::admit(self, request),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
+            cold_keys::retry(self);
             blocking::end_overdue(self);
             blocking::requeue::retry(self);
             if self.paused.is_some_and(|(_, until)| until <= Instant::now()) {
@@ -261,6 +266,14 @@ impl Transactions {
         if ticket != Ticket::NOBODY {
             self.answer_when_saved(client, bytes);
         }
+    }
+
+    /// Answers a command or a transaction with an error, and executes nothing.
+    fn refuse(&mut self, &ControlRequest { core, ticket, ref control, .. }: &ControlRequest, line: &str) {
+        if let OwnedControl::Together(OwnedTogether::Exec { .. }) = control {
+            watches::end(self, Client { core, ticket }.reader(), |_, _| {});
+        }
+        self.cores.send(core.0.into(), ToCore::Answer { ticket, bytes: format!("-{line}\r\n").into_bytes(), close: false });
     }
 
     /// Sends the reply once the upstreams have confirmed or rejected its writes. The thread does not wait for that.

@@ -20,6 +20,7 @@ use crate::protocol::resp::quick;
 use crate::routing::Place;
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::{self, Outcome};
+use crate::runtime::connection::flash;
 use crate::runtime::context::Context;
 use crate::runtime::mesh::ForeignPrefetch;
 
@@ -40,7 +41,7 @@ pub(in crate::runtime::connection) fn run(
     while let Some(framing) = quick::call_framing(&client.session) {
         let mut batch = Batch::new();
         plan(&mut client.session, &input[*at..], context, &mut batch);
-        for (command, consumed, place) in &batch {
+        for (index, (command, consumed, place)) in batch.iter().enumerate() {
             client.last_command = context.now;
             let outcome = if output.total_bytes() >= output_end || client.replies.are_enough() {
                 Outcome::Blocked
@@ -50,6 +51,7 @@ pub(in crate::runtime::connection) fn run(
                 dispatch::execute_at(*place, client, requester, command, &framing, context, output)
             };
             if let Outcome::Blocked = outcome {
+                flash::read_ahead(client, batch[index + 1..].iter().map(|(command, ..)| command), context);
                 return outcome;
             }
             *at += consumed;

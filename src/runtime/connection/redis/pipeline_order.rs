@@ -205,8 +205,8 @@ fn withdraw_command_if(client: &mut ClientState, is_reason: impl Fn(&Entry) -> b
 }
 
 /// Marks the last staged request as a command of a transaction.
-pub(super) fn set_last_role(client: &mut ClientState, role: Role) {
-    client.staging.iter_mut().flat_map(|staging| &mut staging.batch).for_each(|batch| batch.set_last_role(role));
+pub(super) fn set_last_role(client: &mut ClientState, role: Role, transaction: u8) {
+    client.staging.iter_mut().flat_map(|staging| &mut staging.batch).for_each(|batch| batch.set_last_role(role, transaction));
 }
 
 /// Whether a command about the connection must wait for earlier commands on keys. Other clients see a subscription or a name at

@@ -85,7 +85,7 @@ impl Reservations {
                 let new = &self.keys[start..];
                 let visit = claim_and_visit(transactions, new, core, now, &mut self.may_yield);
                 visit
-                    .and_then(|visit| reserve_and_execute(visit, new, database, execute))
+                    .and_then(|visit| reserve_and_execute(visit, new, step, database, execute))
                     .map_or(Attempt::NoMore, Attempt::Done)
             }
             None => Attempt::NotThis,
@@ -135,15 +135,17 @@ fn claim_and_visit<'t>(
     engines::visit(transactions, core, now, may_yield)
 }
 
-/// Reserves the keys and executes the command. Returns `None` if the engine does not accept commands of scripts now.
+/// Reserves the keys and executes the command. Returns `None` if the engine does not accept commands of scripts now, or
+/// would have to wait for a value on flash.
 fn reserve_and_execute<T>(
     mut visit: Visit<'_>,
     keys: &[Reserved],
+    step: &Step<'_>,
     database: u8,
     execute: impl FnOnce(&mut Engine) -> T,
 ) -> Option<T> {
     let engine = visit.engine();
-    let done = engine.takes_steps(database).then(|| {
+    let done = (engine.takes_steps(database) && !engine.step_needs_disk(step, database)).then(|| {
         keys.iter().for_each(|key| engine.reserve(key.whole_hash, database));
         execute(engine)
     });

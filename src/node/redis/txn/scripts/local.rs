@@ -28,7 +28,7 @@ use crate::call::{Content, Done, Fault, Keys, Protocol, Random, flag};
 use crate::engine::{DISK_SLOW, Engine};
 use crate::key::KeyName;
 use crate::limits;
-use crate::node::redis::txn::local::{self, Demand, Notes};
+use crate::node::redis::txn::local::{self, Demand, Lent, Notes};
 use crate::node::redis::txn::tracking::TrackedReads;
 use crate::resp::errors::STORED_IN_PART_REPLY;
 use crate::time::Timestamp;
@@ -38,6 +38,8 @@ struct Loans<'t> {
     transactions: &'t Transactions,
     /// The borrowed keys, each with its core.
     keys: BTreeMap<KeyName, usize>,
+    /// Those of them whose values could not be read from flash, each with its error.
+    unread: BTreeMap<KeyName, &'static str>,
     allowance: Allowance,
     start: Timestamp,
     /// `None` unless the script is open, and also while it runs in place.
@@ -119,7 +121,7 @@ pub fn execute(
     start_ms.store(start.unix_ms, Relaxed);
     let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
     let reservations = Reservations::new(begins_in_place);
-    let loans = Loans { transactions, keys, allowance, start, lesson, reads, reservations, batch };
+    let loans = Loans { transactions, keys, unread: BTreeMap::new(), allowance, start, lesson, reads, reservations, batch };
     let mut stage = Stage { now: start, ..Stage::new(loans, copies) };
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
@@ -155,11 +157,13 @@ impl Loans<'_> {
 
     /// Borrows these keys, and adds their copies. Returns their cost against an `Allowance`.
     fn borrow(&mut self, keys: BTreeMap<KeyName, usize>, copies: &mut Copies) -> usize {
-        let demand = Demand { growth: Growth::default(), writes: false, has_script: true, moment: Some(self.start) };
-        let (images, _) = local::lend(self.transactions, &keys, &demand, Precedence::Admitted);
+        let demand =
+            Demand { growth: Growth::default(), writes: false, has_script: true, moment: Some(self.start), needed: None };
+        let Lent { images, unread, .. } = local::lend(self.transactions, &keys, &demand, Precedence::Admitted);
         let cost_bytes = Allowance::cost_of_all(&images);
         self.reservations.note_copies(keys.keys());
-        copies.add(keys.keys(), images);
+        copies.add(keys.keys().filter(|key| !unread.contains_key(key)), images);
+        self.unread.extend(unread);
         self.keys.extend(keys);
         cost_bytes
     }
@@ -207,16 +211,17 @@ impl Source for Loans<'_> {
 
     fn bring(&mut self, mut keys: Vec<KeyName>, copies: &mut Copies) -> Result<(), Fault> {
         self.allowance.check()?;
+        let wanted_count = keys.len();
         if let Some((lesson, first)) = self.lesson.as_ref().zip(keys.first().cloned()) {
             keys.extend(lesson.keys(lesson.rules.of_missed(&first.name)));
         }
-        let keys = self.missing(keys.into_iter());
-        if local::needs_busy_core(self.transactions, &keys) {
+        let missing = self.missing(keys.iter().cloned());
+        if local::needs_busy_core(self.transactions, &missing) {
             return Err(Fault::Line(BUSY));
         }
-        let cost_bytes = self.borrow(keys, copies);
+        let cost_bytes = self.borrow(missing, copies);
         self.allowance.charge(cost_bytes);
-        Ok(())
+        keys[..wanted_count].iter().find_map(|key| self.unread.get(key)).map_or(Ok(()), |line| Err(Fault::Line(line)))
     }
 
     fn admit(&mut self, step: &Step<'_>, database: u8, copies: &mut Copies) -> Result<(), Fault> {

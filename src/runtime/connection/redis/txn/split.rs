@@ -61,13 +61,14 @@ pub(in crate::runtime::connection) fn stage(
     _ = write!(length, "*{}\r\n", parts.len());
     redis::count(&Reply::Encoded(&length), framing, context);
     client.answer(framing, b"", &Reply::Encoded(&length), output);
+    let number = client.next_ticket(requester).slot as u8;
     for ((call, words), part) in transaction.calls().zip(&parts) {
         if let Some(PlainSet { request, key }) = &part.set {
             pipeline_order::stage_plain(client, requester, context.shard.route(key.hash), request, key, context);
         } else {
             stage_call(client, requester, (call, words), framing, context);
         }
-        pipeline_order::set_last_role(client, part.role);
+        pipeline_order::set_last_role(client, part.role, number);
     }
     true
 }
