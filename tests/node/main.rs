@@ -12,6 +12,7 @@ mod conflicts;
 mod cores;
 mod disk;
 mod embedded;
+mod flash;
 mod http;
 mod jobs;
 mod large;

@@ -7,13 +7,18 @@ use std::process::Command;
 use support::redis::{Redis, until};
 use support::skip;
 
+use crate::flash::FlashFile;
 use crate::server::{self, Server, free_port};
 
 fn compare(server: &Server, protocol: &str) {
+    compare_groups(server, protocol, &["scripts", "libraries", "stream", "sort", "geo"]);
+}
+
+fn compare_groups(server: &Server, protocol: &str, groups: &[&str]) {
     if Command::new("redis-server").arg("--version").output().is_err() {
         return skip::because("redis-server is not installed");
     }
-    for group in ["scripts", "libraries", "stream", "sort", "geo"] {
+    for group in groups {
         let output = Command::new("python3")
             .args([
                 "-B",
@@ -36,6 +41,15 @@ fn one_core_answers_as_redis_does() {
 #[test]
 fn four_cores_answer_as_redis_does() {
     compare(&Server::start(&["--cores", "4"]), "2");
+}
+
+#[test]
+fn cold_values_answer_as_redis_does() {
+    for (cores, protocol) in [("1", "3"), ("4", "2")] {
+        let file = FlashFile::new();
+        let groups = ["scripts", "sort", "string,keys,hash,list,set,zset,geo"];
+        compare_groups(&file.start_cold(&["--cores", cores]), protocol, &groups);
+    }
 }
 
 #[test]

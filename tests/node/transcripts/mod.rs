@@ -99,6 +99,11 @@ macro_rules! folder {
             }
 
             #[test]
+            fn against_a_node_with_cold_values() {
+                ["1", "4"].into_iter().for_each(|cores| run::against_cold_node(stringify!($folder), cores));
+            }
+
+            #[test]
             fn against_a_node_with_options() {
                 run::against_node(stringify!($folder), false, &["--cores", "2"]);
             }

@@ -108,6 +108,16 @@ pub fn against_node(folder: &str, plain: bool, arguments: &[&str]) {
     );
 }
 
+/// Every transcript of `folder` without options, against a node that spills all values to flash before each command.
+pub fn against_cold_node(folder: &str, cores: &str) {
+    let mut servers = Servers::new(|_: &Options| Server::cold_node(cores));
+    run_all(
+        folder,
+        |options| !options.memory_only && options.plain() && !options.clock,
+        |transcript| servers.run(transcript).map_err(|failure| format!("{failure}\n  on cold values, --cores {cores}")),
+    );
+}
+
 /// Seed of the cuts: from the environment, or of the moment. A failure prints it.
 pub fn seed() -> u64 {
     match std::env::var("TRANSCRIPT_SEED") {

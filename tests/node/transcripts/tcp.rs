@@ -12,6 +12,7 @@ use support::original::Original;
 use support::transcript::format::Options;
 
 use super::run::{Arrival, Peer};
+use crate::flash::{FlashFile, SPILL_AT_ONCE};
 
 /// A process that serves; ended when dropped.
 pub struct Server {
@@ -56,6 +57,19 @@ impl Server {
         arguments.extend(options.cas_disabled.then_some("-C"));
         arguments.extend(options.http.iter().flat_map(|(name, value)| [*name, value]));
         Self::start(&binary, &arguments, "--port").unwrap_or_else(|| panic!("{binary} cannot be started"))
+    }
+
+    /// Starts a node of ours that spills all values to flash before each command. Its file is removed at once, and stays open.
+    pub fn cold_node(cores: &str) -> Self {
+        let (file, spills) = (FlashFile::new(), format!("{SPILL_AT_ONCE}=1"));
+        let (binary, flash) = (env!("CARGO_BIN_EXE_pbcache"), file.option());
+        let arguments = [&spills, binary, "--memory_size", "64", "--ip", "127.0.0.1", "--cores", cores, "--flash", &flash];
+        let server = Self::start("env", &arguments, "--port").unwrap_or_else(|| panic!("{binary} cannot be started"));
+        // A reply proves that the file is open.
+        let mut peer = Tcp::new(&server);
+        peer.connect("main").and_then(|()| peer.send(b"version\r\n")).expect("the node listens");
+        assert_eq!(peer.receive(&mut Vec::new()), Arrival::Bytes);
+        server
     }
 
     fn start(binary: &str, arguments: &[&str], port_option: &str) -> Option<Self> {
