@@ -20,6 +20,8 @@ impl Fault {
     pub const IO: Self = Self(libc::EIO);
     /// There is no such file.
     pub const ABSENT: Self = Self(libc::ENOENT);
+    /// A snapshot lacks a value that cannot be read from flash.
+    pub(crate) const COLD_VALUE: Self = Self(libc::ENODATA);
 }
 
 impl From<io::Error> for Fault {

@@ -9,7 +9,7 @@
 //!   1 ITEM     replica                                5 FENCE                                 9 LONG    see `pieces`
 //!   2 CHANGE   base 8, replica                        6 FLUSH_AT         ms as version       10 PIECE
 //!   3 PART     index 4, last 1, total 8, replica      7 PARTITION_FENCE  partition 4         11 EPOCH   see `epochs`
-//!   4 DROPPED  key                                    8 NOTE             topic 1
+//!   4 DROPPED  key                                    8 NOTE             topic 1             12 STUB    replica
 //! ```
 //!
 //! A value's type is stored as its fixed number (`call::Kind`), so a new type needs no new format. Neither does a new kind of
@@ -82,6 +82,13 @@ pub enum Record<'a> {
         /// The note.
         bytes: &'a [u8],
     },
+    /// An item whose value lies in a file of the flash tier.
+    Stub {
+        /// The item, with the place and the checksum of its value as its value.
+        replica: Replica<'a>,
+        /// How often the item was used recently.
+        uses: u8,
+    },
 }
 
 impl<'a> Record<'a> {
@@ -105,7 +112,10 @@ impl<'a> Record<'a> {
     #[inline]
     fn replica(&self) -> Option<&Replica<'a>> {
         match self {
-            Self::Item { replica, .. } | Self::Change { replica, .. } | Self::Part { replica, .. } => Some(replica),
+            Self::Item { replica, .. }
+            | Self::Change { replica, .. }
+            | Self::Part { replica, .. }
+            | Self::Stub { replica, .. } => Some(replica),
             _ => None,
         }
     }
@@ -127,8 +137,8 @@ impl<'a> Record<'a> {
     #[inline]
     pub(super) fn encode_fields(&self, output: &mut Blocks) {
         match self {
-            Self::Item { replica, uses } => {
-                open(ITEM, replica.version.bits(), output);
+            Self::Item { replica, uses } | Self::Stub { replica, uses } => {
+                open(if matches!(self, Self::Item { .. }) { ITEM } else { STUB }, replica.version.bits(), output);
                 encode_replica(replica, *uses, output);
             }
             Self::Change { replica, base } => {
@@ -186,6 +196,10 @@ impl<'a> Record<'a> {
             ITEM => {
                 let (replica, uses) = fields.replica(version)?;
                 Self::Item { replica, uses }
+            }
+            STUB => {
+                let (replica, uses) = fields.replica(version)?;
+                Self::Stub { replica, uses }
             }
             CHANGE => Self::Change { base: fields.version()?, replica: fields.replica(version)?.0 },
             PART => Self::Part {
@@ -415,6 +429,7 @@ const NOTE: u8 = 8;
 pub(super) const LONG: u8 = 9;
 pub(super) const PIECE: u8 = 10;
 pub(super) const EPOCH: u8 = 11;
+const STUB: u8 = 12;
 
 const HAS_EXPIRY: u8 = 1;
 const HAS_FLAGS: u8 = 2;

@@ -122,12 +122,17 @@ impl SnapshotWriter {
         }
         self.is_asking = false;
         if let Err(fault) = ask.judge(result) {
-            self.fault.get_or_insert(fault);
-            self.step = self.step.max(Step::Close);
+            self.fail(fault);
         }
         if let Action::Write { blocks, .. } = ask.action {
             self.framer.recycle(blocks);
         }
+    }
+
+    /// Ends the snapshot with an error, before the file has an end.
+    pub(crate) fn fail(&mut self, fault: Fault) {
+        self.fault.get_or_insert(fault);
+        self.step = self.step.max(Step::Close);
     }
 
     /// The size of the durable file, or the first error. `None` until the last request has returned.

@@ -55,7 +55,9 @@ pub(crate) use self::commands::redis::ordered::{Confinement, Room};
 pub(crate) use self::commands::redis::script_keys::Touches;
 #[cfg(feature = "planted_faults")]
 pub use self::disk::JournalMistake;
-pub(crate) use self::disk::{Copier, Entries, Gate, Noted, Overflow, Part, Pass, Pour, Restored, Target, is_planted};
+pub(crate) use self::disk::{
+    ColdStep, Copier, Entries, Form, Gate, Noted, Overflow, Part, Pass, Pour, Restored, Target, is_planted,
+};
 pub use self::disk::{DISK_FAILED, DISK_SLOW};
 use self::eviction::crawler::Crawl;
 use self::eviction::maintenance::Sweep;

@@ -14,8 +14,9 @@
 use std::collections::HashMap;
 
 use super::entries::What;
-use crate::command::Replica;
+use crate::command::{Replica, Value};
 use crate::engine::Engine;
+use crate::engine::commands::memcached::Refusal;
 use crate::engine::replication::deltas::patches::Base;
 use crate::engine::store::segment::Location;
 use crate::key::Key;
@@ -94,7 +95,10 @@ impl Engine {
     pub(super) fn restore_patches(&mut self, replica: &Replica<'_>, base: Version) -> bool {
         let (key, patches, now) = (replica.key.bytes, replica.value.to_vec(), self.now);
         let string = Base { key, hash: self.index.hash(&replica.key), version: base };
-        let apply = |engine: &mut Self| engine.apply_patches(string, &patches, replica.version, now);
+        let apply = |engine: &mut Self| {
+            engine.recall(&replica.key, base)?;
+            engine.apply_patches(string, &patches, replica.version, now)
+        };
         let is_precious = self.is_precious(&replica.key);
         match apply(self).or_else(|refusal| if is_precious { self.overdraw(apply) } else { Err(refusal) }) {
             Ok(true) => {
@@ -110,6 +114,19 @@ impl Engine {
                 false
             }
         }
+    }
+
+    /// Returns a string of this version to memory, if the replay has spilled it: only there can it be patched.
+    fn recall(&mut self, key: &Key<'_>, version: Version) -> Result<(), Refusal> {
+        let record = self.slot_of(key.bytes, self.index.hash(key)).map(|slot| self.log.record(slot.location()));
+        if !record.is_some_and(|record| record.version() == version && record.stub().is_some()) {
+            return Ok(());
+        }
+        let Some(copy) = self.copy_of(key, self.now) else { return Ok(()) };
+        let Value::Bytes(value) = copy.value else { return Err(Refusal::Busy) };
+        let value = value.to_vec();
+        let whole = Replica { key: *key, value: Value::Bytes(&value), ..copy };
+        self.put_any_restored(&whole, None, self.index.hash(key), true).map(drop).ok_or(Refusal::Busy)
     }
 
     /// Whether a key has a chain or may get one. Now and then this removes the chains of expired or overwritten strings.

@@ -138,7 +138,7 @@ impl Engine {
         let record = self.log.record(location);
         let has_marks = record.is_tombstone() || record.stale() || record.token_sent() || record.cas_override().is_some();
         if has_marks || record.is_extended() || record.typing() != Typing::default() {
-            self.journal.enter_key(record.key(), hash, record.version(), self.log.value(record).len());
+            self.journal.enter_key(record.key(), hash, record.version(), self.logged_bytes(record));
         } else {
             self.journal.enter_plain(
                 (record.key(), hash),
@@ -253,7 +253,7 @@ impl Engine {
             self.journal.chains.end(key);
         }
         match record.is_extended().then(|| self.log.copy_name(slot.location())).flatten() {
-            None => put(Noted::Item(self.replica(record, unhashed(key)), 0)),
+            None => self.save_record(record, unhashed(key), 0, put),
             Some(Version::NONE) => self.log_structure(slot.location(), put),
             Some(_) => {}
         }
@@ -300,7 +300,7 @@ impl Engine {
 
 /// Makes a key without its hash, which a log record does not store.
 #[inline(always)]
-fn unhashed(bytes: &[u8]) -> Key<'_> {
+pub(super) fn unhashed(bytes: &[u8]) -> Key<'_> {
     Key { bytes, hash: 0, encoding: Encoding::Plain, has_hash_tag: false }
 }
 

@@ -10,8 +10,8 @@
 //! that is absent from memory is absent from the log: a delete that misses, `FLUSHDB` and a purge need no record of their own.
 //!
 //! Lives here: positions, which replies wait for a position, and whether writes are admitted. In reading order: `entries` (the
-//! changes of one turn), `structures` (long collections), `chains` (long strings), `saving` (unchanged items), `restoring`
-//! (recovery), `presizing` (the index during recovery).
+//! changes of one turn), `structures` (long collections), `chains` (long strings), `stubs` (values on flash), `saving` (unchanged
+//! items), `restoring` (recovery), `presizing` (the index during recovery).
 //! Not here: bytes and files (`crate::disk`), the connection between journal and log (`shard::Disk`).
 
 use std::collections::HashMap;
@@ -30,12 +30,14 @@ mod presizing;
 mod restoring;
 mod saving;
 mod structures;
+mod stubs;
 
 pub(crate) use entries::Entries;
 use entries::What;
 pub(crate) use restoring::{Overflow, Restored};
 pub(crate) use saving::{Pass, Pour};
 pub(crate) use structures::{Copier, Target};
+pub(crate) use stubs::{ColdStep, Form};
 
 /// The error reply to a write while the disk fails.
 pub const DISK_FAILED: &str =
@@ -63,6 +65,11 @@ pub(super) struct Journal {
     overrun_bytes: usize,
     position: u64,
     durable: u64,
+    /// `durable` is ahead of the log: see `Engine::assume_durable`.
+    is_durable_assumed: bool,
+    /// See the methods `Engine::hold_regions` and `Engine::has_unlogged_forms`.
+    holds_regions: bool,
+    has_unlogged_forms: bool,
     /// See `Engine::take_shown`.
     shown: u64,
     /// While replies wait for syncs: the position of each key's last change that is not durable, by the hash of the whole key.
@@ -101,6 +108,8 @@ pub(crate) enum Gate {
 pub(crate) enum Noted<'e> {
     /// An item or a tombstone, and its use count.
     Item(Replica<'e>, u8),
+    /// The same for an item on flash. The value is its encoded stub.
+    Stub(Replica<'e>, u8),
     /// The parts of a structure follow. `copy` names this copy of it.
     Begin {
         key: &'e [u8],
@@ -155,6 +164,12 @@ pub enum JournalMistake {
     PatchesDuringRewrite,
     /// An item that recovery has found twice still counts as a duplicate after a rewrite.
     DuplicatesOutliveRewrite,
+    /// A stub is logged while its value is only in a write buffer.
+    StubBeforeSync,
+    /// A region of the flash tier is reused before the records that emptied it are durable.
+    RegionReusedEarly,
+    /// A value that returns from flash to memory keeps its stub in the log.
+    PromotionUnlogged,
 }
 
 /// Whether an engine has an injected fault. Always false without the feature `planted_faults`.
@@ -310,13 +325,20 @@ impl Engine {
     }
 
     pub(crate) fn set_durable(&mut self, position: u64) {
-        let Journal { durable, unsynced, .. } = &mut self.journal;
+        let Journal { durable, is_durable_assumed, unsynced, .. } = &mut self.journal;
+        *is_durable_assumed &= position < *durable;
         if position > *durable {
             *durable = position;
             let count = unsynced.len();
             unsynced.retain(|_, changed| *changed > position);
             unsynced.shrink_to(UNSYNCED_KEPT_MIN.max(4 * count));
         }
+    }
+
+    /// Lets all replies go although the log is not synced. The regions of the flash tier still wait for that sync.
+    pub(crate) fn assume_durable(&mut self) {
+        self.set_durable(self.journal.position);
+        self.journal.is_durable_assumed = true;
     }
 
     pub(crate) fn take_sync_wish(&mut self) -> bool {

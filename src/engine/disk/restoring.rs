@@ -4,14 +4,19 @@
 //! and a ring may replace an item with an older tombstone. Recovery never waits for other cores to free memory, because they may
 //! not tick yet. It overdraws the memory limit instead.
 //!
+//! A replay of stubs cannot spill, because no region is known to be free before all cores have loaded. It needs little more memory
+//! than the run did: the stub of a value follows as soon as its buffer was written. That excess is spilled after the start.
+//!
 //! Lives here: the engine's part of recovery, and which items fit.
 //! Not here: files, other core counts, moved databases (`shard::Loader`).
 
 use super::Entries;
 use crate::call::{Kind, Large};
-use crate::command::Replica;
+use crate::command::{Replica, Value};
 use crate::engine::commands::memcached::{Found, Refusal, TRIES_MAX};
+use crate::engine::flash::Stub;
 use crate::engine::replication::VERSION_END;
+use crate::engine::store::index::Slot;
 use crate::engine::store::write::{Source, Write};
 use crate::engine::{Cursor, Engine, Merge};
 use crate::key::{self, Key};
@@ -82,6 +87,24 @@ impl Engine {
         if replica.value.len() > limits::INLINE_VALUE_BYTES_MAX {
             self.end_presizing_for(replica.value.len());
         }
+        self.restore(replica, None)
+    }
+
+    /// Restores an item from a record whose value is its stub. `None` if that names no place in this engine's flash tier.
+    pub(crate) fn restore_stub(&mut self, replica: &Replica<'_>) -> Option<Restored> {
+        let Value::Bytes(bytes) = replica.value else { return None };
+        let stub = Stub::decode(bytes).filter(|_| !replica.tombstone && replica.typing.kind != Kind::EXPIRING_HASH)?;
+        let is_held = self.hold_region_of(&stub, self.is_precious(&replica.key), replica.version.given_at());
+        is_held.then(|| self.restore(replica, Some(stub)))
+    }
+
+    /// Whether a replay should overdraw the memory instead of evicting values that will be spilled after the start.
+    pub(in crate::engine) fn defers_eviction(&self) -> bool {
+        self.journal.is_loading && self.awaits_regions() && self.arena.excess_bytes() < self.overdraft_bytes_max()
+    }
+
+    #[inline]
+    fn restore(&mut self, replica: &Replica<'_>, stub: Option<Stub>) -> Restored {
         let (has_expired, is_alone) = (replica.expiry.expired(self.now.seconds()), self.options.replication.is_none());
         if has_expired && !replica.tombstone && !is_alone {
             return self.restore_item(&self.tombstone(replica.key, replica.version, self.now));
@@ -90,45 +113,73 @@ impl Engine {
             self.forget(&replica.key, self.now);
             return Restored::Taken;
         }
-        let bytes = limits::item_total_bytes(replica.key.bytes.len(), replica.value.len());
+        let value_bytes = stub.map_or(replica.value.len(), |stub| stub.value_bytes as usize);
+        let bytes = limits::item_total_bytes(replica.key.bytes.len(), value_bytes);
         let is_too_long = bytes > self.options.item_bytes_max as usize && replica.typing.kind == Kind::STRING;
         // Other nodes could not receive it. A standalone node keeps it: one start with a forgotten option must not delete it.
         if is_too_long && !is_alone && !self.is_precious(&replica.key) {
             return self.skip(&replica.key);
         }
-        self.put_restored(replica).unwrap_or_else(|| self.overdraw_restored(replica, bytes))
+        self.put_restored(replica, stub).unwrap_or_else(|| self.overdraw_restored(replica, stub, bytes))
     }
 
     #[cold]
-    fn overdraw_restored(&mut self, replica: &Replica<'_>, bytes: usize) -> Restored {
-        let may_overdraw = self.is_precious(&replica.key) || self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max();
-        let restored = if may_overdraw { self.overdraw(|engine| engine.put_restored(replica)) } else { None };
+    fn overdraw_restored(&mut self, replica: &Replica<'_>, stub: Option<Stub>, bytes: usize) -> Restored {
+        let may_overdraw = self.is_precious(&replica.key)
+            || self.defers_eviction()
+            || self.arena.excess_bytes() + bytes <= self.overdraft_bytes_max();
+        let restored = if may_overdraw { self.overdraw(|engine| engine.put_restored(replica, stub)) } else { None };
         restored.unwrap_or_else(|| self.skip(&replica.key))
     }
 
     #[inline]
-    fn put_restored(&mut self, replica: &Replica<'_>) -> Option<Restored> {
+    fn put_restored(&mut self, replica: &Replica<'_>, stub: Option<Stub>) -> Option<Restored> {
         let hash = self.index.hash(&replica.key);
         // A version that patches have produced is not a second copy in the log.
         let was_patched = self.journal.chains.end(replica.key.bytes);
-        if self.put_new_string(replica, hash) {
-            return Some(Restored::Taken);
-        }
-        self.put_any_restored(replica, hash, was_patched)
+        let is_put = match stub {
+            None => self.put_new_string(replica, hash),
+            Some(stub) => self.put_new_stub(replica, hash, stub),
+        };
+        if is_put { Some(Restored::Taken) } else { self.put_any_restored(replica, stub, hash, was_patched) }
+    }
+
+    /// Fast path for the stub of a new key. False if nothing was written.
+    #[inline]
+    fn put_new_stub(&mut self, replica: &Replica<'_>, hash: u64, stub: Stub) -> bool {
+        let write = Write::new(replica.key.bytes, hash, None, Source::New(Value::EMPTY)).like(replica);
+        self.index.first_match(hash).is_none() && self.put_stub(&write, stub, self.now).is_ok()
     }
 
     #[inline(never)]
-    fn put_any_restored(&mut self, replica: &Replica<'_>, hash: u64, was_patched: bool) -> Option<Restored> {
+    pub(super) fn put_any_restored(
+        &mut self,
+        replica: &Replica<'_>,
+        stub: Option<Stub>,
+        hash: u64,
+        was_patched: bool,
+    ) -> Option<Restored> {
         for _ in 0..TRIES_MAX {
             let here =
                 self.locate(hash, replica.key.bytes, self.now.seconds()).map(|(place, location)| Found { place, location });
             let is_repeated = here.is_some_and(|Found { location, .. }| {
-                self.log.record(location).version() == replica.version && !self.log.is_large(location) && !was_patched
+                let record = self.log.record(location);
+                // Cleaning drops the whole record of a spilled value anyway.
+                let is_spill = stub.is_some() && record.stub().is_none();
+                record.version() == replica.version && !self.log.is_large(location) && !was_patched && !is_spill
             });
             let found = here.filter(|found| !self.log.record(found.location).is_tombstone());
             let write = Write::new(replica.key.bytes, hash, found, Source::New(replica.value)).like(replica);
-            match self.put(&write, self.now) {
+            let written = match stub {
+                None => self.put(&write, self.now),
+                Some(stub) => self.put_stub(&write, stub, self.now),
+            };
+            match written {
                 Ok(_) => {
+                    if let Some(Found { place, .. }) = found.filter(|_| stub.is_some()) {
+                        // An overwrite counts as a use, but a spill is none.
+                        self.index.update(place, Slot::live(self.index.slot(place).location(), 0, false));
+                    }
                     self.purge_restored(replica);
                     return Some(if is_repeated { Restored::Repeated } else { Restored::Taken });
                 }

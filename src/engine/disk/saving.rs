@@ -8,9 +8,10 @@
 //!
 //! Lives here: these three. Not here: structures, which each leaves to a `Copier` (`structures`); when they run (`shard::disk`).
 
-use super::{Copier, Noted, Target, is_planted};
+use super::entries::unhashed;
+use super::{Copier, Form, Noted, Target, is_planted};
 use crate::call::Kind;
-use crate::command::Value;
+use crate::command::{Replica, Value};
 use crate::engine::commands::memcached::Found;
 use crate::engine::eviction::Batch;
 use crate::engine::store::item::Record;
@@ -21,17 +22,18 @@ use crate::time::Timestamp;
 use crate::version::Version;
 
 impl Engine {
-    /// Writes the item of a key again if it still has this version, or if its patches build on this version.
-    pub(crate) fn save_again(&self, key: &Key<'_>, version: Version, copier: &mut Copier, put: impl FnOnce(Noted<'_>)) {
+    /// Writes the item of an old record again if it still has that version and form, or if its patches build on that version.
+    pub(crate) fn save_again(&self, old: &Replica<'_>, form: Form<'_>, copier: &mut Copier, put: impl FnOnce(Noted<'_>)) {
+        let (key, version) = (&old.key, old.version);
         let Some(slot) = self.slot_of(key.bytes, self.index.hash(key)) else { return };
         let record = self.log.record(slot.location());
         // Each copy that is written here replaces the one before it, so the chain needs no update.
         let is_base = || self.journal.chains.copy_of(key.bytes, record.version()).is_some_and(|copy| copy <= version);
-        if (record.version() != version && !is_base()) || !self.is_worth_saving(record) {
+        if (record.version() != version && !is_base()) || !self.is_worth_saving(record) || !self.is_form_of(form, record) {
             return;
         }
         match self.log.copy_name(slot.location()) {
-            None => put(Noted::Item(self.replica(record, *key), self.uses_of(slot))),
+            None => self.save_record(record, *key, self.uses_of(slot), put),
             Some(Version::NONE) => copier.push(key.bytes),
             Some(_) => {}
         }
@@ -68,7 +70,7 @@ impl Engine {
     }
 
     /// Whether a record must be saved. In a ring, an expired item still rejects older replicas.
-    fn is_worth_saving(&self, record: Record<'_>) -> bool {
+    pub(super) fn is_worth_saving(&self, record: Record<'_>) -> bool {
         let guards = self.options.replication.is_some() && record.version() > self.settled;
         record.version() >= self.fence && !self.is_covered(record) && (guards || !record.expiry().expired(self.now.seconds()))
     }
@@ -101,16 +103,24 @@ impl Pass {
             engine.index.visit_line(line, |slot| engine.log.prefetch(slot.location()));
         }
         let (has_tombstones, mut bytes) = (engine.options.replication.is_some(), STEP_BYTES_MIN);
-        let is_over = engine.walk_used(&mut self.walk, now, STEP_ITEMS, &mut |replica, used| {
+        let is_over = engine.walk_used_slots(&mut self.walk, now, STEP_ITEMS, &mut |engine, slot, replica, used| {
             if used.was_visited || (replica.tombstone && !has_tombstones) {
                 return;
             }
             let is_lent = replica.typing.kind != Kind::STRING && replica.value.is_empty();
-            if is_lent || matches!(replica.value, Value::Large(_)) {
-                copier.push(replica.key.bytes);
-            } else if replica.version <= self.version_max {
-                bytes += replica.key.bytes.len() + replica.value.len();
-                put(Noted::Item(replica, used.count));
+            let cold = Some(engine.log.record(slot.location())).filter(|record| !replica.tombstone && record.stub().is_some());
+            match cold {
+                _ if is_lent || matches!(replica.value, Value::Large(_)) => copier.push(replica.key.bytes),
+                _ if replica.version > self.version_max => {}
+                Some(_) if copier.target == Target::Snapshot => copier.cold.push(replica.key.bytes),
+                Some(record) => {
+                    bytes += replica.key.bytes.len() + engine.logged_bytes(record);
+                    engine.save_record(record, replica.key, used.count, &mut *put);
+                }
+                None => {
+                    bytes += replica.key.bytes.len() + replica.value.len();
+                    put(Noted::Item(replica, used.count));
+                }
             }
         });
         engine.journal.chains.is_on |= is_over && copier.target == Target::Log;
@@ -131,6 +141,13 @@ pub(crate) struct Pour {
 }
 
 impl Pour {
+    /// Begins a pour. Its stubs must stay valid, so the engine gives up no region from now on.
+    pub fn new(engine: &mut Engine) -> Self {
+        engine.hold_regions(true);
+        engine.write_buffers();
+        Self::default()
+    }
+
     /// Writes and removes a few items, and returns their approximate length. `None` when none is left. The copier must be empty.
     pub fn step(
         &mut self,
@@ -207,7 +224,7 @@ impl Pour {
         let record = engine.log.record(location);
         if engine.is_worth_saving(record) && self.copied != Some(location) {
             if !(record.is_extended() && engine.log.is_large(location)) {
-                put(Noted::Item(engine.replica_at(location), engine.uses_of(engine.index.slot(place))));
+                engine.save_record(record, unhashed(record.key()), engine.uses_of(engine.index.slot(place)), put);
             } else if !engine.log.lacks_large(location) {
                 self.copied = Some(location);
                 copier.push(record.key());

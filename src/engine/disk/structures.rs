@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 
 use super::entries::{Step, What};
+use super::stubs::ColdKeys;
 use super::{Noted, Part, is_planted};
 use crate::command::{Replica, Value};
 use crate::engine::Engine;
@@ -33,6 +34,8 @@ pub(crate) enum Target {
 pub(crate) struct Copier {
     pub(super) target: Target,
     keys: VecDeque<Box<[u8]>>,
+    /// Only a snapshot has any.
+    pub(super) cold: ColdKeys,
 }
 
 /// The progress of a copy.
@@ -51,7 +54,7 @@ pub(super) struct Progress {
 
 impl Copier {
     pub fn new(target: Target) -> Self {
-        Self { target, keys: VecDeque::new() }
+        Self { target, keys: VecDeque::new(), cold: ColdKeys::default() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -74,7 +77,10 @@ impl Copier {
                 return None;
             }
             bytes += engine.replica_at(location).value.len().min(PART_BYTES);
-            if !engine.continue_copy(self.target, location, hash, put) {
+            if self.target == Target::Snapshot && engine.log.record(location).stub().is_some() {
+                // Another value has replaced the structure, and has left memory since.
+                self.cold.push(key);
+            } else if !engine.continue_copy(self.target, location, hash, put) {
                 return Some(bytes);
             }
         }
@@ -114,7 +120,7 @@ impl Engine {
                 changes,
             );
         }
-        self.journal.enter_key(record.key(), hash, version, self.log.value(record).len());
+        self.journal.enter_key(record.key(), hash, version, self.logged_bytes(record));
         self.log.set_copy_name(location, Version::NONE);
     }
 

@@ -249,6 +249,9 @@ impl Engine {
     fn may_examine(&mut self, id: u32) -> bool {
         let queue = self.log.extent(id).queue;
         let is_precious = self.is_precious_queue(queue);
+        if self.defers_eviction() {
+            return false;
+        }
         !self.spills_from(queue)
             || match self.flash_readiness(is_precious) {
                 Readiness::Ready => true,

@@ -248,6 +248,7 @@ impl Engine {
             match written {
                 Ok(target) => {
                     self.replace_record(found, target);
+                    self.note_new_form(target, hash);
                     self.flash.as_mut()?.statistics.promoted_count += 1;
                     return Some(());
                 }

@@ -81,8 +81,10 @@ impl Holdings {
     pub fn restore(&mut self, stub: &Stub, is_kept: bool, written: Timestamp) -> bool {
         let Some(region) = self.regions.region_of(stub).filter(|_| !self.regions.is_open()) else { return false };
         let holding = &mut self.holdings[region as usize];
+        // A log may have stubs from an earlier use of the region, which have all gone before the first of its next use.
+        holding.is_kept &= holding.live_bytes > 0;
         let becomes_kept = is_kept && !holding.is_kept;
-        if !holding.is_held || becomes_kept {
+        if holding.live_bytes == 0 || becomes_kept {
             self.regions.restore(region, !holding.is_held, is_kept, written);
             self.kept_bytes += if becomes_kept { holding.live_bytes.into() } else { 0 };
             (holding.is_held, holding.is_kept) = (true, holding.is_kept || is_kept);
@@ -162,7 +164,7 @@ impl Holdings {
 impl Engine {
     /// Takes the empty regions through the steps in the head of this file.
     pub(super) fn release_regions(&mut self) {
-        let (position, durable) = (self.journal_position(), self.durable_position());
+        let (position, durable) = (self.journal_position(), self.reusable_position());
         let Some(flash) = self.flash.as_deref_mut().filter(|flash| flash.holdings.has_work()) else { return };
         let Holdings { regions, holdings, emptied, releases, .. } = &mut flash.holdings;
         if !regions.is_open() {
@@ -185,7 +187,7 @@ impl Engine {
             }
         }
         while let Some(&Release { region, position: Some(position), .. }) = releases.front()
-            && position <= durable
+            && durable.is_some_and(|durable| position <= durable)
             && !flash.reads.has_any(|stub| regions.region_of(stub) == Some(region))
         {
             releases.pop_front();

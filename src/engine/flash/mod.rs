@@ -24,6 +24,7 @@
 //! | `access`, `calls`, `deferred` | cold values for commands; for Redis commands; for reads that are answered later |
 //! | `replication` | cold values for other nodes |
 //! | `ahead` | cold values for requests that wait behind others |
+//! | `durable` | when a stub may stand in the log |
 //! | `statistics`, `simulated` | counts; a device for tests |
 //!
 //! Lives here: the tier's state, its I/O and its tick. Not here: system calls (`runtime::core::flash`), opening files (`node::flash`).
@@ -41,6 +42,7 @@ mod ask;
 mod calls;
 mod cleaning;
 mod deferred;
+mod durable;
 mod holdings;
 mod reads;
 mod regions;
@@ -98,6 +100,7 @@ pub(super) struct Flash {
     reads: Reads,
     scan: Scan,
     deferral: Deferral,
+    unwritten: Vec<durable::Unwritten>,
     /// The caller cannot be retried, so all I/O is done at once by `device`.
     is_blocking: bool,
     /// The bytes of buffers that are charged to the arena.
@@ -152,6 +155,7 @@ impl Engine {
             holdings: Holdings::new(regions),
             scan: Scan::default(),
             deferral: Deferral::default(),
+            unwritten: Vec::new(),
             is_blocking: false,
             charged_bytes: 0,
             arena: self.arena.clone(),
@@ -183,6 +187,7 @@ impl Engine {
             Action::Write { blocks, .. } => {
                 drop(blocks);
                 flash.writes.handle(ask.address, result, self.now, &mut flash.statistics);
+                self.note_written_stubs();
             }
         }
     }
@@ -213,10 +218,15 @@ impl Engine {
 
     /// Runs work whose caller cannot retry it. Where a command would be `Busy` for the tier, the core waits for the disk instead.
     pub(crate) fn blocking_on_flash<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let was_blocking = self.flash.as_mut().is_some_and(|flash| std::mem::replace(&mut flash.is_blocking, true));
+        let was_blocking = self.set_blocking_on_flash(true);
         let result = work(self);
-        self.flash.iter_mut().for_each(|flash| flash.is_blocking = was_blocking);
+        self.set_blocking_on_flash(was_blocking);
         result
+    }
+
+    /// The two halves of `blocking_on_flash`, for work that needs more than the engine. Returns the setting before.
+    pub(crate) fn set_blocking_on_flash(&mut self, is_blocking: bool) -> bool {
+        self.flash.as_mut().is_some_and(|flash| std::mem::replace(&mut flash.is_blocking, is_blocking))
     }
 
     /// Executes the requests of `poll_flash` with blocking calls.

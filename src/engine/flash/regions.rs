@@ -285,7 +285,7 @@ impl Regions {
     pub(super) fn restore(&self, region: u32, is_new: bool, is_kept: bool, written: Timestamp) {
         let region = &mut lock(&self.table).regions[region as usize];
         region.holders_count += u16::from(is_new);
-        region.is_kept |= is_kept;
+        region.is_kept = is_kept || (region.is_kept && region.holders_count > 1);
         (region.filled_bytes, region.written_ms) = (self.region_bytes as u32, region.written_ms.max(written.unix_ms));
     }
 

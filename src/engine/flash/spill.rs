@@ -205,6 +205,7 @@ impl Engine {
         room[shape.value_offset()..][..payload.len()].copy_from_slice(&payload);
         self.flash.iter_mut().for_each(|flash| flash.holdings.add(&stub));
         self.replace_record(found, target);
+        self.note_buffered(target, stub);
     }
 
     /// Points the index at a new record of the same item, which takes over the time of its last use.

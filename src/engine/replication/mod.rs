@@ -245,6 +245,17 @@ impl Engine {
         budget: u32,
         visit: &mut dyn FnMut(Replica<'_>, Used),
     ) -> bool {
+        self.walk_used_slots(walk, now, budget, &mut |_, _, replica, used| visit(replica, used))
+    }
+
+    /// Works like `walk_used`, and shows each item's slot too.
+    pub(super) fn walk_used_slots(
+        &mut self,
+        walk: &mut Walk,
+        now: Timestamp,
+        budget: u32,
+        visit: &mut impl FnMut(&Self, Slot, Replica<'_>, Used),
+    ) -> bool {
         walk.note_splits(self.index.merges, self.index.count);
         let mut visited = 0;
         while visited < budget {
@@ -254,7 +265,7 @@ impl Engine {
                 visited += 1;
                 let count = if replica.tombstone { 0 } else { engine.uses_of(slot) };
                 let hash = if count > 0 { engine.index.hash(&replica.key) } else { 0 };
-                visit(replica, Used { count, hash, was_visited });
+                visit(engine, slot, replica, Used { count, hash, was_visited });
             });
             let Some(cursor) = next else { return true };
             walk.cursor = cursor;

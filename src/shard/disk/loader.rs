@@ -8,6 +8,8 @@
 //! Each core has its own clock, so a flush in one file says nothing about the keys of another: it removes the keys of its origin only. The
 //! time stands still while a shard loads.
 //!
+//! Records with stubs must be loaded before the regions of the flash tier are opened. With open regions, whole values spill as they come.
+//!
 //! Lives here: other core counts, moved databases, the parts of structures. Not here: reading files (`disk`), memory (`engine::disk`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -49,6 +51,7 @@ pub struct Loader {
     unsaved: Recovery,
     version_limit: Version,
     is_damaged: bool,
+    skips_stubs: bool,
     skipped: u64,
 }
 
@@ -101,6 +104,10 @@ pub enum LoadError {
     UnknownType(Kind),
     /// So many writes behind are unsaved, and no upstream of this start takes them.
     Unsaved(usize),
+    /// A value is on flash, and the node has no flash tier.
+    NoFlash,
+    /// A value is on flash, and outside the files of the node's tier.
+    OtherFlash,
 }
 
 /// Records whose keys are prefetched together.
@@ -110,6 +117,11 @@ impl Loader {
     /// `moves` has the old and the new place of each database that has moved. With any, every core must read all origins.
     pub fn new(moves: &[(u8, u8)]) -> Self {
         Self { moves: moves.to_vec(), ..Self::default() }
+    }
+
+    /// Leaves out the items whose values are on flash, because their files are lost. They count as skipped, even if they are precious.
+    pub fn skip_stubs(&mut self) {
+        self.skips_stubs = true;
     }
 
     /// The records that one core has written follow.
@@ -124,6 +136,19 @@ impl Loader {
     /// # Errors
     /// See [`LoadError`].
     pub fn load<'a>(
+        &mut self,
+        shard: &mut Shard,
+        records: impl Iterator<Item = Record<'a>>,
+        now: Timestamp,
+    ) -> Result<(), LoadError> {
+        // No event loop runs the tier's I/O yet.
+        let was_blocking = shard.engine.set_blocking_on_flash(true);
+        let loaded = self.load_batches(shard, records, now);
+        shard.engine.set_blocking_on_flash(was_blocking);
+        loaded
+    }
+
+    fn load_batches<'a>(
         &mut self,
         shard: &mut Shard,
         mut records: impl Iterator<Item = Record<'a>>,
@@ -175,7 +200,9 @@ impl Loader {
         engine.end_presizing();
         self.ended.iter().for_each(|(key, version)| engine.end_structure(&Key::new(key), *version));
         engine.restore_unsaved(std::mem::take(&mut self.unsaved)).map_err(LoadError::Unsaved)?;
-        self.check_room(engine, 1, now)?;
+        // Whole values that exceed the memory are spilled as soon as the regions are open.
+        let factor = if engine.awaits_regions() { PEAK_FACTOR } else { 1 };
+        engine.blocking_on_flash(|engine| self.check_room(engine, factor, now))?;
         let entries = engine.finish_loading(|engine| {
             engine.raise_fence(self.fence.unwrap_or_default());
             self.planned.into_iter().for_each(|at| engine.flush(at));
@@ -209,6 +236,9 @@ impl Loader {
             }
             Record::Item { replica, uses } if is_sound(&replica) => {
                 self.take_item(engine, &Replica { key, ..replica }, uses, now)?
+            }
+            Record::Stub { replica, uses } if is_sound(&replica) => {
+                self.take_stub(engine, &Replica { key, ..replica }, uses)?
             }
             Record::Part { replica, index, is_last, .. } if is_sound(&replica) => {
                 self.take_part(engine, &Replica { key, ..replica }, (index, is_last), now)?;
@@ -300,6 +330,26 @@ impl Loader {
             let fence = self.partition_fences.entry(partition).or_default();
             *fence = replica.version.max(*fence);
         }
+        if uses > 0 {
+            engine.note_uses(&replica.key, uses);
+        }
+        self.count(engine, replica, restored)
+    }
+
+    #[inline]
+    fn take_stub(&mut self, engine: &mut Engine, replica: &Replica<'_>, uses: u8) -> Result<(), LoadError> {
+        let kind = replica.typing.kind;
+        if self.skips_stubs {
+            engine.skip(&replica.key);
+            self.skipped += 1;
+            return Ok(());
+        }
+        if kind != Kind::STRING && engine.registry().type_of(kind).is_none() {
+            return Err(LoadError::UnknownType(kind));
+        }
+        let Some(restored) = engine.restore_stub(replica) else {
+            return Err(if engine.has_flash() { LoadError::OtherFlash } else { LoadError::NoFlash });
+        };
         if uses > 0 {
             engine.note_uses(&replica.key, uses);
         }
@@ -399,6 +449,11 @@ impl fmt::Display for LoadError {
                 ("the saved items, which -M forbids to evict,", needed_bytes, room_bytes)
             }
             Self::NoRoom => return f.write_str("a saved item that may not be evicted does not fit: raise --memory_size"),
+            Self::NoFlash => return f.write_str("some saved values are on flash: start with the same --flash as before"),
+            Self::OtherFlash => {
+                return f
+                    .write_str("some saved values lie outside the files of --flash: give the same files and sizes as before");
+            }
             Self::Unsaved(count) => {
                 return write!(
                     f,
@@ -423,7 +478,10 @@ impl std::error::Error for LoadError {}
 #[inline(always)]
 pub(super) fn key_of<'r>(record: &'r Record<'_>) -> Option<&'r Key<'r>> {
     match record {
-        Record::Item { replica, .. } | Record::Change { replica, .. } | Record::Part { replica, .. } => Some(&replica.key),
+        Record::Item { replica, .. }
+        | Record::Change { replica, .. }
+        | Record::Part { replica, .. }
+        | Record::Stub { replica, .. } => Some(&replica.key),
         Record::Dropped { key, .. } => Some(key),
         _ => None,
     }

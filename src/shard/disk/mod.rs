@@ -13,8 +13,9 @@
 use std::collections::VecDeque;
 
 use super::Shard;
+use crate::command::Value;
 use crate::disk::{Ask, Fault, Log, Position, Record, Syncing, Trouble};
-use crate::engine::{Copier, Entries, Gate, Target, is_planted};
+use crate::engine::{Copier, Entries, Form, Gate, Target, is_planted};
 use crate::limits;
 use crate::time::{Monotonic, Timestamp};
 
@@ -56,7 +57,7 @@ enum Stage {
     Passing(Box<Saver>),
     /// and this position is durable.
     Syncing(Position),
-    /// Not until all files are cleaned of the items that the start has evicted.
+    /// Not until all files are cleaned of the items that the start has evicted or spilled.
     Cleaning,
     Whole,
 }
@@ -71,7 +72,7 @@ impl Disk {
     /// Goes on with the log from which the shard has just been loaded.
     pub fn resume(shard: &mut Shard, mut log: Log, syncing: Syncing, loaded: Loaded) -> Self {
         let mut stage = Stage::Whole;
-        if loaded.entries.is_incomplete {
+        if loaded.entries.is_incomplete || shard.engine.has_unlogged_forms() {
             log.clean_all();
             stage = Stage::Cleaning;
         }
@@ -240,7 +241,7 @@ impl Disk {
 
     /// Lets reads go on although a resumed log cannot write its first turn. That turn has nothing that a restart would not find again.
     pub(crate) fn show_loaded(&mut self, shard: &mut Shard) {
-        shard.engine.set_durable(shard.engine.journal_position());
+        shard.engine.assume_durable();
     }
 
     /// Why writes are refused although the log has no trouble.
@@ -326,6 +327,9 @@ impl Disk {
             self.rewrite_slice(shard, now, (batches * BATCH_BYTES).max(self.log.turn_bytes() as usize));
             return false;
         }
+        if shard.engine.has_stubs() {
+            batches += self.log.turn_bytes() as usize / NEW_BYTES_PER_STUB_BATCH;
+        }
         let was_holding = !self.copier.is_empty();
         while batches > 0 && self.has_work() && !self.log.wants_rewrite() {
             if self.copier.is_empty() {
@@ -370,15 +374,20 @@ impl Disk {
 
     /// Appends again what still holds of some of the oldest records. Nothing is older, so deletes and changes end here.
     fn clean_batch(&mut self, shard: &mut Shard, now: Timestamp) {
-        let Self { log, copier, duplicates, at, .. } = self;
+        let Self { log, copier, duplicates, at, stage, .. } = self;
+        let whole = if matches!(stage, Stage::Cleaning) && shard.engine.has_unlogged_forms() { Form::Any } else { Form::Whole };
         log.clean(limits::BATCH_COMMANDS_MAX, &mut |records, log| {
             let records: loader::Batch<'_> = records.collect();
             shard.engine.prepare(records.iter().filter_map(loader::key_of));
             for old in &records {
                 let engine = &shard.engine;
                 let holds = match *old {
-                    Record::Item { ref replica, .. } if !duplicates.take(replica) => {
-                        engine.save_again(&replica.key, replica.version, copier, |noted| _ = log.append(&record(noted)));
+                    Record::Item { ref replica, .. } | Record::Stub { ref replica, .. } if !duplicates.take(replica) => {
+                        let form = match (old, replica.value) {
+                            (Record::Stub { .. }, Value::Bytes(stub)) => Form::Stub(stub),
+                            _ => whole,
+                        };
+                        engine.save_again(replica, form, copier, |noted| _ = log.append(&record(noted)));
                         false
                     }
                     Record::Note { topic: records::BEGIN, version, bytes } => {
@@ -410,5 +419,8 @@ const BEHIND_TOLD_MS: u64 = limits::STARVED_MS_MAX - 1000;
 /// Old records that a turn looks at, and how many more for each of its changes.
 const SLICE_RECORDS: usize = 64;
 const RECORDS_PER_CHANGE: usize = 4;
+/// With values on flash, one new value fills as much of the log as dozens of stubs, so cleaning must keep pace by bytes. A batch
+/// of stubs takes about 800, and a log of 2.25 times its live bytes passes 1.8 old bytes for each new one.
+const NEW_BYTES_PER_STUB_BATCH: usize = 384;
 /// Bytes of a pass or of a structure that count as much work as a batch of old records.
 const BATCH_BYTES: usize = 4 << 10;

@@ -22,6 +22,7 @@ pub(super) const NO_FLUSH: Timestamp = Timestamp { unix_ms: 0 };
 pub(in crate::shard) fn record(noted: Noted<'_>) -> Record<'_> {
     match noted {
         Noted::Item(replica, uses) => Record::Item { replica, uses },
+        Noted::Stub(replica, uses) => Record::Stub { replica, uses },
         Noted::Begin { key, copy } => Record::Note { topic: BEGIN, version: copy, bytes: key },
         Noted::Part(replica, Part { index, is_last, total_bytes }) => Record::Part { replica, index, is_last, total_bytes },
         Noted::Change { replica, base } => Record::Change { replica, base },

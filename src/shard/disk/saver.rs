@@ -8,7 +8,7 @@
 
 use super::records::record;
 use crate::disk::Record;
-use crate::engine::{Copier, Noted, Pass, Pour, Target};
+use crate::engine::{ColdStep, Copier, Noted, Pass, Pour, Target};
 use crate::shard::Shard;
 use crate::time::{Monotonic, Timestamp};
 use crate::version::Version;
@@ -21,6 +21,8 @@ pub struct Saver {
     has_begun: bool,
     /// Unsaved writes are still to be yielded. A snapshot has none: a start would write them over newer ones.
     has_unsaved: bool,
+    is_waiting: bool,
+    has_failed: bool,
 }
 
 enum Way {
@@ -30,13 +32,15 @@ enum Way {
 
 impl Saver {
     /// A walk between requests. It yields every key that is there all the time, as it is at some moment of the walk.
+    /// Values on flash are yielded whole, so the caller must run the tier's I/O and ticks between the steps.
     pub fn snapshot(shard: &mut Shard) -> Self {
         Self::new(shard, Way::Pass(Pass::new(Version::MAX)), Target::Snapshot)
     }
 
-    /// A walk that empties a shard which serves no more, and frees its memory as it goes.
+    /// A walk that empties a shard which serves no more, and frees its memory as it goes. Values on flash stay there.
     pub fn pouring(shard: &mut Shard) -> Self {
-        Self::new(shard, Way::Pour(Box::default()), Target::Snapshot)
+        let pour = Pour::new(&mut shard.engine);
+        Self::new(shard, Way::Pour(Box::new(pour)), Target::Snapshot)
     }
 
     /// A walk over the items that the journal will not write from now on.
@@ -47,10 +51,18 @@ impl Saver {
     fn new(shard: &mut Shard, way: Way, target: Target) -> Self {
         shard.engine.end_copy(target);
         let has_unsaved = matches!((&way, target), (Way::Pour(_), _) | (_, Target::Log));
-        Self { way: Some(way), copier: Copier::new(target), has_begun: false, has_unsaved }
+        Self {
+            way: Some(way),
+            copier: Copier::new(target),
+            has_begun: false,
+            has_unsaved,
+            is_waiting: false,
+            has_failed: false,
+        }
     }
 
-    /// Yields about `bytes` of records; none while the next structure is lent. True when these were the last ones.
+    /// Yields about `bytes` of records; none while the next structure is lent, or the next values are being read from flash.
+    /// True when these were the last ones.
     pub fn step(&mut self, shard: &mut Shard, now: Timestamp, bytes: usize, put: &mut dyn FnMut(Record<'_>)) -> bool {
         let put = &mut |noted: Noted<'_>| put(record(noted));
         if !std::mem::replace(&mut self.has_begun, true)
@@ -62,13 +74,23 @@ impl Saver {
             shard.engine.save_unsaved(&mut |bytes| put(Noted::Unsaved(bytes)));
         }
         let (engine, copier, mut done_bytes) = (&mut shard.engine, &mut self.copier, 0);
-        while done_bytes <= bytes {
+        self.is_waiting = false;
+        while done_bytes <= bytes && !self.has_failed {
             if !copier.is_empty() {
                 let Some(copied_bytes) = copier.step(engine, put) else { break };
                 done_bytes += copied_bytes;
                 continue;
             }
+            match engine.save_cold(copier, now, put) {
+                ColdStep::Saved(saved_bytes) => {
+                    done_bytes += saved_bytes;
+                    continue;
+                }
+                ColdStep::Waiting(count) => self.is_waiting = count >= if self.way.is_some() { READS_MAX } else { 1 },
+                ColdStep::Unreadable => self.has_failed = true,
+            }
             let walked = match &mut self.way {
+                _ if self.is_waiting || self.has_failed => break,
                 Some(Way::Pass(pass)) => pass.step(engine, now, copier, put),
                 Some(Way::Pour(pour)) => pour.step(engine, now, copier, put),
                 None => {
@@ -84,8 +106,21 @@ impl Saver {
         false
     }
 
+    /// Whether the last step has stopped for reads of the flash tier.
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// Whether a value that may not be evicted could not be read from flash. The snapshot then never ends: abandon it.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     /// Ends a snapshot before its end.
     pub fn abandon(self, shard: &mut Shard) {
         shard.engine.end_copy(Target::Snapshot);
     }
 }
+
+/// Cold values that a snapshot awaits at once.
+const READS_MAX: usize = 64;

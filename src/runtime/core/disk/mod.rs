@@ -125,7 +125,9 @@ impl Core {
 
     /// Blocks until the snapshot has ended.
     pub(crate) fn finish_snapshot(&mut self) {
+        let was_blocking = self.context.shard.engine.set_blocking_on_flash(true);
         self.block_until(|core| core.disk_state.as_ref().is_none_or(|state| state.snapshot.is_none()));
+        self.context.shard.engine.set_blocking_on_flash(was_blocking);
     }
 
     /// Runs the log's I/O with blocking calls until `is_done`.

@@ -32,8 +32,10 @@ impl Snapshot {
         if saver.step(shard, now, SLICE_BYTES, &mut |record| writer.append(&record)) {
             writer.finish(shard.engine.clock());
             self.saver = None;
+        } else if saver.has_failed() {
+            writer.fail(Fault::COLD_VALUE);
         }
-        true
+        !self.saver.as_ref().is_some_and(Saver::is_waiting)
     }
 
     pub fn has_ended(&self) -> bool {
