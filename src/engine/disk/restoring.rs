@@ -100,7 +100,9 @@ impl Engine {
 
     /// Whether a replay should overdraw the memory instead of evicting values that will be spilled after the start.
     pub(in crate::engine) fn defers_eviction(&self) -> bool {
-        self.journal.is_loading && self.awaits_regions() && self.arena.excess_bytes() < self.overdraft_bytes_max()
+        // The buffers are still empty, and the values that the run had in them are whole.
+        let excess_bytes_max = || self.overdraft_bytes_max() + self.flash_buffers_bytes();
+        self.journal.is_loading && self.awaits_regions() && self.arena.excess_bytes() < excess_bytes_max()
     }
 
     #[inline]

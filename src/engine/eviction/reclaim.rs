@@ -201,7 +201,10 @@ impl Engine {
                     self.arena.want(self.log.segment_bytes());
                 }
                 self.claim(self.bytes_of(demand));
-                if !self.free_one(Supply::Usual, now.seconds(), victims, |engine| engine.has_pages_for(demand)) {
+                // In a small memory, the buffers of the flash tier leave kept values less than their bound.
+                if !(self.free_one(Supply::Usual, now.seconds(), victims, |engine| engine.has_pages_for(demand))
+                    || (self.has_flash() && self.free_one(Supply::Kept, now.seconds(), victims, |_| false)))
+                {
                     break;
                 }
             } else if let Some(supply) =

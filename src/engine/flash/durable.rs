@@ -79,6 +79,11 @@ impl Engine {
         self.flash.as_ref().is_some_and(|flash| !flash.holdings.regions.is_open())
     }
 
+    /// The memory that is charged for the buffers of all cores' tiers, whether they are in use or not.
+    pub(in crate::engine) fn flash_buffers_bytes(&self) -> usize {
+        self.flash.as_ref().map_or(0, |flash| flash.charged_bytes * usize::from(self.options.cores))
+    }
+
     /// Holds the region of a stub that recovery has read. False without a tier, or if the stub lies in none of its regions.
     pub(in crate::engine) fn hold_region_of(&mut self, stub: &Stub, is_precious: bool, written: Timestamp) -> bool {
         self.flash.as_mut().is_some_and(|flash| flash.holdings.restore(stub, is_precious, written))

@@ -7,9 +7,10 @@
 //! | versions | a start gives no version twice, even if the versions are ahead of the time |
 //! | cores | a start changes no file, and other cores find the same items together |
 //!
-//! Lives here: the laws and their planted mistakes. Not here: machinery (`node`, `commands`), single cases (`stories`), faults of files (`disk`).
+//! Lives here: the laws and their planted mistakes. Not here: machinery (`node`, `commands`), single cases (`stories`), values on flash (`flash`), faults of files (`disk`).
 
 mod commands;
+mod flash;
 mod node;
 mod records;
 mod rewrites;

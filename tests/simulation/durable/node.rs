@@ -103,7 +103,17 @@ impl Setup {
         moves: &[(u8, u8)],
         now: Timestamp,
     ) -> Result<(Shard, Loaded, Recovered), LoadError> {
-        let (mut shard, mut loader, mut recovered) = (self.shard(), Loader::new(moves), Recovered::default());
+        Self::read_into(self.shard(), files, readers, moves, now)
+    }
+
+    pub fn read_into(
+        mut shard: Shard,
+        files: &mut SimulatedDisk,
+        readers: Vec<Reader>,
+        moves: &[(u8, u8)],
+        now: Timestamp,
+    ) -> Result<(Shard, Loaded, Recovered), LoadError> {
+        let (mut loader, mut recovered) = (Loader::new(moves), Recovered::default());
         for mut reader in readers {
             loader.begin(&mut shard, reader.origin(), now);
             while let Some(records) = reader.next(files).unwrap() {
@@ -264,7 +274,7 @@ pub fn state(shard: &mut Shard, now: Timestamp, before: &State) -> State {
     state
 }
 
-fn digest(replica: &Replica<'_>) -> u64 {
+pub fn digest(replica: &Replica<'_>) -> u64 {
     let Replica { client_flags, cas_override, stale, token_sent, typing, .. } = *replica;
     let mut sum = xxh3_64(format!("{client_flags} {cas_override:?} {stale} {token_sent} {typing:?}").as_bytes());
     let value = replica.value.to_vec();
