@@ -99,6 +99,8 @@ impl Counters {
     #[inline]
     pub fn record(&mut self, verb: &Verb, reply: &Reply<'_>) {
         match verb {
+            // It is counted when it runs again.
+            Verb::Get(_) if matches!(reply, Reply::Busy) => {}
             Verb::Get(get) => self.record_get(get, matches!(reply, Reply::Item(_))),
             Verb::Store(store) => {
                 let joins = matches!(store.mode, StoreMode::Append | StoreMode::Prepend);

@@ -131,6 +131,19 @@ fn all_outputs_show_a_cache_that_wraps_around_its_file() {
     assert!(screen.lines().any(|line| line.starts_with("Flash") && line.contains("of 48.0 MiB")), "{screen}");
 }
 
+/// Symptom: a node that had all keys showed a miss for each cold get. Cause: the get's first, `Busy` execution was counted too.
+#[test]
+fn a_cold_get_counts_as_one_hit() {
+    let file = File::new("hits");
+    let server = Server::start(&["--cores", "2", "-m", "16", &file.option(64)]);
+    let mut client = server.connect();
+    assert!((0..1200).all(|key| set(&mut client, key)));
+    (0..200).for_each(|key| read(&mut client, key));
+    let general = stats(&mut client, "");
+    assert!(general["get_extstore"] > 0 && general["get_misses"] <= general["evictions"], "{general:?}");
+    assert_eq!(general["cmd_get"], 200);
+}
+
 #[test]
 fn stats_has_the_names_of_memcached_with_extstore() {
     let (file, names) = (File::new("names"), "get_extstore miss_from_extstore badcrc_from_extstore recache_from_extstore");
