@@ -100,7 +100,9 @@ impl Engine {
             engine.apply_patches(string, &patches, replica.version, now)
         };
         let is_precious = self.is_precious(&replica.key);
-        match apply(self).or_else(|refusal| if is_precious { self.overdraw(apply) } else { Err(refusal) }) {
+        match apply(self)
+            .or_else(|refusal| if is_precious || self.defers_eviction() { self.overdraw(apply) } else { Err(refusal) })
+        {
             Ok(true) => {
                 // Cleaning needs every chain that the log has, even beyond `BYTES_MAX`.
                 self.has_room_for_chain(key);

@@ -138,11 +138,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Makes sure that the index can take a new key, on an engine where some items cannot be evicted for it.
+    /// Makes sure that the index can take a new key, on an engine where some items cannot, or need not, be evicted for it.
     #[cold]
     pub(in crate::engine) fn make_index_room(&mut self, hash: u64, now: Timestamp) -> Result<(), Refusal> {
         let has_memory = self.arena.has_free(self.log.segment_bytes());
-        if self.index.has_vacancy(hash) || self.index.weakest(hash, |location| self.may_evict(location)).is_some() {
+        // With a flash tier the index grows while the memory is full, and a spill makes room for it.
+        let may_evict = has_memory || !self.has_flash();
+        if self.index.has_vacancy(hash)
+            || (may_evict && self.index.weakest(hash, |location| self.may_evict(location)).is_some())
+        {
             return Ok(());
         }
         if has_memory {

@@ -128,7 +128,7 @@ impl Engine {
         if write.found.is_none() && self.tombstones > 0 {
             self.clear_tombstone(write.hash, write.key);
         }
-        if self.may_refuse && write.found.is_none() {
+        if (self.may_refuse || self.has_flash()) && write.found.is_none() {
             self.make_index_room(write.hash, now)?;
         }
         Ok(())
@@ -170,7 +170,7 @@ impl Engine {
         let write = Write::new(key.bytes, hash, None, Source::New(replica.value)).like(replica);
         let (group, record_bytes) = (self.log.group_of(expiry, self.now.seconds()), shape.record_bytes());
         let need = Need { queue: self.queue_for(&write), group, record_bytes, pages: 0, more_bytes: 0 };
-        if !self.has_room(&need) || (self.may_refuse && !self.index.has_vacancy(hash)) {
+        if !self.has_room(&need) || ((self.may_refuse || self.has_flash()) && !self.index.has_vacancy(hash)) {
             return false;
         }
         self.overtake_load(key.bytes);

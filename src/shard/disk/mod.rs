@@ -42,6 +42,8 @@ pub struct Disk {
     /// A pass that replaces all closed files.
     rewrite: Option<Box<Saver>>,
     duplicates: Duplicates,
+    /// With values on flash: the bytes of the turns that have left no buffer for cleaning since its last slice.
+    owed_bytes: usize,
     is_named: bool,
     refuses_writes: bool,
     takes_only_deletes: bool,
@@ -88,6 +90,7 @@ impl Disk {
             copier: Copier::new(Target::Log),
             rewrite: None,
             duplicates: Duplicates::default(),
+            owed_bytes: 0,
             is_named: true,
             refuses_writes: false,
             takes_only_deletes: false,
@@ -144,6 +147,9 @@ impl Disk {
         self.log.set_live_bytes(shard.engine.live_bytes() + shard.engine.unsaved_bytes() as u64);
         // A rewrite keeps pace with the clients even on a slow disk: until its end, long strings are logged whole.
         let keeps_pace = self.rewrite.is_some() && count > 0;
+        if shard.engine.has_stubs() && !self.log.has_buffer() {
+            self.owed_bytes = (self.owed_bytes + self.log.turn_bytes() as usize).min(limits::JOURNAL_TURN_BYTES_MAX);
+        }
         let has_passed = (keeps_pace || self.has_work()) && self.work(shard, now, count);
         self.log.end_turn(shard.engine.clock(), at);
         if has_passed {
@@ -272,6 +278,8 @@ impl Disk {
             _ if self.refuses_writes => Gate::Closed,
             Some(_) if self.log.has_buffer() => Gate::Full,
             None if self.takes_only_deletes && self.log.has_buffer() => Gate::Full,
+            // Clients that fill the buffers in each turn would let the log, and so the time of a start, follow the flash.
+            None if self.owed_bytes > 0 && self.has_work() => Gate::Behind,
             None if self.log.has_room(self.at) => Gate::Open,
             _ => Gate::Behind,
         }
@@ -320,6 +328,7 @@ impl Disk {
     /// Does a slice of the pass or of cleaning, longer after a turn of many changes so as to stay ahead of them. True at the end of the pass.
     fn work(&mut self, shard: &mut Shard, now: Timestamp, changes_count: usize) -> bool {
         let mut batches = (SLICE_RECORDS + RECORDS_PER_CHANGE * changes_count) / limits::BATCH_COMMANDS_MAX;
+        let owed_bytes = std::mem::take(&mut self.owed_bytes);
         if let Stage::Passing(saver) = &mut self.stage {
             return saver.step(shard, now, batches * BATCH_BYTES, &mut |record| _ = self.log.append(&record));
         }
@@ -328,7 +337,7 @@ impl Disk {
             return false;
         }
         if shard.engine.has_stubs() {
-            batches += self.log.turn_bytes() as usize / NEW_BYTES_PER_STUB_BATCH;
+            batches += (owed_bytes + self.log.turn_bytes() as usize) / NEW_BYTES_PER_STUB_BATCH;
         }
         let was_holding = !self.copier.is_empty();
         while batches > 0 && self.has_work() && !self.log.wants_rewrite() {
