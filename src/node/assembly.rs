@@ -289,7 +289,7 @@ fn check(config: &Config) -> Result<Backend, StartError> {
     let io = preflight::choose_backend(config).map_err(StartError)?;
     Budget::new(options, false)?;
     config.memory_file().map(MemoryFile::check).transpose()?;
-    flash::check(config, flash::Past::default()).map_err(StartError)?;
+    disk::check_flash(config).map_err(StartError)?;
     if config.takeover().is_some() {
         // A pipe can be read only once.
         let is_plain = |path: &&Path| path.is_file() || !path.exists();

@@ -106,7 +106,12 @@ impl Drop for Socket {
 
 /// Calls `done` when the folder has, or its log will have after a sync, all writes so far.
 fn prepare_backup(keeper: &mut Keeper, done: Done) {
-    if keeper.logging.is_on || saves_only_ordered(keeper) { done(Ok(())) } else { snapshots::queue_snapshot(keeper, done) }
+    if copies_log(keeper) || saves_only_ordered(keeper) { done(Ok(())) } else { snapshots::queue_snapshot(keeper, done) }
+}
+
+/// A log with stubs is worth nothing without the flash files, which change during a copy.
+fn copies_log(keeper: &Keeper) -> bool {
+    keeper.logging.is_on && keeper.flash.is_none()
 }
 
 /// A snapshot would make such a node load its cache at later starts.
@@ -153,7 +158,7 @@ fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, Stri
     let Some(Folder { path, state, .. }) = keeper.folder.as_ref().filter(|_| !saves_only_ordered(keeper)) else {
         return Ok(Vec::new());
     };
-    match (state.log.clone(), state.snapshot.clone()) {
+    match (state.log.clone().filter(|_| keeper.flash.is_none()), state.snapshot.clone()) {
         (Some(log), _) if keeper.logging.growing.is_none() => {
             let cores = keeper.cores()?;
             cut_logs(cores)?;
@@ -165,7 +170,7 @@ fn add_items(keeper: &Keeper, manifest: &mut Manifest) -> Result<Vec<Held>, Stri
             manifest.state.log = Some(Generation { ends: logs.iter().map(|log| log.end.0).collect(), ..log });
             if logs.len() == cores.inboxes.len() { Ok(logs) } else { Err("a core does not answer; try again.".into()) }
         }
-        (None, Some(snapshot)) if !keeper.logging.is_on && state.cold_reason.is_none() => {
+        (None, Some(snapshot)) if !copies_log(keeper) && state.cold_reason.is_none() => {
             manifest.files.extend((0..snapshot.layout.cores).map(|core| (snapshot.path(path, core), u64::MAX)));
             manifest.state.snapshot = Some(snapshot);
             Ok(Vec::new())

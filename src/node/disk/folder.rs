@@ -23,7 +23,7 @@ use super::{redis_files, voter};
 use crate::disk::FileName;
 use crate::membership::{self, file::Saved};
 use crate::node::control::files::is_full;
-use crate::node::options::Options;
+use crate::node::options::{Config, Options};
 use crate::node::ring::{self, members};
 use crate::runtime::os::clock::unix_ms;
 
@@ -43,8 +43,8 @@ pub(super) struct Folder {
 
 impl Folder {
     /// Makes, locks and checks the folder.
-    pub fn open(path: &Path, options: &Options, adopts: bool) -> Result<Self, String> {
-        let place = path.display();
+    pub fn open(path: &Path, config: &Config, adopts: bool) -> Result<Self, String> {
+        let (place, options) = (path.display(), &config.options);
         let made = std::path::absolute(path).and_then(|path| make(&path).map(|()| path));
         let path = made.map_err(|error| format!("--data_dir {place} cannot be made: {error}; give another folder."))?;
         let lock = lock(&path).map_err(|error| match error.kind() {
@@ -57,7 +57,7 @@ impl Folder {
         let mut state = match State::read(&path)? {
             Some(state) => state,
             None => {
-                check_unused(&path, options)?;
+                check_unused(&path, config)?;
                 State { node: node.clone(), cluster: cluster.clone(), ..State::default() }
             }
         };
@@ -75,12 +75,17 @@ impl Folder {
     }
 
     /// Notes the node's membership. A new member must begin empty, because its ring has kept no deletes for it: its items are moved aside.
-    pub fn enter(&mut self, membership: Option<Membership>, is_joining: bool) -> Result<(), String> {
+    pub fn enter(&mut self, membership: Option<Membership>, is_joining: bool, allows_loss: bool) -> Result<(), String> {
         let old = self.state.membership;
         let is_new = old.is_some_and(|old| old.has_ended(membership)) || (is_joining && old != membership);
         if !is_new || !self.state.has_items() {
             self.state.membership = membership;
             return Ok(());
+        }
+        if self.state.log.is_some() && self.state.flash.as_ref().is_some_and(|tier| tier.is_precious) && !allows_loss {
+            return Err("this node is new in its ring and must begin empty, which would overwrite its values on flash; \
+                give another --data_dir and other --flash files, or start once with --allow_loss."
+                .into());
         }
         let aside = self.free_aside(ASIDE_PREFIX, old.map_or(0, |old| old.epoch));
         self.move_items(&aside).map_err(|error| unwritable(&self.path, &error))?;
@@ -223,9 +228,9 @@ fn saved_members(path: &Path) -> Option<Saved> {
 }
 
 /// Checks, without the lock, that a folder without `state` can become a data folder.
-pub(super) fn check_new(path: &Path, options: &Options) -> Result<(), String> {
+pub(super) fn check_new(path: &Path, config: &Config) -> Result<(), String> {
     std::path::absolute(path).and_then(|path| make(&path)).map_err(|error| unwritable(path, &error))?;
-    check_unused(path, options)?;
+    check_unused(path, config)?;
     let probe = path.join(".probe");
     fs::write(&probe, "").and_then(|()| fs::remove_file(&probe)).map_err(|error| unwritable(path, &error))
 }
@@ -251,8 +256,8 @@ pub(in crate::node) fn needs_no_state(path: &Path) -> bool {
 }
 
 /// Refuses a folder without `state` that holds items, or the files of another program.
-fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
-    let place = path.display();
+fn check_unused(path: &Path, config: &Config) -> Result<(), String> {
+    let (place, options) = (path.display(), &config.options);
     let names = names(path).map_err(|error| format!("--data_dir {place} cannot be read: {error}; check its owner."))?;
     if let Some(name) = names.iter().find(|name| holds_items(name)) {
         return Err(format!(
@@ -264,7 +269,11 @@ fn check_unused(path: &Path, options: &Options) -> Result<(), String> {
     }
     let given = [&options.pidfile, &options.cluster_secret_file, &options.admin.token_file];
     let is_foreign = |name: &&String| {
-        let is_given = given.into_iter().flatten().any(|file| file.ends_with(name));
+        let is_given = given
+            .into_iter()
+            .flatten()
+            .chain(config.flash.files.iter().map(|file| &file.path))
+            .any(|file| file.ends_with(name));
         let is_socket = fs::metadata(path.join(name)).is_ok_and(|file| file.file_type().is_socket());
         !(is_given
             || is_socket

@@ -2,7 +2,7 @@
 //!
 //! Every change of `state` happens here, one at a time. The thread sleeps until a task comes, a core wakes it, or a snapshot may be due.
 //!
-//! Lives here: the keeper's life and loop. Not here: its subjects (`recovery`, `logging`, `snapshots`, `backup`).
+//! Lives here: the keeper's life and loop. Not here: its subjects (`recovery`, `logging`, `snapshots`, `backup`, `tier`).
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -16,14 +16,14 @@ use super::logging::Logging;
 use super::snapshots::Saving;
 use super::state::{self, Layout, Membership, State};
 use super::status::Published;
+use super::tier::Tiering;
 use super::{Fsync, MemoryFile, Persistence, Refused, STOPPING, Stage, backup, logging, numbers, recovery, snapshots};
 use crate::call::databases::Databases;
 use crate::node::control::Cores;
-use crate::node::flash::{Flash, Past};
+use crate::node::flash::Flash;
 use crate::node::options::{Config, Durability};
 use crate::node::start::{StartError, supervisor};
 use crate::runtime::core::Core;
-use crate::runtime::os::flash_files::Tier;
 use crate::sync::lock;
 
 /// The disk's part of the control plane.
@@ -38,6 +38,7 @@ pub struct Keeper {
     pub memory_file: Option<MemoryFile>,
     /// The node shares it, and unlocks the files when its cores have ended.
     pub(in crate::node) flash: Option<Arc<Flash>>,
+    pub(super) tiering: Tiering,
     pub(super) membership: Option<Membership>,
     pub(super) databases: &'static Databases,
     pub(super) logging: Logging,
@@ -65,7 +66,7 @@ impl Keeper {
         let (options, durability) = (&config.options, config.disk.durability);
         let used =
             options.data_dir.as_ref().filter(|path| durability != Durability::None || path.join(state::FILE_NAME).exists());
-        let folder = used.map(|path| Folder::open(path, options, config.disk.adopts)).transpose().map_err(StartError)?;
+        let folder = used.map(|path| Folder::open(path, &config, config.disk.adopts)).transpose().map_err(StartError)?;
         let adopted = options.data_dir.as_ref().filter(|_| config.disk.adopts);
         adopted.map(|path| folder::adopt_members(path, options)).transpose().map_err(StartError)?;
         let (sender, tasks) = unbounded();
@@ -78,6 +79,7 @@ impl Keeper {
             folder,
             memory_file: None,
             flash: None,
+            tiering: Tiering::default(),
             membership: None,
             databases: Databases::plain(),
             logging: Logging::default(),
@@ -90,15 +92,6 @@ impl Keeper {
         recovery::choose_mode(&mut keeper).map_err(StartError)?;
         keeper.publish();
         Ok(keeper)
-    }
-
-    /// Locks the files of `--flash`, and returns the cores' part of them.
-    pub(in crate::node) fn open_flash(&mut self) -> Result<Option<Tier>, String> {
-        self.flash = Flash::open(&self.config, Past::default())?.map(Arc::new);
-        let Some(flash) = &self.flash else { return Ok(None) };
-        flash.stamp(super::seed(), false)?;
-        flash.open_regions();
-        flash.tier(&self.config).map(Some)
     }
 
     pub fn config(&self) -> &Config {
@@ -166,7 +159,7 @@ impl Keeper {
             return Err("this node keeps its items in --memory_file; start it with --durability instead.".into());
         }
         if let (None, Some(path)) = (&self.folder, &self.config.options.data_dir) {
-            let mut folder = Folder::open(path, &self.config.options, false)?;
+            let mut folder = Folder::open(path, &self.config, false)?;
             if folder.state.has_items() {
                 return Err(format!(
                     "{} has got items since this node started; restart the node to load them.",

@@ -37,6 +37,7 @@ struct Load<O> {
     old: Layout,
     new: Layout,
     moves: Vec<(u8, u8)>,
+    skips_stubs: bool,
     published: Arc<Published>,
     /// A core has failed or a signal has come, so the others need not go on.
     is_cancelled: AtomicBool,
@@ -53,7 +54,8 @@ pub(super) fn load<S: Source>(
     published.node().loading_since = Some(started);
     let moves = numbers::restore(keeper.databases, &old.places);
     let (old, new) = (old.clone(), keeper.layout());
-    let load = Arc::new(Load { open, old, new, moves, published: published.clone(), is_cancelled: false.into() });
+    let skips_stubs = keeper.tiering.loss.is_some();
+    let load = Arc::new(Load { open, old, new, moves, skips_stubs, published: published.clone(), is_cancelled: false.into() });
     let (of_cores, mut looks_count) = (load.clone(), 0u64);
     let is_embedded = keeper.config.is_embedded;
     let mut watch = || {
@@ -77,6 +79,10 @@ pub(super) fn load<S: Source>(
         supervisor::status("");
     }
     let recovered = report(&loads, started);
+    if let Some(loss) = &keeper.tiering.loss {
+        let count = units::grouped(loads.iter().map(|load| load.loaded.skipped_stubs).sum());
+        log::warn!("up to {count} items whose values were on flash are dropped: {loss}");
+    }
     if recovered.damaged_bytes > 0 {
         let cut_keys =
             name_cut_keys(&loads).inspect(|keys| log::error!("these keys have lost all changes after the damage: {keys}"));
@@ -112,6 +118,9 @@ where
     fn fill(&self, shard: &mut Shard) -> Result<Option<CoreLoad>, String> {
         let now = || Timestamp { unix_ms: unix_ms() };
         let (mut loader, mut parts, mut before_bytes) = (Loader::new(&self.moves), Vec::new(), 0);
+        if self.skips_stubs {
+            loader.skip_stubs();
+        }
         let old_cores = old_cores(&self.old, &self.new, shard.id.0);
         for old_core in old_cores.clone() {
             let (mut source, mut reader) = (self.open)(old_core)?;
@@ -178,7 +187,7 @@ fn report(loads: &[CoreLoad], started: Instant) -> Recovered {
     let sum = |figure: fn(&disk::Recovered) -> u64| parts.values().map(|part| figure(part)).sum::<u64>();
     let (items, elapsed) = (loads.iter().map(|load| load.loaded.items).sum(), started.elapsed());
     let (damaged_bytes, torn_bytes) = (sum(|part| part.damaged_bytes), sum(|part| part.torn_bytes));
-    let skipped: u64 = loads.iter().map(|load| load.loaded.skipped).sum();
+    let skipped: u64 = loads.iter().map(|load| load.loaded.skipped - load.loaded.skipped_stubs).sum();
     let noun = if items == 1 { "item" } else { "items" };
     event!("loaded {} {noun} in {}", units::grouped(items), units::short_time(elapsed.as_secs_f64()));
     if torn_bytes > 0 {

@@ -22,7 +22,7 @@ use super::keeper::{Done, Keeper};
 use super::shares::Shares;
 use super::state::{Generation, LOG_FOLDER, Layout};
 use super::status::{CoreFigures, LogStatus};
-use super::{Fsync, Persistence, Refused};
+use super::{Fsync, Persistence, Refused, tier};
 use crate::disk::{Log, LogOptions, Syncing, Trouble};
 use crate::limits;
 use crate::logging::event;
@@ -164,6 +164,7 @@ pub(super) fn open_reserve(keeper: &mut Keeper) -> bool {
 
 pub(super) fn turn_log_on(keeper: &mut Keeper) -> Result<(), String> {
     if !keeper.logging.is_on {
+        tier::record(keeper, true)?;
         begin_generation(keeper)?;
         (keeper.logging.is_on, keeper.logging.is_abandoned, keeper.logging.error) = (true, false, None);
         open_reserve(keeper);

@@ -22,6 +22,7 @@ mod snapshots;
 mod stage;
 pub mod state;
 mod status;
+mod tier;
 pub(super) mod voter;
 mod warm;
 
@@ -37,6 +38,7 @@ pub use self::recovery::{check, recover};
 pub use self::stage::Stage;
 use self::status::Published;
 pub use self::status::{Fsync, Loading, SavePoint, Settings, Status};
+pub(super) use self::tier::check_flash;
 pub use self::warm::MemoryFile;
 use crate::call::databases::Databases;
 

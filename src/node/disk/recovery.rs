@@ -3,7 +3,7 @@
 //! | the folder holds | the node keeps a log | it keeps none |
 //! |---|---|---|
 //! | a log of the same layout | load, go on with it | load, replace it by a snapshot |
-//! | a log of another layout, or a damaged one with `--allow_loss` | load, new generation | the same |
+//! | a log of another layout, or a damaged one with `--allow_loss`, or one whose flash files are lost | load, new generation | the same |
 //! | a snapshot | load, new generation | load |
 //!
 //! No item file changes before all cores have loaded, and old files go only after `state` names new ones. So a start may be cut anywhere.
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 
 use super::loading::{self, CoreLoad};
 use super::state::{Membership, State};
-use super::{Keeper, MemoryFile, Stage, folder, logging, snapshots};
+use super::{Keeper, MemoryFile, Stage, folder, logging, snapshots, tier};
 use crate::call::databases::Databases;
 use crate::disk::{Log, Trouble};
 use crate::membership::table;
@@ -30,7 +30,7 @@ pub fn check(config: &Config) -> Result<(), String> {
     let Config { options, disk, .. } = config;
     let Some(path) = &options.data_dir else { return Ok(()) };
     let Some(state) = State::read(path)? else {
-        return if disk.durability == Durability::None { Ok(()) } else { folder::check_new(path, options) };
+        return if disk.durability == Durability::None { Ok(()) } else { folder::check_new(path, config) };
     };
     // The default id holds the port, which may be known only later.
     if !disk.adopts && options.addresses.iter().all(|address| address.port() != 0) {
@@ -69,11 +69,13 @@ pub fn recover(
     plan: Option<&RingPlan>,
 ) -> Result<(), String> {
     (keeper.databases, keeper.membership) = (databases, Membership::of(plan));
-    if let Some(path) = keeper.config.memory_file() {
-        keeper.memory_file = Some(MemoryFile::load(path, keeper, stage, plan)?);
+    if let Some(path) = keeper.config.disk.memory_file.clone() {
+        keeper.memory_file = Some(MemoryFile::load(&path, keeper, stage, plan)?);
     } else if keeper.folder.is_some() {
         let own = plan.and_then(|plan| plan.begun.as_ref()).and_then(|begun| begun.table.get(begun.me.as_str()));
-        keeper.claim()?.enter(Membership::of(plan), own.is_some_and(|own| own.state == table::State::Joining))?;
+        let (is_joining, allows_loss) =
+            (own.is_some_and(|own| own.state == table::State::Joining), keeper.config.disk.allows_loss);
+        keeper.claim()?.enter(Membership::of(plan), is_joining, allows_loss)?;
         recover_folder(keeper, stage)?;
     }
     let published = keeper.handle.published.clone();
@@ -88,6 +90,10 @@ pub fn recover(
 }
 
 fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
+    if keeper.claim()?.state.log.is_none() {
+        // A new member has just moved its log aside.
+        tier::begin(keeper)?;
+    }
     let loads = load_folder(keeper, stage)?;
     // Cleaning would reuse the damaged files, and until then every start would need the option.
     let has_lost = keeper.config.disk.allows_loss && keeper.handle.published.node().recovery.damaged_bytes > 0;
@@ -97,8 +103,10 @@ fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
     // Writes the owner. Files that a crash has left must go before their numbers are used again.
     keeper.commit(|_| ())?;
     keeper.sweep()?;
+    tier::record(keeper, keeper.logging.is_on)?;
+    let is_intact = !has_lost && keeper.tiering.loss.is_none();
     match (keeper.claim()?.state.log.clone(), keeper.logging.is_on) {
-        (Some(log), true) if log.layout == keeper.layout() && !has_lost => resume_log(keeper, stage, log.number, loads)?,
+        (Some(log), true) if log.layout == keeper.layout() && is_intact => resume_log(keeper, stage, log.number, loads)?,
         (_, true) => create_log(keeper, stage).inspect_err(|_| sweep_failure(keeper))?,
         (Some(_), false) => {
             snapshots::save_now(keeper, stage).inspect_err(|_| sweep_failure(keeper))?;
@@ -108,6 +116,7 @@ fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
         (None, false) => {}
     }
     keeper.sweep()?;
+    tier::renew(keeper)?;
     let is_short = logging::open_reserve(keeper);
     let restrict = move |core: &mut Core| {
         core.disk().into_iter().for_each(|(disk, shard)| disk.take_only_deletes(shard, is_short));

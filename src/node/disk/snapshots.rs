@@ -13,7 +13,7 @@ use super::folder::{self, unwritable};
 use super::keeper::{Done, Keeper};
 use super::state::{Snapshot, State};
 use super::{Refused, STOPPING, SavePoint, Stage, voter};
-use crate::disk::SnapshotWriter;
+use crate::disk::{Fault, SnapshotWriter};
 use crate::node::ring::members;
 use crate::runtime::core::Core;
 use crate::runtime::os::clock::unix_ms;
@@ -66,7 +66,10 @@ impl SnapshotPlan {
         let origin = self.snapshot.layout.origin(self.snapshot.number.unwrap_or(0), index);
         let path = self.snapshot.path(&self.data_dir, index);
         core.start_snapshot(SnapshotWriter::new(&path, origin, super::seed()), move |result| {
-            done(result.map(drop).map_err(|fault| unwritable(&path, &std::io::Error::from_raw_os_error(fault.0))));
+            done(result.map(drop).map_err(|fault| match fault {
+                Fault::COLD_VALUE => UNREADABLE.into(),
+                Fault(number) => unwritable(&path, &std::io::Error::from_raw_os_error(number)),
+            }));
         });
     }
 }
@@ -210,5 +213,6 @@ fn name_snapshot(keeper: &mut Keeper, plan: SnapshotPlan) -> Result<(), String> 
     Ok(())
 }
 
+const UNREADABLE: &str = "a value that may not be evicted cannot be read from --flash; check that disk, and set or delete the keys whose reads fail.";
 /// Between a failed snapshot and the next one of the schedule, as in Redis.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -1,7 +1,7 @@
 //! The file `state`: whose folder this is, and which of its files count.
 //!
 //! ```text
-//!   pbcache data 3 \n  one line of JSON \n  XXH3-64 of both lines, in hex \n
+//!   pbcache data 4 \n  one line of JSON \n  XXH3-64 of both lines, in hex \n
 //! ```
 //!
 //! A log or a snapshot exists from the moment at which `state` names it. The file is replaced as a whole, so a crash leaves the old items
@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Fsync;
 use crate::disk::{End, EpochEnd, FORMAT, Origin, Reader, common_ends};
 use crate::limits;
+use crate::node::flash::SavedTier;
 use crate::node::ring::RingPlan;
 use crate::runtime::os::disk_files::Files;
 
@@ -36,6 +37,9 @@ pub struct State {
     pub snapshot: Option<Snapshot>,
     /// Why the next start is empty. The snapshot is then not loaded either: it would bring deleted items back.
     pub cold_reason: Option<String>,
+    /// The files into which the stubs of the log point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) flash: Option<SavedTier>,
 }
 
 /// One stay of a node in a ring.
@@ -123,7 +127,7 @@ impl State {
 
     /// The same owner, without items.
     pub fn emptied(&self) -> Self {
-        Self { log: None, snapshot: None, cold_reason: None, ..self.clone() }
+        Self { log: None, snapshot: None, cold_reason: None, flash: None, ..self.clone() }
     }
 
     fn encode(&self) -> io::Result<Vec<u8>> {
@@ -154,8 +158,9 @@ impl State {
             return Err(damaged());
         }
         let state: Self = serde_json::from_str(json).map_err(|_| damaged())?;
-        let is_valid =
-            state.log.iter().all(|log| log.layout.is_valid()) && state.snapshot.iter().all(|one| one.layout.is_valid());
+        let is_valid = state.log.iter().all(|log| log.layout.is_valid())
+            && state.snapshot.iter().all(|one| one.layout.is_valid())
+            && state.flash.iter().all(SavedTier::is_valid);
         if is_valid { Ok(state) } else { Err(damaged()) }
     }
 }

@@ -36,6 +36,7 @@ pub(super) struct Locked {
 pub(super) struct Look {
     pub found: Found,
     pub place: Place,
+    pub length_bytes: u64,
     /// The file system, by its device.
     pub device: u64,
     /// The space that the file still needs, and that its file system has.
@@ -67,6 +68,7 @@ fn look_at_file(option: &FlashFile, metadata: &Metadata) -> Result<Look, String>
     Ok(Look {
         found: read_own_head(&file, option)?,
         place: Place::Existing { device: metadata.dev(), inode: metadata.ino() },
+        length_bytes: metadata.len(),
         device: metadata.dev(),
         // By its length, not its blocks: a file system that compresses never gives a file all its blocks.
         needed_bytes: option.size_bytes.saturating_sub(metadata.len()),
@@ -90,6 +92,7 @@ fn look_at_folder(option: &FlashFile, data_dir: Option<&Path>) -> Result<Look, S
         Ok(Look {
             found: Found::Empty,
             place: Place::New(existing.canonicalize()?.join(path.strip_prefix(existing).unwrap_or(&path))),
+            length_bytes: 0,
             device: existing.metadata()?.dev(),
             needed_bytes: option.size_bytes,
             free_bytes: free_bytes(existing).unwrap_or(u64::MAX),
@@ -99,7 +102,7 @@ fn look_at_folder(option: &FlashFile, data_dir: Option<&Path>) -> Result<Look, S
 }
 
 /// Whether a file lies directly in this folder.
-pub(in crate::node) fn is_in(path: &Path, folder: Option<&Path>) -> bool {
+pub(super) fn is_in(path: &Path, folder: Option<&Path>) -> bool {
     let resolve = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     let parent = std::path::absolute(path).ok().and_then(|path| resolve(path.parent()?));
     parent.is_some() && parent == folder.and_then(resolve)
@@ -183,7 +186,7 @@ impl Drop for Locked {
 }
 
 /// Errors are half a sentence with the remedy, as in the functions below.
-pub(super) fn lock(file: &File, operation: libc::c_int) -> Result<(), String> {
+fn lock(file: &File, operation: libc::c_int) -> Result<(), String> {
     // SAFETY: no pointers.
     if unsafe { libc::flock(file.as_raw_fd(), operation | libc::LOCK_NB) } == 0 {
         return Ok(());

@@ -10,6 +10,7 @@
 //! Lives here: the files as a set. Not here: the options (`options::flash`), the start's order (`disk::tier`), the tier's work
 //! (`engine::flash`).
 
+pub(super) mod audit;
 mod file;
 mod head;
 mod saved;
@@ -19,10 +20,10 @@ pub(super) mod troubles;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub(super) use self::file::is_in;
-use self::file::{Locked, Look, sentence};
+use self::file::{Locked, Look, is_in, sentence};
 use self::head::{Found, Head};
-pub(crate) use self::saved::{SavedFile, SavedTier};
+use self::saved::SavedFile;
+pub(crate) use self::saved::SavedTier;
 use super::control::units;
 use super::disk::folder;
 use super::options::Config;
@@ -57,10 +58,12 @@ impl<'a> Past<'a> {
 }
 
 /// The checks that can be made while another process holds the files. Changes nothing.
-pub(super) fn check(config: &Config, past: Past<'_>) -> Result<(), String> {
+///
+/// Returns the reason for a loss of cold values that the start may accept.
+pub(super) fn check(config: &Config, past: Past<'_>) -> Result<Option<String>, String> {
     let (options, data_dir) = (&config.flash.files, config.options.data_dir.as_deref());
     if options.is_empty() {
-        return Ok(());
+        return check_loss(config, past, &[]);
     }
     if options.len() > Address::FILES_MAX {
         let (count, most) = (options.len(), Address::FILES_MAX);
@@ -74,7 +77,30 @@ pub(super) fn check(config: &Config, past: Past<'_>) -> Result<(), String> {
     for (index, option) in options.iter().enumerate() {
         check_beside(option, &looks[index], &looks[..index], past)?;
     }
-    check_sizes(config, region_bytes(config, past, looks.iter().map(|look| look.found)))
+    check_sizes(config, region_bytes(config, past, looks.iter().map(|look| look.found)))?;
+    check_loss(config, past, &looks)
+}
+
+/// Finds the first saved file that this start lacks, and refuses to go on without precious values.
+fn check_loss(config: &Config, past: Past<'_>, looks: &[Look]) -> Result<Option<String>, String> {
+    let Some(saved) = past.with_stubs() else { return Ok(None) };
+    let loss_of = |entry: &SavedFile| {
+        let fault = match config.flash.files.iter().zip(looks).find(|(_, look)| saved.entry_of(look.found) == Some(entry)) {
+            None if looks.is_empty() => "is not given",
+            None => "is missing, replaced or not given",
+            Some((_, look)) if look.length_bytes < entry.size_bytes => "is cut short",
+            Some((option, _)) if option.size_bytes < entry.size_bytes => "is given with a smaller size",
+            Some(_) => return None,
+        };
+        let path = entry.path_in(config.options.data_dir.as_deref());
+        Some(format!("the last run's --flash {}:{}m {fault}", path.display(), entry.size_bytes.div_ceil(1 << 20)))
+    };
+    match saved.files.iter().find_map(loss_of) {
+        Some(loss) if saved.is_precious && !config.disk.allows_loss => Err(format!(
+            "{loss}, so acknowledged writes would be lost; give that file as it was, restore a backup, or start once with --allow_loss."
+        )),
+        loss => Ok(loss),
+    }
 }
 
 /// Checks a file against those that are named before it.
@@ -186,7 +212,7 @@ impl Flash {
     }
 
     /// The record of these files, once they have this identity.
-    pub(super) fn saved(&self, identity: u64) -> SavedTier {
+    pub(super) fn saved(&self, identity: u64, is_precious: bool) -> SavedTier {
         let entry = |Numbered { locked, number }: &Numbered| {
             let FlashFile { path, size_bytes, .. } = &locked.option;
             let name = path.file_name().filter(|_| is_in(path, self.data_dir.as_deref())).map(Path::new);
@@ -194,7 +220,7 @@ impl Flash {
             SavedFile { number: *number, size_bytes: *size_bytes, path: path.to_string_lossy().into_owned() }
         };
         let files = self.files.iter().map(entry).collect();
-        SavedTier { identity, next: None, region_bytes: self.regions.region_bytes() as u32, files }
+        SavedTier { identity, next: None, region_bytes: self.regions.region_bytes() as u32, is_precious, files }
     }
 }
 
@@ -217,7 +243,8 @@ fn number(files: &[Locked], past: Past<'_>) -> Result<Vec<u8>, String> {
     let is_taken = |number: &u8| saved.is_some_and(|saved| saved.files.iter().any(|file| file.number == *number));
     let mut unused = (0..Address::FILES_MAX as u8).filter(|number| !is_taken(number));
     let number_of = |file: &Locked| {
-        let number = saved.and_then(|saved| saved.entry_of(file.found)).map(|entry| entry.number).or_else(|| unused.next());
+        let entry = saved.and_then(|saved| saved.entry_of(file.found)).filter(|entry| file.old_bytes() >= entry.size_bytes);
+        let number = entry.map(|entry| entry.number).or_else(|| unused.next());
         let fault = format!("is new, and would make more than {} files with those of the last start", Address::FILES_MAX);
         number.ok_or_else(|| sentence(&file.option.path, &format!("{fault}; start once without it")))
     };

@@ -25,6 +25,8 @@ pub(crate) struct SavedTier {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
     pub region_bytes: u32,
+    /// The node was more than a cache, so a start may not drop these values unasked.
+    pub is_precious: bool,
     pub files: Vec<SavedFile>,
 }
 
@@ -41,6 +43,14 @@ impl SavedTier {
         let is_valid =
             |file: &SavedFile| usize::from(file.number) < Address::FILES_MAX && file.size_bytes <= Address::FILE_BYTES_MAX;
         Regions::is_region_size(self.region_bytes.into()) && self.files.iter().all(is_valid)
+    }
+
+    /// Drops the files, and the ends of files, that a new tier lacks.
+    pub fn restrict_to(&mut self, new: &Self) {
+        self.files.retain_mut(|file| {
+            let kept = new.files.iter().find(|kept| kept.number == file.number);
+            kept.map(|kept| file.size_bytes = file.size_bytes.min(kept.size_bytes)).is_some()
+        });
     }
 
     pub(super) fn has_identity(&self, identity: u64) -> bool {

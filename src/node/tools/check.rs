@@ -13,6 +13,7 @@ use crate::disk::{Reader, Recovered};
 use crate::membership;
 use crate::node::disk::folder;
 use crate::node::disk::state::{Layout, ORDERED_FOLDER, State};
+use crate::node::flash::audit::Audit;
 use crate::node::ordered;
 use crate::node::ring::members;
 use crate::runtime::os::clock::unix_ms;
@@ -27,6 +28,12 @@ pub fn run(folder: &Path) -> Result<String, String> {
         None => return Err(format!("{place} has no file 'state'; give a --data_dir or a whole backup.")),
     };
     if let Some(log) = &state.log {
+        if let Some(tier) = &state.flash {
+            for entry in &tier.files {
+                let outcome = report.audit.open(tier, entry, folder);
+                report.add("flash file", outcome);
+            }
+        }
         let log = log.clone().cut_at_epoch(folder);
         report.add_cores("log", &log.layout, |core| log.open(folder, core));
     }
@@ -41,7 +48,7 @@ pub fn run(folder: &Path) -> Result<String, String> {
     if let Some(outcome) = read_members(folder).transpose() {
         report.add("member table", outcome);
     }
-    let Report { lines, is_unreadable, damaged_bytes } = report;
+    let Report { lines, is_unreadable, damaged_bytes, .. } = report;
     let fault = match state.cold_reason {
         _ if (is_unreadable || damaged_bytes > 0) && (is_in_use(folder) || is_in_use(&folder.join(ORDERED_FOLDER))) => {
             "is in use, so its files may have changed while they were read; check a backup of it, or stop the node".into()
@@ -62,6 +69,7 @@ struct Report {
     lines: String,
     is_unreadable: bool,
     damaged_bytes: u64,
+    audit: Audit,
 }
 
 impl Report {
@@ -84,7 +92,7 @@ impl Report {
     fn read(&mut self, mut files: Files, mut reader: Reader) -> Result<String, String> {
         let mut records_count = 0;
         while let Some(records) = reader.next(&mut files).map_err(|error| error.to_string())? {
-            records_count += records.count();
+            records_count += records.inspect(|record| self.audit.take(record)).count();
         }
         let Recovered { read_bytes, damaged_bytes, torn_bytes, .. } = reader.finish();
         self.damaged_bytes += damaged_bytes;
@@ -95,7 +103,10 @@ impl Report {
         if torn_bytes > 0 {
             _ = write!(text, ", {torn_bytes} bytes of an unfinished write at the end");
         }
-        Ok(text)
+        match self.audit.finish() {
+            0 => Ok(text),
+            count => Err(format!("{text}, {count} values on flash are damaged or missing")),
+        }
     }
 }
 

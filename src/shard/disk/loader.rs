@@ -53,6 +53,7 @@ pub struct Loader {
     is_damaged: bool,
     skips_stubs: bool,
     skipped: u64,
+    skipped_stubs: u64,
 }
 
 /// The state of the origin that is being read.
@@ -84,6 +85,8 @@ pub struct Loaded {
     pub items: u64,
     /// Items that were left out, because they are too long for this node or are no value of their type.
     pub skipped: u64,
+    /// The part of `skipped` that [`Loader::skip_stubs`] has caused.
+    pub(crate) skipped_stubs: u64,
     /// Stored keys whose later changes built on a damaged record, up to `CUT_KEYS_MAX`.
     pub(crate) cut_keys: Vec<Box<[u8]>>,
     pub(super) entries: Entries,
@@ -119,7 +122,7 @@ impl Loader {
         Self { moves: moves.to_vec(), ..Self::default() }
     }
 
-    /// Leaves out the items whose values are on flash, because their files are lost. They count as skipped, even if they are precious.
+    /// Leaves out the items whose values lie outside the shard's flash files. They count as skipped, even if they are precious.
     pub fn skip_stubs(&mut self) {
         self.skips_stubs = true;
     }
@@ -215,7 +218,14 @@ impl Loader {
             shard.engine.observe(self.version_limit);
         }
         let (items, cut_keys) = (shard.engine.statistics().items_count, self.cut_keys.into_iter().collect());
-        Ok(Loaded { items, skipped: self.skipped, cut_keys, entries, duplicates: self.duplicates })
+        Ok(Loaded {
+            items,
+            skipped: self.skipped,
+            skipped_stubs: self.skipped_stubs,
+            cut_keys,
+            entries,
+            duplicates: self.duplicates,
+        })
     }
 
     #[inline]
@@ -339,15 +349,16 @@ impl Loader {
     #[inline]
     fn take_stub(&mut self, engine: &mut Engine, replica: &Replica<'_>, uses: u8) -> Result<(), LoadError> {
         let kind = replica.typing.kind;
-        if self.skips_stubs {
-            engine.skip(&replica.key);
-            self.skipped += 1;
-            return Ok(());
-        }
         if kind != Kind::STRING && engine.registry().type_of(kind).is_none() {
             return Err(LoadError::UnknownType(kind));
         }
         let Some(restored) = engine.restore_stub(replica) else {
+            if self.skips_stubs {
+                engine.skip(&replica.key);
+                self.skipped += 1;
+                self.skipped_stubs += 1;
+                return Ok(());
+            }
             return Err(if engine.has_flash() { LoadError::OtherFlash } else { LoadError::NoFlash });
         };
         if uses > 0 {

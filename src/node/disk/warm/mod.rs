@@ -20,10 +20,11 @@ use serde::{Deserialize, Serialize};
 use self::file::{Head, Lane, StripedFile};
 use self::lanes::LaneSource;
 use super::state::{Layout, Membership};
-use super::{Keeper, Stage, loading, numbers};
+use super::{Keeper, Stage, loading, numbers, tier};
 use crate::call::databases::Databases;
 use crate::cluster::view::View;
 use crate::node::control::units;
+use crate::node::flash::SavedTier;
 use crate::node::options::Options;
 use crate::node::ring::{self, RingPlan};
 use crate::node::start::StartError;
@@ -35,6 +36,7 @@ pub struct MemoryFile {
     options: Options,
     databases: &'static Databases,
     member: Member,
+    flash: Option<SavedTier>,
 }
 
 /// The description of a sealed file, as JSON. The names of the fields are part of the format.
@@ -45,6 +47,9 @@ struct Label {
     layout: Layout,
     /// Of each core's snapshot, in bytes.
     lengths: Vec<u64>,
+    /// The files into which the stubs point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    flash: Option<SavedTier>,
 }
 
 /// The node for which a ring remembers writes and deletes.
@@ -61,13 +66,19 @@ impl MemoryFile {
         StripedFile::open(path).and_then(|file| file.head()).map(drop).map_err(|fault| StartError(sentence(path, &fault)))
     }
 
+    /// The flash files that a sealed file needs.
+    pub(super) fn saved_tier(path: &Path) -> Option<SavedTier> {
+        let Head::Sealed(label) = StripedFile::open(path).and_then(|file| file.head()).ok()? else { return None };
+        serde_json::from_slice::<Label>(&label).ok()?.flash.filter(SavedTier::is_valid)
+    }
+
     /// Locks the file, moves its items into the cores, and leaves it empty.
-    pub(super) fn load(path: &Path, keeper: &Keeper, stage: &Stage, plan: Option<&RingPlan>) -> Result<Self, String> {
+    pub(super) fn load(path: &Path, keeper: &mut Keeper, stage: &Stage, plan: Option<&RingPlan>) -> Result<Self, String> {
         let (options, databases) = (keeper.config.options.clone(), keeper.databases);
         let node = ring::own_id(&options).map_err(|error| error.0)?;
         let member = Member { node, cluster: options.cluster_name.clone(), membership: Membership::of(plan) };
         let (file, head) = open(path)?;
-        let this = Self { path: path.into(), file, options, databases, member };
+        let mut this = Self { path: path.into(), file, options, databases, member, flash: None };
         let unwritable =
             |error| sentence(path, &format!("cannot be written: {error}; free some space, or choose another path"));
         match this.examine(head, plan.and_then(|plan| plan.view.as_deref())) {
@@ -90,6 +101,8 @@ impl MemoryFile {
             }
         }
         this.file.clear().map_err(unwritable)?;
+        tier::begin(keeper)?;
+        this.flash = tier::saved(keeper);
         if let Some(free_bytes) = this.file.free_bytes().filter(|bytes| bytes >> 20 < this.options.memory_mb) {
             let (place, free) = (path.display(), units::bytes(free_bytes as f64));
             log::warn!(
@@ -122,13 +135,18 @@ impl MemoryFile {
             poured.and_then(|length| target.sync().map(|()| length)).map_err(|error| error.to_string())
         })?;
         // The layout is taken again: a SWAPDB may have come during the drain.
-        let label = serde_json::to_vec(&Label { member: self.member_of(view), layout: self.layout(), lengths });
+        let label = serde_json::to_vec(&Label {
+            member: self.member_of(view),
+            layout: self.layout(),
+            lengths,
+            flash: self.flash.clone(),
+        });
         file.seal(&label.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 
     /// The snapshots to load, or the reason for an empty start.
     fn examine(&self, head: Head, view: Option<&View>) -> Result<(Layout, Vec<LaneSource>), &'static str> {
-        let Label { member, layout, lengths } = match head {
+        let Label { member, layout, lengths, .. } = match head {
             Head::New => return Err("the memory file is new"),
             Head::Unsealed => return Err("the last process did not stop gracefully, or could not write the memory file"),
             Head::Damaged => return Err(DAMAGED),

@@ -7,6 +7,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
@@ -51,4 +52,15 @@ impl Workers {
     }
 }
 
+impl Drop for Workers {
+    /// Waits for the threads: a late write must not land in files that the next process has locked.
+    fn drop(&mut self) {
+        (self.reads, self.writes) = (unbounded().0, unbounded().0);
+        let deadline = Instant::now() + STOP_WAIT;
+        while self.finished.recv_deadline(deadline).is_ok() {}
+    }
+}
+
 const READERS_COUNT: usize = 4;
+/// A disk that hangs must not keep the node from stopping.
+const STOP_WAIT: Duration = Duration::from_secs(5);

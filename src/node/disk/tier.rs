@@ -1,0 +1,98 @@
+//! Orders the steps of the flash files around a load.
+//!
+//! ```text
+//!   no stubs are saved   lock -> new identity -> open the regions -> load, and spill -> `record` -> open the log
+//!   stubs are saved      lock -> load -> open the log, replace it, or clear the memory file -> `renew` -> open the regions
+//! ```
+//!
+//! So no region is written while saved stubs count but no journal is open, and a start that is refused changes no value.
+//!
+//! Lives here: this order. Not here: the files, and the reasons to refuse them (`node::flash`).
+
+use std::sync::Arc;
+
+use super::state::State;
+use super::{Keeper, MemoryFile, loading};
+use crate::node::flash::{self, Flash, Past, SavedTier};
+use crate::node::options::Config;
+use crate::runtime::os::flash_files::Tier;
+
+/// The keeper's knowledge of the flash files.
+#[derive(Default)]
+pub(super) struct Tiering {
+    /// The identity of the files, once this start has given them one.
+    identity: Option<u64>,
+    /// Why the start leaves out some cold values.
+    pub loss: Option<String>,
+}
+
+/// The checks of the flash files that can be made while another process holds them.
+pub(in crate::node) fn check_flash(config: &Config) -> Result<(), String> {
+    let state = match config.options.data_dir.as_deref().map(State::read) {
+        Some(Err(sentence)) if !config.flash.files.is_empty() => return Err(sentence),
+        state => state.and_then(Result::ok).flatten(),
+    };
+    let label = config.memory_file().and_then(MemoryFile::saved_tier);
+    flash::check(config, past(state.as_ref(), label.as_ref())).map(drop)
+}
+
+/// A memory file's label wins: a folder beside such a file has no items.
+fn past<'a>(state: Option<&'a State>, label: Option<&'a SavedTier>) -> Past<'a> {
+    let saved = label.or(state.and_then(|state| state.flash.as_ref()));
+    Past { saved, has_stubs: label.is_some() || (saved.is_some() && state.is_some_and(|state| state.log.is_some())) }
+}
+
+impl Keeper {
+    /// Locks the files of `--flash`, and returns the cores' part of them.
+    pub(in crate::node) fn open_flash(&mut self) -> Result<Option<Tier>, String> {
+        let label = self.config.memory_file().and_then(MemoryFile::saved_tier);
+        let past = past(self.folder.as_ref().map(|folder| &folder.state), label.as_ref());
+        self.tiering.loss = flash::check(&self.config, past)?;
+        self.flash = Flash::open(&self.config, past)?.map(Arc::new);
+        if !past.has_stubs {
+            begin(self)?;
+        }
+        self.flash.as_ref().map(|flash| flash.tier(&self.config)).transpose()
+    }
+}
+
+/// Gives the files an identity that nothing saved has, and opens the regions. Does nothing if this start has done so.
+pub(super) fn begin(keeper: &mut Keeper) -> Result<(), String> {
+    let Some(flash) = keeper.flash.as_ref().filter(|_| keeper.tiering.identity.is_none()) else { return Ok(()) };
+    let identity = super::seed();
+    flash.stamp(identity, false)?;
+    keeper.tiering.identity = Some(identity);
+    flash.open_regions();
+    Ok(())
+}
+
+/// The record of the files; `None` without any, and until they have their new identity.
+pub(super) fn saved(keeper: &Keeper) -> Option<SavedTier> {
+    Some(keeper.flash.as_ref()?.saved(keeper.tiering.identity?, loading::must_lose_nothing(keeper)))
+}
+
+/// Names the files in `state`, before a log gets a stub of them. Does nothing until they have their new identity.
+pub(super) fn record(keeper: &mut Keeper, has_log: bool) -> Result<(), String> {
+    let Some((saved, flash)) = saved(keeper).zip(keeper.flash.clone()) else { return Ok(()) };
+    let (identity, is_precious) = (saved.identity, saved.is_precious && has_log);
+    keeper.commit(|state| state.flash = Some(saved))?;
+    flash.stamp(identity, is_precious)
+}
+
+/// Renews the identity of files whose stubs were loaded, and opens the regions. The log has no stub of a lost file any more.
+pub(super) fn renew(keeper: &mut Keeper) -> Result<(), String> {
+    let Some(flash) = keeper.flash.clone() else { return keeper.commit(|state| state.flash = None) };
+    let Some(mut old) = keeper.claim()?.state.flash.clone().filter(|_| keeper.tiering.identity.is_none()) else {
+        return Ok(());
+    };
+    // Some heads may have the identity of a start that was cut.
+    let identity = *old.next.get_or_insert_with(super::seed);
+    let new = flash.saved(identity, loading::must_lose_nothing(keeper));
+    old.restrict_to(&new);
+    keeper.commit(|state| state.flash = Some(old))?;
+    flash.stamp(identity, new.is_precious && keeper.logging.is_on)?;
+    keeper.commit(|state| state.flash = Some(new))?;
+    keeper.tiering.identity = Some(identity);
+    flash.open_regions();
+    Ok(())
+}
