@@ -79,7 +79,7 @@ pub(super) fn start(mut config: Config, registry: &'static Registry) -> Result<N
     let view = plan.as_ref().and_then(|plan| plan.view.clone());
     view.iter().try_for_each(|view| check_behind(view.ring.redundancy()))?;
     let shared = shared(&options, plan.as_ref(), modes, pinned, ordered.keys.clone());
-    keeper.open_flash().map_err(StartError)?.map(|tier| shared.services.flash.set(tier));
+    disk::open_flash(&mut keeper).map_err(StartError)?.map(|tier| shared.services.flash.set(tier));
     keeper.config().redis.sentinel.iter().for_each(|sentinel| _ = shared.services.sentinel.set(sentinel.clone()));
     // At once, because the settings of TLS read as their defaults until then.
     let listening = tls.configure(&shared, &options);

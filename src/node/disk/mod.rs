@@ -38,7 +38,7 @@ pub use self::recovery::{check, recover};
 pub use self::stage::Stage;
 use self::status::Published;
 pub use self::status::{Fsync, Loading, SavePoint, Settings, Status};
-pub(super) use self::tier::check_flash;
+pub(super) use self::tier::{check_flash, open_flash};
 pub use self::warm::MemoryFile;
 use crate::call::databases::Databases;
 

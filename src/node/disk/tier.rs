@@ -9,10 +9,11 @@
 //!
 //! Lives here: this order. Not here: the files, and the reasons to refuse them (`node::flash`).
 
+use std::path::Path;
 use std::sync::Arc;
 
 use super::state::State;
-use super::{Keeper, MemoryFile, loading};
+use super::{Keeper, MemoryFile, folder, loading};
 use crate::node::flash::{self, Flash, Past, SavedTier};
 use crate::node::options::Config;
 use crate::runtime::os::flash_files::Tier;
@@ -42,18 +43,21 @@ fn past<'a>(state: Option<&'a State>, label: Option<&'a SavedTier>) -> Past<'a> 
     Past { saved, has_stubs: label.is_some() || (saved.is_some() && state.is_some_and(|state| state.log.is_some())) }
 }
 
-impl Keeper {
-    /// Locks the files of `--flash`, and returns the cores' part of them.
-    pub(in crate::node) fn open_flash(&mut self) -> Result<Option<Tier>, String> {
-        let label = self.config.memory_file().and_then(MemoryFile::saved_tier);
-        let past = past(self.folder.as_ref().map(|folder| &folder.state), label.as_ref());
-        self.tiering.loss = flash::check(&self.config, past)?;
-        self.flash = Flash::open(&self.config, past)?.map(Arc::new);
-        if !past.has_stubs {
-            begin(self)?;
-        }
-        self.flash.as_ref().map(|flash| flash.tier(&self.config)).transpose()
+/// Locks the files of `--flash`, and returns the cores' part of them.
+pub(in crate::node) fn open_flash(keeper: &mut Keeper) -> Result<Option<Tier>, String> {
+    let config = &keeper.config;
+    let label = config.memory_file().and_then(MemoryFile::saved_tier);
+    let past = past(keeper.folder.as_ref().map(|folder| &folder.state), label.as_ref());
+    keeper.tiering.loss = flash::check(config, past)?;
+    let has_file = |path: &&Path| config.flash.files.iter().any(|file| flash::is_in(&file.path, Some(path)));
+    if let Some(path) = config.options.data_dir.as_deref().filter(has_file) {
+        std::path::absolute(path).and_then(|path| folder::make(&path)).map_err(|error| folder::unwritable(path, &error))?;
     }
+    keeper.flash = Flash::open(config, past)?.map(Arc::new);
+    if !past.has_stubs {
+        begin(keeper)?;
+    }
+    keeper.flash.as_ref().map(|flash| flash.tier(&keeper.config)).transpose()
 }
 
 /// Gives the files an identity that nothing saved has, and opens the regions. Does nothing if this start has done so.

@@ -102,7 +102,7 @@ fn look_at_folder(option: &FlashFile, data_dir: Option<&Path>) -> Result<Look, S
 }
 
 /// Whether a file lies directly in this folder.
-pub(super) fn is_in(path: &Path, folder: Option<&Path>) -> bool {
+pub(in crate::node) fn is_in(path: &Path, folder: Option<&Path>) -> bool {
     let resolve = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     let parent = std::path::absolute(path).ok().and_then(|path| resolve(path.parent()?));
     parent.is_some() && parent == folder.and_then(resolve)

@@ -20,12 +20,12 @@ pub(super) mod troubles;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use self::file::{Locked, Look, is_in, sentence};
+pub(super) use self::file::is_in;
+use self::file::{Locked, Look, sentence};
 use self::head::{Found, Head};
 use self::saved::SavedFile;
 pub(crate) use self::saved::SavedTier;
 use super::control::units;
-use super::disk::folder;
 use super::options::Config;
 use super::options::flash::FlashFile;
 use crate::engine::flash::{Address, Options, Regions};
@@ -161,9 +161,6 @@ impl Flash {
         let (options, data_dir) = (&config.flash.files, config.options.data_dir.clone());
         if options.is_empty() {
             return Ok(None);
-        }
-        if let Some(path) = data_dir.as_deref().filter(|path| options.iter().any(|option| is_in(&option.path, Some(path)))) {
-            std::path::absolute(path).and_then(|path| folder::make(&path)).map_err(|error| folder::unwritable(path, &error))?;
         }
         let mut locked = Vec::new();
         let prepared = options
