@@ -39,7 +39,7 @@ impl Site {
         Self { data: root.join("data"), root, node_id: "one", port }
     }
 
-    fn command(&self, port: u16, options: &str) -> Command {
+    pub fn command(&self, port: u16, options: &str) -> Command {
         let mut command =
             server::command(port, &["--cores", "2", "-m", "32", "--disable_tuning_hint", "--node_id", self.node_id]);
         command.arg("--data_dir").arg(&self.data).args(options.split_whitespace()).env("PBCACHE_DISK_SWITCHES", &self.root);
@@ -76,7 +76,7 @@ impl Site {
         entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix)).map(|entry| entry.path()).collect()
     }
 
-    fn logs(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub fn logs(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         self.paths("log", "").into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
     }
 }
@@ -176,7 +176,7 @@ fn no_refused_start_costs_an_item() {
     site.is_refused(&format!("-e {}", site.root.join("memory").display()), "--memory_file would ignore");
     site.is_refused("--durability always --cluster_name other", "of the cluster 'pbcache'");
     for (wrong, reason) in [
-        (state.replace("data 3", "data 999"), "newer pbcache (format 999)"),
+        (state.replace(&format!("data {}", pbcache::storage::FORMAT), "data 999"), "newer pbcache (format 999)"),
         (state.replace("\"cores\":2", "\"cores\":1"), "damaged"),
         (state[..state.len() / 2].into(), "damaged"),
         (String::new(), "damaged"),

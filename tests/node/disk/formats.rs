@@ -1,7 +1,7 @@
 //! The files of every released format open whole, and `pbcache check` tells whole folders from damaged ones.
 //!
-//! `tests/data/formats/storage/N` holds what format N made of [`write`]: a data folder with a log and a snapshot, and a memory file. It never
-//! changes once N is released. For a new format, `FORMATS_WRITE=1` makes the missing folder.
+//! `tests/data/formats/storage/N` holds what format N made of [`write`]: a data folder with a log and a snapshot, and a memory file. Its
+//! folder `cold` has a log with stubs. It never changes once N is released. For a new format, `FORMATS_WRITE=1` makes the missing folder.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,10 +11,14 @@ use std::process::Command;
 
 use pbcache::storage::FORMAT;
 
-use crate::disk::folder::{PATIENCE, Site, array};
+use crate::disk::folder::{PATIENCE, Site, array, until};
 use crate::server::{Client, Server};
 
 const OPTIONS: &str = "--durability everysec -m 8 --disk_size 16 --database 3=together,keep";
+const COLD_OPTIONS: &str =
+    "--durability always --on_disk_error serve --cores 1 -m 8 --disk_size 16 --flash 32m --flash_compression lz4";
+/// The first format with stubs.
+const COLD_FORMAT: u16 = 4;
 
 /// Gives a node items of every type, short and long, by every kind of record.
 fn write(server: &Server) {
@@ -131,7 +135,38 @@ fn make_fixture() {
     write(&server);
     server.signal(libc::SIGUSR1);
     assert_eq!(server.wait(PATIENCE), Some(0));
+    make_cold_fixture(&site.root.join("cold"));
     copy(&site.root, &fixture(FORMAT));
+}
+
+/// Records a data folder whose log has stubs, and its flash file without the zeros at the end.
+fn make_cold_fixture(target: &Path) {
+    let site = Site::new();
+    let mut command = site.command(site.port, COLD_OPTIONS);
+    command.env("PBCACHE_SPILL_AT_ONCE", "1");
+    let mut server = Server::spawn(command, site.port);
+    let mut client = connect(&server);
+    let sets: String = cold_values().iter().map(|(key, value)| array(&format!("SET {key} {value}"))).collect();
+    client.ask(sets, "+OK\r\n+OK\r\n");
+    let stat = |name| connect(&server).stat("flash", name);
+    // A buffer is written when it is full.
+    until(|| {
+        client.ask(array(&format!("SET filler {}", cold_values()[1].1)).repeat(20), "+OK\r\n".repeat(20));
+        stat("written_bytes") != "0" && stat("pending_io") == "0"
+    });
+    client.ask(array("DEL filler"), ":1\r\n");
+    drop(client);
+    server.signal(libc::SIGTERM);
+    assert_eq!(server.wait(PATIENCE), Some(0));
+    copy(&site.data, target);
+    let bytes = fs::read(target.join("flash")).unwrap();
+    fs::write(target.join("flash"), &bytes[..=bytes.iter().rposition(|byte| *byte != 0).unwrap()]).unwrap();
+}
+
+/// One value that is stored compressed, and one that is not.
+fn cold_values() -> [(&'static str, String); 2] {
+    let noise = (1..40u64).map(|index| format!("{:x}", index.pow(5).wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect();
+    [("compressed", "0123456".repeat(99)), ("plain", noise)]
 }
 
 /// The exit code and the words of `pbcache check`.
@@ -155,6 +190,15 @@ fn the_files_of_every_format_have_all_their_items() {
         assert!(read(&site.start(OPTIONS).server) == items, "the log of format {format}");
         assert!(read(&restored.start(OPTIONS).server) == items, "the snapshot of format {format}");
         assert!(read(&start_warm(&site.root.join("memory_file"))) == items, "the memory file of format {format}");
+    }
+    for format in COLD_FORMAT..=FORMAT {
+        let site = Site::new();
+        copy(&fixture(format).join("cold"), &site.data);
+        fs::File::options().write(true).open(site.data.join("flash")).unwrap().set_len(32 << 20).unwrap();
+        assert_eq!(check(&site.data).0, Some(0));
+        let mut run = site.start(COLD_OPTIONS);
+        assert_eq!(connect(&run.server).stat("flash", "values"), "2");
+        cold_values().iter().for_each(|(key, value)| assert_eq!(run.say(&format!("GET {key}")), *value));
     }
 }
 

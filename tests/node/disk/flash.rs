@@ -1,0 +1,207 @@
+//! Restarts of a node with more data than memory. The law: a start has every acknowledged value, or is refused and changes nothing.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use super::folder::{PATIENCE, Run, Site, array, until};
+use super::snapshots::tool;
+use crate::server::Server;
+
+const STORE: &str = "-m 16 --database 0=keep --flash 96m";
+const LOGGED: &str = "-m 16 --database 0=keep --flash 96m --durability always";
+/// Their values take 24 MB.
+const KEYS: Range<usize> = 0..1500;
+const BATCH_COUNT: usize = 25;
+
+fn value(key: usize, round: usize) -> String {
+    format!("{key:05}.{round:02}").repeat(2000)
+}
+
+fn sets(keys: &[usize], round: usize) -> String {
+    keys.iter().map(|key| array(&format!("SET key{key} {}", value(*key, round)))).collect()
+}
+
+fn fill(run: &Run, round: usize) {
+    let mut client = run.server.connect();
+    client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    for keys in KEYS.collect::<Vec<_>>().chunks(BATCH_COUNT) {
+        client.ask(sets(keys, round), "+OK\r\n".repeat(keys.len()));
+    }
+    assert_ne!(run.server.connect().stat("flash", "values"), "0");
+}
+
+/// The values of all keys. `Run::say` would read them byte by byte.
+fn read(run: &Run) -> Vec<Option<String>> {
+    let stream = run.server.connect().stream;
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    (&stream).write_all(KEYS.map(|key| array(&format!("GET key{key}"))).collect::<String>().as_bytes()).unwrap();
+    let mut lines = BufReader::new(&stream).lines().map(Result::unwrap);
+    let reply = |key| match lines.next().unwrap() {
+        line if line == "$-1" => None,
+        line if line.starts_with('$') => lines.next(),
+        line => panic!("key{key}: {line}"),
+    };
+    KEYS.map(reply).collect()
+}
+
+#[track_caller]
+fn has(run: &Run, round: usize) {
+    assert_eq!(count_whole(run, round), KEYS.end);
+}
+
+/// Returns the number of keys that are left. Each has the value of this round.
+fn count_whole(run: &Run, round: usize) -> usize {
+    let found = KEYS.zip(read(run)).filter_map(|(key, found)| Some((key, found?)));
+    found.inspect(|(key, found)| assert!(*found == value(*key, round), "key{key}: {found:.80}")).count()
+}
+
+/// Overwrites all keys round after round, from round 1 on, and kills the node after so many writes. Returns those that were acknowledged.
+fn kill_under_load(server: Server, writes_count: usize) -> usize {
+    let (stream, acknowledged) = (server.connect().stream, AtomicUsize::new(0));
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let (mut replies, keys) = (BufReader::new(&stream).lines(), KEYS.collect::<Vec<_>>());
+            for (round, keys) in (1..).flat_map(|round| keys.chunks(BATCH_COUNT).map(move |keys| (round, keys))) {
+                _ = (&stream).write_all(sets(keys, round).as_bytes());
+                for _ in keys {
+                    let Some(Ok(reply)) = replies.next() else { return };
+                    assert_eq!(reply, "+OK");
+                    acknowledged.fetch_add(1, SeqCst);
+                }
+            }
+        });
+        until(|| acknowledged.load(SeqCst) >= writes_count || writer.is_finished());
+        drop(server);
+    });
+    acknowledged.into_inner()
+}
+
+#[test]
+fn a_kill_under_load_and_other_cores_lose_no_cold_value() {
+    for io in ["auto", "epoll"] {
+        let (site, options) = (Site::new(), format!("{LOGGED} --io {io}"));
+        let run = site.start(&options);
+        fill(&run, 0);
+        // More than the file takes, so regions are reused.
+        let acknowledged = kill_under_load(run.server, 5 * KEYS.end + 300);
+        tool("check", &site, None).unwrap();
+        for cores in [2, 3, 1] {
+            for (key, found) in KEYS.zip(read(&site.start(&format!("{options} --cores {cores}")))) {
+                let rounds = [acknowledged, acknowledged + BATCH_COUNT].map(|count| (count - key).div_ceil(KEYS.end));
+                let found = found.unwrap_or_default();
+                assert!(rounds.iter().any(|round| found == value(key, *round)), "{cores} cores, key{key}: {found:.80}");
+            }
+        }
+    }
+}
+
+#[test]
+fn cold_values_outlive_every_change_of_mode() {
+    let (site, snapshot) = (Site::new(), format!("{STORE} --durability snapshot"));
+    let mut run = site.start("--database 0=keep --durability always");
+    run.ok("SET old 1");
+    drop(run);
+    fill(&site.start(LOGGED), 0);
+    let run = site.start(&snapshot);
+    has(&run, 0);
+    fill(&run, 1);
+    assert_eq!(run.stop(), Some(0));
+    fs::remove_file(site.data.join("flash")).unwrap();
+    let mut run = site.start(&snapshot);
+    has(&run, 1);
+    run.ok("CONFIG SET appendonly yes");
+    fill(&run, 2);
+    until(|| run.stat("log_state") == "ok");
+    assert_eq!(run.stop(), Some(0));
+    let mut run = site.start(LOGGED);
+    has(&run, 2);
+    assert_eq!(run.say("GET old"), "1");
+}
+
+#[test]
+fn a_memory_file_and_a_takeover_keep_cold_values() {
+    for has_log in [false, true] {
+        let site = Site::new();
+        let socket = std::env::temp_dir().join(site.root.file_name().unwrap());
+        let mode = if has_log { "--durability everysec".into() } else { format!("-e {}", site.root.join("memory").display()) };
+        let options = format!("{STORE} {mode} --io epoll --takeover {}", socket.display());
+        let mut first = site.start(&options);
+        fill(&first, 0);
+        let mut second = Server::spawn(site.command(site.port, &options), site.port);
+        assert_eq!(first.server.wait(PATIENCE), Some(0));
+        let mut client = second.connect();
+        client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.ask(array("DBSIZE"), format!(":{}\r\n", KEYS.end));
+        drop(client);
+        second.signal(libc::SIGTERM);
+        assert_eq!(second.wait(PATIENCE), Some(0));
+        site.is_refused(&mode, "is not given");
+        has(&site.start(&format!("{options} --cores 1")), 0);
+        _ = fs::remove_file(socket);
+    }
+}
+
+#[test]
+fn a_backup_needs_no_flash_file_and_check_reads_it() {
+    let (site, copy) = (Site::new(), Site::new());
+    let run = site.start(LOGGED);
+    fill(&run, 0);
+    tool("backup", &copy, Some(&site)).unwrap();
+    tool("check", &copy, None).unwrap();
+    assert_eq!(run.stop(), Some(0));
+    tool("check", &site, None).unwrap();
+    copy.is_refused(&format!("{LOGGED} --flash {}:96m", site.data.join("flash").display()), "of another data folder");
+    drop(copy.start(LOGGED));
+    has(&copy.start(LOGGED), 0);
+    File::options().write(true).open(site.data.join("flash")).unwrap().write_all_at(&vec![0; 64 << 20], 4096).unwrap();
+    assert!(tool("check", &site, None).unwrap_err().contains("values on flash are damaged"));
+    assert!(site.start(LOGGED).say("SAVE").starts_with('-'));
+    fs::remove_file(site.data.join("flash")).unwrap();
+    assert!(tool("check", &site, None).unwrap_err().contains("cannot be opened"));
+}
+
+#[test]
+fn a_store_refuses_to_start_without_its_flash_file() {
+    let site = Site::new();
+    let (path, moved) = (site.data.join("flash"), site.root.join("moved"));
+    assert_eq!(site.start(LOGGED).stop(), Some(0));
+    let older = fs::read(&path).unwrap();
+    fill(&site.start(LOGGED), 0);
+    let logs = site.logs();
+    site.is_refused("--durability everysec", "is not given");
+    site.is_refused(&LOGGED.replace("96m", "64m"), "a smaller size");
+    fs::rename(&path, &moved).unwrap();
+    site.is_refused(LOGGED, "is missing");
+    assert!(!path.exists());
+    for (bytes, reason) in [
+        (&older[..], "of another copy"),
+        (&fs::read(&moved).unwrap()[..8192], "is cut short"),
+        (b"other", "not a flash file"),
+        (b"", "replaced"),
+    ] {
+        fs::write(&path, bytes).unwrap();
+        site.is_refused(LOGGED, reason);
+    }
+    fs::rename(&moved, &path).unwrap();
+    assert!(site.logs() == logs);
+    has(&site.start(&LOGGED.replace("96m", "100m")), 0);
+    fs::remove_file(&path).unwrap();
+    let left = count_whole(&site.start(&format!("{LOGGED} --allow_loss")), 0);
+    assert!(0 < left && left < KEYS.end, "{left}");
+    assert_eq!(count_whole(&site.start(LOGGED), 0), left);
+}
+
+#[test]
+fn a_cache_drops_only_the_values_of_a_lost_file() {
+    let (site, cache) = (Site::new(), "-m 16 --durability everysec");
+    let one = format!("{cache} --flash 48m");
+    let run = site.start(&format!("{one} --flash {}:48m", site.root.join("second").display()));
+    fill(&run, 0);
+    assert_eq!(run.stop(), Some(0));
+    let counts = [&one, cache, cache].map(|options| count_whole(&site.start(options), 0));
+    assert!(KEYS.end > counts[0] && counts[0] > counts[1] && counts[2] > 0, "{counts:?}");
+}
