@@ -15,6 +15,7 @@ use super::coordinator::cross_core::{self, OtherCores, Unpublished};
 use super::coordinator::{self, coalesce, reads};
 use super::disk::{hint_log, sync_acks, watermark};
 use super::drain::{self, Drain};
+use super::flash::resume;
 use super::handoff::{self, TICK_MS, purge, replay};
 use super::inbound::{self, responses};
 use super::links::{Known, LinkId, LinkState, Links, Reach};
@@ -217,7 +218,7 @@ impl Turn<'_> {
                 self.cluster.leases.end_of_node(node, &self.cluster.links);
             }
         }
-        let is_queued = self.cluster.flash.requests.has_replicas() && flash::requests::queue_behind(self, from, frame);
+        let is_queued = self.cluster.flash.requests.has_replicas() && resume::queue_behind(self, from, frame);
         let result = if is_queued { Ok(()) } else { self.dispatch_request(from, frame, others, output) };
         coordinator::advance_woken(self);
         result
@@ -404,7 +405,7 @@ impl Turn<'_> {
     /// What is to be done now and then. Cheap when it is called too often.
     pub fn tick(&mut self) {
         if !self.cluster.flash.is_empty() {
-            flash::resume(self);
+            resume::all(self);
         }
         sync_acks::release(self);
         invalidation::collect(self, None);

@@ -1,4 +1,4 @@
-//! Retries the commands that are `Busy` for the flash tier, and keeps them from building on a failed read.
+//! Lists the commands that are `Busy` for the flash tier, and keeps them from building on a failed read.
 //!
 //! ```text
 //!   the read has failed --+-- a cache: the item is evicted, and the other owners are read, as for any evicted item
@@ -7,14 +7,14 @@
 //!
 //! Each command waits in the chain of its key, so the reads of different keys overlap.
 //!
-//! Lives here: these lists and this check. Not here: the execution (`coordinator`).
+//! Lives here: these lists and this check. Not here: the retries (`resume`), the execution (`coordinator`).
 
 use std::collections::VecDeque;
 
 use super::repair;
+use crate::cluster::Turn;
 use crate::cluster::reply::{with_command, with_plain_key};
-use crate::cluster::state::operations::{OpState, OperationId, ReadScope};
-use crate::cluster::{Turn, coordinator};
+use crate::cluster::state::operations::{OperationId, ReadScope};
 use crate::command::{Command, Error, Verb};
 use crate::engine::flash::{Fetch, Presence, SLOW, UNREADABLE, Urgency};
 use crate::key::Key;
@@ -23,9 +23,9 @@ use crate::key::Key;
 #[derive(Default)]
 pub(in crate::cluster) struct Waiting {
     /// Those that wait for the end of a read or a write.
-    started: Vec<OperationId>,
+    pub(super) started: Vec<OperationId>,
     /// Those whose read has found no room in the read table, oldest first. There may be thousands.
-    queued: VecDeque<OperationId>,
+    pub(super) queued: VecDeque<OperationId>,
 }
 
 impl Waiting {
@@ -55,27 +55,6 @@ pub(in crate::cluster) fn wait(turn: &mut Turn<'_>, id: OperationId) {
     let presence = with_command(turn, id, |turn, execute| with_plain_key(&execute.command, |key| turn.engine.presence(key)));
     let waiting = &mut turn.cluster.flash.commands;
     if presence == Some(Presence::Unread) { waiting.queued.push_back(id) } else { waiting.started.push(id) }
-}
-
-pub(super) fn resume(turn: &mut Turn<'_>) {
-    let queued_count = turn.cluster.flash.commands.queued.len();
-    for id in std::mem::take(&mut turn.cluster.flash.commands.started) {
-        retry(turn, id);
-    }
-    for _ in 0..queued_count {
-        if !turn.engine.make_read_room(Urgency::Client) {
-            return;
-        }
-        turn.cluster.flash.commands.queued.pop_front().into_iter().for_each(|id| retry(turn, id));
-    }
-}
-
-fn retry(turn: &mut Turn<'_>, id: OperationId) {
-    if turn.op(id).is_some_and(|op| op.state() == OpState::Queued) {
-        coordinator::try_again(turn, id);
-        // Later reads of the key need the value while it is in the table.
-        coordinator::advance_woken(turn);
-    }
 }
 
 /// Whether a read must become an operation, which asks the other owners if the disk fails.

@@ -5,24 +5,22 @@
 //!                                                    FOUND with a newer version: merged as usual
 //! ```
 //!
-//! Lives here: the keys under repair. Not here: the work that waits for them (`commands`, `replicas`), the exchange of the stub
-//! (`engine::flash`).
+//! Lives here: the keys under repair. Not here: the work that waits for them (`commands`, `replicas`), the responses
+//! (`replication::fetch`), the exchange of the stub (`engine::flash`).
 
 use std::collections::BTreeMap;
 
 use crate::cluster::Turn;
-use crate::cluster::replication::fetch;
 use crate::cluster::state::requests::{Purpose, Request};
 use crate::cluster::view::PeerId;
-use crate::engine::flash::Presence;
 use crate::key::Key;
 use crate::limits;
-use crate::peer::frame::{self, FoundFlags, Frame, FrameError, Kind};
+use crate::peer::frame::{self, Kind};
 use crate::time::Monotonic;
 
 /// The keys for which the other owners were asked, and that are not repaired.
 #[derive(Default)]
-pub(super) struct Repairs(BTreeMap<Box<[u8]>, Asked>);
+pub(in crate::cluster) struct Repairs(BTreeMap<Box<[u8]>, Asked>);
 
 struct Asked {
     /// Fetches in flight.
@@ -37,7 +35,7 @@ impl Repairs {
         self.0.is_empty()
     }
 
-    pub(super) fn has(&self, key: &Key<'_>) -> bool {
+    pub(in crate::cluster) fn has(&self, key: &Key<'_>) -> bool {
         self.0.contains_key(key.bytes)
     }
 
@@ -66,33 +64,10 @@ pub(super) fn ask(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     waiting_count > 0
 }
 
-/// Handles an owner's response.
-///
-/// # Errors
-/// The frame is malformed.
-pub(in crate::cluster) fn on_answer(
-    turn: &mut Turn<'_>,
-    node: PeerId,
-    key: &[u8],
-    frame: &Frame<'_>,
-) -> Result<(), FrameError> {
-    on_lost(turn, key);
-    if frame.head.kind != Kind::Found || frame.meta.is_empty() || FoundFlags::APART.is_in(&frame.head) {
-        return Ok(());
-    }
-    let replica = frame::read_replica(frame.meta, frame.value, turn.horizon())?.replica;
-    if replica.key.bytes != key {
-        return Ok(());
-    }
-    if turn.cluster.flash.repairs.has(&replica.key) && fetch::is_usable(turn, &replica) {
-        turn.cluster.figures.repaired += u64::from(turn.engine.repair_value(&replica, turn.now));
-    }
-    fetch::take_over(turn, node, frame)?;
-    if turn.engine.presence(&replica.key) == Presence::NotCold {
-        turn.cluster.flash.repairs.0.remove(key);
-        super::resume_reads(turn);
-    }
-    Ok(())
+/// Ends the repair of a key whose value is no longer cold. The work that waits for it continues in this turn's tick.
+pub(in crate::cluster) fn end(turn: &mut Turn<'_>, key: &Key<'_>) {
+    turn.cluster.flash.repairs.0.remove(key.bytes);
+    turn.cluster.flash.resumed_at = Monotonic::LONG_AGO;
 }
 
 /// Counts a fetch as ended.

@@ -8,39 +8,36 @@
 //! A frame with several replicas may be served twice, which is harmless: merges are idempotent. The parts of a long replica are
 //! not, so they wait before they are added, and the queue keeps their order.
 //!
-//! Lives here: the stored frames. Not here: serving them (`inbound`, `replication::receive`).
+//! Lives here: the stored frames. Not here: serving them (`resume`, `inbound`, `replication::receive`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::repair;
 use crate::arena::Body;
-use crate::buffer::Buffer;
 use crate::call::Fault;
-use crate::cluster::coordinator::cross_core::Unpublished;
 use crate::cluster::mistakes::planted;
-use crate::cluster::reply::reject::refuse;
 use crate::cluster::{PeerRequest, Turn};
 use crate::command::Value;
 use crate::engine::flash::{Fetch, Urgency};
 use crate::key::{Key, database_of};
 use crate::limits;
-use crate::peer::frame::{Frame, Head, Kind};
+use crate::peer::frame::{Frame, Head};
 use crate::time::Monotonic;
 
 /// The requests of other nodes that wait, oldest first.
 #[derive(Default)]
 pub(in crate::cluster) struct Postponed {
-    fetches: Vec<Stored>,
-    replicas: VecDeque<Stored>,
+    pub(super) fetches: Vec<Stored>,
+    pub(super) replicas: VecDeque<Stored>,
     /// The memory of `replicas`.
-    replicas_bytes: usize,
+    pub(super) replicas_bytes: usize,
     /// `Some` while a stored request is being served.
-    retry: Option<Retry>,
+    pub(super) retry: Option<Retry>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Retry {
+pub(super) enum Retry {
     MayWait,
     /// It gets a response now.
     Last,
@@ -49,15 +46,15 @@ enum Retry {
 }
 
 /// A frame that outlives its connection's buffer.
-struct Stored {
-    from: PeerRequest,
+pub(super) struct Stored {
+    pub(super) from: PeerRequest,
     head: Head,
     /// The meta, and then the value unless that is long or was dropped.
     bytes: Vec<u8>,
     meta_bytes: usize,
     body: Option<Arc<Body>>,
     dropped_bytes: Option<usize>,
-    since: Monotonic,
+    pub(super) since: Monotonic,
 }
 
 impl Postponed {
@@ -71,7 +68,7 @@ impl Postponed {
         !self.replicas.is_empty()
     }
 
-    fn push_replica(&mut self, stored: Stored) {
+    pub(super) fn push_replica(&mut self, stored: Stored) {
         self.replicas_bytes += stored.memory_bytes();
         self.replicas.push_back(stored);
     }
@@ -85,7 +82,7 @@ impl Postponed {
 }
 
 impl Stored {
-    fn new(from: PeerRequest, frame: &Frame<'_>, since: Monotonic) -> Self {
+    pub(super) fn new(from: PeerRequest, frame: &Frame<'_>, since: Monotonic) -> Self {
         let (mut bytes, mut body, mut dropped_bytes) = (frame.meta.to_vec(), None, None);
         match frame.value {
             Value::Body(long) => body = Some(long.clone()),
@@ -95,14 +92,14 @@ impl Stored {
         Self { from, head: frame.head, bytes, meta_bytes: frame.meta.len(), body, dropped_bytes, since }
     }
 
-    fn frame(&self) -> Frame<'_> {
+    pub(super) fn frame(&self) -> Frame<'_> {
         let (meta, short) = self.bytes.split_at(self.meta_bytes);
         let dropped = self.dropped_bytes.map(|bytes| Value::Dropped { bytes });
         Frame { head: self.head, meta, value: self.body.as_ref().map(Value::Body).or(dropped).unwrap_or(Value::Bytes(short)) }
     }
 
     /// The arena counts a body.
-    fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.bytes.capacity()
     }
 }
@@ -153,53 +150,5 @@ pub(in crate::cluster) fn postpone_part(turn: &mut Turn<'_>, from: PeerRequest, 
         && postpone_replica(turn, from, frame, refused_before)
 }
 
-/// Puts a new frame behind the postponed replicas if it has a replica too. Returns whether it has done so.
-#[cold]
-pub(in crate::cluster) fn queue_behind(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>) -> bool {
-    let is_replica = matches!(frame.head.kind, Kind::Put | Kind::Puts | Kind::Change | Kind::Part);
-    if is_replica {
-        turn.cluster.flash.requests.push_replica(Stored::new(from, frame, turn.at));
-        if turn.cluster.flash.requests.replicas_bytes > limits::PEER_OUTSTANDING_BYTES_MAX {
-            resume_replicas(turn);
-        }
-    }
-    is_replica
-}
-
-/// Serves the postponed replicas, up to the first that must still wait. Beyond the bounds of time and memory, none waits.
-pub(super) fn resume_replicas(turn: &mut Turn<'_>) {
-    while let Some(stored) = turn.cluster.flash.requests.replicas.pop_front() {
-        let has_room = turn.cluster.flash.requests.replicas_bytes <= limits::PEER_OUTSTANDING_BYTES_MAX;
-        if !serve(turn, &stored, has_room && turn.at < stored.since + REPLICA_MS_MAX) {
-            return turn.cluster.flash.requests.replicas.push_front(stored);
-        }
-        turn.cluster.flash.requests.replicas_bytes -= stored.memory_bytes();
-    }
-}
-
-pub(super) fn resume_fetches(turn: &mut Turn<'_>) {
-    let mut fetches = std::mem::take(&mut turn.cluster.flash.requests.fetches);
-    fetches.retain(|stored| !serve(turn, stored, turn.at < stored.since + FETCH_MS_MAX));
-    turn.cluster.flash.requests.fetches = fetches;
-}
-
-/// Serves a stored request. Returns false if it must wait again.
-fn serve(turn: &mut Turn<'_>, stored: &Stored, may_wait: bool) -> bool {
-    let from = PeerRequest { node: stored.from.node.filter(|&node| turn.cluster.view.has(node)), ..stored.from };
-    let mut response = Buffer::default();
-    turn.cluster.flash.requests.retry = Some(if may_wait { Retry::MayWait } else { Retry::Last });
-    if turn.dispatch_request(from, &stored.frame(), &mut Unpublished, &mut response).is_err() {
-        refuse(turn, from, &mut response);
-    }
-    if !response.bytes.is_empty() {
-        turn.cluster.outbox.put_frame(from, response);
-    }
-    turn.cluster.flash.requests.retry.take() != Some(Retry::Waits)
-}
-
-/// Longest wait of a fetch, in milliseconds. Its sender trusts the response only for the length of a lease.
-const FETCH_MS_MAX: u64 = limits::PEER_LEASE_MS * 2 / 3;
-/// Longest wait of a replica, in milliseconds. It is then rejected, and its sender keeps a hint.
-const REPLICA_MS_MAX: u64 = 1000;
 /// A structure takes about this many times the bytes of its parts.
 const PART_GROWTH: usize = 4;

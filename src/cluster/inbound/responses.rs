@@ -168,7 +168,7 @@ fn dispatch(
         }),
         Purpose::Read(attempt, node) => return coordinator::on_found(turn, attempt, node, frame),
         Purpose::Refetch(attempt, node) => return replication::on_refetched(turn, attempt, node, frame),
-        Purpose::Unreadable(node, key) => return flash::repair::on_answer(turn, node, &key, frame),
+        Purpose::Unreadable(node, key) => return replication::fetch::on_repair_answer(turn, node, &key, frame),
         Purpose::Copy(attempt, node) => replication::on_copy_answer(turn, attempt, node, Outcome::of(frame, turn.horizon())?),
         Purpose::Copies(node, attempts) => return on_copies_answer(turn, node, attempts, frame),
         Purpose::Fence(number, round) => return flush::on_answer(turn, number, round, frame),

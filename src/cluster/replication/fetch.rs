@@ -9,12 +9,14 @@
 //! (`engine::replication`).
 
 use crate::call;
+use crate::cluster::flash::repair;
 use crate::cluster::links::LinkId;
 use crate::cluster::reply::with_plain_key;
 use crate::cluster::state::requests::{Purpose, Request};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Turn, conflicts};
 use crate::command::{Command, Replica, Value};
+use crate::engine::flash::Presence;
 use crate::engine::{Arrival, Merge};
 use crate::peer::frame::{self, FoundFlags, Frame, FrameError, Kind};
 use crate::version::Version;
@@ -90,9 +92,37 @@ pub(super) fn merge_marked(turn: &mut Turn<'_>, incoming: &Replica<'_>, exempt: 
     merged
 }
 
+/// Handles an owner's response to the fetch of a key whose value cannot be read from flash.
+///
+/// # Errors
+/// The frame is malformed.
+pub(in crate::cluster) fn on_repair_answer(
+    turn: &mut Turn<'_>,
+    node: PeerId,
+    key: &[u8],
+    frame: &Frame<'_>,
+) -> Result<(), FrameError> {
+    repair::on_lost(turn, key);
+    if frame.head.kind != Kind::Found || frame.meta.is_empty() || FoundFlags::APART.is_in(&frame.head) {
+        return Ok(());
+    }
+    let replica = frame::read_replica(frame.meta, frame.value, turn.horizon())?.replica;
+    if replica.key.bytes != key {
+        return Ok(());
+    }
+    if turn.cluster.flash.repairs.has(&replica.key) && is_usable(turn, &replica) {
+        turn.cluster.figures.repaired += u64::from(turn.engine.repair_value(&replica, turn.now));
+    }
+    take_over(turn, node, frame)?;
+    if turn.engine.presence(&replica.key) == Presence::NotCold {
+        repair::end(turn, &replica.key);
+    }
+    Ok(())
+}
+
 /// Whether commands can work on a replica's value.
 #[inline]
-pub(in crate::cluster) fn is_usable(turn: &Turn<'_>, incoming: &Replica<'_>) -> bool {
+fn is_usable(turn: &Turn<'_>, incoming: &Replica<'_>) -> bool {
     incoming.typing.kind == call::Kind::STRING || incoming.tombstone || is_well_formed(turn, incoming)
 }
 

@@ -25,6 +25,7 @@ use arrayvec::ArrayVec;
 
 use super::commit;
 use crate::call;
+use crate::cluster::flash::replicas::OwnedDestination;
 use crate::cluster::links::{Fit, LinkId, Reach};
 use crate::cluster::state::requests::{Moment, NewCopy, Purpose, Request};
 use crate::cluster::view::PeerId;
@@ -64,17 +65,6 @@ impl<'a> Destination<'a> {
     pub(in crate::cluster) fn replayed(self, uses: u8) -> Self {
         Self { is_replayed: true, uses, ..self }
     }
-}
-
-/// A `Destination` that outlives its caller.
-pub(in crate::cluster) struct OwnedDestination {
-    pub node: PeerId,
-    pub link: LinkId,
-    pub is_replayed: bool,
-    uses: u8,
-    exempt: bool,
-    missing: Box<[u64]>,
-    committed_through: Option<Version>,
 }
 
 impl From<&Destination<'_>> for OwnedDestination {
@@ -180,7 +170,7 @@ pub(in crate::cluster) fn send(
         return send_at_once(turn, key, to, purpose);
     }
     let version = turn.engine.header_of(key, turn.now)?.version;
-    flash::replicas::postpone(turn, key, &to, purpose(version));
+    flash::replicas::postpone(turn, key, OwnedDestination::from(&to), purpose(version));
     Some(version)
 }
 
