@@ -8,7 +8,7 @@
 //! (`types::conflict`).
 
 use super::{Deadline, Kind, Spec};
-use crate::command::Replica;
+use crate::command::{Replica, Value};
 use crate::version::Version;
 
 /// One version of a key.
@@ -68,7 +68,8 @@ pub(crate) fn encode(replica: &Replica<'_>, bytes_max: usize) -> Option<Vec<u8>>
     if replica.tombstone {
         return Some(encode_delete(replica.version));
     }
-    if HEAD_BYTES + replica.value.len() > bytes_max {
+    // A value on flash that could not be read would become an empty loser.
+    if HEAD_BYTES + replica.value.len() > bytes_max || matches!(replica.value, Value::Dropped { .. }) {
         return None;
     }
     let (kind, deadline) = (Some(replica.typing.kind), replica.typing.deadline(replica.expiry));
@@ -97,7 +98,7 @@ const HEAD_BYTES: usize = 26;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Typing, Value};
+    use crate::command::Typing;
     use crate::key::Key;
 
     #[test]

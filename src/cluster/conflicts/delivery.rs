@@ -41,8 +41,8 @@ pub(in crate::cluster) fn on_verdicts(turn: &mut Turn<'_>, link: LinkId, answer:
 
 fn hand_over(turn: &mut Turn<'_>, judge: PeerId, key: &Key<'_>, version: Version) {
     let bytes_max = turn.engine.item_bytes_max() as usize;
-    let here = turn.engine.copy_of(key, turn.now).filter(|here| here.version == version);
-    let here = here.and_then(|here| losers::encode(&here, bytes_max));
+    let is_here = turn.engine.header_of(key, turn.now).is_some_and(|here| here.version == version);
+    let here = is_here.then(|| losers::encode(&turn.engine.copy_of(key, turn.now)?, bytes_max)).flatten();
     // The lookup may have found that the item's record is deleted.
     records::tick(turn);
     let loser = here.or_else(|| turn.cluster.splits.replaced.find(key.bytes, version..=version)?.1);

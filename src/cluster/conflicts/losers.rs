@@ -74,7 +74,7 @@ pub(super) fn on_verdict(turn: &mut Turn<'_>, sender: PeerId, key: &Key<'_>, our
     }
     // This core may have written the key again since the links came back. Its last write has lost in place of the first.
     let (versions, bytes_max) = (ours.version..=theirs.version.previous(), turn.engine.item_bytes_max() as usize);
-    let here = turn.engine.copy_of(key, turn.now).map_or(Version::NONE, |here| here.version);
+    let here = turn.engine.header_of(key, turn.now).map_or(Version::NONE, |here| here.version);
     let replaced = &mut turn.cluster.splits.replaced;
     let (version, loser) = match replaced.find(key.bytes, versions.clone()) {
         Some(found) => found,

@@ -175,12 +175,12 @@ pub(super) fn may_stand_in(turn: &Turn<'_>) -> bool {
 /// The version that a write of a key would replace; `None` if this core is its first owner, and so stands in for nobody.
 pub(super) fn base_of(turn: &mut Turn<'_>, key: &Key<'_>) -> Option<Version> {
     let stands_in = turn.owners(turn.bucket_of(key.hash)).first() != Some(&turn.me());
-    stands_in.then(|| turn.engine.copy_of(key, turn.now).map_or(Version::NONE, |here| here.version))
+    stands_in.then(|| turn.engine.header_of(key, turn.now).map_or(Version::NONE, |here| here.version))
 }
 
 /// This core has written a key over `base`: the absent nodes that rank before it are to hear of that.
 pub(super) fn on_written(turn: &mut Turn<'_>, key: &Key<'_>, base: Version) {
-    let last = turn.engine.copy_of(key, turn.now).map(|here| written(&here));
+    let last = turn.engine.header_of(key, turn.now).map(|here| written(&here));
     let Some(last) = last.filter(|_| !crate::key::losers::is_key(key.bytes)) else { return };
     let (bucket, buckets) = (turn.bucket_of(key.hash), turn.buckets());
     let Cluster { cache, view, links, splits, options, .. } = &mut *turn.cluster;

@@ -19,7 +19,7 @@ use crate::version::Version;
 
 /// The last write of a key here. A delete of its record by this core counts as one.
 pub(super) fn last_write(turn: &mut Turn<'_>, key: &Key<'_>) -> Option<Written> {
-    let here = turn.engine.copy_of(key, turn.now).map(|here| written(&here));
+    let here = turn.engine.header_of(key, turn.now).map(|here| written(&here));
     let version = turn.engine.record_deleted_at(key);
     let is_deleted = version > here.map_or(Version::NONE, |here| here.version) && is_own_delete(turn, key, version);
     if is_deleted { Some(Written { version, cas: 0, is_deleted }) } else { here }

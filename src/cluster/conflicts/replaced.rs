@@ -97,7 +97,7 @@ pub(super) fn set_aside(turn: &mut Turn<'_>, key: &Key<'_>, successor: Version) 
         return;
     }
     let bytes_max = turn.engine.item_bytes_max() as usize;
-    let Some(version) = turn.engine.copy_of(key, turn.now).map(|here| here.version).filter(|&version| version < successor)
+    let Some(version) = turn.engine.header_of(key, turn.now).map(|here| here.version).filter(|&version| version < successor)
     else {
         return;
     };

@@ -41,7 +41,7 @@ pub(super) fn add(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8], since: M
 fn write(turn: &mut Turn<'_>, subject: &Key<'_>, loser: &[u8]) -> Result<(), Loss> {
     let mut buffer = KeyBuffer::new();
     let key = Key::in_database(subject.bytes, losers::PLACE, &mut buffer).ok_or(Loss::TooLarge)?;
-    let before = turn.engine.copy_of(&key, turn.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec());
+    let before = turn.engine.header_of(&key, turn.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec());
     let mut list = before.unwrap_or_default();
     let version = read_all(loser).next().map_or(0, |sibling| sibling.version);
     // A write can lose twice, and its frame can come twice. A flush since the write would have removed it as a winner too.

@@ -65,7 +65,7 @@ pub(super) fn tick(turn: &mut Turn<'_>) {
         None => upgrades.upgraded.clear(),
     }
     for key in keys.iter().map(|key| Key::new(key)) {
-        let Some(version) = turn.engine.copy_of(&key, turn.now).map(|item| item.version) else { continue };
+        let Some(version) = turn.engine.header_of(&key, turn.now).map(|item| item.version) else { continue };
         for &node in &nodes {
             if turn.keeps(node, key.hash) {
                 turn.hint(node, &key, version);

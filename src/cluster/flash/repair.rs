@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 
 use crate::cluster::Turn;
 use crate::cluster::state::requests::{Purpose, Request};
-use crate::cluster::view::PeerId;
 use crate::key::Key;
 use crate::limits;
 use crate::peer::frame::{self, Kind};

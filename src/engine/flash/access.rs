@@ -115,14 +115,27 @@ impl Engine {
     #[cold]
     pub(in crate::engine) fn load(&mut self, found: Found, hash: u64) -> Fetch {
         let Some(stub) = self.log.record(found.location).stub() else { return Fetch::Ready };
+        if !self.read_blocking(stub) {
+            return Fetch::Unreadable;
+        }
+        match self.value(self.log.record(found.location)) {
+            Value::Dropped { .. } if self.has_timed_out(stub.address) => Fetch::Unreadable,
+            Value::Dropped { .. } => self.give_up(found, hash),
+            _ => Fetch::Ready,
+        }
+    }
+
+    /// Reads a value into the read table, and changes no item even if that fails. False if the disk does not answer in time.
+    #[cold]
+    pub(in crate::engine) fn read_blocking(&mut self, stub: Stub) -> bool {
         let is_stalled = self.is_device_stalled();
-        let Some(flash) = self.flash.as_deref_mut() else { return Fetch::Unreadable };
+        let Some(flash) = self.flash.as_deref_mut() else { return false };
         let buffered = flash.writes.buffered(&stub);
         if (is_stalled || flash.reads.is_hung())
             && buffered.is_none()
             && !flash.reads.get(stub.address).is_some_and(Read::has_ended)
         {
-            return Fetch::Unreadable;
+            return false;
         }
         // A long script would fill the memory with the values that it has read.
         if flash.reads.get(stub.address).is_none() && !flash.reads.has_room(Urgency::Client) {
@@ -131,15 +144,11 @@ impl Engine {
         if !flash.reads.begin(stub, buffered, Urgency::Client, self.now).has_ended() {
             flash.statistics.blocking_reads_count += 1;
             let Some(Finished { ask, result }) = flash.device.run_in_time(flash.reads.ask(stub)) else {
-                return Fetch::Unreadable;
+                return false;
             };
             self.handle_flash(ask, result);
         }
-        match self.value(self.log.record(found.location)) {
-            Value::Dropped { .. } if self.has_timed_out(stub.address) => Fetch::Unreadable,
-            Value::Dropped { .. } => self.give_up(found, hash),
-            _ => Fetch::Ready,
-        }
+        true
     }
 
     pub(super) fn has_timed_out(&self, address: Address) -> bool {

@@ -26,7 +26,7 @@ use crate::engine::store::index::Slot;
 use crate::engine::store::item::{self, Record, Shape};
 use crate::engine::store::segment::{Location, Queue};
 use crate::engine::store::write::Write;
-use crate::key::KeyBuffer;
+use crate::key::{KeyBuffer, losers};
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -129,11 +129,12 @@ impl Engine {
     pub(in crate::engine) fn can_spill(&self, record: Record<'_>) -> bool {
         let Some(flash) = &self.flash else { return false };
         let value = self.log.value(record);
-        // Background work reads the deadlines in an expiring hash, and the values that go to an upstream.
+        // Background work reads the deadlines in an expiring hash, the values that go to an upstream, and the losers of conflicts.
         !matches!(value, Value::Large(_) | Value::Dropped { .. })
             && (flash.options.value_bytes_min.max(1)..=flash.holdings.regions.value_bytes_max()).contains(&value.len())
             && record.typing().kind != Kind::EXPIRING_HASH
             && !self.is_saved(record.key())
+            && !losers::is_key(record.key())
     }
 
     /// Spills a value of which `can_spill` holds, or evicts its item if the tier is hindered. False if it is precious and stays.

@@ -311,7 +311,12 @@ impl Engine {
             self.tell_gone(found.location, b'g', "del");
         }
         let item = self.log.record(found.location);
-        if self.covers.covered.is_some() && !item.is_tombstone() && self.may_have_given(item.version()) {
+        let is_listed = self.covers.covered.is_some() && !item.is_tombstone() && self.may_have_given(item.version());
+        if let Some(stub) = item.stub().filter(|stub| is_listed && stub.value_bytes as usize <= self.covers.room_bytes) {
+            self.read_blocking(stub);
+        }
+        let item = self.log.record(found.location);
+        if is_listed {
             let deleted_at = Record::of_key(item.key()).map_or(Version::NONE, |record| self.covers.version_of(record));
             let bytes_max = self.covers.room_bytes.min(self.options.item_bytes_max as usize);
             let loser = (bytes_max > 0).then(|| losers::encode(&self.replica(item, Key::new(item.key())), bytes_max)).flatten();

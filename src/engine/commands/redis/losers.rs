@@ -12,7 +12,7 @@ pub(super) fn read(here: &mut Here<'_>, name: &[u8]) -> Option<Vec<u8>> {
     let (mut stored, mut buffer) = (KeyBuffer::new(), KeyBuffer::new());
     let key = Key::in_database(here.key(name, &mut stored)?.bytes, losers::PLACE, &mut buffer)?;
     here.shown = None;
-    here.engine.copy_of(&key, here.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec())
+    here.engine.header_of(&key, here.now).filter(|item| !item.tombstone).map(|item| item.value.to_vec())
 }
 
 pub(super) fn delete(here: &mut Here<'_>, name: &[u8]) -> Option<()> {
@@ -28,7 +28,7 @@ pub(super) fn version_of_delete(here: &mut Here<'_>, name: &[u8]) -> Option<u64>
     let mut buffer = KeyBuffer::new();
     let key = here.key(name, &mut buffer)?;
     here.shown = None;
-    let version = here.engine.copy_of(&key, here.now).map(|tombstone| tombstone.version).unwrap_or_default();
+    let version = here.engine.header_of(&key, here.now).map(|tombstone| tombstone.version).unwrap_or_default();
     Some(version.max(here.engine.record_deleted_at(&key)).bits())
 }
 
