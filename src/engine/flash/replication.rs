@@ -59,6 +59,11 @@ impl Engine {
         flash.reads.has_room(urgency)
     }
 
+    /// Whether values that may not be evicted have waited for the disk for longer than a link may wait for their memory.
+    pub(crate) fn are_spills_stalled(&self) -> bool {
+        self.may_refuse && self.flash.as_ref().is_some_and(|flash| flash.writes.silent_ms > LINK_WAIT_MS_MAX)
+    }
+
     /// A number that changes whenever a read or a write ends.
     pub(crate) fn flash_progress(&self) -> u64 {
         self.flash.as_ref().map_or(0, |flash| {
@@ -77,3 +82,6 @@ impl Engine {
         is_same && kind == incoming.typing.kind && self.bring_back(item.hash, item.stub.address, &value, now).is_some()
     }
 }
+
+/// A link that waits for memory answers no ping, so it must go on well before its peer gives up. In milliseconds.
+const LINK_WAIT_MS_MAX: u64 = crate::limits::PEER_SILENCE_MS_MAX / 2;

@@ -329,7 +329,10 @@ impl Peer {
             Side::Inbound { .. } | Side::Outbound(_) => loop {
                 let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
                 // A full node that may not evict reports an error. If it waited, it would count as unreachable.
-                let is_hopeless = |bytes| context.shard.engine.make_body_room(bytes, context.now) == Err(Fault::Full);
+                let (engine, now) = (&mut context.shard.engine, context.now);
+                let is_hopeless = |bytes| {
+                    engine.make_body_room(bytes, now).is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
+                };
                 if !(is_blocked && self.stream.drop_awaited(is_hopeless)) {
                     return Ok(is_blocked);
                 }
