@@ -12,6 +12,7 @@ use pbcache::key::Key;
 use super::conflicts::{cut, report_of};
 use crate::redis::typed;
 use crate::stories::{Story, plan_of};
+use crate::world::flash::FlashFile;
 use crate::world::{Plan, World};
 use crate::{Random, seeds};
 
@@ -34,7 +35,16 @@ struct Write {
 
 impl Ring {
     fn new(plan: Plan, seed: u64) -> Self {
+        Self::with_flash(plan, seed, false)
+    }
+
+    /// With `has_flash`, all values are cold before each command.
+    fn with_flash(plan: Plan, seed: u64, has_flash: bool) -> Self {
         let mut world = World::new(plan, seed);
+        for node in (0..world.nodes.len()).filter(|_| has_flash) {
+            world.outfit.flash.insert(node, FlashFile::eager());
+            world.furnish(node);
+        }
         let reports: Vec<_> = (0..world.nodes.len()).map(|node| report_of(&mut world, node)).collect();
         reports.iter().for_each(|report| report.keep(vec![0]));
         Self { story: Story::of_world(world), reports, writes: Vec::new() }
@@ -104,13 +114,13 @@ impl Ring {
 
 const NAMES: [&str; 7] = ["versions", "winner", "losers", "version", "type", "expires_ms", "value"];
 
-/// The breaches of the law in one run. In half of the runs, writes go on while the split heals.
+/// The breaches of the law in one run. In half of the runs, writes go on while the split heals. A third have flash.
 fn breaches(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
     let mut random = Random(seed);
     let cores: Vec<u16> = (0..3 + random.below(3)).map(|_| 1 + random.below(2) as u16).collect();
     let (nodes_count, redundancy) = (cores.len(), 1 + random.below(3) as usize);
     let skew_ms = cores.iter().map(|_| random.below(seed % 2 * 10_000 + 1) as i64).collect();
-    let mut ring = Ring::new(Plan { skew_ms, ..plan_of(cores, redundancy, mistake) }, seed);
+    let mut ring = Ring::with_flash(Plan { skew_ms, ..plan_of(cores, redundancy, mistake) }, seed, seed % 3 == 2);
     let left_count = 1 + random.below(nodes_count as u64 - 1) as usize;
     ring.write(500, 10);
     let first = ring.writes.len();
@@ -165,8 +175,8 @@ fn a_replaced_write_that_is_forgotten_and_a_resolution_without_replicas_are_caug
 /// Each name has another first owner, so either node judges, and either one loses.
 #[test]
 fn a_delete_of_a_key_or_its_record_wins_or_loses_like_a_write() {
-    for name in ["a", "b", "c", "d", "e", "f"] {
-        let mut ring = Ring::new(plan_of(vec![1, 2], 2, None), 1);
+    for (name, has_flash) in ["a", "b", "c", "d", "e", "f"].into_iter().flat_map(|name| [(name, false), (name, true)]) {
+        let mut ring = Ring::with_flash(plan_of(vec![1, 2], 2, None), 1, has_flash);
         let [early, late, covered] = ["early", "late", "covered"].map(|suffix| format!("{{{name}{suffix}}}:k"));
         [&early, &late, &covered].iter().for_each(|key| _ = ring.say(0, &format!("SET {key} old")));
         ring.story.pause(1000);
@@ -177,9 +187,11 @@ fn a_delete_of_a_key_or_its_record_wins_or_loses_like_a_write() {
             (1, &format!("DEL {late}")),
             (0, &format!("SET {covered} new")),
             (1, &format!("RECORD DEL {name}covered")),
+            // The write before it spills.
+            (0, "SET last 1"),
         ]);
         let shown = [&early, &late, &covered].map(|key| ring.siblings(1, key));
-        assert_eq!(shown, ["string new none", "none string new", "none string new"], "{name}");
+        assert_eq!(shown, ["string new none", "none string new", "none string new"], "{name}, {has_flash}");
         assert_eq!(ring.not_kept_count(), 0);
     }
 }

@@ -9,6 +9,7 @@
 //! | pins | a pin changes beside the change of the nodes |
 //! | upstream | writers behind, with the laws of `saved` |
 //! | records | deletes of whole records, with the laws of `records` |
+//! | flash | on most nodes, all values are cold before each command, and reads are slow |
 //! | ordered | Raft groups on the same nodes, with the laws of `ordered` |
 //!
 //! The usual clients work too, and all their laws hold. In the end, nodes that all sync each write also lose their power at once.
@@ -31,6 +32,7 @@ use crate::features::records::RecordClients;
 use crate::features::saved::{self, Savers};
 use crate::ordered::Groups;
 use crate::stories::{Story, plan_of};
+use crate::world::flash::FlashFile;
 use crate::world::{Plan, World};
 use crate::{Random, advance, conclude, plan, seeds, settle};
 
@@ -83,16 +85,21 @@ struct Features {
     has_upstream: bool,
     has_records: bool,
     has_ordered: bool,
+    /// The nodes with a flash tier.
+    flash: Vec<usize>,
 }
 
 impl Features {
-    fn draw(random: &mut Random, nodes_count: usize) -> Self {
+    fn draw(random: &mut Random, nodes_count: usize, has_flash: bool) -> Self {
         let modes = [None, Some(Syncing::Always), Some(Syncing::EverySecond)];
         let common = [0, 1, 1, 2, 3][random.below(5) as usize];
         let syncing = (0..nodes_count).map(|_| *modes.get(common).unwrap_or(&modes[random.below(3) as usize])).collect();
         let [is_kept, fills_disks, has_backups, has_pins, has_upstream, has_records, has_ordered] =
             [(); 7].map(|()| random.below(2) == 0);
-        Self { is_kept, syncing, fills_disks, has_backups, has_pins, has_upstream, has_records, has_ordered }
+        let flash = (0..nodes_count).filter(|_| has_flash && random.below(4) > 0).collect();
+        // An earlier copy of a log points at flash that was written again since. Real backups hold whole values.
+        let has_backups = has_backups && !has_flash;
+        Self { is_kept, syncing, fills_disks, has_backups, has_pins, has_upstream, has_records, has_ordered, flash }
     }
 }
 
@@ -105,12 +112,12 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64, mistake: Option<Mistake>) -> Self {
+    fn new(seed: u64, mistake: Option<Mistake>, has_flash: bool) -> Self {
         let (mut plan, _) = plan(seed);
         plan.nodes = plan.nodes.min(5);
         growing(&mut plan);
         (plan.memory_bytes, plan.keys, plan.mistake) = (16 << 20, plan.keys.min(400), mistake);
-        let features = Features::draw(&mut Random(!seed), plan.nodes + plan.spare);
+        let features = Features::draw(&mut Random(!seed), plan.nodes + plan.spare, has_flash);
         if features.has_upstream || features.has_records {
             // Their laws go by real time, while between the sides of a split the clocks decide which write was later.
             plan.skew_ms.fill(0);
@@ -120,6 +127,7 @@ impl Run {
             keep_all(&mut world);
         }
         (world.outfit.syncing, world.outfit.saving) = (features.syncing.clone(), features.has_upstream.then_some(Mode::Behind));
+        world.outfit.flash = features.flash.iter().map(|&node| (node, FlashFile::eager())).collect();
         (0..world.nodes.len()).for_each(|node| world.furnish(node));
         let (tables, mut clients) = (Tables::new(&mut world), Clients::new(3, world.plan.keys, 20, false));
         clients.use_types(&world.plan);
@@ -211,7 +219,7 @@ impl Run {
 
 /// The broken laws.
 fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
-    judge(Run::new(seed, mistake))
+    judge(Run::new(seed, mistake, false))
 }
 
 fn judge(mut run: Run) -> Vec<String> {
@@ -243,6 +251,12 @@ fn judge(mut run: Run) -> Vec<String> {
 #[test]
 fn the_laws_hold_for_any_features_together() {
     hold(&seeds::sample(SEEDS_COUNT), |seed| run(seed, None));
+}
+
+/// A test of its own, so that the noted seeds of the others keep their runs.
+#[test]
+fn the_laws_hold_for_any_features_with_flash() {
+    hold(&seeds::fresh(SEEDS_COUNT / 2), |seed| judge(Run::new(seed, None, true)));
 }
 
 /// Symptom: a joiner kept an old value that the other owners had replaced. Cause: the coordinator died with the copy for it, when it was whole
@@ -284,7 +298,7 @@ fn mistakes_of_single_features_are_caught() {
 #[test]
 fn a_mistake_of_ordered_groups_is_caught() {
     seeds::first_that_breaks("O2", 34, |seed| {
-        let mut run = Run::new(seed, None);
+        let mut run = Run::new(seed, None, false);
         run.clients.beside.groups = Some(Groups::new(seed, Some(ordered::Mistake::AnswerBeforeCommit)));
         // A mistake may end in a panic of Raft before a law sees it.
         let broken = std::panic::catch_unwind(AssertUnwindSafe(|| judge(run))).unwrap_or_default();

@@ -11,6 +11,7 @@
 //! Lives here: the tables of the nodes and how they spread, changes by seed, their laws and planted mistakes. Not here: machinery (`world`).
 
 mod combined;
+mod flash;
 mod pins;
 mod room;
 mod size;

@@ -40,7 +40,7 @@ pub(super) fn keep_all(world: &mut World) {
 }
 
 /// Lets time pass, at most so many milliseconds, until no change is under way. False if one still is.
-fn comes_to_rest(story: &mut Story, tables: &mut Tables, ms: u64) -> bool {
+pub(super) fn comes_to_rest(story: &mut Story, tables: &mut Tables, ms: u64) -> bool {
     (0..ms / 10).any(|_| {
         story.pause(10);
         tables.step(&mut story.world);

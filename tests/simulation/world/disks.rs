@@ -15,6 +15,7 @@ use pbcache::shard::{Disk, Loader, Shard};
 use pbcache::storage::{Log, LogOptions, Origin, Reader, Syncing};
 
 use super::World;
+use super::flash::FlashFile;
 use crate::disk::{SimulatedDisk, small_options};
 use crate::features::saved;
 
@@ -57,6 +58,8 @@ pub struct Outfit {
     pub saving: Option<Mode>,
     /// A node with a backup starts from that, and not from its own folder.
     pub backups: BTreeMap<usize, Folder>,
+    /// By node; one that is not listed has no flash tier.
+    pub flash: BTreeMap<usize, FlashFile>,
 }
 
 impl Outfit {
@@ -74,6 +77,8 @@ impl World {
             None => {
                 let equip = self.equipment();
                 self.nodes[node].cores.iter_mut().for_each(equip);
+                self.attach_flash(node, false);
+                self.open_flash(node);
             }
         }
     }
@@ -146,6 +151,7 @@ impl World {
     pub fn start_equipped(&mut self, node: usize, mut folder: Folder, equip: impl Fn(&mut Shard)) {
         self.restart(node);
         self.nodes[node].cores.iter_mut().for_each(equip);
+        self.attach_flash(node, true);
         let (now, restored, mut logs) = (self.clock(node), Restored::default(), Vec::new());
         let (generation, former_cores, cores) = (folder.generation, folder.cores, self.plan.cores[node]);
         let resumes = former_cores == cores;
@@ -169,6 +175,7 @@ impl World {
             });
         }
         self.nodes[node].disks = Some(Disks { folder, logs });
+        self.open_flash(node);
         self.sync_logs(node);
     }
 

@@ -12,6 +12,7 @@
 //! Lives here: the machinery. Not here: what clients do (`clients`), what must hold (`laws`), which faults come (`main`).
 
 pub mod disks;
+pub mod flash;
 mod other_cores;
 mod plan;
 
@@ -25,7 +26,7 @@ use pbcache::buffer::Buffer;
 use pbcache::cluster::links::LinkId;
 use pbcache::cluster::view::{Entry, PeerId, View};
 use pbcache::cluster::{Cluster, ClusterOptions, EncodedReply, Moved, OperationId, Origin, Output, Outputs, PeerRequest, Turn};
-use pbcache::command::{Command, Reply, Value};
+use pbcache::command::{Command, Value};
 use pbcache::engine::{Engine, Options, Replication};
 use pbcache::key;
 use pbcache::limits;
@@ -77,6 +78,7 @@ pub struct Node {
     pub arena: Arc<Arena>,
     pub build: Build,
     pub disks: Option<disks::Disks>,
+    flash: Option<flash::Flash>,
 }
 
 /// One direction of one link, as TCP keeps it.
@@ -268,7 +270,8 @@ impl World {
         let shards = (0..cores).map(core).collect();
         let incarnation = self.random.draw() | 1;
         let ticked = vec![(0, 0); usize::from(cores)];
-        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms, view, arena, build, disks: None }
+        let (disks, flash) = (None, None);
+        Node { cores: shards, ticked, alive: true, paused_until: 0, incarnation, skew_ms, view, arena, build, disks, flash }
     }
 
     fn at(&mut self, time: u64, event: Event) {
@@ -334,6 +337,7 @@ impl World {
             return self.evil_acts();
         }
         for core in 0..self.nodes[node].cores.len() {
+            self.run_flash(node, core, self.now);
             self.write_log(node, core, true);
             let (ticked_at, ticks) = self.nodes[node].ticked[core];
             let is_busy = self.nodes[node].cores[core].cluster.as_ref().unwrap().is_busy(self.moment());
@@ -478,10 +482,7 @@ impl World {
                 self.execute(node, usize::from(target.0), origin, command, framing);
             }
             Some(Place::Here) => {
-                let (now, mut output) = (self.clock(node), Buffer::default());
-                let reply = self.nodes[node].cores[core].engine.execute(command, now);
-                let reply = if let Reply::Busy = reply { Reply::Error(pbcache::command::Error::OutOfMemory) } else { reply };
-                protocol::encode(framing, command.key.bytes, &reply, &mut output);
+                let output = self.execute_here(node, core, command, framing);
                 self.write_log(node, core, false);
                 match origin {
                     Origin::Connection(ticket) => self.answer(ticket, output.flatten()),

@@ -1,0 +1,91 @@
+//! Stories of kept items on flash: a join, a slow disk under replicas, and a disk that cannot be read.
+//!
+//! Lives here: these stories, and their injected faults. Not here: random runs with flash (`combined`), the disks (`world::flash`).
+
+use pbcache::cluster::Mistake;
+use pbcache::key::Key;
+use pbcache::testing::flash;
+
+use super::Tables;
+use super::room::{comes_to_rest, keep_all};
+use crate::stories::{Story, plan_of};
+use crate::world::flash::FlashFile;
+use crate::world::{Plan, World};
+
+/// Two nodes and a spare one, with a file for each of the first.
+fn kept_ring(redundancy: usize, mistake: Option<Mistake>, files: [FlashFile; 2]) -> Story {
+    let plan = Plan { nodes: 2, spare: 1, memory_bytes: 4 << 20, ..plan_of(vec![1; 3], redundancy, mistake) };
+    let mut world = World::new(plan, 1);
+    keep_all(&mut world);
+    world.outfit.flash = files.into_iter().enumerate().collect();
+    (0..2).for_each(|node| world.furnish(node));
+    Story::of_world(world)
+}
+
+fn value_of(key: &str) -> String {
+    format!("{key:-<8}").repeat(1000)
+}
+
+fn set(story: &mut Story, key: &str) {
+    assert_eq!(story.ask(0, &format!("set {key} 0 0 8000\r\n{}\r\n", value_of(key))), "STORED", "{key}");
+}
+
+/// Stores some keys, and returns them.
+fn fill(story: &mut Story) -> Vec<String> {
+    let keys: Vec<String> = (0..60).map(|number| format!("k{number}")).collect();
+    keys.iter().for_each(|key| set(story, key));
+    // The last values spill before the next commands.
+    (0..20).for_each(|number| _ = story.ask(0, &format!("delete other{number}\r\n")));
+    keys
+}
+
+fn lost_count(story: &mut Story, keys: &[String]) -> usize {
+    keys.iter().filter(|key| !story.ask(0, &format!("get {key}\r\n")).contains(&value_of(key))).count()
+}
+
+#[test]
+fn a_join_moves_cold_values_without_a_blocking_read() {
+    let tell = |mistake| {
+        let mut story = kept_ring(1, mistake, [FlashFile::eager(), FlashFile::eager()]);
+        let (mut tables, keys) = (Tables::new(&mut story.world), fill(&mut story));
+        tables.join(&mut story.world);
+        assert!(comes_to_rest(&mut story, &mut tables, 20_000));
+        story.pause(3000);
+        for node in &story.world.nodes {
+            let statistics = flash::statistics(&node.cores[0].engine);
+            assert_eq!((statistics.blocking_reads_count, statistics.promoted_count), (0, 0));
+        }
+        lost_count(&mut story, &keys)
+    };
+    assert_eq!(tell(None), 0);
+    assert!(tell(Some(Mistake::ColdItemsSkipped)) > 0);
+}
+
+#[test]
+fn a_value_that_nobody_can_read_holds_a_join_until_its_disk_works() {
+    let files = [FlashFile::eager(), FlashFile::eager()];
+    let mut story = kept_ring(1, None, files.clone());
+    let (mut tables, keys) = (Tables::new(&mut story.world), fill(&mut story));
+    files[1].disk.fail_reads(true);
+    tables.join(&mut story.world);
+    assert!(!comes_to_rest(&mut story, &mut tables, 20_000));
+    files[1].disk.fail_reads(false);
+    assert!(comes_to_rest(&mut story, &mut tables, 20_000));
+    assert_eq!(lost_count(&mut story, &keys), 0);
+}
+
+/// The second owner's disk takes the values more slowly than they come.
+#[test]
+fn a_replica_waits_for_a_write_buffer() {
+    let tell = |mistake| {
+        let mut story = kept_ring(2, mistake, [FlashFile::slow(1), FlashFile::slow(400)]);
+        let keys: Vec<String> = (0..2000).map(|n| format!("k{n}")).filter(|key| story.world.owners_of(key)[0] == 0).collect();
+        let is_missed = |key: &&String| {
+            let answer = story.ask(0, &format!("set {key} 0 0 8000\r\n{}\r\n", value_of(key)));
+            let now = story.world.clock(1);
+            answer != "STORED" || !story.world.nodes[1].cores[0].engine.contains(&Key::new(key.as_bytes()), now)
+        };
+        keys.iter().filter(is_missed).count()
+    };
+    assert_eq!([None, Some(Mistake::BusyReplicasRefused)].map(tell).map(|count| count.min(1)), [0, 1]);
+}
