@@ -59,6 +59,8 @@ pub struct Arena {
     wanted_bytes: AtomicUsize,
     claimed_bytes: AtomicUsize,
     kept_bytes: Padded<AtomicUsize>,
+    /// The usual size of the flash tier's buffers, over all cores; 0 without a tier.
+    flash_bytes: AtomicUsize,
     lap_fronts: Padded<[AtomicU64; 2]>,
     answers_bytes: AtomicUsize,
     buffered_bytes: Padded<AtomicUsize>,
@@ -106,6 +108,7 @@ impl Arena {
             wanted_bytes: AtomicUsize::new(0),
             claimed_bytes: AtomicUsize::new(0),
             kept_bytes: Padded::default(),
+            flash_bytes: AtomicUsize::new(0),
             lap_fronts: Padded::default(),
             answers_bytes: AtomicUsize::new(0),
             buffered_bytes: Padded::default(),
@@ -403,9 +406,19 @@ impl Arena {
         self.kept_bytes.load(Ordering::Relaxed)
     }
 
-    /// Most bytes that such items may take: the rest is for what comes and goes.
+    /// Most bytes that such items may take: the rest is for what comes and goes. With a flash tier they may take more,
+    /// because their keys bound the data on the disk, and their values can make room at any time.
     pub fn kept_bytes_max(&self) -> usize {
-        self.limit_bytes() / 4 * 3
+        let limit_bytes = self.limit_bytes();
+        match self.flash_bytes.load(Ordering::Relaxed) {
+            0 => limit_bytes / 4 * 3,
+            flash_bytes => (limit_bytes / 8 * 7).min((limit_bytes / 16 * 15).saturating_sub(flash_bytes)),
+        }
+    }
+
+    /// The flash buffers of a core usually take `after` bytes, and took `before`.
+    pub(crate) fn note_flash(&self, before: usize, after: usize) {
+        self.flash_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// A core has `after` such bytes, and had `before`.

@@ -15,6 +15,7 @@
 //! returns to its queue with the remaining records. A new key is refused if its index chain is full of kept items.
 //!
 //! With a flash tier, the queues of such items do supply victims, whose values are spilled. Each core does so ahead of need.
+//! Their bound is then up to seven eighths.
 //!
 //! Lives here: which items are kept, and their bytes. Not here: refusals (`reclaim`), draining segments (`eviction`), which
 //! databases are kept (`call::databases`).
@@ -28,6 +29,7 @@ use crate::engine::store::put::Form;
 use crate::engine::store::segment::Queue;
 use crate::engine::store::write::Write;
 use crate::key::database_of;
+use crate::time::Seconds;
 
 /// The keys whose items may not be evicted: those of kept databases, and all with `-M`.
 #[derive(Clone, Copy)]
@@ -62,11 +64,16 @@ impl Engine {
 
     /// Bytes that kept items take, including their part of the index.
     pub(in crate::engine) fn kept_bytes(&self) -> usize {
-        if !self.keeps {
-            return 0;
-        }
-        let bytes = self.log.queue_bytes(Queue::Kept) + self.log.queue_bytes(Queue::KeptCold);
-        bytes + (self.index.bytes() as u128 * bytes as u128 / self.log.held_bytes().max(1) as u128) as usize
+        if self.keeps { self.kept_queues_bytes() + self.kept_index_bytes() } else { 0 }
+    }
+
+    /// The part of the index that counts for kept items.
+    pub(in crate::engine) fn kept_index_bytes(&self) -> usize {
+        (self.index.bytes() as u128 * self.kept_queues_bytes() as u128 / self.log.held_bytes().max(1) as u128) as usize
+    }
+
+    fn kept_queues_bytes(&self) -> usize {
+        self.log.queue_bytes(Queue::Kept) + self.log.queue_bytes(Queue::KeptCold)
     }
 
     /// Publishes this shard's kept bytes to the other cores.
@@ -97,14 +104,24 @@ impl Engine {
     /// The queues whose values can be spilled for a write, unless the flash tier is hindered. `may_keep`: the write lacks memory,
     /// and not room within the bound of kept items.
     pub(super) fn precious_supply(&mut self, may_keep: bool) -> Option<Supply> {
-        if !self.has_flash() || (may_keep && !self.options.eviction_disabled) {
+        if !self.has_flash() {
             return None;
         }
         let (usual_bytes, kept_bytes) =
             (self.log.queue_bytes(Queue::Small) + self.log.queue_bytes(Queue::Main), self.log.queue_bytes(Queue::Kept));
-        let supply =
-            if may_keep && usual_bytes > kept_bytes { Some(Supply::Usual) } else { (kept_bytes > 0).then_some(Supply::Kept) };
+        let is_usual = may_keep && self.options.eviction_disabled && usual_bytes > kept_bytes;
+        let supply = if is_usual { Some(Supply::Usual) } else { (kept_bytes > 0).then_some(Supply::Kept) };
         supply.filter(|_| !matches!(self.flash_readiness(true), Readiness::Hindered(_)))
+    }
+
+    /// Whether this shard could spill for a write, even if none lacks memory yet.
+    pub(super) fn can_spill_precious(&mut self) -> bool {
+        self.precious_supply(self.precious_shortage().unwrap_or(true)).is_some()
+    }
+
+    /// Whether a core other than this one has published that it can spill.
+    pub(super) fn spills_beside(&self, core: u16) -> bool {
+        self.has_flash() && self.arena.has_dead_beside(core, SPILLING)
     }
 
     /// The queues from which this shard should spill in its tick, so that the writes of all cores find memory.
@@ -135,5 +152,7 @@ impl Engine {
     }
 }
 
+/// With a flash tier, only a core that can spill publishes this second for its dead memory.
+pub(super) const SPILLING: Seconds = Seconds(0);
 /// Segments for each core that spills keep free.
 const AHEAD_SEGMENTS: usize = 4;

@@ -26,6 +26,7 @@
 
 use std::sync::Arc;
 
+use super::noeviction::SPILLING;
 use super::{Reason, Supply};
 use crate::arena::PAGE_BYTES;
 use crate::call::{Fault, flag};
@@ -181,9 +182,19 @@ impl Engine {
             Ok(()) if self.hand.is_some() || self.has_flash() => self.waiting_since = Timestamp::default(),
             Ok(()) => {}
             Err(Refusal::Final(_)) => self.statistics.out_of_memory += 1,
-            Err(_) => self.arena.want(self.bytes_of(demand)),
+            Err(_) => self.arena.want(self.request_bytes(demand)),
         }
         gathered
+    }
+
+    /// The bytes to ask of other cores. A kept value that is in memory already still needs room within the bound of kept items,
+    /// which their spills can make.
+    fn request_bytes(&self, demand: Demand<'_>) -> usize {
+        let more_bytes = match demand {
+            Demand::Record(need) if self.has_flash() && need.queue.is_kept() => need.more_bytes,
+            _ => 0,
+        };
+        self.bytes_of(demand).max(self.log.segment_bytes() + more_bytes)
     }
 
     /// The loop in the head of this file. Each round frees at least a page, so the demand bounds the work.
@@ -220,7 +231,8 @@ impl Engine {
             } else if victims >= DEAD_SEGMENTS_MAX {
                 break;
             } else if !(self.free_dead(now) || (may_expire && self.evict_expiring(uses_max, now.seconds()))) {
-                return Err(if self.waits_for_others(may_expire || self.has_flash(), now) { Refusal::Busy } else { FULL });
+                let may_spill = self.has_flash() && demand.value_bytes() < self.arena.limit_bytes();
+                return Err(if self.waits_for_others(may_expire || may_spill, now) { Refusal::Busy } else { FULL });
             }
             victims += 1;
         }
@@ -537,13 +549,15 @@ impl Engine {
 
     /// Publishes the second from which other cores should wait for a tick of this core before they refuse a write.
     pub(super) fn note_dead(&mut self) {
-        let can_spill = self.precious_shortage().and_then(|may_keep| self.precious_supply(may_keep)).is_some();
+        let can_spill = self.can_spill_precious();
         let has_free = self.log.free_count() > self.spare() || self.log.free_pages_count() > 0 || !self.log.leaving.is_empty();
         let is_draining = self.drain.is_some_and(|drain| matches!(drain.reason, Reason::Expired | Reason::Compaction));
         let is_sparse = self.is_near_refusal() && self.log.sparsest(self.log.free_count() == 0).is_some();
-        let can_give = is_draining || is_sparse || self.has_expiring() || can_spill;
-        let second = if self.is_sweeping() || can_give || (has_free && self.options.eviction_disabled) {
-            0
+        let can_give = is_draining || is_sparse || self.has_expiring();
+        let second = if can_spill {
+            SPILLING.0
+        } else if self.is_sweeping() || can_give || (has_free && self.options.eviction_disabled) {
+            SPILLING.0 + u32::from(self.has_flash())
         } else {
             let flush_s = self.planned.map_or(u32::MAX, |at| at.seconds().0);
             self.counts.earliest_s.max(self.sweep.next_second()).min(flush_s)
@@ -562,8 +576,9 @@ impl Engine {
         // A request also wakes the cores that have dead memory.
         let others_give = || self.arena.has_dead_beside(self.options.core, now.seconds());
         let stays = || match self.hand {
+            _ if self.has_flash() && self.precious_shortage().is_none() => false,
             // The request stays while any core can spill for it, this one included.
-            _ if self.has_flash() => self.precious_shortage().is_some() && self.arena.has_dead_beside(u16::MAX, now.seconds()),
+            _ if self.spills_beside(u16::MAX) => true,
             // Cores with victims can always free something, so the request must end when it is met.
             Some(_) => self.owes_expiring() && (self.has_expiring() || others_give()),
             None => others_give(),

@@ -29,6 +29,9 @@ pub(crate) enum Victims {
 impl Engine {
     /// Sets the eviction policy, which replaces `Options::eviction_disabled`. All engines of a node must get the same one.
     pub(crate) fn choose_victims(&mut self, victims: Victims) {
+        if self.options.eviction_disabled && victims == Victims::All {
+            self.demote_regions();
+        }
         self.options.eviction_disabled = victims != Victims::All;
         self.may_refuse = self.keeps || self.options.eviction_disabled;
         self.hand = (victims == Victims::Expiring).then_some(0);
@@ -42,9 +45,12 @@ impl Engine {
     }
 
     /// Evicts the expiring items with at most `uses_max` uses from the next extent that has expiring items. False if there is no
-    /// such extent.
+    /// such extent, or if any core can spill instead.
     pub(super) fn evict_expiring(&mut self, uses_max: u32, now: Seconds) -> bool {
         let Some(hand) = self.hand.filter(|_| self.has_expiring()) else { return false };
+        if self.spills_beside(self.options.core) || self.precious_supply(true).is_some() {
+            return false;
+        }
         let end = self.log.extents_end();
         let lap = || (hand..end).chain(0..hand.min(end));
         // Open segments hold the newest items, and free nothing before they are full.

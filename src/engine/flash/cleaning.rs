@@ -40,6 +40,13 @@ pub(super) struct Scan {
     spared_bytes: u64,
 }
 
+impl Scan {
+    /// Drops a victim that is empty, because it may be reused before the round ends.
+    pub fn forget(&mut self, region: u32) {
+        self.victims.remove(&region);
+    }
+}
+
 impl Engine {
     /// Takes a step of the cleaning. Returns whether another can be taken at once.
     pub(super) fn clean_flash(&mut self, now: Timestamp) -> bool {
@@ -61,8 +68,6 @@ impl Engine {
                 ..Scan::default()
             };
         }
-        // A victim that is empty may be reused before the round ends.
-        scan.victims.retain(|region, _| flash.holdings.live_bytes_in(*region) > 0);
         if scan.victims.is_empty() {
             return false;
         }

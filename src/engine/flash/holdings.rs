@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::regions::{Lane, Regions};
 use super::stub::Stub;
 use crate::engine::Engine;
+use crate::engine::store::segment::Queue;
 use crate::time::Timestamp;
 
 /// The regions in which one shard has values.
@@ -162,6 +163,33 @@ impl Holdings {
 }
 
 impl Engine {
+    /// Gives the cache the sealed regions without a value of a `keep` database, when eviction is turned on. Otherwise those that
+    /// are full would never be victims. O(stubs of `keep` databases).
+    pub(in crate::engine) fn demote_regions(&mut self) {
+        let Some(Holdings { regions, holdings, kept_bytes, .. }) = self.flash.as_mut().map(|flash| &mut flash.holdings) else {
+            return;
+        };
+        let (log, mut stays) = (&self.log, vec![false; holdings.len()]);
+        for id in (0..log.extents_end()).filter(|id| {
+            log.extent_if(*id).is_some_and(|extent| extent.queue == Queue::KeptCold && extent.value_record().is_none())
+        }) {
+            let mut offset = 0;
+            while let Some((location, next)) = log.next_record(id as u32, offset) {
+                if let Some(region) = log.record(location).stub().and_then(|stub| regions.region_of(&stub)) {
+                    stays[region as usize] = true;
+                }
+                offset = next;
+            }
+        }
+        for (region, holding) in holdings.iter_mut().enumerate() {
+            if holding.is_held && holding.is_kept && !holding.is_open && !stays[region] {
+                holding.is_kept = false;
+                *kept_bytes -= u64::from(holding.live_bytes);
+                regions.demote(region as u32);
+            }
+        }
+    }
+
     /// Takes the empty regions through the steps in the head of this file.
     pub(super) fn release_regions(&mut self) {
         let (position, durable) = (self.journal_position(), self.reusable_position());
@@ -174,6 +202,7 @@ impl Engine {
             let holding = &mut holdings[region as usize];
             if holding.is_held && !holding.is_open && holding.live_bytes == 0 {
                 holding.is_held = false;
+                flash.scan.forget(region);
                 if flash.options.is_durable {
                     flash.writes.seal_all(self.now);
                 }

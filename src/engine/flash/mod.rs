@@ -105,6 +105,8 @@ pub(super) struct Flash {
     is_blocking: bool,
     /// The bytes of buffers that are charged to the arena.
     charged_bytes: usize,
+    /// The least that is charged, which kept items must leave free.
+    budget_bytes: usize,
     arena: Arc<Arena>,
     statistics: Statistics,
     ticked_at: Timestamp,
@@ -139,6 +141,7 @@ impl Flash {
 impl Drop for Flash {
     fn drop(&mut self) {
         self.arena.discharge(self.charged_bytes);
+        self.arena.note_flash(self.budget_bytes, 0);
     }
 }
 
@@ -158,6 +161,7 @@ impl Engine {
             unwritten: Vec::new(),
             is_blocking: false,
             charged_bytes: 0,
+            budget_bytes: 0,
             arena: self.arena.clone(),
             statistics: Statistics::default(),
             ticked_at: Timestamp::default(),
@@ -165,6 +169,8 @@ impl Engine {
             spills_at_once: false,
         });
         flash.recharge();
+        flash.budget_bytes = flash.charged_bytes;
+        self.arena.note_flash(0, flash.budget_bytes);
         self.flash = Some(flash);
     }
 

@@ -289,6 +289,12 @@ impl Regions {
         (region.filled_bytes, region.written_ms) = (self.region_bytes as u32, region.written_ms.max(written.unix_ms));
     }
 
+    /// Makes a region one of the cache. Cleaning still copies the values in it that may not be evicted.
+    pub(super) fn demote(&self, region: u32) {
+        lock(&self.table).regions[region as usize].is_kept = false;
+        self.is_exhausted.store(false, Relaxed);
+    }
+
     /// Ends the calling core's hold on a region.
     pub(super) fn release(&self, region: u32) {
         let mut table = lock(&self.table);

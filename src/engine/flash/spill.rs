@@ -108,8 +108,8 @@ impl Engine {
 
     /// Whether a cache should evict from the cold queue, which otherwise would leave no memory for hot values.
     pub(in crate::engine) fn is_cold_queue_over(&self) -> bool {
-        self.log.queue_bytes(Queue::Cold) > 0
-            && (self.log.queue_bytes(Queue::Cold) + self.index.bytes()) / COLD_QUARTERS > self.held_bytes() / 4
+        let cold_bytes = self.log.queue_bytes(Queue::Cold);
+        cold_bytes > 0 && (cold_bytes + self.index.bytes() - self.kept_index_bytes()) / COLD_QUARTERS > self.held_bytes() / 4
     }
 
     /// Whether a segment has only records that cannot spill, so that it can join the cold queue without a copy.
@@ -260,13 +260,17 @@ impl Engine {
         }
         self.blocking_on_flash(|engine| {
             for (supply, queue) in [(Supply::Usual, Queue::Small), (Supply::Usual, Queue::Main), (Supply::Kept, Queue::Kept)] {
-                let is_due = |engine: &Self| engine.log.queue_bytes(queue) > 0 && !engine.is_cold_queue_over();
+                // Otherwise the victims could come from the cold queue.
+                engine.laps.catching_up = Some(queue);
                 for _ in 0..TEST_ROUNDS_MAX {
-                    if !is_due(engine) || !engine.free_one(supply, engine.now.seconds(), TEST_ROUNDS_MAX, |_| false) {
+                    if engine.log.queue_bytes(queue) == 0
+                        || !engine.free_one(supply, engine.now.seconds(), TEST_ROUNDS_MAX, |_| false)
+                    {
                         break;
                     }
                 }
             }
+            engine.laps.catching_up = None;
             engine.be_patient();
             engine.flash.iter_mut().for_each(|flash| flash.writes.seal_all(engine.now));
             while let Some(flash) = engine.flash.as_deref_mut().filter(|flash| !flash.device.is_stalled())
