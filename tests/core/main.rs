@@ -8,6 +8,7 @@ mod deadlines;
 mod direct;
 mod engine;
 mod fields;
+mod flash;
 mod fuzz;
 mod placement;
 mod protocol;

@@ -9,6 +9,7 @@
 //!
 //! Lives here: these ways to a value. Not here: the keys of Redis commands (`calls`), replies after the read (`deferred`).
 
+use super::mistakes::FlashMistake;
 use super::reads::{Read, Sequel, Urgency};
 use super::stub::{Address, Stub};
 use super::{Finished, Flash, UNREADABLE};
@@ -93,7 +94,7 @@ impl Engine {
 
     pub(super) fn request(&mut self, found: Found, hash: u64, stub: Stub, urgency: Urgency) -> Fetch {
         let Some(flash) = self.flash.as_deref_mut() else { return Fetch::Unreadable };
-        if flash.is_blocking {
+        if flash.is_blocking || FlashMistake::ReadBlocks.is_planted() {
             return self.load(found, hash);
         }
         if flash.reads.get(stub.address).is_none() && !flash.reads.has_room(urgency) {
@@ -208,7 +209,7 @@ impl Engine {
     /// The item whose value lies at an address, if it has not changed since its read began.
     pub(super) fn find_address(&self, hash: u64, address: Address) -> Option<Found> {
         let is_it = |location: Location| self.log.record(location).stub().is_some_and(|stub| stub.address == address);
-        let place = self.index.find(hash, is_it)?;
+        let place = self.index.find(hash, |location| is_it(location) || FlashMistake::StaleReadStored.is_planted())?;
         Some(Found { place, location: self.index.slot(place).location() })
     }
 

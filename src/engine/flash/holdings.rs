@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::mistakes::FlashMistake;
 use super::regions::{Lane, Regions};
 use super::stub::Stub;
 use crate::engine::Engine;
@@ -217,7 +218,8 @@ impl Engine {
         }
         while let Some(&Release { region, position: Some(position), .. }) = releases.front()
             && durable.is_some_and(|durable| position <= durable)
-            && !flash.reads.has_any(|stub| regions.region_of(stub) == Some(region))
+            && (!flash.reads.has_any(|stub| regions.region_of(stub) == Some(region))
+                || FlashMistake::RegionReusedEarly.is_planted())
         {
             releases.pop_front();
             regions.release(region);

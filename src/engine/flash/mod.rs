@@ -25,7 +25,7 @@
 //! | `replication` | cold values for other nodes |
 //! | `ahead` | cold values for requests that wait behind others |
 //! | `durable` | when a stub may stand in the log |
-//! | `statistics`, `simulated` | counts; a device for tests |
+//! | `statistics`, `simulated`, `mistakes` | counts; a device and injected faults for tests |
 //!
 //! Lives here: the tier's state, its I/O and its tick. Not here: system calls (`runtime::core::flash`), opening files (`node::flash`).
 //! Regions follow CacheLib's BlockCache, and stubs memcached's extstore.
@@ -44,6 +44,7 @@ mod cleaning;
 mod deferred;
 mod durable;
 mod holdings;
+mod mistakes;
 mod reads;
 mod regions;
 mod replication;
@@ -62,6 +63,7 @@ use self::cleaning::Scan;
 use self::deferred::Deferral;
 pub(crate) use self::deferred::Shown;
 use self::holdings::Holdings;
+use self::mistakes::FlashMistake;
 use self::reads::Reads;
 pub(crate) use self::reads::Urgency;
 pub(crate) use self::regions::Regions;
@@ -129,6 +131,9 @@ impl Flash {
 
     /// Charges the buffers to the arena. A long value takes more than their budget for a moment.
     fn recharge(&mut self) {
+        if FlashMistake::BufferNotCharged.is_planted() {
+            return;
+        }
         let bytes = self.writes.memory_bytes() + self.reads.memory_bytes();
         match std::mem::replace(&mut self.charged_bytes, bytes) {
             before if before < bytes => self.arena.charge_used(bytes - before),

@@ -15,6 +15,7 @@ use std::ops::Range;
 use super::HUNG_MS;
 use super::ask::{Action, Ask, Errno};
 use super::deferred::ColdRead;
+use super::mistakes::FlashMistake;
 use super::statistics::Statistics;
 use super::stub::{Address, Stub};
 use crate::arena::Blocks;
@@ -105,6 +106,7 @@ impl Read {
 
     fn is_needed(&self, now: Timestamp) -> bool {
         let is_held = self.held_at.is_some_and(|at| now.unix_ms.abs_diff(at.unix_ms) < HOLD_MS);
+        let is_held = is_held && !(self.is_shared && FlashMistake::HoldIgnored.is_planted());
         is_held || !self.has_ended() || self.asked_count > 0 || !self.waiters.is_empty() || self.sequel.is_some()
     }
 }
@@ -363,7 +365,8 @@ fn unpack(stub: &Stub, mut blocks: Blocks, start: usize) -> State {
         let Ok(bytes) = lz4_flex::block::decompress_into(&blocks[range], &mut plain) else { return State::Failed };
         (blocks, range) = (plain, 0..bytes);
     }
-    if stub.matches(&blocks[range.clone()]) { State::Ready { blocks, range } } else { State::Failed }
+    let is_sound = stub.matches(&blocks[range.clone()]) || FlashMistake::ChecksumIgnored.is_planted();
+    if is_sound { State::Ready { blocks, range } } else { State::Failed }
 }
 
 /// Reads in flight at once.

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 pub use super::Options;
 use super::ask::{Action, Ask, Device, Errno};
+pub use super::mistakes::FlashMistake;
 use super::regions::Regions;
 pub use super::statistics::Statistics;
 use crate::engine::Engine;

@@ -13,6 +13,7 @@
 //!
 //! Lives here: these decisions, and the exchange of a value for its stub. Not here: the order of victims (`eviction`), buffers (`writes`).
 
+use super::mistakes::FlashMistake;
 use super::regions::Lane;
 use super::stub::Stub;
 use super::writes::{Appending, NoRegion};
@@ -150,6 +151,7 @@ impl Engine {
     pub(super) fn evict_for(&mut self, found: Found, hash: u64, hindrance: Hindrance) {
         if let Some(flash) = &mut self.flash {
             match hindrance {
+                _ if FlashMistake::EvictionNotCounted.is_planted() => {}
                 Hindrance::DiskFull => {
                     flash.statistics.evicted_disk_full += 1;
                     flash.statistics.evicted_bytes +=
@@ -221,6 +223,7 @@ impl Engine {
     #[inline(never)]
     pub(in crate::engine) fn release_value(&mut self, location: Location) {
         match (self.log.record(location).stub(), &mut self.flash) {
+            (Some(_), _) if FlashMistake::StubNotReleased.is_planted() => {}
             (Some(stub), Some(flash)) => flash.holdings.remove(&stub),
             _ => self.log.remove_extent(location),
         }

@@ -21,6 +21,7 @@ use pbcache::command::{Arithmetic, Command, Delete, Error, Get, Item, Replica, R
 use pbcache::engine::{Cursor, Engine, Merge, Options, Replication};
 use pbcache::key::Key;
 use pbcache::limits;
+use pbcache::testing::flash::{self, Disk, Tier};
 use pbcache::time::{Expiry, Exptime, Timestamp};
 use pbcache::version::Version;
 use support::random::Random;
@@ -36,14 +37,29 @@ struct Stream {
     large_one_in: u64,
     /// `verify` after one step in this many.
     verify_every: u32,
+    /// All values go to a flash tier before each command.
+    is_cold: bool,
+}
+
+/// The value of a reply. Only a get must show the bytes of a cold value.
+#[derive(Default)]
+struct Content {
+    length: usize,
+    bytes: Option<Vec<u8>>,
+}
+
+impl Content {
+    fn agrees(&self, known: &Self) -> bool {
+        self.length == known.length && (self.bytes.is_none() || self.bytes == known.bytes)
+    }
 }
 
 /// A reply as text, without what only the engine knows; and the seconds of idleness, which may be rounded.
-fn describe(reply: &Reply<'_>) -> (String, Vec<u8>, u32) {
+fn describe(reply: &Reply<'_>) -> (String, Content, u32) {
     let item = match reply {
         Reply::Item(item) => *item,
         Reply::Stored(item) | Reply::Touched(item) | Reply::Number { item, .. } => *item,
-        other => return (format!("{other:?}"), Vec::new(), 0),
+        other => return (format!("{other:?}"), Content::default(), 0),
     };
     let kind = match reply {
         Reply::Number { number, .. } => format!("Number {number}"),
@@ -51,19 +67,19 @@ fn describe(reply: &Reply<'_>) -> (String, Vec<u8>, u32) {
         Reply::Stored(_) => "Stored".into(),
         _ => "Touched".into(),
     };
-    let value = item.value.to_vec();
+    let bytes = (!matches!(item.value, Value::Dropped { .. })).then(|| item.value.to_vec());
     let text = format!("{kind} {:?}", Item { value: Value::EMPTY, total_bytes: 0, idle_s: 0, ..item });
-    (text, value, item.idle_s)
+    (text, Content { length: item.value.len(), bytes }, item.idle_s)
 }
 
 /// Whether two replies are the same. The last use is exact within an hour of writing, and within 128 s for a week.
-fn agree(engine: &(String, Vec<u8>, u32), oracle: &(String, Vec<u8>, u32), now: Timestamp) -> bool {
+fn agree(engine: &(String, Content, u32), oracle: &(String, Content, u32), now: Timestamp) -> bool {
     let tolerance_s = match now.seconds().0 - START.seconds().0 {
         0..4096 => 0,
         4096..600_000 => 127,
         _ => u32::MAX,
     };
-    engine.0 == oracle.0 && engine.1 == oracle.1 && engine.2.abs_diff(oracle.2) <= tolerance_s
+    engine.0 == oracle.0 && engine.1.agrees(&oracle.1) && engine.2.abs_diff(oracle.2) <= tolerance_s
 }
 
 fn exptime(random: &mut Random, now: Timestamp) -> Exptime {
@@ -158,19 +174,25 @@ struct Pair {
     oracle: Oracle,
     now: Timestamp,
     ample: bool,
+    tier: Option<Tier>,
 }
 
 impl Pair {
     fn new(stream: &Stream, seed: u64) -> Self {
         let arena = Arena::new(stream.memory_bytes, stream.memory_bytes, 1).unwrap();
         let options = Options { item_bytes_max: 256 << 10, core: 0, cores: 1, eviction_disabled: false, replication: None };
-        Self {
-            engine: Engine::with_secret(options, arena.clone(), [seed, !seed]),
-            arena,
-            oracle: Oracle::new(256 << 10),
-            now: START,
-            ample: stream.memory_bytes >= AMPLE_BYTES,
+        let mut engine = Engine::with_secret(options, arena.clone(), [seed, !seed]);
+        let tier = stream.is_cold.then(|| Tier::new(Arc::new(Disk::default()), 256, 512 << 10, 1));
+        if let Some(tier) = &tier {
+            let is_compressed = seed.is_multiple_of(2);
+            tier.attach(
+                &mut engine,
+                flash::Options { value_bytes_min: 1, is_compressed, write_bytes_per_s: 0, is_durable: false },
+                true,
+            );
+            tier.open();
         }
+        Self { engine, tier, arena, oracle: Oracle::new(256 << 10), now: START, ample: stream.memory_bytes >= AMPLE_BYTES }
     }
 
     /// What only eviction explains: the oracle forgets what the engine has not. The other way round is a fault.
@@ -222,8 +244,13 @@ impl Pair {
         for _ in 0..100 {
             let told = self.engine.execute(&Command { key: *key, verb, value: carried }, self.now);
             if !matches!(told, Reply::Busy) {
+                let lacks_bytes = matches!(told, Reply::Item(Item { value: Value::Dropped { .. }, .. }));
+                assert!(!(lacks_bytes && matches!(verb, Verb::Get(_))), "{step}: a get without its bytes");
                 reply = Some(describe(&told));
                 break;
+            }
+            while let Some((tier, request)) = self.tier.as_ref().zip(flash::poll(&mut self.engine)) {
+                tier.finish(&mut self.engine, request);
             }
             self.engine.tick(self.now, 64);
         }
@@ -281,7 +308,7 @@ impl Pair {
             self.oracle.readable(self.now).map(|(key, item)| (key.to_vec(), describe(&Reply::Item(item)))).collect();
         for (key, told) in &seen {
             let known = known.get(key);
-            let short = |told: &(String, Vec<u8>, u32)| format!("{} of {} bytes, idle {} s", told.0, told.1.len(), told.2);
+            let short = |told: &(String, Content, u32)| format!("{} of {} bytes, idle {} s", told.0, told.1.length, told.2);
             let agrees = known.is_some_and(|known| agree(told, known, self.now));
             assert!(agrees, "{step}: walked over {}, should be {:?}", short(told), known.map(short));
         }
@@ -318,6 +345,7 @@ fn run(stream: Stream, seed: u64) {
         }
     }
     pair.engine.verify();
+    assert_eq!(flash::statistics(&pair.engine).reads_count > 100, stream.is_cold);
     drop(pair.engine);
     assert_eq!(pair.arena.used_bytes(), 0, "seed {seed}: memory is not given back");
 }
@@ -333,8 +361,15 @@ const START: Timestamp = Timestamp::from_seconds(1_700_000_000);
 
 const AMPLE_BYTES: usize = 256 << 20;
 
-const STREAM: Stream =
-    Stream { steps: 4000, memory_bytes: AMPLE_BYTES, keys: 60, value_bytes_max: 200, large_one_in: 60, verify_every: 7 };
+const STREAM: Stream = Stream {
+    steps: 4000,
+    memory_bytes: AMPLE_BYTES,
+    keys: 60,
+    value_bytes_max: 200,
+    large_one_in: 60,
+    verify_every: 7,
+    is_cold: false,
+};
 
 /// Short enough for Miri (`tests/run miri`): every unsafe line of the engine and the arena runs.
 #[test]
@@ -347,6 +382,11 @@ fn miri_with_hardly_any_memory_and_large_values() {
 #[test]
 fn with_ample_memory_every_answer_is_the_models() {
     run_seeds(STREAM, 12);
+}
+
+#[test]
+fn with_every_value_on_flash_every_answer_is_the_models() {
+    run_seeds(Stream { is_cold: true, ..STREAM }, 4);
 }
 
 #[test]
