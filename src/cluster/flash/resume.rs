@@ -107,7 +107,7 @@ fn send_now(turn: &mut Turn<'_>, key: &Key<'_>, to: &OwnedDestination, purpose: 
     {
         op.write_state().sent_version = version;
     }
-    send::send(turn, key, to.borrowed(), |_| purpose);
+    send::send(turn, key, to.into(), |_| purpose);
 }
 
 /// Puts a new frame behind the postponed replicas if it has a replica too. Returns whether it has done so.

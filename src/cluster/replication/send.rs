@@ -74,11 +74,11 @@ impl From<&Destination<'_>> for OwnedDestination {
     }
 }
 
-impl OwnedDestination {
-    /// It has no base version, because other commands have run since.
-    pub(in crate::cluster) fn borrowed(&self) -> Destination<'_> {
-        let &Self { node, link, is_replayed, uses, exempt, ref missing, committed_through } = self;
-        Destination { is_replayed, uses, ..Destination::new(node, link, Along { exempt, missing, committed_through }) }
+impl<'a> From<&'a OwnedDestination> for Destination<'a> {
+    /// The destination has no base version, because other commands have run since.
+    fn from(to: &'a OwnedDestination) -> Self {
+        let &OwnedDestination { node, link, is_replayed, uses, exempt, ref missing, committed_through } = to;
+        Self { is_replayed, uses, ..Self::new(node, link, Along { exempt, missing, committed_through }) }
     }
 }
 
