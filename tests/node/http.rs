@@ -143,10 +143,11 @@ fn half_open_requests_by_the_thousand_take_bounded_memory() {
 /// Chunks do not tell how long a body becomes: what all of them hold is bounded, and who goes on is told.
 #[test]
 fn bodies_in_chunks_share_a_bound() {
-    let server = Server::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "64m"]);
+    let server = Server::start(&["--cores", "1", "--memory_size", "256", "--max_item_size", "2m"]);
     let mut refused = 0;
     let mut open = Vec::new();
-    for _ in 0..24 {
+    // The bound is 8 MB and twice the largest item; these bodies take 18 MB.
+    for _ in 0..36 {
         let mut client = server.connect();
         client.send("PUT /k HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n100000\r\n");
         client.send(vec![b'x'; 1 << 19]);
@@ -157,7 +158,7 @@ fn bodies_in_chunks_share_a_bound() {
         let mut bytes = [0; 12];
         refused += usize::from(client.stream.read_exact(&mut bytes).is_ok() && &bytes == b"HTTP/1.1 503");
     }
-    assert!((1..24).contains(&refused), "{refused}");
+    assert!((1..36).contains(&refused), "{refused}");
 }
 
 #[test]
