@@ -266,8 +266,8 @@ impl Turn<'_> {
         let persistence = self.cluster.links.agreement(node).map(Agreement::persistence).unwrap_or_default();
         self.on_identity(node, identity, Some(persistence));
         self.cluster.links.set_lead(node, self.lead_of(identity));
-        if self.cluster.links.reconnect_all(self.at) {
-            self.cluster.leases.suspend();
+        if self.cluster.links.reconnect_all(self.at) || self.cluster.links.is_given_up(link) {
+            self.on_return();
         }
         self.cluster.links.up(link, self.at);
         self.cluster.leases.end(link);
@@ -624,8 +624,15 @@ impl Turn<'_> {
     /// A node has made contact: nobody stands in for it until it is known whether it is there.
     pub(super) fn on_contact(&mut self, node: PeerId) {
         if self.cluster.links.on_contact(node, self.at) {
-            self.cluster.leases.suspend();
+            self.on_return();
         }
+    }
+
+    /// A node that was given up may be back, with newer versions. A write that has waited, as for flash, must not overwrite them unread.
+    #[cold]
+    fn on_return(&mut self) {
+        self.cluster.leases.suspend();
+        self.cluster.operations.outdate_reads();
     }
 
     /// What a node says of itself. Only its cores tell of its disk.

@@ -585,6 +585,13 @@ impl Operations {
         self.ops.iter().filter(|(_, op)| is_coordinated(op)).map(|(index, _)| self.key_of(index as u32)).collect()
     }
 
+    /// Makes the requests that have not been executed yet check again whether a peer has a newer version. O(requests).
+    pub fn outdate_reads(&mut self) {
+        let has_read = |op: &Operation| matches!(op.state, OpState::Reading { .. } | OpState::Queued);
+        let indexes: Vec<usize> = self.ops.iter().filter(|(_, op)| has_read(op)).map(|(index, _)| index).collect();
+        indexes.into_iter().for_each(|index| self.ops[index].known_until = Monotonic::LONG_AGO);
+    }
+
     /// Whether this core coordinates any request.
     pub fn coordinates_any(&self) -> bool {
         self.ops.iter().any(|(_, op)| is_coordinated(op))
