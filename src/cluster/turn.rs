@@ -642,6 +642,7 @@ impl Turn<'_> {
         if was_unknown {
             let buckets = self.buckets();
             self.cluster.leases.sort_missing(node, &self.cluster.links, buckets);
+            conflicts::on_cores_known(self, node);
         }
         handoff::on_identity(self, node, identity.incarnation, persistence);
         if known == Known::Same {

@@ -105,6 +105,14 @@ impl Absences {
         self.lasting_count += 1;
     }
 
+    /// Gives a link the lasting absence of `first`, which stood for all cores of a node while their number was unknown.
+    pub fn inherit(&mut self, first: LinkId, link: LinkId) {
+        let lasting = self.list.iter().rfind(|absence| absence.link == first && absence.ended_at.is_none());
+        if let Some(since) = lasting.map(|absence| absence.since.own) {
+            self.begin(link, since);
+        }
+    }
+
     /// Forgets the absences that have ended long ago, and those that last on links which this core needs no more.
     pub fn forget(&mut self, at: Monotonic, is_needed: impl Fn(LinkId) -> bool) {
         self.list.retain(|absence| match absence.ended_at {

@@ -139,6 +139,15 @@ pub(super) fn on_link_lost(turn: &mut Turn<'_>, link: LinkId) {
     splits.absences.begin(link, splits.woke);
 }
 
+/// The number of a node's cores has become known. Until now its first link has stood for all of them.
+pub(super) fn on_cores_known(turn: &mut Turn<'_>, node: PeerId) {
+    let buckets = turn.buckets();
+    let Cluster { links, splits, .. } = &mut *turn.cluster;
+    let Some(&first) = links.of_node(node).first() else { return };
+    links.overlapping(node).for_each(|link| splits.absences.inherit(first, link));
+    splits.runs.sort(first, |hash| links.link_of(node, hash, buckets));
+}
+
 /// Sends runs, and forgets what is old.
 pub(super) fn tick(turn: &mut Turn<'_>) {
     runs::tick(turn);

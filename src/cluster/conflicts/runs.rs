@@ -116,6 +116,25 @@ impl Runs {
         count
     }
 
+    /// Moves the unsent runs of a link to the links that `link_of` gives for their routing hashes.
+    pub fn sort(&mut self, first: LinkId, link_of: impl Fn(u64) -> LinkId) {
+        let Some(queue) = self.queues.get_mut(&first.0) else { return };
+        let (runs, sealed) = (std::mem::take(&mut queue.runs), std::mem::take(&mut queue.sealed));
+        for (key, run) in sealed {
+            self.queue_of(&key, &link_of).sealed.push_back((key, run));
+        }
+        for (key, run) in runs {
+            self.queue_of(&key, &link_of).runs.insert(key, run);
+        }
+    }
+
+    fn queue_of(&mut self, key: &[u8], link_of: impl Fn(u64) -> LinkId) -> &mut Queue {
+        let hash = Key::new(key).hash;
+        let queue = self.queues.entry(link_of(hash).0).or_default();
+        queue.hash = hash;
+        queue
+    }
+
     fn remove(&mut self, link: LinkId) {
         let Queue { runs, sealed, .. } = self.queues.remove(&link.0).unwrap_or_default();
         self.bytes -= runs.keys().chain(sealed.iter().map(|(key, _)| key)).map(|key| bytes_of(key)).sum::<usize>();

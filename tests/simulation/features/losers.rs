@@ -114,13 +114,18 @@ impl Ring {
 
 const NAMES: [&str; 7] = ["versions", "winner", "losers", "version", "type", "expires_ms", "value"];
 
-/// The breaches of the law in one run. In half of the runs, writes go on while the split heals. A third have flash.
+/// The breaches of the law in one run. A third of the runs have flash.
 fn breaches(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
+    breaches_with(seed, mistake, seed % 3 == 2)
+}
+
+/// In half of the runs, writes go on while the split heals.
+fn breaches_with(seed: u64, mistake: Option<Mistake>, has_flash: bool) -> Vec<String> {
     let mut random = Random(seed);
     let cores: Vec<u16> = (0..3 + random.below(3)).map(|_| 1 + random.below(2) as u16).collect();
     let (nodes_count, redundancy) = (cores.len(), 1 + random.below(3) as usize);
     let skew_ms = cores.iter().map(|_| random.below(seed % 2 * 10_000 + 1) as i64).collect();
-    let mut ring = Ring::with_flash(Plan { skew_ms, ..plan_of(cores, redundancy, mistake) }, seed, seed % 3 == 2);
+    let mut ring = Ring::with_flash(Plan { skew_ms, ..plan_of(cores, redundancy, mistake) }, seed, has_flash);
     let left_count = 1 + random.below(nodes_count as u64 - 1) as usize;
     ring.write(500, 10);
     let first = ring.writes.len();
@@ -163,6 +168,26 @@ fn no_write_of_a_split_is_lost_and_a_resolution_removes_every_loser() {
     let runs = seeds::sample(count).into_iter().map(|seed| (seed, breaches(seed, None)));
     let failures: Vec<_> = runs.filter(|(_, breaches)| !breaches.is_empty()).collect();
     assert!(failures.is_empty(), "loser-kept: {failures:#?}");
+}
+
+/// Such a write overwrote the other side's value unread, when the split healed during its wait.
+#[test]
+fn a_write_that_waits_for_flash_reads_the_nodes_that_have_returned() {
+    for seed in [5, 8, 76, 172] {
+        assert_eq!(breaches_with(seed, None, true), [""; 0], "seed {seed}");
+    }
+}
+
+/// A core noted the absence of such a node on its first link, and forgot it when it learned of the node's other cores.
+#[test]
+fn a_split_from_a_node_whose_cores_are_unknown_keeps_its_losers() {
+    for cores in [vec![2, 2], vec![1, 3], vec![3, 2]] {
+        let mut ring = Ring::new(plan_of(cores.clone(), 1, None), 1);
+        let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
+        let writes: Vec<_> = keys.iter().flat_map(|key| [0, 1].map(|node| (node, format!("SET {key} v{node}")))).collect();
+        ring.split(&writes.iter().map(|(node, command)| (*node, command.as_str())).collect::<Vec<_>>());
+        assert_eq!(keys.map(|key| ring.siblings(0, key)), ["string v1 string v0"; 8], "{cores:?}");
+    }
 }
 
 #[test]
