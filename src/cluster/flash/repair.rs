@@ -63,7 +63,7 @@ pub(super) fn ask(turn: &mut Turn<'_>, key: &Key<'_>) -> bool {
     waiting_count > 0
 }
 
-/// Ends the repair of a key whose value is no longer cold. The work that waits for it continues in this turn's tick.
+/// Ends the repair of a key whose value is at hand again. The work that waits for it continues in this turn's tick.
 pub(in crate::cluster) fn end(turn: &mut Turn<'_>, key: &Key<'_>) {
     turn.cluster.flash.repairs.0.remove(key.bytes);
     turn.cluster.flash.resumed_at = Monotonic::LONG_AGO;

@@ -110,11 +110,12 @@ pub(in crate::cluster) fn on_repair_answer(
     if replica.key.bytes != key {
         return Ok(());
     }
-    if turn.cluster.flash.repairs.has(&replica.key) && is_usable(turn, &replica) {
-        turn.cluster.figures.repaired += u64::from(turn.engine.repair_value(&replica, turn.now));
-    }
+    let is_repaired = turn.cluster.flash.repairs.has(&replica.key)
+        && is_usable(turn, &replica)
+        && turn.engine.repair_value(&replica, turn.now);
+    turn.cluster.figures.repaired += u64::from(is_repaired);
     take_over(turn, node, frame)?;
-    if turn.engine.presence(&replica.key) == Presence::NotCold {
+    if is_repaired || turn.engine.presence(&replica.key) == Presence::NotCold {
         repair::end(turn, &replica.key);
     }
     Ok(())

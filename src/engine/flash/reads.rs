@@ -201,6 +201,19 @@ impl Reads {
         })
     }
 
+    /// Makes an entry ready with bytes from another node, and holds it for the retry of a command.
+    pub fn supply(&mut self, stub: Stub, value: &[u8], now: Timestamp) {
+        let mut blocks = blocks_of(&mut self.spare, value.len());
+        blocks.copy_from_slice(value);
+        let read = self.begin(stub, None, Urgency::Client, now);
+        let had_ended = read.has_ended();
+        (read.state, read.held_at) = (State::Ready { blocks, range: 0..value.len() }, Some(now));
+        if !had_ended {
+            self.ended.push(stub.address);
+            self.due.push_back(stub.address);
+        }
+    }
+
     /// Adds a waiter to an entry. Its reply will be a copy of the value, so it counts against the bound too.
     pub fn join(&mut self, address: Address, waiter: ColdRead) {
         let Some(read) = self.table.get_mut(&address) else { return };

@@ -72,14 +72,24 @@ impl Engine {
         })
     }
 
-    /// Returns a cold value to memory from another owner's replica, if that has the same value. False if it stays cold.
+    /// Returns a cold value to memory from another owner's replica, if that has the same value. Without memory for it, as
+    /// when spills fail too, the read table has it for the commands that wait. False if the value is another one.
     pub(crate) fn repair_value(&mut self, incoming: &Replica<'_>, now: Timestamp) -> bool {
         let Some(item) = self.find_stub(&incoming.key).filter(|_| !incoming.tombstone) else { return false };
         let (record, value) = (self.log.record(item.found.location), incoming.value.to_vec());
         let kind = record.typing().kind;
         // Equal collections may store their elements in different orders.
         let is_same = item.stub.matches(&value) || (kind != Kind::STRING && record.version() == incoming.version);
-        is_same && kind == incoming.typing.kind && self.bring_back(item.hash, item.stub.address, &value, now).is_some()
+        if !is_same || kind != incoming.typing.kind {
+            return false;
+        }
+        // The attempt may have moved or removed the stub, whose region could then be reused under its entry.
+        if self.bring_back(item.hash, item.stub.address, &value, now).is_none()
+            && self.find_address(item.hash, item.stub.address).is_some()
+        {
+            self.flash.iter_mut().for_each(|flash| flash.reads.supply(item.stub, &value, now));
+        }
+        true
     }
 }
 

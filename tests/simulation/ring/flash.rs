@@ -74,6 +74,20 @@ fn a_value_that_nobody_can_read_holds_a_join_until_its_disk_works() {
     assert_eq!(lost_count(&mut story, &keys), 0);
 }
 
+#[test]
+fn a_value_that_cannot_be_read_comes_from_its_replica() {
+    let files = [FlashFile::slow(1), FlashFile::slow(1)];
+    let mut story = kept_ring(2, None, files.clone());
+    let keys: Vec<String> = (0..1000).map(|number| format!("k{number}")).collect();
+    keys.iter().for_each(|key| set(&mut story, key));
+    files[0].disk.fail_reads(true);
+    assert_eq!(lost_count(&mut story, &keys[..100]), 0);
+    // Without spills, the values from the replica find no memory.
+    files[0].disk.fail_writes(true);
+    assert_eq!(lost_count(&mut story, &keys[100..]), 0);
+    assert!(flash::statistics(&story.world.nodes[0].cores[0].engine).read_errors_count > 0);
+}
+
 /// The second owner's disk takes the values more slowly than they come.
 #[test]
 fn a_replica_waits_for_a_write_buffer() {
