@@ -114,6 +114,14 @@ impl Engine {
         supply.filter(|_| !matches!(self.flash_readiness(true), Readiness::Hindered(_)))
     }
 
+    /// The queues that give memory for a write that may evict. Kept values are spilled first while they take more memory than
+    /// all other items, which would otherwise be evicted although the files have room.
+    #[inline]
+    pub(super) fn supply(&self) -> Supply {
+        let has_more_kept = self.keeps && self.has_flash() && self.log.queue_bytes(Queue::Kept) > self.held_bytes();
+        if has_more_kept && self.spills_kept_promptly() { Supply::Kept } else { Supply::Usual }
+    }
+
     /// Whether this shard could spill for a write, even if none lacks memory yet.
     pub(super) fn can_spill_precious(&mut self) -> bool {
         self.precious_supply(self.precious_shortage().unwrap_or(true)).is_some()

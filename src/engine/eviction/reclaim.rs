@@ -217,7 +217,7 @@ impl Engine {
                 }
                 self.claim(self.bytes_of(demand));
                 // In a small memory, the buffers of the flash tier leave kept values less than their bound.
-                if !(self.free_one(Supply::Usual, now.seconds(), victims, |engine| engine.has_pages_for(demand))
+                if !(self.free_one(self.supply(), now.seconds(), victims, |engine| engine.has_pages_for(demand))
                     || (self.has_flash() && self.free_one(Supply::Kept, now.seconds(), victims, |_| false)))
                 {
                     break;
@@ -460,7 +460,7 @@ impl Engine {
                 return true;
             }
             let held = self.held_bytes();
-            if !self.choose(Supply::Usual, now.seconds()) {
+            if !(self.choose(self.supply(), now.seconds()) || (self.has_flash() && self.choose(Supply::Kept, now.seconds()))) {
                 return false;
             }
             self.arena.satisfy(held.saturating_sub(self.held_bytes()));
@@ -482,7 +482,7 @@ impl Engine {
         }
         if self.drain.is_none() && self.short_of_free() {
             self.claim(self.log.segment_bytes());
-            self.choose(Supply::Usual, now.seconds());
+            self.choose(self.supply(), now.seconds());
         }
         if self.drain.is_none() && !self.is_arena_full() {
             self.compact_ahead(now);
@@ -606,7 +606,7 @@ impl Engine {
         // it holds half of an equal part of all used memory; otherwise no core would.
         let cores = usize::from(self.options.cores.max(1));
         let (held, used) = (self.held_bytes(), self.arena.used_bytes().saturating_sub(self.arena.kept_bytes()));
-        held + part > self.share_bytes() || 2 * held * cores >= used
+        held + part > self.share_bytes() || 2 * held * cores >= used || self.supply() == Supply::Kept
     }
 
     /// Whether fewer segments are free than should be, and the arena has no more.

@@ -14,6 +14,7 @@
 
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
+use crate::engine::flash::Hindrance;
 use crate::engine::store::index::Slot;
 use crate::engine::store::segment::{Location, State};
 use crate::time::Seconds;
@@ -58,9 +59,10 @@ impl Engine {
             [State::Sealed, State::Open].into_iter().find_map(|state| lap().find(|&id| self.may_hold_victims(id, state)));
         let Some(id) = next else { return false };
         self.hand = Some(id + 1);
+        let cause = self.volatile_hindrance();
         match self.log.extent(id as u32).value_record() {
-            Some(location) => _ = self.judge_expiring(location, uses_max, now),
-            None => self.judge_segment(id as u32, uses_max, now),
+            Some(location) => _ = self.judge_expiring(location, uses_max, cause, now),
+            None => self.judge_segment(id as u32, uses_max, cause, now),
         }
         true
     }
@@ -72,13 +74,13 @@ impl Engine {
         })
     }
 
-    fn judge_segment(&mut self, id: u32, uses_max: u32, now: Seconds) {
+    fn judge_segment(&mut self, id: u32, uses_max: u32, cause: Hindrance, now: Seconds) {
         let (mut offset, mut any_stays) = (0, false);
         while let Some((location, next)) = self.log.next_record(id, offset) {
             let record = self.log.record(location);
             // A long value is examined with its own extent, and a tombstone is needed until it expires.
             if record.extent().is_none() && !record.is_tombstone() && self.is_volatile(location) {
-                any_stays |= self.judge_expiring(location, uses_max, now);
+                any_stays |= self.judge_expiring(location, uses_max, cause, now);
             }
             offset = next;
         }
@@ -86,7 +88,7 @@ impl Engine {
     }
 
     /// Evicts a record with an expiry, or decrements its uses. Returns whether it stays.
-    fn judge_expiring(&mut self, location: Location, uses_max: u32, now: Seconds) -> bool {
+    fn judge_expiring(&mut self, location: Location, uses_max: u32, cause: Hindrance, now: Seconds) -> bool {
         self.statistics.judged += 1;
         let hash = self.hash_at(location);
         let Some(place) = self.place_of(location, hash) else { return false };
@@ -94,7 +96,7 @@ impl Engine {
         if self.log.record(location).unreadable(now, self.fence) {
             self.remove_unreadable(Found { place, location }, hash, now);
         } else if slot.frequency() <= uses_max {
-            self.evict(place, hash, true);
+            self.evict_for(Found { place, location }, hash, cause);
         } else {
             self.index.update(place, Slot::live(location, slot.frequency() - 1, slot.fetched()));
             return true;

@@ -68,7 +68,7 @@ use self::reads::Reads;
 pub(crate) use self::reads::Urgency;
 pub(crate) use self::regions::Regions;
 pub(crate) use self::replication::Presence;
-pub(super) use self::spill::Readiness;
+pub(super) use self::spill::{Hindrance, Readiness};
 pub(crate) use self::statistics::Statistics;
 pub(crate) use self::stub::{Address, Stub};
 use self::writes::Writes;

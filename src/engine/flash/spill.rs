@@ -17,7 +17,7 @@ use super::mistakes::FlashMistake;
 use super::regions::Lane;
 use super::stub::Stub;
 use super::writes::{Appending, NoRegion};
-use super::{HUNG_MS, UNWRITABLE};
+use super::{Flash, HUNG_MS, UNWRITABLE};
 use crate::call::Kind;
 use crate::command::{Error, Value};
 use crate::engine::Engine;
@@ -90,6 +90,12 @@ impl Engine {
         if is_full { Readiness::Hindered(Hindrance::DiskFull) } else { Readiness::Waiting }
     }
 
+    /// Whether a write to a cache may wait for the spill of kept values: no longer than for that of its own.
+    pub(in crate::engine) fn spills_kept_promptly(&self) -> bool {
+        let is_prompt = |flash: &Flash| flash.writes.silent_ms.max(flash.writes.starved_ms) <= CACHE_PATIENCE_MS;
+        self.flash.as_deref().is_some_and(is_prompt) && !matches!(self.readiness_now(true), Readiness::Hindered(_))
+    }
+
     /// Whether a lane can get the disk space for any victim. The rest of its open region may be too short for a long value.
     fn has_region(&self, lane: Lane) -> bool {
         self.flash.as_ref().is_some_and(|flash| flash.holdings.regions.can_take(lane))
@@ -148,7 +154,16 @@ impl Engine {
         !is_precious
     }
 
-    pub(super) fn evict_for(&mut self, found: Found, hash: u64, hindrance: Hindrance) {
+    /// Why a volatile policy must evict now, instead of spilling.
+    pub(in crate::engine) fn volatile_hindrance(&self) -> Hindrance {
+        match self.readiness_now(true) {
+            Readiness::Hindered(hindrance) => hindrance,
+            Readiness::Ready | Readiness::Waiting => Hindrance::Memory,
+        }
+    }
+
+    /// Evicts an item. With a flash tier, counts the cause.
+    pub(in crate::engine) fn evict_for(&mut self, found: Found, hash: u64, hindrance: Hindrance) {
         if let Some(flash) = &mut self.flash {
             match hindrance {
                 _ if FlashMistake::EvictionNotCounted.is_planted() => {}

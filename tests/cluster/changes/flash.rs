@@ -1,8 +1,8 @@
 //! Rings of real nodes with more kept data than memory.
 
 use super::changing::settled;
-use super::operator::ring_of;
-use crate::redis::collections::{answer, request};
+use super::operator::{obeyed, ring_of};
+use crate::redis::collections::{answer, ask, request};
 use crate::ring::Ring;
 
 const KEYS_COUNT: usize = 3200;
@@ -38,6 +38,35 @@ fn three_times_the_memory_outlives_a_kill_and_the_refill() {
     settled(&ring, &[0, 1]);
     ring.kill(1);
     for_all_keys(&ring, 0, "GET");
+    drop(ring);
+    std::fs::remove_dir_all(root).unwrap();
+}
+
+/// The deletes of records are items outside the kept database. A node that joined evicted them although it could have spilled.
+#[test]
+fn cold_values_and_deleted_records_follow_a_join_a_pin_and_a_leave() {
+    let root = format!("{}/ring-flash-changes-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::create_dir_all(&root).unwrap();
+    let flash = format!("{root}/{{ip}}:128m");
+    let options = ["--cores", "2", "--redundancy", "2", "--memory_size", "16", "--database", "0=keep", "--flash", &flash];
+    let mut ring = ring_of(&options, &[&[], &[]]);
+    let (mut client, value) = (ring.connect(0), "v".repeat(1000));
+    (0..40).for_each(|record| assert_eq!(ask(&mut client, &["SET", &format!("{{r{record}}}:k"), &value]), ["OK"]));
+    for_all_keys(&ring, 0, "SET");
+    (0..20).for_each(|record| assert_eq!(ask(&mut client, &["RECORD", "DEL", &format!("r{record}")]), ["OK"]));
+    ring.join(0, &[]);
+    settled(&ring, &[0, 1, 2]);
+    obeyed(&ring, 0, &["pin", "partition", "0-299", "--to", &format!("{},{}", ring.id(1), ring.id(2))]);
+    settled(&ring, &[0, 1, 2]);
+    obeyed(&ring, 0, &["leave"]);
+    settled(&ring, &[1, 2]);
+    assert_eq!([1, 2].map(|node| ring.connect(node).stat("", "evictions")), ["0"; 2]);
+    ring.kill(1);
+    for_all_keys(&ring, 2, "GET");
+    let mut client = ring.connect(2);
+    for record in 0..40 {
+        assert_eq!(ask(&mut client, &["GET", &format!("{{r{record}}}:k")]) == [value.as_str()], record >= 20, "r{record}");
+    }
     drop(ring);
     std::fs::remove_dir_all(root).unwrap();
 }

@@ -41,7 +41,7 @@ fn catches(mistake: FlashMistake, symptom: &str, law: fn()) {
 fn run_seeded(mode: Mode, cores: u16, is_faulty: bool) {
     let seed = std::env::var("PBCACHE_SEED").map_or(0x9e37_79b9, |seed| seed.parse().unwrap());
     let (mut node, mut random) = (Node::new(mode, cores, 64 * u64::from(cores)), Random(seed | 1));
-    let (keys_count, mut number) = (1100 * u64::from(cores), 0);
+    let (keys_count, mut number) = (1500 * u64::from(cores), 0);
     let mut model: BTreeMap<u64, Vec<u8>> = (0..keys_count).map(|number| (number, block(number))).collect();
     node.fill(0..keys_count);
     node.slowness = 3;

@@ -1,7 +1,9 @@
 //! Commands on values that lie on flash, on one core and on several.
 //!
-//! Lives here: stories of clients, and the flash file of a test. Not here: the transcripts and the comparison with Redis on cold
+//! Lives here: stories of clients, and the flash file of a test. Not here: faults of the disk (`full`), the transcripts and the comparison with Redis on cold
 //! values (`transcripts`, `redis::differential`), the engine's model (`tests/core`).
+
+mod full;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,0 +1,147 @@
+//! Nodes with more values than memory, whose disk hangs, fails or is full, and their long values and exports.
+
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::Command;
+
+use support::redis::{Redis, until};
+
+use super::{FlashFile, connect, pipeline};
+use crate::server::{self, Server, free_port};
+
+/// Their values take 24 MB.
+const KEYS: Range<usize> = 0..1500;
+const BATCH_COUNT: usize = 25;
+
+/// A node of two cores and 16 MB, with the folder of its disk's switches.
+struct Node {
+    server: Server,
+    folder: PathBuf,
+    _file: FlashFile,
+}
+
+impl Node {
+    fn start(options: &str) -> Self {
+        let (file, port) = (FlashFile::new(), free_port());
+        let folder = PathBuf::from(format!("{}.switches", file.0));
+        fs::create_dir_all(&folder).unwrap();
+        let mut command = server::command(port, &["--cores", "2", "-m", "16", "--flash", &file.option()]);
+        command.args(options.split_whitespace()).env("PBCACHE_DISK_SWITCHES", &folder);
+        Self { server: Server::spawn(command, port), folder, _file: file }
+    }
+
+    fn filled(options: &str) -> Self {
+        let node = Self::start(options);
+        assert_eq!(fill(&mut connect(&node.server), KEYS, ""), None);
+        node
+    }
+
+    fn switch(&self, name: &str, is_on: bool) {
+        if is_on { fs::write(self.folder.join(name), "") } else { fs::remove_file(self.folder.join(name)) }.unwrap();
+    }
+
+    fn count(&self, name: &str) -> u64 {
+        self.server.connect().stat("flash", name).parse().unwrap()
+    }
+
+    /// The number of keys that have their value. The others must be absent.
+    fn whole_count(&self) -> usize {
+        let mut client = connect(&self.server);
+        let found = KEYS.map(|key| (key, client.ask(&format!("GET k{key}")))).filter(|(_, found)| found != "nil");
+        found.inspect(|(key, found)| assert!(*found == value(*key), "k{key}: {found:.80}")).count()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+fn value(key: usize) -> String {
+    format!("{key:08}").repeat(2000)
+}
+
+/// Sets keys, with `suffix` after each value. Returns the first answers that have an error.
+fn fill(client: &mut Redis, keys: Range<usize>, suffix: &str) -> Option<String> {
+    let set = |first| client.ask(&pipeline(first..first + BATCH_COUNT, |key| format!("SET k{key} {}{suffix}", value(key))));
+    keys.step_by(BATCH_COUNT).map(set).find(|answers| *answers != ["OK"; BATCH_COUNT].join("; "))
+}
+
+/// Lets three clients wait for a hung disk, and returns their answers. Hot keys are served before these come.
+fn answers_of_a_hung_disk(node: &Node) -> [String; 3] {
+    until(|| node.count("pending_io") == 0);
+    node.switch("flash-hang", true);
+    let commands = ["GET k1", "GETDEL k2", "WATCH nothing; MULTI; GET k3; GET k4; EXEC"];
+    let mut waiting = commands.map(|_| connect(&node.server));
+    waiting.iter_mut().zip(commands).for_each(|(client, commands)| client.send(commands));
+    until(|| node.folder.join("flash-hanging").exists());
+    let hot = connect(&node.server).ask("INCR a; INCR b; INCR c; MULTI; INCR a; INCR b; INCR c; EXEC");
+    assert_eq!(hot, "1; 1; 1; OK; QUEUED; QUEUED; QUEUED; 2 2 2");
+    assert_eq!(node.count("evictions_disk_slow"), 0, "the hot keys have waited for the timeout");
+    (0..4).for_each(|_| _ = waiting[2].answer());
+    let answers = waiting.map(|mut client| client.answer());
+    node.switch("flash-hang", false);
+    until(|| node.count("pending_io") == 0);
+    answers
+}
+
+#[test]
+fn a_hung_disk_gives_a_cache_misses_and_holds_up_no_hot_key() {
+    let node = Node::filled("");
+    assert_eq!(answers_of_a_hung_disk(&node), ["nil", "nil", "nil nil"]);
+    assert_eq!((node.whole_count(), node.count("evictions_disk_slow")), (KEYS.end - 4, 4));
+}
+
+#[test]
+fn a_hung_disk_gives_a_store_errors_and_loses_nothing() {
+    let node = Node::filled("--database 0=keep --io epoll");
+    answers_of_a_hung_disk(&node).iter().for_each(|answer| assert!(answer.contains("--flash"), "{answer:.80}"));
+    assert_eq!(node.whole_count(), KEYS.end);
+}
+
+#[test]
+fn a_store_refuses_writes_while_its_disk_fails_and_goes_on_afterwards() {
+    let node = Node::filled("-M");
+    let mut client = connect(&node.server);
+    node.switch("flash-fail", true);
+    let refusal = fill(&mut client, KEYS.end..2 * KEYS.end, "").unwrap();
+    assert!(refusal.contains("the disk of --flash fails"), "{refusal}");
+    node.switch("flash-fail", false);
+    until(|| node.count("write_failed") == 0);
+    assert_eq!(fill(&mut client, KEYS.end..2 * KEYS.end, ""), None);
+    assert_eq!(node.whole_count(), KEYS.end);
+}
+
+/// The cores looked for victims among the items that may be evicted, found none, and spilled nothing.
+#[test]
+fn kept_values_are_spilled_for_a_long_value() {
+    let node = Node::filled("--database 0=keep -I 8m");
+    assert_eq!(connect(&node.server).call(&["SET", "long", &"x".repeat(7 << 20)]), "OK");
+    assert_eq!(node.whole_count(), KEYS.end);
+}
+
+#[test]
+fn a_volatile_policy_evicts_only_when_the_files_are_full_and_says_so() {
+    let node = Node::filled("");
+    let mut client = connect(&node.server);
+    assert_eq!(client.ask("CONFIG SET maxmemory-policy volatile-lru"), "OK");
+    assert_eq!(fill(&mut client, KEYS.end..2 * KEYS.end, " EX 1000"), None);
+    assert_eq!(client.ask("DBSIZE"), (2 * KEYS.end).to_string());
+    assert_eq!(fill(&mut client, 2 * KEYS.end..5 * KEYS.end, " EX 1000"), None);
+    assert!(node.count("evictions_disk_full") > node.count("evictions_memory"));
+    assert_eq!(node.whole_count(), KEYS.end);
+}
+
+#[test]
+fn an_export_and_its_import_carry_more_than_the_memory() {
+    let (source, target) = (Node::filled("-M"), Node::start("-M"));
+    for (tool, node) in [("export", &source), ("import", &target)] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+        command.arg(tool).arg(source.folder.join("dump.rdb")).args(["--node", &node.server.address().to_string()]);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{tool}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    assert_eq!(target.whole_count(), KEYS.end);
+}
