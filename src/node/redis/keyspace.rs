@@ -450,7 +450,22 @@ impl Keyspace {
             }
             agreed.filling.extend(found.is_filling.then_some(node.node_hash));
         }
+        // A node of an older release does not tell of keys in a filling node's place, so that node must.
+        if !agreed.filling.is_empty() && self.has_node_without_tellers(view, tellers)? {
+            agreed.filling.clear();
+        }
         Ok(Some(agreed))
+    }
+
+    /// Whether some node ignores `Look::tellers`: it does not void a walk that names another ring.
+    fn has_node_without_tellers(&self, view: Option<&View>, tellers: &Tellers) -> Result<bool, Refusal> {
+        let look = Look { tellers: Some(Tellers { ring: None, ..tellers.clone() }), budget: 1, ..Look::default() };
+        for (node, is_own) in view.into_iter().flat_map(|view| serving(view, tellers)) {
+            if !is_own && !self.look_there(node, &look)?.is_void {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// One walk over all nodes. `None` if it is void, or meets a node that is filling before `agree` has listed those.
