@@ -91,7 +91,7 @@ fn doubt_that_is_not_felt_is_caught() {
 
 #[test]
 fn lists_that_are_not_heeded_are_caught() {
-    law_sees_with_direct_links("versions-rise", 352, Mistake::MissingIgnored);
+    law_sees_with_direct_links("versions-rise", 404, Mistake::MissingIgnored);
 }
 
 #[test]
@@ -116,17 +116,17 @@ fn a_command_that_is_executed_late_is_caught() {
 
 #[test]
 fn a_command_that_is_repeated_over_what_others_wrote_is_caught() {
-    law_sees_with_direct_links("connection-order", 776, Mistake::RepeatedBlindly);
+    law_sees_with_direct_links("connection-order", 886, Mistake::RepeatedBlindly);
 }
 
 #[test]
 fn a_read_that_is_repeated_behind_later_writes_is_caught() {
-    law_sees_with_direct_links("written-there", 522, Mistake::ReadsRepeated);
+    law_sees_with_direct_links("written-there", 594, Mistake::ReadsRepeated);
 }
 
 #[test]
 fn a_command_that_follows_a_refused_one_is_caught() {
-    law_sees_with_direct_links("connection-order", 596, Mistake::RefusalForgotten);
+    law_sees_with_direct_links("connection-order", 836, Mistake::RefusalForgotten);
 }
 
 #[test]
