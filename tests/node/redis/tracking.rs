@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use support::random::Random;
@@ -81,13 +82,13 @@ impl Keeper {
 fn who_keeps_what_it_reads_has_nothing_old_once_writers_are_silent() {
     for cores in ["1", "4"] {
         let server = Server::start(&["--cores", cores]);
-        let mut keeper = Keeper::new(&server);
+        let (mut keeper, has_heard_enough) = (Keeper::new(&server), AtomicBool::new(false));
         std::thread::scope(|scope| {
             let writers: Vec<_> = (0..3u64)
                 .map(|number| {
                     scope.spawn({
-                        let server = &server;
-                        move || write(server, number)
+                        let (server, has_heard_enough) = (&server, &has_heard_enough);
+                        move || write(server, number, has_heard_enough)
                     })
                 })
                 .collect();
@@ -95,6 +96,7 @@ fn who_keeps_what_it_reads_has_nothing_old_once_writers_are_silent() {
             while !writers.iter().all(|writer| writer.is_finished()) {
                 keeper.read(&key(&mut random));
                 keeper.listen();
+                has_heard_enough.store(keeper.told > 100, Relaxed);
             }
         });
         // What is on its way comes within this time.
@@ -113,12 +115,12 @@ fn key(random: &mut Random) -> String {
     format!("k{}", random.below(20))
 }
 
-/// Writes for a while, in one of two protocols.
-fn write(server: &Server, number: u64) {
+/// Writes for a while, in one of two protocols. On a busy machine, it goes on until the reader has had its turns.
+fn write(server: &Server, number: u64, has_heard_enough: &AtomicBool) {
     let mut client = server.connect();
     let mut random = Random(number + 1);
-    for round in 0..3000 {
-        let (key, value) = (key(&mut random), format!("{number}.{round:04}"));
+    for round in (0..60_000).take_while(|round| *round < 3000 || !has_heard_enough.load(Relaxed)) {
+        let (key, value) = (key(&mut random), format!("{number}.{round:04x}"));
         match (number, random.below(4)) {
             (0, _) => client.ask(format!("set {key} 0 0 6\r\n{value}\r\n"), "STORED\r\n"),
             (_, 0) => {
