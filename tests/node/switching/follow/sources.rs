@@ -120,6 +120,8 @@ fn a_failover_ends_the_import() {
     let id = masters[0].connect().ask("CLUSTER MYID");
     until(|| replica.connect().ask(&format!("CLUSTER REPLICATE {id}")) == "OK");
     until(|| replica.connect().ask("INFO replication").contains("master_link_status:up"));
+    // A replica that has not heard of its master's slots takes over none of them.
+    until(|| replica.connect().ask("CLUSTER NODES").contains(" 0-5000"));
     let node = node("1");
     let tool = Tool::follow(&url(&masters[1].address()), &node);
     assert_eq!(replica.connect().ask("CLUSTER FAILOVER TAKEOVER"), "OK");
