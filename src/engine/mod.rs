@@ -40,6 +40,33 @@ use crate::observe::events::Events;
 use crate::time::{Seconds, Timestamp};
 use crate::version::Version;
 
+/// Lets a test make its thread commit one of the mistakes that an enum names.
+macro_rules! plantable {
+    ($mistake:ident) => {
+        #[cfg(feature = "planted_faults")]
+        thread_local! {
+            static PLANTED: std::cell::Cell<Option<$mistake>> = const { std::cell::Cell::new(None) };
+        }
+
+        impl $mistake {
+            /// This thread makes the mistake from now on.
+            #[cfg(feature = "planted_faults")]
+            pub fn plant(self) {
+                PLANTED.set(Some(self));
+            }
+
+            /// Constantly false without the feature.
+            #[inline(always)]
+            pub(crate) fn is_planted(self) -> bool {
+                #[cfg(feature = "planted_faults")]
+                return PLANTED.get() == Some(self);
+                #[cfg(not(feature = "planted_faults"))]
+                false
+            }
+        }
+    };
+}
+
 mod commands;
 pub(crate) mod direct;
 mod disk;

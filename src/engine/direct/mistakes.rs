@@ -1,6 +1,6 @@
 //! Faults that a test injects into direct reads, to see that the test of a law catches them.
 //!
-//! Lives here: their names, and which one a thread has. Not here: the places that ask (`direct`, `store::index`, `store::segment`,
+//! Lives here: their names. Not here: the places that ask (`direct`, `store::index`, `store::segment`,
 //! `runtime::connection::direct`).
 
 /// One broken rule.
@@ -24,24 +24,4 @@ pub enum DirectMistake {
     ReadAllocates,
 }
 
-#[cfg(feature = "planted_faults")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<DirectMistake>> = const { std::cell::Cell::new(None) };
-}
-
-impl DirectMistake {
-    /// This thread makes the mistake from now on.
-    #[cfg(feature = "planted_faults")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Constantly false without the feature.
-    #[inline(always)]
-    pub(crate) fn is_planted(self) -> bool {
-        #[cfg(feature = "planted_faults")]
-        return PLANTED.get() == Some(self);
-        #[cfg(not(feature = "planted_faults"))]
-        false
-    }
-}
+plantable!(DirectMistake);

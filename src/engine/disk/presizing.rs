@@ -32,7 +32,7 @@ impl Engine {
         }
         let by_files = (live as u128 * u128::from(total_bytes) / u128::from(read_bytes.max(1))) as usize;
         let item_bytes = (self.log.live_bytes / live + SLOT_BYTES).max(INDEX_PART * SLOT_BYTES);
-        let by_memory = self.arena.limit_bytes() / usize::from(self.options.cores.max(1)) / item_bytes;
+        let by_memory = self.limit_share_bytes() / item_bytes;
         let count = by_files.min(by_memory).min(live * GROWTH_MAX);
         self.journal.presizing = Presizing::For(count);
         while self.index.capacity() < count && self.split_line() {}

@@ -707,6 +707,11 @@ impl Engine {
         self.log.held_bytes() + self.index.bytes() - self.kept_bytes()
     }
 
+    /// This shard's even share of the node's memory limit, in bytes.
+    pub(in crate::engine) fn limit_share_bytes(&self) -> usize {
+        self.arena.limit_bytes() / usize::from(self.options.cores.max(1))
+    }
+
     /// Bytes that this shard may hold when other shards want memory, without kept items.
     pub(in crate::engine) fn share_bytes(&self) -> usize {
         self.usable_bytes().saturating_sub(self.arena.kept_bytes()) / usize::from(self.options.cores.max(1))

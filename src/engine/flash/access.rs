@@ -129,6 +129,10 @@ impl Engine {
     /// Reads a value into the read table, and changes no item even if that fails. False if the disk does not answer in time.
     #[cold]
     pub(in crate::engine) fn read_blocking(&mut self, stub: Stub) -> bool {
+        // A long script would fill the memory with the values that it has read.
+        if self.flash.as_ref().is_some_and(|flash| flash.reads.get(stub.address).is_none()) {
+            self.make_read_room(Urgency::Client);
+        }
         let is_stalled = self.is_device_stalled();
         let Some(flash) = self.flash.as_deref_mut() else { return false };
         let buffered = flash.writes.buffered(&stub);
@@ -137,10 +141,6 @@ impl Engine {
             && !flash.reads.get(stub.address).is_some_and(Read::has_ended)
         {
             return false;
-        }
-        // A long script would fill the memory with the values that it has read.
-        if flash.reads.get(stub.address).is_none() && !flash.reads.has_room(Urgency::Client) {
-            flash.reads.sweep(self.now);
         }
         if !flash.reads.begin(stub, buffered, Urgency::Client, self.now).has_ended() {
             flash.statistics.blocking_reads_count += 1;

@@ -1,6 +1,6 @@
 //! Faults that a test injects into the flash tier, to see that the test of a law catches them.
 //!
-//! Lives here: their names, and which one a thread has. Not here: the laws (`tests/core/flash/`).
+//! Lives here: their names. Not here: the laws (`tests/core/flash/`).
 
 /// One broken rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,24 +23,4 @@ pub enum FlashMistake {
     StubNotReleased,
 }
 
-#[cfg(feature = "planted_faults")]
-thread_local! {
-    static PLANTED: std::cell::Cell<Option<FlashMistake>> = const { std::cell::Cell::new(None) };
-}
-
-impl FlashMistake {
-    /// This thread makes the mistake from now on.
-    #[cfg(feature = "planted_faults")]
-    pub fn plant(self) {
-        PLANTED.set(Some(self));
-    }
-
-    /// Constantly false without the feature.
-    #[inline(always)]
-    pub(super) fn is_planted(self) -> bool {
-        #[cfg(feature = "planted_faults")]
-        return PLANTED.get() == Some(self);
-        #[cfg(not(feature = "planted_faults"))]
-        false
-    }
-}
+plantable!(FlashMistake);

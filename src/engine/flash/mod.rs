@@ -154,7 +154,7 @@ impl Drop for Flash {
 impl Engine {
     /// Spills cold values to these regions from now on. `device` serves the callers that cannot wait for `poll_flash`.
     pub(crate) fn use_flash(&mut self, options: Options, regions: Arc<Regions>, device: Arc<dyn Device>) {
-        let share_bytes = self.arena.limit_bytes() / usize::from(self.options.cores.max(1));
+        let share_bytes = self.limit_share_bytes();
         let mut flash = Box::new(Flash {
             options,
             device,

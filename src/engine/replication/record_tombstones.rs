@@ -339,7 +339,7 @@ impl Engine {
     }
 
     fn covers_bytes_max(&self) -> usize {
-        (self.arena.limit_bytes() / usize::from(self.options.cores.max(1)) / COVERS_PART).clamp(1, COVERS_BYTES_MAX)
+        (self.limit_share_bytes() / COVERS_PART).clamp(1, COVERS_BYTES_MAX)
     }
 }
 

@@ -52,7 +52,7 @@ enum Subject {
 pub(super) enum Shown {
     /// As JSON.
     Json = 4,
-    /// The same, but an empty aggregate or a null is a miss.
+    /// As JSON, where an empty aggregate or a null is a miss.
     Record = 5,
     /// A text as it is.
     Item = 6,

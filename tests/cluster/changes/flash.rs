@@ -1,11 +1,19 @@
 //! Rings of real nodes with more kept data than memory.
 
+use support::redis_server::Folder;
+
 use super::changing::settled;
 use super::operator::{obeyed, ring_of};
 use crate::redis::collections::{answer, ask, request};
 use crate::ring::Ring;
 
 const KEYS_COUNT: usize = 3200;
+const OPTIONS: [&str; 8] = ["--cores", "2", "--redundancy", "2", "--memory_size", "16", "--database", "0=keep"];
+
+/// The value of `--flash` that gives each node a file of its own.
+fn flash_in(folder: &Folder) -> String {
+    format!("{}/{{ip}}:128m", folder.path().display())
+}
 
 /// Sends a command for each key, many at once, and checks the answers.
 fn for_all_keys(ring: &Ring, node: usize, command: &str) {
@@ -25,10 +33,9 @@ fn for_all_keys(ring: &Ring, node: usize, command: &str) {
 
 #[test]
 fn three_times_the_memory_outlives_a_kill_and_the_refill() {
-    let root = format!("{}/ring-flash-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    std::fs::create_dir_all(&root).unwrap();
-    let flash = format!("{root}/{{ip}}:128m");
-    let options = ["--cores", "2", "--redundancy", "2", "--memory_size", "16", "--database", "0=keep", "--flash", &flash];
+    let folder = Folder::new();
+    let flash = flash_in(&folder);
+    let options = [&OPTIONS[..], &["--flash", &flash]].concat();
     let mut ring = ring_of(&options, &[&[], &[]]);
     for_all_keys(&ring, 0, "SET");
     ring.kill(0);
@@ -38,17 +45,14 @@ fn three_times_the_memory_outlives_a_kill_and_the_refill() {
     settled(&ring, &[0, 1]);
     ring.kill(1);
     for_all_keys(&ring, 0, "GET");
-    drop(ring);
-    std::fs::remove_dir_all(root).unwrap();
 }
 
 /// The deletes of records are items outside the kept database. A node that joined evicted them although it could have spilled.
 #[test]
 fn cold_values_and_deleted_records_follow_a_join_a_pin_and_a_leave() {
-    let root = format!("{}/ring-flash-changes-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    std::fs::create_dir_all(&root).unwrap();
-    let flash = format!("{root}/{{ip}}:128m");
-    let options = ["--cores", "2", "--redundancy", "2", "--memory_size", "16", "--database", "0=keep", "--flash", &flash];
+    let folder = Folder::new();
+    let flash = flash_in(&folder);
+    let options = [&OPTIONS[..], &["--flash", &flash]].concat();
     let mut ring = ring_of(&options, &[&[], &[]]);
     let (mut client, value) = (ring.connect(0), "v".repeat(1000));
     (0..40).for_each(|record| assert_eq!(ask(&mut client, &["SET", &format!("{{r{record}}}:k"), &value]), ["OK"]));
@@ -67,6 +71,4 @@ fn cold_values_and_deleted_records_follow_a_join_a_pin_and_a_leave() {
     for record in 0..40 {
         assert_eq!(ask(&mut client, &["GET", &format!("{{r{record}}}:k")]) == [value.as_str()], record >= 20, "r{record}");
     }
-    drop(ring);
-    std::fs::remove_dir_all(root).unwrap();
 }

@@ -117,7 +117,7 @@ slabs touch_hits slab_commands_total counter command=touch,status=hit
 slabs cmd_set-cas_hits-cas_badval slab_commands_total counter command=set,status=hit
 ";
 
-/// What it tells of a memcached only that has items on a disk, or passes commands on. `flash` tests the former.
+/// Prefixes of the metrics that the exporter has only for a memcached with extstore or a proxy. `flash` tests the former.
 const OTHER_MODES: &str = "extstore_ proxy_ round_robin_fallback_total unexpected_napi_ids_total";
 
 /// Figures by name, type and labels, as in `READ`.

@@ -235,32 +235,29 @@ impl Engine {
 
     /// Visits the whole hash of every key that a command or a transaction names.
     pub(crate) fn each_hash(&self, command: &Command<'_>, mut visit: impl FnMut(u64)) {
-        let call = match command.verb {
-            Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
-            _ => return visit(command.key.whole_hash()),
-        };
-        let words = match command.value {
-            Value::Bytes(bytes) => bytes,
-            value => &value.to_vec(),
-        };
-        let mut visit_call = |(call, words)| {
+        if wide_call(command).is_none() {
+            return visit(command.key.whole_hash());
+        }
+        has_wide_call(command, |(call, words)| {
             _ = batch::each_key(self.registry, call, words, |database, name| {
                 Key::named(name, database).iter().for_each(|key| visit(key.whole_hash()));
             });
-        };
-        match call.number {
-            Call::EXEC => batch::calls(words).for_each(visit_call),
-            _ => visit_call((call, words)),
-        }
+            false
+        });
+    }
+}
+
+/// The call of a command that may have several keys, or of a transaction.
+fn wide_call(command: &Command<'_>) -> Option<Call> {
+    match command.verb {
+        Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => Some(call),
+        _ => None,
     }
 }
 
 /// Whether `is_meant` holds for a command that may have several keys, or for a command of a transaction.
-fn has_wide_call(command: &Command<'_>, is_meant: impl Fn((Call, &[u8])) -> bool) -> bool {
-    let call = match command.verb {
-        Verb::Call(call) if call.has_more_keys || call.number == Call::EXEC => call,
-        _ => return false,
-    };
+fn has_wide_call(command: &Command<'_>, mut is_meant: impl FnMut((Call, &[u8])) -> bool) -> bool {
+    let Some(call) = wide_call(command) else { return false };
     let words = match command.value {
         Value::Bytes(bytes) => bytes,
         value => &value.to_vec(),

@@ -54,8 +54,7 @@ impl Engine {
 
     /// The bytes of losers up to which this core keeps further ones. Any single item fits.
     pub(crate) fn losers_bytes_max(&self) -> usize {
-        let share_bytes = self.arena.limit_bytes() / usize::from(self.options.cores.max(1));
-        (share_bytes / LOSERS_PART).max(self.options.item_bytes_max as usize)
+        (self.limit_share_bytes() / LOSERS_PART).max(self.options.item_bytes_max as usize)
     }
 }
 
