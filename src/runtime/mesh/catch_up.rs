@@ -1,7 +1,7 @@
 //! A core's wait until all others have read the requests that came before its own.
 //!
 //! ```text
-//!   core 0: PUBLISH has come at t --asks--> core 1: notes the time, polls its sockets, takes a turn --"read up to >= t"--> core 0
+//!   core 0: PUBLISH has come at t --asks--> core 1: notes the time, polls its sockets, takes turns --"read up to >= t"--> core 0
 //! ```
 //!
 //! A core that lacks a CPU, or runs a long command, leaves its sockets unread while the others go on. That matters where a client does not
@@ -24,7 +24,7 @@ pub(super) struct CatchUp {
     own: usize,
     /// Per core.
     marks: Arc<[Mark]>,
-    /// The cores that get their answer at the end of the next turn.
+    /// The cores that get their answer once the input that was there has been handled.
     poll: Option<Poll>,
     /// Per core: the latest time that this one has asked it about.
     asked_ns: Box<[u64]>,
@@ -43,6 +43,8 @@ struct Poll {
     askers: CoreSet,
     threads: Vec<Sender<()>>,
     start_ns: u64,
+    /// Turns after which each socket has had its turn, even if new input keeps all of them full.
+    turns_left: usize,
 }
 
 impl CatchUp {
@@ -88,11 +90,16 @@ impl CatchUp {
         self.poll.is_some() || !self.marks[self.own].askers.is_empty()
     }
 
-    /// Answers the cores that asked before this turn's input was collected, and notes those that have asked since.
+    /// Answers the cores that asked before this turn's input was collected, and notes those that have asked since. A turn with many
+    /// completions may have left sockets unread, so the answer waits for a shorter one.
     #[cold]
-    pub fn end_turn(&mut self, shared: &Shared, to_wake: &mut CoreSet) {
+    pub fn end_turn(&mut self, completions_count: usize, shared: &Shared, to_wake: &mut CoreSet) {
+        if let Some(poll) = self.poll.as_mut().filter(|poll| completions_count >= FULL_TURN_COUNT_MIN && poll.turns_left > 1) {
+            poll.turns_left -= 1;
+            return;
+        }
         let mark = &self.marks[self.own];
-        if let Some(Poll { askers, threads, start_ns }) = self.poll.take() {
+        if let Some(Poll { askers, threads, start_ns, .. }) = self.poll.take() {
             mark.read_until_ns.store(start_ns, Release);
             askers.members().filter(|&core| core != self.own).for_each(|core| to_wake.insert(core));
             threads.into_iter().for_each(|thread| _ = thread.try_send(()));
@@ -103,6 +110,7 @@ impl CatchUp {
             askers,
             threads: std::mem::take(&mut self.threads),
             start_ns: shared.clock.ns(),
+            turns_left: 1 + shared.cores[self.own].connections.load(Relaxed) as usize / FULL_TURN_SOCKETS_MIN,
         });
     }
 }
@@ -113,3 +121,9 @@ pub(crate) fn is_worth_asking(core: usize, shared: &Shared) -> bool {
         && shared.services.has_event_loop()
         && !shared.services.scripts.runs.is_busy(core as u16)
 }
+
+/// Fewest completions of a turn that may have left sockets unread. Linux 6.13 and later run 20 deferred receives in one call
+/// (`IO_LOCAL_TW_DEFAULT_MAX`), and a core has at least 32 receive buffers.
+const FULL_TURN_COUNT_MIN: usize = 16;
+/// Fewest sockets that such a turn has read: on epoll, eight can fill all buffers.
+const FULL_TURN_SOCKETS_MIN: usize = 8;

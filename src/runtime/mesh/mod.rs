@@ -268,9 +268,9 @@ impl Mesh {
 
     /// Tells the cores that wait for it how far this one has read its input. At the end of a turn, before `publish`.
     #[inline]
-    pub(super) fn catch_up(&mut self) {
+    pub(super) fn catch_up(&mut self, completions_count: usize) {
         if self.catch_up.is_asked() {
-            self.catch_up.end_turn(&self.shared, &mut self.access.to_wake);
+            self.catch_up.end_turn(completions_count, &self.shared, &mut self.access.to_wake);
         }
     }
 

@@ -287,6 +287,8 @@ impl Uring {
     /// Submits all queued entries, runs deferred work, and waits for `want` completions, at most `timeout`. After a return
     /// without an error, no entry is queued any more, so their memory may be reused as far as `push` allows.
     ///
+    /// Deferred work may remain: from Linux 6.13 on, a call runs 20 to 40 items of it, and only `want` after a sleep.
+    ///
     /// # Errors
     /// Timeouts and interruptions are not errors. Any other error means a broken io_uring, whose entries may still be queued.
     /// It submits nothing any more, because the memory that they point to may be gone.

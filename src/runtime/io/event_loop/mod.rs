@@ -298,6 +298,7 @@ impl Pump {
                 }
             }
         }
+        let completions_count = completions.len();
         completions.clear();
         self.spare = completions;
         any |= self.core.pull();
@@ -332,7 +333,7 @@ impl Pump {
             self.idle_ticks = 0;
             self.core.context.end_turn();
         }
-        self.core.context.mesh.catch_up();
+        self.core.context.mesh.catch_up(completions_count);
         self.has_messaged = self.core.context.mesh.has_unpublished();
         if let Some(uring) = self.driver.uring() {
             uring.publish_buffers();

@@ -30,6 +30,26 @@ fn a_message_does_not_overtake_an_unanswered_subscription() {
     assert_eq!(publisher.ask(&["PUBLISH nobody 1"; 1000].join("; ")), ["0"; 1000].join("; "));
 }
 
+/// Symptom: on a core with many busy clients, a message still overtook a subscription. Cause: the core answered after one turn, but
+/// Linux 6.13 and later read only 20 sockets in a call, and epoll as many as there are buffers. Cure: it answers after a short turn.
+#[test]
+fn a_message_does_not_overtake_a_subscription_behind_many_other_clients() {
+    let (server, addresses) = start_with_shard_ports();
+    let mut others: Vec<Redis> = (0..400).map(|_| Redis::connect(&addresses[0])).collect();
+    let [mut subscriber, mut publisher] = [0, 1].map(|core| Redis::connect(&addresses[core]));
+    others.iter_mut().chain([&mut subscriber]).for_each(|client| assert_eq!(client.ask("PING"), "PONG"));
+    server.signal(libc::SIGSTOP);
+    std::thread::sleep(Duration::from_millis(50));
+    for client in &mut others {
+        client.send_words(&["EVAL", "local start = os.clock() while os.clock() - start < 0.0005 do end", "0"]);
+    }
+    subscriber.send("SUBSCRIBE a");
+    publisher.send("PUBLISH a done");
+    server.signal(libc::SIGCONT);
+    assert_eq!([publisher.answer(), subscriber.answer()], ["1", "subscribe a 1"]);
+    assert_eq!(subscriber.answer(), "message a done");
+}
+
 /// Symptom: Celery lost the results of a group. Cause: its `SUBSCRIBE`s lay behind many `UNSUBSCRIBE`s, each of which stopped the connection
 /// until the pub/sub thread had answered. Cure: only their replies wait.
 #[test]
