@@ -7,6 +7,8 @@
 //!
 //! All servers are started before and stay up, each with its keys stored once; those not measured have nothing to do. What
 //! is compared first is requests per second of the server's CPU time: it does not depend on how busy the client kept it.
+//!
+//! With `--at_once` all servers work in the same seconds on the same CPUs, so a machine whose speed drifts slows them alike.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -81,7 +83,7 @@ pub fn compare(options: &Compare) -> Result<u8, String> {
     let mut faults = Tally::default();
     for row in rows(options) {
         let place = Place { server_cpus: &server_cpus, client_cpus: &client_cpus };
-        let columns = measure_row(&row, options.rounds, &mut contestants, place, &mut faults)?;
+        let columns = measure_row(&row, options, &mut contestants, place, &mut faults)?;
         let row = ComparisonRow { name: row.name, x: row.x, columns };
         println!("{}", report::text::compare_row(&row));
         comparison.rows.push(row);
@@ -111,33 +113,51 @@ struct Place<'a> {
 
 fn measure_row(
     row: &Row,
-    rounds: u32,
+    options: &Compare,
     contestants: &mut [Contestant],
     place: Place<'_>,
     faults: &mut Tally,
 ) -> Result<Vec<Column>, String> {
     let work = Arc::new(row.work.work()?);
-    let sessions =
+    let mut sessions =
         contestants.iter_mut().map(|contestant| open(row, &work, contestant, place)).collect::<Result<Vec<_>, _>>()?;
     let mut columns: Vec<Column> = contestants
         .iter()
         .map(|contestant| Column { name: contestant.name.clone(), samples: Vec::new(), invalid: contestant.unloaded.clone() })
         .collect();
-    for _ in 0..rounds {
-        for ((contestant, (client, session)), column) in contestants.iter_mut().zip(&sessions).zip(&mut columns) {
-            let Some(server) = &mut contestant.server else { continue };
-            let (mut sample, tally) = round(session, row.load.pace(), std::slice::from_mut(server))
-                .map_err(|words| format!("{}: {words}", contestant.name))?;
-            let grown = sample.resident_bytes.saturating_sub(contestant.resident_empty) as f64;
-            let stats = if contestant.echo { None } else { client.stats(&Target::Tcp(server.address), "") };
-            let items = stats.and_then(|stats| stats.get("curr_items")?.parse::<f64>().ok());
-            sample.bytes_per_item = items.filter(|items| *items > 0.0).map(|items| grown / items);
+    for _ in 0..options.rounds {
+        let turns = contestants.iter_mut().zip(&mut sessions);
+        let turns = turns.map(|(contestant, (client, session))| move || contestant.measure(client, session, row.load.pace()));
+        let results = if options.at_once { at_once(turns) } else { turns.map(|mut turn| turn()).collect() };
+        for ((sample, tally), column) in results?.into_iter().zip(&mut columns) {
             column.samples.push(sample);
             column.invalid = column.invalid.take().or_else(|| tally.unserved("measurement", INVALID_SHARE));
             faults.merge(tally.into_counts());
         }
     }
     Ok(columns)
+}
+
+/// Runs each turn on a thread of its own.
+fn at_once<T: Send>(turns: impl Iterator<Item = impl FnMut() -> Result<T, String> + Send>) -> Result<Vec<T>, String> {
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = turns.map(|turn| scope.spawn(turn)).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
+}
+
+impl Contestant {
+    /// One round, with the memory that each item takes after it.
+    fn measure(&mut self, client: &Client, session: &Session, pace: Pace) -> Result<(Sample, Tally), String> {
+        let server = self.server.as_mut().ok_or("the server is not running")?;
+        let (mut sample, tally) =
+            round(session, pace, std::slice::from_mut(server)).map_err(|words| format!("{}: {words}", self.name))?;
+        let grown = sample.resident_bytes.saturating_sub(self.resident_empty) as f64;
+        let stats = if self.echo { None } else { client.stats(&Target::Tcp(server.address), "") };
+        let items = stats.and_then(|stats| stats.get("curr_items")?.parse::<f64>().ok());
+        sample.bytes_per_item = items.filter(|items| *items > 0.0).map(|items| grown / items);
+        Ok((sample, tally))
+    }
 }
 
 /// Connects to a contestant for one row, and stores the keys where they are not stored yet.

@@ -382,6 +382,9 @@ pub struct Compare {
     /// CPUs of the servers, such as 0
     #[arg(long = "server_cpus", value_name = "LIST", value_delimiter = ',', help_heading = "Rounds")]
     pub server_cpus: Vec<usize>,
+    /// Load all servers at the same time: resolves 1 % between two builds
+    #[arg(long = "at_once", help_heading = "Rounds")]
+    pub at_once: bool,
     #[command(flatten)]
     pub work: WorkOptions,
     #[command(flatten)]

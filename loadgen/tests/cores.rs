@@ -168,6 +168,20 @@ fn a_comparison_counts_sleeps_and_submissions_per_request() {
 }
 
 #[test]
+fn servers_that_are_compared_at_once_work_in_the_same_seconds() {
+    for (switch, is_at_once) in [("--at_once", true), ("", false)] {
+        let line = format!("{COMPARE} {switch} --keys 10 --ratio get:1 --connections 1 --duration 0.5 --");
+        let trial = Trial::run(&line, &["./witness --port {port}"; 2], "0.01").succeeded();
+        // Each witness has one file for the gets that it was asked, and the last of them is the end of its round.
+        let paths = std::fs::read_dir(&trial.folder).unwrap().map(|entry| entry.unwrap().path());
+        let logs = paths.filter(|path| std::fs::read_to_string(path).is_ok_and(|text| text.starts_with("- get ")));
+        let mut ends: Vec<_> = logs.map(|path| path.metadata().unwrap().modified().unwrap()).collect();
+        ends.sort();
+        assert_eq!(ends[1].duration_since(ends[0]).unwrap().as_millis() < 400, is_at_once, "{ends:?}");
+    }
+}
+
+#[test]
 fn the_crossing_rows_ask_one_node_with_three_shares() {
     let trial = Trial::table("--sections crossing --cores 1,2").succeeded();
     assert_eq!(trial.read("starts").lines().count(), 1);
