@@ -3,7 +3,7 @@
 //! ```text
 //!                  packed                      large
 //!   find           through all of them         one page (`table`)
-//!   order          as they were added          by hash
+//!   order          as they were added          by hash; a few short ones as they were added
 //! ```
 //!
 //! Lives here: reading and changing them in either form. Not here: how they are kept (`page`, `table`), what commands do.
@@ -172,7 +172,9 @@ where
 
 /// A table with these elements. Of those with the same key, the last one stays.
 pub fn grown<L: Layout>(elements: Run<'_, L>) -> Table<L> {
-    let mut table = Table::with_room(elements.count(), elements.bytes.len());
+    let count = elements.count();
+    let spread_count = if Table::<L>::keeps_order(elements.bytes, count) { 0 } else { count };
+    let mut table = Table::with_room(spread_count, elements.bytes.len());
     for element in elements {
         let hash = L::hash(element);
         let key = &element[..entry::length(element).unwrap_or(0)];

@@ -11,7 +11,7 @@
 use std::collections::HashSet;
 
 use super::entry::{Packed, hash};
-use super::run::{Members, Run};
+use super::run::{Members, Pairs, Run};
 use super::sequence::{Position, Sequence};
 use super::table::Table;
 use crate::call::images::{Form, Images, Value};
@@ -245,6 +245,33 @@ fn a_table_is_a_set_and_knows_what_it_takes() {
             table.verify();
             assert_eq!(table.count(), model.len());
         }
+    }
+}
+
+/// A single page of many or long elements would make each search read all of them.
+#[test]
+fn a_table_has_one_page_only_while_its_elements_are_few_and_short() {
+    let pages_count = |table: &Table<Pairs>| {
+        let mut count = 0;
+        table.each_page(&mut |_| count += 1);
+        count
+    };
+    let (short, long) = (Packed::of(&[b'v'; 64]), Packed::of(&[b'v'; 65]));
+    for (field, value) in [("new", &short), ("field7", &long)] {
+        let mut table = Table::<Pairs>::default();
+        let write = |table: &mut Table<Pairs>, field: &str, value: &Packed<'_>| {
+            let field = Packed::of(field.as_bytes());
+            let pieces = [field.parts(), value.parts()].concat();
+            match table.find(field.hash(), |element| field.leads(element)) {
+                Some(place) => table.replace(place, &pieces),
+                None => table.insert(field.hash(), &pieces),
+            }
+        };
+        (0..128).for_each(|number| write(&mut table, &format!("field{number}"), &short));
+        assert_eq!(pages_count(&table), 1);
+        write(&mut table, field, value);
+        assert!(pages_count(&table) > 20, "{field}");
+        table.verify();
     }
 }
 

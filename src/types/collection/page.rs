@@ -36,14 +36,18 @@ pub const fn heap_bytes(size: usize) -> usize {
 #[derive(Clone, Default)]
 pub struct Page {
     space: Box<[u8]>,
+    /// The room in front stays below 4 GiB, so that a page takes 32 bytes. A few long elements may exceed that length.
     start: u32,
-    end: u32,
+    end: usize,
     /// How many elements.
     pub count: u32,
 }
 
 /// Length of most pages that are full: up to it there is a quarter more room than is needed, and no more when it is near.
 const FULL_BYTES: usize = 2048;
+
+/// Most room in front of the elements, in bytes.
+const FRONT_BYTES_MAX: usize = u32::MAX as usize;
 
 /// A longer page has long elements, whose bytes a search skips.
 const FETCHED_BYTES_MAX: usize = 1024;
@@ -78,19 +82,19 @@ impl Page {
     pub fn within(mut space: Box<[u8]>, start: usize, elements: &[u8], count: u32) -> Self {
         let end = start + elements.len();
         space[start..end].copy_from_slice(elements);
-        Self { space, start: start as u32, end: end as u32, count }
+        Self { space, start: start as u32, end, count }
     }
 
     /// Its elements.
     #[inline]
     pub fn bytes(&self) -> &[u8] {
-        &self.space[self.start as usize..self.end as usize]
+        &self.space[self.start as usize..self.end]
     }
 
     /// The same, to be changed within their lengths.
     #[inline]
     pub fn bytes_mut(&mut self) -> &mut [u8] {
-        &mut self.space[self.start as usize..self.end as usize]
+        &mut self.space[self.start as usize..self.end]
     }
 
     /// Its elements, for a search. The cache fetches their lines side by side; the search alone would wait for one after the other.
@@ -104,7 +108,7 @@ impl Page {
     /// Length of its elements.
     #[inline]
     pub fn length(&self) -> usize {
-        (self.end - self.start) as usize
+        self.end - self.start as usize
     }
 
     /// What it takes, beside the place of itself.
@@ -125,13 +129,13 @@ impl Page {
         }
         let start = self.start as usize - head.len();
         self.space[start..][..head.len()].copy_from_slice(head);
-        &self.space[start..self.end as usize]
+        &self.space[start..self.end]
     }
 
     /// Moves all elements to other memory, with room for so many bytes more at one end.
     fn renew(&mut self, more: usize, in_front: bool) {
         let capacity = capacity_for(self.length() + more);
-        let start = if in_front { capacity - self.length() } else { 0 };
+        let start = if in_front { (capacity - self.length()).min(FRONT_BYTES_MAX) } else { 0 };
         *self = Self::within(vec![0; capacity].into(), start, self.bytes(), self.count);
     }
 
@@ -141,23 +145,24 @@ impl Page {
         let (length, is_first_half) = (self.length(), 2 * at < self.length());
         if added > removed {
             let more = added - removed;
-            let (front, back) = (self.start as usize, self.space.len() - self.end as usize);
+            let (front, back) = (self.start as usize, self.space.len() - self.end);
             if front.max(back) < more {
                 self.renew(more, is_first_half);
             }
         }
-        let (start, end) = (self.start as usize, self.end as usize);
+        let (start, end) = (self.start as usize, self.end);
         let (front, back) = (start, self.space.len() - end);
         let more = added.saturating_sub(removed);
         // The side that is shorter moves, if there is room for it.
-        if added != removed && ((is_first_half && front >= more) || back < more) {
+        let may_move_front = front >= more && front + removed - added <= FRONT_BYTES_MAX;
+        if added != removed && ((is_first_half && may_move_front) || back < more) {
             let new_start = start + removed - added;
             self.space.copy_within(start..start + at, new_start);
             self.start = new_start as u32;
         } else if added != removed {
             let new_end = end + added - removed;
             self.space.copy_within(start + at + removed..end, start + at + added);
-            self.end = new_end as u32;
+            self.end = new_end;
         }
         debug_assert_eq!(self.length(), length + added - removed);
         copy_pieces(pieces, &mut self.space[self.start as usize + at..]);
@@ -354,5 +359,16 @@ mod tests {
                 assert_eq!(page.with_head(b"head"), [b"head", &model[..]].concat());
             }
         }
+    }
+
+    /// The zeroes are never touched, so the test takes no memory.
+    #[test]
+    fn a_page_of_long_elements_may_exceed_4_gib() {
+        let long_bytes = 9 << 29;
+        let mut page = Page { space: vec![0; long_bytes + 16].into(), start: 0, end: long_bytes, count: 1 };
+        page.splice(long_bytes, 0, &[b"last"]);
+        assert_eq!((page.length(), &page.bytes()[long_bytes..]), (long_bytes + 4, &b"last"[..]));
+        page.splice(0, long_bytes, &[]);
+        assert_eq!(page.bytes(), b"last");
     }
 }

@@ -20,6 +20,9 @@ pub trait Layout: Send + Sync + 'static {
     const PAGE_BYTES: usize = 400;
     /// Longest page of a sequence with more than one element.
     const SEQUENCE_PAGE_BYTES_MAX: usize = 2048;
+    /// Most elements of a table that keep the order of their insertion, if their entries are short. Above 0 only for elements that
+    /// consist of entries.
+    const ORDERED_COUNT_MAX: usize = 0;
     /// How many entries an element has.
     const ENTRIES: u8;
     /// Length of the first element. `None` behind the last one, or where there is none.
@@ -32,6 +35,11 @@ pub trait Layout: Send + Sync + 'static {
     }
 }
 
+/// Redis' `set-max-listpack-entries`: it keeps so many members in the order of their insertion, and scans them in one call.
+pub(crate) const LISTPACK_COUNT_MAX: usize = 128;
+/// Redis' `set-max-listpack-value` and `hash-max-listpack-value`: no text of such a collection is longer, in bytes.
+pub(crate) const LISTPACK_TEXT_BYTES_MAX: usize = 64;
+
 /// One entry.
 pub struct Members;
 /// A field and its value.
@@ -42,6 +50,7 @@ pub struct Scored;
 pub struct Links;
 
 impl Layout for Members {
+    const ORDERED_COUNT_MAX: usize = LISTPACK_COUNT_MAX;
     const ENTRIES: u8 = 1;
 
     #[inline(always)]
@@ -60,6 +69,7 @@ fn both(bytes: &[u8]) -> Option<usize> {
 }
 
 impl Layout for Pairs {
+    const ORDERED_COUNT_MAX: usize = LISTPACK_COUNT_MAX;
     const ENTRIES: u8 = 2;
 
     #[inline(always)]

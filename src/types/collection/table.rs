@@ -11,13 +11,16 @@
 //! call does more than that, however many elements there are. Every page has a range of the reversed hashes; a split halves it. A cursor is
 //! the end of a range: what was there all the time is met by it whatever has been split or merged since.
 //!
+//! A few short elements stay in one page, in the order of their insertion: Redis keeps that order, and programs rely on it.
+//!
 //! Lives here: pages by hash. Not here: pages themselves (`page`), what an element is (`run`).
 //! The table follows W. Litwin, *Linear hashing* (VLDB 1980); the cursor is that of Redis' `SCAN`, by Pieter Noordhuis.
 
 use std::marker::PhantomData;
 
+use super::entry::Entry;
 use super::page::{Page, Pages};
-use super::run::{Layout, Run};
+use super::run::{LISTPACK_TEXT_BYTES_MAX, Layout, Members, Run};
 use super::snapshot::{self, Snapshot};
 use crate::call::Random;
 
@@ -133,8 +136,29 @@ impl<L: Layout> Table<L> {
         self.widest = self.widest.map(|widest| widest.max(count));
         self.count += 1;
         self.bytes += added;
-        if self.bytes > self.pages.count() * L::PAGE_BYTES && self.count > PAGE_ELEMENTS_MIN * self.pages.count() {
+        if self.pages.count() == 1 {
+            self.spread();
+        } else if self.is_crowded() {
             self.split();
+        }
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.bytes > self.pages.count() * L::PAGE_BYTES && self.count > PAGE_ELEMENTS_MIN * self.pages.count()
+    }
+
+    /// Whether so many elements are few and short enough to stay in one page.
+    pub(super) fn keeps_order(elements: &[u8], count: usize) -> bool {
+        let is_short = |entry| Entry::read(entry).text_bytes() <= LISTPACK_TEXT_BYTES_MAX;
+        count <= L::ORDERED_COUNT_MAX && Run::<Members>::new(elements).all(is_short)
+    }
+
+    /// Splits the only page as often as its elements need, unless they keep their order.
+    fn spread(&mut self) {
+        if self.is_crowded() && !Self::keeps_order(self.pages.get(0).bytes(), self.count) {
+            while self.is_crowded() {
+                self.split();
+            }
         }
     }
 
@@ -146,6 +170,9 @@ impl<L: Layout> Table<L> {
             page.fit();
         });
         self.bytes = self.bytes + length - place.length;
+        if self.pages.count() == 1 && length > place.length {
+            self.spread();
+        }
     }
 
     /// Takes an element away.

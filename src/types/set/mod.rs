@@ -14,7 +14,7 @@ use crate::call::{Answer, Content, Done, Fault, Kind, Spec, Type, Work, flag};
 
 use super::collection::keyed::{self, Keyed as _, KeyedEdit as _};
 use super::collection::one::{self, One};
-use super::collection::run::{Members, Run as Elements};
+use super::collection::run::{LISTPACK_COUNT_MAX, LISTPACK_TEXT_BYTES_MAX, Members, Run as Elements};
 use super::collection::scan::{self, Scan};
 use super::collection::table::Table;
 use super::collection::{self, Edit, Entry, Packed, Structure, View, arguments, entry, sample};
@@ -85,9 +85,6 @@ const GROWS: u32 = flag::WRITE | flag::DENYOOM;
 const READS: u32 = flag::READONLY | flag::FAST;
 /// Redis' `set-max-intset-entries`: up to so many integers are answered in ascending order.
 const NUMBERS_MAX: usize = 512;
-/// Redis' `set-max-listpack-entries` and `-value`: such a set is scanned in one call.
-const SHORT_MEMBERS_MAX: usize = 128;
-const SHORT_MEMBER_BYTES_MAX: usize = 64;
 
 /// The large form of a set.
 pub type Set = Table<Members>;
@@ -123,11 +120,11 @@ fn encoding(content: &Content<'_>) -> &'static str {
 
 /// Whether Redis would keep a set as an intset or a listpack.
 fn is_short(set: &View<'_, Set>) -> bool {
-    let (mut is_numbers, mut is_few) = (set.count() <= NUMBERS_MAX, set.count() <= SHORT_MEMBERS_MAX);
+    let (mut is_numbers, mut is_few) = (set.count() <= NUMBERS_MAX, set.count() <= LISTPACK_COUNT_MAX);
     if is_numbers {
         set.each(&mut |member| {
             is_numbers &= matches!(Entry::read(member), Entry::Number(_));
-            is_few &= Entry::read(member).text_bytes() <= SHORT_MEMBER_BYTES_MAX;
+            is_few &= Entry::read(member).text_bytes() <= LISTPACK_TEXT_BYTES_MAX;
         });
     }
     is_numbers || is_few

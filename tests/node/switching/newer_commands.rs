@@ -8,6 +8,7 @@ use std::process::Command;
 use support::redis::{Redis, until};
 use support::redis_server::{Folder, RedisServer, Release};
 
+use super::logging_node;
 use crate::server::{self, Server, free_port};
 
 fn connect(server: &Server) -> Redis {
@@ -23,6 +24,30 @@ fn ring() -> [Server; 2] {
         until(|| connect(node).ask("MSET a 1 b 1 c 1 d 1 e 1 f 1; DEL a b c d e f") == "OK; 6");
     }
     nodes
+}
+
+/// Symptom: a hash or set of up to 128 short members lost its order above 4 KiB. Cause: it was spread over pages by hash.
+/// Cure: it stays in one page.
+#[test]
+fn few_short_fields_and_members_keep_their_order_as_in_redis() {
+    let Some(redis) = RedisServer::start(Release::Redis8, &[]) else { return };
+    let (folder, [first, second]) = (Folder::new(), ring());
+    let logging = logging_node(&folder, "4");
+    let text = |number: usize| format!("{:x<60}", number * 37 % 128);
+    let read = |mut client: Redis| client.ask("HGETALL hash; HSCAN hash 0 COUNT 5; SMEMBERS set; HKEYS copy");
+    for mut client in [redis.connect(), connect(&logging), connect(&first)] {
+        for number in 0..128 {
+            client.ask(&format!("HSET hash {0} {0}; SADD set {0}", text(number)));
+        }
+        client.ask(&format!("HDEL hash {0}; SREM set {0}; HSET hash {1} new {0} again; SADD set {0}", text(3), text(9)));
+        let dump = client.value(&[b"DUMP", b"hash"]);
+        assert_eq!(client.value(&[b"RESTORE", b"copy", b"0", dump.bytes()]).bytes(), b"OK");
+    }
+    let expected = read(redis.connect());
+    assert_eq!(read(connect(&logging)), expected);
+    drop((logging, first));
+    assert_eq!(read(connect(&logging_node(&folder, "1"))), expected);
+    until(|| read(connect(&second)) == expected);
 }
 
 fn compare(server: &Server, options: &[&str]) {
