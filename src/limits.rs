@@ -84,8 +84,14 @@ pub const CHANNELS_PER_CLIENT_MAX: usize = 65_536;
 /// The least bound: a subscriber's is a quarter of the node's memory, up to 32 MiB.
 pub const LISTENER_BYTES_MAX: usize = 8 << 20;
 
-/// Longest request of RESP whose words are taken as they came, in bytes. As long as a core has room for it: see `HELD_BYTES_MAX`.
+/// Longest request of RESP whose words are taken as they came, in bytes, unless `--max_item_size` is more than half of it. As long as
+/// a core has room for it: see `HELD_BYTES_MAX`.
 pub const RESP_CALL_BYTES_MAX: usize = 256 << 20;
+
+/// Longest request or reply of RESP where items are as long as this, in bytes.
+pub(crate) fn call_bytes_max(item_bytes_max: u32) -> usize {
+    RESP_CALL_BYTES_MAX.max(2 * item_bytes_max as usize)
+}
 
 /// Most bytes behind a long value: ` EX 60 NX GET` and more of the kind, framed.
 pub const RESP_TAIL_BYTES_MAX: usize = 256;
@@ -93,8 +99,17 @@ pub const RESP_TAIL_BYTES_MAX: usize = 256;
 /// Default largest item (key, value and header), in bytes: memcached's `-I 1m`.
 pub const ITEM_BYTES_DEFAULT: usize = 1 << 20;
 
-/// Largest value that `--max_item_size` may allow, in bytes.
-pub const ITEM_BYTES_MAX: usize = 128 << 20;
+/// Largest value that `--max_item_size` may allow, in bytes: as in memcached.
+pub const ITEM_BYTES_MAX: usize = 1 << 30;
+
+/// Longest argument or string of a Redis client, in bytes: Redis' default of `proto-max-bulk-len`.
+pub(crate) const REDIS_STRING_BYTES_MAX: usize = 512 << 20;
+
+/// Largest item with Redis' defaults, in bytes: its longest string, such as a bitmap of 2^32 bits, under any key.
+pub(crate) const REDIS_ITEM_BYTES_MAX: usize = item_total_bytes(ITEM_KEY_BYTES_MAX, REDIS_STRING_BYTES_MAX);
+
+/// Largest item of an ordered database, in bytes. Each write is one entry of its group's log, and one frame.
+pub(crate) const ORDERED_ITEM_BYTES_MAX: usize = 128 << 20;
 
 /// Most cells of the table that `LCS` fills, of 4 B each: two strings of 4,000 bytes. Time grows with it: about 20 ms.
 pub const LCS_CELLS_MAX: usize = 16 << 20;

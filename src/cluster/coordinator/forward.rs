@@ -151,11 +151,12 @@ pub(in crate::cluster) fn on_reply(turn: &mut Turn<'_>, id: OperationId, frame: 
 /// Handles one part of a reply that is too long for one frame.
 ///
 /// # Errors
-/// The reply exceeds `limits::RESP_CALL_BYTES_MAX`.
+/// The reply exceeds `limits::call_bytes_max`.
 pub(in crate::cluster) fn on_reply_part(turn: &mut Turn<'_>, id: OperationId, frame: &Frame<'_>) -> Result<(), FrameError> {
+    let bytes_max = limits::call_bytes_max(turn.engine.item_bytes_max());
     let Some(op) = turn.op(id).filter(|op| matches!(op.state(), OpState::Forwarded { .. })) else { return Ok(()) };
     let reply = &mut op.write_state().reply;
-    if reply.total_bytes() + frame.value.len() > limits::RESP_CALL_BYTES_MAX {
+    if reply.total_bytes() + frame.value.len() > bytes_max {
         return Err(FrameError("a reply without end"));
     }
     reply.put_value(frame.value);

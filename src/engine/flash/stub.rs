@@ -98,7 +98,7 @@ const COMPRESSED_BIT: u32 = 1 << 30;
 /// Length of the stub of a value that is not compressed.
 const PLAIN_BYTES: usize = 14;
 
-const _: () = assert!(crate::limits::ITEM_BYTES_MAX < COMPRESSED_BIT as usize);
+const _: () = assert!(crate::limits::ITEM_BYTES_MAX - crate::limits::item_total_bytes(0, 0) < COMPRESSED_BIT as usize);
 
 #[cfg(test)]
 mod tests {

@@ -122,18 +122,24 @@ impl RedisConf {
         if !self.is_on() || values.text("max_item_size").is_some() {
             return;
         }
-        let possible_bytes = ((options.memory_mb << 20) / 4).min(limits::ITEM_BYTES_MAX as u64);
-        let wanted_bytes = self.item_bytes_wanted.unwrap_or(possible_bytes).max(limits::ITEM_BYTES_DEFAULT as u64);
+        let is_in_ring = !(options.joins.is_empty() && options.ringnodes.is_empty()) || options.redundancy > 1;
+        let bytes_max = if is_in_ring { RING_ITEM_BYTES_MAX } else { limits::REDIS_ITEM_BYTES_MAX };
+        let possible_bytes = ((options.memory_mb << 20) / 4).min(bytes_max as u64);
+        let lower_bytes = self.item_bytes_wanted.filter(|&bytes| bytes < limits::REDIS_STRING_BYTES_MAX as u64);
+        let wanted_bytes = lower_bytes.unwrap_or(possible_bytes).max(limits::ITEM_BYTES_DEFAULT as u64);
         options.item_bytes_max = wanted_bytes.min(possible_bytes) as u32;
-        if wanted_bytes > possible_bytes {
+        if self.item_bytes_wanted > Some(possible_bytes) {
             options.remarks.push(format!(
                 "proto-max-bulk-len is lowered to {} MB: a value may take a quarter of the memory, and {} MB at most",
                 possible_bytes >> 20,
-                limits::ITEM_BYTES_MAX >> 20
+                bytes_max >> 20
             ));
         }
     }
 }
+
+/// Largest item with Redis' defaults in a ring, in bytes. A core that copies a longer one may be silent for so long that it counts as failed.
+const RING_ITEM_BYTES_MAX: usize = 128 << 20;
 
 impl Directive {
     /// All values as one text, as CONFIG SET takes them.

@@ -187,7 +187,7 @@ impl fmt::Display for Bounds {
             Bounds::Size(least, most) => {
                 write!(f, "a whole number of bytes, or with k, m or g, from {} to {}", Bytes(least), Bytes(most))
             }
-            Bounds::Megabytes(most) => write!(f, "a whole number of MB, or with k, m or g, at most {}", Bytes(most << 20)),
+            Bounds::Megabytes(most) => write!(f, "a whole number of MB, or with k, m, g or t, at most {}", Bytes(most << 20)),
             Bounds::Octal(most) => write!(f, "000 to {most:o}"),
             Bounds::Above(least) => write!(f, "a number above {least}"),
             Bounds::Words(&[ref start @ .., last]) => write!(f, "{} or {last}", start.join(", ")),

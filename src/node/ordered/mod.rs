@@ -23,6 +23,7 @@ use super::ring::RingPlan;
 use super::start::StartError;
 use crate::call::Registry;
 use crate::engine::Engine;
+use crate::limits;
 use crate::ordered::{self, Keyspace, Node};
 use crate::placement::NodeId;
 use crate::runtime::ordered::thread::Thread;
@@ -69,7 +70,7 @@ impl Prepared {
     ) -> Result<Running, StartError> {
         let (Self { options, inbox, id, opened }, Cores { inboxes, shared }) = (self, cores.clone());
         ring::enter(&shared, &id, plan, registry, options.memory_bytes);
-        let (item_bytes_max, origin) = (node.item_bytes_max, random()?);
+        let (item_bytes_max, origin) = (node.item_bytes_max.min(limits::ORDERED_ITEM_BYTES_MAX as u32), random()?);
         let Opened { voter, restored, disk, folder } = opened;
         let (ready, started) = crossbeam_channel::bounded(1);
         let run = move || {

@@ -25,7 +25,7 @@ use crate::call::words::{split_first, with_words};
 use crate::call::{Spec, flag, parse_integer};
 use crate::command::{Call, Command, Control, Error, Question, Reply, Value, Verb};
 use crate::key::{Key, NAME_REFUSED};
-use crate::limits::{RESP_CALL_BYTES_MAX, RESP_KEY_BYTES_MAX, SAMPLE_COUNT_MAX, item_total_bytes};
+use crate::limits::{RESP_KEY_BYTES_MAX, SAMPLE_COUNT_MAX, call_bytes_max, item_total_bytes};
 use crate::protocol::{Session, State, Step};
 
 /// How far the arguments of a request were looked at.
@@ -140,7 +140,8 @@ fn call<'a>(
         return answer(session, conversation, front, Error::Arity(spec.name));
     }
     // A dump holds a whole collection, which may be longer than an item.
-    let bytes_max = if spec.name == "restore" { RESP_CALL_BYTES_MAX } else { session.options.item_bytes_max as usize };
+    let item_bytes_max = session.options.item_bytes_max;
+    let bytes_max = if spec.name == "restore" { call_bytes_max(item_bytes_max) } else { item_bytes_max as usize };
     let end = match scan(session, conversation, &front, bytes_max) {
         Scan::Whole(end) => end,
         Scan::Step(step) => return step,
@@ -302,7 +303,7 @@ fn scan<'a>(session: &mut Session, conversation: Conversation, front: &Front<'a>
         _ => Scanned { at: front.at as u32, left: front.count },
     };
     let whole = |session: &mut Session, scanned: Scanned, needed: usize| {
-        if needed > RESP_CALL_BYTES_MAX {
+        if needed > call_bytes_max(session.options.item_bytes_max) {
             return broken(conversation, Stop::Broken(Fault::Long, front.input.len()));
         }
         session.state = State::Resp(Conversation { stage: Stage::Call(scanned), ..conversation });

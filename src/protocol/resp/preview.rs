@@ -11,7 +11,7 @@ use super::calls::Scanned;
 use super::wire::{self, Bulk, Fault, Header};
 use super::{Conversation, Front, Head, Queue, Stage, Stop, broken, framed, inline, refuse, table};
 use crate::command::Reply;
-use crate::limits::{INLINE_VALUE_BYTES_MAX, INPUT_SHORT_BYTES, RESP_ARGUMENT_BYTES_MAX, RESP_CALL_BYTES_MAX};
+use crate::limits::{INLINE_VALUE_BYTES_MAX, INPUT_SHORT_BYTES, RESP_ARGUMENT_BYTES_MAX, call_bytes_max};
 use crate::protocol::{Session, State, Step};
 
 /// What the front of the input is.
@@ -37,11 +37,10 @@ pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: b
         let (words, count) = (&input[front.name_at..end], front.count as usize + 1);
         Ok(Preview::Request { words, is_line: front.line_end > 0, count })
     });
+    let bytes_max = if is_stranger { INPUT_SHORT_BYTES } else { call_bytes_max(session.options.item_bytes_max) };
     found.unwrap_or_else(|stop| {
         Preview::Step(match stop {
-            Stop::Incomplete(needed) if needed > if is_stranger { INPUT_SHORT_BYTES } else { RESP_CALL_BYTES_MAX } => {
-                broken(conversation, Stop::Broken(Fault::Long, input.len()))
-            }
+            Stop::Incomplete(needed) if needed > bytes_max => broken(conversation, Stop::Broken(Fault::Long, input.len())),
             stop @ Stop::Line(STRANGER_WORDS | STRANGER_BYTES, _) => {
                 let mut step = broken(conversation, stop);
                 if let Step::Reply { close, .. } = &mut step {

@@ -184,7 +184,7 @@ pub(super) fn line(input: &[u8]) -> Option<(&[u8], usize)> {
 }
 
 /// Most that an argument may be: `proto-max-bulk-len` of Redis.
-const LENGTH_MAX: i64 = 512 << 20;
+const LENGTH_MAX: i64 = crate::limits::REDIS_STRING_BYTES_MAX as i64;
 
 /// Bytes in which the end of a header is looked for one by one.
 const HEADER_SHORT_BYTES: usize = 8;

@@ -41,8 +41,6 @@ pub(super) const COMMANDS: &[Definition] = &[
 
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
 
-/// Longest string of Redis, in bytes: offsets beyond it are errors, whatever length is allowed here.
-const REDIS_BYTES_MAX: u64 = 512 << 20;
 const NO_OFFSET: Fault = Fault::Line("ERR bit offset is not an integer or out of range");
 
 /// An offset in bits. One behind `#` counts numbers of this width, where there is one.
@@ -52,7 +50,7 @@ fn parse_offset(word: &[u8], width: Option<u32>) -> Result<u64, Fault> {
         _ => (word, 1),
     };
     let offset = parse_integer(digits).and_then(|number| number.checked_mul(factor)).ok_or(NO_OFFSET)?;
-    u64::try_from(offset).ok().filter(|offset| offset >> 3 < REDIS_BYTES_MAX).ok_or(NO_OFFSET)
+    u64::try_from(offset).ok().filter(|offset| offset >> 3 < crate::limits::REDIS_STRING_BYTES_MAX as u64).ok_or(NO_OFFSET)
 }
 
 fn setbit(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {

@@ -145,7 +145,7 @@ fn memory_is_given_in_mb_or_with_a_unit() {
     {
         means(&format!("-t 2 --memory_size {text}"), |options| (options.cores, options.memory_mb) = (2, mb));
     }
-    let allowed = "expected a whole number of MB, or with k, m or g, at most 16384g, or 1% to 100%.";
+    let allowed = "expected a whole number of MB, or with k, m, g or t, at most 16384g, or 1% to 100%.";
     for wrong in ["1p", "g", "1b", "1i", "0%", "101%", "7.5%", "%", "1,024", "1.5g", "16385g", "17592186044416g"] {
         refused(&format!("--memory_size {wrong}"), &format!("option --memory_size has the value '{wrong}'; {allowed}"));
     }
@@ -481,8 +481,8 @@ fn bounds_are_allowed_and_one_beyond_is_not() {
         ("slow_ms", "0", "60000", "-1", "60001", ""),
         ("drain_delay", "0", "3600", "-1", "3601", ""),
         ("idle_timeout", "0", "2147483647", "-1", "2147483648", ""),
-        ("max_item_size", "1k", "128m", "1023", "129m", "-m 256"),
-        ("max_item_size", "1024", "134217728", "0", "134217729", "-m 256"),
+        ("max_item_size", "1k", "1g", "1023", "1025m", "-m 2048"),
+        ("max_item_size", "1024", "1073741824", "0", "1073741825", "-m 2048"),
         ("unix_mask", "000", "777", "8", "1000", ""),
         ("max_reqs_per_event", "1", "1000000", "0", "1000001", ""),
         ("slab_min_size", "1", "1048576", "0", "1048577", ""),
@@ -509,12 +509,12 @@ fn a_wrong_value_is_one_sentence_with_option_value_and_range() {
     refused("-t 0", "option --cores has the value '0'; expected 1 to 256.");
     refused(
         "-m x",
-        "option --memory_size has the value 'x'; expected a whole number of MB, or with k, m or g, at most 16384g, or 1% to 100%.",
+        "option --memory_size has the value 'x'; expected a whole number of MB, or with k, m, g or t, at most 16384g, or 1% to 100%.",
     );
     refused("-p 70000", "option --port has the value '70000'; expected 0 to 65535, 0 for any free port.");
     refused(
-        "-I 1g",
-        "option --max_item_size has the value '1g'; expected a whole number of bytes, or with k, m or g, from 1k to 128m, at most half of --memory_size.",
+        "-I 2g",
+        "option --max_item_size has the value '2g'; expected a whole number of bytes, or with k, m or g, from 1k to 1g, at most half of --memory_size.",
     );
     refused("--io fast", "option --io has the value 'fast'; expected auto, io_uring, epoll, pump or streams.");
     refused("-B udp", "option --protocol has the value 'udp'; expected auto, ascii or binary.");

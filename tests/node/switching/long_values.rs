@@ -25,6 +25,15 @@ fn any_command_takes_a_value_up_to_max_item_size_on_a_full_node() {
     assert_eq!([client.ask("MULTI"), client.call(&["APPEND", "text", &long]), client.ask("EXEC")], ["OK", "QUEUED", &length]);
 }
 
+#[test]
+fn an_ordered_key_refuses_more_than_128_mb_and_names_that_limit() {
+    let server = Server::start(&["--cores", "1", "--memory_size", "600", "--max_item_size", "200m", "--database", "1=ordered"]);
+    let (mut client, long) = (Redis::connect(&server.address().to_string()), "x".repeat(129 << 20));
+    assert_eq!([client.call(&["SET", "key", &long]), client.ask("SELECT 1")], ["OK"; 2]);
+    assert!(client.call(&["SET", "key", &long]).contains("128 MB at most"));
+    until(|| client.ask("SET key short; GET key") == "OK; short");
+}
+
 /// Symptom: a long write failed with "may have been executed", and its receiver counted as down.
 /// Cause: it had 300 ms to arrive, and heartbeats waited behind it. Cure: both timeouts grow with its length.
 #[test]

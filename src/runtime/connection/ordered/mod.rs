@@ -26,6 +26,7 @@ use crate::call::scripts::is_script;
 use crate::call::words::with_words;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
 use crate::key::{KeyBuffer, database_of};
+use crate::limits;
 use crate::ordered::{self, Client, Wishes};
 use crate::protocol::{Framing, routed};
 use crate::runtime::connection::redis::identity::RESET;
@@ -168,9 +169,12 @@ impl Request<'_, '_> {
 
     /// Adds a command to this turn's batch.
     fn send(&mut self, home: Home, watched: Option<&transactions::Watched>, command: &Command<'_>) -> Outcome {
-        let is_read = command.verb.effect().is_read();
-        if is_read && !matches!(command.verb, Verb::Call(_)) && self.is_broadcast(command.key.bytes) {
+        let (is_read, is_call) = (command.verb.effect().is_read(), matches!(command.verb, Verb::Call(_)));
+        if is_read && !is_call && self.is_broadcast(command.key.bytes) {
             return self.refuse(command.key.bytes, NO_TRACKING);
+        }
+        if command.value.len() > if is_call { limits::RESP_CALL_BYTES_MAX } else { limits::ORDERED_ITEM_BYTES_MAX } {
+            return self.refuse(command.key.bytes, TOO_LONG);
         }
         let (asker, Self { client, framing, context, .. }) = (self.asker(), &mut *self);
         let mesh = &mut context.mesh;
@@ -212,4 +216,5 @@ impl Request<'_, '_> {
 pub(crate) const NO_JOBS: &str = "ERR jobs do not run on ordered keys; use a script or a transaction";
 pub(crate) const NO_FLUSH_ALL: &str =
     "ERR FLUSHALL leaves ordered databases as they are; send FLUSHDB to empty this one, or SELECT 0 to flush the cache";
+const TOO_LONG: &str = "ERR a value of an ordered key has 128 MB at most; keep longer ones in another database";
 const NO_TRACKING: &str = "ERR CLIENT TRACKING does not tell of changes of ordered keys; read them without tracking";

@@ -51,6 +51,18 @@ fn long_values_survive_a_kill() {
     check_long_values(&mut site.connect());
 }
 
+/// Symptom: values ended at 128 MB, so a bitmap of all IPv4 addresses did not fit.
+#[test]
+fn the_longest_string_of_redis_survives_a_kill() {
+    let (site, line) = (Site::new(), "--maxmemory 3gb --appendonly yes --appendfsync always");
+    let server = site.start(line);
+    let answers = site.connect().ask("CONFIG GET proto-max-bulk-len; SETBIT bits 4294967295 1; SETBIT bits 7 1");
+    assert_eq!(answers, "proto-max-bulk-len 536870912; 0; 0");
+    drop(server);
+    let _server = site.start(line);
+    assert_eq!(site.connect().ask("STRLEN bits; GETBIT bits 4294967295; GETBIT bits 7; GETBIT bits 8"), "536870912; 1; 1; 0");
+}
+
 /// Symptom: a list ended at an eighth of the memory.
 #[test]
 fn a_queue_of_half_the_memory_survives_a_kill() {

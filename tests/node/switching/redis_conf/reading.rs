@@ -45,7 +45,10 @@ fn the_defaults_are_those_of_redis() {
     assert_eq!(options.memory_mb, parse("-m 75%", "").unwrap().memory_mb);
     assert_eq!(options.data_dir, Some("dump.pbcache".into()));
     assert_eq!(parse("--save ''", "").unwrap().data_dir, None);
-    assert_eq!(parse("--maxmemory 1gb", "").unwrap().item_bytes_max, 128 << 20);
+    assert_eq!(parse("--maxmemory 1gb", "").unwrap().item_bytes_max, 256 << 20);
+    assert_eq!(parse("--maxmemory 16gb", "").unwrap().item_bytes_max >> 20, 512);
+    assert_eq!(parse("--maxmemory 16gb --proto-max-bulk-len 2gb", "").unwrap().item_bytes_max >> 20, 512);
+    assert_eq!(parse("--maxmemory 16gb --redundancy 2", "").unwrap().item_bytes_max, 128 << 20);
     assert_eq!(parse("--maxmemory 64mb", "").unwrap().item_bytes_max, 16 << 20);
     assert_eq!(parse("--maxmemory 1gb --proto-max-bulk-len 2mb", "").unwrap().item_bytes_max, 2 << 20);
 }

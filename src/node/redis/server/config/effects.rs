@@ -26,6 +26,10 @@ pub(super) fn only(harmless: &str, value: &str, why: &'static str) -> Result<(),
     if value == harmless { Ok(()) } else { Err(why) }
 }
 
+pub(super) fn bulk_length(options: &Options) -> String {
+    crate::limits::REDIS_STRING_BYTES_MAX.min(options.item_bytes_max as usize).to_string()
+}
+
 pub(super) fn needs_folder(options: &Options, writes: bool) -> Result<(), &'static str> {
     if writes && options.data_dir.is_none() { Err(NOT_SAVED) } else { Ok(()) }
 }
