@@ -680,7 +680,8 @@ fn put_stat(name: &str, value: &str, output: &mut Buffer) {
 /// Writes the words of an error, without the line end. The same for meta commands.
 pub(super) fn put_error(error: Error, output: &mut Buffer) {
     let line = error_line(error);
-    if super::is_outage(line) {
+    // A memcached client takes a line in Redis' words for a broken connection.
+    if super::is_outage(line) || line.starts_with("ERR ") || line.starts_with("OOM ") {
         output.put(b"SERVER_ERROR ");
     }
     output.put(line.as_bytes());

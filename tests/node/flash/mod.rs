@@ -124,6 +124,15 @@ fn an_unreadable_kept_value_is_an_error_and_never_an_absent_key() {
         for refusal in refusals {
             assert!(refusal.contains("cannot be read from the --flash file"), "{cores} cores: {refusal}");
         }
+        // Symptom: these clients got Redis' line, which is no reply of memcached, and the status 500.
+        for (request, start) in
+            [("get k0\r\n", "SERVER_ERROR "), ("GET /k0 HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 503 ")]
+        {
+            let mut client = node.connect();
+            client.send(request);
+            let line = client.line();
+            assert!(line.starts_with(start), "{cores} cores: {line}");
+        }
         // These commands need no bytes, so they succeed only if they read nothing.
         assert_eq!(client.ask(&pipeline(0..8, |n| format!("STRLEN k{n}"))), ["5"; 8].join("; "));
         assert_eq!(client.ask("EXISTS k0; TTL k0; TYPE k0; EXPIRE k0 100; DEL k1; SET k2 new"), "1; -1; string; 1; 1; OK");

@@ -174,7 +174,8 @@ impl Request<'_, '_> {
             return self.refuse(command.key.bytes, NO_TRACKING);
         }
         if command.value.len() > if is_call { limits::RESP_CALL_BYTES_MAX } else { limits::ORDERED_ITEM_BYTES_MAX } {
-            return self.refuse(command.key.bytes, TOO_LONG);
+            let error = if self.client.session.is_resp() { Error::Line(TOO_LONG) } else { Error::TooLarge };
+            return self.fail(command.key.bytes, error);
         }
         let (asker, Self { client, framing, context, .. }) = (self.asker(), &mut *self);
         let mesh = &mut context.mesh;
@@ -206,7 +207,11 @@ impl Request<'_, '_> {
     }
 
     fn refuse(&mut self, key: &[u8], line: &'static str) -> Outcome {
-        let reply = Reply::Error(Error::Line(line));
+        self.fail(key, Error::Line(line))
+    }
+
+    fn fail(&mut self, key: &[u8], error: Error) -> Outcome {
+        let reply = Reply::Error(error);
         redis::count_error(&reply, self.framing, &mut self.context.commands);
         self.client.answer(self.framing, key, &reply, self.output);
         Outcome::Done
