@@ -287,7 +287,7 @@ impl Uring {
     /// Submits all queued entries, runs deferred work, and waits for `want` completions, at most `timeout`. After a return
     /// without an error, no entry is queued any more, so their memory may be reused as far as `push` allows.
     ///
-    /// Deferred work may remain: from Linux 6.13 on, a call runs 20 to 40 items of it, and only `want` after a sleep.
+    /// Deferred work may remain: from Linux 6.13 on, a call runs 20 to 40 items of it.
     ///
     /// # Errors
     /// Timeouts and interruptions are not errors. Any other error means a broken io_uring, whose entries may still be queued.
@@ -304,6 +304,11 @@ impl Uring {
     fn enter_until_taken(&mut self, want: u32, timeout: Option<Duration>) -> io::Result<()> {
         let mut queued = self.queued();
         self.enter_once(queued, want, timeout)?;
+        // After a sleep, Linux 6.13 and later run only `want` items of deferred work, so each wake-up would begin with a turn for one
+        // socket. That split the batches between nodes, and cost a ring a tenth of its CPU time.
+        if want > 0 && self.io_uring.submission().taskrun() {
+            self.enter_once(0, 0, None)?;
+        }
         // The kernel takes only a part of the entries if it is short of memory, or was interrupted.
         for _ in 0..SUBMIT_TRIES_MAX {
             queued = self.queued();
@@ -473,7 +478,7 @@ impl Drop for Buffers {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
+    use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 
     use super::*;
@@ -511,6 +516,31 @@ mod tests {
             assert_eq!(uring.queued(), 0);
             assert_eq!(uring.completions(|_, _| {}), 4, "round {round}");
         }
+    }
+
+    /// Symptom: a core that woke handled one socket, and the others only in its next turn. Cure: `enter` runs the remaining work.
+    #[test]
+    fn a_wait_brings_all_that_has_become_ready_during_it() {
+        let Ok(mut uring) = Uring::new() else { return };
+        // One byte makes ten polls ready. The sleeper may wake before the last one is, so it gets several tries.
+        let mut count_after_a_wait = || {
+            let (mut near, far) = UnixStream::pair().unwrap();
+            let poll = opcode::PollAdd::new(types::Fd(far.as_raw_fd()), libc::POLLIN as u32).build();
+            // SAFETY: the entry points nowhere.
+            (0..10).for_each(|_| unsafe { uring.push(&poll) });
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    std::thread::sleep(Duration::from_millis(20));
+                    near.write_all(b"x").unwrap();
+                });
+                uring.enter(1, None).unwrap();
+            });
+            let count = uring.completions(|_, _| {});
+            uring.enter(0, None).unwrap();
+            uring.completions(|_, _| {});
+            count
+        };
+        assert!((0..50).any(|_| count_after_a_wait() == 10));
     }
 
     /// Symptom: `pbtune`'s `busy_poll` changed nothing. Cause: an io_uring polls only if that is registered. Cure: we register it.
