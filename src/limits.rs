@@ -108,6 +108,10 @@ pub(crate) const REDIS_STRING_BYTES_MAX: usize = 512 << 20;
 /// Largest item with Redis' defaults, in bytes: its longest string, such as a bitmap of 2^32 bits, under any key.
 pub(crate) const REDIS_ITEM_BYTES_MAX: usize = item_total_bytes(ITEM_KEY_BYTES_MAX, REDIS_STRING_BYTES_MAX);
 
+/// Largest value that a command may build in copies of keys that come without the node's limits, in bytes. Such copies lie outside
+/// `--memory_size`.
+pub(crate) const COPIED_ITEM_BYTES_MAX: usize = 128 << 20;
+
 /// Largest item of an ordered database, in bytes. Each write is one entry of its group's log, and one frame.
 pub(crate) const ORDERED_ITEM_BYTES_MAX: usize = 128 << 20;
 

@@ -297,11 +297,11 @@ impl Keys for Images {
 
     fn value_bytes_max(&self) -> usize {
         let around = limits::item_total_bytes(limits::KEY_BYTES_MAX, 0);
-        self.bounds.map_or(limits::ITEM_BYTES_MAX, |bounds| bounds.item_bytes_max.saturating_sub(around))
+        self.bounds.map_or(limits::COPIED_ITEM_BYTES_MAX, |bounds| bounds.item_bytes_max.saturating_sub(around))
     }
 
     fn collection_bytes_max(&self, _: Kind) -> usize {
-        self.bounds.map_or(limits::ITEM_BYTES_MAX, |bounds| bounds.collection_bytes_max)
+        self.bounds.map_or(limits::COPIED_ITEM_BYTES_MAX, |bounds| bounds.collection_bytes_max)
     }
 
     fn prepare(&mut self, bytes: usize) -> Result<(), Fault> {

@@ -244,7 +244,7 @@ pub trait Keys {
 
     /// Length of the longest value that `put` takes, in bytes. Asked before a value is made that a client names the length of.
     fn value_bytes_max(&self) -> usize {
-        limits::ITEM_BYTES_MAX
+        limits::COPIED_ITEM_BYTES_MAX
     }
 
     /// Length of the longest packed form of a structure of this type that `put` takes, in bytes.

@@ -20,7 +20,6 @@ pub(super) mod tls;
 
 use std::io;
 
-use crate::limits;
 use crate::node::options::machine::proc_bytes;
 
 /// Exit code of a process whose node was not started.
@@ -54,5 +53,8 @@ pub fn log_level(verbosity: u32) -> log::LevelFilter {
 
 /// Memory of this machine or container, in bytes: the ceiling of `cache_memlimit`.
 pub(super) fn physical_memory_bytes() -> usize {
-    preflight::memory_allowed(proc_bytes("/proc/meminfo", "MemTotal:").unwrap_or(limits::ITEM_BYTES_MAX))
+    preflight::memory_allowed(proc_bytes("/proc/meminfo", "MemTotal:").unwrap_or(UNKNOWN_MACHINE_BYTES))
 }
+
+/// The memory that a machine without /proc is taken to have, in bytes.
+const UNKNOWN_MACHINE_BYTES: usize = 128 << 20;

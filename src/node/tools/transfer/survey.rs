@@ -11,7 +11,7 @@ use super::commands::{Command, Effect};
 use super::counts::{Counts, Unit, key_name};
 use super::rdb::{Key, Kind, Part, Sink, TOO_LONG, Text, Value, stream};
 use super::{Stop, say};
-use crate::limits::{DATABASES_MAX, ITEM_BYTES_MAX, RESP_KEY_BYTES_MAX};
+use crate::limits::{DATABASES_MAX, ITEM_BYTES_MAX, REDIS_STRING_BYTES_MAX, RESP_KEY_BYTES_MAX};
 use crate::node::control::units::{self, counted, grouped};
 use crate::node::redis::server::transfer::Facts;
 use crate::node::tools::columns;
@@ -115,7 +115,8 @@ impl Survey {
         if self.map.target_of(database) >= DATABASES_MAX.into() {
             return Some(format!("a node has {DATABASES_MAX} databases at most, so give --database"));
         }
-        (longest_bytes > ITEM_BYTES_MAX as u64).then(|| format!("a string has {} at most", size(ITEM_BYTES_MAX as u64)))
+        let bytes_max = REDIS_STRING_BYTES_MAX as u64;
+        (longest_bytes > bytes_max).then(|| format!("a string has {} at most", size(bytes_max)))
     }
 
     /// Fails if the node is certain to refuse some of the data.
