@@ -382,10 +382,10 @@ pub const PEER_WINDOW: u32 = 2048;
 /// Bytes of the requests of one core to other nodes that are under way, beyond which commands wait, its own and forwarded ones.
 pub const PEER_OUTSTANDING_BYTES_MAX: usize = 16 << 20;
 
-/// Requests of one core that other nodes have a part in. Beyond it, clients wait.
+/// Requests of one core that other nodes have a part in. The core's own clients wait much sooner.
 pub const PEER_OPERATIONS_MAX: usize = 16 << 10;
 
-/// Bytes of the commands of one core that other nodes have a part in. Beyond it, clients wait.
+/// Bytes of the commands of one core that other nodes have a part in. The core's own clients wait from half of it.
 pub const PEER_OPERATIONS_BYTES_MAX: usize = 8 << 20;
 
 /// Longest changes of a collection that other nodes are told of, in bytes, but for a single long element: of more, all of it goes.

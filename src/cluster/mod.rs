@@ -154,6 +154,8 @@ pub struct Cluster {
     progress: Progress,
     /// What happened.
     pub figures: Figures,
+    /// Clients wait in the event loop for room in the table of requests, and later ones must queue behind them.
+    pub(crate) has_waiting_clients: bool,
     outbox: Outbox,
     operations: Operations,
     holds: Holds,
@@ -245,6 +247,7 @@ impl Cluster {
             requests: Requests::default(),
             hints: Hints::new(nodes, hints_bytes, options.handoff_window_ms),
             progress: Progress::default(),
+            has_waiting_clients: false,
             outbox: Outbox::default(),
             figures: Figures::default(),
             operations: Operations::default(),
@@ -412,6 +415,12 @@ impl Cluster {
     /// Commands of other nodes that were refused, as far as those that follow them are to be refused too.
     pub fn refused_count(&self) -> usize {
         self.refused.len()
+    }
+
+    /// Whether the table of requests takes no more of this core's clients.
+    #[inline]
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.operations.is_crowded()
     }
 
     /// Requests under way.

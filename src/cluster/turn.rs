@@ -44,6 +44,7 @@ use crate::peer::handshake::Identity;
 use crate::protocol::Head;
 use crate::routing::{Place, Routes, ShardId};
 use crate::time::{Monotonic, Timestamp};
+use crate::txn::lock_request::Claim;
 use crate::version::Version;
 
 /// One core at one moment: what every decision about a request needs.
@@ -76,6 +77,13 @@ impl Turn<'_> {
     /// The conditions under which other cores may read this shard directly.
     pub(crate) fn ring_state(&mut self) -> RingState {
         reads::ring_state(self)
+    }
+
+    /// Whether a client's command must wait behind other clients for room in the table of requests. A lock holder's never does: the
+    /// requests in the table may be waiting for its lock.
+    #[inline]
+    pub(crate) fn must_queue(&self, command: &Command<'_>) -> bool {
+        (self.cluster.has_waiting_clients || self.cluster.is_crowded()) && !Claim::is_in(&command.verb)
     }
 
     /// Takes over a request of a client; its answer will be an output. False if too much is under way: ask again later.
@@ -423,6 +431,7 @@ impl Turn<'_> {
             self.cluster.links.forgive_silence(passed_ms - STOOD_STILL_MS / 2, self.at);
         }
         self.cluster.ticked_at = self.at;
+        self.cluster.operations.adapt_to(passed_ms);
         for link in self.cluster.links.timed_out(self.at) {
             if !self.cluster.links.is_draining(link) {
                 self.cluster.links.hang_up(link);
@@ -446,7 +455,7 @@ impl Turn<'_> {
         invalidation::tick(self);
         blocking::tick(self);
         mset_sender::tick(self);
-        responses::retry(self);
+        responses::tick(self);
         commit::hint_timed_out(self);
         self.cluster.arrivals.tick(self.at);
         mixed_versions::tick(self);

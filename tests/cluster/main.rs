@@ -14,6 +14,7 @@ mod loads;
 mod long_answers;
 mod near;
 mod ordered;
+mod overload;
 mod partition;
 mod records;
 mod redis;

@@ -77,11 +77,13 @@ pub(in crate::cluster) fn respond(
         }
         dispatch(turn, in_flight.purpose, in_flight.sent_at, frame, waited_for_clock)?;
     }
-    let has_room = turn.cluster.operations.has_stalled_on(link)
-        && !turn.cluster.requests.is_full()
-        && turn.cluster.links.link(link).outstanding <= limits::PEER_WINDOW / 2;
-    if may_coordinate || has_room || (was_full && !turn.cluster.requests.is_full()) {
+    if may_coordinate || (was_full && !turn.cluster.requests.is_full()) {
         retry(turn);
+    } else if turn.cluster.operations.has_stalled_on(link)
+        && !turn.cluster.requests.is_full()
+        && turn.cluster.links.link(link).outstanding <= limits::PEER_WINDOW / 2
+    {
+        retry_stalled(turn, Some(link));
     }
     Ok(())
 }
@@ -294,8 +296,41 @@ fn forward_lost(turn: &mut Turn<'_>, id: OperationId, sent: bool, until: Monoton
     }
 }
 
-/// Retries the parked requests, and ends those that have timed out.
+/// Retries all waiting requests, after an event that may change their routes.
 pub(in crate::cluster) fn retry(turn: &mut Turn<'_>) {
+    retry_stalled(turn, None);
+    retry_parked(turn);
+}
+
+/// Retries the parked requests. The stalled ones are retried only once a sweep, because responses resume them.
+pub(in crate::cluster) fn tick(turn: &mut Turn<'_>) {
+    if turn.at >= turn.cluster.swept_at + SWEEP_MS {
+        retry_stalled(turn, None);
+    }
+    retry_parked(turn);
+}
+
+/// Sends stalled requests over a link until it is full again. Without a link, routes all of them again.
+fn retry_stalled(turn: &mut Turn<'_>, link: Option<LinkId>) {
+    let mut stalled = turn.cluster.operations.take_stalled(link);
+    stalled.retain(|entry| match link {
+        Some(link) if entry.link.is_some_and(|own| own != link) => true,
+        Some(link) if !turn.cluster.requests.has_room(&turn.cluster.links, link) => {
+            turn.cluster.operations.note_full(entry.link);
+            true
+        }
+        _ => {
+            turn.cluster.operations.is_still_stalled(entry.id) && {
+                coordinator::try_again(turn, entry.id);
+                turn.cluster.operations.is_still_stalled(entry.id)
+            }
+        }
+    });
+    turn.cluster.operations.return_stalled(stalled);
+}
+
+/// Retries the parked requests, and ends those that have timed out.
+fn retry_parked(turn: &mut Turn<'_>) {
     let at = turn.at;
     for purpose in send::take_failed(turn) {
         lost(turn, purpose, true, at);

@@ -17,8 +17,8 @@ use super::redis::txn::postponed;
 use super::redis::{self, blocking, pipeline_order, scripts};
 use super::{direct, flash, ordered, pins, upstream};
 use crate::buffer::Buffer;
-use crate::cluster::Origin;
 use crate::cluster::txn::mset_sender::{self, Taken};
+use crate::cluster::{Origin, Turn};
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
 use crate::engine::{Admission, UPSTREAM_AWAY, is_wide};
 use crate::key::Key;
@@ -386,10 +386,18 @@ fn submit(
 ) -> Outcome {
     let origin = Origin::Connection(client.next_ticket(requester));
     let Some(mut turn) = context.turn() else { return Outcome::Blocked };
-    if !turn.submit(origin, command, framing.head, framing.words) {
+    if must_queue(client, &turn, command) || !turn.submit(origin, command, framing.head, framing.words) {
         return Outcome::Blocked;
     }
     await_ring(client, command, framing, context)
+}
+
+/// Whether a command waits behind other clients for room in the ring's table of requests, and notes that for the event loop.
+#[inline(always)]
+fn must_queue(client: &mut ClientState, turn: &Turn<'_>, command: &Command<'_>) -> bool {
+    // The embedding program has no place in the event loop's queue, and would starve behind it.
+    client.input.waits_for_ring = turn.must_queue(command) && !client.gate.is_trusted;
+    client.input.waits_for_ring
 }
 
 /// Hands a pair of an `MSET` over. `None` for any other command, and with upstreams, which may undo the write that outranks a pair.
@@ -408,6 +416,9 @@ fn submit_pair(
             mset_sender::end(&mut turn, requester.id);
         }
         return None;
+    }
+    if !client.replies.is_midway && must_queue(client, &turn, command) {
+        return Some(Outcome::Blocked);
     }
     let taken = mset_sender::submit(&mut turn, client.next_ticket(requester), command, head);
     client.replies.is_midway = taken == Taken::Midway;

@@ -26,6 +26,8 @@ pub(super) struct Input {
     pub received_ns: u64,
     /// See `Flow::Blocked`.
     pub blocked: bool,
+    /// The conversation is blocked until the ring's table of requests has room.
+    pub waits_for_ring: bool,
     /// See `Flow::Closing`.
     pub closing: bool,
     /// The other side has closed its output; complete requests are still answered.

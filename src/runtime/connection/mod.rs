@@ -538,6 +538,11 @@ impl Connection {
         self.client().is_some_and(|client| client.replies.awaits_any() && client.replies.are_enough())
     }
 
+    /// Whether a client's next command waits for room in the ring's table of requests.
+    pub(super) fn waits_for_ring(&self) -> bool {
+        self.input().waits_for_ring
+    }
+
     /// Whether a client's next command has been `Busy` on this core.
     pub(super) fn is_starved(&self) -> bool {
         self.client().is_some_and(|client| client.input.starved_since.is_some())

@@ -45,7 +45,7 @@ pub(super) fn receive(
     if client.control_pending {
         return receive_pending(client, fresh, context, output);
     }
-    client.input.blocked = false;
+    (client.input.blocked, client.input.waits_for_ring) = (false, false);
     client.input.note_receipt(fresh, context);
     let undecided = client.session.is_fresh();
     if undecided || client.http.applies {

@@ -16,13 +16,15 @@
 //! A key has either a chain or one plain request, which is promoted to an operation as soon as any code asks for it.
 //!
 //! Lives here: the table and this order. Not here: one request (`operation`), the lookup of chains (`chains`), plain requests
-//! (`fast_path`) and their commands (`spool`), the steps of a request (`coordinator`, `replication`).
+//! (`fast_path`) and their commands (`spool`), the clients' part of the table (`usage`), the steps of a request (`coordinator`,
+//! `replication`).
 
 use std::collections::HashMap;
 
 use self::chains::{Chain, Chains};
 use self::fast_path::{PlainRequests, Removed};
 use self::operation::{Class, NONE, Source, WriteState};
+use self::usage::Usage;
 use super::origin::Origin;
 use super::slots::{Slots, prefetch_whole};
 use crate::cluster::links::LinkId;
@@ -38,6 +40,7 @@ mod chains;
 mod fast_path;
 mod operation;
 mod spool;
+mod usage;
 
 pub(in crate::cluster) use self::fast_path::{PlainRef, PlainRequest, Stage, WrittenSet};
 pub use self::operation::{Attempt, Moved, OperationId, StoredCommand};
@@ -69,6 +72,14 @@ pub(in crate::cluster) enum Ahead {
     Here,
 }
 
+/// The place of a request among the stalled ones.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct Stalled {
+    pub id: OperationId,
+    /// `None` if it began to wait behind a stalled request of its connection.
+    pub link: Option<LinkId>,
+}
+
 /// The last request of each source in a long chain, by the hash of the key: a new request finds its predecessor without a walk.
 type LastRequests = HashMap<(u64, Source), u32, ahash::RandomState>;
 
@@ -81,8 +92,7 @@ pub(in crate::cluster) struct Operations {
     last_requests: LastRequests,
     /// The last serial number. Always even; a plain request adds 1.
     serial: u32,
-    /// Bytes of the commands.
-    stored_bytes: usize,
+    usage: Usage,
     /// Empty command buffers, kept for reuse.
     spare: Vec<StoredCommand>,
     #[allow(clippy::vec_box)] // the allocations are what is kept
@@ -91,19 +101,32 @@ pub(in crate::cluster) struct Operations {
     woken: Vec<u64>,
     /// Requests that wait for a link, a lease to end, a time, or memory.
     parked: Vec<OperationId>,
-    /// Links on which parked requests wait for room.
+    /// Requests that wait for room on a link, in the order of their arrival. They may be thousands, so ticks do not retry them.
+    stalled: Vec<Stalled>,
+    /// Links on which requests wait for room. A new request must not overtake them.
     full_links: Vec<LinkId>,
 }
 
 impl Operations {
     /// Whether the table has reached its limit of requests or of bytes.
     pub fn is_full(&self) -> bool {
-        self.ops.len() >= limits::PEER_OPERATIONS_MAX || self.stored_bytes >= limits::PEER_OPERATIONS_BYTES_MAX
+        self.ops.len() >= limits::PEER_OPERATIONS_MAX || self.usage.bytes >= limits::PEER_OPERATIONS_BYTES_MAX
+    }
+
+    /// Whether the table takes no more requests of this core's clients.
+    #[inline]
+    pub fn is_crowded(&self) -> bool {
+        self.usage.has_enough_clients() || self.is_full()
+    }
+
+    /// Adapts the clients' part of the table to the time since the last tick.
+    pub fn adapt_to(&mut self, passed_ms: u64) {
+        self.usage.adapt(passed_ms);
     }
 
     /// Whether a full table still accepts a lock holder's request: it does up to twice its limits.
     pub fn has_reserve(&self) -> bool {
-        self.ops.len() < 2 * limits::PEER_OPERATIONS_MAX && self.stored_bytes < 2 * limits::PEER_OPERATIONS_BYTES_MAX
+        self.ops.len() < 2 * limits::PEER_OPERATIONS_MAX && self.usage.bytes < 2 * limits::PEER_OPERATIONS_BYTES_MAX
     }
 
     pub fn len(&self) -> usize {
@@ -112,7 +135,7 @@ impl Operations {
 
     /// Bytes of the stored commands.
     pub(in crate::cluster) fn stored_bytes(&self) -> usize {
-        self.stored_bytes
+        self.usage.bytes
     }
 
     /// Whether this key has an unanswered request.
@@ -227,7 +250,7 @@ impl Operations {
         }
         self.serial = self.serial.wrapping_add(2);
         let (serial, key_hash, is_first) = (self.serial, new.key_hash, new.is_first);
-        self.stored_bytes += new.stored.bytes_count();
+        self.usage.add(new.origin, new.stored.bytes_count());
         let (index, op) = self.ops.insert_with(|| Operation::new(new, serial, at));
         match self.chains.index_of(key_hash) {
             Some(chain) => self.join(index, chain, is_first),
@@ -302,19 +325,6 @@ impl Operations {
         }
     }
 
-    /// Makes a request wait for room on `link` or, without a link, behind a stalled request of its connection.
-    pub fn stall(&mut self, id: OperationId, link: Option<LinkId>) {
-        self.full_links.extend(link.filter(|link| !self.full_links.contains(link)));
-        self.enter(id, OpState::Stalled);
-        self.park(id);
-    }
-
-    /// Whether requests wait for room on a link.
-    #[inline]
-    pub fn has_stalled_on(&self, link: LinkId) -> bool {
-        self.full_links.contains(&link)
-    }
-
     /// Wakes a key's chain after its lock has ended: the first blocked request need not wait for the next tick.
     pub fn resume(&mut self, key_hash: u64) {
         let first = self.chains.find(key_hash).map_or(NONE, |chain| chain.first);
@@ -325,16 +335,57 @@ impl Operations {
         self.wake(key_hash);
     }
 
-    /// Takes the requests that must be retried.
+    /// Takes the parked requests, which must be retried.
     pub fn take_parked(&mut self) -> Vec<OperationId> {
         let parked = std::mem::take(&mut self.parked);
-        self.full_links.clear();
         for &id in &parked {
             if let Some(op) = self.get(id) {
                 op.is_parked = false;
             }
         }
         parked
+    }
+
+    /// Makes a request wait for room on `link` or, without a link, behind a stalled request of its connection.
+    pub fn stall(&mut self, id: OperationId, link: Option<LinkId>) {
+        self.note_full(link);
+        self.enter(id, OpState::Stalled);
+        if let Some(op) = self.get(id)
+            && !std::mem::replace(&mut op.has_stall_entry, true)
+        {
+            self.stalled.push(Stalled { id, link });
+        }
+    }
+
+    /// Whether requests wait for room on a link.
+    #[inline]
+    pub fn has_stalled_on(&self, link: LinkId) -> bool {
+        self.full_links.contains(&link)
+    }
+
+    /// Takes all stalled requests, and opens one link to them, or all for `None`. `return_stalled` must follow.
+    pub fn take_stalled(&mut self, link: Option<LinkId>) -> Vec<Stalled> {
+        self.full_links.retain(|full| link.is_some_and(|link| link != *full));
+        std::mem::take(&mut self.stalled)
+    }
+
+    /// Whether a request is still stalled. If not, the caller must drop its entry.
+    pub fn is_still_stalled(&mut self, id: OperationId) -> bool {
+        let Some(op) = self.get(id) else { return false };
+        op.has_stall_entry = op.state == OpState::Stalled;
+        op.has_stall_entry
+    }
+
+    /// Puts the requests that still wait in front of those that have stalled since `take_stalled`.
+    pub fn return_stalled(&mut self, mut stalled: Vec<Stalled>) {
+        stalled.append(&mut self.stalled);
+        self.stalled = stalled;
+    }
+
+    /// Keeps new requests off a link, behind the stalled ones.
+    pub fn note_full(&mut self, link: Option<LinkId>) {
+        let full_links = &mut self.full_links;
+        full_links.extend(link.filter(|link| !full_links.contains(link)));
     }
 
     /// Removes an answered request from its chain. No request waits for it any more, though its replicas may still be in flight.
@@ -379,8 +430,10 @@ impl Operations {
         if self.peek(id).is_none() {
             return;
         }
-        let Some(Operation { stored, stored_bytes, write_state, .. }) = self.ops.remove(id.index as usize) else { return };
-        self.stored_bytes -= stored_bytes;
+        let Some(Operation { origin, stored, stored_bytes, write_state, .. }) = self.ops.remove(id.index as usize) else {
+            return;
+        };
+        self.usage.remove(origin, stored_bytes);
         self.recycle(stored);
         if let Some(mut write) = write_state
             && self.spare_writes.len() < SPARE_WRITES_MAX
@@ -640,7 +693,7 @@ impl Operations {
         let id = OperationId { index: self.ops.reserve(), serial: self.serial | 1 };
         self.ops.next_free().into_iter().for_each(|next| self.plain.prefetch(next));
         let inserted = self.plain.insert(id, request, command, framing);
-        self.stored_bytes += inserted.command.meta.len() + inserted.command.value.len();
+        self.usage.add(request.origin, inserted.command.meta.len() + inserted.command.value.len());
         inserted
     }
 
@@ -654,7 +707,7 @@ impl Operations {
     #[inline]
     pub fn end_plain(&mut self, id: OperationId) -> Option<Origin> {
         let Removed { origin, command_bytes } = id.began_plain().then(|| self.plain.remove(id))??;
-        self.stored_bytes -= command_bytes;
+        self.usage.remove(origin, command_bytes);
         self.ops.release(id.index);
         Some(origin)
     }

@@ -68,6 +68,8 @@ pub(in crate::cluster) struct Operation {
     pub(super) attempt: u32,
     /// It is retried at the next tick.
     pub(super) is_parked: bool,
+    /// It has a place among the stalled requests.
+    pub(super) has_stall_entry: bool,
     /// The index of its chain; `NONE` once it is answered.
     pub(super) chain: u32,
     pub(super) next: u32,
@@ -110,6 +112,7 @@ impl Operation {
             state: OpState::Waiting,
             attempt: 0,
             is_parked: false,
+            has_stall_entry: false,
             chain: NONE,
             next: NONE,
             before: NONE,

@@ -48,10 +48,6 @@ impl Pump {
             // Sending takes long enough for other cores to reply. A core that sends is not asleep, and need not be woken.
             if self.has_messaged && !self.senders.is_empty() {
                 self.enter(0, None)?;
-                if self.driver.has_completions() {
-                    self.collect();
-                    return Ok(());
-                }
             }
             self.core.context.mesh.prepare_to_wait();
             if self.core.has_inbound() || self.driver.has_completions() {

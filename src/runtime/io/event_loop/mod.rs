@@ -6,9 +6,9 @@
 //! ```
 //!
 //! The submodules follow the life of a socket. `accept` and `dial` open it, `receive` and `burst` read it, `send` writes it,
-//! `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `scheduling` sets the thread's policy,
-//! and `drain` shuts the core down. `disk` and `flash` submit file I/O, and `tls` handles encrypted sockets. Only `driver`, and
-//! the parking in `idle`, differ between io_uring and epoll.
+//! `blocked` retries it, `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `scheduling` sets the
+//! thread's policy, and `drain` shuts the core down. `disk` and `flash` submit file I/O, and `tls` handles encrypted sockets. Only
+//! `driver`, and the parking in `idle`, differ between io_uring and epoll.
 //!
 //! A new kind of I/O gets an `Op` for its [`Mark`], a method of `Driver`, an arm in `handle_completion`, and a file.
 //!
@@ -16,6 +16,7 @@
 //! system calls (`os::uring`, `os::epoll`).
 
 mod accept;
+mod blocked;
 mod burst;
 mod close;
 mod dial;
@@ -30,6 +31,7 @@ mod scheduling;
 mod send;
 mod tls;
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -73,7 +75,7 @@ struct Socket {
     /// it can be stopped, which would have to be buffered for a client that sends faster than it reads, and copied for a long
     /// value.
     singles_count: u8,
-    /// The connection is in `Pump::blocked`.
+    /// The connection is in `Pump::blocked` or `Pump::ring_waiters`.
     blocked: bool,
     /// The connection is in `Pump::closers`.
     closing: bool,
@@ -158,6 +160,8 @@ pub struct Pump {
     senders: Vec<u32>,
     /// Connections that are blocked, and are retried in each turn.
     blocked: Vec<u32>,
+    /// Connections that wait for room in the ring's table of requests, in the order of their arrival.
+    ring_waiters: VecDeque<u32>,
     /// When the connections that may wait for the disk were last retried.
     retried_all_at: Monotonic,
     /// Connections whose long reply waits for its next piece from another node.
@@ -230,6 +234,7 @@ impl Pump {
             burst_bytes: 0,
             senders: Vec::new(),
             blocked: Vec::new(),
+            ring_waiters: VecDeque::new(),
             retried_all_at: Monotonic::LONG_AGO,
             starved: Vec::new(),
             resting: Vec::new(),
@@ -347,6 +352,7 @@ impl Pump {
             || more_replies
             || more_records
             || more_flash
+            || self.may_resume_ring_waiters()
             || !self.completions.is_empty()
             || !self.dying_fds.is_empty()
     }

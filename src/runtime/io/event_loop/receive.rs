@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   completion --> Core::receive --> apply_flow --+-- Read:    the receive stays armed, or is armed again
-//!                                                 +-- Blocked: retried each turn; the receive is cancelled once input piles up
+//!                                                 +-- Blocked: retried (`blocked`); the receive is cancelled once input piles up
 //!                                                 +-- Closing: closed when the output is sent
 //! ```
 //!
@@ -10,8 +10,8 @@
 
 use std::os::fd::AsRawFd;
 
+use super::Pump;
 use super::close::close_later;
-use super::{OUTPUT_FLUSH_BYTES, Pump};
 use crate::limits;
 use crate::observe::events::CloseReason;
 use crate::runtime::connection::peer::Peer;
@@ -152,11 +152,13 @@ impl Pump {
                 let is_woken_later = connection.waits_for_control() || connection.waits_for_disk(&self.core.context);
                 if !socket.blocked && socket.backlog.is_none() && !is_woken_later {
                     socket.blocked = true;
-                    self.blocked.push(id);
+                    self.note_blocked(id);
                 }
+                let connection = &self.core.connections[id as usize];
+                let receives_singly = self.sockets[id as usize].as_ref().is_some_and(|socket| socket.singles_count > 0);
                 if !connection.takes_input() {
                     self.receive_singly(id);
-                } else if connection.key_waiter().is_some() || (socket.singles_count > 0 && connection.waits_for_control()) {
+                } else if connection.key_waiter().is_some() || (receives_singly && connection.waits_for_control()) {
                     // The wait may be endless, so the client's disconnect must be noticed.
                     self.resume_receive(id);
                 }
@@ -217,44 +219,4 @@ impl Pump {
         self.queue_output(id, start, bodies_start);
         self.apply_flow(id, flow);
     }
-
-    /// Retries the blocked connections. Returns whether one of them waits only for this turn's sends.
-    pub(super) fn retry_blocked(&mut self) -> bool {
-        let mut more_replies = false;
-        let mut blocked = std::mem::take(&mut self.blocked);
-        // Each retry parses and prefetches a batch again. A few retries are needed to time out a long wait.
-        let at = self.core.context.at;
-        let spares_waiters = self.core.context.shard.engine.waits_for_disk() && at < self.retried_all_at + STARVED_RETRY_MS;
-        if !spares_waiters {
-            self.retried_all_at = at;
-        }
-        for id in blocked.drain(..) {
-            if spares_waiters && self.core.connections.get(id as usize).is_some_and(Connection::is_starved) {
-                self.blocked.push(id);
-                continue;
-            }
-            let Some(socket) = self.sockets[id as usize].as_mut() else { continue };
-            // With a second range of the output, both would be copied to a backlog.
-            if socket.has_full_output() {
-                self.blocked.push(id);
-                more_replies = true;
-                continue;
-            }
-            socket.blocked = false;
-            if socket.backlog.is_none() {
-                self.resume_conversation(id);
-            }
-            more_replies |= self.sockets[id as usize].as_ref().is_some_and(|socket| socket.blocked && socket.has_full_output());
-            if self.output.bytes.len() >= OUTPUT_FLUSH_BYTES {
-                self.send_early();
-            }
-        }
-        if self.blocked.is_empty() {
-            self.blocked = blocked;
-        }
-        more_replies
-    }
 }
-
-/// While the disk is behind, a waiting command is retried after this many milliseconds.
-const STARVED_RETRY_MS: u64 = 5;
