@@ -120,7 +120,7 @@ where
     Table<L>: Structure<Layout = L>,
 {
     fn write(&mut self, key: &Packed<'_>, value: Option<&Packed<'_>>) -> bool {
-        self.settle();
+        self.settle_for(key.length() + value.map_or(0, Packed::length));
         let [first, second] = key.parts();
         let [third, fourth] = value.map_or([&[][..]; 2], Packed::parts);
         let pieces = [first, second, third, fourth];

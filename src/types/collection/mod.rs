@@ -151,8 +151,13 @@ impl<S: Structure> Form<S> {
 
     /// Grows if it has become too long to be packed.
     pub fn settle(&mut self) {
+        self.settle_for(0);
+    }
+
+    /// Grows before an element of this length is added. A long one would otherwise be copied to the page first, and held twice.
+    pub(crate) fn settle_for(&mut self, element_bytes: usize) {
         if let Self::Small(page) = self
-            && page.length() > PACKED_BYTES_MAX
+            && (page.length() > PACKED_BYTES_MAX || element_bytes > SPACE_KEPT_BYTES_MAX)
         {
             *self = Self::Large(Box::new(S::grown(Run::new(page.bytes()))), Changes::untold());
         }

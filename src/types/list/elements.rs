@@ -189,7 +189,7 @@ fn note(changes: &mut Changes, deed: Action, index: usize, behind: &[&[u8]]) {
 
 impl ListEdit for Form<Elements> {
     fn insert(&mut self, index: usize, element: &Packed<'_>) {
-        self.settle();
+        self.settle_for(element.length());
         match self {
             Self::Small(page) => {
                 let is_last = index >= page.count as usize;

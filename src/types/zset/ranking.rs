@@ -459,7 +459,7 @@ impl RankedEdit for Form<Ranking> {
         if old.is_some() && address.is_none() {
             self.erase(member);
         }
-        self.settle();
+        self.settle_for(member.len());
         match self {
             Self::Small(page) => {
                 let bound = Bound { score: Some(score), edge: Edge::Before(member) };

@@ -31,6 +31,8 @@ pub struct Transaction {
     pub watches: bool,
     /// The transaction publishes a message.
     pub(super) has_messages: bool,
+    /// A command was refused for lack of memory, instead of being queued.
+    pub(super) is_refused: bool,
     postponed: Vec<Postponed>,
     postponed_bytes: usize,
 }
@@ -53,6 +55,7 @@ impl Transaction {
     pub(super) fn push_within(&mut self, call: Call, words: &[u8], bytes_max: usize) {
         if call.is_first {
             (self.batch, self.count, self.has_messages) = (Batch { bytes: Vec::with_capacity(USUAL_BYTES) }, 0, false);
+            self.is_refused = false;
         }
         self.has_messages |= call.is_message;
         if self.batch.bytes.len() + words.len() <= bytes_max {
@@ -98,7 +101,7 @@ impl Transaction {
     /// Returns the `count` commands that were queued since `MULTI`. `None` if some are missing.
     pub fn batch(&self, count: u32) -> Option<&Batch> {
         const NOTHING: &Batch = &Batch { bytes: Vec::new() };
-        if count == 0 { Some(NOTHING) } else { (self.count == count).then_some(&self.batch) }
+        if count == 0 { Some(NOTHING) } else { (self.count == count && !self.is_refused).then_some(&self.batch) }
     }
 }
 
