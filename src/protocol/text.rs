@@ -681,7 +681,7 @@ fn put_stat(name: &str, value: &str, output: &mut Buffer) {
 pub(super) fn put_error(error: Error, output: &mut Buffer) {
     let line = error_line(error);
     // A memcached client takes a line in Redis' words for a broken connection.
-    if super::is_outage(line) || line.starts_with("ERR ") || line.starts_with("OOM ") {
+    if super::is_outage(line) || errors::ErrorCode::of(line.as_bytes()).has_general_redis_code() {
         output.put(b"SERVER_ERROR ");
     }
     output.put(line.as_bytes());

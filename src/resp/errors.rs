@@ -44,6 +44,11 @@ impl<'a> ErrorCode<'a> {
         contains_any(self.line, &UNCERTAIN_PHRASES)
     }
 
+    /// Whether the line begins with one of Redis' two general codes, which no memcached client knows.
+    pub fn has_general_redis_code(&self) -> bool {
+        self.kind == ErrorKind::OutOfMemory || self.line.starts_with(b"ERR ")
+    }
+
     /// Whether the line names a cause that may pass. A retry may succeed, but may also execute the command twice.
     pub fn is_transient(&self) -> bool {
         self.line == OUT_OF_MEMORY.as_bytes() || contains_any(self.line, &TRANSIENT_PHRASES)
@@ -144,9 +149,9 @@ const STARTS: &[Start] = &[
     Start { phrase: "TRYAGAIN ", kind: ErrorKind::TryAgain },
     Start { phrase: "BUSY ", kind: ErrorKind::Busy },
     Start { phrase: "MISCONF ", kind: ErrorKind::Disk },
-    Start { phrase: "ERR the disk of --flash ", kind: ErrorKind::Disk },
-    Start { phrase: "ERR the value cannot be read from the --flash ", kind: ErrorKind::Disk },
-    Start { phrase: "ERR memory is full, and the disk of --flash ", kind: ErrorKind::Disk },
+    Start { phrase: FLASH_SLOW, kind: ErrorKind::Disk },
+    Start { phrase: FLASH_UNREADABLE, kind: ErrorKind::Disk },
+    Start { phrase: FLASH_UNWRITABLE, kind: ErrorKind::Disk },
     Start { phrase: "NOGROUP ", kind: ErrorKind::NoGroup },
     Start { phrase: "EXECABORT ", kind: ErrorKind::ExecAbort },
     Start { phrase: "NOPERM ", kind: ErrorKind::NoPermission },
@@ -190,6 +195,14 @@ pub(crate) const RECORD_DEL_NOT_SHARED: &str =
 pub(crate) const JOB_IN_PART: &str = "ERR a key could not be stored, so the job was executed in part; raise --memory_size";
 /// The answer to a request for a busy core. Clients match these words of Redis.
 pub(crate) const SCRIPT_BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
+/// The error of a command whose value is on a disk that fails, and may not be evicted.
+pub(crate) const FLASH_UNREADABLE: &str =
+    "ERR the value cannot be read from the --flash file; try again, or set or delete the key";
+/// The error of a command that has waited too long for the disk.
+pub(crate) const FLASH_SLOW: &str = "ERR the disk of --flash does not answer in time; try again";
+/// The error of a write that lacks memory because no value can be written to the disk.
+pub(crate) const FLASH_UNWRITABLE: &str =
+    "ERR memory is full, and the disk of --flash fails or does not answer; check that disk";
 /// The error of a command whose key could not be loaded.
 pub(crate) const UPSTREAM_AWAY: &str = "UPSTREAMAWAY the upstream of this key gave no answer in time; try again later";
 /// The answer to a write while unsaved writes fill their share of the memory.
@@ -249,6 +262,9 @@ ClusterDown NotExecuted transient | CLUSTERDOWN no node for one of these keys co
 TryAgain NotExecuted transient | TRYAGAIN other clients write these keys all the time; nothing was done
 TryAgain transient | TRYAGAIN the key was written while the job ran, so the job wrote nothing; send it again
 Disk transient | MISCONF the disk of --data_dir does not keep up with the writes; try again
+Disk | ERR the disk of --flash does not answer in time; try again
+Disk | ERR the value cannot be read from the --flash file; try again, or set or delete the key
+Disk | ERR memory is full, and the disk of --flash fails or does not answer; check that disk
 Busy NotExecuted | BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.
 Other | BUSYKEY Target key name already exists.
 WrongType | WRONGTYPE Operation against a key holding the wrong kind of value

@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use super::Engine;
 use crate::arena::Arena;
+pub(crate) use crate::resp::errors::{FLASH_SLOW as SLOW, FLASH_UNREADABLE as UNREADABLE, FLASH_UNWRITABLE as UNWRITABLE};
 use crate::time::Timestamp;
 
 mod access;
@@ -72,14 +73,6 @@ pub(super) use self::spill::{Hindrance, Readiness};
 pub(crate) use self::statistics::Statistics;
 pub(crate) use self::stub::{Address, Stub};
 use self::writes::Writes;
-
-/// The error reply to a command whose value is on a disk that fails, and may not be evicted.
-pub(crate) const UNREADABLE: &str = "ERR the value cannot be read from the --flash file; try again, or set or delete the key";
-/// The error reply to a command that has waited too long for the disk.
-pub(crate) const SLOW: &str = "ERR the disk of --flash does not answer in time; try again";
-
-/// The error reply to a write that lacks memory because no value can be written to the disk.
-pub(crate) const UNWRITABLE: &str = "ERR memory is full, and the disk of --flash fails or does not answer; check that disk";
 
 /// The settings of the tier, for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

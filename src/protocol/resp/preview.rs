@@ -37,8 +37,8 @@ pub(crate) fn preview<'a>(session: &mut Session, input: &'a [u8], is_stranger: b
         let (words, count) = (&input[front.name_at..end], front.count as usize + 1);
         Ok(Preview::Request { words, is_line: front.line_end > 0, count })
     });
-    let bytes_max = if is_stranger { INPUT_SHORT_BYTES } else { call_bytes_max(session.options.item_bytes_max) };
     found.unwrap_or_else(|stop| {
+        let bytes_max = if is_stranger { INPUT_SHORT_BYTES } else { call_bytes_max(session.options.item_bytes_max) };
         Preview::Step(match stop {
             Stop::Incomplete(needed) if needed > bytes_max => broken(conversation, Stop::Broken(Fault::Long, input.len())),
             stop @ Stop::Line(STRANGER_WORDS | STRANGER_BYTES, _) => {

@@ -38,7 +38,12 @@ pub trait Layout: Send + Sync + 'static {
 /// Redis' `set-max-listpack-entries`: it keeps so many members in the order of their insertion, and scans them in one call.
 pub(crate) const LISTPACK_COUNT_MAX: usize = 128;
 /// Redis' `set-max-listpack-value` and `hash-max-listpack-value`: no text of such a collection is longer, in bytes.
-pub(crate) const LISTPACK_TEXT_BYTES_MAX: usize = 64;
+const LISTPACK_TEXT_BYTES_MAX: usize = 64;
+
+/// Whether the first entry of these bytes is short enough for a listpack of Redis.
+pub(crate) fn fits_listpack(bytes: &[u8]) -> bool {
+    entry::Entry::read(bytes).text_bytes() <= LISTPACK_TEXT_BYTES_MAX
+}
 
 /// One entry.
 pub struct Members;

@@ -18,9 +18,8 @@
 
 use std::marker::PhantomData;
 
-use super::entry::Entry;
 use super::page::{Page, Pages};
-use super::run::{LISTPACK_TEXT_BYTES_MAX, Layout, Members, Run};
+use super::run::{Layout, Members, Run, fits_listpack};
 use super::snapshot::{self, Snapshot};
 use crate::call::Random;
 
@@ -149,8 +148,7 @@ impl<L: Layout> Table<L> {
 
     /// Whether so many elements are few and short enough to stay in one page.
     pub(super) fn keeps_order(elements: &[u8], count: usize) -> bool {
-        let is_short = |entry| Entry::read(entry).text_bytes() <= LISTPACK_TEXT_BYTES_MAX;
-        count <= L::ORDERED_COUNT_MAX && Run::<Members>::new(elements).all(is_short)
+        count <= L::ORDERED_COUNT_MAX && Run::<Members>::new(elements).all(fits_listpack)
     }
 
     /// Splits the only page as often as its elements need, unless they keep their order.

@@ -17,7 +17,7 @@ use self::expiring::{Draft, deadline_of};
 use self::view::{Hash, see};
 use super::collection::keyed::{self, Keyed, KeyedEdit as _};
 use super::collection::one::{self, One};
-use super::collection::run::{LISTPACK_TEXT_BYTES_MAX, Pairs, Run as Elements, second};
+use super::collection::run::{Pairs, Run as Elements, fits_listpack, second};
 use super::collection::scan::{self, Scan};
 use super::collection::table::Table;
 use super::collection::{self, Edit, Entry, Packed, Structure, View, entry, sample};
@@ -111,9 +111,8 @@ fn encoding(content: &Content<'_>) -> &'static str {
 /// Whether Redis would keep a hash as a listpack: `hash-max-listpack-entries` and `-value`.
 fn is_short<'a>(hash: &impl Keyed<'a>) -> bool {
     let mut is_short = hash.count() <= 512;
-    let is_long = |bytes: &[u8]| Entry::read(bytes).text_bytes() > LISTPACK_TEXT_BYTES_MAX;
     if is_short {
-        hash.each(&mut |element| is_short &= !is_long(element) && !is_long(second(element)));
+        hash.each(&mut |element| is_short &= fits_listpack(element) && fits_listpack(second(element)));
     }
     is_short
 }

@@ -14,7 +14,7 @@ use crate::call::{Answer, Content, Done, Fault, Kind, Spec, Type, Work, flag};
 
 use super::collection::keyed::{self, Keyed as _, KeyedEdit as _};
 use super::collection::one::{self, One};
-use super::collection::run::{LISTPACK_COUNT_MAX, LISTPACK_TEXT_BYTES_MAX, Members, Run as Elements};
+use super::collection::run::{LISTPACK_COUNT_MAX, Members, Run as Elements, fits_listpack};
 use super::collection::scan::{self, Scan};
 use super::collection::table::Table;
 use super::collection::{self, Edit, Entry, Packed, Structure, View, arguments, entry, sample};
@@ -124,7 +124,7 @@ fn is_short(set: &View<'_, Set>) -> bool {
     if is_numbers {
         set.each(&mut |member| {
             is_numbers &= matches!(Entry::read(member), Entry::Number(_));
-            is_few &= Entry::read(member).text_bytes() <= LISTPACK_TEXT_BYTES_MAX;
+            is_few &= fits_listpack(member);
         });
     }
     is_numbers || is_few
