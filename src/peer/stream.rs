@@ -152,6 +152,9 @@ impl Stream {
         self.agreement = agreement.take().map(Arc::new);
         self.decoder.drops_values = self.agreement.is_some();
         self.stage = Stage::Open;
+        // Each buffer has held an offer of 3 KiB, and a core of a large ring has hundreds of links that carry only heartbeats.
+        self.decoder.pending.shrink_to_fit();
+        self.output.bytes.shrink_to_fit();
         Ok(Some(identity))
     }
 

@@ -693,7 +693,7 @@ impl World {
                     let id = frame.head.id;
                     let incarnation = self.connections[connection].incarnations[0];
                     let from = PeerRequest { connection: connection as u32, generation, id, node, incarnation, deadline };
-                    let mut others = other_cores::Standings::of(self, target.0);
+                    let mut others = other_cores::Standings::of(self, target.0, frame.head.kind);
                     self.with_turn(target.0, core, |turn| turn.handle_request_among(from, frame, &mut others, output))?;
                 }
             }

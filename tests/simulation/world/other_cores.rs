@@ -5,6 +5,7 @@
 //! Lives here: the state that they would have published. Not here: the rules that use it (`cluster::cross_core`).
 
 use pbcache::cluster::cross_core::{self, OtherCores, Standing};
+use pbcache::peer::frame::Kind;
 use pbcache::routing::ShardId;
 
 use super::World;
@@ -12,8 +13,10 @@ use super::World;
 pub struct Standings(Vec<Standing>);
 
 impl Standings {
-    pub fn of(world: &mut World, node: usize) -> Self {
-        Self((0..world.nodes[node].cores.len()).map(|core| cross_core::standing(&world.turn(node, core))).collect())
+    /// A heartbeat needs none, and a large ring sends little else.
+    pub fn of(world: &mut World, node: usize, kind: Kind) -> Self {
+        let cores_count = if kind == Kind::Sync { 0 } else { world.nodes[node].cores.len() };
+        Self((0..cores_count).map(|core| cross_core::standing(&world.turn(node, core))).collect())
     }
 }
 
