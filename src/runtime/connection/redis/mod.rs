@@ -131,8 +131,9 @@ fn refuse_long_write(
     context: &mut Context,
     output: &mut Buffer,
 ) -> bool {
-    let is_standalone = context.shard.cluster.is_none();
-    let Some(error) = is_standalone.then(|| context.shard.engine.refusal_when_full(call, context.now)).flatten() else {
+    // A transaction on ordered keys needs none of this memory.
+    let is_local = context.shard.cluster.is_none() && !(call.is_queued && context.protocol.numbers.ordered.is_on());
+    let Some(error) = is_local.then(|| context.shard.engine.refusal_when_full(call, context.now)).flatten() else {
         return false;
     };
     if call.is_queued {
