@@ -56,8 +56,10 @@ fn long_values_survive_a_kill() {
 fn the_longest_string_of_redis_survives_a_kill() {
     let (site, line) = (Site::new(), "--maxmemory 3gb --appendonly yes --appendfsync always");
     let server = site.start(line);
-    let answers = site.connect().ask("CONFIG GET proto-max-bulk-len; SETBIT bits 4294967295 1; SETBIT bits 7 1");
-    assert_eq!(answers, "proto-max-bulk-len 536870912; 0; 0");
+    let mut client = site.connect();
+    assert_eq!(client.ask("CONFIG GET proto-max-bulk-len; SETBIT bits 4294967295 1"), "proto-max-bulk-len 536870912; 0");
+    // Not in one pipeline: a write that waits five seconds behind 512 MB for the disk is refused.
+    assert_eq!(client.ask("SETBIT bits 7 1"), "0");
     drop(server);
     let _server = site.start(line);
     assert_eq!(site.connect().ask("STRLEN bits; GETBIT bits 4294967295; GETBIT bits 7; GETBIT bits 8"), "536870912; 1; 1; 0");
