@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use super::agreement::{Agreement, OFFER_BYTES_MAX, Offer, PROTOCOL_MIN, identity};
 use super::frame::Reader;
-use super::refusal::{GARBLED, UNKNOWN_ADDRESS, WRONG_SECRET};
+use super::refusal::{GARBLED, PROTECTED, UNKNOWN_ADDRESS, WRONG_SECRET};
 use crate::limits::PEER_HANDSHAKE_BYTES_MAX;
 
 pub use super::agreement::PROTOCOL;
@@ -279,7 +279,7 @@ fn take(input: &mut Vec<u8>, may_have_offer: bool) -> Result<Option<Vec<u8>>, St
     let length = u32::from_le_bytes(*length) as usize;
     let bytes_max = PEER_HANDSHAKE_BYTES_MAX + if may_have_offer { OFFER_BYTES_MAX } else { 0 };
     if !(1..=bytes_max).contains(&length) {
-        return Err(garbled());
+        return Err(if input.starts_with(b"-DEN") { PROTECTED.into() } else { garbled() });
     }
     if input.len() < 4 + length {
         return Ok(None);

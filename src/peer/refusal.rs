@@ -10,6 +10,9 @@ pub(super) const WRONG_SECRET: &str = "does not know the secret";
 pub(super) const UNKNOWN_ADDRESS: &str = "from the address of a --ringnode";
 /// The number of the refusing node's protocol follows.
 pub(super) const GARBLED: &str = "what came is no handshake of protocol ";
+/// The caller's own sentence for the `-DENIED` line of protected mode, which comes before any handshake.
+pub(super) const PROTECTED: &str = "the server there is in protected mode, and serves only its loopback; give the nodes a password \
+    and a --cluster_secret_file, or `protected-mode no`.";
 
 /// The reason for a refusal, as far as a caller acts on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,7 @@ impl Cause {
             (WRONG_SECRET, Self::WrongSecret),
             (UNKNOWN_ADDRESS, Self::UnknownAddress),
             (GARBLED, Self::Garbled),
+            (PROTECTED, Self::Garbled),
         ];
         phrases.into_iter().find(|(phrase, _)| sentence.contains(phrase)).map_or(Self::Mismatch, |(_, cause)| cause)
     }

@@ -7,7 +7,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::Site;
 use crate::process::output_of;
-use crate::server::{Client, Server};
+use crate::server::{Client, Server, free_port};
 use crate::tls::Authority;
 
 /// The first line for a client that Redis 7.0 does not count as local, although it is on loopback.
@@ -34,6 +34,31 @@ fn protected_mode_keeps_strangers_out_while_there_is_no_password() {
     assert!(ask_as_stranger(&server, "PING\r\n").starts_with("-DENIED "));
     assert_eq!(client.ask("CONFIG SET protected-mode no"), "OK");
     assert_eq!(ask_as_stranger(&server, "PING\r\n"), "+PONG");
+}
+
+/// Symptom: a joiner blamed the handshake. Cause: it took the `-DENIED` line for the length of a message.
+#[test]
+fn a_joiner_names_protected_mode() {
+    let site = Site::new();
+    let server = site.start("--save ''");
+    let (port, seed) = (free_port(), server.address().to_string());
+    let mut joiner = Command::new(env!("CARGO_BIN_EXE_pbcache"));
+    joiner.args([
+        "--cores",
+        "1",
+        "--admin_port",
+        "0",
+        "-p",
+        &port.to_string(),
+        "--ip",
+        "127.0.0.2",
+        "-l",
+        "127.0.0.2",
+        "--join",
+        &seed,
+    ]);
+    let errors = String::from_utf8(joiner.output().unwrap().stderr).unwrap();
+    assert!(errors.contains("--join: the server there is in protected mode"), "{errors}");
 }
 
 #[test]
