@@ -25,6 +25,7 @@ use crate::buffer::Buffer;
 use crate::command::{Arithmetic, Command, Control, Delete, Error, Get, Item, Reply, Store, StoreMode, Value, Verb};
 use crate::key::Key;
 use crate::limits::{INLINE_VALUE_BYTES_MAX, KEY_BYTES_MAX, item_total_bytes};
+use crate::resp::errors::ErrorCode;
 use crate::time::Exptime;
 
 /// First byte of every binary request.
@@ -474,7 +475,7 @@ fn failure(opcode: u8, error: Error) -> (u16, &'static str) {
         Error::Binary { status, text } => (status, text),
         Error::Unreachable => UNREACHABLE,
         Error::Interrupted => INTERRUPTED,
-        Error::Line(line) if super::is_outage(line) => (TEMPORARY_FAILURE, line),
+        Error::Line(line) if super::is_outage(&ErrorCode::of(line.as_bytes())) => (TEMPORARY_FAILURE, line),
         Error::Line(_) if opcode == STAT => NOT_FOUND,
         Error::Line(_) | Error::Arity(_) | Error::Listening(_) => INVALID,
     }

@@ -688,9 +688,9 @@ pub fn encode(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>, output: &mut
 /// Whether an error's line is the refusal of a write for the disk's sake, of a request for a core that a script holds, or of a key
 /// that could not be loaded.
 /// Such lines are worded for Redis clients.
-fn is_outage(line: &str) -> bool {
+fn is_outage(code: &ErrorCode<'_>) -> bool {
     matches!(
-        ErrorCode::of(line.as_bytes()).kind,
+        code.kind,
         ErrorKind::Disk | ErrorKind::Busy | ErrorKind::Upstream | ErrorKind::UpstreamAway | ErrorKind::UpstreamFull
     )
 }

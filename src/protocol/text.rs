@@ -680,8 +680,9 @@ fn put_stat(name: &str, value: &str, output: &mut Buffer) {
 /// Writes the words of an error, without the line end. The same for meta commands.
 pub(super) fn put_error(error: Error, output: &mut Buffer) {
     let line = error_line(error);
+    let code = errors::ErrorCode::of(line.as_bytes());
     // A memcached client takes a line in Redis' words for a broken connection.
-    if super::is_outage(line) || errors::ErrorCode::of(line.as_bytes()).has_general_redis_code() {
+    if super::is_outage(&code) || code.has_general_redis_code() {
         output.put(b"SERVER_ERROR ");
     }
     output.put(line.as_bytes());

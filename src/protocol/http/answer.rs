@@ -22,6 +22,7 @@ use super::{Miss, Mode};
 use crate::buffer::Buffer;
 use crate::command::{Error, Item, Reply};
 use crate::protocol::{Options, Session};
+use crate::resp::errors::ErrorCode;
 
 /// What an HTTP reply must remember of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -289,7 +290,7 @@ pub(super) fn fail(head: Head, error: Error, output: &mut Buffer) {
         Error::WrongType => (Status::Conflict, "the key holds a value of Redis clients that is no string"),
         Error::NonNumeric => (Status::InternalError, "this is no number"),
         Error::Overflow => (Status::InternalError, "the number would leave 64 bits"),
-        Error::Line(line) if crate::protocol::is_outage(line) => (Status::Unavailable, line),
+        Error::Line(line) if crate::protocol::is_outage(&ErrorCode::of(line.as_bytes())) => (Status::Unavailable, line),
         Error::Line(line) | Error::Arity(line) | Error::Listening(line) => (Status::InternalError, line),
         Error::Binary { text, .. } => (Status::InternalError, text),
     };

@@ -43,7 +43,7 @@ impl Pump {
         if self.blocked.is_empty() {
             self.blocked = blocked;
         }
-        more_replies | (self.may_resume_ring_waiters() && self.resume_ring_waiters())
+        more_replies | (!self.ring_waiters.is_empty() && self.resume_ring_waiters())
     }
 
     /// Whether connections wait for the ring's table, and it has room.
