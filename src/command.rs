@@ -11,6 +11,7 @@
 //! Lives here: Command, Control, Reply and what they are made of. Not here: parsing, framing (`protocol`), what a command
 //! does to an item (`engine::commands::memcached`).
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -89,6 +90,11 @@ impl Value<'_> {
     /// Whether there are no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// All bytes in one piece, copied only if they are in several.
+    pub(crate) fn joined(&self) -> Cow<'_, [u8]> {
+        if let Value::Bytes(bytes) = self { Cow::Borrowed(bytes) } else { Cow::Owned(self.to_vec()) }
     }
 
     /// All bytes as one vector, for tests and rare paths. Empty for a dropped value.

@@ -15,8 +15,8 @@ use std::ops::Range;
 use std::ptr::NonNull;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::Arena;
 use super::deferred::{Deferred, Source};
+use super::{Arena, Reservation};
 
 /// A large value in memory of its own: received straight into it, sent straight from it.
 ///
@@ -28,6 +28,8 @@ pub struct Body {
     length: usize,
     /// In the place of units: a long answer, until its one reader takes it. `length` is an estimate then.
     deferred: Option<Box<Mutex<Option<Deferred>>>>,
+    /// The memory for the copies of a long command, which are needed for as long as the command is.
+    copies: Option<Box<Reservation>>,
 }
 
 impl Body {
@@ -47,6 +49,7 @@ impl Body {
             arena: arena.clone(),
             length,
             deferred: None,
+            copies: None,
         };
         let whole = (0..chunks).all(|_| arena.take(&arena.chunks).map(|index| body.chunks.push(index)).is_some())
             && (0..pages).all(|_| arena.take(&arena.pages).map(|index| body.pages.push(index)).is_some());
@@ -57,11 +60,17 @@ impl Body {
         Some(body)
     }
 
+    /// Keeps the reservation for the copies of this request until the request is dropped, and prepares its execution.
+    pub(crate) fn keep_for_copies(&mut self, mut copies: Reservation) {
+        copies.run(self.length);
+        self.copies = Some(Box::new(copies));
+    }
+
     /// Stands for an answer that is still to be written.
     pub(crate) fn defer(arena: &Arc<Arena>, source: Box<dyn Source>) -> Arc<Self> {
         let length = source.expected_bytes();
         let deferred = Some(Box::new(Mutex::new(Some(Deferred::new(arena, Some(source))))));
-        Arc::new(Self { chunks: Vec::new(), pages: Vec::new(), arena: arena.clone(), length, deferred })
+        Arc::new(Self { chunks: Vec::new(), pages: Vec::new(), arena: arena.clone(), length, deferred, copies: None })
     }
 
     /// Whether it stands for such an answer, and has no slices.

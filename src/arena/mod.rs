@@ -16,7 +16,7 @@
 //! the limit. A heap would keep what it was once given, and its holes.
 //!
 //! Lives here: leasing, charging, the limit. In reading order: `pool` (units of one size), `body` (large values), `lines` (tables that
-//! grow in place), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
+//! grow in place), `reservation` (long requests), `tail`, `system`. Not here: what is in a segment (`engine`), who is evicted, sockets.
 //! Unsafe lives here: the mappings are shared raw memory; each unit is owned by exactly one value.
 
 use std::ptr::NonNull;
@@ -32,6 +32,7 @@ mod body;
 pub mod deferred;
 mod lines;
 mod pool;
+mod reservation;
 mod system;
 mod tail;
 
@@ -40,6 +41,8 @@ pub use body::{Body, PAGE_BYTES, PAGE_NUMBER_BYTES, PAGES_HEAD_BYTES, Pages, pag
 pub(crate) use lines::LinesView;
 pub use lines::{Line, Lines};
 use pool::Pool;
+use reservation::Reserved;
+pub(crate) use reservation::{Reservation, Shortage};
 pub use system::{prefetch, prefetch_far};
 pub(crate) use system::{prefetch_for_write, system_page_bytes};
 use tail::Tail;
@@ -66,6 +69,7 @@ pub struct Arena {
     buffered_bytes: Padded<AtomicUsize>,
     leaving_bytes: AtomicUsize,
     credit_bytes: AtomicUsize,
+    reserved: Reserved,
     /// By core, the second from which it may have dead memory to give back.
     dead_from_s: Box<[AtomicU32]>,
 }
@@ -114,6 +118,7 @@ impl Arena {
             buffered_bytes: Padded::default(),
             leaving_bytes: AtomicUsize::new(0),
             credit_bytes: AtomicUsize::new(0),
+            reserved: Reserved::default(),
             dead_from_s: (0..cores).map(|_| AtomicU32::new(u32::MAX)).collect(),
         }))
     }
@@ -261,6 +266,16 @@ impl Arena {
     /// A core holds `after` such bytes, and held `before`.
     pub(crate) fn note_buffered(&self, before: usize, after: usize) {
         self.buffered_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Bytes that are reserved for long requests, whether they are charged or not.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.reserved.uncharged_bytes.load(Ordering::Relaxed) + self.reserved.charged_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reserved bytes of the long requests that are being executed. Their copies need no second charge.
+    pub(crate) fn running_bytes(&self) -> usize {
+        self.reserved.running_bytes.load(Ordering::Relaxed)
     }
 
     /// Used bytes that live outside the units.

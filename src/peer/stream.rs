@@ -20,7 +20,7 @@ use std::sync::Arc;
 use super::agreement::{Agreement, Offer};
 use super::frame::{self, Frame, FrameError, HEAD_BYTES, Head, Horizon, Kind, OpenReplies};
 use super::handshake::{Accepting, Connecting, Identity, Local, Progress};
-use crate::arena::{Arena, Body};
+use crate::arena::{Arena, Body, Reservation, Shortage};
 use crate::buffer::Buffer;
 use crate::command::Value;
 use crate::limits;
@@ -197,7 +197,35 @@ struct Large {
     head: Head,
     meta: Vec<u8>,
     body: Body,
+    /// The memory for the copies that the frame's handler makes.
+    copies: Option<Reservation>,
     filled: usize,
+}
+
+impl Large {
+    /// Takes the memory for a frame.
+    ///
+    /// # Errors
+    /// The bytes that must be free first.
+    fn lease(arena: &Arc<Arena>, head: Head, meta: &[u8]) -> Result<Self, usize> {
+        let copies_count = match head.kind {
+            _ if head.value_bytes <= limits::HELD_BYTES_MAX => 0,
+            Kind::Execute if frame::call_of(meta).is_some() => COMMAND_COPIES_COUNT,
+            Kind::Part => PART_COPIES_COUNT,
+            _ => 0,
+        };
+        let body = Body::lease(arena, head.value_bytes);
+        let mut copies = (copies_count > 0).then(|| Reservation::new(arena));
+        // The frame may be the replica of a request that came through this node, and whose reservation covers it.
+        let bytes = (copies_count * head.value_bytes).saturating_sub(arena.running_bytes());
+        let bytes_max = (arena.limit_bytes() / 4 * 3).saturating_sub(head.value_bytes);
+        match (body, copies.as_mut().map(|copies| copies.grow(bytes.min(bytes_max)))) {
+            (_, Some(Err(Shortage::Memory(bytes)))) => Err(head.value_bytes + bytes),
+            (None, _) => Err(head.value_bytes),
+            // A link never waits for other requests, which may wait for it.
+            (Some(body), _) => Ok(Self { head, meta: meta.to_vec(), body, copies, filled: 0 }),
+        }
+    }
 }
 
 impl Decoder {
@@ -257,14 +285,18 @@ impl Decoder {
                 if large.filled < large.head.value_bytes {
                     return Ok((length - input.len(), false));
                 }
-                let Some(Large { head, meta, body, .. }) = self.large.take() else { return Ok((length - input.len(), false)) };
+                let Some(Large { head, meta, mut body, copies, .. }) = self.large.take() else {
+                    return Ok((length - input.len(), false));
+                };
+                copies.into_iter().for_each(|copies| body.keep_for_copies(copies));
                 let body = Arc::new(body);
                 handle(&Frame { head, meta: &meta, value: Value::Body(&body) })?;
             }
             let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok((length - input.len(), false)) };
             let head = Head::read(head, self.value_bytes_max.max(frame::VALUE_BYTES_MAX), horizon)?;
             let may_drop = self.drops_values && matches!(head.kind, Kind::Execute | Kind::Put | Kind::Change | Kind::Part);
-            let is_dropped = matches!(self.awaited.take(), Some((_, true))) || head.value_bytes > self.value_bytes_max;
+            let awaited = self.awaited.take();
+            let is_dropped = matches!(awaited, Some((_, true))) || head.value_bytes > self.value_bytes_max;
             if is_dropped && !may_drop {
                 return Err(FrameError("a frame beyond its bounds"));
             }
@@ -279,12 +311,18 @@ impl Decoder {
                 continue;
             }
             if head.value_bytes > limits::INLINE_VALUE_BYTES_MAX {
-                let Some(body) = Body::lease(arena, head.value_bytes) else {
-                    arena.want(head.value_bytes + arena.segment_bytes());
-                    self.awaited = may_drop.then_some((head.value_bytes, false));
-                    return Ok((length - input.len(), true));
-                };
-                self.large = Some(Large { head, meta: meta.to_vec(), body, filled: 0 });
+                match Large::lease(arena, head, meta) {
+                    Ok(large) => {
+                        // Each retry has renewed the whole request, so the cores would evict as much again.
+                        awaited.filter(|_| large.copies.is_some()).iter().for_each(|(bytes, _)| arena.satisfy(*bytes));
+                        self.large = Some(large);
+                    }
+                    Err(bytes) => {
+                        arena.want(bytes + arena.segment_bytes());
+                        self.awaited = may_drop.then_some((bytes, false));
+                        return Ok((length - input.len(), true));
+                    }
+                }
                 input = &input[HEAD_BYTES + head.meta_bytes..];
                 continue;
             }
@@ -298,6 +336,11 @@ impl Decoder {
         }
     }
 }
+
+/// Copies of a long Redis command beside its frame: its words in one piece, a working copy, the stored value, and the replica's frame.
+const COMMAND_COPIES_COUNT: usize = 4;
+/// Copies of a long element of a collection beside its frame: its bytes in one piece, and the stored element.
+const PART_COPIES_COUNT: usize = 2;
 
 #[cfg(test)]
 mod tests {

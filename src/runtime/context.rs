@@ -219,8 +219,7 @@ impl Context {
         let took_ns = now_ns.saturating_sub(self.looked_ns.max(self.ns));
         self.looked_ns = now_ns;
         if took_ns >= self.slow.least_ns {
-            let bytes = words.to_vec();
-            let words = with_words(&bytes, is_line, SlowCall::kept);
+            let words = with_words(&words.joined(), is_line, SlowCall::kept);
             self.slow.note_call(SlowCall { unix_ms: self.now.unix_ms, took_ns, words, descriptor });
         }
     }
@@ -262,6 +261,7 @@ impl Context {
     pub fn charge_held(&mut self) {
         let for_nodes = self.shard.cluster.as_ref().map_or(0, |cluster| cluster.held_bytes());
         let beyond = (self.held_bytes.get() + for_nodes + self.mesh.held_bytes).saturating_sub(limits::HELD_BYTES_FREE);
+        let beyond = if beyond > 0 { beyond.saturating_sub(self.arena.running_bytes()) } else { 0 };
         let wanted = beyond.next_multiple_of(limits::HELD_BYTES_STEP);
         if wanted > self.charged_bytes {
             self.arena.charge_used(wanted - self.charged_bytes);

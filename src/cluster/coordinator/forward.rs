@@ -203,7 +203,7 @@ pub(in crate::cluster) fn on_lost(turn: &mut Turn<'_>, id: OperationId, sent: bo
 fn is_repeatable_job(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let is_repeatable = reply::with_command(turn, id, |turn, execute| match execute.command.verb {
         Verb::Call(call) if call.number != Call::EXEC => {
-            with_words(&execute.command.value.to_vec(), call.is_line, |words| turn.engine.jobs().is_repeatable(words))
+            with_words(&execute.command.value.joined(), call.is_line, |words| turn.engine.jobs().is_repeatable(words))
         }
         _ => false,
     });

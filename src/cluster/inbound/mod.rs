@@ -283,23 +283,23 @@ fn serve_call(
     responder: &mut Responder<'_>,
 ) -> Result<(), FrameError> {
     let Command { key, value, .. } = execute.command;
-    let words = match value {
-        Value::Bytes(words) => Cow::Borrowed(words),
-        Value::Dropped { bytes } => {
-            let error = if bytes > turn.engine.item_bytes_max() as usize { Error::TooLarge } else { Error::OutOfMemory };
-            return fail(turn, from, execute, error, responder.replies.output);
-        }
-        words => Cow::Owned(words.to_vec()),
-    };
+    if let Value::Dropped { bytes } = value {
+        let error = if bytes > turn.engine.item_bytes_max() as usize { Error::TooLarge } else { Error::OutOfMemory };
+        return fail(turn, from, execute, error, responder.replies.output);
+    }
     let registry = turn.engine.registry();
+    // A copy of long words ends here, because the engine makes its own.
     let named = match call.number {
-        Call::EXEC => batch::by_name(registry, &words).ok().map(|words| (Call::EXEC, words)),
-        _ => batch::number_by_name(registry, call, &words).map(|number| (number, Cow::Borrowed(&*words))),
+        Call::EXEC => batch::by_name(registry, &value.joined()).ok().map(|words| match words {
+            Cow::Owned(renumbered) => (Call::EXEC, Some(renumbered)),
+            Cow::Borrowed(_) => (Call::EXEC, None),
+        }),
+        _ => batch::number_by_name(registry, call, &value.joined()).map(|number| (number, None)),
     };
-    let Some((number, words)) = named else {
+    let Some((number, renumbered)) = named else {
         return fail(turn, from, execute, Error::Line(batch::NOT_SHARED), responder.replies.output);
     };
-    let value = if let Cow::Owned(words) = &words { Value::Bytes(words) } else { value };
+    let value = renumbered.as_deref().map_or(value, Value::Bytes);
     let command = Command { key, verb: Verb::Call(Call { number, ..call }), value };
     serve_execute(turn, from, passage, &Execute { command, ..*execute }, responder)
 }

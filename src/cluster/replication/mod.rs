@@ -377,7 +377,7 @@ fn finish_beside_full_node(turn: &mut Turn<'_>, id: OperationId) {
 pub(super) fn takes_away(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let takes_away = with_command(turn, id, |turn, execute| {
         let Command { verb, value, .. } = execute.command;
-        matches!(verb, Verb::Call(call) if plan::takes_away(turn.engine.registry(), call, &value.to_vec()))
+        matches!(verb, Verb::Call(call) if plan::takes_away(turn.engine.registry(), call, &value.joined()))
     });
     takes_away == Some(true)
 }

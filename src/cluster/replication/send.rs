@@ -419,6 +419,8 @@ fn advance(turn: &mut Turn<'_>, serial: u32) {
         let request = request.with_flags(flags.bits()).replayed_if(is_replayed);
         requests.send(links, request, moment, |output| frame::write_part(large.packed_bytes(), &replica, along, output));
         sending.under_way += 1;
+        parts.space.clear();
+        parts.space.shrink_to(2 * PART_BYTES);
     }
 }
 

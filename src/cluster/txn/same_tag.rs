@@ -96,7 +96,7 @@ pub(in crate::cluster) fn admit(
     is_known: fn(&mut Turn<'_>, &Key<'_>) -> bool,
 ) -> Option<Vec<Member>> {
     let (hash, own_key_hash) = turn.op(id).map(|op| (op.hash, op.key_hash))?;
-    let flows = with_command(turn, id, |turn, execute| plan::flows(turn.engine.registry(), &execute.command.value.to_vec()))?;
+    let flows = with_command(turn, id, |turn, execute| plan::flows(turn.engine.registry(), &execute.command.value.joined()))?;
     let mut members = Vec::with_capacity(flows.len());
     for (name, flow) in flows {
         let mut buffer = KeyBuffer::new();

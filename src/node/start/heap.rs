@@ -56,7 +56,9 @@ impl Heap {
         let live_bytes = self.arena.charged_bytes().saturating_sub(self.charged_bytes);
         self.peak_bytes = self.peak_bytes.max(live_bytes);
         let freed_bytes = self.peak_bytes - live_bytes;
-        let waste_bytes = if freed_bytes < STEP_BYTES { 0 } else { self.trim().saturating_sub(self.allowed_bytes) };
+        // The copies of long requests are no waste.
+        let allowed_bytes = self.allowed_bytes + self.arena.reserved_bytes();
+        let waste_bytes = if freed_bytes < STEP_BYTES { 0 } else { self.trim().saturating_sub(allowed_bytes) };
         let wanted = waste_bytes.min(freed_bytes).min(self.arena.limit_bytes() / 2) / STEP_BYTES * STEP_BYTES;
         match wanted.checked_sub(self.charged_bytes) {
             Some(0) => {}

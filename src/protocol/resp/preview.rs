@@ -9,7 +9,7 @@
 use super::answer::Form;
 use super::calls::Scanned;
 use super::wire::{self, Bulk, Fault, Header};
-use super::{Conversation, Front, Head, Queue, Stage, Stop, broken, framed, inline, refuse, table};
+use super::{Conversation, Front, Head, Long, Queue, Stage, Stop, broken, framed, inline, refuse, table};
 use crate::command::Reply;
 use crate::limits::{INLINE_VALUE_BYTES_MAX, INPUT_SHORT_BYTES, RESP_ARGUMENT_BYTES_MAX, call_bytes_max};
 use crate::protocol::{Session, State, Step};
@@ -111,6 +111,18 @@ pub(crate) fn deny<'a>(session: &mut Session, input: &'a [u8], line: &'a str) ->
     let conversation = session.conversation();
     let Ok(Some((_, front))) = read(input) else { return broken(conversation, Stop::Broken(Fault::Count, input.len())) };
     refuse_with(session, conversation, front, line)
+}
+
+/// Whether the input begins with an unfinished request that is waited for as a whole.
+pub(crate) fn is_within_call(session: &Session) -> bool {
+    matches!(session.state, State::Resp(Conversation { stage: Stage::Call(_), .. }))
+}
+
+/// The step that answers such a request with an error. Its other arguments are dropped as they come, and a transaction is lost with it.
+pub(crate) fn give_up(session: &mut Session, line: &'static str) -> Option<Step<'static>> {
+    let State::Resp(conversation @ Conversation { stage: Stage::Call(scanned), .. }) = session.state else { return None };
+    let front = Front { input: b"", name_at: 0, at: scanned.at as usize, count: scanned.left, line_end: 0, long: Long::Ahead };
+    Some(refuse_with(session, conversation, front, line))
 }
 
 /// The step of an `EXEC` with arguments. It ends the transaction, as in Redis.

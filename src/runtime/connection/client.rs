@@ -9,6 +9,7 @@
 use super::State;
 use super::http::Deadlines;
 use super::input::Input;
+use super::redis::long_request::LongRequest;
 use super::redis::pushes::Pushes;
 use super::redis::txn::postponed;
 use super::redis::{blocking, pipeline_order};
@@ -41,6 +42,8 @@ pub(super) struct ClientState {
     pub earlier: pipeline_order::Earlier,
     /// A large value on its way in.
     pub receiving: Option<Box<Receiving>>,
+    /// The memory for a long Redis request.
+    pub long_request: Option<Box<LongRequest>>,
     /// When its last commands were parsed.
     pub last_command: Timestamp,
     /// The core that the last commands went to, if it is not this one, and how many in a row.
@@ -98,6 +101,7 @@ impl ClientState {
             staging: None,
             earlier: pipeline_order::Earlier::default(),
             receiving: None,
+            long_request: None,
             last_command: now,
             steering: (ShardId(0), 0),
             http: Deadlines::new(&session, second),
@@ -169,6 +173,7 @@ impl ClientState {
         let movable = self.is_drained()
             && !self.replies.are_gathering()
             && self.receiving.is_none()
+            && self.long_request.is_none()
             && !self.input.blocked
             && !self.input.closing;
         let is_known = identity.is_target || identity.tracking.is_some() || self.ordered.is_some();
@@ -201,6 +206,9 @@ impl ClientState {
 
     /// Counts the unfinished requests against the core's bound.
     pub fn count_held(&mut self, context: &Context) {
+        if self.long_request.as_ref().is_some_and(|request| request.is_reserved()) {
+            return self.input.release(context);
+        }
         self.input.count_held(self.receiving.as_ref().map_or(0, |receiving| receiving.held_bytes()), context);
     }
 

@@ -23,7 +23,6 @@ use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb
 use crate::engine::{Admission, UPSTREAM_AWAY, is_wide};
 use crate::key::Key;
 use crate::latency::Kind;
-use crate::limits;
 use crate::observe::Client;
 use crate::protocol::{self, Framing, Head, Step, resp};
 use crate::routing::Place;
@@ -141,7 +140,7 @@ pub(super) fn execute(
         return outcome;
     }
     if let Verb::Call(call) = command.verb
-        && (call.is_unusual() || command.value.len() > limits::HELD_BYTES_MAX)
+        && call.is_unusual()
         && let Some(outcome) = redis::execute(client, requester, call, command, framing, context, output)
     {
         return outcome;

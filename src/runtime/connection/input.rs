@@ -122,11 +122,15 @@ impl Input {
         self.held = held;
     }
 
+    /// Whether this core holds more unparsed requests than a node without long values may.
+    pub fn holds_much() -> bool {
+        INPUT_BYTES.get() > limits::HELD_BYTES_MAX
+    }
+
     /// Whether this core holds more unparsed requests than it may.
     pub fn is_crowded(context: &Context) -> bool {
-        let bytes = INPUT_BYTES.get();
-        bytes > limits::HELD_BYTES_MAX
-            && !context.mesh.shared.services.refusals.has_room_for(bytes, context.arena.excess_bytes())
+        Self::holds_much()
+            && !context.mesh.shared.services.refusals.has_room_for(INPUT_BYTES.get(), context.arena.excess_bytes())
     }
 }
 

@@ -266,6 +266,9 @@ impl Connection {
         match &mut self.conversation {
             Conversation::Client(client) => {
                 client.flush(output);
+                if client.long_request.is_some() {
+                    redis::long_request::release(client);
+                }
                 if client.pushes.queued_bytes > 0 {
                     self.count_flushed_pushes(context);
                 }
@@ -332,6 +335,7 @@ impl Connection {
                 client.forget_others(requester, context);
                 redis::blocking::withdraw(client, context);
                 client.input.release(context);
+                client.long_request = None;
                 client.pushes.release(context);
                 client.staging.take().into_iter().for_each(|mut staging| _ = staging.replace(None, context));
                 self.pipeline.take().into_iter().for_each(|mut pipeline| pipeline.release(context));
@@ -462,7 +466,11 @@ impl Connection {
     /// it to `receive` again with the bytes behind it, which are then parsed where they lie.
     pub(crate) fn take_cut_request(&mut self, target: &mut [u8]) -> usize {
         match self.client_mut() {
-            Some(client) if client.receiving.is_none() && client.input.bytes.len() <= limits::INPUT_SHORT_BYTES => {
+            Some(client)
+                if client.receiving.is_none()
+                    && client.long_request.is_none()
+                    && client.input.bytes.len() <= limits::INPUT_SHORT_BYTES =>
+            {
                 let bytes = std::mem::take(&mut client.input.bytes);
                 target[..bytes.len()].copy_from_slice(&bytes);
                 bytes.len()

@@ -20,7 +20,7 @@ use super::client::{ClientState, Requester};
 use super::dispatch::{self, Outcome};
 use super::input::Input;
 use super::redis::txn::postponed;
-use super::redis::{self, blocking, monitor, pipeline_order};
+use super::redis::{self, blocking, long_request, monitor, pipeline_order};
 use super::{Flow, bodies, fast_path, flash, http, users};
 use crate::buffer::Buffer;
 use crate::protocol::http::GivenUp;
@@ -46,6 +46,10 @@ pub(super) fn receive(
         return receive_pending(client, fresh, context, output);
     }
     (client.input.blocked, client.input.waits_for_ring) = (false, false);
+    if client.long_request.is_some() && !long_request::admit(client, fresh.len(), context, output) {
+        client.buffer(fresh, context);
+        return Flow::Blocked;
+    }
     client.input.note_receipt(fresh, context);
     let undecided = client.session.is_fresh();
     if undecided || client.http.applies {
@@ -90,6 +94,9 @@ pub(super) fn receive(
         if client.session.lacks_share {
             context.mesh.shared.services.ask_filled();
         }
+    }
+    if long_request::may_apply(client) {
+        long_request::measure(client, context);
     }
     if client.input.blocked {
         client.input.needed = 0;

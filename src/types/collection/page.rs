@@ -43,6 +43,8 @@ pub struct Page {
     pub count: u32,
 }
 
+/// Most spare bytes of a page. They count against the limit of a collection, which one element may nearly reach.
+const SPARE_BYTES_MAX: usize = 16 << 10;
 /// Length of most pages that are full: up to it there is a quarter more room than is needed, and no more when it is near.
 const FULL_BYTES: usize = 2048;
 
@@ -63,7 +65,8 @@ pub(super) fn prefetch_all<T>(items: &[T]) {
 /// Capacity of a page for so many bytes, and what the allocator adds anyway.
 #[inline]
 fn capacity_for(bytes: usize) -> usize {
-    let wanted = if bytes <= FULL_BYTES { (bytes + bytes / 4).clamp(1, FULL_BYTES) } else { bytes + bytes / 8 };
+    let wanted =
+        if bytes <= FULL_BYTES { (bytes + bytes / 4).clamp(1, FULL_BYTES) } else { bytes + (bytes / 8).min(SPARE_BYTES_MAX) };
     heap_bytes(wanted) - 8
 }
 

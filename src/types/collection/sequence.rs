@@ -357,14 +357,14 @@ impl<L: Layout> Sequence<L> {
     }
 
     /// Adds an element behind all others. Where a page is full, the next one gets all its room at once.
-    pub(crate) fn push(&mut self, element: &[u8]) {
-        let mut place = self.end();
-        if self.count > 0 && place.at + element.len() > L::SEQUENCE_PAGE_BYTES_MAX {
-            let is_short = element.len() <= L::SEQUENCE_PAGE_BYTES_MAX / 8;
+    pub(crate) fn push(&mut self, pieces: &[&[u8]]) {
+        let (mut place, length) = (self.end(), pieces.iter().map(|piece| piece.len()).sum::<usize>());
+        if self.count > 0 && place.at + length > L::SEQUENCE_PAGE_BYTES_MAX {
+            let is_short = length <= L::SEQUENCE_PAGE_BYTES_MAX / 8;
             let page = if is_short { Page::with_room(L::SEQUENCE_PAGE_BYTES_MAX) } else { Page::default() };
             place = self.add_slot(Position { slot: place.slot + 1, ..place }, page);
         }
-        self.insert(place, &[element], &mut |_, _, _| {});
+        self.insert(place, pieces, &mut |_, _, _| {});
     }
 
     /// Finds or makes a page for an element that its own has no room for.

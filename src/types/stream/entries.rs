@@ -94,7 +94,10 @@ impl Entries {
         let mut element = ELEMENT.take();
         element.clear();
         let id = Id { ms: entry.id.ms - self.dictionary.base, ..entry.id };
-        match self.dictionary.use_shape(entry) {
+        // A long entry keeps its names, so that its texts go to the page without another copy.
+        let is_long = entry.names.is_empty() && entry.texts.len() > super::SPACE_KEPT_BYTES_MAX;
+        match if is_long { None } else { self.dictionary.use_shape(entry) } {
+            None if is_long => entry::write_front(id, 2 * entry.pairs_count, entry.texts.len(), &mut element),
             Some(shape) => {
                 let values_bytes = entry.names.len() + entry.texts.len() - self.dictionary.shapes[shape].names.len();
                 entry::write_front(id, 2 * shape + 1, values_bytes, &mut element);
@@ -102,7 +105,7 @@ impl Entries {
             }
             None => Entry { id, ..entry }.write(&mut element),
         }
-        self.sequence.push(&element);
+        self.sequence.push(&[&element, if is_long { entry.texts } else { &[] }]);
         (self.top, self.packed_bytes) = (entry.id, self.packed_bytes + entry.packed_bytes());
         if element.capacity() <= super::SPACE_KEPT_BYTES_MAX {
             ELEMENT.set(element);

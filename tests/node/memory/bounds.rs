@@ -9,12 +9,12 @@ use support::redis::{Redis, until};
 use super::{allowance, resident_bytes, status_kib};
 use crate::server::Server;
 
-fn connect(server: &Server) -> Redis {
+pub(super) fn connect(server: &Server) -> Redis {
     Redis::connect(&server.address().to_string())
 }
 
 /// Most resident memory so far, without code, in MiB.
-fn peak_mb(server: &Server) -> usize {
+pub(super) fn peak_mb(server: &Server) -> usize {
     (status_kib(server, "VmHWM") - status_kib(server, "RssFile")) >> 10
 }
 
@@ -218,49 +218,4 @@ fn similar_long_texts_cost_a_script_no_more_than_others() {
         assert!(used < Duration::from_secs(2), "{length} bytes: {used:?} of CPU time");
         client.ask("DEL queue");
     }
-}
-
-/// Starts a node that may not evict, and fills it with `filled_mb`, or as far as it can.
-fn start_filled(filled_mb: usize) -> (Server, Redis) {
-    let server = Server::start(&["--cores", "4", "--memory_size", "128", "--max_item_size", "32m", "-M"]);
-    let (mut client, value) = (connect(&server), "v".repeat(1 << 20));
-    (0..filled_mb).for_each(|number| _ = client.call(&["SET", &number.to_string(), &value]));
-    (server, client)
-}
-
-/// Symptom: a full node of several cores took three times the length of a write that it refused. Cause: the write was copied for the key's
-/// core, which no longer counted it, and ran it. Cure: the client's core refuses it.
-#[test]
-fn a_full_node_refuses_a_long_write_before_it_is_copied() {
-    let ((server, mut client), long) = (start_filled(140), "x".repeat(30 << 20));
-    let full_mb = peak_mb(&server);
-    for key in ["a", "b", "c", "d", "e", "f"] {
-        assert!(client.call(&["RPUSH", key, &long]).starts_with("OOM "), "{key}");
-    }
-    assert_eq!(client.ask("MULTI; DEL 0"), "OK; QUEUED");
-    assert!(client.call(&["HSET", "a", "f", &long]).starts_with("OOM "));
-    assert_eq!(client.ask("EXEC; EXISTS 0"), "EXECABORT Transaction discarded because of previous errors.; 1");
-    assert!(peak_mb(&server) < full_mb + 40, "{} MiB, after {full_mb}", peak_mb(&server));
-    // A long command that adds nothing still runs, and so does the next transaction.
-    assert_eq!(client.call(&["SREM", "a", &long]), "0");
-    assert_eq!(client.ask("MULTI; DEL 0; EXEC"), "OK; QUEUED; 1");
-}
-
-/// Symptom: the first long element of a collection was held three times. Cause: it went into the packed form, which then grew.
-#[test]
-fn a_long_element_is_copied_once_into_its_collection() {
-    let ((server, mut client), long) = (start_filled(0), "x".repeat(24 << 20));
-    let empty_mb = peak_mb(&server);
-    for (write, count) in [(&["HSET", "f"][..], "HLEN"), (&["RPUSH"], "LLEN"), (&["SADD"], "SCARD"), (&["ZADD", "1"], "ZCARD")]
-    {
-        for key in ["a", "b", "c"] {
-            let words = |value| [&write[..1], &[key], &write[1..], &[value]].concat();
-            let is_new = key == "a" || write[0] == "HSET";
-            assert!(is_new || client.call(&words("short")) == "1");
-            client.call(&words(&long));
-            assert_eq!(client.ask(&format!("{count} {key}; DEL {key}")), if is_new { "1; 1" } else { "2; 1" }, "{write:?}");
-            until(|| resident_bytes(&server) >> 20 < empty_mb + 24);
-        }
-    }
-    assert!(peak_mb(&server) < empty_mb + 64, "{} MiB, after {empty_mb}", peak_mb(&server));
 }

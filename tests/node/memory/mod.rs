@@ -15,6 +15,7 @@ use support::random::Random;
 use crate::server::{Client, Server, command, free_port};
 
 mod bounds;
+mod long_requests;
 mod room;
 
 /// Resident memory that a node may have.

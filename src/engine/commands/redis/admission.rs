@@ -70,7 +70,7 @@ impl Engine {
             };
             if call.writes && self.may_overdraw(call.database) {
                 self.overdraw(run);
-            } else if self.may_refuse && call.writes && self.keeps_no_more(call, now) {
+            } else if self.is_too_full_for(call, now) {
                 runner.refuse(call, &Fault::Full, answer);
             } else {
                 run(self);

@@ -122,8 +122,8 @@ impl Engine {
         if self.has_long && call.writes && self.is_too_long(key, call, value.len(), now) {
             return Reply::Error(Error::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
-        if let Some(error) = self.refusal_when_full(call, now) {
-            return Reply::Error(error);
+        if self.is_too_full_for(call, now) {
+            return Reply::Error(self.memory_error());
         }
         if self.has_stubs()
             && let Some(reply) = self.fetch_for_call(key, call, value)
@@ -148,10 +148,10 @@ impl Engine {
         self.answered(call)
     }
 
-    /// The error for a command that may add data, if memory is above its limit and nothing may be evicted.
+    /// Whether a command may add data, while memory is above its limit and nothing may be evicted.
     #[inline(always)]
-    pub(crate) fn refusal_when_full(&mut self, call: Call, now: Timestamp) -> Option<Error> {
-        (self.may_refuse && call.writes && self.keeps_no_more(call, now)).then(|| self.memory_error())
+    fn is_too_full_for(&mut self, call: Call, now: Timestamp) -> bool {
+        self.may_refuse && call.writes && self.keeps_no_more(call, now)
     }
 
     /// The reply to a command that has failed or waits.

@@ -10,7 +10,6 @@
 //! long strings. Not here: the bytes of changes (`types`), sending (`cluster::replication`), merging replicas that arrive
 //! in one piece (`replication`).
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::arena::Arena;
@@ -165,10 +164,7 @@ impl Engine {
         if self.log.lacks_large(location) || !self.takes_copies() {
             return Some(Merge::Busy);
         }
-        let changes = match incoming.value {
-            Value::Bytes(bytes) => Cow::Borrowed(bytes),
-            value => Cow::Owned(value.to_vec()),
-        };
+        let changes = incoming.value.joined();
         let found = Found { place, location };
         if incoming.typing.kind == Kind::STRING {
             return self.merge_patches(found, incoming, &changes, now);

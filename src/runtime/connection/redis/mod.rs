@@ -10,6 +10,7 @@
 //! | module | job |
 //! |---|---|
 //! | `fast_path`, `mget` | short commands in batches; an atomic `MGET` by direct reads |
+//! | `long_request` | the memory for the copies of a long request |
 //! | `pipeline_order` | the order of a client's requests on different keys |
 //! | `txn`, `scripts`, `blocking` | `MULTI` and `EXEC`; where a script runs; `BLPOP` and its relatives |
 //! | `pubsub`, `tracking`, `monitor` | subscriptions; `CLIENT TRACKING`; `MONITOR` |
@@ -24,6 +25,7 @@
 pub(crate) mod blocking;
 pub(super) mod fast_path;
 pub(crate) mod identity;
+pub(super) mod long_request;
 pub(super) mod mget;
 pub(crate) mod monitor;
 pub(crate) mod pipeline_order;
@@ -57,8 +59,8 @@ use crate::runtime::os::sys;
 use crate::runtime::shared::requests::{ChannelRequest, OwnedControl, OwnedTogether, Pause, Tracking};
 use crate::runtime::shared::settings::{OutputLimit, Settings};
 
-/// Executes a command that is queued in a transaction, involves several cores, may block on another core, or is very long. `None`
-/// if the command takes the usual path.
+/// Executes a command that is queued in a transaction, involves several cores, or may block on another core. `None` if the
+/// command takes the usual path.
 #[cold]
 pub(super) fn execute(
     client: &mut ClientState,
@@ -73,12 +75,6 @@ pub(super) fn execute(
         return Some(translated::execute(client, requester, command, framing, context, output));
     }
     let Value::Bytes(words) = command.value else { return None };
-    if words.len() > limits::HELD_BYTES_MAX && refuse_long_write(client, call, framing, context, output) {
-        return Some(Outcome::Done);
-    }
-    if !call.is_unusual() {
-        return None;
-    }
     if call.is_queued {
         let bytes_max = context.mesh.shared.services.refusals.transaction_bytes_max();
         client.transaction.get_or_insert_default().push_within(Call { is_queued: false, ..call }, words, bytes_max);
@@ -120,29 +116,6 @@ pub(super) fn execute(
     }
     is_elsewhere
         .then(|| dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context))
-}
-
-/// Refuses a long write to a full standalone node before it is copied for a transaction or another core. Those copies are beyond
-/// the memory limit. Returns whether it did.
-fn refuse_long_write(
-    client: &mut ClientState,
-    call: Call,
-    framing: &Framing<'_>,
-    context: &mut Context,
-    output: &mut Buffer,
-) -> bool {
-    // A transaction on ordered keys needs none of this memory.
-    let is_local = context.shard.cluster.is_none() && !(call.is_queued && context.protocol.numbers.ordered.is_on());
-    let Some(error) = is_local.then(|| context.shard.engine.refusal_when_full(call, context.now)).flatten() else {
-        return false;
-    };
-    if call.is_queued {
-        client.transaction.get_or_insert_default().is_refused = true;
-    }
-    count_error(&Reply::Error(error), framing, &mut context.commands);
-    context.commands.count(call.number.into(), true);
-    client.answer(framing, b"", &Reply::Error(error), output);
-    true
 }
 
 /// Whether this is a `COPY` with the `DB` option.
@@ -377,7 +350,8 @@ pub(super) fn execute_transaction(
             context.forget_watched(requester.id, requester.generation);
         }
         let line = match context.mesh.shared.services.refusals.takes_long_values() {
-            _ if count == ABORTED_COUNT || transaction.is_refused => ABORTED,
+            _ if count == ABORTED_COUNT => ABORTED,
+            _ if transaction.is_refused => txn::NO_MEMORY,
             false => txn::TOO_LONG,
             true => txn::TOO_LONG_WITH_VALUE,
         };

@@ -5,9 +5,10 @@
 
 use std::cell::Cell;
 
+use super::long_request;
 use crate::buffer::Buffer;
-use crate::call::flag;
-use crate::command::{Command, Control, Question, Reply, Value, Verb};
+use crate::call::{Fault, flag};
+use crate::command::{Command, Control, Error, Question, Reply, Value, Verb};
 use crate::limits;
 use crate::protocol::{Framing, routed};
 use crate::runtime::connection::client::{ClientState, Requester};
@@ -23,6 +24,14 @@ pub(in crate::runtime::connection) fn execute(
     context: &mut Context,
     output: &mut Buffer,
 ) -> Outcome {
+    match long_request::admit_translated(client, command.value.len(), context) {
+        Ok(()) => {}
+        Err(Fault::Busy) => return Outcome::Blocked,
+        Err(_) => {
+            client.answer(framing, command.key.bytes, &Reply::Error(Error::OutOfMemory), output);
+            return Outcome::Done;
+        }
+    }
     with_buffer(|buffer| {
         let (command, framing) = match routed::spell(&context.protocol, command, framing, buffer) {
             Ok(spelled) => spelled,

@@ -220,7 +220,7 @@ impl Editor {
     }
 
     fn write(&mut self, field: &Packed<'_>, element: &[u8]) {
-        self.grow_if_long();
+        self.grow_if_long(element.len());
         self.written_count += 1;
         match &mut self.form {
             Form::Small(elements) => replace(elements, field, element),
@@ -232,7 +232,7 @@ impl Editor {
     }
 
     fn erase(&mut self, field: &Packed<'_>) {
-        self.grow_if_long();
+        self.grow_if_long(0);
         match &mut self.form {
             Form::Small(elements) => replace(elements, field, &[]),
             Form::Large(hash, changes) => {
@@ -242,9 +242,10 @@ impl Editor {
         }
     }
 
-    fn grow_if_long(&mut self) {
+    /// Leaves the packed form if it is long, or before a long element would be copied into it.
+    fn grow_if_long(&mut self, element_bytes: usize) {
         if let Form::Small(elements) = &self.form
-            && elements.len() > PACKED_BYTES_MAX
+            && elements.len().max(element_bytes) > PACKED_BYTES_MAX
         {
             self.form = Form::Large(Box::new(LargeHash::of(self.key_deadline, Run::new(elements))), Changes::untold());
         }

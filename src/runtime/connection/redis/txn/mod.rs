@@ -31,7 +31,7 @@ pub struct Transaction {
     pub watches: bool,
     /// The transaction publishes a message.
     pub(super) has_messages: bool,
-    /// A command was refused for lack of memory, instead of being queued.
+    /// The queue was dropped for lack of memory.
     pub(super) is_refused: bool,
     postponed: Vec<Postponed>,
     postponed_bytes: usize,
@@ -58,10 +58,26 @@ impl Transaction {
             self.is_refused = false;
         }
         self.has_messages |= call.is_message;
-        if self.batch.bytes.len() + words.len() <= bytes_max {
+        if !self.is_refused && self.batch.bytes.len() + words.len() <= bytes_max {
             self.batch.push(call, words);
             self.count += 1;
         }
+    }
+
+    /// Bytes of the queued commands.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.batch.bytes.len()
+    }
+
+    /// Frees the queued commands.
+    pub(super) fn drop_queue(&mut self) {
+        (self.batch, self.count) = (Batch::default(), 0);
+    }
+
+    /// Fails the transaction for lack of memory, and queues no further command.
+    pub(super) fn refuse(&mut self) {
+        self.drop_queue();
+        self.is_refused = true;
     }
 
     /// Adds a command that the connection executes itself. Returns false if there are too many.
@@ -172,6 +188,9 @@ pub const TOO_LONG: &str = "EXECABORT Transaction discarded because it is longer
 /// The error for too long a transaction on a node that takes long values.
 pub(super) const TOO_LONG_WITH_VALUE: &str =
     "EXECABORT Transaction discarded because it is longer than 8 MB and --max_item_size together.";
+/// The error for a transaction whose queue was dropped.
+pub(super) const NO_MEMORY: &str =
+    "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.";
 /// The initial capacity of a transaction, in bytes: the largest size that the allocator keeps in a thread's own cache.
 const USUAL_BYTES: usize = 1024;
 /// Memory for the postponed commands of a transaction, in bytes: about 18,000 `SELECT`s.

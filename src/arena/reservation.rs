@@ -1,0 +1,154 @@
+//! Memory for the copies that a long request makes in the heap, on its way through queues, handlers and links.
+//!
+//! ```text
+//!   a reservation:  | uncharged: from the node's 64 MiB | charged: items are evicted for it, or the request is refused |
+//! ```
+//!
+//! The copies are made without asking the arena, on several threads. So their memory is freed before the first of them exists.
+//!
+//! Lives here: the counts and their bounds. Not here: the number of copies (`runtime::connection::redis::long_request`, `peer::stream`).
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::Arena;
+
+/// The memory of one request. Dropping it gives the memory back.
+pub(crate) struct Reservation {
+    arena: Arc<Arena>,
+    uncharged_bytes: usize,
+    charged_bytes: usize,
+    /// This reservation's part of `Reserved::running_bytes`.
+    running_bytes: usize,
+}
+
+/// The sums of a node's reservations.
+#[derive(Default)]
+pub(super) struct Reserved {
+    pub uncharged_bytes: AtomicUsize,
+    pub charged_bytes: AtomicUsize,
+    /// The reservations whose copies may exist now.
+    pub running_bytes: AtomicUsize,
+}
+
+/// The reason why a reservation cannot grow now.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    /// So many bytes must be free first.
+    Memory(usize),
+    /// Other requests must end first; no eviction would help.
+    Requests,
+}
+
+impl Reservation {
+    pub fn new(arena: &Arc<Arena>) -> Self {
+        Self { arena: arena.clone(), uncharged_bytes: 0, charged_bytes: 0, running_bytes: 0 }
+    }
+
+    /// Grows to `bytes`. All reservations together are charged at most three quarters of the memory: a longer one gets that much,
+    /// so that an empty node takes every request within its limits.
+    ///
+    /// # Errors
+    /// The memory is not free. The reservation keeps the bytes that it had.
+    pub fn grow(&mut self, bytes: usize) -> Result<(), Shortage> {
+        let Self { arena, uncharged_bytes, charged_bytes, .. } = self;
+        let (reserved, charged_bytes_max) = (&arena.reserved, arena.limit_bytes() / 4 * 3);
+        let missing_bytes = bytes.saturating_sub(*uncharged_bytes + *charged_bytes);
+        let with_missing = |total: usize| (total + missing_bytes).min(UNCHARGED_BYTES_MAX);
+        let (Ok(before) | Err(before)) = reserved.uncharged_bytes.fetch_update(Relaxed, Relaxed, |all| Some(with_missing(all)));
+        let taken_bytes = with_missing(before) - before;
+        let more_bytes = (missing_bytes - taken_bytes).min(charged_bytes_max.saturating_sub(*charged_bytes));
+        if let Err(shortage) = charge(arena, more_bytes, charged_bytes_max) {
+            reserved.uncharged_bytes.fetch_sub(taken_bytes, Relaxed);
+            return Err(shortage);
+        }
+        *uncharged_bytes += taken_bytes;
+        *charged_bytes += more_bytes;
+        Ok(())
+    }
+
+    /// Prepares the request's execution. The engine charges a stored value itself, so up to `stored_bytes` are given back for it.
+    pub fn run(&mut self, stored_bytes: usize) {
+        self.discharge(stored_bytes.min(self.charged_bytes));
+        self.set_running(self.uncharged_bytes + self.charged_bytes);
+    }
+
+    /// Notes that the request goes on arriving, so that it has no copies yet.
+    pub fn wait(&mut self) {
+        self.set_running(0);
+    }
+
+    /// Whether it has no memory.
+    pub fn is_empty(&self) -> bool {
+        self.uncharged_bytes + self.charged_bytes == 0
+    }
+
+    fn discharge(&mut self, bytes: usize) {
+        self.charged_bytes -= bytes;
+        self.arena.reserved.charged_bytes.fetch_sub(bytes, Relaxed);
+        self.arena.discharge(bytes);
+    }
+
+    fn set_running(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.running_bytes, bytes);
+        self.arena.reserved.running_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.set_running(0);
+        self.discharge(self.charged_bytes);
+        self.arena.reserved.uncharged_bytes.fetch_sub(self.uncharged_bytes, Relaxed);
+    }
+}
+
+/// Charges `bytes` for a reservation, if all reservations stay within `all_bytes_max`.
+fn charge(arena: &Arena, bytes: usize, all_bytes_max: usize) -> Result<(), Shortage> {
+    if bytes == 0 {
+        return Ok(());
+    }
+    let all_bytes = &arena.reserved.charged_bytes;
+    let with_bytes = |all: usize| Some(all + bytes).filter(|all| *all <= all_bytes_max);
+    all_bytes.fetch_update(Relaxed, Relaxed, with_bytes).map_err(|_| Shortage::Requests)?;
+    if !arena.charge(bytes) {
+        all_bytes.fetch_sub(bytes, Relaxed);
+        return Err(Shortage::Memory(bytes));
+    }
+    Ok(())
+}
+
+/// The bytes by which a node's reservations may exceed its memory. They let a full node serve a long command that stores nothing.
+const UNCHARGED_BYTES_MAX: usize = 64 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: usize = 1 << 20;
+
+    #[test]
+    fn reservations_share_the_uncharged_bytes_and_three_quarters_of_the_memory() {
+        let arena = Arena::new(100 * MB, 100 * MB, 1).unwrap();
+        let [mut first, mut second] = [(); 2].map(|()| Reservation::new(&arena));
+        assert_eq!((first.grow(60 * MB), arena.used_bytes()), (Ok(()), 0));
+        assert_eq!((second.grow(34 * MB), arena.used_bytes()), (Ok(()), 30 * MB));
+        assert_eq!(first.grow(106 * MB), Err(Shortage::Requests));
+        drop(second);
+        assert_eq!((first.grow(500 * MB), arena.used_bytes()), (Ok(()), 75 * MB));
+        first.run(20 * MB);
+        assert_eq!((arena.used_bytes(), arena.running_bytes()), (55 * MB, 119 * MB));
+        drop(first);
+        assert_eq!((arena.used_bytes(), arena.running_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn a_reservation_that_does_not_fit_takes_nothing() {
+        let arena = Arena::new(100 * MB, 100 * MB, 1).unwrap();
+        assert!(arena.charge(95 * MB));
+        let [mut first, mut second] = [(); 2].map(|()| Reservation::new(&arena));
+        assert_eq!((first.grow(70 * MB), first.is_empty()), (Err(Shortage::Memory(6 * MB)), true));
+        assert_eq!((second.grow(69 * MB), arena.used_bytes()), (Ok(()), 100 * MB));
+    }
+}
