@@ -59,7 +59,8 @@ impl Commands {
     #[cold]
     pub(crate) fn count_error(&mut self, line: &[u8]) {
         let word = line.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-        let is_code = (1..=CODE_BYTES_MAX).contains(&word.len()) && word.iter().all(u8::is_ascii_uppercase);
+        let is_part = |byte: &u8| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_');
+        let is_code = (1..=CODE_BYTES_MAX).contains(&word.len()) && word[0].is_ascii_uppercase() && word.iter().all(is_part);
         let has_room = |code: &str| self.errors.len() < CODES_MAX || self.errors.contains_key(code);
         let code = std::str::from_utf8(word).ok().filter(|code| is_code && has_room(code)).unwrap_or("ERR");
         match self.errors.get_mut(code) {

@@ -111,6 +111,8 @@ fn info_counts_errors() {
     }
     assert_eq!(info(&server, "stats", "total_error_replies"), "7");
     assert_eq!(info(&server, "errorstats", "errorstat_WRONGTYPE"), "count=1");
+    client.ask(array(&["EVAL", "return redis.error_reply('MY_CODE2 why')", "0"]), "-MY_CODE2 why\r\n");
+    assert_eq!(info(&server, "errorstats", "errorstat_MY_CODE2"), "count=1");
     client.ask("CONFIG RESETSTAT\r\n", "+OK\r\n");
     assert_eq!(info(&server, "stats", "total_error_replies"), "0");
 }
