@@ -15,7 +15,8 @@
 //! "Away" (unreachable), "busy" and "unusable" are variants of `Failure`.
 //!
 //! A write that the node has given up may still take effect, and overwrite a newer one. So a write waits for its response long
-//! after `call_ms`, while the pool holds back other writes of its key.
+//! after `call_ms`, while the pool holds back other writes of its key. A conditional write also names the ETag that it replaces,
+//! so that the server itself rejects it when it comes late.
 //!
 //! Lives here: requests, their retries, the meaning of responses. Not here: URLs and headers (`web`, `s3`), sockets
 //! (`connections`).
@@ -27,7 +28,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use ureq::http::request::Builder;
-use ureq::http::{HeaderMap, Method, Request, Response, StatusCode};
+use ureq::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use ureq::{Agent, Body, Error};
 
 use super::freshness::{self, Freshness};
@@ -54,6 +55,11 @@ pub(super) trait Service: Send + Sync + 'static {
     /// The expiry that was saved with a value, in milliseconds since 1970.
     fn expiry(headers: &HeaderMap) -> Option<u64>;
 
+    /// Whether each write first reads the key's ETag, and takes effect only if that is unchanged.
+    fn is_conditional(&self) -> bool {
+        false
+    }
+
     /// The failure that a response other than 2xx means at this particular service.
     fn failure(&self, _method: &Method, _status: StatusCode, _body: &[u8]) -> Option<Failure> {
         None
@@ -74,6 +80,13 @@ struct Unsettled {
     until: Instant,
 }
 
+/// The state that a key must have at the server for a request to take effect (RFC 9110, 13.1).
+enum Condition {
+    Any,
+    Absent,
+    Tagged(HeaderValue),
+}
+
 /// The failure of one try.
 struct Setback {
     failure: Failure,
@@ -88,10 +101,14 @@ impl<S: Service> Http<S> {
 
     /// Sends a request with retries, and fails for the statuses that mean the same for all methods. `None` for a key without a
     /// name.
-    fn exchange(&self, method: Method, change: &Change<'_>) -> Result<Option<Response<Body>>, Failure> {
-        // No retry begins after `end`: the client has given up, and in a ring another node may have taken the key over.
-        let end = Instant::now() + Duration::from_millis(self.rule.timeout_ms.into()).max(REPEATS_TIME_MIN);
-        let Some(request) = self.service.request(method, change) else { return Ok(None) };
+    fn exchange(&self, method: Method, change: &Change<'_>, condition: Condition) -> Result<Option<Response<Body>>, Failure> {
+        let end = self.retries_end();
+        let request = match (self.service.request(method, change), condition) {
+            (None, _) => return Ok(None),
+            (Some(request), Condition::Any) => request,
+            (Some(request), Condition::Absent) => request.header("if-none-match", "*"),
+            (Some(request), Condition::Tagged(tag)) => request.header("if-match", tag),
+        };
         // A node loads nothing for a request with `Via`, so a ring that is its own upstream does not loop.
         let request = request.header("via", "1.1 pbcache").header("accept-encoding", "identity");
         // Only a URL that is too long fails here.
@@ -115,10 +132,31 @@ impl<S: Service> Http<S> {
         }
     }
 
-    /// Sends the request once. All three methods are idempotent, so it may be retried.
+    /// No request begins after this time: the client has given up, and in a ring another node may have taken the key over.
+    fn retries_end(&self) -> Instant {
+        Instant::now() + Duration::from_millis(self.rule.timeout_ms.into()).max(REPEATS_TIME_MIN)
+    }
+
+    /// Asks the server for the state of a key that is about to be written.
+    fn condition(&self, key: &[u8]) -> Result<Condition, Failure> {
+        let end = self.retries_end();
+        let Some(response) = self.exchange(Method::HEAD, &Change::new(key, None, 0), Condition::Any)? else {
+            return Ok(Condition::Any);
+        };
+        match (response.status(), response.headers().get("etag")) {
+            // By now the tag may be that of a newer write.
+            _ if Instant::now() >= end => Err(Failure::away("the ETag of a key did not come within timeout_ms")),
+            (StatusCode::NOT_FOUND, _) => Ok(Condition::Absent),
+            (StatusCode::OK, Some(tag)) => Ok(Condition::Tagged(tag.clone())),
+            (StatusCode::OK, None) => Err(Failure::away("the upstream sends no ETag; remove conditional= from its URL")),
+            (status, _) => Err(Failure::Away(answered(status))),
+        }
+    }
+
+    /// Sends the request once. All its methods are idempotent, so it may be retried.
     fn send(&self, request: Request<()>, change: &Change<'_>) -> Result<Response<Body>, Setback> {
         let method = request.method().clone();
-        let (is_load, call) = (method == Method::GET, Duration::from_millis(self.rule.call_ms.into()));
+        let (is_load, call) = (method.is_safe(), Duration::from_millis(self.rule.call_ms.into()));
         let request = if is_load {
             request
         } else {
@@ -159,7 +197,9 @@ impl<S: Service> Http<S> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Loaded, Failure> {
-        let Some(response) = self.exchange(Method::GET, &Change::new(key, None, 0))? else { return Ok(Loaded::Absent) };
+        let Some(response) = self.exchange(Method::GET, &Change::new(key, None, 0), Condition::Any)? else {
+            return Ok(Loaded::Absent);
+        };
         let (head, body) = response.into_parts();
         let freshness =
             if self.rule.obeys_cache_control { Freshness::of(&head.headers, unix_ms() / 1000) } else { Freshness::default() };
@@ -192,11 +232,17 @@ impl<S: Service> Http<S> {
             return Err(Failure::away("an older write of the key got status 504, and may still take effect"));
         }
         let method = if change.value.is_some() { Method::PUT } else { Method::DELETE };
-        let Some(response) = self.exchange(method, change)? else { return Ok(Written::Refused(NO_NAME.into())) };
+        let is_conditional = self.service.is_conditional();
+        let condition = if is_conditional { self.condition(change.key)? } else { Condition::Any };
+        if change.value.is_none() && matches!(condition, Condition::Absent) {
+            return Ok(Written::Done);
+        }
+        let Some(response) = self.exchange(method, change, condition)? else { return Ok(Written::Refused(NO_NAME.into())) };
         let status = response.status();
         match status.as_u16() {
             200..=299 => Ok(Written::Done),
             404 | 410 if change.value.is_none() => Ok(Written::Done),
+            404 | 409 | 412 if is_conditional => Err(Failure::Unusable("another write of the key came first".into())),
             // Only these statuses reject the value. A gateway gives the others during a deployment, or until access is granted.
             400 | 413 | 415 | 422 => Ok(Written::Refused(answered(status))),
             409 | 412 | 414 | 423 => Err(Failure::Unusable(answered(status))),

@@ -44,6 +44,7 @@ pub(super) struct S3 {
     credentials_file: Option<PathBuf>,
     sends_checksum: bool,
     sends_empty_steps: bool,
+    is_conditional: bool,
 }
 
 pub(super) fn open(address: &Address, rule: &Rule, access: &Access, item_bytes_max: usize) -> Result<Http<S3>, String> {
@@ -56,9 +57,13 @@ pub(super) fn open(address: &Address, rule: &Rule, access: &Access, item_bytes_m
     let region = setting("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
     let endpoint = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
     let style = setting("style", &[]);
-    let [is_anonymous, sends_checksum] = ["anonymous", "checksum"].map(|name| yes_or_no(name, setting(name, &[])));
+    let [is_anonymous, sends_checksum, is_conditional] =
+        ["anonymous", "checksum", "conditional"].map(|name| yes_or_no(name, setting(name, &[])));
     if !query.is_empty() || address.before.contains('?') {
-        return Err("has an unknown setting in its URL; expected region=, endpoint=, style=, checksum= or anonymous=".into());
+        return Err(
+            "has an unknown setting in its URL; expected region=, endpoint=, style=, checksum=, conditional= or anonymous="
+                .into(),
+        );
     }
     let bucket = bucket(&address.host, region, endpoint, style.as_deref())?;
     let keys = match (is_anonymous?, access.credentials_file.as_deref()) {
@@ -84,6 +89,7 @@ pub(super) fn open(address: &Address, rule: &Rule, access: &Access, item_bytes_m
         // Other services may refuse a header that they do not know. The signature covers the value's hash anyway.
         sends_checksum: sends_checksum?.unwrap_or(is_amazon),
         sends_empty_steps: rule.sends_empty_steps || is_amazon,
+        is_conditional: is_conditional?.unwrap_or(false),
     };
     Ok(Http::new(service, agent, rule, item_bytes_max))
 }
@@ -128,6 +134,10 @@ impl Service for S3 {
         number(headers, EXPIRES_MS)
     }
 
+    fn is_conditional(&self) -> bool {
+        self.is_conditional
+    }
+
     /// Classifies an error of S3. Most concern the bucket or the credentials, and must neither look like an absent key nor end
     /// a write.
     fn failure(&self, method: &Method, status: StatusCode, body: &[u8]) -> Option<Failure> {
@@ -136,6 +146,7 @@ impl Service for S3 {
         match code.unwrap_or_default() {
             "" if status == StatusCode::NOT_FOUND => None,
             "NoSuchKey" | "KeyTooLongError" | "EntityTooLarge" | "InvalidURI" | "InvalidObjectState" => None,
+            "PreconditionFailed" | "ConditionalRequestConflict" => None,
             code if code.ends_with("InvalidObjectName") => None,
             "AccessDenied" if method == Method::GET => Some(Failure::Unusable(
                 "S3 answered AccessDenied; allow s3:GetObject, and s3:ListBucket for absent keys".into(),

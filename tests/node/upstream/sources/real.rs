@@ -112,6 +112,12 @@ fn seaweedfs_keeps_what_the_node_acknowledges() {
     cache.forget();
     assert!(cache.get("k:flags") == Some(format!("7 {long}")));
     assert_eq!(["k:empty", "k:lock", "k:session"].map(|key| cache.get(key)), [Some("0 ".into()), None, Some("0 v".into())]);
+    let environment = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "hush")];
+    let conditional = Cache::start_in(&format!("{options}&conditional=yes"), &environment);
+    check_odd_keys(&conditional);
+    assert_eq!(["SET k:plain new", "DEL k:never", "DEL k:dir/a"].map(|command| conditional.say(command)), ["+OK", ":0", ":1"]);
+    cache.forget();
+    assert_eq!([cache.say("GET k:plain"), cache.say("GET k:dir/a")], ["new", "$-1"]);
     let mut stranger = start("wrong");
     assert!(stranger.say("GET k:first").starts_with("-UPSTREAMAWAY"));
     assert!(stranger.figure("k:", "last_failure").contains("SignatureDoesNotMatch"));

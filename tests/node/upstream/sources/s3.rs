@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 use support::mock_upstream::{Call, MockUpstream};
 
@@ -158,4 +159,87 @@ fn a_denied_read_is_logged_once() {
     drop(cache);
     let log = log.join().unwrap();
     assert_eq!(log.matches("AccessDenied").count(), 1, "{log}");
+}
+
+/// One object of a bucket that obeys `If-Match` and `If-None-Match`. Its bytes are its ETag.
+#[derive(Default)]
+struct Object {
+    value: Option<String>,
+    /// Writes of `late` whose connections broke before the bucket executed them.
+    delayed: Vec<Call>,
+    /// The value that another writer stores right behind the next HEAD.
+    rival: Option<String>,
+}
+
+impl Object {
+    fn tag(&self) -> Option<String> {
+        self.value.as_ref().map(|value| format!("\"{value}\""))
+    }
+
+    fn write(&mut self, call: &Call) -> u16 {
+        let is_other = call.headers.get("if-match").is_some_and(|tag| Some(tag) != self.tag().as_ref());
+        if is_other || (call.headers.contains_key("if-none-match") && self.value.is_some()) {
+            return 412;
+        }
+        self.value = (call.method == "PUT").then(|| String::from_utf8_lossy(&call.body).into());
+        200
+    }
+
+    fn serve(&mut self, call: &Call, output: &mut dyn std::io::Write) -> std::io::Result<bool> {
+        match (call.method.as_str(), self.tag()) {
+            ("HEAD" | "GET", None) => answer(output, 404, "", ""),
+            ("GET", _) => answer(output, 200, "", self.value.as_ref().unwrap()),
+            ("HEAD", Some(tag)) => {
+                self.value = self.rival.take().or(self.value.take());
+                answer(output, 200, &format!("ETag: {tag}\r\n"), "")
+            }
+            _ if call.body == b"late" => {
+                self.delayed.push(call.clone());
+                Ok(true)
+            }
+            _ => match self.write(call) {
+                412 => answer(output, 412, "", "<Code>PreconditionFailed</Code>"),
+                status => answer(output, status, "", ""),
+            },
+        }
+    }
+}
+
+fn conditional_bucket() -> (MockUpstream, Arc<Mutex<Object>>) {
+    let (mock, object) = (MockUpstream::start(), Arc::new(Mutex::new(Object::default())));
+    let served = object.clone();
+    mock.script(move |call, output| match is_signed(call, "hush") {
+        Some(true) => served.lock().unwrap().serve(call, output),
+        _ => answer(output, 403, "", ""),
+    });
+    (mock, object)
+}
+
+/// Symptom: a write that the node had given up took effect after a newer one. Cure: with `conditional=yes` it names the ETag that it replaces.
+#[test]
+fn a_bucket_rejects_a_late_write_if_writes_are_conditional() {
+    for (setting, is_safe) in [("&conditional=yes", true), ("", false)] {
+        let (mock, object) = conditional_bucket();
+        let cache = Cache::start_in(&(option(&mock, "k", "shop") + setting), ENVIRONMENT);
+        // The late write finds no object, then another value, then no object again.
+        for (newer, expected) in [("SET k first", Some("first")), ("SET k second", Some("second")), ("DEL k", None)] {
+            assert!(cache.say("SET k late").starts_with("-UPSTREAM"));
+            until(|| !cache.say(newer).starts_with('-'));
+            let mut object = object.lock().unwrap();
+            let late = object.delayed.pop().unwrap();
+            object.write(&late);
+            assert_eq!(object.value.as_deref(), if is_safe { expected } else { Some("late") }, "{newer}");
+        }
+    }
+}
+
+#[test]
+fn a_write_behind_that_loses_its_condition_is_sent_again() {
+    let ((mock, object), site) = (conditional_bucket(), Site::new());
+    let rule = format!("k{PATIENT}/write=behind=s3://shop?region=north&conditional=yes&endpoint={}", mock.url());
+    let cache = Cache::start_in(&super::behind(&site, &rule), ENVIRONMENT);
+    *object.lock().unwrap() = Object { value: Some("old".into()), rival: Some("rival".into()), delayed: Vec::new() };
+    assert_eq!(cache.say("SET k new"), "+OK");
+    until(|| object.lock().unwrap().value.as_deref() == Some("new"));
+    assert_eq!(mock.count("PUT", "k"), 2);
 }
