@@ -169,8 +169,8 @@ pub trait Keys {
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>>;
     /// The same without counting as a use (`TYPE`, `TTL`, `OBJECT`).
     fn peek(&mut self, key: &[u8]) -> Option<Stored<'_>>;
-    /// Works like `peek` for a command that ignores the value, which may be left out if it is on flash. A hash whose fields expire
-    /// always has its value.
+    /// Works like `peek` for a command that ignores the value, which may be left out if it is on flash, or a long string. A hash
+    /// whose fields expire always has its value.
     #[doc(hidden)]
     fn glance(&mut self, key: &[u8]) -> Option<Stored<'_>> {
         self.peek(key)

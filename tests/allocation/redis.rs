@@ -117,6 +117,9 @@ fn a_part_of_a_long_value_costs_no_copy_of_the_rest() {
         requests.push("*4\r\n$6\r\nSETBIT\r\n$1\r\nk\r\n$2\r\n23\r\n$1\r\n0\r\n".into());
         requests.push("*3\r\n$6\r\nGETBIT\r\n$1\r\nk\r\n$2\r\n22\r\n".into());
         requests.push("*4\r\n$8\r\nGETRANGE\r\n$1\r\nk\r\n$1\r\n0\r\n$1\r\n9\r\n".into());
+        // These ignore the value, or read it window by window.
+        let looks = ["TTL k", "EXPIRE k 1000", "TYPE k", "SETNX k v", "BITCOUNT k", "BITCOUNT k -9 -1 BIT", "BITPOS k 0"];
+        requests.splice(..0, looks.map(|look| format!("{look}\r\n")));
         drive(&mut session, &mut engine, &requests, now, &mut output);
         let before = counting::allocations();
         (0..10).for_each(|_| drive(&mut session, &mut engine, &requests, now, &mut output));

@@ -12,9 +12,11 @@
 
 mod field;
 
+use std::ops::Range;
+
 use super::string::{self, Kept, is, part, span, text, write_at};
 use crate::call::definition::{Definition, Group, specs};
-use crate::call::{Done, Fault, Keys, Spec, Work, flag, parse_integer};
+use crate::call::{Done, Fault, Keys, Kind, Part, Spec, Work, flag, parse_integer};
 
 /// The commands, as a registry takes them.
 pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
@@ -40,6 +42,9 @@ pub(super) const COMMANDS: &[Definition] = &[
 ];
 
 const WRITE: u32 = flag::WRITE | flag::DENYOOM;
+
+/// The engine keeps its memory for a copy of so many bytes between commands.
+const WINDOW_BYTES: usize = 64 << 10;
 
 const NO_OFFSET: Fault = Fault::Line("ERR bit offset is not an integer or out of range");
 
@@ -98,33 +103,60 @@ fn parse_unit(word: Option<&&[u8]>) -> Result<bool, Fault> {
 
 /// `BITCOUNT key [first [last [BYTE|BIT]]]`. An absent key counts as empty, so its options are checked too.
 fn bitcount(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let bytes = text(work.keys, words[1])?.map_or(&[][..], |text| text.bytes);
-    let count = match words.len() {
-        2 => count(bytes),
-        3 => count_range(bytes, parse_integer(words[2]).ok_or(Fault::SYNTAX)?, -1, None)?,
-        4 | 5 => {
-            let first = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;
-            let last = parse_integer(words[3]).ok_or(Fault::NO_INTEGER)?;
-            count_range(bytes, first, last, words.get(4))?
+    let (key, length) = (words[1], length_of(work.keys, words[1])?.unwrap_or(0));
+    let (first, last) = match words[2..] {
+        [] => (0, -1),
+        [first] => (parse_integer(first).ok_or(Fault::SYNTAX)?, -1),
+        [first, last] | [first, last, _] => {
+            (parse_integer(first).ok_or(Fault::NO_INTEGER)?, parse_integer(last).ok_or(Fault::NO_INTEGER)?)
         }
         _ => return Err(Fault::SYNTAX),
     };
-    work.answer.integer(count as i64);
+    let bits = match () {
+        () if first < 0 && last < 0 && first > last => None,
+        () if parse_unit(words.get(4))? => span(first, last, 8 * length),
+        () => span(first, last, length).map(|bytes| 8 * bytes.start..8 * bytes.end),
+    };
+    let mut sum = 0;
+    for window in bits.into_iter().flat_map(windows) {
+        let Some(bytes) = window.read(work.keys, key)? else { break };
+        let before = count(&[bytes[0] & !(0xff >> window.bits.start)]);
+        let behind = count(&[bytes[bytes.len() - 1] & (0x7f >> ((window.bits.end - 1) % 8))]);
+        sum += count(bytes) - before - behind;
+    }
+    work.answer.integer(sum as i64);
     Ok(Done::Answered)
 }
 
-fn count_range(bytes: &[u8], first: i64, last: i64, unit: Option<&&[u8]>) -> Result<u64, Fault> {
-    if first < 0 && last < 0 && first > last {
-        return Ok(0);
+/// The length of a string, without a look at its bytes. `None` for an absent key.
+fn length_of(keys: &mut dyn Keys, key: &[u8]) -> Result<Option<usize>, Fault> {
+    match keys.part(key, &|_| 0..0) {
+        Some(Part { kind, .. }) if kind != Kind::STRING => Err(Fault::WrongType),
+        part => Ok(part.map(|part| part.length)),
     }
-    if !parse_unit(unit)? {
-        return Ok(span(first, last, bytes.len()).map_or(0, |span| count(&bytes[span])));
+}
+
+/// A short range of a string. A long string lies in pieces, which are copied together only within one window.
+struct Window {
+    first_byte: usize,
+    /// The bits, counted from the window's first byte.
+    bits: Range<usize>,
+}
+
+impl Window {
+    /// `None` if the value cannot be read, which fails the command later.
+    fn read<'k>(&self, keys: &'k mut dyn Keys, key: &[u8]) -> Result<Option<&'k [u8]>, Fault> {
+        let (bytes, _) = part(keys, key, |_| self.first_byte..self.first_byte + self.bits.end.div_ceil(8))?;
+        Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
     }
-    let Some(bits) = span(first, last, 8 * bytes.len()) else { return Ok(0) };
-    let (start, end) = (bits.start / 8, (bits.end - 1) / 8);
-    let before = count(&[bytes[start] & !(0xff >> (bits.start % 8))]);
-    let behind = count(&[bytes[end] & (0x7f >> ((bits.end - 1) % 8))]);
-    Ok(count(&bytes[start..=end]) - before - behind)
+}
+
+/// Divides a range of bits.
+fn windows(bits: Range<usize>) -> impl Iterator<Item = Window> {
+    (bits.start / 8..bits.end.div_ceil(8)).step_by(WINDOW_BYTES).map(move |first_byte| {
+        let offset = 8 * first_byte;
+        Window { first_byte, bits: bits.start.saturating_sub(offset)..(bits.end - offset).min(8 * WINDOW_BYTES) }
+    })
 }
 
 fn count(bytes: &[u8]) -> u64 {
@@ -140,7 +172,7 @@ fn bitpos(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
         1 => true,
         _ => return Err(Fault::Line("ERR The bit argument must be 1 or 0.")),
     };
-    let text = text(work.keys, words[1])?;
+    let length = length_of(work.keys, words[1])?;
     if words.len() > 6 {
         return Err(Fault::SYNTAX);
     }
@@ -148,31 +180,33 @@ fn bitpos(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let first = number(3, 0)?;
     let in_bits = parse_unit(words.get(5))?;
     let last = number(4, -1)?;
-    let Some(text) = text else {
+    let Some(length) = length else {
         work.answer.integer(if wanted { -1 } else { 0 });
         return Ok(Done::Answered);
     };
-    let bits = 8 * text.bytes.len();
     let range = match in_bits {
-        true => place(first, last, bits),
-        false => place(first, last, text.bytes.len()).map(|bytes| 8 * bytes.start..8 * bytes.end),
+        true => place(first, last, 8 * length),
+        false => place(first, last, length).map(|bytes| 8 * bytes.start..8 * bytes.end),
     };
-    let found = match range {
-        None => None,
-        Some(range) => find(text.bytes, wanted, range).or_else(|| (!wanted && words.len() < 5).then_some(bits)),
-    };
+    let mut found = (range.is_some() && !wanted && words.len() < 5).then_some(8 * length);
+    for window in range.into_iter().flat_map(windows) {
+        if let Some(at) = window.read(work.keys, words[1])?.and_then(|bytes| find(bytes, wanted, window.bits.clone())) {
+            found = Some(8 * window.first_byte + at);
+            break;
+        }
+    }
     work.answer.integer(found.map_or(-1, |at| at as i64));
     Ok(Done::Answered)
 }
 
 /// As [`span`], but for two places in front of the start, which are both the first one here.
-fn place(first: i64, last: i64, length: usize) -> Option<std::ops::Range<usize>> {
+fn place(first: i64, last: i64, length: usize) -> Option<Range<usize>> {
     let from_start = |at: i64| if at < 0 { at.saturating_add(length as i64).max(0) } else { at };
     span(from_start(first), from_start(last), length)
 }
 
 /// The first bit of this kind in a range of bits.
-fn find(bytes: &[u8], wanted: bool, range: std::ops::Range<usize>) -> Option<usize> {
+fn find(bytes: &[u8], wanted: bool, range: Range<usize>) -> Option<usize> {
     let flip = if wanted { 0 } else { 0xff };
     let skipped = if wanted { 0 } else { 0xff };
     let mut at = range.start / 8;
@@ -279,6 +313,8 @@ fn merge(result: &mut [u8], bytes: &[u8], combined: impl Fn(u8, u8) -> u8) {
 mod tests {
     use super::*;
     use crate::call::Random;
+    use crate::types::built_in;
+    use crate::types::type_laws::Bench;
 
     /// Bit by bit, as the picture above tells it.
     fn bits(bytes: &[u8]) -> Vec<bool> {
@@ -302,6 +338,26 @@ mod tests {
                 let found = naive[start..end].iter().position(|bit| *bit == wanted).map(|at| start + at);
                 assert_eq!(find(&bytes, wanted, start..end), found, "{bytes:?} {wanted} {start}..{end}");
             }
+        }
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "millions of bits")]
+    fn ranges_across_windows_count_and_find_the_same_bits() {
+        let (mut bench, mut random, border) = (Bench::new(built_in()), Random(5), 8 * WINDOW_BYTES);
+        let mut near_border = || (random.below(4) * border + random.below(40)).saturating_sub(20);
+        let mut ask = |line: String| {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            String::from_utf8(bench.run(&words).unwrap()).unwrap()
+        };
+        let set: std::collections::BTreeSet<usize> = (0..30).map(|_| near_border()).chain([4 * border]).collect();
+        set.iter().for_each(|bit| _ = ask(format!("SETBIT k {bit} 1")));
+        for _ in 0..100 {
+            let (one, other) = (near_border(), near_border());
+            let (first, last) = (one.min(other), one.max(other));
+            assert_eq!(ask(format!("BITCOUNT k {first} {last} BIT")), format!(":{}\r\n", set.range(first..=last).count()));
+            let found = set.range(first..=last).next().map_or(-1, |bit| *bit as i64);
+            assert_eq!(ask(format!("BITPOS k 1 {first} {last} BIT")), format!(":{found}\r\n"));
         }
     }
 }

@@ -371,7 +371,9 @@ impl Here<'_> {
         let Engine { log, flash, joined, .. } = &mut *self.engine;
         let (record, value) = if is_extended {
             let record = log.record_of(found.location, record_bytes);
-            (record, content(flash::value_of(flash.as_deref(), log, record), joined))
+            // A long string lies in pieces, and would be copied for nothing.
+            let is_ignored = look == Look::Glance && record.typing().kind == Kind::STRING;
+            (record, content(if is_ignored { Value::EMPTY } else { flash::value_of(flash.as_deref(), log, record) }, joined))
         } else {
             let bytes = log.front(found.location, record_bytes);
             (item::Record::new(bytes), Content::Packed(&bytes[value_offset..][..value_bytes]))
