@@ -388,8 +388,16 @@ pub const PEER_OPERATIONS_MAX: usize = 16 << 10;
 /// Bytes of the commands of one core that other nodes have a part in. The core's own clients wait from half of it.
 pub const PEER_OPERATIONS_BYTES_MAX: usize = 8 << 20;
 
-/// Longest changes of a collection that other nodes are told of, in bytes, but for a single long element: of more, all of it goes.
+/// Changes of up to so many bytes are logged and replicated as a delta, however short their collection is.
 pub const CHANGES_BYTES_MAX: usize = 256 << 10;
+
+/// The longest delta of a collection of `packed_bytes`, apart from a single long element. Beyond it the whole collection is copied, in
+/// parts. A delta is held in memory several times, so above a usual request it may be only a sixteenth of the collection: a whole
+/// copy then costs at most 16 times the change.
+pub(crate) fn changes_bytes_max(packed_bytes: usize) -> usize {
+    packed_bytes.clamp(CHANGES_BYTES_MAX, HELD_BYTES_MAX).max(packed_bytes / 16)
+}
+
 /// Answers that wait to be sent over one link of another node, in bytes, beyond which its next requests wait.
 pub const PEER_OUTPUT_BYTES_MAX: usize = 512 << 10;
 

@@ -504,6 +504,7 @@ impl Engine {
     /// Work in the background: expiry, eviction ahead of need, giving segments back that the arena wants, index growth.
     /// Touches at most about `budget` items. Returns whether more remains to be done at once.
     pub fn tick(&mut self, now: Timestamp, budget: u32) -> bool {
+        self.trim_delta(now);
         self.upkeep(now, budget)
     }
 

@@ -211,7 +211,7 @@ impl Large {
         let copies_count = match head.kind {
             _ if head.value_bytes <= limits::HELD_BYTES_MAX => 0,
             Kind::Execute if frame::call_of(meta).is_some() => COMMAND_COPIES_COUNT,
-            Kind::Part => PART_COPIES_COUNT,
+            Kind::Part | Kind::Change => PART_COPIES_COUNT,
             _ => 0,
         };
         let body = Body::lease(arena, head.value_bytes);

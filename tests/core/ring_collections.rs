@@ -225,6 +225,24 @@ fn a_change_of_a_long_hash_takes_less_than_200_bytes() {
     pair.expect_same("profile");
 }
 
+/// Symptom: filling a collection in commands of 500 KB took quadratic time. Cause: after more than 256 KB of changes, all of it was sent.
+#[test]
+fn a_command_of_many_elements_sends_only_those() {
+    let (mut pair, value) = (Pair::new(), "v".repeat(1000));
+    fill(&mut pair, "hash", 1500, &value);
+    let push = [&["RPUSH", "list"][..], &[value.as_str(); 500]].concat();
+    (0..3).for_each(|_| _ = pair.ask(0, &push));
+    pair.settle();
+    pair.sent.clear();
+    fill(&mut pair, "hash", 4000, &value);
+    (0..5).for_each(|door| _ = pair.ask(door % 2, &push));
+    let script = "for i = 1, 500 do redis.call('RPUSH', KEYS[1], ARGV[1]) end return 1";
+    assert_eq!(pair.ask(0, &["EVAL", script, "1", "list", &value]), ":1\r\n");
+    assert!(!pair.sent.contains_key(&(Kind::Part as u8)), "{:?}", pair.sent);
+    assert_eq!(pair.sent[&(Kind::Change as u8)].0, 8 + 5 + 1);
+    assert_eq!([pair.expect_same("hash"), pair.expect_same("list")], [1 + 2 * 4000, 1 + 4500]);
+}
+
 #[test]
 fn both_have_the_same_after_any_commands_gaps_cuts_and_restarts() {
     let templates: [(&str, &str, &[&str]); 4] = [

@@ -529,7 +529,7 @@ impl Engine {
         self.note_restamp(location, version, changes);
         self.restamp(location, version, now);
         if let Some(base) = base {
-            self.note_changes(base, &[]);
+            self.note_changes(base, &[], usize::MAX);
         }
     }
 

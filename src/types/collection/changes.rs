@@ -17,7 +17,8 @@ use std::cell::Cell;
 use arrayvec::ArrayVec;
 
 use super::entry::{self, Entry};
-use crate::limits::CHANGES_BYTES_MAX;
+use crate::call::Large;
+use crate::limits::{CHANGES_BYTES_MAX, changes_bytes_max};
 
 old_paths!(types::collection::changes);
 
@@ -64,18 +65,30 @@ pub struct Changes {
     bytes: Vec<u8>,
     is_told: bool,
     first_bytes: usize,
+    bytes_max: usize,
 }
 
 impl Changes {
     /// Those of a collection of which nobody else has the like.
     pub fn untold() -> Self {
-        Self { bytes: Vec::new(), is_told: false, first_bytes: 0 }
+        Self { bytes: Vec::new(), is_told: false, first_bytes: 0, bytes_max: 0 }
     }
 
     /// Those of one that others have as it is now, if there are others.
     pub fn begin(is_told: bool) -> Self {
-        let mut changes = Self { bytes: if is_told { SPACE.take() } else { Vec::new() }, is_told, first_bytes: 0 };
+        let bytes = if is_told { SPACE.take() } else { Vec::new() };
+        let mut changes = Self { bytes, is_told, first_bytes: 0, bytes_max: CHANGES_BYTES_MAX };
         changes.bytes.clear();
+        changes
+    }
+
+    /// As `begin`, for this collection: the longer it is, the more changes are worth telling.
+    #[inline]
+    pub(crate) fn of(is_told: bool, collection: &impl Large) -> Self {
+        let mut changes = Self::begin(is_told);
+        if is_told {
+            changes.bytes_max = changes_bytes_max(collection.packed_bytes());
+        }
         changes
     }
 
@@ -99,7 +112,7 @@ impl Changes {
             write(&mut self.bytes);
             // The first change may have any length, and must not cost a short one behind it a whole copy.
             self.first_bytes = if before == 0 { self.bytes.len() } else { self.first_bytes };
-            self.is_told = self.bytes.len() <= CHANGES_BYTES_MAX.max(self.first_bytes + SHORT_BYTES_MAX);
+            self.is_told = self.bytes.len() <= self.bytes_max.max(self.first_bytes + SHORT_BYTES_MAX);
         }
     }
 

@@ -248,8 +248,9 @@ impl<S: Structure> Edit<S> {
             }
             View::Large(_) => {
                 let taken: Option<Box<dyn Any>> = keys.take(key).map(|large| large as _);
-                let taken = taken.and_then(|large| large.downcast().ok()).unwrap_or_default();
-                Form::Large(taken, Changes::begin(keys.tells_changes()))
+                let taken: Box<S> = taken.and_then(|large| large.downcast().ok()).unwrap_or_default();
+                let changes = Changes::of(keys.tells_changes(), &*taken);
+                Form::Large(taken, changes)
             }
         };
         Ok(Some(Self { form, deadline }))

@@ -207,7 +207,7 @@ impl<'a> Edit<'a> {
         let is_taken = stream.is_none();
         let take = || (keys.take(key)? as Box<dyn Any>).downcast().ok();
         let stream = stream.map(Box::new).or_else(take).ok_or(STREAMS_NOT_SHARED)?;
-        let changes = Changes::begin(is_there && keys.tells_changes());
+        let changes = Changes::of(is_there && keys.tells_changes(), &*stream);
         Ok(Self { stream, scope: Scope::default(), changes, deadline, is_taken })
     }
 

@@ -1,5 +1,6 @@
 //! A node with a data folder: the log, snapshots, backups, warm restarts, and the released formats.
 
+mod batches;
 mod durable;
 mod flash;
 pub(crate) mod folder;

@@ -431,10 +431,11 @@ impl Here<'_> {
         let old = self.locate_again(name);
         self.shown = None;
         let base = changes.and(old).map(|old| self.engine.log.record_of(old.found.location, old.record_bytes).version());
+        let bytes_max = self.engine.options.replication.map(|_| limits::changes_bytes_max(large.packed_bytes()));
         self.write_large(key, old, (large, changes), around)?;
-        match (base, changes) {
+        match (base, changes, bytes_max) {
             // The new version equals the base version plus these changes.
-            (Some(base), Some(changes)) => self.engine.note_changes(base, changes),
+            (Some(base), Some(changes), Some(bytes_max)) => self.engine.note_changes(base, changes, bytes_max),
             _ => self.engine.forget_changes(),
         }
         if around.0 == Kind::EXPIRING_HASH

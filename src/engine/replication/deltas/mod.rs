@@ -20,7 +20,6 @@ use crate::engine::commands::redis::Here;
 use crate::engine::store::item;
 use crate::engine::store::segment::Location;
 use crate::engine::{Engine, Merge};
-use crate::limits::CHANGES_BYTES_MAX;
 use crate::time::Timestamp;
 use crate::version::Version;
 
@@ -119,8 +118,9 @@ impl Engine {
         all.find(|delta| delta.version == version && version.is_some()).map(|delta| (delta.base, &delta.changes[..]))
     }
 
-    /// Records that a structure got the latest version, with these `changes` since `base`.
-    pub(in crate::engine) fn note_changes(&mut self, base: Version, changes: &[u8]) {
+    /// Records that a structure got the latest version, with these `changes` since `base`. The changes of several commands
+    /// are forgotten above `bytes_max`.
+    pub(in crate::engine) fn note_changes(&mut self, base: Version, changes: &[u8], bytes_max: usize) {
         if ![base, self.last_version].contains(&self.deltas.last.version) {
             self.deltas.turn_to(base);
         }
@@ -134,8 +134,17 @@ impl Engine {
         }
         delta.version = self.last_version;
         delta.changes.extend_from_slice(changes);
-        if delta.changes.len() > changes.len().max(CHANGES_BYTES_MAX) {
+        if delta.changes.len() > changes.len().max(bytes_max) {
             delta.version = Version::NONE;
+        }
+    }
+
+    /// Frees a long delta that no later command has replaced. Its replicas were sent right after its command.
+    #[inline]
+    pub(in crate::engine) fn trim_delta(&mut self, now: Timestamp) {
+        let delta = &mut self.deltas.last;
+        if delta.changes.capacity() > CHANGES_KEPT_BYTES_MAX && delta.version.given_at().plus_ms(LONG_DELTA_MS) <= now {
+            *delta = Delta::default();
         }
     }
 
@@ -310,5 +319,7 @@ impl Engine {
 
 /// The most memory for changes that is kept for the next command, in bytes.
 const CHANGES_KEPT_BYTES_MAX: usize = 64 << 10;
+/// The time for which a longer delta is kept, in milliseconds.
+const LONG_DELTA_MS: u64 = 1000;
 /// The most structures whose deltas are recorded beside the last one. Further ones are replicated whole.
 const OTHERS_MAX: usize = 64;

@@ -81,7 +81,7 @@ impl Engine {
             && is_done
             && self.options.replication.is_some()
         {
-            self.note_changes(base, &patches);
+            self.note_changes(base, &patches, limits::CHANGES_BYTES_MAX);
         }
     }
 

@@ -197,8 +197,9 @@ impl Editor {
             }
             Elements::Large(_) => {
                 let taken: Option<Box<dyn Any>> = work.keys.take(key).map(|large| large as _);
-                let taken = taken.and_then(|large| large.downcast().ok()).unwrap_or_default();
-                editor.form = Form::Large(taken, Changes::begin(tells_changes));
+                let taken: Box<LargeHash> = taken.and_then(|large| large.downcast().ok()).unwrap_or_default();
+                let changes = Changes::of(tells_changes, &*taken);
+                editor.form = Form::Large(taken, changes);
             }
         }
         Ok(editor)
