@@ -56,30 +56,8 @@ pub(super) fn receive(
         client.session.set_moment(context.now.seconds().0, context.mesh.shared.leaving.load(Relaxed));
         client.session.lacks_share = context.mesh.shared.services.lacks_share(context.shard.cluster.is_some());
     }
-    let output_start = output.total_bytes();
     let (bytes_start, bodies_start) = (output.bytes.len(), output.bodies.len());
-    if client.input.bytes.is_empty() {
-        let consumed = advance(client, requester, fresh, context, output, output_start);
-        if client.input.closing {
-            client.http.lingers |= client.session.is_http() && consumed < fresh.len();
-        } else if consumed < fresh.len() {
-            client.input.bytes.extend_from_slice(&fresh[consumed..]);
-        }
-    } else {
-        client.input.bytes.extend_from_slice(fresh);
-        if client.input.bytes.len() >= client.input.needed {
-            let mut input = std::mem::take(&mut client.input.bytes);
-            let consumed = advance(client, requester, &input, context, output, output_start);
-            input.drain(..consumed);
-            client.http.lingers |= client.session.is_http() && client.input.closing && !input.is_empty();
-            if input.capacity() > limits::INPUT_SHORT_BYTES && input.len() < input.capacity() / 4 {
-                input.shrink_to_fit();
-            }
-            if !input.is_empty() || input.capacity() <= limits::INPUT_KEPT_BYTES_MAX {
-                client.input.bytes = input;
-            }
-        }
-    }
+    consume(client, requester, fresh, context, output);
     context.mesh.sequencer.has_redis_clients |= client.session.is_resp();
     if client.replies.awaited_keys_count() > 0 || client.replies.is_midway {
         pipeline_order::end_receive(client, requester, context);
@@ -108,6 +86,34 @@ pub(super) fn receive(
     }
     client.input.closing |= client.input.ended;
     if client.input.closing { Flow::Closing } else { Flow::Read }
+}
+
+/// Executes the requests in the kept input and in `fresh`, and keeps the rest.
+#[inline(always)]
+fn consume(client: &mut ClientState, requester: &mut Requester<'_>, fresh: &[u8], context: &mut Context, output: &mut Buffer) {
+    let output_start = output.total_bytes();
+    if client.input.bytes.is_empty() {
+        let consumed = advance(client, requester, fresh, context, output, output_start);
+        if client.input.closing {
+            client.http.lingers |= client.session.is_http() && consumed < fresh.len();
+        } else if consumed < fresh.len() {
+            client.input.bytes.extend_from_slice(&fresh[consumed..]);
+        }
+    } else {
+        client.input.bytes.extend_from_slice(fresh);
+        if client.input.bytes.len() >= client.input.needed {
+            let mut input = std::mem::take(&mut client.input.bytes);
+            let consumed = advance(client, requester, &input, context, output, output_start);
+            input.drain(..consumed);
+            client.http.lingers |= client.session.is_http() && client.input.closing && !input.is_empty();
+            if input.capacity() > limits::INPUT_SHORT_BYTES && input.len() < input.capacity() / 4 {
+                input.shrink_to_fit();
+            }
+            if !input.is_empty() || input.capacity() <= limits::INPUT_KEPT_BYTES_MAX {
+                client.input.bytes = input;
+            }
+        }
+    }
 }
 
 /// As `receive`, while the control plane has not answered.
