@@ -218,6 +218,16 @@ pub trait Keys {
         Ok(false)
     }
 
+    /// Works like `overwrite` for several pieces, each at its offset. False where that cannot be: the command must then write the same
+    /// pieces in another way.
+    ///
+    /// # Errors
+    /// As `put`.
+    #[doc(hidden)]
+    fn overwrite_all(&mut self, _key: &[u8], _offsets: &[usize], _pieces: &[&[u8]]) -> Result<bool, Fault> {
+        Ok(false)
+    }
+
     /// Changes some bytes of what a key has, which is packed, and gives the key a new version: so that one element is written without a copy
     /// of the others, or with one. False where that cannot be, and then nothing changed: the whole is to be `put`.
     ///

@@ -8,14 +8,17 @@
 //!   OVERFLOW   WRAP: around    SAT: stays at the end    FAIL: null, and nothing is written        of a sum that does not fit
 //! ```
 //!
-//! All that is written lies in one window, which is copied once and written once. Of a long string, no more is read than from the first to the
-//! last byte that a command is about.
+//! Fields that lie close together share a window, which is copied once and written once. The bytes between windows are not read, so a
+//! Bloom filter's fields cost the same in a string of any length.
 //!
 //! Lives here: `BITFIELD`. Not here: single bits (`mod`).
 
+use std::ops::Range;
+
 use super::super::string::{is, part, write_at};
 use super::parse_offset;
-use crate::call::{Answer, Done, Fault, Work, parse_integer};
+use crate::call::{Answer, Done, Fault, Keys, Work, parse_integer};
+use crate::limits::PATCHED_BYTES_MIN;
 
 pub(super) fn bitfield(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     run(work, words, false)
@@ -70,7 +73,7 @@ impl Field {
     }
 
     /// The bytes in which it lies, and how many bits of the last one are behind it.
-    fn bytes(self) -> (std::ops::Range<usize>, u32) {
+    fn bytes(self) -> (Range<usize>, u32) {
         let end = self.offset + u64::from(self.bits);
         ((self.offset / 8) as usize..end.div_ceil(8) as usize, (end.next_multiple_of(8) - end) as u32)
     }
@@ -134,33 +137,27 @@ fn parse_overflow(word: &[u8]) -> Result<Overflow, Fault> {
 fn run(work: &mut Work<'_>, words: &[&[u8]], only_reads: bool) -> Result<Done, Fault> {
     let key = words[1];
     let steps = parse(words)?;
-    let written = steps.iter().filter(|step| step.action != Action::Get).map(|step| step.field.bytes().0);
-    let start = written.clone().map(|bytes| bytes.start).min().unwrap_or(0);
-    let end = written.map(|bytes| bytes.end).max().unwrap_or(0);
+    let mut windows = windows(&steps);
+    let end = windows.iter().filter_map(|window| Some(window.written.as_ref()?.end)).max().unwrap_or(0);
     if only_reads && end > 0 {
         return Err(Fault::Line("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    let bytes_max = work.keys.value_bytes_max();
-    let looked_at = steps.iter().map(|step| step.field.bytes().0);
-    let first = looked_at.clone().map(|bytes| bytes.start).min().unwrap_or(0);
-    let last = looked_at.map(|bytes| bytes.end).max().unwrap_or(0);
-    let (bytes, length) = part(work.keys, key, |length| first.min(length)..last.min(length))?;
-    if end > bytes_max {
+    let mut length = if windows.is_empty() { part(work.keys, key, |_| 0..0)?.1 } else { 0 };
+    for window in &mut windows {
+        length = read_into(work.keys, key, window.start, &mut window.bytes)?;
+    }
+    if end > work.keys.value_bytes_max() {
         return Err(Fault::TooLarge);
     }
     let grows = end > length;
-    let mut view = View { bytes, first, start, window: vec![0; end - start] };
-    for at in 0..view.window.len() {
-        view.window[at] = view.byte(start + at);
-    }
     work.answer.array(steps.len());
     let mut changes = false;
     for step in &steps {
-        changes |= view.take(step, grows, &mut work.answer);
+        let behind = windows.partition_point(|window| window.start <= step.field.bytes().0.start);
+        changes |= windows[behind - 1].take(step, grows, &mut work.answer);
     }
-    let window = view.window;
     if changes || grows {
-        write_at(work.keys, key, start, &window)?;
+        write_back(work.keys, key, &windows, grows)?;
     }
     if changes {
         work.event(b'$', "setbit", key);
@@ -168,15 +165,65 @@ fn run(work: &mut Work<'_>, words: &[&[u8]], only_reads: bool) -> Result<Done, F
     Ok(Done::Answered)
 }
 
-/// A part of a string, from its byte `first` on, with a part that is being written, from `start` on.
-struct View<'k> {
-    bytes: &'k [u8],
-    first: usize,
-    start: usize,
-    window: Vec<u8>,
+/// The windows that hold all fields, in order and filled with zeros.
+fn windows(steps: &[Step]) -> Vec<Window> {
+    let mut sorted: Vec<&Step> = steps.iter().collect();
+    sorted.sort_unstable_by_key(|step| step.field.offset);
+    let mut windows: Vec<Window> = Vec::new();
+    for step in sorted {
+        let (range, _) = step.field.bytes();
+        if windows.last().is_none_or(|last| last.start + last.bytes.len() + GAP_BYTES_MAX < range.start) {
+            windows.push(Window { start: range.start, bytes: Vec::new(), written: None });
+        }
+        let Some(window) = windows.last_mut() else { continue };
+        window.bytes.resize(window.bytes.len().max(range.end - window.start), 0);
+        if step.action != Action::Get {
+            let written = window.written.get_or_insert(range.clone());
+            written.end = written.end.max(range.end);
+        }
+    }
+    windows
 }
 
-impl View<'_> {
+/// Copies the bytes of a string from `start` on, as far as it has them. Returns its length.
+fn read_into(keys: &mut dyn Keys, key: &[u8], start: usize, target: &mut [u8]) -> Result<usize, Fault> {
+    let (bytes, length) = part(keys, key, |length| start.min(length)..(start + target.len()).min(length))?;
+    target[..bytes.len()].copy_from_slice(bytes);
+    Ok(length)
+}
+
+/// Writes the changed bytes: each window's in place, or else everything from the first to the last in one write.
+fn write_back(keys: &mut dyn Keys, key: &[u8], windows: &[Window], grows: bool) -> Result<(), Fault> {
+    let mut written = windows.iter().filter_map(Window::written_bytes);
+    let (Some((start, first)), second) = (written.next(), written.next()) else { return Ok(()) };
+    if second.is_none() {
+        return write_at(keys, key, start, first);
+    }
+    let (offsets, pieces): (Vec<usize>, Vec<&[u8]>) = windows.iter().filter_map(Window::written_bytes).unzip();
+    let end = offsets.iter().zip(&pieces).next_back().map_or(start, |(at, piece)| at + piece.len());
+    if !grows && end - start >= PATCHED_BYTES_MIN && keys.overwrite_all(key, &offsets, &pieces)? {
+        return Ok(());
+    }
+    let mut all = vec![0; end - start];
+    read_into(keys, key, start, &mut all)?;
+    offsets.iter().zip(pieces).for_each(|(at, piece)| all[at - start..][..piece.len()].copy_from_slice(piece));
+    write_at(keys, key, start, &all)
+}
+
+/// A copy of a part of a string, from its byte `start` on. Behind the string's end it has zeros.
+struct Window {
+    start: usize,
+    bytes: Vec<u8>,
+    /// The bytes of the string that the command may write.
+    written: Option<Range<usize>>,
+}
+
+impl Window {
+    /// The offset of the bytes to write back, and those bytes.
+    fn written_bytes(&self) -> Option<(usize, &[u8])> {
+        self.written.as_ref().map(|range| (range.start, &self.bytes[range.start - self.start..range.end - self.start]))
+    }
+
     /// Does one thing and answers it. True if something has changed; where the text `grows`, whatever is written counts.
     fn take(&mut self, step: &Step, grows: bool, answer: &mut Answer<'_>) -> bool {
         let field = step.field;
@@ -200,19 +247,10 @@ impl View<'_> {
         grows || old != new
     }
 
-    /// A byte as it was. Behind the end all are 0.
-    fn byte(&self, at: usize) -> u8 {
-        at.checked_sub(self.first).and_then(|at| self.bytes.get(at)).copied().unwrap_or(0)
-    }
-
     /// The bits of a field, with those in front of them.
     fn read(&self, field: Field) -> u128 {
         let (bytes, behind) = field.bytes();
-        let written = self.start..self.start + self.window.len();
-        let byte = |at: usize| {
-            if written.contains(&at) { self.window[at - self.start] } else { self.byte(at) }
-        };
-        bytes.fold(0, |bits, at| bits << 8 | u128::from(byte(at))) >> behind
+        bytes.fold(0, |bits, at| bits << 8 | u128::from(self.bytes[at - self.start])) >> behind
     }
 
     fn write(&mut self, field: Field, number: u128) {
@@ -220,11 +258,14 @@ impl View<'_> {
         let mask = ((1u128 << field.bits) - 1) << behind;
         let number = number << behind & mask;
         for (at, place) in bytes.rev().enumerate() {
-            let byte = &mut self.window[place - self.start];
+            let byte = &mut self.bytes[place - self.start];
             *byte = *byte & !((mask >> (8 * at)) as u8) | (number >> (8 * at)) as u8;
         }
     }
 }
+
+/// Fields with at most so many bytes between them share a window.
+const GAP_BYTES_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -239,13 +280,13 @@ mod tests {
             let is_signed = random.below(2) == 0;
             let bits = 1 + random.below(if is_signed { 64 } else { 63 }) as u32;
             let field = Field { is_signed, bits, offset: random.below(32 * 8 - bits as usize + 1) as u64 };
-            let mut view = View { bytes: b"", first: 0, start: 0, window: window.clone() };
+            let mut view = Window { start: 0, bytes: window.clone(), written: None };
             let number = field.of_bits(random.number().into());
             view.write(field, number as u128);
             assert_eq!(field.of_bits(view.read(field)), number);
             for at in (0..256).filter(|at| !(field.offset..field.offset + u64::from(bits)).contains(at)) {
                 let mask = 0x80 >> (at % 8);
-                assert_eq!(view.window[at as usize / 8] & mask, window[at as usize / 8] & mask, "bit {at}");
+                assert_eq!(view.bytes[at as usize / 8] & mask, window[at as usize / 8] & mask, "bit {at}");
             }
         }
     }

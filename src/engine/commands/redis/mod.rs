@@ -772,6 +772,21 @@ impl Keys for Here<'_> {
         self.change(name, |engine, _, old, now| Ok(engine.overwrite_string(old, at, bytes, now)))
     }
 
+    fn overwrite_all(&mut self, name: &[u8], offsets: &[usize], pieces: &[&[u8]]) -> Result<bool, Fault> {
+        // An upstream would get the whole value for each piece, and might refuse a later one.
+        if self.key(name, &mut KeyBuffer::new()).is_none_or(|key| self.engine.is_saved(key.bytes)) {
+            return Ok(false);
+        }
+        for (index, (at, piece)) in offsets.iter().zip(pieces).enumerate() {
+            if !self.overwrite(name, *at, piece)? {
+                // Some pieces are written, so the write of all must not fail.
+                self.is_prepared |= index > 0;
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn splice(&mut self, name: &[u8], splice: &Splice<'_>) -> Result<bool, Fault> {
         self.change(name, |engine, key, old, now| match engine.splice(key, old, splice, now) {
             Ok(is_done) => Ok(is_done),
