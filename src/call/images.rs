@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::jobs::Jobs;
 use super::pubsub::Subscribers;
-use super::{Content, Deadline, Fault, Keys, Kind, Large, New, Put, Stored};
+use super::{Content, Deadline, Fault, Keys, Kind, Large, New, Put, Splice, Stored};
 use crate::limits;
 use crate::upstream::Accepts;
 
@@ -227,6 +227,12 @@ impl Images {
         self.saved.get_mut(key).into_iter().for_each(|saved| saved.is_written = true);
     }
 
+    /// Notes that a string was changed in place.
+    fn note_edited(&mut self, key: &[u8]) {
+        self.note_written(key);
+        self.images.get_mut(key).into_iter().for_each(|image| image.is_changed = true);
+    }
+
     /// Gives a key the value that another database has handed over.
     pub(crate) fn take_over(&mut self, key: &[u8], value: Option<Value>) {
         self.note_changes(key, None);
@@ -310,7 +316,7 @@ impl Keys for Images {
 
     fn check_string(&mut self, key: &[u8], value: &[u8], deadline: Deadline) -> Result<(), Fault> {
         self.admit_outline(key, Outline { has_expiry: deadline.is_some(), ..Outline::default() })?;
-        self.bounds.map_or(Ok(()), |bounds| bounds.check_item(key, value))
+        self.bounds.map_or(Ok(()), |bounds| bounds.check_item(key, value.len()))
     }
 
     fn get(&mut self, key: &[u8]) -> Option<Stored<'_>> {
@@ -390,7 +396,7 @@ impl Keys for Images {
         }
         let Some(value) = self.there(key) else { return Ok(false) };
         if let (Some(bounds), Form::Packed(bytes)) = (bounds, &value.form) {
-            bounds.check_item(target, bytes)?;
+            bounds.check_item(target, bytes.len())?;
         }
         value.version = version;
         self.note_changes(target, None);
@@ -409,10 +415,33 @@ impl Keys for Images {
         let Some(place) = text.get_mut(at..at + bytes.len()) else { return Ok(false) };
         place.copy_from_slice(bytes);
         *stored = version;
-        self.note_written(key);
-        if let Some(image) = self.images.get_mut(key) {
-            image.is_changed = true;
+        self.note_edited(key);
+        Ok(true)
+    }
+
+    fn overwrite_all(&mut self, key: &[u8], offsets: &[usize], pieces: &[&[u8]]) -> Result<bool, Fault> {
+        offsets.iter().zip(pieces).try_fold(true, |are_done, (at, piece)| Ok(are_done && self.overwrite(key, *at, piece)?))
+    }
+
+    /// Appends to a string in place. A packed collection is short, and is `put` whole.
+    fn splice(&mut self, key: &[u8], splice: &Splice<'_>) -> Result<bool, Fault> {
+        let Some(Value { kind: Kind::STRING, form: Form::Packed(text), client_flags, deadline, .. }) = self.there(key) else {
+            return Ok(false);
+        };
+        if (splice.at, splice.removed, splice.front_bytes, splice.front.len()) != (text.len(), 0, 0, 0) {
+            return Ok(false);
         }
+        let outline = Outline { kind: Kind::STRING, client_flags: *client_flags, has_expiry: deadline.is_some() };
+        self.admit_outline(key, outline)?;
+        if let Some(bounds) = &mut self.bounds {
+            bounds.charge_packed(key, splice.at, splice.at + splice.added())?;
+        }
+        let version = self.next_version();
+        if let Some(Value { form: Form::Packed(text), version: stored, .. }) = self.there(key) {
+            splice.pieces.iter().for_each(|piece| text.extend_from_slice(piece));
+            *stored = version;
+        }
+        self.note_edited(key);
         Ok(true)
     }
 }

@@ -76,16 +76,26 @@ impl Bounds {
                 return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
             }
             Form::Large(_) => {}
-            Form::Packed(bytes) => self.check_item(key, bytes)?,
+            Form::Packed(bytes) => return self.charge_packed(key, before_bytes, bytes.len()),
         }
-        self.spare_bytes = (self.spare_bytes + before_bytes).checked_sub(bytes_of(after)).ok_or(Fault::Full)?;
+        self.exchange(before_bytes, bytes_of(after))
+    }
+
+    /// Counts the write of a packed value of `after_bytes`, or refuses it.
+    pub(super) fn charge_packed(&mut self, key: &[u8], before_bytes: usize, after_bytes: usize) -> Result<(), Fault> {
+        self.check_item(key, after_bytes)?;
+        self.exchange(before_bytes, after_bytes)
+    }
+
+    fn exchange(&mut self, before_bytes: usize, after_bytes: usize) -> Result<(), Fault> {
+        self.spare_bytes = (self.spare_bytes + before_bytes).checked_sub(after_bytes).ok_or(Fault::Full)?;
         Ok(())
     }
 
     /// Refuses a value that is too long for an item with this name.
-    pub(super) fn check_item(&self, name: &[u8], value: &[u8]) -> Result<(), Fault> {
+    pub(super) fn check_item(&self, name: &[u8], value_bytes: usize) -> Result<(), Fault> {
         let key_bytes = Key::in_database(name, self.database, &mut KeyBuffer::new()).map_or(0, |key| key.bytes.len());
-        if limits::item_total_bytes(key_bytes, value.len()) > self.item_bytes_max { Err(Fault::TooLarge) } else { Ok(()) }
+        if limits::item_total_bytes(key_bytes, value_bytes) > self.item_bytes_max { Err(Fault::TooLarge) } else { Ok(()) }
     }
 }
 

@@ -219,3 +219,24 @@ fn similar_long_texts_cost_a_script_no_more_than_others() {
         client.ask("DEL queue");
     }
 }
+
+/// Symptom: a transaction of 20,000 SETBITs took 4 s. Cause: on the transaction thread, each one that made the string longer copied it.
+#[test]
+fn a_string_that_grows_in_a_transaction_is_not_copied_each_time() {
+    let server = Server::start(&["--cores", "2", "--memory_size", "128", "--max_item_size", "16m"]);
+    let mut client = connect(&server);
+    let faults_count = || {
+        let figures = std::fs::read_to_string(format!("/proc/{}/stat", server.pid())).unwrap();
+        figures.rsplit(") ").next().unwrap().split(' ').nth(7).unwrap().parse::<usize>().unwrap()
+    };
+    assert_eq!(client.ask("SETBIT bits 64000000 1; WATCH other; MULTI"), "0; OK; OK");
+    for number in 1..=100 {
+        assert_eq!(client.ask(&format!("SETBIT bits {} 1; APPEND bits @", 64_000_000 + 80 * number)), "QUEUED; QUEUED");
+    }
+    let before = faults_count();
+    assert!(client.ask("SETRANGE bits 16777000 x; APPEND bits @; EXEC").contains("0 8001002 ERR string exceeds maximum"));
+    // Each copy has fresh pages.
+    let copies_count = (faults_count() - before) / (8_000_000 / 4096);
+    assert!(copies_count < 20, "{copies_count} copies");
+    assert_eq!(client.ask("STRLEN bits; BITCOUNT bits"), "8001003; 202");
+}
