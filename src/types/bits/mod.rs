@@ -120,9 +120,7 @@ fn bitcount(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let mut sum = 0;
     for window in bits.into_iter().flat_map(windows) {
         let Some(bytes) = window.read(work.keys, key)? else { break };
-        let before = count(&[bytes[0] & !(0xff >> window.bits.start)]);
-        let behind = count(&[bytes[bytes.len() - 1] & (0x7f >> ((window.bits.end - 1) % 8))]);
-        sum += count(bytes) - before - behind;
+        sum += count_range(bytes, window.bits.clone());
     }
     work.answer.integer(sum as i64);
     Ok(Done::Answered)
@@ -146,8 +144,9 @@ struct Window {
 impl Window {
     /// `None` if the value cannot be read, which fails the command later.
     fn read<'k>(&self, keys: &'k mut dyn Keys, key: &[u8]) -> Result<Option<&'k [u8]>, Fault> {
-        let (bytes, _) = part(keys, key, |_| self.first_byte..self.first_byte + self.bits.end.div_ceil(8))?;
-        Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
+        let bytes_count = self.bits.end.div_ceil(8);
+        let (bytes, _) = part(keys, key, |_| self.first_byte..self.first_byte + bytes_count)?;
+        Ok(Some(bytes).filter(|bytes| bytes.len() == bytes_count))
     }
 }
 
@@ -157,6 +156,14 @@ fn windows(bits: Range<usize>) -> impl Iterator<Item = Window> {
         let offset = 8 * first_byte;
         Window { first_byte, bits: bits.start.saturating_sub(offset)..(bits.end - offset).min(8 * WINDOW_BYTES) }
     })
+}
+
+/// The set bits in a range of bits that is not empty.
+fn count_range(bytes: &[u8], bits: Range<usize>) -> u64 {
+    let (first, last) = (bits.start / 8, (bits.end - 1) / 8);
+    let before = count(&[bytes[first] & !(0xff >> (bits.start % 8))]);
+    let behind = count(&[bytes[last] & (0x7f >> ((bits.end - 1) % 8))]);
+    count(&bytes[first..=last]) - before - behind
 }
 
 fn count(bytes: &[u8]) -> u64 {
@@ -333,7 +340,7 @@ mod tests {
             let start = random.below(naive.len());
             let end = start + 1 + random.below(naive.len() - start);
             let counted = naive[start..end].iter().filter(|bit| **bit).count() as u64;
-            assert_eq!(count_range(&bytes, start as i64, end as i64 - 1, Some(&&b"BIT"[..])), Ok(counted));
+            assert_eq!(count_range(&bytes, start..end), counted);
             for wanted in [false, true] {
                 let found = naive[start..end].iter().position(|bit| *bit == wanted).map(|at| start + at);
                 assert_eq!(find(&bytes, wanted, start..end), found, "{bytes:?} {wanted} {start}..{end}");
