@@ -111,7 +111,7 @@ fn requests_that_overtake_each_other_are_caught() {
 
 #[test]
 fn a_command_that_is_executed_late_is_caught() {
-    law_sees("one-order", 27, Mistake::DeadlineIgnored);
+    law_sees("one-order", 58, Mistake::DeadlineIgnored);
 }
 
 #[test]
