@@ -118,6 +118,8 @@ pub(super) struct Pace {
     /// Bytes that cleaning may still append while the log has space. Writes and deletes earn this credit, so an idle log comes to
     /// rest even if `live_bytes` is too low.
     credit_bytes: u64,
+    /// Bytes by which the log may still exceed a size limit that has fallen.
+    grace_bytes: u64,
     shortage: Option<Shortage>,
     /// The log may be rewritten, so a small one may grow until that pays.
     pub may_rewrite: bool,
@@ -127,19 +129,50 @@ pub(super) struct Pace {
 struct Shortage {
     /// The round ends before this file.
     end: u64,
+    /// The last turn before the shortage. The round covers all files with its records, which may be dead before they are written.
+    serial: u64,
     live_bytes: u64,
     trouble: Trouble,
 }
 
+/// The end of a log, up to which a round of cleaning goes.
+#[derive(Clone, Copy)]
+pub(super) struct Frontier {
+    /// The file that is being written.
+    pub sequence: u64,
+    /// The serials of the last turn that has ended, and of the last one that has gone into a file.
+    pub ended: u64,
+    pub written: u64,
+}
+
 impl Pace {
     pub fn new(log_bytes: u64, options: &LogOptions) -> Self {
-        Self { live_bytes: 0, is_told: false, credit_bytes: log_bytes + options.file_bytes, shortage: None, may_rewrite: false }
+        let credit_bytes = log_bytes + options.file_bytes;
+        Self { live_bytes: 0, is_told: false, credit_bytes, grace_bytes: 0, shortage: None, may_rewrite: false }
     }
 
-    /// The size of the closed files above which writes wait. The rest of the size limit is for the open file, the spares, the
-    /// queue and cleaning's own appends.
-    pub fn closed_bytes_max(options: &LogOptions) -> u64 {
+    /// The part of the size limit that is for closed files. The rest is for the open file, the spares, the queue and cleaning's
+    /// own appends.
+    fn closed_bytes_max(options: &LogOptions) -> u64 {
         options.disk_bytes.saturating_sub((SPARES_COUNT + 4) * options.file_bytes)
+    }
+
+    /// The size of the closed files above which writes wait.
+    pub fn bound_bytes(&self, options: &LogOptions) -> u64 {
+        Self::closed_bytes_max(options).saturating_add(self.grace_bytes)
+    }
+
+    /// Follows a new size limit. If the items fit into it with room to spare, the log's `used_bytes` do not count against it at
+    /// once: writes would wait until all dead records were cleaned. This grace never raises the bound above `old_bound_bytes`.
+    pub fn follow_limit(&mut self, old_bound_bytes: u64, used_bytes: u64, options: &LogOptions) {
+        let bytes_max = Self::closed_bytes_max(options);
+        let fits = self.is_told && self.live_bytes <= bytes_max / 4 * 3;
+        self.grace_bytes = if fits { old_bound_bytes.saturating_sub(bytes_max).min(used_bytes) } else { 0 };
+    }
+
+    /// Shares the space of released files: half goes to new writes, and half brings the log down to its limit.
+    pub fn note_released(&mut self, files_count: u64, options: &LogOptions) {
+        self.grace_bytes = self.grace_bytes.saturating_sub(files_count * options.file_bytes / 2);
     }
 
     pub fn set_live_bytes(&mut self, live_bytes: u64, options: &LogOptions) {
@@ -156,27 +189,37 @@ impl Pace {
         self.credit_bytes = self.credit_bytes.saturating_sub(bytes);
     }
 
-    /// Records why the log is out of space, or with `None` that it has space. `end` is the file being written.
-    pub fn set_shortage(&mut self, trouble: Option<Trouble>, end: u64) {
-        let (end, live_bytes) = self.shortage.as_ref().map_or((end, self.live_bytes), |old| (old.end, old.live_bytes));
-        self.shortage = trouble.map(|trouble| Shortage { end, live_bytes, trouble });
+    /// Records why the log is out of space, or with `None` that it has space.
+    pub fn set_shortage(&mut self, trouble: Option<Trouble>, frontier: Frontier) {
+        let Frontier { sequence, ended, written } = frontier;
+        self.shortage = trouble.map(|trouble| match self.shortage.take() {
+            Some(old) if written < old.serial => Shortage { end: sequence, trouble, ..old },
+            Some(old) => Shortage { trouble, ..old },
+            None => Shortage { end: sequence, serial: ended, live_bytes: self.live_bytes, trouble },
+        });
+    }
+
+    /// Whether a round of cleaning has yet to pass the file `swept`, and all records that it covers are in files.
+    pub fn is_round_open(&self, swept: u64, frontier: Frontier) -> bool {
+        self.shortage.as_ref().is_some_and(|shortage| swept < shortage.end && frontier.written >= shortage.serial)
     }
 
     pub fn is_short(&self) -> bool {
         self.shortage.is_some()
     }
 
-    /// The reason for the lack of space, if the round of cleaning has ended before the file `next`.
-    pub fn lasting_shortage(&self, next: u64) -> Option<&Trouble> {
-        self.shortage.as_ref().filter(|shortage| next >= shortage.end).map(|shortage| &shortage.trouble)
+    /// The reason for the lack of space, if the round of cleaning ends with the files below `swept`.
+    pub fn lasting_shortage(&self, swept: u64) -> Option<&Trouble> {
+        self.shortage.as_ref().filter(|shortage| swept >= shortage.end).map(|shortage| &shortage.trouble)
     }
 
-    /// Whether the file `next` is to be cleaned now.
-    pub fn is_due(&self, next: u64, unswept_bytes: u64, options: &LogOptions) -> bool {
+    /// Whether the next file is to be cleaned now, when those below `swept` are.
+    pub fn is_due(&self, swept: u64, unswept_bytes: u64, options: &LogOptions) -> bool {
         if let Some(shortage) = &self.shortage {
-            return next < shortage.end;
+            return swept < shortage.end;
         }
-        self.is_told && self.credit_bytes > 0 && unswept_bytes > self.goal_bytes(options)
+        let is_above_limit = self.grace_bytes > 0 && unswept_bytes > Self::closed_bytes_max(options);
+        self.is_told && (self.credit_bytes > 0 || is_above_limit) && unswept_bytes > self.goal_bytes(options)
     }
 
     /// Whether a rewrite should replace the closed files now. A rewrite frees nothing before its end, so it needs free space.

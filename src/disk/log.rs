@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use super::ask::{Action, Ask, Lane, Request};
-use super::cleaning::{Pace, Stage, Sweep};
+use super::cleaning::{Frontier, Pace, Stage, Sweep};
 use super::epochs::{Point, Series, Wish};
 use super::errors::{Fault, Trouble};
 use super::file::File;
@@ -269,7 +269,7 @@ impl Log {
         let of_stock =
             self.stock.trouble().filter(|trouble| self.tail.needs_file() || !matches!(trouble, Trouble::Full { .. }));
         let is_releasing = self.is_releasing() || self.reusable_count() > 0 && self.stock.trouble().is_some();
-        let shortage = self.pace.lasting_shortage(self.next_to_sweep()).filter(|_| !is_releasing);
+        let shortage = self.pace.lasting_shortage(self.swept).filter(|_| !is_releasing);
         self.broken.as_ref().or(self.tail.trouble()).or(of_stock).or(shortage)
     }
 
@@ -309,6 +309,7 @@ impl Log {
             self.note_sync(now);
         }
         if self.tail.durable().released > before.released {
+            self.pace.note_released(self.tail.durable().released - before.released, &self.options);
             self.stock.retry_now();
         }
         self.note_space();
@@ -366,9 +367,12 @@ impl Log {
         self.stock.retry_now();
     }
 
-    /// Changes the size limit. The size of files stays, and the limit must allow twelve of them.
+    /// Changes the size limit. The size of files stays, and the limit must allow twelve of them. If the items fit into a
+    /// lower limit, writes go on while cleaning brings the log down to it.
     pub fn set_disk_bytes(&mut self, disk_bytes: u64) {
+        let old_bound_bytes = self.pace.bound_bytes(&self.options);
         self.options.disk_bytes = disk_bytes;
+        self.pace.follow_limit(old_bound_bytes, self.used_bytes() + self.framer.pending_bytes() as u64, &self.options);
         self.note_space();
     }
 
@@ -405,7 +409,10 @@ impl Log {
         self.sweep = sweep;
         self.count_as_moved(new_bytes);
         match self.sweep.stage() {
-            Stage::Done => self.end_sweep(),
+            Stage::Done => {
+                self.end_sweep();
+                self.note_space();
+            }
             Stage::Damaged => {
                 self.broken = Some(Trouble::Broken { path: self.options.path(self.next_to_sweep()), fault: Fault::IO })
             }
@@ -697,7 +704,7 @@ impl Log {
         let waits = (self.pace.is_short() && self.is_releasing()) || self.has_rewrite() || self.wants_rewrite();
         if self.sweep.stage() == Stage::Idle
             && !waits
-            && (next < self.sweeps_below || self.pace.is_due(next, self.closed_bytes, &self.options))
+            && (next < self.sweeps_below || self.pace.is_due(self.swept, self.closed_bytes, &self.options))
         {
             self.sweep.begin(file);
         }
@@ -734,14 +741,27 @@ impl Log {
         self.unsynced.retain(|&(_, serial)| serial > durable);
     }
 
-    fn note_space(&mut self) {
+    /// The size of the closed files that recovery would read.
+    fn used_bytes(&self) -> u64 {
         let held = self.stock.retired().iter().filter(|file| file.sequence >= self.tail.durable().released);
-        let held_bytes: u64 = held.map(|file| file.bytes).sum();
-        let is_at_bound = self.closed_bytes + held_bytes > Pace::closed_bytes_max(&self.options);
+        self.closed_bytes + held.map(|file| file.bytes).sum::<u64>()
+    }
+
+    fn note_space(&mut self) {
+        let is_at_bound = self.used_bytes() > self.pace.bound_bytes(&self.options);
         let bound = is_at_bound.then_some(Trouble::Bound { disk_bytes: self.options.disk_bytes });
         let full = self.stock.trouble().filter(|trouble| matches!(trouble, Trouble::Full { .. }));
-        self.pace.set_shortage(full.cloned().or(bound), self.next_to_sweep() + self.closed.len() as u64);
+        let frontier = Frontier {
+            sequence: self.next_to_sweep() + self.closed.len() as u64,
+            ended: self.mark.serial,
+            written: self.tail.begun_progress().mark.serial,
+        };
+        self.pace.set_shortage(full.cloned().or(bound), frontier);
         self.rewrites_below.take_if(|_| self.pace.is_short());
+        // A long note holds all its files until cleaning has read its end, which lies in the open file.
+        if self.closed.is_empty() && self.pace.is_round_open(self.swept, frontier) {
+            self.tail.end_file();
+        }
     }
 
     fn end_sweep(&mut self) {

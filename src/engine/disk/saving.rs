@@ -69,6 +69,12 @@ impl Engine {
         (self.log.live_bytes + self.log.values_bytes()) as u64
     }
 
+    /// The approximate number of bytes that a log needs: those of a pass, and the notes of unsaved writes.
+    #[inline]
+    pub(crate) fn log_need_bytes(&self) -> u64 {
+        self.live_bytes() + self.unsaved_bytes() as u64
+    }
+
     /// Whether a record must be saved. In a ring, an expired item still rejects older replicas.
     pub(super) fn is_worth_saving(&self, record: Record<'_>) -> bool {
         let guards = self.options.replication.is_some() && record.version() > self.settled;

@@ -108,16 +108,21 @@ impl LogPlan {
 
     /// Gives a core its log. The core publishes the figures, and wakes the keeper when trouble begins, or its share or the free space is outdated.
     pub fn attach(self, core: &mut Core, disk: Disk) {
-        let (mut had_trouble, mut told_bytes) = (false, core.context.shard.engine.live_bytes());
+        let (mut had_trouble, mut told_bytes) = (false, core.context.shard.engine.log_need_bytes());
         let mut told_written_bytes = 0;
         core.attach_disk(Box::new(disk));
         core.watch_disk(Box::new(move |disk, shard| {
             self.handle.published.update(Some(disk), shard);
+            let live_bytes = shard.engine.log_need_bytes();
+            let is_outdated = self.shares.is_outdated(told_bytes, live_bytes);
+            if is_outdated {
+                // The keeper may be busy for seconds, in which growing items would outgrow the old share.
+                disk.storage_mut().set_disk_bytes(self.shares.of(shard.id.0, &self.handle.published.live_bytes()));
+            }
             let has_trouble = disk.storage().trouble().is_some();
-            let live_bytes = shard.engine.live_bytes();
             let written_bytes = disk.storage().status().written_bytes;
             let has_grown = written_bytes.abs_diff(told_written_bytes) >= SPACE_LOOK_BYTES;
-            if (has_trouble && !had_trouble) || has_grown || self.shares.is_outdated(told_bytes, live_bytes) {
+            if (has_trouble && !had_trouble) || has_grown || is_outdated {
                 (told_bytes, told_written_bytes) = (live_bytes, written_bytes);
                 self.handle.send(|_| ());
             }

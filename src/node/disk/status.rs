@@ -189,7 +189,7 @@ impl Published {
         figures.trouble = disk.and_then(|disk| disk.storage().trouble()).cloned();
         figures.refusal = disk.and_then(Disk::refusal);
         figures.log = disk.map(|disk| disk.storage().status()).unwrap_or_default();
-        figures.live_bytes = shard.engine.live_bytes();
+        figures.live_bytes = shard.engine.log_need_bytes();
         figures.is_rewriting = disk.is_some_and(Disk::is_rewriting);
         (figures.changes_count, figures.refused_writes_count) =
             (shard.engine.changes_count(), shard.engine.refused_writes_count());

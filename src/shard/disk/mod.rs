@@ -144,7 +144,7 @@ impl Disk {
         let position = shard.engine.journal_position();
         // Asked before the own work fills the buffers, so that clients get their share of a slow disk.
         let gate = self.gate();
-        self.log.set_live_bytes(shard.engine.live_bytes() + shard.engine.unsaved_bytes() as u64);
+        self.log.set_live_bytes(shard.engine.log_need_bytes());
         // A rewrite keeps pace with the clients even on a slow disk: until its end, long strings are logged whole.
         let keeps_pace = self.rewrite.is_some() && count > 0;
         if shard.engine.has_stubs() && !self.log.has_buffer() {

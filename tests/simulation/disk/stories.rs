@@ -1,6 +1,7 @@
 //! Single promises of a log: when it writes, how large it grows, and what it does on a disk that is full, slow or failing.
 
 use pbcache::storage::{Action, Log, Position, Syncing, Trouble};
+use pbcache::version::Version;
 
 use super::store::{ORIGIN, Store, recover};
 use super::{SimulatedDisk, small_options};
@@ -88,6 +89,72 @@ fn a_log_stays_within_its_bound_and_says_when_the_items_do_not_fit() {
     assert!(store.log.has_room(store.now));
     assert!(store.disk.used_bytes() < 400 << 10);
     assert_eq!(store.log.status().log_bytes, store.disk.used_bytes());
+    store.assert_durable();
+}
+
+/// Symptom: after a large delete, writes waited until the whole log was cleaned. Cause: the core's share of the disk fell at once,
+/// below its dead bytes. Cure: the bound falls as files are released.
+#[test]
+fn writes_go_on_while_a_log_shrinks_to_a_lower_limit() {
+    let mut store = Store::small(Syncing::EverySecond);
+    churn(&mut store, 2000, 2000);
+    (50..2000).for_each(|key| store.delete(key));
+    store.log.set_live_bytes(store.live_bytes());
+    store.log.end_turn(Version::from_bits(store.clock), store.now);
+    store.disk.settle(&mut store.log, store.now);
+    store.log.set_disk_bytes(512 << 10);
+    assert!(store.disk.used_bytes() > 1 << 20);
+    for key in 0..3000 {
+        assert!(store.log.has_room(store.now), "write {key} waits");
+        store.set(key % 50, 1000);
+        store.end_turn();
+        store.disk.settle(&mut store.log, store.now);
+    }
+    assert!(store.disk.used_bytes() <= 512 << 10);
+    // The grace is over: items that do not fit meet the new limit.
+    assert!(churn(&mut store, 5000, 20_000) <= 512 << 10);
+    assert!(matches!(store.log.trouble(), Some(Trouble::Bound { .. })));
+    store.assert_durable();
+}
+
+#[test]
+fn an_idle_log_shrinks_to_a_lower_limit() {
+    let mut store = Store::small(Syncing::Always);
+    churn(&mut store, 500, 4000);
+    assert!(store.disk.used_bytes() > 1000 << 10);
+    store.log.set_disk_bytes(900 << 10);
+    store.settle();
+    assert!(store.disk.used_bytes() <= 900 << 10 && store.log.has_room(store.now));
+    store.assert_durable();
+}
+
+/// Symptom: an almost empty log refused writes, since "the items do not fit". Cause: the round of cleaning left out the files
+/// that were written after its start, and those of a long note that ended in the open file. Cure: the round covers both.
+#[test]
+fn a_long_value_that_is_dead_before_it_is_written_does_not_fill_the_log() {
+    for (key, length) in [0, 9].into_iter().flat_map(|key| (300..1500).step_by(130).map(move |kib| (key, kib << 10))) {
+        let mut options = small_options(ORIGIN, Syncing::EverySecond, 1);
+        options.disk_bytes = 12 * options.file_bytes;
+        let mut store = Store::new(options);
+        store.set(key, length);
+        store.delete(key);
+        store.log.set_live_bytes(0);
+        store.settle();
+        store.pass(1000);
+        assert_eq!((store.log.trouble(), store.log.has_room(store.now)), (None, true), "key {key}, {length} bytes");
+        store.assert_durable();
+    }
+}
+
+#[test]
+fn long_notes_that_do_not_fit_end_the_cleaning_with_a_refusal() {
+    let mut options = small_options(ORIGIN, Syncing::Always, 1);
+    options.disk_bytes = 12 * options.file_bytes;
+    let mut store = Store::new(options);
+    (0..4).for_each(|key| store.set(key, 100_000));
+    store.log.set_live_bytes(store.live_bytes());
+    store.settle();
+    assert!(matches!(store.log.trouble(), Some(Trouble::Bound { .. })));
     store.assert_durable();
 }
 

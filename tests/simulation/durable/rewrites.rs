@@ -127,7 +127,8 @@ fn a_log_that_meets_its_bound_at_any_moment_of_a_rewrite_is_cleaned_file_by_file
     for early_count in 1..16 {
         let mut node = filled(None);
         (early_count..turns_count).for_each(|_| _ = churn(&mut node));
-        node.disk.storage_mut().set_disk_bytes(600 << 10);
+        // A limit that falls would give the log time to shrink; one that rises holds at once.
+        [0, 600 << 10].into_iter().for_each(|bytes| node.disk.storage_mut().set_disk_bytes(bytes));
         (0..300).for_each(|_| _ = churn(&mut node));
         assert!(node.disk.storage().status().log_bytes <= 600 << 10);
         let before = node.state();

@@ -56,7 +56,7 @@ pub(in crate::runtime) struct DiskState {
 }
 
 type Synced = Box<dyn FnOnce(bool)>;
-type Watcher = Box<dyn FnMut(&Disk, &Shard)>;
+type Watcher = Box<dyn FnMut(&mut Disk, &Shard)>;
 
 /// Methods for the control plane, which calls them in hooks and tasks.
 impl Core {
