@@ -30,8 +30,9 @@ use crate::time::Monotonic;
 pub struct Progress {
     /// By link: the flags of its last report under this view.
     reports: Vec<ReportFlags>,
-    /// All overlapping links are known to report `GAVE_ALL`. Each granted lease asks for that, and must not cost a walk over all nodes.
-    have_all_given: bool,
+    /// The nodes of which an overlapping link may not report `GAVE_ALL`; `None` for all. Each granted lease asks for them, and
+    /// must not cost a walk over the whole ring, even while a node is down.
+    givers: Option<Vec<PeerId>>,
     /// Requests that were coordinated here when the view changed.
     unsettled: Vec<OperationId>,
     /// Writes that were on their last hop then. They may reach the former coordinator after it has said that it has settled.
@@ -50,7 +51,7 @@ impl Progress {
     /// Another view counts: nobody has reported under it.
     pub(super) fn on_view(&mut self, before: Arc<View>, operations: &mut Operations, at: Monotonic) {
         self.reports.fill(ReportFlags::NONE);
-        self.have_all_given = false;
+        self.givers = None;
         self.unsettled.extend(operations.coordinated());
         self.passed_on = operations.passed_on();
         // Of those with the same owners, one stands for all.
@@ -76,8 +77,10 @@ impl Progress {
         if index >= self.reports.len() {
             self.reports.resize(index + 1, ReportFlags::NONE);
         }
+        if self.says(link, ReportFlags::GAVE_ALL) && !flags.contains(ReportFlags::GAVE_ALL) {
+            self.givers = None;
+        }
         self.reports[index] = flags;
-        self.have_all_given &= flags.contains(ReportFlags::GAVE_ALL);
     }
 
     /// A link is lost, and what came over it counts no more.
@@ -86,9 +89,7 @@ impl Progress {
             self.on_link_up(link);
             self.lost.push((Some(link), at));
         }
-        if let Some(flags) = self.reports.get_mut(link.0 as usize) {
-            (*flags, self.have_all_given) = (ReportFlags::NONE, false);
-        }
+        self.note(link, ReportFlags::NONE);
     }
 
     /// A link is there again: its node goes on with what it brings.
@@ -101,7 +102,7 @@ impl Progress {
         self.lost.retain(|(lost, _)| lost.is_some());
         self.lost.push((None, at));
         // It may have other cores now.
-        self.have_all_given = false;
+        self.givers = None;
     }
 
     fn says(&self, link: LinkId, flag: ReportFlags) -> bool {
@@ -110,8 +111,11 @@ impl Progress {
 
     /// Whether all cores that overlap with this one, of nodes that are there, say this.
     fn all_say(&self, links: &Links, flag: ReportFlags) -> bool {
-        let mut overlapping = links.others().flat_map(|node| links.overlapping(node));
-        overlapping.all(|link| links.is_given_up(link) || self.says(link, flag))
+        links.others().all(|node| self.says_or_is_away(links, node, flag))
+    }
+
+    fn says_or_is_away(&self, links: &Links, node: PeerId, flag: ReportFlags) -> bool {
+        links.overlapping(node).all(|link| links.is_given_up(link) || self.says(link, flag))
     }
 
     /// Whether nothing is under way here that was begun under another view.
@@ -137,7 +141,12 @@ impl Progress {
 
     /// Whether this core has all that it is to own.
     pub(super) fn is_whole(&self, links: &Links) -> bool {
-        self.lost.is_empty() && (self.have_all_given || self.all_say(links, ReportFlags::GAVE_ALL))
+        let has_given = |&node: &PeerId| self.says_or_is_away(links, node, ReportFlags::GAVE_ALL);
+        let have_given = match &self.givers {
+            Some(givers) => givers.iter().all(has_given),
+            None => self.all_say(links, ReportFlags::GAVE_ALL),
+        };
+        self.lost.is_empty() && have_given
     }
 
     /// By now everybody knows of a node that was lost, and says so if there is something to bring in its place.
@@ -148,10 +157,9 @@ impl Progress {
 
     /// What this core reports.
     pub(super) fn flags(&mut self, links: &Links, operations: &mut Operations) -> ReportFlags {
-        if !self.have_all_given {
-            let mut overlapping = links.others().flat_map(|node| links.overlapping(node));
-            self.have_all_given = overlapping.all(|link| self.says(link, ReportFlags::GAVE_ALL));
-        }
+        let mut givers = self.givers.take().unwrap_or_else(|| links.others().collect());
+        givers.retain(|&node| !links.overlapping(node).all(|link| self.says(link, ReportFlags::GAVE_ALL)));
+        self.givers = Some(givers);
         ReportFlags::SETTLED.when(self.is_settled(operations)) | ReportFlags::WHOLE.when(self.is_whole(links))
     }
 
