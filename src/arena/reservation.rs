@@ -46,14 +46,19 @@ impl Reservation {
         Self { arena: arena.clone(), uncharged_bytes: 0, charged_bytes: 0, running_bytes: 0 }
     }
 
-    /// Grows to `bytes`. All reservations together are charged at most three quarters of the memory: a longer one gets that much,
-    /// so that an empty node takes every request within its limits.
+    /// The most memory that all reservations together are charged: three quarters of it.
+    pub fn charged_bytes_max(arena: &Arena) -> usize {
+        arena.limit_bytes() / 4 * 3
+    }
+
+    /// Grows to `bytes`, but is charged at most [`Self::charged_bytes_max`], so that an empty node takes every request within its
+    /// limits.
     ///
     /// # Errors
     /// The memory is not free. The reservation keeps the bytes that it had.
     pub fn grow(&mut self, bytes: usize) -> Result<(), Shortage> {
         let Self { arena, uncharged_bytes, charged_bytes, .. } = self;
-        let (reserved, charged_bytes_max) = (&arena.reserved, arena.limit_bytes() / 4 * 3);
+        let (reserved, charged_bytes_max) = (&arena.reserved, Self::charged_bytes_max(arena));
         let missing_bytes = bytes.saturating_sub(*uncharged_bytes + *charged_bytes);
         let with_missing = |total: usize| (total + missing_bytes).min(UNCHARGED_BYTES_MAX);
         let (Ok(before) | Err(before)) = reserved.uncharged_bytes.fetch_update(Relaxed, Relaxed, |all| Some(with_missing(all)));

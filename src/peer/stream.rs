@@ -218,7 +218,7 @@ impl Large {
         let mut copies = (copies_count > 0).then(|| Reservation::new(arena));
         // The frame may be the replica of a request that came through this node, and whose reservation covers it.
         let bytes = (copies_count * head.value_bytes).saturating_sub(arena.running_bytes());
-        let bytes_max = (arena.limit_bytes() / 4 * 3).saturating_sub(head.value_bytes);
+        let bytes_max = Reservation::charged_bytes_max(arena).saturating_sub(head.value_bytes);
         match (body, copies.as_mut().map(|copies| copies.grow(bytes.min(bytes_max)))) {
             (_, Some(Err(Shortage::Memory(bytes)))) => Err(head.value_bytes + bytes),
             (None, _) => Err(head.value_bytes),

@@ -8,14 +8,14 @@
 //!   OVERFLOW   WRAP: around    SAT: stays at the end    FAIL: null, and nothing is written        of a sum that does not fit
 //! ```
 //!
-//! Fields that lie close together share a window, which is copied once and written once. The bytes between windows are not read, so a
+//! Fields that lie close together share an excerpt, which is copied once and written once. The bytes between excerpts are not read, so a
 //! Bloom filter's fields cost the same in a string of any length.
 //!
 //! Lives here: `BITFIELD`. Not here: single bits (`mod`).
 
 use std::ops::Range;
 
-use super::super::string::{is, part, write_at};
+use super::super::string::{is, length_of, part, write_at};
 use super::parse_offset;
 use crate::call::{Answer, Done, Fault, Keys, Work, parse_integer};
 use crate::limits::PATCHED_BYTES_MIN;
@@ -137,14 +137,14 @@ fn parse_overflow(word: &[u8]) -> Result<Overflow, Fault> {
 fn run(work: &mut Work<'_>, words: &[&[u8]], only_reads: bool) -> Result<Done, Fault> {
     let key = words[1];
     let steps = parse(words)?;
-    let mut windows = windows(&steps);
-    let end = windows.iter().filter_map(|window| Some(window.written.as_ref()?.end)).max().unwrap_or(0);
+    let mut excerpts = excerpts(&steps);
+    let end = excerpts.iter().filter_map(|excerpt| Some(excerpt.written.as_ref()?.end)).max().unwrap_or(0);
     if only_reads && end > 0 {
         return Err(Fault::Line("ERR BITFIELD_RO only supports the GET subcommand"));
     }
-    let mut length = if windows.is_empty() { part(work.keys, key, |_| 0..0)?.1 } else { 0 };
-    for window in &mut windows {
-        length = read_into(work.keys, key, window.start, &mut window.bytes)?;
+    let mut length = if excerpts.is_empty() { length_of(work.keys, key)?.unwrap_or(0) } else { 0 };
+    for excerpt in &mut excerpts {
+        length = read_into(work.keys, key, excerpt.start, &mut excerpt.bytes)?;
     }
     if end > work.keys.value_bytes_max() {
         return Err(Fault::TooLarge);
@@ -153,11 +153,11 @@ fn run(work: &mut Work<'_>, words: &[&[u8]], only_reads: bool) -> Result<Done, F
     work.answer.array(steps.len());
     let mut changes = false;
     for step in &steps {
-        let behind = windows.partition_point(|window| window.start <= step.field.bytes().0.start);
-        changes |= windows[behind - 1].take(step, grows, &mut work.answer);
+        let behind = excerpts.partition_point(|excerpt| excerpt.start <= step.field.bytes().0.start);
+        changes |= excerpts[behind - 1].take(step, grows, &mut work.answer);
     }
     if changes || grows {
-        write_back(work.keys, key, &windows, grows)?;
+        write_back(work.keys, key, &excerpts, grows)?;
     }
     if changes {
         work.event(b'$', "setbit", key);
@@ -165,24 +165,24 @@ fn run(work: &mut Work<'_>, words: &[&[u8]], only_reads: bool) -> Result<Done, F
     Ok(Done::Answered)
 }
 
-/// The windows that hold all fields, in order and filled with zeros.
-fn windows(steps: &[Step]) -> Vec<Window> {
+/// The excerpts that hold all fields, in order and filled with zeros.
+fn excerpts(steps: &[Step]) -> Vec<Excerpt> {
     let mut sorted: Vec<&Step> = steps.iter().collect();
     sorted.sort_unstable_by_key(|step| step.field.offset);
-    let mut windows: Vec<Window> = Vec::new();
+    let mut excerpts: Vec<Excerpt> = Vec::new();
     for step in sorted {
         let (range, _) = step.field.bytes();
-        if windows.last().is_none_or(|last| last.start + last.bytes.len() + GAP_BYTES_MAX < range.start) {
-            windows.push(Window { start: range.start, bytes: Vec::new(), written: None });
+        if excerpts.last().is_none_or(|last| last.start + last.bytes.len() + GAP_BYTES_MAX < range.start) {
+            excerpts.push(Excerpt { start: range.start, bytes: Vec::new(), written: None });
         }
-        let Some(window) = windows.last_mut() else { continue };
-        window.bytes.resize(window.bytes.len().max(range.end - window.start), 0);
+        let Some(excerpt) = excerpts.last_mut() else { continue };
+        excerpt.bytes.resize(excerpt.bytes.len().max(range.end - excerpt.start), 0);
         if step.action != Action::Get {
-            let written = window.written.get_or_insert(range.clone());
+            let written = excerpt.written.get_or_insert(range.clone());
             written.end = written.end.max(range.end);
         }
     }
-    windows
+    excerpts
 }
 
 /// Copies the bytes of a string from `start` on, as far as it has them. Returns its length.
@@ -192,14 +192,14 @@ fn read_into(keys: &mut dyn Keys, key: &[u8], start: usize, target: &mut [u8]) -
     Ok(length)
 }
 
-/// Writes the changed bytes: each window's in place, or else everything from the first to the last in one write.
-fn write_back(keys: &mut dyn Keys, key: &[u8], windows: &[Window], grows: bool) -> Result<(), Fault> {
-    let mut written = windows.iter().filter_map(Window::written_bytes);
+/// Writes the changed bytes: each excerpt's in place, or else everything from the first to the last in one write.
+fn write_back(keys: &mut dyn Keys, key: &[u8], excerpts: &[Excerpt], grows: bool) -> Result<(), Fault> {
+    let mut written = excerpts.iter().filter_map(Excerpt::written_bytes);
     let (Some((start, first)), second) = (written.next(), written.next()) else { return Ok(()) };
     if second.is_none() {
         return write_at(keys, key, start, first);
     }
-    let (offsets, pieces): (Vec<usize>, Vec<&[u8]>) = windows.iter().filter_map(Window::written_bytes).unzip();
+    let (offsets, pieces): (Vec<usize>, Vec<&[u8]>) = excerpts.iter().filter_map(Excerpt::written_bytes).unzip();
     let end = offsets.iter().zip(&pieces).next_back().map_or(start, |(at, piece)| at + piece.len());
     if !grows && end - start >= PATCHED_BYTES_MIN && keys.overwrite_all(key, &offsets, &pieces)? {
         return Ok(());
@@ -211,14 +211,14 @@ fn write_back(keys: &mut dyn Keys, key: &[u8], windows: &[Window], grows: bool) 
 }
 
 /// A copy of a part of a string, from its byte `start` on. Behind the string's end it has zeros.
-struct Window {
+struct Excerpt {
     start: usize,
     bytes: Vec<u8>,
     /// The bytes of the string that the command may write.
     written: Option<Range<usize>>,
 }
 
-impl Window {
+impl Excerpt {
     /// The offset of the bytes to write back, and those bytes.
     fn written_bytes(&self) -> Option<(usize, &[u8])> {
         self.written.as_ref().map(|range| (range.start, &self.bytes[range.start - self.start..range.end - self.start]))
@@ -264,7 +264,7 @@ impl Window {
     }
 }
 
-/// Fields with at most so many bytes between them share a window.
+/// Fields with at most so many bytes between them share an excerpt.
 const GAP_BYTES_MAX: usize = 16;
 
 #[cfg(test)]
@@ -276,17 +276,17 @@ mod tests {
     fn a_number_reads_back_and_touches_nothing_else() {
         let mut random = Random(16);
         for _ in 0..5000 {
-            let window: Vec<u8> = (0..32).map(|_| random.number() as u8).collect();
+            let excerpt: Vec<u8> = (0..32).map(|_| random.number() as u8).collect();
             let is_signed = random.below(2) == 0;
             let bits = 1 + random.below(if is_signed { 64 } else { 63 }) as u32;
             let field = Field { is_signed, bits, offset: random.below(32 * 8 - bits as usize + 1) as u64 };
-            let mut view = Window { start: 0, bytes: window.clone(), written: None };
+            let mut view = Excerpt { start: 0, bytes: excerpt.clone(), written: None };
             let number = field.of_bits(random.number().into());
             view.write(field, number as u128);
             assert_eq!(field.of_bits(view.read(field)), number);
             for at in (0..256).filter(|at| !(field.offset..field.offset + u64::from(bits)).contains(at)) {
                 let mask = 0x80 >> (at % 8);
-                assert_eq!(view.bytes[at as usize / 8] & mask, window[at as usize / 8] & mask, "bit {at}");
+                assert_eq!(view.bytes[at as usize / 8] & mask, excerpt[at as usize / 8] & mask, "bit {at}");
             }
         }
     }

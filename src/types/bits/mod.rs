@@ -14,9 +14,9 @@ mod field;
 
 use std::ops::Range;
 
-use super::string::{self, Kept, is, part, span, text, write_at};
+use super::string::{self, Kept, is, length_of, part, span, text, write_at};
 use crate::call::definition::{Definition, Group, specs};
-use crate::call::{Done, Fault, Keys, Kind, Part, Spec, Work, flag, parse_integer};
+use crate::call::{Done, Fault, Keys, Spec, Work, flag, parse_integer};
 
 /// The commands, as a registry takes them.
 pub const SPECS: &[Spec] = &specs::<{ COMMANDS.len() }>(COMMANDS);
@@ -124,14 +124,6 @@ fn bitcount(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     }
     work.answer.integer(sum as i64);
     Ok(Done::Answered)
-}
-
-/// The length of a string, without a look at its bytes. `None` for an absent key.
-fn length_of(keys: &mut dyn Keys, key: &[u8]) -> Result<Option<usize>, Fault> {
-    match keys.part(key, &|_| 0..0) {
-        Some(Part { kind, .. }) if kind != Kind::STRING => Err(Fault::WrongType),
-        part => Ok(part.map(|part| part.length)),
-    }
 }
 
 /// A short range of a string. A long string lies in pieces, which are copied together only within one window.

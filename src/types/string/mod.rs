@@ -28,7 +28,7 @@ use crate::call::movable::{self, Movable};
 use crate::call::{Content, Deadline, Done, Fault, Keys, Kind, New, Put, Spec, Stored, Type, Work, flag, parse_integer};
 use crate::time::Timestamp;
 
-pub(super) use ranges::{part, span, write_at};
+pub(super) use ranges::{length_of, part, span, write_at};
 
 /// The type.
 pub const TYPE: Type = Type { kind: Kind::STRING, name: "string", check: |_| true, encoding, grow: |_| None, begin: None };

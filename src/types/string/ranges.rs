@@ -25,19 +25,23 @@ pub(in crate::types) fn part<'k>(
     }
 }
 
-fn length(keys: &mut dyn Keys, key: &[u8]) -> Result<usize, Fault> {
-    part(keys, key, |_| 0..0).map(|(_, length)| length)
+/// The length of a string, without a look at its bytes. `None` for an absent key.
+pub(in crate::types) fn length_of(keys: &mut dyn Keys, key: &[u8]) -> Result<Option<usize>, Fault> {
+    match keys.part(key, &|_| 0..0) {
+        Some(Part { kind, .. }) if kind != Kind::STRING => Err(Fault::WrongType),
+        part => Ok(part.map(|part| part.length)),
+    }
 }
 
 pub(super) fn strlen(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
-    let length = length(work.keys, words[1])?;
+    let length = length_of(work.keys, words[1])?.unwrap_or(0);
     work.answer.integer(length as i64);
     Ok(Done::Answered)
 }
 
 pub(super) fn append(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
     let (key, tail) = (words[1], words[2]);
-    let at = length(work.keys, key)?;
+    let at = length_of(work.keys, key)?.unwrap_or(0);
     let length = if at > 0 && work.keys.splice(key, &appended(at, tail))? {
         at + tail.len()
     } else {
@@ -74,7 +78,7 @@ pub(super) fn setrange(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fau
     let (key, part) = (words[1], words[3]);
     let at = parse_integer(words[2]).ok_or(Fault::NO_INTEGER)?;
     let at = usize::try_from(at).map_err(|_| Fault::Line("ERR offset is out of range"))?;
-    let old_length = length(work.keys, key)?;
+    let old_length = length_of(work.keys, key)?.unwrap_or(0);
     if part.is_empty() {
         work.answer.integer(old_length as i64);
         return Ok(Done::Answered);
@@ -92,7 +96,7 @@ pub(in crate::types) fn write_at(keys: &mut dyn Keys, key: &[u8], at: usize, par
     if end > bytes_max {
         return Err(Fault::TooLarge);
     }
-    let mut length = length(keys, key)?;
+    let mut length = length_of(keys, key)?.unwrap_or(0);
     // A long string grows by an append, which is logged and copied without the old bytes.
     if end > length && length >= PATCHED_BYTES_MIN {
         // A part that begins within the string is written in a second step, so that a refusal leaves none of it behind.

@@ -389,10 +389,7 @@ impl Engine {
             return false;
         }
         self.advance(now);
-        let words = match command.value {
-            Value::Bytes(bytes) => bytes,
-            words => &words.to_vec(),
-        };
+        let words = &*command.value.joined();
         let mut has_unknown = false;
         let note = |database, name: &[u8]| has_unknown |= self.saved_as(name, database).is_some_and(|saved| saved.is_unknown);
         match call.number {
@@ -404,11 +401,10 @@ impl Engine {
 
     /// The error for a command or a transaction that may not write the keys that it names. A delete cannot be refused later.
     fn refusal_of_call(&self, call: Call, words: Value<'_>) -> Option<&'static str> {
-        let words = match words {
-            _ if !call.writes => return None,
-            Value::Bytes(bytes) => bytes,
-            words => &words.to_vec(),
-        };
+        if !call.writes {
+            return None;
+        }
+        let words = &*words.joined();
         let mut refusal = None;
         let mut check = |(call, words): (Call, &[u8])| {
             _ = batch::each_key(self.registry, call, words, |database, name| {

@@ -126,7 +126,7 @@ pub(super) fn watch_single(context: &mut Context, call: Call, command: &Command<
 pub(in crate::runtime) fn watch_call(context: &mut Context, call: Call, words: Value<'_>, reader: Reader) {
     if context.shard.cluster.is_some() {
         let registry = context.protocol.registry;
-        _ = batch::each_key(registry, call, &words.to_vec(), |database, name| watch_key(context, database, name, reader));
+        _ = batch::each_key(registry, call, &words.joined(), |database, name| watch_key(context, database, name, reader));
     }
 }
 

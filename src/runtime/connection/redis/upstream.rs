@@ -89,10 +89,7 @@ fn keys_of(client: &ClientState, step: &Step<'_>, context: &Context) -> Preload 
         Step::Command { command: Command { verb: Verb::Call(call), value, .. }, .. }
             if call.has_more_keys && !call.is_queued =>
         {
-            match value {
-                Value::Bytes(words) => each_needed(registry, [(*call, *words)], note),
-                value => each_needed(registry, [(*call, &value.to_vec()[..])], note),
-            }
+            each_needed(registry, [(*call, &*value.joined())], note);
         }
         Step::Control { control: Control::Together(Together::Exec { count, watches, .. }), .. } => {
             if let Some(transaction) = client.transaction.as_deref().filter(|transaction| transaction.batch(*count).is_some())
