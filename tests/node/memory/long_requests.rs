@@ -67,10 +67,21 @@ fn a_full_cache_with_a_log_does_the_same() {
 
 #[test]
 fn both_nodes_of_a_full_ring_do_the_same() {
+    write_to_full_ring(|_| String::new());
+}
+
+#[test]
+fn both_nodes_of_a_full_ring_with_logs_do_the_same() {
+    let site = Site::new();
+    write_to_full_ring(|port| format!(" --durability everysec --data_dir {}", site.root.join(port.to_string()).display()));
+}
+
+fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
     let ports = [free_port(), free_port()];
     let line =
         format!("{OPTIONS} --failure_timeout 2000 --redundancy 2 --ringnode 127.0.0.1:{},127.0.0.1:{}", ports[0], ports[1]);
-    let servers = ports.map(|port| Server::spawn(command(port, &line.split(' ').collect::<Vec<_>>()), port));
+    let servers = ports
+        .map(|port| Server::spawn(command(port, &(line.clone() + &options_of(port)).split(' ').collect::<Vec<_>>()), port));
     let (mut client, long) = (connect(&servers[0]), "x".repeat(LONG_BYTES));
     for port in ports {
         let key = (0..)
