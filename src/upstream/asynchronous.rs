@@ -1,12 +1,14 @@
-//! An async function as an upstream: its future runs on the program's runtime, and the node's thread waits for the result.
+//! Async functions as an upstream: their futures run on the program's runtime, and the node's thread waits for the result.
 //!
 //! Lives here: that bridge. Not here: any runtime.
 
+use std::future::Ready;
 use std::pin::Pin;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
-use super::{Failure, Loaded, Upstream};
+use super::{Accepts, Change, Failure, Loaded, OwnedChange, Upstream, Written};
+use crate::sync::lock;
 
 /// A future that [`from_async`] asks the program's runtime to run.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -28,48 +30,74 @@ where
     L: Fn(Vec<Vec<u8>>) -> F + Send + Sync + 'static,
     F: Future<Output = Result<Vec<Loaded>, Failure>> + Send + 'static,
 {
-    Asynchronous { spawn, batch_max, load: Arc::new(load), waiting: Mutex::default() }
+    type Write = fn(Vec<OwnedChange>) -> Ready<Answers<Written>>;
+    Asynchronous { spawn, batch_max, load: Function::new(load), accepts: Accepts::ALL, write: None::<Function<Write, _>> }
 }
 
-type Answers = Result<Vec<Loaded>, Failure>;
-
-struct Asynchronous<S, L> {
-    spawn: S,
-    batch_max: usize,
-    load: Arc<L>,
-    /// Weak, so that a task that its runtime drops ends the wait too.
-    waiting: Mutex<Vec<Weak<SyncSender<Answers>>>>,
-}
-
-impl<S, L, F> Upstream for Asynchronous<S, L>
+/// As [`from_async`], for a rule with `write=through` or `write=behind`.
+///
+/// The function `write` gets at most `batch_max` changes, and returns one answer for each, in their order, once they are committed.
+/// A change may arrive more than once. `accepts` names the parts of a write that the source keeps: the node refuses other writes.
+///
+/// ```
+/// use pbcache::upstream::{Accepts, Loaded, Written, from_async_with_writes};
+///
+/// let spawn = |task| drop(std::thread::spawn(|| futures_lite::future::block_on(task)));
+/// let printer = from_async_with_writes(
+///     spawn,
+///     100,
+///     |keys| async move { Ok(vec![Loaded::Absent; keys.len()]) },
+///     Accepts::ALL,
+///     |changes| async move {
+///         println!("{changes:?}");
+///         Ok(vec![Written::Done; changes.len()])
+///     },
+/// );
+/// ```
+pub fn from_async_with_writes<S, L, F, W, G>(spawn: S, batch_max: usize, load: L, accepts: Accepts, write: W) -> impl Upstream
 where
     S: Fn(Task) + Send + Sync + 'static,
     L: Fn(Vec<Vec<u8>>) -> F + Send + Sync + 'static,
-    F: Future<Output = Answers> + Send + 'static,
+    F: Future<Output = Result<Vec<Loaded>, Failure>> + Send + 'static,
+    W: Fn(Vec<OwnedChange>) -> G + Send + Sync + 'static,
+    G: Future<Output = Result<Vec<Written>, Failure>> + Send + 'static,
+{
+    Asynchronous { spawn, batch_max, load: Function::new(load), accepts, write: Some(Function::new(write)) }
+}
+
+type Answers<A> = Result<Vec<A>, Failure>;
+
+struct Asynchronous<S, L, W> {
+    spawn: S,
+    batch_max: usize,
+    load: Function<L, Loaded>,
+    accepts: Accepts,
+    write: Option<Function<W, Written>>,
+}
+
+impl<S, L, F, W, G> Upstream for Asynchronous<S, L, W>
+where
+    S: Fn(Task) + Send + Sync + 'static,
+    L: Fn(Vec<Vec<u8>>) -> F + Send + Sync + 'static,
+    F: Future<Output = Answers<Loaded>> + Send + 'static,
+    W: Fn(Vec<OwnedChange>) -> G + Send + Sync + 'static,
+    G: Future<Output = Answers<Written>> + Send + 'static,
 {
     fn load(&self, keys: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
-        let (sender, receiver) = sync_channel(1);
-        let (sender, load, owned) = (Arc::new(sender), self.load.clone(), keys.iter().map(|key| key.to_vec()).collect());
-        {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            waiting.retain(|sender| sender.strong_count() > 0);
-            waiting.push(Arc::downgrade(&sender));
-        }
-        (self.spawn)(Box::pin(async move {
-            let answers = load(owned).await;
-            _ = sender.try_send(answers);
-        }));
-        let answers = receiver.recv().map_err(|_| Failure::away("the task panicked, or its runtime has ended"))??;
-        // With one answer missing, the others may belong to other keys.
-        if answers.len() != keys.len() {
-            return Err(Failure::Away(format!("the function gave {} answers for {} keys", answers.len(), keys.len())));
-        }
-        answers.into_iter().enumerate().for_each(|(index, loaded)| found(index, loaded));
-        Ok(())
+        self.load.call(&self.spawn, keys.iter().map(|key| key.to_vec()).collect(), found)
+    }
+
+    fn write(&self, changes: &[Change<'_>], written: &mut dyn FnMut(usize, Written)) -> Result<(), Failure> {
+        let write = self.write.as_ref().ok_or(Failure::ReadOnly)?;
+        write.call(&self.spawn, changes.iter().map(OwnedChange::from).collect(), written)
     }
 
     fn takes_writes(&self) -> bool {
-        false
+        self.write.is_some()
+    }
+
+    fn accepts(&self, _: &[u8]) -> Accepts {
+        self.accepts
     }
 
     fn batch_max(&self) -> usize {
@@ -77,8 +105,52 @@ where
     }
 
     fn interrupt(&self) {
-        let waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        for sender in waiting.iter().filter_map(Weak::upgrade) {
+        self.load.interrupt();
+        self.write.iter().for_each(Function::interrupt);
+    }
+}
+
+/// An async function with answers `A`, and the threads that wait for them.
+struct Function<C, A> {
+    function: Arc<C>,
+    /// Weak, so that a task that its runtime drops ends the wait too.
+    waiting: Mutex<Vec<Weak<SyncSender<Answers<A>>>>>,
+}
+
+impl<C: Send + Sync + 'static, A: Send + 'static> Function<C, A> {
+    fn new(function: C) -> Self {
+        Self { function: Arc::new(function), waiting: Mutex::default() }
+    }
+
+    /// Runs the function in a task, waits for it, and passes each answer on with its index.
+    fn call<Q, F>(&self, spawn: &impl Fn(Task), questions: Vec<Q>, take: &mut dyn FnMut(usize, A)) -> Result<(), Failure>
+    where
+        Q: Send + 'static,
+        C: Fn(Vec<Q>) -> F,
+        F: Future<Output = Answers<A>> + Send + 'static,
+    {
+        let (sender, receiver) = sync_channel(1);
+        let (sender, function, count) = (Arc::new(sender), self.function.clone(), questions.len());
+        {
+            let mut waiting = lock(&self.waiting);
+            waiting.retain(|sender| sender.strong_count() > 0);
+            waiting.push(Arc::downgrade(&sender));
+        }
+        spawn(Box::pin(async move {
+            let answers = function(questions).await;
+            _ = sender.try_send(answers);
+        }));
+        let answers = receiver.recv().map_err(|_| Failure::away("the task panicked, or its runtime has ended"))??;
+        // With one answer missing, the others may belong to other keys.
+        if answers.len() != count {
+            return Err(Failure::Away(format!("the function gave {} answers for {count} keys", answers.len())));
+        }
+        answers.into_iter().enumerate().for_each(|(index, answer)| take(index, answer));
+        Ok(())
+    }
+
+    fn interrupt(&self) {
+        for sender in lock(&self.waiting).iter().filter_map(Weak::upgrade) {
             _ = sender.try_send(Err(Failure::away("the node stops")));
         }
     }

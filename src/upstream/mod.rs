@@ -4,7 +4,7 @@
 //!   client --get--> core --miss--> queue --> thread --Upstream::load--> your database
 //! ```
 //!
-//! A program implements [`Upstream`], or wraps an async function with [`from_async`].
+//! A program implements [`Upstream`], or wraps async functions with [`from_async`] or [`from_async_with_writes`].
 //!
 //! ```
 //! use pbcache::upstream::{Failure, Loaded, Upstream};
@@ -29,7 +29,7 @@ mod rule;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use self::asynchronous::{Task, from_async};
+pub use self::asynchronous::{Task, from_async, from_async_with_writes};
 pub(crate) use self::rule::{Rule, Rules, WriteMode};
 
 /// The source of the keys with one prefix.
@@ -194,6 +194,38 @@ impl<'a> Change<'a> {
     /// A change without flags and expiry, for the tests of an upstream.
     pub fn new(key: &'a [u8], value: Option<&'a [u8]>, version: u64) -> Self {
         Self { key, value, client_flags: 0, expires_unix_s: None, expires_unix_ms: None, version }
+    }
+}
+
+/// A [`Change`] that owns its bytes, so that a future or a queue can hold it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OwnedChange {
+    /// The key, with its prefix.
+    pub key: Vec<u8>,
+    /// The new value; `None` for a delete.
+    pub value: Option<Vec<u8>>,
+    /// The flags of memcached clients.
+    pub client_flags: u32,
+    /// As [`Change::expires_unix_ms`].
+    pub expires_unix_ms: Option<u64>,
+    /// As [`Change::version`].
+    pub version: u64,
+}
+
+impl OwnedChange {
+    /// The same change, borrowed.
+    pub fn as_change(&self) -> Change<'_> {
+        let Self { client_flags, expires_unix_ms, version, .. } = *self;
+        let expires_unix_s = expires_unix_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));
+        Change { key: &self.key, value: self.value.as_deref(), client_flags, expires_unix_s, expires_unix_ms, version }
+    }
+}
+
+impl From<&Change<'_>> for OwnedChange {
+    fn from(change: &Change<'_>) -> Self {
+        let Change { key, value, client_flags, expires_unix_ms, version, .. } = *change;
+        Self { key: key.into(), value: value.map(Vec::from), client_flags, expires_unix_ms, version }
     }
 }
 

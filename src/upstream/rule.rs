@@ -43,6 +43,8 @@ pub(crate) struct Rule {
     pub sends_empty_steps: bool,
     /// The server keeps neither flags nor an expiry, so a write with either is refused.
     pub stores_only_values: bool,
+    /// A key that exists, without the prefix. The node loads it at its start, so that a wrong setup shows before a client meets it.
+    pub probe: Option<Vec<u8>>,
 }
 
 /// What a client gets when a load fails.
@@ -79,6 +81,7 @@ impl Rule {
             obeys_cache_control: true,
             sends_empty_steps: false,
             stores_only_values: false,
+            probe: None,
         }
     }
 
@@ -141,10 +144,12 @@ impl Rule {
             "cache_control" => self.obeys_cache_control = word(&CACHE_CONTROL)? == 1,
             "empty_steps" => self.sends_empty_steps = word(&EMPTY_STEPS)? == 1,
             "stores" => self.stores_only_values = word(&STORES)? == 1,
+            "probe" if value.is_empty() => return Err("has an empty probe=; name a key that exists, without the prefix".into()),
+            "probe" => self.probe = Some(percent_decode_str(value).collect()),
             _ => {
                 return Err(format!(
                     "has the unknown setting '{name}'; expected ttl, stale, stale_if_away, absent, timeout_ms, call_ms, threads, \
-                     queue, away, write, cache_control, empty_steps or stores"
+                     queue, away, write, cache_control, empty_steps, stores or probe"
                 ));
             }
         }
@@ -158,7 +163,6 @@ impl Rule {
 
     /// The prefix as one printable word.
     pub fn name(&self) -> String {
-        const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'=').add(b',').add(b'"').add(b'\\');
         percent_encode(&self.prefix, ESCAPED).to_string()
     }
 }
@@ -175,6 +179,9 @@ impl fmt::Display for Rule {
         )?;
         if self.away == WhenAway::Error || self.misses_in_backlog {
             write!(formatter, "/away={away}")?;
+        }
+        if let Some(probe) = &self.probe {
+            write!(formatter, "/probe={}", percent_encode(probe, ESCAPED_IN_SETTING))?;
         }
         formatter.write_str(if self.sends_empty_steps { "/empty_steps=send" } else { "" })?;
         formatter.write_str(if self.stores_only_values { "/stores=values" } else { "" })
@@ -205,6 +212,9 @@ impl std::ops::Deref for Rules {
     }
 }
 
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'=').add(b',').add(b'"').add(b'\\');
+/// In a setting, a slash would begin the next one.
+const ESCAPED_IN_SETTING: &AsciiSet = &ESCAPED.add(b'/');
 const AWAY: [&str; 2] = ["miss", "error"];
 const WRITE: [&str; 3] = ["no", "through", "behind"];
 const CACHE_CONTROL: [&str; 2] = ["ignore", "obey"];

@@ -26,9 +26,9 @@ use crate::routing::{ShardId, Ticket};
 use crate::runtime::context::Context;
 use crate::runtime::shared::Shared;
 use crate::runtime::upstream::Upstreams;
-use crate::runtime::upstream::change::{Lease, OwnedChange};
+use crate::runtime::upstream::change::{Lease, QueuedChange};
 use crate::sync::lock;
-use crate::upstream::{Failure, Rule, WriteMode, Written};
+use crate::upstream::{Failure, OwnedChange, Rule, WriteMode, Written};
 
 /// A core's mailbox: tasks (`Letter`) from other threads, and the statistics of its writes, which those threads read.
 #[derive(Default)]
@@ -341,15 +341,15 @@ fn reason_of(result: &Result<Written, Failure>) -> Option<String> {
     }
 }
 
-fn owned(change: &Update, engine: &Engine, lease: &Lease) -> OwnedChange {
-    OwnedChange {
+fn owned(change: &Update, engine: &Engine, lease: &Lease) -> QueuedChange {
+    let change = OwnedChange {
         key: database_of(&change.key).1.into(),
         value: change.value.as_deref().map(<[u8]>::to_vec),
         client_flags: change.client_flags,
         expires_unix_ms: engine.deadline_of(change),
         version: change.version.bits(),
-        lease: lease.clone(),
-    }
+    };
+    QueuedChange { change, lease: lease.clone() }
 }
 
 /// Escapes and truncates a key or a reason for display.

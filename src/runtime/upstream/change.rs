@@ -14,26 +14,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use crate::sync::lock;
-use crate::upstream::Change;
+use crate::upstream::OwnedChange;
 
-/// A [`Change`] that can wait in a queue.
+/// A change that waits in a queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnedChange {
-    pub key: Vec<u8>,
-    pub value: Option<Vec<u8>>,
-    pub client_flags: u32,
-    pub expires_unix_ms: Option<u64>,
-    pub version: u64,
+pub(crate) struct QueuedChange {
+    pub change: OwnedChange,
     /// The source must not get the change once this has lapsed.
     pub lease: Lease,
-}
-
-impl OwnedChange {
-    pub fn as_change(&self) -> Change<'_> {
-        let Self { client_flags, expires_unix_ms, version, .. } = *self;
-        let expires_unix_s = expires_unix_ms.map(|ms| u32::try_from(ms.div_ceil(1000)).unwrap_or(u32::MAX));
-        Change { key: &self.key, value: self.value.as_deref(), client_flags, expires_unix_s, expires_unix_ms, version }
-    }
 }
 
 /// The end of a lease, which its clones share. The default never lapses.

@@ -44,7 +44,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 pub(crate) use self::address::Address;
-use self::change::OwnedChange;
+use self::change::QueuedChange;
 use self::pool::Pool;
 pub(crate) use self::pool::{Refusal, Report};
 pub(crate) use self::sources::{Access, Source};
@@ -94,13 +94,14 @@ impl Prepared {
 }
 
 impl Upstreams {
-    /// Starts the keeper thread. Called once, before the cores start. A node without upstreams gets no thread.
+    /// Starts the keeper thread and the probes. Called once, before the cores start. A node without upstreams gets no thread.
     pub fn start(&self, Prepared(started): Prepared) -> std::io::Result<()> {
         if !started.pools.is_empty() {
             let pools = started.pools.clone();
             let keeper = thread::Builder::new().name("pbcache-sources".into()).spawn(move || keep(&pools))?;
             started.pools.iter().for_each(|pool| pool.set_keeper(keeper.thread().clone()));
             *lock(&self.keeper) = Some(keeper);
+            started.pools.iter().for_each(|pool| pool.probe());
         }
         _ = self.started.set(started);
         Ok(())
@@ -129,7 +130,7 @@ impl Upstreams {
     pub fn write(
         &self,
         rule: usize,
-        changes: Vec<OwnedChange>,
+        changes: Vec<QueuedChange>,
         done: impl FnOnce(Vec<Result<Written, Failure>>) + Send + 'static,
     ) -> Result<(), Refusal> {
         if changes.is_empty() {

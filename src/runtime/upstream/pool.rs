@@ -17,7 +17,7 @@ use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
 use super::calls::{Begun, Call, Done, Job, Jobs};
-use super::change::OwnedChange;
+use super::change::QueuedChange;
 use super::folder::Mark;
 use super::health::KeyHash;
 use super::sources::Opened;
@@ -113,7 +113,7 @@ impl Counters {
 #[derive(Default)]
 struct State {
     loads: Jobs<Vec<u8>, Loaded>,
-    writes: Jobs<OwnedChange, Written>,
+    writes: Jobs<QueuedChange, Written>,
     /// Whether the last call was a write. Loads and writes alternate.
     was_write: bool,
     threads_count: usize,
@@ -166,19 +166,35 @@ impl Pool {
         Ok(())
     }
 
+    /// Loads the rule's `probe`, if it has one, and logs the result. A failure is logged and counted as that of any load.
+    pub fn probe(&self) {
+        let Some(probe) = &self.rule.probe else { return };
+        let key = [&self.rule.prefix[..], probe].concat();
+        let (subject, name) =
+            (format!("the upstream of '{}' ({})", self.rule.name(), self.shown), key.escape_ascii().to_string());
+        let done = move |result| match result {
+            Ok(Loaded::Absent | Loaded::AbsentFor { .. }) => {
+                log::warn!("{subject} does not have the key '{name}' of its probe; check the path in its URL");
+            }
+            Ok(_) => event!("{subject} has answered its probe"),
+            Err(_) => {}
+        };
+        _ = self.load(key, Box::new(done));
+    }
+
     /// Queues changes. A queue with any room takes all of them, so that no batch is too long for it. A change whose key must
     /// wait fails without affecting the others.
-    pub fn write(&self, changes: Vec<OwnedChange>, done_of: impl Fn(usize) -> Done<Written>) -> Result<(), Refusal> {
+    pub fn write(&self, changes: Vec<QueuedChange>, done_of: impl Fn(usize) -> Done<Written>) -> Result<(), Refusal> {
         let mut state = lock(&self.state);
         let (queue, count, now) = (&state.writes.queue, changes.len(), Instant::now());
-        let queued_bytes = || queue.iter().map(|job| job.question.value.as_ref().map_or(0, Vec::len)).sum::<usize>();
+        let queued_bytes = || queue.iter().map(|job| job.question.change.value.as_ref().map_or(0, Vec::len)).sum::<usize>();
         let is_full = queue.len() >= self.rule.queue as usize || queued_bytes() >= QUEUE_BYTES_MAX;
         state.check_room(count, is_full)?;
         let (mut held, mut refusal) = (Vec::new(), Refusal::Full);
-        for (index, change) in changes.into_iter().enumerate() {
-            let key = KeyHash::of(&change.key);
+        for (index, queued) in changes.into_iter().enumerate() {
+            let key = KeyHash::of(&queued.change.key);
             match state.admit_write(key, now) {
-                Ok(()) => state.writes.queue.push_back(Job { question: change, key, done: done_of(index), queued_at: now }),
+                Ok(()) => state.writes.queue.push_back(Job { question: queued, key, done: done_of(index), queued_at: now }),
                 Err(why) => {
                     held.push(index);
                     refusal = why;
@@ -323,7 +339,7 @@ impl Pool {
         let Begun { index, questions: changes } =
             state.writes.begin(self.batch_max, |change| !change.lease.has_lapsed(now), now);
         drop(state);
-        let changes: Vec<_> = changes.iter().map(OwnedChange::as_change).collect();
+        let changes: Vec<_> = changes.iter().map(|queued| queued.change.as_change()).collect();
         let mut results = gather(changes.len(), |written| self.upstream.write(&changes, written));
         let mut state = lock(&self.state);
         let call = state.writes.running.remove(index);

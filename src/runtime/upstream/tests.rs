@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use super::change::Lease;
 use super::*;
-use crate::upstream::{Change, Task, Upstream, from_async};
+use crate::upstream::{Accepts, Change, OwnedChange, Task, Upstream, from_async, from_async_with_writes};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -81,6 +81,7 @@ fn load(upstreams: &Upstreams, key: &str) -> Result<Receiver<Result<Loaded, Fail
 fn write(upstreams: &Upstreams, keys: &[&str]) -> Result<Receiver<Vec<Result<Written, Failure>>>, Refusal> {
     let (sender, receiver) = channel();
     let changes = keys.iter().map(|key| OwnedChange { key: key.as_bytes().into(), ..OwnedChange::default() });
+    let changes = changes.map(|change| QueuedChange { change, lease: Lease::default() });
     upstreams.write(0, changes.collect(), move |results| _ = sender.send(results)).map(|()| receiver)
 }
 
@@ -180,7 +181,8 @@ fn a_batch_that_fails_twice_is_split() {
 #[test]
 fn a_write_whose_lease_has_lapsed_does_not_reach_the_source() {
     let (upstreams, source, _) = planted("/call_ms=600000", 10);
-    let changes = [Lease::default(), Lease::until(Instant::now())].map(|lease| OwnedChange { lease, ..OwnedChange::default() });
+    let changes =
+        [Lease::default(), Lease::until(Instant::now())].map(|lease| QueuedChange { lease, ..QueuedChange::default() });
     let (sender, receiver) = channel();
     let results = answer(upstreams.write(0, changes.into(), move |results| _ = sender.send(results)).map(|()| receiver));
     assert!(matches!(results[..], [Ok(Written::Done), Err(Failure::Unusable(_))]), "{results:?}");
@@ -261,12 +263,45 @@ fn an_async_function_may_panic_miscount_or_never_end() {
 }
 
 #[test]
+fn an_async_write_counts_only_with_one_answer_for_each_change() {
+    let spawn = |task: Task| drop(thread::spawn(|| futures_lite::future::block_on(task)));
+    let (began, has_begun) = channel();
+    let function = from_async_with_writes(
+        spawn,
+        10,
+        |_| async { Ok(Vec::new()) },
+        Accepts::ALL,
+        move |changes| {
+            let began = began.clone();
+            async move {
+                match &changes[0].key[..] {
+                    b"panic" => panic!("planted"),
+                    b"never" => {
+                        began.send(()).unwrap();
+                        std::future::pending().await
+                    }
+                    _ => Ok(vec![Written::Done, Written::Refused("no".into())]),
+                }
+            }
+        },
+    );
+    let upstreams = start("/call_ms=600000/write=behind", Arc::new(function));
+    assert_eq!(answer(write(&upstreams, &["a", "b"])), [Ok(Written::Done), Ok(Written::Refused("no".into()))]);
+    assert_eq!(answer(write(&upstreams, &["a"])), [Err(Failure::away("the function gave 2 answers for 1 keys"))]);
+    assert_eq!(answer(write(&upstreams, &["panic"])), [Err(Failure::away("the task panicked, or its runtime has ended"))]);
+    write(&upstreams, &["never"]).unwrap();
+    has_begun.recv_timeout(PATIENCE).unwrap();
+    upstreams.stop();
+    until(|| upstreams.reports()[0].threads_count == 0);
+}
+
+#[test]
 fn a_rule_reads_what_it_prints_and_the_longest_prefix_wins() {
     let rules = [
         "",
         "img/",
         "img/a%3D/ttl=7/write=behind/away=error",
-        "img/b//cache_control=ignore/stale=1/empty_steps=send/stores=values",
+        "img/b//cache_control=ignore/stale=1/empty_steps=send/stores=values/probe=a%2Fb%20%25",
     ];
     let rules = Rules::new(rules.map(|text| Rule::parse(text).unwrap()).into());
     rules.iter().for_each(|rule| assert_eq!(Rule::parse(&rule.to_string()).as_ref(), Ok(rule)));

@@ -161,6 +161,31 @@ fn a_denied_read_is_logged_once() {
     assert_eq!(log.matches("AccessDenied").count(), 1, "{log}");
 }
 
+#[test]
+fn a_probe_names_a_wrong_setup_before_any_client_comes() {
+    let mock = MockUpstream::start();
+    mock.put("good:a b", "v");
+    mock.script(
+        |call, output| {
+            if call.key.starts_with("denied") { answer(output, 403, "", "<Code>AccessDenied</Code>") } else { Ok(false) }
+        },
+    );
+    let rules = ["good:/probe=a%20b", "empty:/probe=1", "denied:/probe=1", "unasked:"];
+    let option_of = |rule| option(&mock, &format!("{rule}/threads=1"), "shop") + "&anonymous=true";
+    let (mut cache, log) = Cache::start_logged(&rules.map(option_of).join(" "));
+    let probed = ["good:", "empty:", "denied:"];
+    until(|| probed.iter().all(|prefix| cache.figure(prefix, "calls") == "1"));
+    assert_eq!(mock.calls().len(), 3);
+    // The only thread of an upstream has logged its probe before it takes the next load.
+    probed.iter().for_each(|prefix| assert_eq!(cache.get(prefix), None));
+    drop(cache);
+    let log = log.join().unwrap();
+    let line_of = |prefix| log.lines().find(|line| line.contains(&format!("upstream of '{prefix}'"))).unwrap_or_default();
+    assert!(line_of("good:").contains("has answered its probe"), "{log}");
+    assert!(line_of("empty:").contains("does not have the key 'empty:1'"), "{log}");
+    assert!(line_of("denied:").contains("AccessDenied"), "{log}");
+}
+
 /// One object of a bucket that obeys `If-Match` and `If-None-Match`. Its bytes are its ETag.
 #[derive(Default)]
 struct Object {

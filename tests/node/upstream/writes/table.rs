@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
-use pbcache::upstream::{Accepts, Change, Failure, Loaded, Upstream, Written, from_async};
+use pbcache::upstream::{Accepts, Change, Failure, Loaded, OwnedChange, Upstream, Written, from_async, from_async_with_writes};
 use pbcache::{Builder, Doors, Error, Node, Ttl};
 
 use super::{order, token_file};
@@ -351,6 +351,31 @@ fn a_source_without_writes_loses_none() {
         || matches!(cache.set("u:next", "1", Ttl::FOREVER).wait(), Err(Error::Refused(line)) if line.contains("takes no writes")),
     );
     assert_eq!(cache.get("u:first").wait().unwrap().unwrap().value, b"1");
+}
+
+#[test]
+fn async_functions_save_writes_and_keep_them_while_they_fail() {
+    let (site, table, mut accepts) = (Site::new(), Table::default(), Accepts::ALL);
+    accepts.client_flags = false;
+    let spawn = |task| drop(std::thread::spawn(|| futures_lite::future::block_on(task)));
+    let saved = table.clone();
+    let write = move |changes: Vec<OwnedChange>| {
+        let (changes, mut answers) = (changes.iter().map(OwnedChange::as_change).collect::<Vec<_>>(), Vec::new());
+        std::future::ready(saved.write(&changes, &mut |_, answer| answers.push(answer)).map(|()| answers))
+    };
+    let source = from_async_with_writes(spawn, 10, |keys| async move { Ok(vec![Loaded::Absent; keys.len()]) }, accepts, write);
+    let builder = logged(Node::builder(), &site).cores(3).listen("127.0.0.1:0").doors(Doors::All);
+    let node = builder.upstream("u:/write=behind", source).start().unwrap();
+    let (cache, keys) = (node.client(), (0..20).map(|number| format!("u:{number}")).collect::<Vec<_>>());
+    *table.failing.lock().unwrap() = Some("u:");
+    keys.iter().for_each(|key| _ = cache.call(["SET", key, key, "PXAT", "4000000000123"]).wait().unwrap());
+    *table.failing.lock().unwrap() = None;
+    until(|| keys.iter().all(|key| table.get(key) == row(key, Some(4_000_000_000_123))));
+    cache.delete("u:0").wait().unwrap();
+    until(|| table.get("u:0").is_none());
+    let mut client = connect(&node);
+    client.send("set u:flags 7 0 1\r\nv\r\n");
+    assert!(client.line().contains("UPSTREAM cannot keep"));
 }
 
 /// Symptom: a script that wrote and then failed with `BUSY` counted as not executed. Cause: only the front of the line was read.
