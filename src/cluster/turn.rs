@@ -331,6 +331,7 @@ impl Turn<'_> {
         let links = &self.cluster.links;
         let lead_ms = links.others().map(|node| links.node(node).lead_ms).max().unwrap_or(0);
         if lead_ms > 0 && !planted!(self.cluster.options, LeadIgnored) {
+            let lead_ms = (lead_ms + LEAD_ERROR_MS).min(limits::PEER_CLOCK_SKEW_MS_MAX);
             self.engine.observe(Version::last_at(self.now.plus_ms(lead_ms)));
         }
     }
@@ -673,3 +674,7 @@ impl Turn<'_> {
 
 /// Milliseconds without a tick after which this core takes it that it stood still.
 const STOOD_STILL_MS: u64 = 100;
+
+/// A handshake shows a lead too low by its own time of travel, and the clocks drift afterwards. A crash may be noticed sooner than
+/// that, so a stand-in adds this many milliseconds.
+const LEAD_ERROR_MS: u64 = 100;

@@ -198,19 +198,30 @@ fn a_write_whose_copies_never_left_reaches_the_other_owners() {
 /// stand-in's clock was behind, so that write won at the return. Cure: a stand-in's versions begin at the time of the fastest clock.
 #[test]
 fn a_write_that_nobody_has_heard_of_loses_to_those_of_a_stand_in_with_a_slow_clock() {
-    is_caught(Mistake::LeadIgnored, |mistake| {
-        let mut plan = plan_of(vec![1; 3], 2, mistake);
-        let owners = World::new(plan.clone(), 1).owners_of("k");
-        plan.skew_ms[owners[0]] = 20_000;
-        let (mut story, _) = Story::on_disks(plan, Syncing::Always);
-        story.ask(owners[0], "get k\r\n");
-        story.world.request(owners[0], 0, (0, 0), 0, b"set k 0 0 3\r\nold\r\n");
-        story.world.connections.iter_mut().filter(|it| it.from.0 == owners[0]).for_each(|it| it.lost = true);
-        let folder = story.world.cut_power(owners[0]);
-        story.set(owners[1], "k", "new");
-        story.world.start_from(owners[0], folder);
-        story.outcome(owners[0])
-    });
+    is_caught(Mistake::LeadIgnored, |mistake| after_an_unheard_write(mistake, 0));
+}
+
+/// Symptom: the same, when the crash was noticed within 3 ms. Cause: the handshake had taken longer than that, so it showed the fastest
+/// clock too slow. Cure: a margin.
+#[test]
+fn a_stand_in_allows_for_a_clock_that_is_further_ahead_than_its_handshake_showed() {
+    assert_eq!(after_an_unheard_write(None, 80).as_deref(), Some("new"));
+}
+
+/// An owner with a fast clock logs `old` and loses its power; its stand-in acknowledges `new`. Returns the value in the end.
+fn after_an_unheard_write(mistake: Option<Mistake>, drift_ms: i64) -> Option<String> {
+    let mut plan = plan_of(vec![1; 3], 2, mistake);
+    let owners = World::new(plan.clone(), 1).owners_of("k");
+    plan.skew_ms[owners[0]] = 20_000;
+    let (mut story, _) = Story::on_disks(plan, Syncing::Always);
+    story.ask(owners[0], "get k\r\n");
+    story.world.nodes[owners[0]].skew_ms += drift_ms;
+    story.world.request(owners[0], 0, (0, 0), 0, b"set k 0 0 3\r\nold\r\n");
+    story.world.connections.iter_mut().filter(|it| it.from.0 == owners[0]).for_each(|it| it.lost = true);
+    let folder = story.world.cut_power(owners[0]);
+    story.set(owners[1], "k", "new");
+    story.world.start_from(owners[0], folder);
+    story.outcome(owners[0])
 }
 
 /// The stand-in has the only copy, and drops it when the owner confirms.
