@@ -2,9 +2,9 @@
 //!
 //! Lives here: what passes between nodes, and what each of them has. Not here: changes and faults, which tell of themselves.
 
+use pbcache::key::Key;
 use pbcache::peer::frame::{self, Frame, Horizon};
 
-use super::laws;
 use super::world::World;
 
 impl World {
@@ -15,7 +15,8 @@ impl World {
             if !self.nodes[node].alive {
                 continue;
             }
-            let copy = laws::copy_at(self, node, &key).map(|copy| (copy.version, copy.tombstone));
+            let copy = self.nodes[node].cores.iter().find_map(|core| core.engine.peek(&Key::new(key.as_bytes())));
+            let copy = copy.map(|copy| (copy.version.bits(), copy.tombstone));
             if self.traced_copies.insert(node, copy) != Some(copy) {
                 println!("{} node {node} has {copy:?}", self.now);
             }

@@ -130,6 +130,13 @@ impl Engine {
         Some(self.incoming(self.index.slot(place)))
     }
 
+    /// The stored record of a key, even an expired one. Changes nothing, so a traced simulation runs like an untraced one.
+    #[cfg(feature = "planted_faults")]
+    pub fn peek(&self, key: &Key<'_>) -> Option<Replica<'_>> {
+        let place = self.index.find(self.index.hash(key), |location| self.log.record(location).key() == key.bytes)?;
+        Some(self.incoming(self.index.slot(place)))
+    }
+
     #[inline]
     fn slot_with_value(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Slot> {
         if now != self.now {
