@@ -128,7 +128,8 @@ impl Engine {
     pub(super) fn is_form_of(&self, form: Form<'_>, record: Record<'_>) -> bool {
         match (form, record.stub()) {
             (Form::Any, _) | (Form::Whole, None) => true,
-            (Form::Stub(_), None) => false,
+            // An item that expires becomes a tombstone without an entry.
+            (Form::Stub(_), None) => record.is_tombstone(),
             (Form::Stub(bytes), Some(_)) if bytes == record.value() => true,
             (_, Some(stub)) => self.is_buffered(&stub),
         }

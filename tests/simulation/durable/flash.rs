@@ -392,3 +392,19 @@ fn the_bytes_of_a_stubs_record_never_change() {
     let record = b"\x15\0\0\x0c\x05\0\0\0\0\0\0\0\x11\x09\0\0\0\x02\x01\0kstub";
     assert!(bytes.windows(record.len()).any(|window| window == record));
 }
+
+/// Symptom: in a ring, an overwritten value came back after a restart (seed 31022007). Cause: the newer item expired on flash, and cleaning
+/// dropped its stub, because a tombstone has no stub. Cure: the tombstone takes that record's place.
+#[test]
+fn the_tombstone_of_an_item_that_expired_on_flash_survives_cleaning() {
+    let mut tiered = Tiered::new(Setup { has_tombstones: true, ..setups()[1] }, Device::new(64));
+    assert_eq!(tiered.ask(&format!("SET short {} EX 60", "v".repeat(4096))), "+OK");
+    tiered.fill(1000);
+    tiered.node.clean_all();
+    tiered.node.now = tiered.node.now.plus_ms(61_000);
+    assert_eq!(tiered.ask("EXISTS short"), ":0");
+    tiered.node.clean_all();
+    tiered.restart();
+    let copy = tiered.node.shard.engine.copy_of(&Key::new(b"short"), tiered.node.now);
+    assert!(copy.is_some_and(|copy| copy.tombstone));
+}
