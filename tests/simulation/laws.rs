@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pbcache::call::Kind;
 use pbcache::key::{self, Key, PARTITIONS_COUNT};
 use pbcache::limits;
+use pbcache::types::collection::entry;
 use pbcache::version::Version;
 
 use super::clients::{Asked, Clients, Record, Told};
@@ -119,10 +121,20 @@ pub fn copy_at(world: &mut World, node: usize, key: &str) -> Option<Copy> {
     Some(Copy {
         version: copy.version.bits(),
         tombstone: copy.tombstone,
-        value: copy.value.to_vec(),
+        value: if copy.typing.kind == Kind::SET { sorted_entries(&copy.value.to_vec()) } else { copy.value.to_vec() },
         flags: copy.client_flags,
         expiry: copy.expiry.0,
     })
+}
+
+/// The entries of a packed set in one order. Equal sets may store them in different orders, and Redis promises none.
+fn sorted_entries(mut packed: &[u8]) -> Vec<u8> {
+    let mut entries = Vec::new();
+    while !packed.is_empty() {
+        entries.push(packed.split_off(..entry::length(packed).expect("a whole entry")).unwrap());
+    }
+    entries.sort_unstable();
+    entries.concat()
 }
 
 /// `room`: where there is room for everything, nothing goes for want of it. Other laws rely on that.
@@ -155,7 +167,7 @@ fn repair_finds_nothing(world: &World, evicts: bool, broken: &mut Vec<String>) {
     }
 }
 
-/// `owners-agree`: after healing, all owners of a key have the same, byte for byte, and nobody else has anything.
+/// `owners-agree`: after healing, all owners of a key have the same, byte for byte but for the order within a set, and nobody else has anything.
 fn owners_agree(world: &mut World, key: &str, evicts: bool, broken: &mut Vec<String>) {
     let owners = world.owners_of(key);
     let copies: Vec<Option<Copy>> = owners.iter().map(|&owner| copy_at(world, owner, key)).collect();
