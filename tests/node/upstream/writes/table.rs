@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 use std::net::TcpStream;
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
@@ -358,10 +358,13 @@ fn async_functions_save_writes_and_keep_them_while_they_fail() {
     let (site, table, mut accepts) = (Site::new(), Table::default(), Accepts::ALL);
     accepts.client_flags = false;
     let spawn = |task| drop(std::thread::spawn(|| futures_lite::future::block_on(task)));
-    let saved = table.clone();
+    let has_failed = Arc::new(AtomicBool::new(false));
+    let (saved, failed) = (table.clone(), has_failed.clone());
     let write = move |changes: Vec<OwnedChange>| {
         let (changes, mut answers) = (changes.iter().map(OwnedChange::as_change).collect::<Vec<_>>(), Vec::new());
-        std::future::ready(saved.write(&changes, &mut |_, answer| answers.push(answer)).map(|()| answers))
+        let outcome = saved.write(&changes, &mut |_, answer| answers.push(answer));
+        failed.fetch_or(outcome.is_err(), Relaxed);
+        std::future::ready(outcome.map(|()| answers))
     };
     let source = from_async_with_writes(spawn, 10, |keys| async move { Ok(vec![Loaded::Absent; keys.len()]) }, accepts, write);
     let builder = logged(Node::builder(), &site).cores(3).listen("127.0.0.1:0").doors(Doors::All);
@@ -369,6 +372,7 @@ fn async_functions_save_writes_and_keep_them_while_they_fail() {
     let (cache, keys) = (node.client(), (0..20).map(|number| format!("u:{number}")).collect::<Vec<_>>());
     *table.failing.lock().unwrap() = Some("u:");
     keys.iter().for_each(|key| _ = cache.call(["SET", key, key, "PXAT", "4000000000123"]).wait().unwrap());
+    until(|| has_failed.load(Relaxed));
     *table.failing.lock().unwrap() = None;
     until(|| keys.iter().all(|key| table.get(key) == row(key, Some(4_000_000_000_123))));
     cache.delete("u:0").wait().unwrap();
