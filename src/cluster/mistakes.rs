@@ -212,6 +212,15 @@ pub enum Mistake {
     /// A replica is rejected while the write buffers of the flash tier are in flight.
     #[cfg(feature = "planted_faults")]
     BusyReplicasRefused,
+    /// A node does not ask for the share that a leaver could not deliver to it.
+    #[cfg(feature = "planted_faults")]
+    LeaverTrusted,
+    /// A leaver commits writes for which only it has hints.
+    #[cfg(feature = "planted_faults")]
+    LeaverCommits,
+    /// A node that has a replica already keeps no hints for the owners that its second copy names as missing.
+    #[cfg(feature = "planted_faults")]
+    SecondCopyIgnored,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

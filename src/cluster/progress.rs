@@ -30,6 +30,9 @@ use crate::time::Monotonic;
 pub struct Progress {
     /// By link: the flags of its last report under this view.
     reports: Vec<ReportFlags>,
+    /// By link: whether any report under this view had `GAVE_ALL`, since the link was last lost. A leaver withdraws the flag while it
+    /// delivers a hint.
+    gave_all: Vec<bool>,
     /// The nodes of which an overlapping link may not report `GAVE_ALL`; `None` for all. Each granted lease asks for them, and
     /// must not cost a walk over the whole ring, even while a node is down.
     givers: Option<Vec<PeerId>>,
@@ -51,6 +54,7 @@ impl Progress {
     /// Another view counts: nobody has reported under it.
     pub(super) fn on_view(&mut self, before: Arc<View>, operations: &mut Operations, at: Monotonic) {
         self.reports.fill(ReportFlags::NONE);
+        self.gave_all.fill(false);
         self.givers = None;
         self.unsettled.extend(operations.coordinated());
         self.passed_on = operations.passed_on();
@@ -76,11 +80,13 @@ impl Progress {
         let index = link.0 as usize;
         if index >= self.reports.len() {
             self.reports.resize(index + 1, ReportFlags::NONE);
+            self.gave_all.resize(index + 1, false);
         }
         if self.says(link, ReportFlags::GAVE_ALL) && !flags.contains(ReportFlags::GAVE_ALL) {
             self.givers = None;
         }
         self.reports[index] = flags;
+        self.gave_all[index] |= flags.contains(ReportFlags::GAVE_ALL);
     }
 
     /// A link is lost, and what came over it counts no more.
@@ -90,6 +96,7 @@ impl Progress {
             self.lost.push((Some(link), at));
         }
         self.note(link, ReportFlags::NONE);
+        self.gave_all[link.0 as usize] = false;
     }
 
     /// A link is there again: its node goes on with what it brings.
@@ -132,6 +139,11 @@ impl Progress {
     /// Whether each core of a node that overlaps with this one has said that it has all that it is to own.
     pub(super) fn is_node_whole(&self, links: &Links, node: PeerId) -> bool {
         links.overlapping(node).all(|link| self.says(link, ReportFlags::WHOLE))
+    }
+
+    /// Whether each core of a node that overlaps with this one has delivered its share, over a link that has held since.
+    pub(super) fn has_given_all(&self, links: &Links, node: PeerId) -> bool {
+        links.overlapping(node).all(|link| self.gave_all.get(link.0 as usize) == Some(&true))
     }
 
     /// Whether each core of a node that overlaps with this one has taken the view over, and has ended what it coordinated before.

@@ -27,6 +27,7 @@ use crate::time::Monotonic;
 /// Makes a view the current one.
 pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     handoff::give_up_lost(turn, &view);
+    let needs_refill = handoff::refill::is_needed(turn, &view);
     let before = std::mem::replace(&mut turn.cluster.view, view.clone());
     debug_assert_eq!(before.me, view.me, "the next view of another node");
     turn.cluster.progress.on_view(before.clone(), &mut turn.cluster.operations, turn.at);
@@ -45,6 +46,9 @@ pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
         view.others().filter(lacks).for_each(|node| handoff::on_gain(turn, node, &before));
     }
     handoff::on_view(turn, &before);
+    if needs_refill {
+        handoff::refill::begin(turn);
+    }
     // Only now, so that the lost requests continue with every table under the new view.
     for (purpose, was_up, until) in lost {
         responses::lost(turn, purpose, was_up, until);

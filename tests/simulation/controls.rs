@@ -91,7 +91,7 @@ fn doubt_that_is_not_felt_is_caught() {
 
 #[test]
 fn lists_that_are_not_heeded_are_caught() {
-    law_sees_with_direct_links("versions-rise", 404, Mistake::MissingIgnored);
+    law_sees_with_direct_links("versions-rise", 589, Mistake::MissingIgnored);
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //!   hints       what each node lacks                    window      how much may be under way
 //!   replay      hints, sent                             transfer    dirty partitions, sent           partitions   lists of them
 //!   filling     what a change of the ring gives         purge       what is old here, or not owned       refusals     nodes without room
+//!   refill      the share that a leaver could not deliver
 //! ```
 //!
 //! A node that has lost its memory gets everything again: all its partitions are dirty. One that has restored its items from disk
@@ -22,6 +23,7 @@ pub(super) mod filling;
 pub mod hints;
 mod partitions;
 pub(super) mod purge;
+pub(super) mod refill;
 pub(super) mod refusals;
 pub(super) mod replay;
 pub(super) mod transfer;
@@ -34,6 +36,7 @@ use std::sync::Arc;
 use self::filling::{Filling, TransferFigures};
 use self::hints::{ALL, End, GAINED, Hint, PURGED, Tail};
 pub use self::purge::Purges;
+use self::refill::Refill;
 use self::refusals::{Obstacle, Refusals};
 use self::replay::Announced;
 use self::transfer::Transfer;
@@ -138,6 +141,11 @@ impl Handoffs {
         if self.is_restored { Version::MAX } else { self.inherited_through }
     }
 
+    /// Whether a node knew of all that this core lacks when it answered a request of that time.
+    pub(super) fn accepts_lease(&self, node: PeerId, requested_at: Monotonic) -> bool {
+        self[node].refill.accepts_lease(requested_at)
+    }
+
     /// Progress of the last transfer to a node.
     pub(super) fn figures(&self, node: PeerId) -> TransferFigures {
         self[node].figures
@@ -171,6 +179,7 @@ pub struct Handoff {
     transfer: Option<Transfer>,
     /// Partitions of which this core has purged old items, and the node was not told so.
     purged: BTreeSet<u32>,
+    refill: Refill,
     /// Copies of what it owns next, under way to it.
     copies: u32,
     /// What the last change of the ring that gave it something gives to it.
@@ -244,9 +253,9 @@ impl Handoff {
         self.announced.is_complete() && self.transfer.is_none()
     }
 
-    /// Whether the node was told of everything that was purged here.
+    /// Whether the node was told of everything that was purged here, or that a leaver has not delivered.
     pub fn has_announced_purged(&self) -> bool {
-        self.purged.is_empty()
+        self.purged.is_empty() && self.refill != Refill::Due
     }
 }
 
@@ -512,6 +521,7 @@ pub(super) fn remove(turn: &mut Turn<'_>, node: PeerId) {
     let handoff = &mut turn.cluster.handoffs[node];
     (handoff.filling, handoff.incarnation, handoff.is_unmet) = (None, 0, false);
     handoff.purged.clear();
+    handoff.refill = Refill::None;
     turn.cluster.hints.remove(node);
 }
 

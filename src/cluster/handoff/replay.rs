@@ -53,6 +53,7 @@ impl Announced {
 
 /// Sends what a node lacks, as much as may go.
 pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
+    super::refill::ask(turn, node);
     purge::announce(turn, node);
     if turn.cluster.hints.is_clean(node) && turn.cluster.handoffs[node].transfer.is_none() {
         return;

@@ -19,9 +19,10 @@
 
 use std::collections::VecDeque;
 
+use crate::cluster::mistakes::planted;
 use crate::cluster::state::operations::{OperationId, WrittenSet};
 use crate::cluster::view::PeerId;
-use crate::cluster::{Ack, PeerRequest, Turn};
+use crate::cluster::{Ack, Cluster, PeerRequest, Turn};
 use crate::key::Key;
 use crate::limits;
 use crate::time::Monotonic;
@@ -192,8 +193,25 @@ pub(in crate::cluster) const BYTES_MIN: usize = 64 << 10;
 const KEPT_MAX: usize = 1024;
 
 /// The version up to which all writes that this core has coordinated have reached their owners, or are known to be missing there.
+#[inline]
 pub(in crate::cluster) fn committed_through(turn: &Turn<'_>) -> Version {
+    let view = &turn.cluster.view;
+    if (view.target.is_some() || view.me_index.is_none()) && may_take_hints_along(turn.cluster) {
+        return Version::NONE;
+    }
     turn.cluster.writes.committed_through(turn.engine.clock())
+}
+
+/// Whether this node leaves, or has left, and has hints for a node that it cannot reach. Such hints may never be delivered, so they
+/// commit no write: the other owners must keep their own.
+#[cold]
+fn may_take_hints_along(cluster: &Cluster) -> bool {
+    let Cluster { view, links, hints, options, .. } = cluster;
+    let is_leaving = view.target.as_ref().map_or(view.me_index.is_none(), |target| !target.has(view.me));
+    let is_away = |node: PeerId| links.of_node(node).iter().any(|&link| links.link(link).state.is_away());
+    is_leaving
+        && links.others().any(|node| hints.target(node).lacks_written() && is_away(node))
+        && !planted!(options, LeaverCommits)
 }
 
 /// Keeps hints for the present and next owners that may lack a replica whose coordinator has not committed it in time.

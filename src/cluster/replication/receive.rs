@@ -16,6 +16,7 @@ use crate::buffer::Buffer;
 use crate::cluster::disk::sync_acks;
 use crate::cluster::flash::requests::{postpone_part, postpone_replica};
 use crate::cluster::handoff::transfer;
+use crate::cluster::mistakes::planted;
 use crate::cluster::reply::reject::refuse;
 use crate::cluster::{Mistake, PeerRequest, Turn, conflicts};
 use crate::command::Value;
@@ -238,6 +239,10 @@ fn take_copy(
         let buckets = turn.buckets();
         let (hash, version) = (put.replica.key.hash, put.replica.version);
         turn.cluster.leases.forget_missing((node, &turn.cluster.links), (hash, version), buckets);
+    }
+    // A replica is sent a second time if an owner has become unreachable since the first.
+    if done == PutDone::Kept(put.replica.version) && !planted!(turn.cluster.options, SecondCopyIgnored) {
+        hint_node_hashes(turn, &put.replica, &put.missing);
     }
     if done == PutDone::Taken {
         if uses > 0 && !put.replica.tombstone {

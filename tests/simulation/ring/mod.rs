@@ -12,6 +12,7 @@
 
 mod combined;
 mod flash;
+mod leaving;
 mod pins;
 mod room;
 mod size;
