@@ -3,21 +3,27 @@
 //! Symptom: that owner served old values or none, though another owner had the right ones (seed 31028115). Cause: the leave does not wait
 //! for an unreachable node, and the leaver took its share and its hints along. Cure: that node asks the other owners again.
 //!
-//! Lives here: this story, at every phase of the leave. Not here: random faults (`mod`).
+//! Lives here: this story at every phase of the leave, and runs by seed. Not here: faults that end before the leaver stops (`mod`).
 
 use std::collections::BTreeSet;
 
-use pbcache::cluster::Mistake;
+use pbcache::cluster::{Ack, Mistake};
 use pbcache::membership::driver::Order;
 use pbcache::membership::table::Table;
 
-use super::Tables;
 use super::room::comes_to_rest;
+use super::{Tables, hold};
+use crate::clients::Clients;
 use crate::stories::{Story, plan_of};
-use crate::world::{World, id};
+use crate::world::{Plan, World, id};
+use crate::{conclude, laws, plan, seeds, settle};
 
+/// Seeds of a whole run.
+const SEEDS_COUNT: usize = 100;
 const LEAVER: usize = 1;
 const RECEIVER: usize = 0;
+/// The leave ends within this time of an outage.
+const OUTAGE_MS: u64 = 7000;
 
 #[derive(Clone, Copy, Debug)]
 enum Outage {
@@ -72,6 +78,25 @@ fn set_all(world: &mut World, tables: &mut Tables, keys: &[String], value: &str)
     assert!(unstored.is_empty());
 }
 
+fn begin_outage(world: &mut World, outage: Outage) {
+    let others = match outage {
+        Outage::Cut => LEAVER..LEAVER + 1,
+        Outage::Split => LEAVER..world.nodes.len(),
+        Outage::Paused => return world.nodes[RECEIVER].paused_until = world.now + 2 * OUTAGE_MS,
+    };
+    others.for_each(|other| (world.cut[other][RECEIVER], world.cut[RECEIVER][other]) = (true, true));
+}
+
+/// Stops the leaver, and heals the network.
+fn end_outage(world: &mut World, tables: &Tables) {
+    assert!(!tables.serves(LEAVER), "the leave has not ended");
+    world.crash(LEAVER);
+    world.members.retain(|&member| member != LEAVER);
+    // A cut only delays bytes, but these have no sender any more.
+    world.connections.iter_mut().for_each(|connection| connection.lost |= connection.from.0 == LEAVER);
+    world.cut.iter_mut().for_each(|row| row.fill(false));
+}
+
 /// Brings a leave to the moment before its end.
 fn move_all(story: &mut Story, tables: &mut Tables) {
     let is_moving = |table: &Table| table.get(id(LEAVER).as_str()).is_some_and(|record| record.is_moving);
@@ -95,26 +120,12 @@ fn lacking_count(outage: Outage, begin: Begin, mistake: Option<Mistake>) -> usiz
         Begin::AfterMs(ms) => _ = pass(&mut story.world, &mut tables, ms),
         Begin::WhenAllIsMoved => move_all(&mut story, &mut tables),
     }
-    let others = match outage {
-        Outage::Cut => LEAVER..LEAVER + 1,
-        Outage::Split => 1..4,
-        Outage::Paused => 0..0,
-    };
-    others.for_each(|other| (story.world.cut[other][RECEIVER], story.world.cut[RECEIVER][other]) = (true, true));
-    if matches!(outage, Outage::Paused) {
-        story.world.nodes[RECEIVER].paused_until = story.world.now + 20_000;
-    }
+    begin_outage(&mut story.world, outage);
     set_all(&mut story.world, &mut tables, rewritten, "new");
-    pass(&mut story.world, &mut tables, 12_000);
-    if !tables.serves(LEAVER) {
-        story.world.crash(LEAVER);
-        // A cut only delays bytes, but these have no sender any more.
-        story.world.connections.iter_mut().for_each(|connection| connection.lost |= connection.from.0 == LEAVER);
-    }
-    story.world.cut.iter_mut().for_each(|row| row.fill(false));
+    pass(&mut story.world, &mut tables, OUTAGE_MS);
+    end_outage(&mut story.world, &tables);
     assert!(comes_to_rest(&mut story, &mut tables, 60_000));
     pass(&mut story.world, &mut tables, 20_000);
-    story.world.members = tables.members(&story.world);
     let lacks = |key: &String| {
         let owners = story.world.owners_of(key);
         owners.into_iter().filter(|&owner| story.value_at(owner, key).as_deref() != Some("new")).count()
@@ -135,4 +146,47 @@ fn the_last_writes_of_a_leaver_reach_an_owner_that_it_cannot_reach() {
     let sum = |mistake| OUTAGES.map(|outage| lacking_count(outage, Begin::WhenAllIsMoved, mistake)).iter().sum::<usize>();
     let mistakes = [None, Some(Mistake::LeaverCommits), Some(Mistake::SecondCopyIgnored)];
     assert_eq!(mistakes.map(|mistake| sum(mistake).min(1)), [0, 1, 1]);
+}
+
+/// The broken laws of a ring whose clients work through such a leave.
+fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
+    let (mut plan, evicts) = (seed..).step_by(1 << 32).map(plan).find(|(plan, _)| plan.nodes > 2).unwrap();
+    (plan.redundancy, plan.ack, plan.mistake) = (plan.redundancy.max(2), Ack::Live, mistake);
+    // Anti-entropy would bring the missing items too, but late.
+    let mut world = World::new(Plan { repair_ms: 0, ..plan }, seed);
+    let mut tables = Tables::new(&mut world);
+    let mut clients = Clients::new(4, world.plan.keys, if evicts { 3000 } else { 20 }, false);
+    clients.use_types(&world.plan);
+    (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
+    let mut broken = Vec::new();
+    settle(&mut world, &mut clients, &mut broken);
+    (clients.steady, clients.sound, clients.calm) = (false, None, None);
+    let end = world.now + 500;
+    tables.advance(&mut world, &mut clients, end);
+    tables.order(&mut world, LEAVER, Order::Leave);
+    let end = world.now + world.random.below(500);
+    tables.advance(&mut world, &mut clients, end);
+    begin_outage(&mut world, OUTAGES[seed as usize % OUTAGES.len()]);
+    tables.advance(&mut world, &mut clients, end + 1500);
+    // Later requests would repair the keys that they meet, and so would the reads of `conclude`.
+    clients.stopped = true;
+    tables.advance(&mut world, &mut clients, end + OUTAGE_MS);
+    end_outage(&mut world, &tables);
+    assert!(tables.wait(&mut world, &mut clients), "the receiver does not hear of the leave");
+    settle(&mut world, &mut clients, &mut broken);
+    tables.advance(&mut world, &mut clients, end + 5 * OUTAGE_MS);
+    broken.extend(laws::check(&mut world, &clients, evicts));
+    broken.extend(conclude(&mut world, &mut clients, evicts));
+    broken
+}
+
+#[test]
+fn the_laws_hold_if_a_leaver_stops_during_an_outage() {
+    hold(&seeds::fresh(SEEDS_COUNT), |seed| run(seed, None));
+}
+
+#[test]
+fn a_share_that_left_with_its_leaver_is_caught() {
+    let is_lacking = |sentence: &String| sentence.starts_with("owners-agree");
+    seeds::first_that_breaks("owners-agree", 1, |seed| run(seed, Some(Mistake::LeaverTrusted)).iter().any(is_lacking));
 }
