@@ -215,6 +215,9 @@ pub enum Mistake {
     /// A node does not ask for the share that a leaver could not deliver to it.
     #[cfg(feature = "planted_faults")]
     LeaverTrusted,
+    /// No owner sends a leaver's share to a node that has skipped the view of the leave.
+    #[cfg(feature = "planted_faults")]
+    LeaverUnreplaced,
     /// A leaver commits writes for which only it has hints.
     #[cfg(feature = "planted_faults")]
     LeaverCommits,

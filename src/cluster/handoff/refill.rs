@@ -1,19 +1,20 @@
-//! Asks the other owners for this core's items again, after a node has left that could not deliver its share.
+//! Replaces the share that a leaver could not deliver.
 //!
 //! ```text
 //!   the leaver is gone, and had not reported GAVE_ALL  -->  each owner that shares the new view gets PURGED for all partitions
 //!                                                           until then its leases do not count: it does not know of the gap
+//!   a receiver never reported under the leave's view   -->  the other owners send the leaver's share unasked
 //! ```
 //!
 //! A leave does not wait for a node that the leaver cannot reach, and the leaver's transfers and hints end with it. Only the
 //! receiver can know that, because the other owners may reach both nodes.
 //!
-//! Lives here: the decision and the request. Not here: the transfer that follows (`transfer`), the writes that the leaver
+//! Lives here: these decisions, and the request. Not here: the transfer that follows (`transfer`), the writes that the leaver
 //! coordinated after its report (`replication::commit`).
 
-use crate::cluster::Turn;
 use crate::cluster::mistakes::planted;
 use crate::cluster::view::{PeerId, View};
+use crate::cluster::{Cluster, Turn};
 use crate::key::PARTITIONS_COUNT;
 use crate::time::Monotonic;
 
@@ -38,13 +39,26 @@ impl Refill {
     }
 }
 
+/// The node whose leave ends with the view `next`.
+fn leaver(view: &View, next: &View) -> Option<PeerId> {
+    let target = view.moving_target()?;
+    view.others().find(|&node| view.index_of(node).is_some() && !target.has(node) && next.index_of(node).is_none())
+}
+
 /// Whether the view `next` ends the leave of a node that may still have had items for this core.
 pub(in crate::cluster) fn is_needed(turn: &Turn<'_>, next: &View) -> bool {
-    let (view, cluster) = (&turn.cluster.view, &*turn.cluster);
-    let Some(target) = view.moving_target().filter(|_| next.me_index.is_some()) else { return false };
-    let has_left = |node: PeerId| view.index_of(node).is_some() && !target.has(node) && next.index_of(node).is_none();
-    view.others().any(|node| has_left(node) && !cluster.progress.has_given_all(&cluster.links, node))
-        && !planted!(cluster.options, LeaverTrusted)
+    let Cluster { view, progress, links, options, .. } = &*turn.cluster;
+    let has_kept_items = leaver(view, next).is_some_and(|leaver| !progress.has_given_all(links, leaver));
+    has_kept_items && next.me_index.is_some() && !planted!(options, LeaverTrusted)
+}
+
+/// If the view `next` ends a leave, sends the leaver's share to the nodes that may have skipped the leave's view. They cannot ask.
+pub(in crate::cluster) fn replace_leaver(turn: &mut Turn<'_>, next: &View) {
+    let Cluster { view, progress, links, options, .. } = &*turn.cluster;
+    let Some(leaver) = leaver(view, next).filter(|_| !planted!(options, LeaverUnreplaced)) else { return };
+    let unaware: Vec<PeerId> =
+        view.others().filter(|&node| node != leaver && !progress.has_node_settled(links, node)).collect();
+    super::replace_source(turn, leaver, &unaware);
 }
 
 /// Makes a request to each other owner due.

@@ -135,10 +135,10 @@ fn lacking_count(outage: Outage, begin: Begin, mistake: Option<Mistake>) -> usiz
 
 #[test]
 fn an_owner_that_a_leaver_cannot_reach_gets_its_items_from_the_others() {
-    for outage in OUTAGES {
-        let sum = |mistake| (0..400).step_by(80).map(|ms| lacking_count(outage, Begin::AfterMs(ms), mistake)).sum::<usize>();
-        assert!(sum(None) == 0 && sum(Some(Mistake::LeaverTrusted)) > 0, "{outage:?}");
-    }
+    let sum =
+        |outage, mistake| (0..400).step_by(80).map(|ms| lacking_count(outage, Begin::AfterMs(ms), mistake)).sum::<usize>();
+    assert_eq!(OUTAGES.map(|outage| sum(outage, None)), [0; 3]);
+    assert!(sum(Outage::Cut, Some(Mistake::LeaverTrusted)) > 0);
 }
 
 #[test]
@@ -189,4 +189,13 @@ fn the_laws_hold_if_a_leaver_stops_during_an_outage() {
 fn a_share_that_left_with_its_leaver_is_caught() {
     let is_lacking = |sentence: &String| sentence.starts_with("owners-agree");
     seeds::first_that_breaks("owners-agree", 1, |seed| run(seed, Some(Mistake::LeaverTrusted)).iter().any(is_lacking));
+}
+
+/// Symptom: an owner lacked the leaver's share. Cause: it never saw the view of the leave, so it did not ask, and another owner had
+/// begun its transfer while the leaver was still a source. Cure: that owner sends the share unasked.
+#[test]
+fn an_owner_that_skips_the_view_of_a_leave_gets_the_share_too() {
+    let seed =
+        seeds::first_that_breaks("owners-agree", 32_008_045, |seed| !run(seed, Some(Mistake::LeaverUnreplaced)).is_empty());
+    assert_eq!(run(seed, None), [""; 0]);
 }
