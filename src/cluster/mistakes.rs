@@ -218,6 +218,9 @@ pub enum Mistake {
     /// No owner sends a leaver's share to a node that has skipped the view of the leave.
     #[cfg(feature = "planted_faults")]
     LeaverUnreplaced,
+    /// A node sends its old copies however long ago it has left.
+    #[cfg(feature = "planted_faults")]
+    LeaverSendsOn,
     /// A leaver commits writes for which only it has hints.
     #[cfg(feature = "planted_faults")]
     LeaverCommits,

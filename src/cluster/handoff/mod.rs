@@ -77,6 +77,8 @@ pub(super) struct Handoffs {
     has_precious: bool,
     /// A leave waits for a next owner that is away: the items are not a mere cache's, or that node may only have paused.
     awaits_absent: bool,
+    /// When this node left a ring with several replicas.
+    left_at: Option<Monotonic>,
 }
 
 impl Handoffs {
@@ -93,6 +95,7 @@ impl Handoffs {
             inherited_through: Version::NONE,
             has_precious: false,
             awaits_absent: true,
+            left_at: None,
         }
     }
 
@@ -506,6 +509,9 @@ pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
             handoff.is_unmet = handoff.incarnation == 0;
         }
     }
+    let (view, handoffs) = (&turn.cluster.view, &mut turn.cluster.handoffs);
+    let has_left = before.me_index.is_some() && is_leaving(before) && view.ring.redundancy() > 1;
+    handoffs.left_at = handoffs.left_at.or(has_left.then_some(turn.at)).filter(|_| view.owns_nothing());
     // A node that has just started joins without a look at its empty index.
     let has_leftovers = turn.cluster.view.owns_nothing() && turn.engine.statistics().items_count > 0;
     turn.cluster.handoffs.purges.on_view(has_leftovers);

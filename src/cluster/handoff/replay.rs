@@ -12,14 +12,16 @@ use arrayvec::ArrayVec;
 
 use super::hints::End;
 use super::refusals::Obstacle;
-use super::{purge, transfer};
+use super::{purge, refill, transfer};
 use crate::cluster::links::{LinkId, Reach};
+use crate::cluster::mistakes::planted;
 use crate::cluster::replication::send::{self, Destination};
 use crate::cluster::state::requests::{Purpose, Request, SentItem};
 use crate::cluster::view::PeerId;
 use crate::cluster::{Cluster, Mistake, Turn};
 use crate::command::Value;
 use crate::key::{Key, partition_of_hash, routing_hash};
+use crate::limits;
 use crate::peer::frame::{self, Along, Kind};
 use crate::placement::REDUNDANCY_MAX;
 use crate::version::Version;
@@ -53,7 +55,11 @@ impl Announced {
 
 /// Sends what a node lacks, as much as may go.
 pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
-    super::refill::ask(turn, node);
+    let is_too_late = turn.cluster.handoffs.left_at.is_some_and(|left_at| turn.at >= left_at + LEFT_SENDING_MS_MAX);
+    if is_too_late && !planted!(turn.cluster.options, LeaverSendsOn) {
+        return;
+    }
+    refill::ask(turn, node);
     purge::announce(turn, node);
     if turn.cluster.hints.is_clean(node) && turn.cluster.handoffs[node].transfer.is_none() {
         return;
@@ -161,6 +167,11 @@ fn announce_missing(turn: &mut Turn<'_>, node: PeerId) -> bool {
     turn.cluster.handoffs[node].announced.in_flight = lists.len() as u32;
     lists.is_empty() && turn.cluster.hints.target(node).all_announced()
 }
+
+/// A node that has left sends no hints and partitions after this time, in milliseconds, though `--drain_delay` or a pause may keep it
+/// alive. Once the others have settled without it, they have no tombstones against its old copies.
+const LEFT_SENDING_MS_MAX: u64 = limits::UNOWNED_KEPT_MS / 2;
+const _: () = assert!(LEFT_SENDING_MS_MAX > limits::LEAVE_DRAIN_MS_MAX);
 
 /// Missing keys in one frame: 4 KiB.
 const MISSING_KEYS_MAX: usize = 256;

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use pbcache::cluster::{Ack, Mistake};
+use pbcache::limits::UNOWNED_KEPT_MS;
 use pbcache::membership::driver::Order;
 use pbcache::membership::table::Table;
 
@@ -92,9 +93,13 @@ fn end_outage(world: &mut World, tables: &Tables) {
     assert!(!tables.serves(LEAVER), "the leave has not ended");
     world.crash(LEAVER);
     world.members.retain(|&member| member != LEAVER);
-    // A cut only delays bytes, but these have no sender any more.
-    world.connections.iter_mut().for_each(|connection| connection.lost |= connection.from.0 == LEAVER);
+    lose_bytes_of_leaver(world);
     world.cut.iter_mut().for_each(|row| row.fill(false));
+}
+
+/// A simulated cut only delays bytes, while a real connection times out.
+fn lose_bytes_of_leaver(world: &mut World) {
+    world.connections.iter_mut().for_each(|connection| connection.lost |= connection.from.0 == LEAVER);
 }
 
 /// Brings a leave to the moment before its end.
@@ -148,12 +153,43 @@ fn the_last_writes_of_a_leaver_reach_an_owner_that_it_cannot_reach() {
     assert_eq!(mistakes.map(|mistake| sum(mistake).min(1)), [0, 1, 1]);
 }
 
+/// Symptom: an overwritten value came back (seed 33012165). Cause: the newer one had expired without a tombstone, because the ring had
+/// settled without the leaver, which then sent its copy. Cure: a leaver stops sending before the others may settle.
+#[test]
+fn a_node_that_left_long_ago_brings_no_old_value_back() {
+    let returned_count = |mistake| {
+        let mut story = Story::of_plan(Plan { unowned_kept_ms: UNOWNED_KEPT_MS, ..plan_of(vec![1; 4], 2, mistake) });
+        let mut tables = Tables::new(&mut story.world);
+        let keys: Vec<String> = (0..40).map(|number| format!("k{number}")).collect();
+        let pass_busily = |world: &mut World, tables: &mut Tables, ms: u64| {
+            for _ in 0..ms / 100 {
+                world.stir();
+                pass(world, tables, 100);
+            }
+        };
+        begin_outage(&mut story.world, Outage::Cut);
+        set_all(&mut story.world, &mut tables, &keys, "old");
+        tables.order(&mut story.world, LEAVER, Order::Leave);
+        pass_busily(&mut story.world, &mut tables, UNOWNED_KEPT_MS + 2 * OUTAGE_MS);
+        keys.iter().for_each(|key| assert_eq!(story.ask(RECEIVER, &format!("set {key} 0 5 3\r\nnew\r\n")), "STORED"));
+        pass_busily(&mut story.world, &mut tables, OUTAGE_MS);
+        lose_bytes_of_leaver(&mut story.world);
+        story.world.cut.iter_mut().for_each(|row| row.fill(false));
+        pass_busily(&mut story.world, &mut tables, 2 * OUTAGE_MS);
+        keys.iter().filter(|key| story.value_at(RECEIVER, key).is_some()).count()
+    };
+    assert_eq!([None, Some(Mistake::LeaverSendsOn)].map(|mistake| returned_count(mistake).min(1)), [0, 1]);
+}
+
 /// The broken laws of a ring whose clients work through such a leave.
 fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
     let (mut plan, evicts) = (seed..).step_by(1 << 32).map(plan).find(|(plan, _)| plan.nodes > 2).unwrap();
     (plan.redundancy, plan.ack, plan.mistake) = (plan.redundancy.max(2), Ack::Live, mistake);
     // Anti-entropy would bring the missing items too, but late.
-    let mut world = World::new(Plan { repair_ms: 0, ..plan }, seed);
+    plan.repair_ms = 0;
+    // As in the product, the others do not settle while a leaver may still send.
+    plan.unowned_kept_ms = OUTAGE_MS + 1000;
+    let mut world = World::new(plan, seed);
     let mut tables = Tables::new(&mut world);
     let mut clients = Clients::new(4, world.plan.keys, if evicts { 3000 } else { 20 }, false);
     clients.use_types(&world.plan);
@@ -188,7 +224,7 @@ fn the_laws_hold_if_a_leaver_stops_during_an_outage() {
 #[test]
 fn a_share_that_left_with_its_leaver_is_caught() {
     let is_lacking = |sentence: &String| sentence.starts_with("owners-agree");
-    seeds::first_that_breaks("owners-agree", 1, |seed| run(seed, Some(Mistake::LeaverTrusted)).iter().any(is_lacking));
+    seeds::first_that_breaks("owners-agree", 33, |seed| run(seed, Some(Mistake::LeaverTrusted)).iter().any(is_lacking));
 }
 
 /// Symptom: an owner lacked the leaver's share. Cause: it never saw the view of the leave, so it did not ask, and another owner had
