@@ -27,7 +27,6 @@ use crate::time::Monotonic;
 /// Makes a view the current one.
 pub(super) fn install(turn: &mut Turn<'_>, view: Arc<View>) {
     handoff::give_up_lost(turn, &view);
-    handoff::refill::replace_leaver(turn, &view);
     let needs_refill = handoff::refill::is_needed(turn, &view);
     let before = std::mem::replace(&mut turn.cluster.view, view.clone());
     debug_assert_eq!(before.me, view.me, "the next view of another node");

@@ -144,11 +144,6 @@ impl Handoffs {
         if self.is_restored { Version::MAX } else { self.inherited_through }
     }
 
-    /// Whether a node knew of all that this core lacks when it answered a request of that time.
-    pub(super) fn accepts_lease(&self, node: PeerId, requested_at: Monotonic) -> bool {
-        self[node].refill.accepts_lease(requested_at)
-    }
-
     /// Progress of the last transfer to a node.
     pub(super) fn figures(&self, node: PeerId) -> TransferFigures {
         self[node].figures
@@ -444,9 +439,15 @@ pub(super) fn look_for_lost(turn: &mut Turn<'_>) {
     replace_sources(turn, |lost| at >= lost.since + away_ms);
 }
 
-/// The next view counts soon: who cannot be reached and is not in it is not waited for.
+/// The next view counts soon: who cannot be reached and is not in it is not waited for. Neither is a leaver.
 pub(super) fn give_up_lost(turn: &mut Turn<'_>, next: &View) {
     replace_sources(turn, |lost| !next.has(lost.node));
+    if let Some(leaver) = refill::leaver(&turn.cluster.view, next)
+        && !planted!(turn.cluster.options, LeaverUnreplaced)
+    {
+        let unaware = refill::unaware_of(turn, leaver);
+        replace_source(turn, leaver, &unaware);
+    }
 }
 
 /// Others bring the shares of those nodes that are not waited for any more.

@@ -12,6 +12,7 @@
 //! Lives here: these decisions, and the request. Not here: the transfer that follows (`transfer`), the writes that the leaver
 //! coordinated after its report (`replication::commit`).
 
+use crate::cluster::links::LinkId;
 use crate::cluster::mistakes::planted;
 use crate::cluster::view::{PeerId, View};
 use crate::cluster::{Cluster, Turn};
@@ -28,19 +29,17 @@ pub(super) enum Refill {
     AskedAt(Monotonic),
 }
 
-impl Refill {
-    /// Whether a lease counts that this core requested at that time.
-    pub(super) fn accepts_lease(self, requested_at: Monotonic) -> bool {
-        match self {
-            Self::None => true,
-            Self::Due => false,
-            Self::AskedAt(at) => requested_at > at,
-        }
+/// Whether the core at the other end of a link knew of all that this one lacks, when it answered a request of that time.
+pub(in crate::cluster) fn accepts_lease(turn: &Turn<'_>, link: LinkId, requested_at: Monotonic) -> bool {
+    match turn.cluster.handoffs[turn.cluster.links.link(link).node].refill {
+        Refill::None => true,
+        Refill::Due => false,
+        Refill::AskedAt(at) => requested_at > at,
     }
 }
 
 /// The node whose leave ends with the view `next`.
-fn leaver(view: &View, next: &View) -> Option<PeerId> {
+pub(super) fn leaver(view: &View, next: &View) -> Option<PeerId> {
     let target = view.moving_target()?;
     view.others().find(|&node| view.index_of(node).is_some() && !target.has(node) && next.index_of(node).is_none())
 }
@@ -52,13 +51,10 @@ pub(in crate::cluster) fn is_needed(turn: &Turn<'_>, next: &View) -> bool {
     has_kept_items && next.me_index.is_some() && !planted!(options, LeaverTrusted)
 }
 
-/// If the view `next` ends a leave, sends the leaver's share to the nodes that may have skipped the leave's view. They cannot ask.
-pub(in crate::cluster) fn replace_leaver(turn: &mut Turn<'_>, next: &View) {
-    let Cluster { view, progress, links, options, .. } = &*turn.cluster;
-    let Some(leaver) = leaver(view, next).filter(|_| !planted!(options, LeaverUnreplaced)) else { return };
-    let unaware: Vec<PeerId> =
-        view.others().filter(|&node| node != leaver && !progress.has_node_settled(links, node)).collect();
-    super::replace_source(turn, leaver, &unaware);
+/// The nodes that may have skipped the view of a leave. They cannot know that they must ask.
+pub(super) fn unaware_of(turn: &Turn<'_>, leaver: PeerId) -> Vec<PeerId> {
+    let Cluster { view, progress, links, .. } = &*turn.cluster;
+    view.others().filter(|&node| node != leaver && !progress.has_node_settled(links, node)).collect()
 }
 
 /// Makes a request to each other owner due.

@@ -143,8 +143,7 @@ fn reply_all(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, clients: &mut
 /// Updates the lease from a link's core according to its response.
 fn update_lease(turn: &mut Turn<'_>, link: LinkId, frame: &Frame<'_>, (in_flight, shares_view): (&InFlight, bool)) {
     // A lease under another view is void: its holder may own keys that the grantor does not know of.
-    let is_granted = ReportFlags::LEASE.is_in(&frame.head) && shares_view;
-    if is_granted && turn.cluster.handoffs.accepts_lease(turn.cluster.links.link(link).node, in_flight.sent_at) {
+    if ReportFlags::LEASE.is_in(&frame.head) && shares_view && handoff::refill::accepts_lease(turn, link, in_flight.sent_at) {
         turn.cluster.leases.granted(link, &turn.cluster.links, in_flight.sent_at, turn.at);
         let is_clean = ReportFlags::CLEAN.is_in(&frame.head);
         if is_clean && !turn.is_planted(Mistake::MissingKept) {
