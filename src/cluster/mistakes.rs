@@ -11,7 +11,7 @@ macro_rules! planted {
         #[cfg(feature = "planted_faults")]
         let is_planted = $options.has($crate::cluster::Mistake::$mistake);
         #[cfg(not(feature = "planted_faults"))]
-        let is_planted = false;
+        let (is_planted, _) = (false, &$options);
         is_planted
     }};
 }
