@@ -29,6 +29,8 @@ fn a_change_reaches_all_nodes_and_a_node_that_missed_it_is_named() {
             ring.join(0, &[]);
         }
         let operate = |ring: &Ring, words: &[&str]| ring.operate(0, &[words, &["--cluster_secret_file", &secret]].concat());
+        // A joiner listens before its seed has heard of it, and until then the seed is a settled ring of one.
+        until(|| operate(&ring, &["status"]).0.contains(&ring.id(1)));
         assert_eq!(operate(&ring, &["wait", "settled"]).1, 0);
         let mut admin = logged_in(&ring, 0, "admin sesame");
         assert_eq!(admin.line("ACL SETUSER ann on >hers ~own:* +set +eval\r\n"), "+OK");
