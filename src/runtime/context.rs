@@ -295,12 +295,17 @@ impl Context {
 
     /// Tells the thread of channels something of a connection.
     pub fn tell_channels(&self, ticket: Ticket, request: ChannelRequest) {
-        if let ChannelRequest::Listen { kind, name } | ChannelRequest::Ignore { kind, name } = &request {
-            let listens = matches!(request, ChannelRequest::Listen { .. });
-            self.mesh.shared.services.scripts.subscribers.change(*kind, name, listens);
-        }
+        let listens = matches!(request, ChannelRequest::Listen { .. });
+        let subscription = match &request {
+            ChannelRequest::Listen { kind, name } | ChannelRequest::Ignore { kind, name } => Some((*kind, name.clone())),
+            _ => None,
+        };
         let (control, framing) = (OwnedControl::Channels(request), Head::Text(Default::default()));
         self.ask(ControlRequest { core: self.shard.id, ticket, control, framing });
+        // The count follows the request: another core that sees a subscriber queues its message at once.
+        if let Some((kind, name)) = subscription {
+            self.mesh.shared.services.scripts.subscribers.change(kind, &name, listens);
+        }
     }
 
     /// Tells those who listen what commands have done.

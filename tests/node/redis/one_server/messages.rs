@@ -32,6 +32,7 @@ fn a_message_does_not_overtake_an_unanswered_subscription() {
 
 /// Symptom: on a core with many busy clients, a message still overtook a subscription. Cause: the core answered after one turn, but
 /// Linux 6.13 and later read only 20 sockets in a call, and epoll as many as there are buffers. Cure: it answers after a short turn.
+/// On a busy machine, the publisher also saw the subscriber's count before the subscription was queued. Cure: the count comes last.
 #[test]
 fn a_message_does_not_overtake_a_subscription_behind_many_other_clients() {
     let (server, addresses) = start_with_shard_ports();
