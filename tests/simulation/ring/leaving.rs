@@ -13,8 +13,7 @@ use pbcache::membership::driver::Order;
 use pbcache::membership::table::Table;
 
 use super::room::comes_to_rest;
-use super::{Tables, hold};
-use crate::clients::Clients;
+use super::{Tables, hold, start_clients};
 use crate::stories::{Story, plan_of};
 use crate::world::{Plan, World, id};
 use crate::{conclude, laws, plan, seeds, settle};
@@ -191,9 +190,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Vec<String> {
     plan.unowned_kept_ms = OUTAGE_MS + 1000;
     let mut world = World::new(plan, seed);
     let mut tables = Tables::new(&mut world);
-    let mut clients = Clients::new(4, world.plan.keys, if evicts { 3000 } else { 20 }, false);
-    clients.use_types(&world.plan);
-    (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
+    let mut clients = start_clients(&mut world, evicts);
     let mut broken = Vec::new();
     settle(&mut world, &mut clients, &mut broken);
     (clients.steady, clients.sound, clients.calm) = (false, None, None);

@@ -355,6 +355,14 @@ fn end_changes(world: &mut World, clients: &mut Clients, tables: &mut Tables, ch
     Vec::new()
 }
 
+/// Four clients that begin at once. With `evicts`, their values fill the nodes.
+fn start_clients(world: &mut World, evicts: bool) -> Clients {
+    let mut clients = Clients::new(4, world.plan.keys, if evicts { 3000 } else { 20 }, false);
+    clients.use_types(&world.plan);
+    (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
+    clients
+}
+
 /// Runs one seed of changes without faults; what is broken.
 fn run_calm(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
     let (mut plan, evicts) = plan(seed);
@@ -362,10 +370,7 @@ fn run_calm(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
     change(&mut plan);
     let mut world = World::new(plan, seed);
     let mut tables = Tables::new(&mut world);
-    let value_bytes = if evicts { 3000 } else { 20 };
-    let mut clients = Clients::new(4, world.plan.keys, value_bytes, false);
-    clients.use_types(&world.plan);
-    (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
+    let mut clients = start_clients(&mut world, evicts);
     let mut broken = Vec::new();
     for calm in 1..=3 {
         settle(&mut world, &mut clients, &mut broken);
@@ -489,9 +494,7 @@ fn run_faulty(seed: u64, change: impl FnOnce(&mut Plan)) -> Vec<String> {
     change(&mut plan);
     let mut world = World::new(plan, seed);
     let mut tables = Tables::new(&mut world);
-    let mut clients = Clients::new(4, world.plan.keys, if evicts { 3000 } else { 20 }, false);
-    clients.use_types(&world.plan);
-    (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
+    let mut clients = start_clients(&mut world, evicts);
     let mut broken = Vec::new();
     for number in 0..3 {
         settle(&mut world, &mut clients, &mut broken);

@@ -17,7 +17,7 @@ use super::super::laws::copy_at;
 use super::super::stories::{Story, plan_of};
 use super::super::world::{World, id};
 use super::super::{conclude, plan, seeds, settle};
-use super::{FAULTS, ROLES, Tables, begin_change, end_changes, fault, growing, hold};
+use super::{FAULTS, ROLES, Tables, begin_change, end_changes, fault, growing, hold, start_clients};
 
 const SEEDS_COUNT: usize = 60;
 /// The partitions that are pinned; a quarter of the ring never is.
@@ -78,10 +78,7 @@ fn run(seed: u64) -> Vec<String> {
     plan.unowned_kept_ms = 0;
     let mut world = World::new(plan, seed);
     let (world, is_calm) = (&mut world, seed.is_multiple_of(2));
-    let (mut tables, mut clients) =
-        (Tables::new(world), Clients::new(4, world.plan.keys, if evicts { 3000 } else { 20 }, false));
-    clients.use_types(&world.plan);
-    (0..clients.clients.len()).for_each(|client| world.wake_client(client, 10 + client as u64));
+    let (mut tables, mut clients) = (Tables::new(world), start_clients(world, evicts));
     let (mut sets, mut broken): ([Set; 2], _) = ([None, None], Vec::new());
     for round in 1..=4 {
         settle(world, &mut clients, &mut broken);
