@@ -380,6 +380,11 @@ impl View {
         self.me_index.is_none() && !self.moving_target().is_some_and(|target| target.has(self.me))
     }
 
+    /// Whether the change that is under way takes this node out of the ring.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.target.as_ref().is_some_and(|target| !target.has(self.me))
+    }
+
     /// `owns_nothing`, as release 0.1.0 named it.
     #[doc(hidden)]
     pub fn is_guest(&self) -> bool {

@@ -263,12 +263,8 @@ pub(super) fn report(turn: &Turn<'_>, node: PeerId) -> ReportFlags {
     // A node that leaves for good first delivers all that it holds, or tries for long enough.
     let may_give_up = hints.target(node).pending() == 0 && !handoffs.has_precious && !handoffs[node].refusals.is_held();
     let has_tried = may_give_up && turn.at >= handoffs[node].filled_at() + limits::LEAVE_DRAIN_MS_MAX;
-    let gave_all = !handoffs[node].is_filling() && (!is_leaving(view) || is_clean(turn, node) || has_tried);
+    let gave_all = !handoffs[node].is_filling() && (!view.is_leaving() || is_clean(turn, node) || has_tried);
     ReportFlags::GAVE_ALL.when(gave_all) | ReportFlags::DROPPED.when(handoffs.purges.has_dropped())
-}
-
-fn is_leaving(view: &View) -> bool {
-    view.target.as_ref().is_some_and(|target| !target.has(view.me))
 }
 
 /// The reason why a node does not take what this core has for it, if waiting may not help.
@@ -279,7 +275,7 @@ pub(super) fn obstacle(Cluster { handoffs, hints, view, links, .. }: &Cluster, n
     if links.is_lost(node) {
         // A node with a disk would come back with older values.
         let waits = handoffs.awaits_absent || hints.target(node).has_disk();
-        return (waits && is_leaving(view) && view.ring.redundancy() == 1).then_some(Obstacle::Away);
+        return (waits && view.is_leaving() && view.ring.redundancy() == 1).then_some(Obstacle::Away);
     }
     handoffs[node].refusals.obstacle()
 }
@@ -511,7 +507,7 @@ pub(super) fn on_view(turn: &mut Turn<'_>, before: &View) {
         }
     }
     let (view, handoffs) = (&turn.cluster.view, &mut turn.cluster.handoffs);
-    let has_left = before.me_index.is_some() && is_leaving(before) && view.ring.redundancy() > 1;
+    let has_left = before.me_index.is_some() && before.is_leaving() && view.ring.redundancy() > 1;
     handoffs.left_at = handoffs.left_at.or(has_left.then_some(turn.at)).filter(|_| view.owns_nothing());
     // A node that has just started joins without a look at its empty index.
     let has_leftovers = turn.cluster.view.owns_nothing() && turn.engine.statistics().items_count > 0;

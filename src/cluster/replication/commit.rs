@@ -207,7 +207,7 @@ pub(in crate::cluster) fn committed_through(turn: &Turn<'_>) -> Version {
 #[cold]
 fn may_take_hints_along(cluster: &Cluster) -> bool {
     let Cluster { view, links, hints, options, .. } = cluster;
-    let is_leaving = view.target.as_ref().map_or(view.me_index.is_none(), |target| !target.has(view.me));
+    let is_leaving = view.is_leaving() || (view.target.is_none() && view.me_index.is_none());
     let is_away = |node: PeerId| links.of_node(node).iter().any(|&link| links.link(link).state.is_away());
     is_leaving
         && links.others().any(|node| hints.target(node).lacks_written() && is_away(node))

@@ -287,7 +287,7 @@ impl Engine {
 
     /// The slot of a key, readable or not. Changes nothing.
     #[inline(always)]
-    pub(super) fn slot_of(&self, key: &[u8], hash: u64) -> Option<Slot> {
+    pub(in crate::engine) fn slot_of(&self, key: &[u8], hash: u64) -> Option<Slot> {
         self.index.find(hash, |location| self.log.record(location).key() == key).map(|place| self.index.slot(place))
     }
 

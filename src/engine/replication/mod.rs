@@ -133,8 +133,7 @@ impl Engine {
     /// The stored record of a key, even an expired one. Changes nothing, so a traced simulation runs like an untraced one.
     #[cfg(feature = "planted_faults")]
     pub fn peek(&self, key: &Key<'_>) -> Option<Replica<'_>> {
-        let place = self.index.find(self.index.hash(key), |location| self.log.record(location).key() == key.bytes)?;
-        Some(self.incoming(self.index.slot(place)))
+        Some(self.incoming(self.slot_of(key.bytes, self.index.hash(key))?))
     }
 
     #[inline]
