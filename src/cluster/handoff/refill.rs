@@ -6,8 +6,8 @@
 //!   a receiver never reported under the leave's view   -->  the other owners send the leaver's share unasked
 //! ```
 //!
-//! A leave does not wait for a node that the leaver cannot reach, and the leaver's transfers and hints end with it. Only the
-//! receiver can know that, because the other owners may reach both nodes.
+//! A leave does not wait for a node that the leaver cannot reach, and the leaver's transfers and hints end with it. The
+//! receiver must ask, because the other owners may reach both nodes and notice nothing.
 //!
 //! Lives here: these decisions, and the request. Not here: the transfer that follows (`transfer`), the writes that the leaver
 //! coordinated after its report (`replication::commit`).
@@ -65,9 +65,10 @@ pub(in crate::cluster) fn begin(turn: &mut Turn<'_>) {
     }
 }
 
-/// Queues a due request, if the node shares this core's view.
+/// Queues a due request, if the node shares this core's view. It needs room in the window, because leases count from now on.
 pub(super) fn ask(turn: &mut Turn<'_>, node: PeerId) {
-    if turn.cluster.handoffs[node].refill != Refill::Due {
+    let handoff = &turn.cluster.handoffs[node];
+    if handoff.refill != Refill::Due || !handoff.window.has_room() {
         return;
     }
     if !turn.cluster.progress.has_node_settled(&turn.cluster.links, node) {
