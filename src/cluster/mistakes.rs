@@ -227,6 +227,12 @@ pub enum Mistake {
     /// A node that has a replica already keeps no hints for the owners that its second copy names as missing.
     #[cfg(feature = "planted_faults")]
     SecondCopyIgnored,
+    /// A write that changes nothing is answered before the earlier writes of its key are replicated.
+    #[cfg(feature = "planted_faults")]
+    NoOpAnsweredEarly,
+    /// A next owner does not pass on a replica whose coordinator has died.
+    #[cfg(feature = "planted_faults")]
+    NextOwnerCommits,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -81,7 +81,7 @@ fn a_tombstone_that_goes_early_is_caught() {
 
 #[test]
 fn expiry_that_leaves_no_trace_is_caught() {
-    is_caught("versions-rise", 280, |_| {}, |plan| plan.expires_without_trace = true);
+    is_caught("versions-rise", 392, |_| {}, |plan| plan.expires_without_trace = true);
 }
 
 #[test]
@@ -116,17 +116,17 @@ fn a_command_that_is_executed_late_is_caught() {
 
 #[test]
 fn a_command_that_is_repeated_over_what_others_wrote_is_caught() {
-    law_sees_with_direct_links("connection-order", 886, Mistake::RepeatedBlindly);
+    law_sees_with_direct_links("connection-order", 958, Mistake::RepeatedBlindly);
 }
 
 #[test]
 fn a_read_that_is_repeated_behind_later_writes_is_caught() {
-    law_sees_with_direct_links("written-there", 594, Mistake::ReadsRepeated);
+    law_sees_with_direct_links("written-there", 1616, Mistake::ReadsRepeated);
 }
 
 #[test]
 fn a_command_that_follows_a_refused_one_is_caught() {
-    law_sees_with_direct_links("connection-order", 836, Mistake::RefusalForgotten);
+    law_sees_with_direct_links("connection-order", 1160, Mistake::RefusalForgotten);
 }
 
 #[test]

@@ -656,7 +656,7 @@ fn go_on(turn: &mut Turn<'_>, id: OperationId, outcome: Outcome) {
     invalidation::collect(turn, Some(id));
     match outcome {
         Outcome::Busy => try_when_ready(turn, id),
-        Outcome::Done => reply::finish(turn, id),
+        Outcome::Done => reply::finish_unchanged(turn, id),
         Outcome::Loading => {}
         Outcome::AfterCopies => turn.cluster.operations.enter(id, OpState::Queued),
         Outcome::Resolved => conflicts::commands::copy_resolution(turn, id),

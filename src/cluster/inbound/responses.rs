@@ -352,6 +352,8 @@ fn retry_parked(turn: &mut Turn<'_>) {
         let Some(op) = turn.op(id) else { continue };
         match op.state() {
             OpState::Writing { .. } => replication::abandon(turn, id),
+            // A dependent request ends with its write.
+            OpState::Dependent { .. } => {}
             OpState::Forwarded { .. } if op.effect.is_read() => reply::fail(turn, id, Error::Unreachable),
             OpState::Forwarded { .. } | OpState::Refetching { .. } => reply::fail(turn, id, Error::Interrupted),
             _ if op.may_be_executed => reply::fail(turn, id, Error::Interrupted),

@@ -9,7 +9,7 @@
 //! A coordinator that dies during replication leaves some owners with the new item and some with the old one, and none of them
 //! knows. So a node that has stored such a replica keeps hints for the other owners, unless it learns in time that the write is
 //! committed. A next owner counts as one of them: no client waits for its replica, but the write is uncommitted until that
-//! replica has arrived.
+//! replica has arrived. A next owner also passes on an uncommitted replica, because no other node may have it.
 //!
 //! Other cores of the coordinator read its memory directly, and must not see a write before its client may. So a second list has
 //! the writes whose replies wait for any replica. That list is never sent to other nodes.

@@ -26,6 +26,7 @@ use arrayvec::ArrayVec;
 use self::fetch::Fetched;
 use self::send::Destination;
 use super::links::{LinkId, Reach};
+use super::mistakes::planted;
 use super::reply::{self, with_command, with_plain_key};
 use super::state::operations::{Attempt, Conflict, OpState, OperationId};
 use super::state::requests::{Purpose, SentItem};
@@ -71,14 +72,19 @@ fn send_copies(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>) -> b
     let (version, placed) = (write.version, write.placed.clone());
     hint(turn, command, version, &missing);
     commit::hide(turn, id, version);
-    if !chosen.is_empty() && chosen.len() + pending.len() > 1 {
+    let has_several_copies = chosen.len() + pending.len() > 1;
+    if !chosen.is_empty() && has_several_copies {
         commit::track(turn, id, version);
     }
     let forgotten = turn.is_planted(Mistake::CopiesForgotten);
     for &(node, link) in chosen.iter().filter(|(node, _)| !placed.contains(node) && !forgotten) {
         put(turn, id, (node, link, true), command, &missing);
     }
-    copy_to_pending(turn, id, command, &pending);
+    if !pending.is_empty() {
+        let is_tracked = has_several_copies && !planted!(turn.cluster.options, NextOwnerCommits);
+        let committed_through = is_tracked.then(|| commit::committed_through(turn));
+        copy_to_pending(turn, id, command, &pending, Along { committed_through, ..Along::default() });
+    }
     is_unsure
 }
 
@@ -218,8 +224,8 @@ fn next_owners(turn: &Turn<'_>, hash: u64) -> Owners {
 
 /// Sends a command's write to the next owners of its key. No client waits for such a replica, but the write stays uncommitted
 /// until the replica has arrived or become a hint.
-fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, pending: &[PeerId]) {
-    if pending.is_empty() || turn.is_planted(Mistake::PendingForgotten) {
+fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, pending: &[PeerId], along: Along<'_>) {
+    if turn.is_planted(Mistake::PendingForgotten) {
         return;
     }
     let Some(op) = turn.op(id) else { return };
@@ -237,7 +243,7 @@ fn copy_to_pending(turn: &mut Turn<'_>, id: OperationId, command: &Command<'_>, 
                 let Some(replica) = turn.engine.header_of(key, now) else { return };
                 return turn.cluster.hints.add(node, key.bytes, replica.version, partition, now);
             };
-            let to = Destination::new(node, link, Along::default()).with_base(true);
+            let to = Destination::new(node, link, along).with_base(true);
             let sent = |version| Purpose::Pending(SentItem { node, key: key.bytes.into(), version, generation: 0 });
             if let Some(version) = send::send(turn, key, to, sent) {
                 turn.cluster.figures.copies_sent += 1;
@@ -346,7 +352,7 @@ fn end_writing(turn: &mut Turn<'_>, id: OperationId) {
     op.conflicts += 1;
     op.may_be_executed = true;
     match conflict {
-        Conflict::Here => turn.cluster.operations.enter(id, OpState::Queued),
+        Conflict::Here => turn.cluster.operations.repeat(id),
         Conflict::Node(node) => {
             turn.cluster.operations.enter(id, OpState::Refetching { node });
             refetch(turn, id, node);
@@ -418,7 +424,7 @@ pub(super) fn begin_anew(turn: &mut Turn<'_>, id: OperationId, found: Version) {
     });
     let Some(renewed) = renewed.flatten() else {
         // All commands executed here on this key run again, in order: the later ones were based on this one's write.
-        turn.cluster.operations.enter(id, OpState::Queued);
+        turn.cluster.operations.repeat(id);
         for other in turn.cluster.operations.executed(hash) {
             turn.cluster.operations.note_conflict(other);
         }

@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::handoff::purge;
+use super::mistakes::planted;
 use super::near_cache::invalidation;
 use super::replication::commit;
 use super::state::operations::{OperationId, StoredCommand};
@@ -65,8 +66,21 @@ pub(super) fn pin(turn: &mut Turn<'_>, id: OperationId) {
     }
 }
 
-/// Sends the reply. The request stays in the table, because its replicas may still be in flight.
+/// Sends the reply, and those of its dependents. The request stays in the table, because its replicas may still be in flight.
 pub(super) fn answer(turn: &mut Turn<'_>, id: OperationId) {
+    let dependents = take_dependents(turn, id);
+    send(turn, id);
+    dependents.into_iter().for_each(|dependent| finish(turn, dependent));
+}
+
+#[inline]
+fn take_dependents(turn: &mut Turn<'_>, id: OperationId) -> Vec<OperationId> {
+    let write = turn.op(id).and_then(|op| op.write_state.as_mut());
+    write.map(|write| std::mem::take(&mut write.dependents)).unwrap_or_default()
+}
+
+#[inline]
+fn send(turn: &mut Turn<'_>, id: OperationId) {
     invalidation::collect(turn, None);
     let Cluster { operations, outbox, readers, .. } = &mut *turn.cluster;
     let Some(op) = operations.get(id).filter(|op| !op.is_answered()) else { return };
@@ -85,6 +99,14 @@ pub(super) fn answer(turn: &mut Turn<'_>, id: OperationId) {
 pub(super) fn finish(turn: &mut Turn<'_>, id: OperationId) {
     answer(turn, id);
     end(turn, id);
+}
+
+/// Finishes a request that has changed nothing: at once, or with the unreplicated write on which its reply rests.
+#[inline]
+pub(super) fn finish_unchanged(turn: &mut Turn<'_>, id: OperationId) {
+    if planted!(turn.cluster.options, NoOpAnsweredEarly) || !turn.cluster.operations.depend_on_write(id) {
+        finish(turn, id);
+    }
 }
 
 /// Ends a request that was answered, or whose sender gets another response.
@@ -109,8 +131,9 @@ fn unpin(turn: &mut Turn<'_>, id: OperationId) {
     });
 }
 
-/// Ends a request with an error.
+/// Ends a request with an error. Its dependents fail too: their replies rest on a write that may not last.
 pub(super) fn fail(turn: &mut Turn<'_>, id: OperationId, error: Error) {
+    take_dependents(turn, id).into_iter().for_each(|dependent| fail(turn, dependent, Error::Interrupted));
     turn.cluster.groups.note_failure(id, error);
     with_command(turn, id, |turn, execute| {
         put_reply(turn, id, execute, &Reply::Error(error));

@@ -99,7 +99,8 @@ pub(in crate::cluster) fn give_back(turn: &mut Turn<'_>, id: OperationId) {
     for id in std::iter::once(id).chain(followers) {
         let Some(op) = turn.op(id) else { continue };
         match (op.origin, op.may_be_executed, op.state()) {
-            (_, _, OpState::Writing { .. } | OpState::Forwarded { .. } | OpState::Moved { .. }) => {}
+            (_, _, OpState::Writing { .. } | OpState::Dependent { .. }) => {}
+            (_, _, OpState::Forwarded { .. } | OpState::Moved { .. }) => {}
             // It was executed here, and lost to a newer version.
             (_, true, _) => reply::fail(turn, id, Error::Interrupted),
             (Origin::Peer(from), false, _) => {

@@ -297,7 +297,7 @@ fn mistakes_of_single_features_are_caught() {
 
 #[test]
 fn a_mistake_of_ordered_groups_is_caught() {
-    seeds::first_that_breaks("O2", 34, |seed| {
+    seeds::first_that_breaks("O2", 51, |seed| {
         let mut run = Run::new(seed, None, false);
         run.clients.beside.groups = Some(Groups::new(seed, Some(ordered::Mistake::AnswerBeforeCommit)));
         // A mistake may end in a panic of Raft before a law sees it.

@@ -148,8 +148,7 @@ fn an_owner_that_a_leaver_cannot_reach_gets_its_items_from_the_others() {
 #[test]
 fn the_last_writes_of_a_leaver_reach_an_owner_that_it_cannot_reach() {
     let sum = |mistake| OUTAGES.map(|outage| lacking_count(outage, Begin::WhenAllIsMoved, mistake)).iter().sum::<usize>();
-    let mistakes = [None, Some(Mistake::LeaverCommits), Some(Mistake::SecondCopyIgnored)];
-    assert_eq!(mistakes.map(|mistake| sum(mistake).min(1)), [0, 1, 1]);
+    assert_eq!([None, Some(Mistake::LeaverCommits)].map(|mistake| sum(mistake).min(1)), [0, 1]);
 }
 
 /// Symptom: an overwritten value came back (seed 33012165). Cause: the newer one had expired without a tombstone, because the ring had

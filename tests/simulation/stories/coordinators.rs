@@ -140,6 +140,89 @@ fn an_owner_passes_on_a_copy_that_nobody_has_settled() {
     assert_eq!([tell(None), tell(Some(Mistake::AllCommitted))], ["new", "old"]);
 }
 
+/// `owners-agree`: a coordinator loses the third owner during a write, tells the second one with another copy, and dies with its own hint.
+#[test]
+fn an_owner_keeps_a_hint_for_the_node_that_a_second_copy_names() {
+    let tell = |mistake| {
+        let mut story = Story::begin(3, mistake);
+        let [first, _, third] = story.world.owners_of("k")[..] else { panic!("three owners") };
+        story.ask(first, "set k 0 0 3\r\nold\r\n");
+        // A link that has broken often is given up at once.
+        for _ in 0..8 {
+            story.world.break_links(first, third);
+            story.pause(20);
+            (0..3).for_each(|node| _ = story.ask(node, "get k\r\n"));
+        }
+        story.world.delay_all(Way::Questions((first, 0), third), 60_000);
+        story.send(first, 1, "set k 0 0 3\r\nnew\r\n");
+        assert!(story.answers(20).is_empty());
+        (story.world.cut[first][third], story.world.cut[third][first]) = (true, true);
+        story.world.break_links(first, third);
+        assert_eq!(story.answers(900)[&1], "STORED");
+        story.world.crash(first);
+        story.pause(5000);
+        story.value_at(third, "k").unwrap()
+    };
+    assert_eq!([tell(None), tell(Some(Mistake::SecondCopyIgnored))], ["new", "old"]);
+}
+
+/// Two nodes that both have `k`, and leases. The coordinator's copies arrive after 100 ms. Returns the coordinator first.
+fn with_slow_copies(mistake: Option<Mistake>) -> (Story, [usize; 2]) {
+    let mut story = Story::of_nodes(2, 2, mistake);
+    let [first, second] = story.world.owners_of("k")[..] else { panic!("two owners") };
+    story.ask(first, "set k 0 0 3\r\nold\r\n");
+    for _ in 0..20 {
+        story.pause(50);
+        (0..2).for_each(|node| _ = story.ask(node, "get k\r\n"));
+    }
+    story.world.delay_all(Way::Questions((first, 0), second), 100);
+    (story, [first, second])
+}
+
+/// Symptom: a value came back after a delete had answered that it was gone. Cause: the delete found the tombstone of another one, whose copy
+/// then died with the coordinator. Cure: a write that changes nothing is answered with the write before it.
+#[test]
+fn a_delete_that_finds_an_unreplicated_tombstone_is_not_answered() {
+    let tell = |mistake| {
+        let (mut story, [first, second]) = with_slow_copies(mistake);
+        (1..=2).for_each(|number| story.send(first, number, "delete k\r\n"));
+        let told: Vec<String> = story.answers(20).into_values().collect();
+        story.world.crash(first);
+        assert!(story.ask(second, "get k\r\n").contains("old"));
+        told
+    };
+    assert!(tell(None).is_empty());
+    assert_eq!(tell(Some(Mistake::NoOpAnsweredEarly)), ["NOT_FOUND"]);
+}
+
+#[test]
+fn writes_behind_one_that_changes_nothing_do_not_wait_for_it() {
+    let (mut story, [first, _]) = with_slow_copies(None);
+    let commands = ["delete k\r\n", "delete k\r\n", "touch k 0\r\n", "add k 0 0 3\r\nnew\r\n", "add k 0 0 4\r\nlate\r\n"];
+    (1..).zip(commands).for_each(|(number, command)| story.send(first, number, command));
+    assert!(story.answers(20).is_empty());
+    assert_eq!(story.value_at(first, "k").unwrap(), "new");
+    let told: Vec<String> = story.answers(200).into_values().collect();
+    assert_eq!(told, ["DELETED", "NOT_FOUND", "NOT_FOUND", "STORED", "NOT_STORED"]);
+}
+
+/// Symptom: a deleted value came back (seed 34008156). Cause: the delete found nothing, and only the write before it was executed again after a
+/// conflict. Cure: a write that has changed nothing is repeated with the write before it.
+#[test]
+fn a_write_that_changed_nothing_is_repeated_with_the_write_before_it() {
+    let tell = |mistake| {
+        let (mut story, [first, second]) = with_slow_copies(mistake);
+        let commands = ["append k 0 0 1\r\n0\r\n", "incr k 1\r\n"];
+        (1..).zip(commands).for_each(|(number, command)| story.send(first, number, command));
+        let mut told = story.answers(20);
+        story.plant(second, "k", "4");
+        told.extend(story.answers(500));
+        told.into_values().collect::<Vec<_>>()
+    };
+    assert_eq!(tell(None), ["STORED", "41"]);
+    assert!(tell(Some(Mistake::NoOpAnsweredEarly))[1].starts_with("CLIENT_ERROR"));
+}
+
 /// Three nodes with two copies, and the data of `k` has moved to the node that did not own it. The owners had `old` before the change, or got it
 /// during it. Returns the owners, and that node last.
 fn moved_to_the_third(was_set_before: bool, mistake: Option<Mistake>) -> (Story, [usize; 3]) {
@@ -191,6 +274,25 @@ fn an_owner_passes_on_a_copy_that_a_next_owner_may_lack() {
     }
 }
 
+/// Symptom: after a join, one owner had an older counter than the others (seed 36042080). Cause: a coordinator died when only the next owner
+/// had its write. Cure: a next owner passes on an uncommitted write, like an owner.
+#[test]
+fn a_next_owner_passes_on_a_copy_that_the_owners_lack() {
+    let tell = |mistake| {
+        let (mut story, [first, second, heir]) = moved_to_the_third(true, mistake);
+        story.world.delay_all(Way::Questions((first, 0), second), 60_000);
+        story.send(first, 1, "set k 0 0 3\r\nnew\r\n");
+        story.pause(50);
+        story.world.crash(first);
+        story.world.restart(first);
+        story.world.hear_of_favour(first, heir, Phase::Moving);
+        story.pause(20_000);
+        [first, second, heir].map(|node| story.value_at(node, "k").unwrap())
+    };
+    assert_eq!(tell(None), ["new"; 3]);
+    assert_eq!(tell(Some(Mistake::NextOwnerCommits)), ["new", "old", "new"]);
+}
+
 /// The others take all writes of a node that stops for committed, so it must not finish while a copy to a next owner may still be lost.
 #[test]
 fn a_node_that_stops_waits_for_its_copies_to_next_owners() {
@@ -210,8 +312,8 @@ fn a_node_that_stops_waits_for_its_copies_to_next_owners() {
 fn a_copy_that_reaches_a_next_owner_is_not_passed_on() {
     let (mut story, [first, second, heir]) = moved_to_the_third(false, None);
     let hints_count = |story: &Story| -> u64 {
-        let cluster = story.world.nodes[second].cores[0].cluster.as_ref().unwrap();
-        cluster.links.others().map(|node| cluster.hints.target(node).account().created).sum()
+        let clusters = [second, heir].map(|node| story.world.nodes[node].cores[0].cluster.as_ref().unwrap());
+        clusters.iter().flat_map(|it| it.links.others().map(|node| it.hints.target(node).account().created)).sum()
     };
     let before = hints_count(&story);
     (0..20).for_each(|number| story.send(first, number, "set k 0 0 3\r\nnew\r\n"));

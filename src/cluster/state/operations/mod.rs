@@ -9,7 +9,7 @@
 //! - Requests of one connection take one route, and take effect in order. A request follows a forwarded one over the same link,
 //!   follows a moved one to the same core, and waits behind a waiting one.
 //! - This core executes requests in the order of their chain. A read waits until the writes before it are replicated, so that no
-//!   client reads a value that may still be lost.
+//!   client reads a value that may still be lost. A write that changes nothing is executed at once, but its reply waits likewise.
 //! - A request may be forwarded only if no later one is in flight: a rejected request is not overtaken by its successors.
 //! - The request of a key's lock holder goes before those that wait for the lock (`txn::locks`).
 //!
@@ -627,9 +627,34 @@ impl Operations {
         match op.state() {
             OpState::Writing { .. } => _ = op.write_state().conflict.get_or_insert(Conflict::Here),
             // Like the requests before it, it was executed on a version that has been replaced.
-            OpState::Refetching { .. } => self.enter(id, OpState::Queued),
+            OpState::Refetching { .. } => self.repeat(id),
             _ => {}
         }
+    }
+
+    /// Queues a write that has lost to a newer version for another execution, with its dependents.
+    pub fn repeat(&mut self, id: OperationId) {
+        let Some(op) = self.get(id) else { return };
+        let dependents = std::mem::take(&mut op.write_state().dependents);
+        std::iter::once(id).chain(dependents).for_each(|id| self.enter(id, OpState::Queued));
+    }
+
+    /// Makes a request that has changed nothing wait for the last write before it. False if no such write is in flight.
+    #[inline]
+    pub fn depend_on_write(&mut self, id: OperationId) -> bool {
+        let Some(op) = self.peek(id).filter(|op| op.before != NONE && !op.effect.is_read()) else { return false };
+        if self.chain_of(op).is_none_or(|chain| chain.writing == 0) {
+            return false;
+        }
+        let write = walk(&self.ops, op.before, |op| op.before).find_map(|(index, op)| match op.state {
+            OpState::Writing { .. } => Some(index),
+            OpState::Dependent { write } => Some(write),
+            _ => None,
+        });
+        let Some(write) = write else { return false };
+        self.ops[write as usize].write_state().dependents.push(id);
+        self.enter(id, OpState::Dependent { write });
+        true
     }
 
     /// The requests that this core coordinates: it reads peers for them, executes them, or replicates them.

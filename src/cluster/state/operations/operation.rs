@@ -227,12 +227,14 @@ pub(in crate::cluster) enum OpState {
     Writing { waiting: u32 },
     /// Waits for the newer item that `node` has.
     Refetching { node: PeerId },
+    /// Has changed nothing, and waits for the earlier write at this index, on which its reply rests.
+    Dependent { write: u32 },
 }
 
 impl OpState {
     pub(super) fn class(self) -> Class {
         match self {
-            Self::Waiting | Self::Stalled => Class::Waiting,
+            Self::Waiting | Self::Stalled | Self::Dependent { .. } => Class::Waiting,
             Self::Forwarded { .. } => Class::Forwarded,
             Self::Moved { .. } => Class::Moved,
             Self::Reading { .. } | Self::Queued | Self::Refetching { .. } => Class::Pending,
@@ -306,6 +308,8 @@ pub(in crate::cluster) struct WriteState {
     pub is_pinned: bool,
     /// The versions that the peers reported when they were read: at most `READ_PEERS_MAX`.
     pub found: Vec<(PeerId, Version)>,
+    /// The later requests that are `OpState::Dependent` on this write.
+    pub dependents: Vec<OperationId>,
 }
 
 /// The location of a version that is newer than a request's write.
