@@ -10,6 +10,7 @@
 //!   1 ..= 2,592,000           -> now + exptime
 //!   above 2,592,000           -> exptime itself, a Unix time; in the past means expired
 //!   negative                  -> expired at once
+//!   2^62 + a Unix millisecond -> that millisecond; only an embedding program can send this
 //!
 //!   words of a line: the low 32 bits of a signed number of 64, as a signed number     4294967295 -> -1, 4294967296 -> 0
 //!   binary packets:  32 bits without a sign
@@ -144,12 +145,51 @@ impl Exptime {
             Expiry(now.0.saturating_add(self.0 as u32))
         } else if self.0 <= now.0 as i64 {
             Expiry::PAST
-        } else if self.0 > u32::MAX as i64 {
-            Expiry(u32::MAX)
-        } else {
+        } else if self.0 <= u32::MAX as i64 {
             Expiry(self.0 as u32)
+        } else if self.is_exact() {
+            Expiry(self.rounded_up().0 as u32)
+        } else {
+            Expiry(u32::MAX)
         }
     }
+
+    /// The exptime of an item that ends at this millisecond, in 2106 at the latest.
+    pub(crate) fn exactly(end: Timestamp) -> Self {
+        // An earlier second would count as a relative exptime.
+        let unix_ms = end.unix_ms.clamp((Self::RELATIVE_MAX as u64 + 1) * 1000, Self::EXACT_MS_MAX as u64);
+        Self(Self::EXACT_BASE + unix_ms as i64)
+    }
+
+    /// The exptime without its milliseconds. An item then ends no earlier.
+    pub(crate) const fn rounded_up(self) -> Self {
+        if self.is_exact() { Self((self.0 - Self::EXACT_BASE + 999) / 1000) } else { self }
+    }
+
+    /// The milliseconds by which an item ends before its [`expiry`](Self::expiry).
+    #[inline]
+    pub(crate) const fn early_ms(self) -> u16 {
+        if self.is_exact() { (Self::EXACT_BASE - self.0).rem_euclid(1000) as u16 } else { 0 }
+    }
+
+    /// The inverse of `rounded_up` and `early_ms`.
+    pub(crate) fn earlier_by(self, early_ms: u16) -> Self {
+        match u32::try_from(self.0) {
+            Ok(second) if self.0 > Self::RELATIVE_MAX && (1..1000).contains(&early_ms) => {
+                Self::exactly(Timestamp { unix_ms: Timestamp::from_seconds(second).unix_ms - u64::from(early_ms) })
+            }
+            _ => self,
+        }
+    }
+
+    #[inline]
+    const fn is_exact(self) -> bool {
+        self.0 >= Self::EXACT_BASE && self.0 <= Self::EXACT_BASE + Self::EXACT_MS_MAX
+    }
+
+    /// Lines and packets have only 32 bits of an exptime, so no network client reaches this range.
+    const EXACT_BASE: i64 = 1 << 62;
+    const EXACT_MS_MAX: i64 = u32::MAX as i64 * 1000;
 }
 
 #[cfg(test)]
@@ -191,6 +231,19 @@ mod tests {
             assert_eq!(expiry(ahead), Expiry(2_147_483_647), "{ahead}");
         }
         assert_eq!(expiry(4_294_967_306), Expiry(NOW.0 + 10));
+    }
+
+    #[test]
+    fn an_exact_exptime_is_the_next_second_less_some_milliseconds() {
+        for (ms, seconds, early_ms) in [(1, 1, 999), (999, 1, 1), (1000, 1, 0), (1250, 2, 750)] {
+            let exact = Exptime::exactly(Timestamp::from_seconds(NOW.0).plus_ms(ms));
+            assert_eq!((exact.expiry(NOW), exact.early_ms()), (Expiry(NOW.0 + seconds), early_ms));
+            let again = exact.rounded_up().earlier_by(early_ms);
+            assert_eq!((again.expiry(NOW), again.early_ms()), (exact.expiry(NOW), early_ms));
+        }
+        assert!(Exptime::exactly(Timestamp { unix_ms: 0 }).rounded_up().expiry(NOW).expired(NOW));
+        assert_eq!(Exptime::exactly(Timestamp { unix_ms: u64::MAX }).expiry(NOW), Expiry(u32::MAX));
+        assert_eq!(Exptime(60).earlier_by(5), Exptime(60));
     }
 
     #[test]

@@ -121,7 +121,13 @@ impl Client {
     /// Gives an item a new life. The result tells whether there was one.
     pub fn touch(&self, key: impl AsRef<[u8]>, ttl: Ttl) -> Pending<bool> {
         let key = key.as_ref();
-        let line = Line::new(b"mg", key, NUMBERS_BYTES).map(|line| line.number(" T", ttl.exptime()).end());
+        let line = Line::new(b"mg", key, NUMBERS_BYTES);
+        // Only Redis' command rewrites an item that has no room for milliseconds.
+        if let Some(end) = ttl.exact_end().filter(|_| line.is_ok()) {
+            let touched = self.call_by_prefix(&[b"PEXPIREAT", key, itoa::Buffer::new().format(end.unix_ms).as_bytes()]);
+            return touched.map(|reply| Ok(reply == Reply::Integer(1)));
+        }
+        let line = line.map(|line| line.number(" T", ttl.exptime()).end());
         self.send(key, line, Form::MetaTouch, meta::is_done)
     }
 

@@ -139,7 +139,7 @@ fn keyed<'a>(session: &Session, line: &'a [u8], letter: u8, consumed: usize) -> 
     if too_many(words, META_WORDS_MAX - 2) {
         return refuse(told(TOO_MANY), consumed);
     }
-    let mut flags = Flags::default();
+    let mut flags = Flags::new(session);
     let key = match flags.read(words).and_then(|()| flags.key(key)) {
         Ok(key) => key,
         Err(fault) => return refuse(told(fault), consumed),
@@ -230,7 +230,7 @@ fn parse_store<'a>(session: &Session, line: &'a [u8]) -> Result<StoreLine<'a>, S
     if too_many(words, META_WORDS_MAX - 3) {
         return Err(refused(TOO_MANY));
     }
-    let mut flags = Flags::default();
+    let mut flags = Flags::new(session);
     flags.read(words).map_err(refused)?;
     let key = flags.key(key).map_err(refused)?;
     let store = flags.store().ok_or(refused("CLIENT_ERROR invalid mode for ms M token"))?;
@@ -396,9 +396,15 @@ struct Flags {
     /// `R` stands in front of `T`.
     recache_before: bool,
     opaque_too_long: bool,
+    /// The line comes from an embedding program, whose exptimes have 64 bits.
+    is_inside: bool,
 }
 
 impl Flags {
+    fn new(session: &Session) -> Self {
+        Self { is_inside: session.is_inside, ..Self::default() }
+    }
+
     /// Reads the flags. A letter that is there twice or unknown is told at once, of wrong tokens the last.
     fn read(&mut self, words: &[u8]) -> Result<(), &'static str> {
         let mut fault = None;
@@ -429,16 +435,16 @@ impl Flags {
             b'T' => {
                 self.remaining_before = self.has(b't');
                 self.recache_before = self.has(b'R');
-                exptime(token).map(|exptime| {
+                self.exptime(token).map(|exptime| {
                     self.touch = Some(exptime);
                     self.created = self.created.map(|_| exptime);
                 })
             }
-            b'N' => exptime(token).map(|exptime| {
+            b'N' => self.exptime(token).map(|exptime| {
                 self.vivify = Some(exptime);
                 self.created = Some(exptime);
             }),
-            b'R' => exptime(token).map(|exptime| self.recache = Some(exptime)),
+            b'R' => self.exptime(token).map(|exptime| self.recache = Some(exptime)),
             b'C' => number(token, BAD_TOKEN).map(|cas| self.compare = Some(cas)),
             b'E' => number(token, BAD_TOKEN).map(|cas| self.cas_new = Some(cas)),
             b'F' => scan::unsigned32(token).ok_or(BAD_FORMAT).map(|client_flags| self.client_flags = client_flags),
@@ -452,6 +458,13 @@ impl Flags {
             _ => return Err("CLIENT_ERROR invalid flag"),
         };
         Ok(taken)
+    }
+
+    #[inline]
+    fn exptime(&self, token: &[u8]) -> Result<Exptime, &'static str> {
+        scan::signed(token)
+            .map(|number| if self.is_inside { Exptime(number) } else { Exptime::of_line(number) })
+            .ok_or(BAD_TOKEN)
     }
 
     #[inline]
@@ -536,11 +549,6 @@ impl Flags {
             remove_on_failure: true,
         })
     }
-}
-
-#[inline]
-fn exptime(token: &[u8]) -> Result<Exptime, &'static str> {
-    scan::signed(token).map(Exptime::of_line).ok_or(BAD_TOKEN)
 }
 
 #[inline]

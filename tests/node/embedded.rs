@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::process::Command;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use pbcache::upstream::{Failure, Loaded, Upstream};
 use pbcache::{Builder, Client, Doors, Error, Node, Pending, Reply, Ttl};
@@ -345,6 +345,67 @@ fn a_ring_of_programs_is_one_cache() {
     until(|| patiently(|| far.get("key3")).is_some_and(|item| item.value == [3; 9000]));
     drop(first);
     assert_eq!(far.get("key3").wait(), Err(Error::Away));
+}
+
+fn unix_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
+}
+
+/// Writes keys with exact lives in every way, and checks that each ends at most `slack_ms` after its time.
+fn assert_exact_lives(cache: &Client, prefix: &str, slack_ms: i64) {
+    for number in 0..20 {
+        let (key, life_ms) = (&format!("{prefix}{number}"), 600_000 + number * 47);
+        let ttl = Ttl::millis(life_ms as u64);
+        let version = match number % 5 {
+            0 | 1 => patiently(|| cache.delete(key)).into(),
+            _ => patiently(|| cache.set(key, "old", FOREVER)),
+        };
+        let began_ms = unix_ms();
+        match number % 5 {
+            0 => assert!(cache.add(key, "v", ttl).wait().unwrap()),
+            1 => assert_eq!(cache.incr(key, 1, ttl).wait(), Ok(1)),
+            2 => assert!(cache.cas(key, "new", version, ttl).wait().unwrap() > version),
+            3 => assert!(cache.touch(key, ttl).wait().unwrap()),
+            _ => assert!(cache.set(key, "new", ttl).wait().unwrap() > version),
+        }
+        let ends = began_ms + life_ms..=unix_ms() + life_ms + 1 + slack_ms;
+        let Reply::Integer(end_ms) = call(cache, &format!("PEXPIRETIME {key}")) else { panic!("{key}") };
+        assert!(ends.contains(&end_ms), "{key}: {end_ms} is not in {ends:?}");
+    }
+}
+
+/// Symptom: 3 of 10 items with a life of one second were gone after 330 ms. Cause: seconds of the clock. Cure: `Ttl::millis`.
+#[test]
+fn a_life_in_milliseconds_is_exact_on_one_node_and_in_a_ring() {
+    let lone = Node::builder().cores(3).start().unwrap();
+    let cache = lone.client();
+    assert_exact_lives(&cache, "k", 0);
+    let began_ms = unix_ms();
+    assert_eq!(cache.add("lock", "me", Ttl::millis(150)).wait(), Ok(true));
+    until(|| cache.add("lock", "you", FOREVER).wait().unwrap());
+    assert!(unix_ms() >= began_ms + 150);
+    assert_eq!(cache.touch("absent", Ttl::millis(5)).wait(), Ok(false));
+    assert_eq!(cache.touch("", Ttl::millis(5)).wait(), Err(Error::BadKey));
+    for (life_ms, is_kept) in [(0, false), (u64::MAX, true)] {
+        cache.set("border", "v", Ttl::millis(life_ms)).wait().unwrap();
+        assert_eq!(value(&cache, "border").is_some(), is_kept);
+    }
+    assert_eq!([1, 1000, 1001, u64::MAX].map(|ms| Ttl::millis(ms).as_secs()), [1, 1, 2, u32::MAX].map(Some));
+
+    let first = listening().cores(2).redundancy(2).start().unwrap();
+    let joining = || listening().redundancy(2).join(first.address());
+    let (second, front) = (joining().start().unwrap(), joining().front().start().unwrap());
+    [&first, &second, &front].iter().for_each(|node| node.ready().wait().unwrap());
+    assert_exact_lives(&front.client(), "far", 0);
+    assert_exact_lives(&first.client(), "near", 0);
+}
+
+#[test]
+fn an_ordered_database_rounds_a_life_in_milliseconds_up() {
+    let node = Node::builder().option("database", "2=ordered").option("ordered_prefix", "lock").start().unwrap();
+    let cache = node.client();
+    assert_exact_lives(&cache, "lock", 999);
+    assert!(matches!(call(&cache, "PEXPIRETIME lock4"), Reply::Integer(end_ms) if end_ms % 1000 == 0));
 }
 
 #[test]

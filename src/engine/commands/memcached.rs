@@ -414,6 +414,7 @@ impl Engine {
             return Plan::Answer(Reply::NotStored);
         }
         (write.client_flags, write.expiry) = (store.client_flags, store.exptime.expiry(now.seconds()));
+        write.typing.early_ms = store.exptime.early_ms();
         if let Some(compare) = store.compare.filter(|&compare| compare == 0 || compare != cas) {
             if !store.invalidate || compare == 0 || compare > cas {
                 return Plan::Answer(Reply::Exists);
@@ -549,6 +550,7 @@ impl Engine {
         let digits = digits.format(arithmetic.initial).as_bytes();
         let mut write = Write::new(key.bytes, hash, None, Source::New(Value::Bytes(digits)));
         (write.expiry, write.cas_override) = (exptime.expiry(now.seconds()), arithmetic.cas_new);
+        write.typing.early_ms = exptime.early_ms();
         match self.put_absent(&write, now) {
             Ok(version) => created(numbered(&write, arithmetic.initial, version, None, now.seconds())),
             Err(refusal) => refusal.reply(),
@@ -613,7 +615,7 @@ fn plan_absent<'a>(key: &'a [u8], hash: u64, store: &Store, value: Value<'a>, no
     };
     let mut write = Write::new(key, hash, None, Source::New(value));
     (write.client_flags, write.cas_override) = (store.client_flags, store.cas_new);
-    write.expiry = exptime.expiry(now.seconds());
+    (write.expiry, write.typing.early_ms) = (exptime.expiry(now.seconds()), exptime.early_ms());
     Plan::Write(write)
 }
 

@@ -4,6 +4,9 @@
 //!   meta of an EXECUTE: verb | framing of the reply | key | words;  value: what to store
 //! ```
 //!
+//! An exptime travels in whole seconds, rounded up. The milliseconds by which it ends earlier take the 8 idle bytes of an absent new
+//! CAS. Releases before 0.10.6 ignore those bytes, so their item lives to the end of that second.
+//!
 //! Lives here: verbs, `Execute`. Not here: the frame around them (`frame`), several in one (`batch`), what is done with them (`cluster`).
 
 use super::{FrameError, Reader};
@@ -98,11 +101,15 @@ pub(crate) fn renumber_call(meta: &mut [u8], number: u16) {
 fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
     fn exptime(exptime: Option<Exptime>, output: &mut Vec<u8>) {
         output.push(u8::from(exptime.is_some()));
-        output.extend_from_slice(&exptime.map_or(0, |exptime| exptime.0).to_le_bytes());
+        output.extend_from_slice(&exptime.map_or(0, |exptime| exptime.rounded_up().0).to_le_bytes());
     }
     fn number(number: Option<u64>, output: &mut Vec<u8>) {
         output.push(u8::from(number.is_some()));
         output.extend_from_slice(&number.unwrap_or(0).to_le_bytes());
+    }
+    fn new_cas(cas: Option<u64>, exptime: Option<Exptime>, output: &mut Vec<u8>) {
+        output.push(u8::from(cas.is_some()));
+        output.extend_from_slice(&cas.unwrap_or(exptime.map_or(0, Exptime::early_ms).into()).to_le_bytes());
     }
     let bits = |flags: &[bool]| flags.iter().rev().fold(0u8, |bits, &flag| bits << 1 | u8::from(flag));
     match verb {
@@ -118,7 +125,7 @@ fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
             output.extend_from_slice(&store.client_flags.to_le_bytes());
             exptime(Some(store.exptime), output);
             number(store.compare, output);
-            number(store.cas_new, output);
+            new_cas(store.cas_new, Some(store.exptime), output);
             exptime(store.vivify, output);
         }
         Verb::Delete(delete) => {
@@ -133,7 +140,7 @@ fn write_verb(verb: &Verb, output: &mut Vec<u8>) {
             output.extend_from_slice(&arithmetic.delta.to_le_bytes());
             output.extend_from_slice(&arithmetic.initial.to_le_bytes());
             number(arithmetic.compare, output);
-            number(arithmetic.cas_new, output);
+            new_cas(arithmetic.cas_new, arithmetic.vivify, output);
             exptime(arithmetic.vivify, output);
             exptime(arithmetic.touch, output);
         }
@@ -167,20 +174,7 @@ fn read_verb(reader: &mut Reader<'_>) -> Result<Verb, FrameError> {
                 cas_new: reader.number()?,
             })
         }
-        2 => {
-            let modes = [StoreMode::Set, StoreMode::Add, StoreMode::Replace, StoreMode::Append, StoreMode::Prepend];
-            let (mode, bits) = (reader.u8()?, reader.u8()?);
-            Verb::Store(Store {
-                mode: modes.into_iter().find(|known| *known as u8 == mode).ok_or(FrameError("an unknown kind of store"))?,
-                invalidate: bits & 1 != 0,
-                remove_on_failure: bits & 2 != 0,
-                client_flags: reader.u32()?,
-                exptime: reader.exptime()?.unwrap_or_default(),
-                compare: reader.number()?,
-                cas_new: reader.number()?,
-                vivify: reader.exptime()?,
-            })
-        }
+        2 => Verb::Store(read_store(reader)?),
         3 => {
             let bits = reader.u8()?;
             Verb::Delete(Delete {
@@ -191,25 +185,57 @@ fn read_verb(reader: &mut Reader<'_>) -> Result<Verb, FrameError> {
                 touch: reader.exptime()?,
             })
         }
-        4 => {
-            let bits = reader.u8()?;
-            Verb::Arithmetic(Arithmetic {
-                decrement: bits & 1 != 0,
-                meta: bits & 2 != 0,
-                remaining_before: bits & 4 != 0,
-                delta: reader.u64()?,
-                initial: reader.u64()?,
-                compare: reader.number()?,
-                cas_new: reader.number()?,
-                vivify: reader.exptime()?,
-                touch: reader.exptime()?,
-            })
-        }
+        4 => Verb::Arithmetic(read_arithmetic(reader)?),
         5 => Verb::Touch(reader.exptime()?.unwrap_or_default()),
         6 => Verb::Inspect,
         VERB_CALL => Verb::Call(read_call(reader)?),
         _ => return Err(FrameError("an unknown verb")),
     })
+}
+
+fn read_store(reader: &mut Reader<'_>) -> Result<Store, FrameError> {
+    let modes = [StoreMode::Set, StoreMode::Add, StoreMode::Replace, StoreMode::Append, StoreMode::Prepend];
+    let (mode, bits) = (reader.u8()?, reader.u8()?);
+    let mode = modes.into_iter().find(|known| *known as u8 == mode).ok_or(FrameError("an unknown kind of store"))?;
+    let (client_flags, exptime, compare) = (reader.u32()?, reader.exptime()?.unwrap_or_default(), reader.number()?);
+    let NewCas { cas, early_ms } = read_new_cas(reader)?;
+    Ok(Store {
+        mode,
+        invalidate: bits & 1 != 0,
+        remove_on_failure: bits & 2 != 0,
+        client_flags,
+        exptime: exptime.earlier_by(early_ms),
+        compare,
+        cas_new: cas,
+        vivify: reader.exptime()?,
+    })
+}
+
+fn read_arithmetic(reader: &mut Reader<'_>) -> Result<Arithmetic, FrameError> {
+    let (bits, delta, initial, compare) = (reader.u8()?, reader.u64()?, reader.u64()?, reader.number()?);
+    let NewCas { cas, early_ms } = read_new_cas(reader)?;
+    Ok(Arithmetic {
+        decrement: bits & 1 != 0,
+        meta: bits & 2 != 0,
+        remaining_before: bits & 4 != 0,
+        delta,
+        initial,
+        compare,
+        cas_new: cas,
+        vivify: reader.exptime()?.map(|exptime| exptime.earlier_by(early_ms)),
+        touch: reader.exptime()?,
+    })
+}
+
+/// The CAS that a command gives its item, or else the milliseconds of its exptime.
+struct NewCas {
+    cas: Option<u64>,
+    early_ms: u16,
+}
+
+fn read_new_cas(reader: &mut Reader<'_>) -> Result<NewCas, FrameError> {
+    let (is_present, number) = (reader.u8()? != 0, reader.u64()?);
+    Ok(NewCas { cas: is_present.then_some(number), early_ms: if is_present { 0 } else { number as u16 } })
 }
 
 fn read_call(reader: &mut Reader<'_>) -> Result<Call, FrameError> {
@@ -235,6 +261,19 @@ fn read_call(reader: &mut Reader<'_>) -> Result<Call, FrameError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn exact() -> Exptime {
+        Exptime::exactly(crate::time::Timestamp { unix_ms: 0x7000_0000 * 1000 - 0x102 })
+    }
+
+    #[test]
+    fn the_milliseconds_of_an_exptime_lie_in_bytes_that_earlier_releases_ignore() {
+        let mut bytes = Vec::new();
+        write_verb(&Verb::Store(Store { exptime: exact(), ..Store::default() }), &mut bytes);
+        let (exptime, new_cas) = (&bytes[7..16], &bytes[25..34]);
+        assert_eq!(exptime, [1, 0, 0, 0, 0x70, 0, 0, 0, 0]);
+        assert_eq!(new_cas, [0, 2, 1, 0, 0, 0, 0, 0, 0]);
+    }
 
     fn verbs() -> Vec<Verb> {
         let exptime = Some(Exptime(-1));
@@ -274,6 +313,8 @@ mod tests {
                 remaining_before: true,
                 ..Arithmetic::default()
             }),
+            Verb::Store(Store { exptime: exact(), ..Store::default() }),
+            Verb::Arithmetic(Arithmetic { vivify: Some(exact()), ..Arithmetic::default() }),
             Verb::Touch(Exptime(77)),
             Verb::Inspect,
             Verb::Call(Call { number: 300, writes: true, has_more_keys: true, ..Call::default() }),

@@ -29,7 +29,7 @@ use crate::call::databases::hash_tag::Home;
 use crate::call::databases::records::Record;
 use crate::call::images::Growth;
 use crate::call::scripts::is_script;
-use crate::command::{Call, Command, Delete, Error, Get, Reply, Value, Verb, Wait};
+use crate::command::{Arithmetic, Call, Command, Delete, Error, Get, Reply, Store, Value, Verb, Wait};
 use crate::engine::{Confinement, DISK_FAILED, Engine, Room};
 use crate::key::{Key, KeyBuffer, database_of};
 use crate::ordered::consensus::codec::{Put, sized};
@@ -38,12 +38,21 @@ use crate::ordered::consensus::wire::Reign;
 use crate::ordered::places::Node;
 use crate::peer::frame::{FrameError, Reader, read_execute, write_execute};
 use crate::protocol::{self, Framing, Head, resp};
-use crate::time::Timestamp;
+use crate::time::{Exptime, Timestamp};
 
 /// Writes the body of a command whose keys are in one group.
 pub fn write_command(command: &Command<'_>, framing: &Framing<'_>, output: &mut Vec<u8>) {
     output.push(EXECUTE);
-    output.put_with_length(|output| write_execute(command, framing.head.to_bytes(), framing.words, output));
+    // A voter of a release before 0.10.6 would ignore an exptime's milliseconds, and its state would then differ from ours.
+    let verb = match command.verb {
+        Verb::Store(store) => Verb::Store(Store { exptime: store.exptime.rounded_up(), ..store }),
+        Verb::Arithmetic(counter) => {
+            Verb::Arithmetic(Arithmetic { vivify: counter.vivify.map(Exptime::rounded_up), ..counter })
+        }
+        verb => verb,
+    };
+    output
+        .put_with_length(|output| write_execute(&Command { verb, ..*command }, framing.head.to_bytes(), framing.words, output));
     command.value.each_slice(|slice| output.extend_from_slice(slice));
 }
 
