@@ -43,6 +43,10 @@ pub(crate) struct Rule {
     pub sends_empty_steps: bool,
     /// The server keeps neither flags nor an expiry, so a write with either is refused.
     pub stores_only_values: bool,
+    /// The reload of a stale value names its ETag, so that the server need not send it again.
+    pub revalidates: bool,
+    /// Plain HTTP goes to a proxy as a request with the whole URL, and not through a tunnel.
+    pub proxy_forwards: bool,
     /// A key that exists, without the prefix. The node loads it at its start, so that a wrong setup shows before a client meets it.
     pub probe: Option<Vec<u8>>,
 }
@@ -81,6 +85,8 @@ impl Rule {
             obeys_cache_control: true,
             sends_empty_steps: false,
             stores_only_values: false,
+            revalidates: false,
+            proxy_forwards: false,
             probe: None,
         }
     }
@@ -118,6 +124,13 @@ impl Rule {
         if rule.call_ms < rule.timeout_ms {
             return Err(format!("has call_ms={} below timeout_ms={}; raise call_ms", rule.call_ms, rule.timeout_ms));
         }
+        // A new expiry alone is a write too, and need not change the ETag.
+        if rule.revalidates && rule.write != WriteMode::No {
+            return Err("has both revalidate=yes and write; remove one of them".into());
+        }
+        if rule.revalidates && rule.stale_s == 0 && rule.stale_if_away_s == 0 {
+            return Err("has revalidate=yes, but keeps no stale value; add stale or stale_if_away".into());
+        }
         Ok(rule)
     }
 
@@ -144,12 +157,14 @@ impl Rule {
             "cache_control" => self.obeys_cache_control = word(&CACHE_CONTROL)? == 1,
             "empty_steps" => self.sends_empty_steps = word(&EMPTY_STEPS)? == 1,
             "stores" => self.stores_only_values = word(&STORES)? == 1,
+            "revalidate" => self.revalidates = word(&REVALIDATE)? == 1,
+            "proxy" => self.proxy_forwards = word(&PROXY)? == 1,
             "probe" if value.is_empty() => return Err("has an empty probe=; name a key that exists, without the prefix".into()),
             "probe" => self.probe = Some(percent_decode_str(value).collect()),
             _ => {
                 return Err(format!(
                     "has the unknown setting '{name}'; expected ttl, stale, stale_if_away, absent, timeout_ms, call_ms, threads, \
-                     queue, away, write, cache_control, empty_steps, stores or probe"
+                     queue, away, write, cache_control, empty_steps, stores, revalidate, proxy or probe"
                 ));
             }
         }
@@ -183,6 +198,8 @@ impl fmt::Display for Rule {
         if let Some(probe) = &self.probe {
             write!(formatter, "/probe={}", percent_encode(probe, ESCAPED_IN_SETTING))?;
         }
+        formatter.write_str(if self.revalidates { "/revalidate=yes" } else { "" })?;
+        formatter.write_str(if self.proxy_forwards { "/proxy=forward" } else { "" })?;
         formatter.write_str(if self.sends_empty_steps { "/empty_steps=send" } else { "" })?;
         formatter.write_str(if self.stores_only_values { "/stores=values" } else { "" })
     }
@@ -219,6 +236,8 @@ const AWAY: [&str; 2] = ["miss", "error"];
 const WRITE: [&str; 3] = ["no", "through", "behind"];
 const CACHE_CONTROL: [&str; 2] = ["ignore", "obey"];
 const EMPTY_STEPS: [&str; 2] = ["refuse", "send"];
+const REVALIDATE: [&str; 2] = ["no", "yes"];
+const PROXY: [&str; 2] = ["tunnel", "forward"];
 const STORES: [&str; 2] = ["all", "values"];
 /// The longest key of memcached clients.
 const PREFIX_BYTES_MAX: usize = 250;

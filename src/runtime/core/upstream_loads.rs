@@ -19,7 +19,7 @@ use super::late_replies::Recipient;
 use crate::engine::{Fetched, LoadId};
 use crate::runtime::context::Context;
 use crate::runtime::shared::Shared;
-use crate::runtime::upstream::Refusal;
+use crate::runtime::upstream::{Load, Refusal};
 use crate::shard::{Shard, upstream};
 
 /// A core's channel for the results of its loads.
@@ -84,11 +84,12 @@ impl Core {
 
     fn start_loads(&mut self, loading: &Loading) {
         let Context { shard, now, at, mesh, protocol, .. } = &mut self.context;
-        while let Some((id, rule, name)) = shard.engine.poll_load() {
+        while let Some((id, rule, key)) = shard.engine.poll_load() {
             // Weak: the node owns the queue in which this waits.
             let (sender, shared, core) = (loading.sender.clone(), Arc::downgrade(&mesh.shared), usize::from(shard.id.0));
             let registry = protocol.registry;
-            let queued = mesh.shared.services.upstreams.load(rule, &name, move |result| {
+            let load = Load { stale: shard.engine.value_to_revalidate(rule, &key), key };
+            let queued = mesh.shared.services.upstreams.load(rule, load, move |result| {
                 let fetched = result.map_or(Fetched::Failed, |loaded| upstream::fetched(loaded, registry));
                 if let (Ok(()), Some(shared)) = (sender.send((id, fetched)), shared.upgrade()) {
                     shared.cores[core].ring_doorbell();

@@ -23,6 +23,7 @@ use crate::upstream::Rule;
 pub(super) fn agent(url: &str, certificate: Option<ClientCert>, rule: &Rule, access: &Access) -> Result<Agent, String> {
     let is_tls = url.starts_with("https:");
     let proxy = access.uses_proxy.then(|| proxy(url, is_tls)).flatten();
+    let proxy = if rule.proxy_forwards { proxy } else { proxy.as_ref().map(tunnel).transpose()? };
     let has_tls_proxy = proxy.as_ref().is_some_and(|proxy| proxy.protocol() == ProxyProtocol::Https);
     let roots = if is_tls || has_tls_proxy { authorities(access)? } else { Vec::new() };
     let tls = TlsConfig::builder()
@@ -50,6 +51,18 @@ fn proxy(url: &str, is_tls: bool) -> Option<Proxy> {
     }
     let own = if is_tls { ["HTTPS_PROXY", "https_proxy"] } else { ["HTTP_PROXY", "http_proxy"] };
     own.into_iter().chain(["ALL_PROXY", "all_proxy"]).find_map(|name| Proxy::new(&std::env::var(name).ok()?).ok())
+}
+
+/// The same proxy, asked by CONNECT for plain HTTP too. A tunnel keeps it from caching or changing a response.
+fn tunnel(proxy: &Proxy) -> Result<Proxy, String> {
+    let mut builder = Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port()).force_tunnel(true);
+    if let Some(name) = proxy.username() {
+        builder = builder.username(name);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.build().map_err(|_| "has a proxy whose URL is not valid; correct HTTP_PROXY, HTTPS_PROXY or ALL_PROXY".into())
 }
 
 /// Reads a certificate chain and its key from PEM files. The error is a reason with its remedy.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | 2xx | 200, 203: the value; 204: absent | done |
 //! | 404, 410 | absent | PUT: away; DELETE: done |
+//! | 304 after `If-None-Match` | the stale value again | |
 //! | 3xx, never followed | unusable | away |
 //! | 429, 503 with Retry-After | busy | busy |
 //! | 429, 500, 502, 503; for GET also 504 | away after three tries | away after three tries |
@@ -33,6 +34,7 @@ use ureq::{Agent, Body, Error};
 
 use super::freshness::{self, Freshness};
 use super::health::KeyHash;
+use super::revalidation::{Revalidate, Tags};
 use super::sources::{NO_NAME, read_value, too_large};
 use crate::runtime::os::clock::unix_ms;
 use crate::sync::lock;
@@ -72,6 +74,7 @@ pub(super) struct Http<S> {
     rule: Rule,
     item_bytes_max: usize,
     unsettled: Mutex<HashMap<KeyHash, Unsettled>>,
+    tags: Tags,
 }
 
 /// A write that a gateway has given up with 504. The server behind the gateway may still apply it.
@@ -85,6 +88,7 @@ enum Condition {
     Any,
     Absent,
     Tagged(HeaderValue),
+    NotTagged(HeaderValue),
 }
 
 /// The failure of one try.
@@ -96,7 +100,7 @@ struct Setback {
 
 impl<S: Service> Http<S> {
     pub fn new(service: S, agent: Agent, rule: &Rule, item_bytes_max: usize) -> Self {
-        Self { service, agent, rule: rule.clone(), item_bytes_max, unsettled: Mutex::default() }
+        Self { service, agent, rule: rule.clone(), item_bytes_max, unsettled: Mutex::default(), tags: Tags::default() }
     }
 
     /// Sends a request with retries, and fails for the statuses that mean the same for all methods. `None` for a key without a
@@ -108,7 +112,10 @@ impl<S: Service> Http<S> {
             (Some(request), Condition::Any) => request,
             (Some(request), Condition::Absent) => request.header("if-none-match", "*"),
             (Some(request), Condition::Tagged(tag)) => request.header("if-match", tag),
+            (Some(request), Condition::NotTagged(tag)) => request.header("if-none-match", tag),
         };
+        // A proxy's own cache must not answer: the node may just have been told that the value has changed.
+        let request = if self.rule.proxy_forwards { request.header("cache-control", "no-cache") } else { request };
         // A node loads nothing for a request with `Via`, so a ring that is its own upstream does not loop.
         let request = request.header("via", "1.1 pbcache").header("accept-encoding", "identity");
         // Only a URL that is too long fails here.
@@ -197,12 +204,18 @@ impl<S: Service> Http<S> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Loaded, Failure> {
-        let Some(response) = self.exchange(Method::GET, &Change::new(key, None, 0), Condition::Any)? else {
-            return Ok(Loaded::Absent);
-        };
+        let response = self.exchange(Method::GET, &Change::new(key, None, 0), Condition::Any)?;
+        response.map_or(Ok(Loaded::Absent), |response| self.read(key, response))
+    }
+
+    fn freshness(&self, headers: &HeaderMap) -> Freshness {
+        if self.rule.obeys_cache_control { Freshness::of(headers, unix_ms() / 1000) } else { Freshness::default() }
+    }
+
+    /// Reads the response to a GET.
+    fn read(&self, key: &[u8], response: Response<Body>) -> Result<Loaded, Failure> {
         let (head, body) = response.into_parts();
-        let freshness =
-            if self.rule.obeys_cache_control { Freshness::of(&head.headers, unix_ms() / 1000) } else { Freshness::default() };
+        let freshness = self.freshness(&head.headers);
         match head.status.as_u16() {
             200 | 203 => {}
             204 | 404 | 410 => return Ok(freshness.life_s.map_or(Loaded::Absent, |ttl_s| Loaded::AbsentFor { ttl_s })),
@@ -213,13 +226,21 @@ impl<S: Service> Http<S> {
         }
         let announced_bytes = body.content_length().unwrap_or(0);
         let bytes = read_value(body.into_reader(), announced_bytes, self.item_bytes_max);
-        let value = Loaded::Value {
-            bytes: bytes.map_err(|error| failure_of(error.into()))?.ok_or_else(|| too_large(self.item_bytes_max))?,
-            client_flags: number(&head.headers, S::FLAGS).unwrap_or(0),
-            ttl_s: freshness.life_s,
-        };
-        let value = value.expiring(S::expiry(&head.headers));
-        Ok(if freshness.forbids_stale { Loaded::NeverStale(Box::new(value)) } else { value })
+        let bytes = bytes.map_err(|error| failure_of(error.into()))?.ok_or_else(|| too_large(self.item_bytes_max))?;
+        // A 304 need not repeat the flags and the expiry, so a value that has either is always loaded whole.
+        let is_plain = !head.headers.contains_key(S::FLAGS) && S::expiry(&head.headers).is_none();
+        match head.headers.get("etag") {
+            _ if !self.rule.revalidates => {}
+            Some(etag) if is_plain => self.tags.insert(key, &bytes, etag, freshness),
+            _ => self.tags.remove(key),
+        }
+        Ok(Self::loaded(bytes, &head.headers, freshness))
+    }
+
+    fn loaded(bytes: Vec<u8>, headers: &HeaderMap, freshness: Freshness) -> Loaded {
+        let client_flags = number(headers, S::FLAGS).unwrap_or(0);
+        let value = Loaded::Value { bytes, client_flags, ttl_s: freshness.life_s }.expiring(S::expiry(headers));
+        if freshness.forbids_stale { Loaded::NeverStale(Box::new(value)) } else { value }
     }
 
     fn save(&self, change: &Change<'_>) -> Result<Written, Failure> {
@@ -270,6 +291,21 @@ impl<S: Service> Upstream for Http<S> {
     }
 }
 
+impl<S: Service> Revalidate for Http<S> {
+    fn reload(&self, key: &[u8], stale: &[u8]) -> Result<Loaded, Failure> {
+        let Some(tag) = self.tags.get(key, stale) else { return self.get(key) };
+        let Some(response) = self.exchange(Method::GET, &Change::new(key, None, 0), Condition::NotTagged(tag.etag))? else {
+            return Ok(Loaded::Absent);
+        };
+        if response.status() != StatusCode::NOT_MODIFIED {
+            return self.read(key, response);
+        }
+        let freshness = self.freshness(response.headers());
+        let freshness = Freshness { life_s: freshness.life_s.or(tag.freshness.life_s), ..freshness };
+        Ok(Self::loaded(stale.into(), response.headers(), freshness))
+    }
+}
+
 pub(super) fn number<N: FromStr>(headers: &HeaderMap, name: &str) -> Option<N> {
     headers.get(name)?.to_str().ok()?.parse().ok()
 }
@@ -287,7 +323,9 @@ fn failure_of(error: Error) -> Failure {
         Error::Io(error) => Failure::Away(format!("the connection failed: {error}")),
         Error::Rustls(error) => Failure::Away(format!("TLS failed: {error}")),
         Error::Protocol(_) | Error::LargeResponseHeader(..) => Failure::away("the answer is not valid HTTP"),
-        Error::ConnectProxyFailed(_) => Failure::away("the proxy refused the connection"),
+        Error::ConnectProxyFailed(_) => {
+            Failure::away("the proxy refused the connection; allow CONNECT there, or for http set proxy=forward")
+        }
         _ => Failure::away("the request failed"),
     }
 }

@@ -15,7 +15,7 @@
 //! | `health` | the circuit breaker |
 //! | `sources`, `address` | open the source that a URL names |
 //! | `folder`, `web`, `s3` | the built-in sources |
-//! | `http`, `freshness`, `connections`, `credentials` | the HTTP client that `web` and `s3` share |
+//! | `http`, `freshness`, `revalidation`, `connections`, `credentials` | the HTTP client that `web` and `s3` share |
 //!
 //! Lives here: the entry points for the cores, start and stop. Not here: a core's handling of misses, results and writes
 //! (`core::upstream_loads`, `core::upstream_writes`).
@@ -30,6 +30,7 @@ mod freshness;
 mod health;
 mod http;
 mod pool;
+mod revalidation;
 #[cfg(feature = "s3")]
 mod s3;
 mod sources;
@@ -46,7 +47,7 @@ use std::time::{Duration, Instant};
 pub(crate) use self::address::Address;
 use self::change::QueuedChange;
 use self::pool::Pool;
-pub(crate) use self::pool::{Refusal, Report};
+pub(crate) use self::pool::{Load, Refusal, Report};
 pub(crate) use self::sources::{Access, Source};
 use crate::engine::LoadCounts;
 use crate::sync::lock;
@@ -118,10 +119,10 @@ impl Upstreams {
     pub fn load(
         &self,
         rule: usize,
-        key: &[u8],
+        load: Load,
         done: impl FnOnce(Result<Loaded, Failure>) + Send + 'static,
     ) -> Result<(), Refusal> {
-        self.pools()[rule].load(key.into(), Box::new(done))
+        self.pools()[rule].load(load, Box::new(done))
     }
 
     /// Queues these changes, as `load` does. Unless all are refused, `done` gets one result for each, in their order.

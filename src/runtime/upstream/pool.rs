@@ -20,6 +20,7 @@ use super::calls::{Begun, Call, Done, Job, Jobs};
 use super::change::QueuedChange;
 use super::folder::Mark;
 use super::health::KeyHash;
+use super::revalidation::Revalidate;
 use super::sources::Opened;
 use crate::engine::LoadCounts;
 use crate::logging::event;
@@ -34,6 +35,7 @@ pub(super) struct Pool {
     /// The source's address, without secrets.
     shown: String,
     pub upstream: Arc<dyn Upstream>,
+    revalidator: Option<Arc<dyn Revalidate>>,
     /// The sum of `loads_found` and `loads_absent`, for the cores to read without the lock.
     pub answers_count: AtomicU64,
     item_bytes_max: usize,
@@ -41,6 +43,13 @@ pub(super) struct Pool {
     has_jobs: Condvar,
     keeper: OnceLock<Thread>,
     threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+/// A key to load.
+pub(crate) struct Load {
+    pub key: Vec<u8>,
+    /// Its stale value, if the rule revalidates and the cache still has one.
+    pub stale: Option<Vec<u8>>,
 }
 
 /// Why a load or a write was not queued. Its `done` is dropped without a call.
@@ -112,7 +121,7 @@ impl Counters {
 
 #[derive(Default)]
 struct State {
-    loads: Jobs<Vec<u8>, Loaded>,
+    loads: Jobs<Load, Loaded>,
     writes: Jobs<QueuedChange, Written>,
     /// Whether the last call was a write. Loads and writes alternate.
     was_write: bool,
@@ -134,7 +143,7 @@ struct Logged {
 
 impl Pool {
     pub fn new(rule: Rule, shown: String, opened: Opened, item_bytes_max: usize) -> Self {
-        let Opened { upstream, batches_loads, mark } = opened;
+        let Opened { upstream, batches_loads, mark, revalidator } = opened;
         let batch_max = upstream.batch_max().max(1);
         Self {
             rule,
@@ -143,6 +152,7 @@ impl Pool {
             mark,
             shown,
             upstream,
+            revalidator,
             answers_count: AtomicU64::new(0),
             item_bytes_max,
             state: Mutex::default(),
@@ -156,12 +166,14 @@ impl Pool {
         _ = self.keeper.set(keeper);
     }
 
-    pub fn load(&self, name: Vec<u8>, done: Done<Loaded>) -> Result<(), Refusal> {
-        let (key, mut state, now) = (KeyHash::of(&name), lock(&self.state), Instant::now());
+    pub fn load(&self, mut load: Load, done: Done<Loaded>) -> Result<(), Refusal> {
+        let (key, mut state, now) = (KeyHash::of(&load.key), lock(&self.state), Instant::now());
         let is_full = state.loads.queue.len() >= self.rule.queue as usize;
         state.check_room(1, is_full)?;
         state.loads.health.admit(key, now).map_err(|wait| state.shed(1, wait))?;
-        state.loads.queue.push_back(Job { question: name, key, done, queued_at: now });
+        // A long queue of stale values would take memory that no budget counts.
+        load.stale.take_if(|_| state.loads.queue.len() >= self.rule.threads as usize);
+        state.loads.queue.push_back(Job { question: load, key, done, queued_at: now });
         self.wake(state, 1);
         Ok(())
     }
@@ -179,7 +191,7 @@ impl Pool {
             Ok(_) => event!("{subject} has answered its probe"),
             Err(_) => {}
         };
-        _ = self.load(key, Box::new(done));
+        _ = self.load(Load { key, stale: None }, Box::new(done));
     }
 
     /// Queues changes. A queue with any room takes all of them, so that no batch is too long for it. A change whose key must
@@ -297,10 +309,13 @@ impl Pool {
     }
 
     fn call_load(&self, mut state: MutexGuard<'_, State>) {
-        let Begun { index, questions: keys } = state.loads.begin(self.loads_batch_max, |_| true, Instant::now());
+        let Begun { index, questions: loads } = state.loads.begin(self.loads_batch_max, |_| true, Instant::now());
         drop(state);
-        let keys: Vec<&[u8]> = keys.iter().map(Vec::as_slice).collect();
-        let mut results = gather(keys.len(), |found| self.upstream.load(&keys, found));
+        let keys: Vec<&[u8]> = loads.iter().map(|load| &load.key[..]).collect();
+        let mut results = gather(keys.len(), |found| match (&self.revalidator, &loads[..]) {
+            (Some(source), [Load { key, stale: Some(stale) }]) => source.reload(key, stale).map(|loaded| found(0, loaded)),
+            _ => self.upstream.load(&keys, found),
+        });
         for result in &mut results {
             if result.as_ref().is_ok_and(|loaded| loaded.size() > self.item_bytes_max) {
                 *result = Err(super::sources::too_large(self.item_bytes_max));

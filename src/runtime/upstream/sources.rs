@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use super::address::{Address, Scheme};
 use super::folder::{Folder, Mark};
+use super::http::{Http, Service};
+use super::revalidation::Revalidate;
 use super::web;
 use crate::upstream::{Failure, Rule, Upstream, WriteMode};
 
@@ -37,6 +39,19 @@ pub(super) struct Opened {
     /// parallel.
     pub batches_loads: bool,
     pub mark: Option<Mark>,
+    /// The same source, if it speaks HTTP.
+    pub revalidator: Option<Arc<dyn Revalidate>>,
+}
+
+impl Opened {
+    fn of(upstream: Arc<dyn Upstream>) -> Self {
+        Self { upstream, batches_loads: false, mark: None, revalidator: None }
+    }
+
+    fn of_http<S: Service>(http: Http<S>) -> Self {
+        let http = Arc::new(http);
+        Self { revalidator: Some(http.clone()), ..Self::of(http) }
+    }
 }
 
 impl Source {
@@ -54,23 +69,20 @@ impl Source {
             Self::Program(upstream) if rule.write != WriteMode::No && !upstream.takes_writes() => {
                 return Err("takes no writes; remove the setting write, or implement Upstream::write".into());
             }
-            Self::Program(upstream) => return Ok(Opened { upstream: upstream.clone(), batches_loads: true, mark: None }),
+            Self::Program(upstream) => return Ok(Opened { batches_loads: true, ..Opened::of(upstream.clone()) }),
             Self::BuiltIn(address) => address,
         };
-        let mut mark = None;
-        let upstream: Arc<dyn Upstream> = match address.scheme {
-            Scheme::Http | Scheme::Https => Arc::new(web::open(address, rule, access, item_bytes_max)?),
+        match address.scheme {
+            Scheme::Http | Scheme::Https => web::open(address, rule, access, item_bytes_max).map(Opened::of_http),
             Scheme::File => {
                 let folder = Folder::open(address, rule, item_bytes_max)?;
-                mark = folder.mark();
-                Arc::new(folder)
+                Ok(Opened { mark: folder.mark(), ..Opened::of(Arc::new(folder)) })
             }
             #[cfg(feature = "s3")]
-            Scheme::S3 => Arc::new(super::s3::open(address, rule, access, item_bytes_max)?),
+            Scheme::S3 => super::s3::open(address, rule, access, item_bytes_max).map(Opened::of_http),
             #[cfg(not(feature = "s3"))]
-            Scheme::S3 => return Err("needs the cargo feature `s3`; use a build that has it".into()),
-        };
-        Ok(Opened { upstream, batches_loads: false, mark })
+            Scheme::S3 => Err("needs the cargo feature `s3`; use a build that has it".into()),
+        }
     }
 }
 

@@ -75,7 +75,7 @@ fn planted(rule: &str, batch_max: usize) -> (Upstreams, Arc<Planted>, crossbeam_
 
 fn load(upstreams: &Upstreams, key: &str) -> Result<Receiver<Result<Loaded, Failure>>, Refusal> {
     let (sender, receiver) = channel();
-    upstreams.load(0, key.as_bytes(), move |result| _ = sender.send(result)).map(|()| receiver)
+    upstreams.load(0, Load { key: key.into(), stale: None }, move |result| _ = sender.send(result)).map(|()| receiver)
 }
 
 fn write(upstreams: &Upstreams, keys: &[&str]) -> Result<Receiver<Vec<Result<Written, Failure>>>, Refusal> {

@@ -17,7 +17,7 @@
 //!
 //! Lives here: these rules, and how commands supersede loads. Not here: the length of a lifetime (`fill`).
 
-use crate::call::flag;
+use crate::call::{Kind, flag};
 use crate::command::{Command, Get, Reply, Verb};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Found;
@@ -191,6 +191,14 @@ impl Engine {
             return self.change_of(key).is_none_or(|change| change.value.is_some());
         }
         loads.table.ending(key, self.fence).is_none_or(|ending| ending.has_failed || ending.known_until_ms <= self.now.unix_ms)
+    }
+
+    /// Copies the loaded value that a reload is about to replace, if its rule revalidates and the value is in memory.
+    pub(crate) fn value_to_revalidate(&self, rule: usize, key: &[u8]) -> Option<Vec<u8>> {
+        self.loads.as_ref().filter(|loads| loads.rules[rule].revalidates)?;
+        let (found, _) = self.graced(self.index.hash(&Key::new(key)), key)?;
+        let record = self.log.record(found.location);
+        (record.typing().kind == Kind::STRING && record.stub().is_none()).then(|| self.log.value(record).to_vec())
     }
 
     /// The item of a key, if it has not reached its stored expiry. Changes nothing.

@@ -304,6 +304,65 @@ fn a_proxy_of_the_environment_is_used_only_when_asked() {
     }
 }
 
+/// Symptom: `http` failed behind a proxy that allows CONNECT only to port 443. Cure: `proxy=forward`, which the error names.
+#[test]
+fn a_proxy_gets_a_tunnel_or_the_whole_url_and_its_password_either_way() {
+    let (mock, proxy) = (MockUpstream::start(), MockUpstream::start());
+    proxy.put("k", "v");
+    let url = format!("http://name:p%40ss@127.0.0.1:{}", proxy.port);
+    let start = |settings| {
+        let options = format!("--upstream_proxy --upstream {}", mock.option(&format!("k{PATIENT}{settings}")));
+        Cache::start_in(&options, &[("HTTP_PROXY", &url)])
+    };
+    start("").fails("k", "proxy=forward");
+    assert_eq!(start("/proxy=forward").get("k").as_deref(), Some("0 v"));
+    let [tunnel, forwarded] = &proxy.calls()[..] else { panic!("{:?}", proxy.calls()) };
+    assert_eq!((&tunnel.method[..], &tunnel.target), ("CONNECT", &format!("127.0.0.1:{}", mock.port)));
+    assert_eq!((&forwarded.target, &forwarded.headers["cache-control"][..]), (&format!("{}k", mock.url()), "no-cache"));
+    for call in [tunnel, forwarded] {
+        assert_eq!(call.headers["proxy-authorization"], "Basic bmFtZTpwQHNz");
+    }
+    assert!(mock.calls().is_empty());
+}
+
+/// Symptom: each reload fetched an unchanged value whole. Cure: `revalidate=yes`.
+#[test]
+fn a_stale_value_is_confirmed_by_its_tag_until_it_changes() {
+    let (mock, version) = (MockUpstream::start(), Arc::new(AtomicUsize::new(1)));
+    let served = version.clone();
+    mock.script(move |call, output| {
+        let version = served.load(Relaxed);
+        let flags = if call.key == "k:flags" { "Pbcache-Flags: 7\r\n" } else { "" };
+        match call.headers.get("if-none-match") {
+            Some(tag) if *tag == format!("\"{version}\"") => answer(output, 304, "", ""),
+            _ => answer(output, 200, &format!("ETag: \"{version}\"\r\nCache-Control: max-age=1\r\n{flags}"), &long(version)),
+        }
+    });
+    fn long(version: usize) -> String {
+        version.to_string().repeat(200_000)
+    }
+    let (asks, plain) = (format!("k{PATIENT}/stale_if_away=600/revalidate=yes"), format!("p{PATIENT}/stale_if_away=600"));
+    let mut cache = Cache::start(&format!("--cores 3 --upstream {},{}", mock.option(&asks), mock.option(&plain)));
+    let tags_of = |key: &str| -> Vec<_> {
+        mock.calls().iter().filter(|call| call.key == key).map(|call| call.headers.get("if-none-match").cloned()).collect()
+    };
+    // The third load shows that a 304 without headers has repeated the lifetime of one second.
+    until(|| {
+        for (key, flags) in [("k", 0), ("k:flags", 7), ("p", 0)] {
+            assert!(cache.get(key) == Some(format!("{flags} {}", long(1))), "{key}");
+        }
+        ["k", "k:flags", "p"].iter().all(|key| mock.count("GET", key) >= 3)
+    });
+    assert_eq!(tags_of("k")[..3], [None, Some("\"1\"".into()), Some("\"1\"".into())]);
+    assert!([tags_of("k:flags"), tags_of("p")].concat().iter().all(Option::is_none));
+    version.store(2, Relaxed);
+    until(|| cache.get("k") == Some(format!("0 {}", long(2))) && tags_of("k").last() == Some(&Some("\"2\"".into())));
+
+    for (settings, remedy) in [("", "add stale or stale_if_away"), ("/stale=9/write=behind", "remove one of them")] {
+        assert!(refusal(&format!("--upstream {}", mock.option(&format!("k/revalidate=yes{settings}")))).contains(remedy));
+    }
+}
+
 #[test]
 #[allow(deprecated, reason = "the node's own provider")]
 fn https_trusts_the_given_authority_or_the_machines_and_no_other() {
