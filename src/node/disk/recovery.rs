@@ -107,7 +107,10 @@ fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
     let is_intact = !has_lost && keeper.tiering.loss.is_none();
     match (keeper.claim()?.state.log.clone(), keeper.logging.is_on) {
         (Some(log), true) if log.layout == keeper.layout() && is_intact => resume_log(keeper, stage, log.number, loads)?,
-        (_, true) => create_log(keeper, stage).inspect_err(|_| sweep_failure(keeper))?,
+        (log, true) => {
+            let former_cores = log.map(|log| log.layout.cores).filter(|cores| is_intact && *cores != keeper.layout().cores);
+            create_log(keeper, stage, former_cores).inspect_err(|_| sweep_failure(keeper))?;
+        }
         (Some(_), false) => {
             snapshots::save_now(keeper, stage).inspect_err(|_| sweep_failure(keeper))?;
             keeper.commit(|state| state.log = None)?;
@@ -176,13 +179,19 @@ fn resume_log(keeper: &mut Keeper, stage: &Stage, generation: u32, loads: Vec<Co
     logging::name_log(keeper, generation)
 }
 
-fn create_log(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
+/// Writes all items to a new log. `former_cores` wrote the log that it replaces, if their number is the reason.
+fn create_log(keeper: &mut Keeper, stage: &Stage, former_cores: Option<u16>) -> Result<(), String> {
     let generation = keeper.claim()?.next_number();
     let plan = logging::plan_log(keeper, generation)?;
     stage.run(move |core| {
         let disk = plan.create(&mut core.context.shard);
         plan.attach(core, disk);
-        settle(core).map_err(|trouble| trouble.to_string())
+        settle(core).map_err(|trouble| match (&trouble, former_cores) {
+            (Trouble::Full { .. }, Some(cores)) => {
+                format!("{trouble}, or start with --cores {cores} as before, which needs no new log")
+            }
+            _ => trouble.to_string(),
+        })
     })?;
     logging::name_log(keeper, generation)
 }

@@ -63,6 +63,7 @@ fn a_full_disk_is_emptied_by_deletes_also_after_a_restart() {
         until(|| run.say("DEL 0") == ":1");
         assert_eq!(run.stop(), Some(0));
 
+        site.is_refused(&format!("{options} --cores 2"), "or start with --cores 1 as before");
         let mut run = site.start(&options);
         assert!(run.say("SET more 1").starts_with("-MISCONF") && run.say("GET 1") == value);
         until(|| tool("backup", &Site::new(), Some(&site)).is_ok());
