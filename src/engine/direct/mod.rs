@@ -18,6 +18,7 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 
 use super::Engine;
+use crate::key::Key;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::time::{Monotonic, Timestamp};
 use crate::version::Version;
@@ -155,6 +156,15 @@ impl Engine {
     #[inline]
     pub(crate) fn count_uses(&mut self, now: Timestamp) {
         if self.direct.as_ref().is_some_and(|direct| !direct.exposed.uses.is_empty()) {
+            self.count_all_uses(now);
+        }
+    }
+
+    /// As `count_uses`, before a plain request of another core. Uses of other keys wait until they fill a batch, whose cache misses overlap.
+    #[inline]
+    pub(crate) fn count_uses_before(&mut self, key: &Key<'_>, now: Timestamp) {
+        if self.direct.as_ref().is_some_and(|direct| direct.exposed.uses.has_count_or(BATCH_COMMANDS_MAX, self.index.hash(key)))
+        {
             self.count_all_uses(now);
         }
     }

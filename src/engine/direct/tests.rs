@@ -366,6 +366,26 @@ fn a_use_turns_no_reader_away() {
 }
 
 #[test]
+fn before_a_plain_request_only_uses_of_other_keys_wait_and_only_for_a_batch() {
+    let mut bench = Bench::new(1 << 20);
+    let (a, b) = (Key::new(b"a"), Key::new(b"b"));
+    bench.set("a", b"0");
+    bench.engine.publish(None);
+    assert!(bench.read("a").is_some());
+    bench.engine.count_uses_before(&b, START);
+    assert!(!bench.shard.uses.is_empty());
+    // Otherwise the read of the old value would count as one of the new value.
+    bench.engine.count_uses_before(&a, START);
+    bench.set("a", b"1");
+    bench.engine.count_uses(START);
+    assert!(matches!(bench.run("a", Verb::Inspect, b""), Reply::Item(item) if !item.fetched));
+    bench.engine.publish(None);
+    (0..BATCH_COMMANDS_MAX).for_each(|_| assert!(bench.read("a").is_some()));
+    bench.engine.count_uses_before(&b, START);
+    assert!(matches!(bench.run("a", Verb::Inspect, b""), Reply::Item(item) if item.fetched));
+}
+
+#[test]
 fn a_reader_outlives_the_engine() {
     let mut bench = Bench::new(1 << 20);
     bench.set("a", b"0");

@@ -53,6 +53,14 @@ impl Uses {
         self.ends.head.load(Relaxed) == self.ends.tail.load(Relaxed)
     }
 
+    /// Whether at least `count` hashes wait, or this one does.
+    #[inline]
+    pub fn has_count_or(&self, count: usize, hash: u64) -> bool {
+        let Ends { head, tail } = &*self.ends;
+        let mut places = head.load(Relaxed)..tail.load(Relaxed);
+        places.len() >= count || places.any(|place| self.hashes[place % CAPACITY].load(Relaxed) == hash)
+    }
+
     /// Takes the hashes that are there now. For the writer alone.
     pub fn drain(&self) -> impl Iterator<Item = u64> {
         let Ends { head, tail } = &*self.ends;

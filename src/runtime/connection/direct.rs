@@ -77,7 +77,7 @@ fn read_again_or_borrow(
         fast_execute::answer_get(request, found.as_ref(), &mut shard.counters, output);
         return Attempt::Answered;
     }
-    let Some(mut borrowed) = mesh.access.borrow(core, *now) else { return Attempt::Hop };
+    let Some(mut borrowed) = mesh.access.borrow_for(core, key, *now) else { return Attempt::Hop };
     if fast_execute::execute_on(borrowed.engine(), request, key, *now, &mut shard.counters, output).is_err() {
         return Attempt::AsCommand;
     }

@@ -1,9 +1,9 @@
 //! Prefetches the index lines and items of a batch of plain requests into the CPU cache.
 //!
 //! ```text
-//!   request      0  1  2  3  4  5  6  7  ..  15
+//!   request      0  1  2  ..  9  10  11  ..  15
 //!   index lines  all are prefetched while the keys are hashed
-//!   items        ^ executed        ^ looked up in another core's index, and prefetched
+//!   items        ^ executed      ^ looked up in another core's index, and prefetched
 //! ```
 //!
 //! A processor can wait for only a few cache lines and page walks at once, and stalls at a further prefetch. So the items of other
@@ -87,5 +87,6 @@ impl Target<'_> {
     }
 }
 
-/// The prefetch distance: this many requests take longer than a cache miss and its page walk.
-const LOOKUPS_AHEAD: usize = 5;
+/// The prefetch distance: this many requests take longer than a cache miss and its page walk. On a virtual Xeon, 5 cost eight cores
+/// about 3 % more CPU time at 100 in flight, and batches of 128 with a rolling prefetch gained nothing.
+const LOOKUPS_AHEAD: usize = 10;

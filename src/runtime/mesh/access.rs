@@ -195,6 +195,14 @@ impl Access {
         Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
     }
 
+    /// As `borrow`, for one plain request on this key.
+    #[inline]
+    pub fn borrow_for(&mut self, core: ShardId, key: &Key<'_>, now: Timestamp) -> Option<Borrowed<'_>> {
+        let mut loan = self.engines.of(core).borrow(Audience::All)?;
+        loan.count_uses_before(key, now);
+        Some(Borrowed { loan, core, to_wake: &mut self.to_wake })
+    }
+
     /// Asks the cache for the index line of a key of another core. `None` if that core is not read directly.
     #[inline(always)]
     pub fn prefetch_line(&self, core: ShardId, key: &Key<'_>) -> Option<Probe> {
