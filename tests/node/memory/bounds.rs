@@ -57,6 +57,21 @@ fn an_answer_that_repeats_a_long_value_is_refused() {
     assert_eq!(client.ask("HMGET h f f f f f").len(), 5 * value.len() + 4);
 }
 
+/// An atomic `MGET` holds all its values at once. Many short items make the node expect a short reply.
+#[test]
+fn an_mget_that_repeats_a_value_takes_at_most_half_of_the_memory() {
+    let server = Server::start(&["--cores", "2", "--memory_size", "512"]);
+    let (mut client, value) = (connect(&server), "v".repeat(70_000));
+    client.ask(&(0..5000).fold("MSET".to_string(), |command, number| format!("{command} s{number} 1")));
+    client.ask(&format!("SET k {value}"));
+    let before_mb = peak_mb(&server);
+    // The longest atomic one of this node, and one that goes key by key.
+    for count in [682, 5000] {
+        assert_eq!(client.ask(&format!("MGET{}", " k".repeat(count))).len(), count * 70_001 - 1);
+        assert!(peak_mb(&server) - before_mb < 128, "{count} keys: {before_mb} MiB, then {}", peak_mb(&server));
+    }
+}
+
 /// Writes all requests, and only then reads.
 fn write_first(server: &Server, requests: &str) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(server.address()).unwrap();

@@ -105,9 +105,17 @@ fn begins_whole(head: resp::Head, context: &Context) -> bool {
 pub(super) fn is_read_whole(count: usize, context: &Context) -> bool {
     let Statistics { items_count, item_bytes, .. } = context.shard.engine.statistics();
     let copied_bytes = ((item_bytes / items_count.max(1)) as usize).min(limits::COPIED_VALUE_BYTES_MAX);
-    count <= limits::REPLIES_WAITING_MAX
+    (count <= limits::REPLIES_WAITING_MAX || count <= long_read_count_max(context))
         && count * copied_bytes <= ANSWERS_BYTES_MAX
         && context.held_bytes.get() < limits::HELD_BYTES_SOFT
+}
+
+/// The most keys whose values fit a quarter of this core's share of the memory, even if each is the longest one that is copied. The
+/// reply exists twice for a moment, so the cores together stay within the half that computed replies may take.
+#[cold]
+fn long_read_count_max(context: &Context) -> usize {
+    let share_bytes = context.arena.limit_bytes() / usize::from(context.shard.routes.cores_count());
+    (share_bytes / 4 / limits::COPIED_VALUE_BYTES_MAX).min(LONG_READ_COUNT_MAX)
 }
 
 /// Stages a request for the sequencer, and reserves its reply slot.
@@ -328,5 +336,7 @@ const HANDING_ON: [&str; 12] =
     ["del", "delex", "delifeq", "getdel", "lmove", "lpush", "lpushx", "rpoplpush", "rpush", "rpushx", "unlink", "xadd"];
 /// The limit on the expected reply length of an `MGET` that is submitted as one.
 pub(super) const ANSWERS_BYTES_MAX: usize = 1 << 20;
+/// The staged keys of one `MGET` leave room for those of another below `limits::HELD_BYTES_SOFT`.
+const LONG_READ_COUNT_MAX: usize = 10_000;
 /// A command that is submitted as one takes at most the node's memory divided by this number.
 const COMMAND_MEMORY_PART: usize = 16;

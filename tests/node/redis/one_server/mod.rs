@@ -93,6 +93,25 @@ fn no_write_or_pause_comes_between_the_pieces_of_a_command() {
     }
 }
 
+/// Symptom: an `MGET` of more than 256 keys saw half of an `MSET`. Cause: one bound for all nodes. Cure: the bound grows with the memory.
+#[test]
+fn an_mget_of_a_thousand_keys_sees_one_mset() {
+    for options in ["--cores 1 -m 512", "--cores 8 -m 4096", "--cores 2 -m 1024 --io streams"] {
+        let server = start(options);
+        let (mut writer, mut reader) = (connect(&server), connect(&server));
+        let value = |round: usize| format!("{round:0100}");
+        assert_eq!(writer.ask(&mset(1000, &value(0))), "OK");
+        std::thread::scope(|scope| {
+            let writing = scope.spawn(|| (1..=60).for_each(|round| assert_eq!(writer.ask(&mset(1000, &value(round))), "OK")));
+            while !writing.is_finished() {
+                let answer = reader.ask(&format!("MGET{}", keys(1000)));
+                let values: Vec<_> = answer.split(' ').collect();
+                assert!(values.len() == 1000 && values.iter().all(|value| *value == values[0]), "{options}");
+            }
+        });
+    }
+}
+
 #[test]
 fn a_command_beyond_what_is_staged_goes_in_parts() {
     for options in ["--cores 1 -m 32", "--cores 4 -m 32"] {
