@@ -49,6 +49,19 @@ fn check_odd_keys(cache: &Cache) {
     }
 }
 
+/// Reads `r:plain` of a rule with `ttl=1` and `revalidate=yes` until it was reloaded twice, and then until `change` shows.
+fn check_revalidation(cache: &mut Cache, value: &str, change: impl FnOnce(&str)) {
+    until(|| {
+        assert_eq!(cache.say("GET r:plain"), value);
+        cache.figure("r:", "loads_found").parse::<u32>().unwrap() >= 3
+    });
+    change("a value of another length");
+    until(|| cache.say("GET r:plain") == "a value of another length");
+    assert_eq!(cache.figure("r:", "loads_failed"), "0");
+}
+
+const REVALIDATING: &str = "r:/ttl=1/stale_if_away=60/revalidate=yes";
+
 #[test]
 #[ignore = "needs nginx"]
 fn nginx_keeps_what_the_node_acknowledges() {
@@ -58,7 +71,7 @@ fn nginx_keeps_what_the_node_acknowledges() {
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();
     let configuration = format!(
         "daemon off; master_process off; pid pid; error_log stderr; events {{}}
-         http {{ access_log off; {temporaries} gzip on; gzip_types *; gzip_min_length 1; gzip_proxied any;
+         http {{ access_log access.log; {temporaries} gzip on; gzip_types *; gzip_min_length 1; gzip_proxied any;
                  server {{ listen 127.0.0.1:{port}; root data; dav_methods PUT DELETE; create_full_put_path on;
                            if (-f $document_root/closed) {{ return 403; }} }} }}"
     );
@@ -79,6 +92,10 @@ fn nginx_keeps_what_the_node_acknowledges() {
     fs::remove_file(site.data.join("closed")).unwrap();
     until(|| (0..100).all(|number| site.data.join(number.to_string()).exists()));
     assert_eq!([cache.say("GET b:dir/a"), cache.say("GET b:plain/below")], ["of-dir/a", "v"]);
+
+    let mut reader = Cache::start(&format!("--upstream {}", rule(REVALIDATING)));
+    check_revalidation(&mut reader, "of-plain", |value| assert_eq!(cache.set("k:plain", 0, value), "STORED"));
+    assert!(fs::read_to_string(site.root.join("access.log")).unwrap().matches("GET /plain HTTP/1.1\" 304 ").count() >= 2);
 }
 
 #[test]
@@ -118,6 +135,9 @@ fn seaweedfs_keeps_what_the_node_acknowledges() {
     assert_eq!(["SET k:plain new", "DEL k:never", "DEL k:dir/a"].map(|command| conditional.say(command)), ["+OK", ":0", ":1"]);
     cache.forget();
     assert_eq!([cache.say("GET k:plain"), cache.say("GET k:dir/a")], ["new", "$-1"]);
+    let mut reader =
+        Cache::start_in(&options.replace("k:/", &format!("{REVALIDATING}/")).replace("/write=through", ""), &environment);
+    check_revalidation(&mut reader, "new", |value| assert_eq!(cache.set("k:plain", 0, value), "STORED"));
     let mut stranger = start("wrong");
     assert!(stranger.say("GET k:first").starts_with("-UPSTREAMAWAY"));
     assert!(stranger.figure("k:", "last_failure").contains("SignatureDoesNotMatch"));
