@@ -122,10 +122,15 @@ impl Client {
     pub fn touch(&self, key: impl AsRef<[u8]>, ttl: Ttl) -> Pending<bool> {
         let key = key.as_ref();
         let line = Line::new(b"mg", key, NUMBERS_BYTES);
-        // Only Redis' command rewrites an item that has no room for milliseconds.
+        // Only Redis' command rewrites an item that has no room for milliseconds, and only a read loads it from an upstream.
         if let Some(end) = ttl.exact_end().filter(|_| line.is_ok()) {
+            let loaded = self.send(key, line.map(Line::end), Form::MetaRead, meta::is_done);
             let touched = self.call_by_prefix(&[b"PEXPIREAT", key, itoa::Buffer::new().format(end.unix_ms).as_bytes()]);
-            return touched.map(|reply| Ok(reply == Reply::Integer(1)));
+            return Pending::of(async move {
+                // The write runs whatever became of the read, so only its own result may be reported.
+                _ = loaded.await;
+                Ok(touched.await? == Reply::Integer(1))
+            });
         }
         let line = line.map(|line| line.number(" T", ttl.exptime()).end());
         self.send(key, line, Form::MetaTouch, meta::is_done)

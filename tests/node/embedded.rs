@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, SystemTime};
 
-use pbcache::upstream::{Failure, Loaded, Upstream};
+use pbcache::upstream::{Change, Failure, Loaded, Upstream, Written};
 use pbcache::{Builder, Client, Doors, Error, Node, Pending, Reply, Ttl};
 
 use crate::disk::folder::{PATIENCE, Site, until};
@@ -398,6 +398,53 @@ fn a_life_in_milliseconds_is_exact_on_one_node_and_in_a_ring() {
     [&first, &second, &front].iter().for_each(|node| node.ready().wait().unwrap());
     assert_exact_lives(&front.client(), "far", 0);
     assert_exact_lives(&first.client(), "near", 0);
+}
+
+/// Keeps the expiry of the last write.
+struct Expiries(Arc<Mutex<Option<u64>>>);
+
+impl Upstream for Expiries {
+    fn load(&self, _: &[&[u8]], found: &mut dyn FnMut(usize, Loaded)) -> Result<(), Failure> {
+        found(0, Loaded::Absent);
+        Ok(())
+    }
+
+    fn write(&self, changes: &[Change<'_>], written: &mut dyn FnMut(usize, Written)) -> Result<(), Failure> {
+        *self.0.lock().unwrap() = changes[0].expires_unix_ms;
+        written(0, Written::Done);
+        Ok(())
+    }
+}
+
+#[test]
+fn a_life_in_milliseconds_holds_with_a_log_upstreams_pins_and_a_near_cache() {
+    let (site, saved_ms) = (Site::new(), Arc::<Mutex<Option<u64>>>::default());
+    let start = || {
+        let builder = Node::builder().cores(2).option("data_dir", site.data.display()).option("durability", "always");
+        let builder = builder.upstream("saved:/timeout_ms=4000/write=through", Expiries(saved_ms.clone()));
+        builder.upstream("loaded:/timeout_ms=4000/stale=60", Gated(Arc::default())).start().unwrap()
+    };
+    let node = start();
+    let cache = node.client();
+    assert_exact_lives(&cache, "k", 0);
+    assert_exact_lives(&cache, "saved:", 0);
+    assert_eq!(call(&cache, "PEXPIRETIME saved:19"), Reply::Integer(saved_ms.lock().unwrap().unwrap() as i64));
+    assert_eq!(cache.touch("loaded:a", Ttl::millis(900_000)).wait(), Ok(true));
+    assert!(matches!(call(&cache, "PTTL loaded:a"), Reply::Integer(600_000..=900_001)));
+    let ends = |cache: &Client| (0..20).map(|number| call(cache, &format!("PEXPIRETIME k{number}"))).collect::<Vec<_>>();
+    let before = ends(&cache);
+    drop(node);
+    assert_eq!(ends(&start().client()), before);
+
+    let node = Node::builder().cores(2).option("database", "3=pinned,prefix=eu:").start().unwrap();
+    let (cache, near) = (node.client(), node.client().near::<u32>("eu:").build());
+    for life_ms in [100, 350] {
+        cache.set("eu:a", "7", FOREVER).wait().unwrap();
+        assert_eq!(near.get("eu:a").wait().unwrap().as_deref(), Some(&7));
+        assert_eq!(cache.touch("eu:a", Ttl::millis(life_ms)).wait(), Ok(true));
+        until(|| near.get("eu:a").wait().is_ok() && value(&cache, "eu:a").is_none());
+        assert_eq!(near.get("eu:a").wait(), Ok(None));
+    }
 }
 
 #[test]
