@@ -68,31 +68,21 @@ pub(super) fn pin(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Sends the reply, and those of its dependents. The request stays in the table, because its replicas may still be in flight.
 pub(super) fn answer(turn: &mut Turn<'_>, id: OperationId) {
-    let dependents = take_dependents(turn, id);
-    send(turn, id);
-    dependents.into_iter().for_each(|dependent| finish(turn, dependent));
-}
-
-#[inline]
-fn take_dependents(turn: &mut Turn<'_>, id: OperationId) -> Vec<OperationId> {
-    let write = turn.op(id).and_then(|op| op.write_state.as_mut());
-    write.map(|write| std::mem::take(&mut write.dependents)).unwrap_or_default()
-}
-
-#[inline]
-fn send(turn: &mut Turn<'_>, id: OperationId) {
     invalidation::collect(turn, None);
     let Cluster { operations, outbox, readers, .. } = &mut *turn.cluster;
     let Some(op) = operations.get(id).filter(|op| !op.is_answered()) else { return };
+    let dependents = op.take_dependents();
     if let Some(awaited) = op.write_state().awaited.take() {
         let (to, mut reply) = ((op.origin, op.hash), std::mem::take(&mut op.write_state().reply));
         operations.unchain(id);
-        return super::upstream::replies::answer(turn, to, &mut reply, awaited);
+        super::upstream::replies::answer(turn, to, &mut reply, awaited);
+    } else {
+        if !invalidation::hold(readers, op.hash, op.origin, &mut op.write_state().reply) {
+            outbox.put(op.origin, &mut op.write_state().reply);
+        }
+        operations.unchain(id);
     }
-    if !invalidation::hold(readers, op.hash, op.origin, &mut op.write_state().reply) {
-        outbox.put(op.origin, &mut op.write_state().reply);
-    }
-    operations.unchain(id);
+    dependents.into_iter().for_each(|dependent| finish(turn, dependent));
 }
 
 /// Sends the reply, and ends the request.
@@ -133,7 +123,8 @@ fn unpin(turn: &mut Turn<'_>, id: OperationId) {
 
 /// Ends a request with an error. Its dependents fail too: their replies rest on a write that may not last.
 pub(super) fn fail(turn: &mut Turn<'_>, id: OperationId, error: Error) {
-    take_dependents(turn, id).into_iter().for_each(|dependent| fail(turn, dependent, Error::Interrupted));
+    let dependents = turn.op(id).map(|op| op.take_dependents()).unwrap_or_default();
+    dependents.into_iter().for_each(|dependent| fail(turn, dependent, Error::Interrupted));
     turn.cluster.groups.note_failure(id, error);
     with_command(turn, id, |turn, execute| {
         put_reply(turn, id, execute, &Reply::Error(error));

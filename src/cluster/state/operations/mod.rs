@@ -433,6 +433,10 @@ impl Operations {
         let Some(Operation { origin, stored, stored_bytes, write_state, .. }) = self.ops.remove(id.index as usize) else {
             return;
         };
+        debug_assert!(
+            write_state.as_ref().is_none_or(|write| write.dependents.is_empty()),
+            "dependents have no timeout of their own"
+        );
         self.usage.remove(origin, stored_bytes);
         self.recycle(stored);
         if let Some(mut write) = write_state
@@ -635,7 +639,7 @@ impl Operations {
     /// Queues a write that has lost to a newer version for another execution, with its dependents.
     pub fn repeat(&mut self, id: OperationId) {
         let Some(op) = self.get(id) else { return };
-        let dependents = std::mem::take(&mut op.write_state().dependents);
+        let dependents = op.take_dependents();
         std::iter::once(id).chain(dependents).for_each(|id| self.enter(id, OpState::Queued));
     }
 

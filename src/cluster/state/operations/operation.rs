@@ -127,6 +127,12 @@ impl Operation {
         self.write_state.get_or_insert_default()
     }
 
+    /// Takes the requests that wait for this write. The caller must finish, fail or repeat each.
+    #[inline]
+    pub fn take_dependents(&mut self) -> Vec<OperationId> {
+        self.write_state.as_mut().map(|write| std::mem::take(&mut write.dependents)).unwrap_or_default()
+    }
+
     pub fn state(&self) -> OpState {
         self.state
     }
