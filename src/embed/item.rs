@@ -45,7 +45,8 @@ impl Ttl {
 
     /// So many milliseconds from the call that takes it, and never less: for locks and short windows. It costs an item 4 bytes.
     ///
-    /// In an ordered database, and on a node of a release before 0.10.6, a stored item lives to the end of its last second.
+    /// In a ring, it is as exact as the nodes' clocks agree. In an ordered database, and on a node of a release before 0.10.6,
+    /// a stored item lives to the end of its last second.
     pub const fn millis(milliseconds: u64) -> Self {
         if milliseconds == 0 { Self::secs(0) } else { Self(Life::Milliseconds(milliseconds)) }
     }

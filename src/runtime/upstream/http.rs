@@ -106,7 +106,8 @@ impl<S: Service> Http<S> {
     /// Sends a request with retries, and fails for the statuses that mean the same for all methods. `None` for a key without a
     /// name.
     fn exchange(&self, method: Method, change: &Change<'_>, condition: Condition) -> Result<Option<Response<Body>>, Failure> {
-        let end = self.retries_end();
+        // A proxy's own cache must not answer a read. A bucket would store this header of a write with the object.
+        let (end, bypasses_cache) = (self.retries_end(), self.rule.proxy_forwards && method.is_safe());
         let request = match (self.service.request(method, change), condition) {
             (None, _) => return Ok(None),
             (Some(request), Condition::Any) => request,
@@ -114,8 +115,7 @@ impl<S: Service> Http<S> {
             (Some(request), Condition::Tagged(tag)) => request.header("if-match", tag),
             (Some(request), Condition::NotTagged(tag)) => request.header("if-none-match", tag),
         };
-        // A proxy's own cache must not answer: the node may just have been told that the value has changed.
-        let request = if self.rule.proxy_forwards { request.header("cache-control", "no-cache") } else { request };
+        let request = if bypasses_cache { request.header("cache-control", "no-cache") } else { request };
         // A node loads nothing for a request with `Via`, so a ring that is its own upstream does not loop.
         let request = request.header("via", "1.1 pbcache").header("accept-encoding", "identity");
         // Only a URL that is too long fails here.

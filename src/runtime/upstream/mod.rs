@@ -81,6 +81,9 @@ impl Prepared {
         for (rule, source) in upstreams {
             let opened = source.open(rule, access, item_bytes_max);
             let opened = opened.map_err(|why| format!("the upstream of '{}' {why}.", rule.name()))?;
+            if rule.revalidates && opened.revalidator.is_none() {
+                return Err(format!("the upstream of '{}' has no ETags; remove revalidate=yes.", rule.name()));
+            }
             pools.push(Arc::new(Pool::new(rule.clone(), source.to_string(), opened, item_bytes_max)));
         }
         let rules = Rules::new(upstreams.iter().map(|(rule, _)| rule.clone()).collect());

@@ -322,6 +322,8 @@ fn a_proxy_gets_a_tunnel_or_the_whole_url_and_its_password_either_way() {
     for call in [tunnel, forwarded] {
         assert_eq!(call.headers["proxy-authorization"], "Basic bmFtZTpwQHNz");
     }
+    assert_eq!(start("/proxy=forward/write=through").set("k", 0, "new"), "STORED");
+    assert!(proxy.calls().iter().any(|call| call.method == "PUT" && !call.headers.contains_key("cache-control")));
     assert!(mock.calls().is_empty());
 }
 
@@ -361,6 +363,8 @@ fn a_stale_value_is_confirmed_by_its_tag_until_it_changes() {
     for (settings, remedy) in [("", "add stale or stale_if_away"), ("/stale=9/write=behind", "remove one of them")] {
         assert!(refusal(&format!("--upstream {}", mock.option(&format!("k/revalidate=yes{settings}")))).contains(remedy));
     }
+    let site = Site::new();
+    assert!(refusal(&format!("--upstream k/stale=9/revalidate=yes=file://{}/", site.root.display())).contains("no ETags"));
 }
 
 #[test]
