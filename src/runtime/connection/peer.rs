@@ -42,6 +42,7 @@ use crate::runtime::os::sys;
 use crate::runtime::shared::requests::MembersRequest;
 use crate::runtime::tls::nodes::Upgrade;
 use crate::runtime::tls::records::Records;
+use crate::time::Timestamp;
 
 /// The target core that a caller names to reach the ordered thread. No real core has this number.
 pub(in crate::runtime) const ORDERED_CORE: u16 = u16::MAX - 1;
@@ -342,7 +343,12 @@ impl Peer {
     }
 
     /// Handles a successful handshake.
-    fn opened(&mut self, identity: Identity, setup: &PeerSetup, context: &mut Context) -> Result<(), String> {
+    fn opened(&mut self, mut identity: Identity, setup: &PeerSetup, context: &mut Context) -> Result<(), String> {
+        // A stand-in adds a margin to any lead of a peer's clock. A lead that is only rounding, or the age of this turn's time, would
+        // let its writes in a split beat later ones of the other side.
+        if !context.mesh.shared.clock.is_behind(Timestamp { unix_ms: identity.unix_ms }) {
+            identity.unix_ms = identity.unix_ms.min(context.now.unix_ms);
+        }
         if let Side::Calling(link) = self.side {
             self.check_callee(link, &identity, context)?;
             self.side = Side::Outbound(link);

@@ -37,6 +37,9 @@ const RUNNING: i64 = i64::MIN;
 /// The longest tick of a Linux kernel (CONFIG_HZ=100), in nanoseconds.
 pub(in crate::runtime) const TICK_NS_MAX: u64 = 10_000_000;
 
+/// Two clocks on one system time differ by up to this, because each rounds its `at` and its offset to milliseconds.
+const ROUNDING_MS: u64 = 2;
+
 /// How often the wall clock's offset is measured, in milliseconds.
 const COMPARE_MS: u64 = 1000;
 
@@ -111,6 +114,11 @@ impl Clock {
         self.read().0
     }
 
+    /// Whether another node's time, read earlier, is ahead of the wall clock by more than rounding.
+    pub(in crate::runtime) fn is_behind(&self, other: Timestamp) -> bool {
+        other > self.now().plus_ms(ROUNDING_MS)
+    }
+
     #[cold]
     fn compare(&self, ms: u64) {
         self.ahead_ms.store(unix_ms() as i64 - ms as i64, Ordering::Relaxed);
@@ -141,6 +149,15 @@ pub fn unix_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Symptom: after a split, the earlier of two writes won, though the nodes had one system clock. Cause: rounding showed a peer's
+    /// clock 1 ms ahead, and a stand-in added its margin of 100 ms. Cure: such a lead counts as none.
+    #[test]
+    fn rounding_is_no_lead() {
+        let clock = Clock::default();
+        assert!(!clock.is_behind(clock.now().plus_ms(2)));
+        assert!(clock.is_behind(clock.now().plus_ms(60_000)));
+    }
 
     /// Symptom: a step of the wall clock closed every idle client, or kept a drain from ending. Cause: timeouts were measured
     /// by it. Cure: deadlines have a clock of their own.
