@@ -118,8 +118,24 @@ impl Engine {
     /// all other items, which would otherwise be evicted although the files have room.
     #[inline]
     pub(super) fn supply(&self) -> Supply {
-        let has_more_kept = self.keeps && self.has_flash() && self.log.queue_bytes(Queue::Kept) > self.held_bytes();
-        if has_more_kept && self.spills_kept_promptly() { Supply::Kept } else { Supply::Usual }
+        if !self.keeps || !self.has_flash() {
+            return Supply::Usual;
+        }
+        let has_more_kept = self.log.queue_bytes(Queue::Kept) > self.held_bytes();
+        if (has_more_kept && self.spills_kept_promptly()) || self.spares_tombstones() { Supply::Kept } else { Supply::Usual }
+    }
+
+    /// Whether only a few tombstones could be evicted, and some core can spill instead. Evicting them frees next to nothing,
+    /// and leaves fences in their place, so a write rather waits for the disk.
+    fn spares_tombstones(&self) -> bool {
+        let can_spill = match self.log.queue_bytes(Queue::Kept) {
+            0 => self.spills_beside(self.options.core),
+            _ => !matches!(self.readiness_now(true), Readiness::Hindered(_)),
+        };
+        self.tombstones > 0
+            && !self.has_many_tombstones()
+            && can_spill
+            && self.counts.places().all(|place| self.numbers.is_kept(place))
     }
 
     /// Whether this shard could spill for a write, even if none lacks memory yet.

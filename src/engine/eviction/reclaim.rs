@@ -606,7 +606,9 @@ impl Engine {
         // it holds half of an equal part of all used memory; otherwise no core would.
         let cores = usize::from(self.options.cores.max(1));
         let (held, used) = (self.held_bytes(), self.arena.used_bytes().saturating_sub(self.arena.kept_bytes()));
-        held + part > self.share_bytes() || 2 * held * cores >= used || self.supply() == Supply::Kept
+        held + part > self.share_bytes()
+            || 2 * held * cores >= used
+            || (self.log.queue_bytes(Queue::Kept) > 0 && self.supply() == Supply::Kept)
     }
 
     /// Whether fewer segments are free than should be, and the arena has no more.

@@ -116,6 +116,11 @@ impl Counts {
         self.places[usize::from(place)].keys
     }
 
+    /// The ids of the databases that have keys.
+    pub fn places(&self) -> impl Iterator<Item = u8> {
+        (0..=u8::MAX).zip(self.places.iter()).filter(|(_, count)| count.keys > 0).map(|(place, _)| place)
+    }
+
     /// The ids of the databases that have keys with an expiry.
     pub fn expiring_places(&self) -> impl Iterator<Item = u8> {
         (0..=u8::MAX).zip(self.places.iter()).filter(|(_, count)| count.expires > 0).map(|(place, _)| place)

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use node::{Failure, Mode, Node, block};
 use pbcache::call::batch::Batch;
 use pbcache::command::{Call, Get, Store, Verb};
-use pbcache::engine::Engine;
+use pbcache::engine::{Engine, Replication};
 use pbcache::testing::flash::{self, FlashMistake};
 use pbcache::types;
 use support::random::Random;
@@ -119,6 +119,36 @@ fn eviction_law() {
 fn each_eviction_is_counted_under_its_cause() {
     eviction_law();
     catches(FlashMistake::EvictionNotCounted, "not counted", eviction_law);
+}
+
+/// Symptom: a store in a ring counted evictions. Cause: a core gave up its tombstones, the only records outside the kept database, if its
+/// disk was slow for half a second, or if another core had the values. Cure: it waits for a spill instead.
+#[test]
+fn a_store_keeps_its_tombstones_while_it_can_spill() {
+    for (stall_turns, step) in [(0, 2), (1000, 1)] {
+        let replication = Replication { buckets: 1000, tombstone_s: 3600, node: 1 };
+        let mut node = Node::with_replication(Mode::Keep, 2, 256, Some(replication));
+        // Buffers of connections, which leave the kept values less than their bound.
+        assert!(node.arena.charge(node.arena.limit_bytes() / 4));
+        node.fill(0..20);
+        (0..20).for_each(|number| node.delete(number));
+        for round in 1..5 {
+            // With a step of 2, the cores take turns.
+            let mut numbers = (round * 2001..).step_by(step as usize).take(1000).peekable();
+            node.slowness = 0;
+            for _ in 0..stall_turns {
+                while numbers
+                    .next_if(|&number| node.attempt(number, Verb::Store(Store::default()), &block(number)).is_some())
+                    .is_some()
+                {}
+                node.turn();
+            }
+            node.slowness = 1;
+            node.fill(numbers);
+        }
+        assert!(node.total(|counts| counts.spilled_count) > 2000);
+        assert_eq!(node.evicted_count(), 0, "a stall of {stall_turns} ms, a step of {step}");
+    }
 }
 
 fn memory_law() {

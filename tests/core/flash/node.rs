@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pbcache::arena::Arena;
 use pbcache::call::databases::{Databases, Properties};
 use pbcache::command::{Command, Delete, Error, Get, Reply, Store, Value, Verb};
-use pbcache::engine::{Engine, Options};
+use pbcache::engine::{Engine, Options, Replication};
 use pbcache::key::Key;
 use pbcache::testing::flash::{self, Disk, Request, Statistics, Tier};
 use pbcache::time::Timestamp;
@@ -48,6 +48,10 @@ pub struct Node {
 
 impl Node {
     pub fn new(mode: Mode, cores: u16, regions_count: u64) -> Self {
+        Self::with_replication(mode, cores, regions_count, None)
+    }
+
+    pub fn with_replication(mode: Mode, cores: u16, regions_count: u64, replication: Option<Replication>) -> Self {
         let memory_bytes = usize::from(cores) * CORE_BYTES;
         let arena = Arena::new(memory_bytes, 2 * memory_bytes, cores.into()).unwrap();
         let properties = Properties { is_together: false, is_kept: mode == Mode::Keep };
@@ -56,7 +60,7 @@ impl Node {
         let tier = Tier::new(disk.clone(), regions_count, REGION_BYTES, cores);
         let (eviction_disabled, mut tier_bytes) = (mode == Mode::NoEviction, 0);
         let engine = |core| {
-            let options = Options { item_bytes_max: 1 << 20, core, cores, eviction_disabled, replication: None };
+            let options = Options { item_bytes_max: 1 << 20, core, cores, eviction_disabled, replication };
             let mut engine = Engine::with_secret(options, arena.clone(), [1, 2]);
             engine.serve(types::built_in());
             engine.number(databases);
