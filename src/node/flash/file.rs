@@ -12,6 +12,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::head::{FORMAT, Found, Head};
 use crate::arena::Blocks;
@@ -116,7 +117,7 @@ impl Locked {
             let is_new = !path.exists();
             let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
             let file = file.map_err(|error| unusable(&error))?;
-            lock(&file, libc::LOCK_EX)?;
+            process::when_free(LOCK_WAIT, || flock(&file, libc::LOCK_EX)).map_err(|error| unlockable(&error))?;
             let metadata = file.metadata().map_err(|error| unusable(&error))?;
             check_kind(path, &metadata)?;
             let found = read_own_head(&file, option)?;
@@ -181,20 +182,25 @@ impl Locked {
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        _ = lock(&self.file, libc::LOCK_UN);
+        _ = flock(&self.file, libc::LOCK_UN);
+    }
+}
+
+fn flock(file: &File, operation: libc::c_int) -> io::Result<()> {
+    // SAFETY: no pointers.
+    if unsafe { libc::flock(file.as_raw_fd(), operation | libc::LOCK_NB) } == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::last_os_error())
     }
 }
 
 /// Errors are half a sentence with the remedy, as in the functions below.
-fn lock(file: &File, operation: libc::c_int) -> Result<(), String> {
-    // SAFETY: no pointers.
-    if unsafe { libc::flock(file.as_raw_fd(), operation | libc::LOCK_NB) } == 0 {
-        return Ok(());
+fn unlockable(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock => "is in use by another process; stop it, or give another path".into(),
+        _ => format!("cannot be locked: {error}; choose another file system"),
     }
-    Err(match io::Error::last_os_error() {
-        error if error.kind() == ErrorKind::WouldBlock => "is in use by another process; stop it, or give another path".into(),
-        error => format!("cannot be locked: {error}; choose another file system"),
-    })
 }
 
 pub(super) fn read_head(file: &File) -> Result<Found, String> {
@@ -238,3 +244,6 @@ fn unusable(error: &io::Error) -> String {
 pub(super) fn sentence(path: &Path, fault: &str) -> String {
     format!("--flash {} {fault}.", path.display())
 }
+
+/// Longest wait for a file's lock, which a killed node keeps until its requests to the disk have ended. After 4 s, a disk counts as hung.
+const LOCK_WAIT: Duration = Duration::from_secs(5);

@@ -14,11 +14,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use socket2::{SockAddr, SockRef};
 
 use super::ending::Ending;
+use super::process::when_free;
 use super::takeover::{self, Offer, Predecessor};
 #[cfg(feature = "program")]
 pub(in crate::node) use super::takeover::{has_failed, standby};
@@ -268,8 +269,7 @@ fn distribute(options: &Options, ports: ExtraPorts, sockets: Vec<OwnedFd>) -> Ve
     sockets.into_iter().filter_map(place).collect()
 }
 
-/// Checks every address that is not inherited. A process that was killed a moment ago may hold one still: the kernel ends its rings behind
-/// its back.
+/// Checks every address that is not inherited.
 fn resolve_ports(options: &mut Options, ports: ExtraPorts, inherited: &[OwnedFd]) -> Result<(), StartError> {
     let probe = |address| match inherited.iter().any(|socket| Endpoint::Clients(address).is_bound_by(socket)) {
         true => Ok(address),
@@ -363,17 +363,6 @@ fn shard_addresses(options: &Options, index: u16) -> impl Iterator<Item = Socket
     options.addresses.iter().filter_map(move |address| Some(SocketAddr::new(address.ip(), options.shard_ports? + index)))
 }
 
-/// Repeats `bind` while its address is in use, for at most `wait`.
-fn when_free<T>(wait: Duration, bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let end = Instant::now() + wait;
-    loop {
-        match bind() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < end => std::thread::sleep(PORT_LOOK),
-            result => return result,
-        }
-    }
-}
-
 /// `option` is the one that gives the port.
 fn cannot_listen(address: SocketAddr, option: &str, error: &io::Error) -> StartError {
     StartError(match error.kind() {
@@ -396,5 +385,3 @@ const PROBE_BACKLOG: i32 = 128;
 const PORT_WAIT: Duration = Duration::from_secs(1);
 /// Longest wait for the process of a predecessor that has stopped: the kernel frees its memory before it closes its sockets.
 const EXIT_WAIT: Duration = Duration::from_secs(10);
-/// How often an address in use is tried.
-const PORT_LOOK: Duration = Duration::from_millis(5);

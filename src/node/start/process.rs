@@ -19,12 +19,15 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use super::{NOT_STARTED, StartError, heap, preflight};
 use crate::node::options::{Config, Options};
 
 /// In the environment of a process that was started again: it is in the background already, if it is to be.
 const AGAIN: &str = "PBCACHE_STARTED_AGAIN";
+/// Time between two attempts of `when_free`.
+const CLAIM_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Who waits in the foreground until a node that goes on in the background listens.
 #[must_use]
@@ -219,6 +222,22 @@ fn give_memory_back() {
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BLOCK_BYTES);
         libc::mallopt(libc::M_TRIM_THRESHOLD, 2 * LARGE_BLOCK_BYTES);
+    }
+}
+
+/// Repeats `claim` for at most `wait`, while another process has its address or lock. The kernel ends the io_uring requests of a
+/// killed node after its process, and they hold its sockets and files until then.
+pub(in crate::node) fn when_free<T>(wait: Duration, claim: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let end = Instant::now() + wait;
+    loop {
+        match claim() {
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::WouldBlock) && Instant::now() < end =>
+            {
+                std::thread::sleep(CLAIM_INTERVAL);
+            }
+            result => return result,
+        }
     }
 }
 

@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 use super::folder::{PATIENCE, Run, Site, array, until};
 use super::snapshots::tool;
@@ -162,6 +164,24 @@ fn a_backup_needs_no_flash_file_and_check_reads_it() {
     assert!(site.start(LOGGED).say("SAVE").starts_with('-'));
     fs::remove_file(site.data.join("flash")).unwrap();
     assert!(tool("check", &site, None).unwrap_err().contains("cannot be opened"));
+}
+
+/// Symptom: a start right after a kill was refused. Cause: the kernel holds the file, and so its lock, until the dead node's reads and writes
+/// have ended. Cure: a start waits for the lock.
+#[test]
+fn a_start_waits_a_moment_for_the_lock_of_its_flash_file() {
+    let site = Site::new();
+    assert_eq!(site.start(LOGGED).stop(), Some(0));
+    let file = File::open(site.data.join("flash")).unwrap();
+    // SAFETY: the descriptor is open, and the call takes no pointer.
+    assert_eq!(unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX) }, 0);
+    site.is_refused(LOGGED, "is in use by another process");
+    let holder = std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(500));
+        drop(file);
+    });
+    assert_eq!(site.start(LOGGED).say("PING"), "+PONG");
+    holder.join().unwrap();
 }
 
 #[test]
