@@ -233,6 +233,12 @@ pub enum Mistake {
     /// A next owner does not pass on a replica whose coordinator has died.
     #[cfg(feature = "planted_faults")]
     NextOwnerCommits,
+    /// An owner passes on no replica that it has fetched from a node with another view.
+    #[cfg(feature = "planted_faults")]
+    FetchedViewIgnored,
+    /// The next owners get no replica that has reached an owner by read repair, or with the mark of an unsaved write.
+    #[cfg(feature = "planted_faults")]
+    RepairsNotPassedOn,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

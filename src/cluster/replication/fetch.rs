@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   FETCH k  -->  FOUND: item or tombstone, with its version  -->  merge: the greatest version wins
-//!                                                                  not owned here: a hint for each owner
+//!                                                                  not owned here, or another view: a hint for each owner
 //! ```
 //!
 //! Lives here: fetches and merges. Not here: the choice of the nodes to ask (`coordinator`, `replication`), the merge rule
@@ -11,6 +11,7 @@
 use crate::call;
 use crate::cluster::flash::repair;
 use crate::cluster::links::LinkId;
+use crate::cluster::mistakes::planted;
 use crate::cluster::reply::with_plain_key;
 use crate::cluster::state::requests::{Purpose, Request};
 use crate::cluster::view::PeerId;
@@ -51,7 +52,9 @@ pub(in crate::cluster) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &F
     }
     turn.cluster.leases.forget_missing((node, &turn.cluster.links), (key.hash, version), buckets);
     if taken == Merge::Taken {
-        match turn.keeps(turn.me(), key.hash) {
+        // A peer with another view may not know the other owners. Its own replica then arrives here as nothing new.
+        let knows_owners = turn.shares_view(&frame.head) || planted!(turn.cluster.options, FetchedViewIgnored);
+        match knows_owners && turn.keeps(turn.me(), key.hash) {
             true => hint_pending(turn, &put.replica),
             false => hint_owners(turn, &put.replica),
         }

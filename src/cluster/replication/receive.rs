@@ -257,8 +257,10 @@ fn take_copy(
             true if !turn.keeps(me, hash) => hint_owners(turn, &put.replica),
             _ => hint_node_hashes(turn, &put.replica, &put.missing),
         }
-        if head.is_replayed() && turn.owns(me, hash) {
+        if reaches_no_next_owner(turn, head, &put) && turn.owns(me, hash) {
             hint_pending(turn, &put.replica);
+        }
+        if head.is_replayed() && turn.owns(me, hash) {
             transfer::on_refilled(turn, from.node, hash);
         }
         // The sender died while this replica was in flight, and may have been refilled before it arrived.
@@ -272,6 +274,14 @@ fn take_copy(
         }
     }
     done
+}
+
+/// Whether a replica arrives during a ring change, and its sender may not send it to the next owners too. Only the coordinator of a
+/// new write does that, and it tracks such a write until it is committed.
+#[inline]
+fn reaches_no_next_owner(turn: &Turn<'_>, head: &frame::Head, put: &Put<'_>) -> bool {
+    turn.cluster.view.target.is_some()
+        && (head.is_replayed() || (put.committed_through.is_none() && !planted!(turn.cluster.options, RepairsNotPassedOn)))
 }
 
 /// The result of receiving a part.

@@ -293,6 +293,45 @@ fn a_next_owner_passes_on_a_copy_that_the_owners_lack() {
     assert_eq!(tell(Some(Mistake::NextOwnerCommits)), ["new", "old", "new"]);
 }
 
+/// Symptom: a new owner kept an old value (seeds 38012054 and 38012159). Cause: the owner that fills it passed on only hints and transfers,
+/// but a read repair, or the marked copy of an unsaved write, had brought the same version first. Cure: it passes those on too.
+#[test]
+fn an_owner_passes_a_repair_on_to_the_next_owner() {
+    let tell = |mistake| {
+        let (mut story, [first, second, heir]) = moved_to_the_third(true, mistake);
+        (story.world.cut[first][heir], story.world.cut[heir][first]) = (true, true);
+        story.pause(5000);
+        // Its lease ends, so the read asks the other owner.
+        story.world.delay_all(Way::Answers(second, (first, 0)), limits::PEER_LEASE_MS + 10);
+        story.pause(limits::PEER_LEASE_MS);
+        story.plant(first, "k", "new");
+        assert!(story.ask(first, "get k\r\n").contains("new"));
+        story.pause(1000);
+        [second, heir].map(|node| story.value_at(node, "k").unwrap())
+    };
+    assert_eq!([tell(None), tell(Some(Mistake::RepairsNotPassedOn))], [["new", "new"], ["new", "old"]]);
+}
+
+/// Symptom: the owners disagreed after a leave (seed 38006137). Cause: one fetched a write from the leaver, which did not know the other one;
+/// the leaver's hint then brought nothing new. Cure: a replica that is fetched under another view goes to all owners.
+#[test]
+fn an_owner_passes_on_a_replica_that_it_has_fetched_under_another_view() {
+    let tell = |mistake| {
+        let (mut story, [first, second, heir]) = moved_to_the_third(true, mistake);
+        [first, heir].into_iter().for_each(|hearer| story.world.hear_of_favour(hearer, heir, Phase::Ended));
+        (story.world.cut[first][second], story.world.cut[second][first]) = (true, true);
+        for _ in 0..100 {
+            story.pause(50);
+            story.ask(heir, "get k\r\n");
+        }
+        story.plant(second, "k", "new");
+        assert!(story.ask(heir, "get k\r\n").contains("new"));
+        story.pause(1000);
+        story.value_at(first, "k").unwrap()
+    };
+    assert_eq!([tell(None), tell(Some(Mistake::FetchedViewIgnored))], ["new", "old"]);
+}
+
 /// The others take all writes of a node that stops for committed, so it must not finish while a copy to a next owner may still be lost.
 #[test]
 fn a_node_that_stops_waits_for_its_copies_to_next_owners() {
