@@ -75,7 +75,7 @@ pub(in crate::cluster) fn write(
 fn set_of<'a>(command: &Command<'a>, framing: &Framing<'_>) -> Option<Set<'a>> {
     let (Verb::Store(store), Value::Bytes(value)) = (&command.verb, command.value) else { return None };
     let Store { client_flags, exptime, remove_on_failure, .. } = *store;
-    let is_plain = *store == Store { client_flags, exptime, remove_on_failure, ..Store::default() } && exptime.early_ms() == 0;
+    let is_plain = *store == Store { client_flags, exptime, remove_on_failure, ..Store::default() };
     // An HTTP reply says whether the item is new, and the `words` of a Redis client's set carry the rank of its MSET.
     let is_answerable = framing.head.is_meta() || (framing.head.shows_little() && framing.words.is_empty());
     (is_plain && is_answerable).then_some(Set { value, client_flags, exptime })

@@ -68,6 +68,7 @@ impl Engine {
         if limits::item_total_bytes(key.bytes.len(), set.value.len()) > self.options.item_bytes_max as usize
             || self.may_write().is_err()
             || self.is_saved(key.bytes)
+            || set.exptime.early_ms() != 0
         {
             return Err(NotPlain);
         }

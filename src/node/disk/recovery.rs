@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::loading::{self, CoreLoad};
-use super::state::{Membership, State};
+use super::state::{Layout, Membership, State};
 use super::{Keeper, MemoryFile, Stage, folder, logging, snapshots, tier};
 use crate::call::databases::Databases;
 use crate::disk::{Log, Trouble};
@@ -108,7 +108,9 @@ fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
     match (keeper.claim()?.state.log.clone(), keeper.logging.is_on) {
         (Some(log), true) if log.layout == keeper.layout() && is_intact => resume_log(keeper, stage, log.number, loads)?,
         (log, true) => {
-            let former_cores = log.map(|log| log.layout.cores).filter(|cores| is_intact && *cores != keeper.layout().cores);
+            let differs_in_cores = |former: &Layout| *former == Layout { cores: former.cores, ..keeper.layout() };
+            let former_cores =
+                log.map(|log| log.layout).filter(|former| is_intact && differs_in_cores(former)).map(|former| former.cores);
             create_log(keeper, stage, former_cores).inspect_err(|_| sweep_failure(keeper))?;
         }
         (Some(_), false) => {
