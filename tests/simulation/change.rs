@@ -88,7 +88,7 @@ fn gains_that_are_forgotten_are_caught() {
 
 #[test]
 fn a_copy_that_is_trusted_under_another_view_is_caught() {
-    is_caught("owners-agree", 10, changing, |plan| plan.mistake = Some(Mistake::OtherViewTrusted));
+    is_caught("owners-agree", 71, changing, |plan| plan.mistake = Some(Mistake::OtherViewTrusted));
 }
 
 /// Symptom: a read went to and fro between two nodes for ever, with all requests of its key behind it. Cause: each took the other for the first
