@@ -108,9 +108,11 @@ fn recover_folder(keeper: &mut Keeper, stage: &Stage) -> Result<(), String> {
     match (keeper.claim()?.state.log.clone(), keeper.logging.is_on) {
         (Some(log), true) if log.layout == keeper.layout() && is_intact => resume_log(keeper, stage, log.number, loads)?,
         (log, true) => {
-            let differs_in_cores = |former: &Layout| *former == Layout { cores: former.cores, ..keeper.layout() };
-            let former_cores =
-                log.map(|log| log.layout).filter(|former| is_intact && differs_in_cores(former)).map(|former| former.cores);
+            let is_alike_but_for_cores = |former: &Layout| *former == Layout { cores: former.cores, ..keeper.layout() };
+            let former_cores = log
+                .map(|log| log.layout)
+                .filter(|former| is_intact && is_alike_but_for_cores(former))
+                .map(|former| former.cores);
             create_log(keeper, stage, former_cores).inspect_err(|_| sweep_failure(keeper))?;
         }
         (Some(_), false) => {
