@@ -141,6 +141,8 @@ pub struct Services {
     pub(crate) consumed_keys_count: AtomicUsize,
     /// The number of clients that are blocked in `BLMOVE` or `BRPOPLPUSH`.
     pub(crate) blocked_moves_count: AtomicUsize,
+    /// The number of blocked clients that have gone, and whose withdrawal the transaction thread has not handled yet.
+    pub(crate) withdrawals_count: AtomicUsize,
     /// `CONFIG SET timeout`, in seconds, or `AS_STARTED`.
     idle_timeout_s: AtomicU32,
     /// A successor process shares the listening sockets, and continues with them.
@@ -217,6 +219,7 @@ impl Services {
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),
             blocked_moves_count: AtomicUsize::new(0),
+            withdrawals_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),
             are_listeners_passed_on: AtomicBool::new(false),
             is_filled: AtomicBool::new(false),

@@ -244,6 +244,9 @@ impl Transactions {
             }
             OwnedTogether::Carry(carry) => cross_database::carry(self, &carry),
             OwnedTogether::Unblock { client, is_error } => {
+                if ticket == Ticket::NOBODY {
+                    self.cores.shared.services.withdrawals_count.fetch_sub(1, Relaxed);
+                }
                 let is_found = blocking::unblock(self, client, is_error);
                 if let Some(ordered) =
                     self.cores.shared.services.ordered.get().filter(|_| !is_found && ticket != Ticket::NOBODY)

@@ -181,6 +181,30 @@ fn a_blocked_client_goes_ahead_of_the_pipeline_behind_a_push() {
     }
 }
 
+/// Symptom: a list was empty for a moment, and lost its expiry. Cause: the transaction thread made the first attempt of a `BLPOP` whose client
+/// had long gone, and then put the element back. Cure: it asks for the client first, while some client's withdrawal is queued.
+#[test]
+fn a_blocked_client_that_has_gone_takes_no_later_element() {
+    // With `--io streams`, a core reads the socket only after the first attempt.
+    for (options, is_killed) in [("--cores 4", false), ("--cores 4 --io epoll", false), ("--cores 4 --io streams", true)] {
+        let server = start(options);
+        let [mut runner, mut worker, mut producer] = [(); 3].map(|()| connect(&server));
+        let id = worker.ask("CLIENT ID");
+        runner.send_words(&["EVAL", "while ARGV[1] do end return redis.call('get', ARGV[1])", "0", "k"]);
+        std::thread::sleep(Duration::from_millis(200));
+        worker.send(&format!("BLPOP{} 0", keys(16)));
+        until(|| producer.ask("CLIENT LIST").contains("cmd=blpop"));
+        if is_killed {
+            assert_eq!(producer.ask(&format!("CLIENT KILL ID {id}")), "1");
+        }
+        drop(worker);
+        until(|| !producer.ask("CLIENT LIST").contains("cmd=blpop"));
+        assert_eq!(producer.ask("RPUSH k0 job; EXPIREAT k0 4000000000"), "1; 1");
+        until(|| producer.ask("SCRIPT KILL") == "OK");
+        assert_eq!(producer.ask("EVAL return(redis.call('expiretime',ARGV[1])) 0 k0"), "4000000000", "{options}");
+    }
+}
+
 #[test]
 fn a_transaction_on_several_cores_answers_as_on_one() {
     let commands = "SET a 1; INCR a; LPUSH a x; RPUSH b x y; LPOP b; GET c; HSET c f 1; HGET c g; EXPIRE c 100; SET d 1 NX GET; \

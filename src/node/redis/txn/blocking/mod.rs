@@ -54,7 +54,9 @@ pub(super) fn begin(transactions: &mut Transactions, client: Client, batch: Batc
 
 fn try_first(transactions: &mut Transactions, client: Client, mut command: Blocking) {
     // Moves and group reads cannot be undone, and other nodes would see a pop before its undo: check the client first.
-    if (command.is_final() || transactions.is_ring()) && !is_there(transactions, client) {
+    // The same holds if it may have gone while this request was queued: an element may have been pushed since.
+    let may_have_gone = transactions.cores.shared.services.withdrawals_count.load(Relaxed) > 0;
+    if (command.is_final() || transactions.is_ring() || may_have_gone) && !is_there(transactions, client) {
         return;
     }
     let read = streams::try_first(transactions, &mut command);
