@@ -98,7 +98,7 @@ pub(crate) struct Hooks {
 
 type Hook<T> = Box<dyn FnOnce(&mut Core) -> T + Send>;
 
-/// glommio's preempt timer, practically never: the pump yields by itself, and its helpers wait for rings, not for the timer.
+/// glommio's preempt timer, practically never: the pump is the executor's only task.
 ///
 /// Symptom: of 128 cores on two CPUs, some listened and never answered nor ended. Cause: glommio 0.9 looks at the timer before it runs the
 /// first task of a turn, and where it had already fired (the thread did not run for those 5 ms) it sleeps as if there were none to run.

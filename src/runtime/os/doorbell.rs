@@ -1,14 +1,12 @@
-//! Wakes a core from another thread, both while it waits in its own io_uring and while it is parked in glommio.
+//! Wakes a core from another thread.
 //!
 //! ```text
-//!   other thread --write--> bell (pipe) --read by the own io_uring--> completion --signals--> signal (eventfd) --glommio--> task
+//!   other thread --+--write--> bell (pipe) -------> read by the core's own io_uring
+//!                  +--write--> signal (eventfd) --> watched by epoll, or read by a task of glommio with `--io streams`
 //! ```
 //!
-//! An io_uring with DEFER_TASKRUN cannot be polled, but it signals a registered eventfd, which glommio can read as a file. That
-//! eventfd must be in blocking mode, or the read returns at once.
-//!
-//! The bell must not be an eventfd. The kernel guards against recursion, so a completion caused by a write to one eventfd does
-//! not signal another, and the core would sleep until its tick.
+//! The eventfd must be in blocking mode, or glommio's read returns at once. The bell is a pipe so that an io_uring can pass it on to
+//! the signal, as `Uring::register_eventfd` allows: a completion caused by a write to one eventfd does not signal another.
 //!
 //! Lives here: the bell, the signal and the task that waits. Not here: ringing the bell (`shared::CoreState`), when to park
 //! (`io::event_loop`).

@@ -263,7 +263,7 @@ impl Uring {
         Ok(())
     }
 
-    /// Turns the eventfd signal on (before parking) or off.
+    /// Turns the eventfd signal on or off.
     pub fn signal_completions(&mut self, on: bool) {
         let completions = self.io_uring.completion();
         if on { completions.enable_eventfd() } else { completions.disable_eventfd() }

@@ -42,8 +42,7 @@ impl Delay {
 impl Driver {
     /// Sets up an io_uring, and tells other threads how to wake its core.
     pub fn on_uring(doorbell: &Doorbell, state: &CoreState) -> io::Result<Self> {
-        let mut uring = Uring::with_buffers(FIRST_BUFFERS_COUNT)?;
-        uring.register_eventfd(doorbell.signal_fd())?;
+        let uring = Uring::with_buffers(FIRST_BUFFERS_COUNT)?;
         state.uring_fd.store(uring.fd() as u32 + 1, Release);
         state.doorbell.store(doorbell.bell_fd() as u32 + 1, Release);
         Ok(Self::Uring(uring))

@@ -1,7 +1,7 @@
 //! Makes a core wait between two turns, and wakes other cores.
 //!
 //! ```text
-//!   wait in the driver --two ticks without traffic--> park: in glommio, woken by an eventfd; or in epoll, with a slow tick
+//!   wait in the driver --two ticks without traffic--> park: wait there without that tick, for a second at most
 //! ```
 //!
 //! Lives here: the choice of a wait, ticks, wake-ups. Not here: the doorbell itself (`os::doorbell`), which cores sleep (`mesh`).
@@ -18,7 +18,7 @@ use crate::runtime::connection::Connection;
 use crate::runtime::os::doorbell;
 use crate::runtime::os::uring::{Mark, Op};
 
-/// A timer that keeps running while the core waits in its driver; glommio's tasks are late by as much.
+/// A timer that keeps running while the core waits in its driver.
 ///
 /// A timeout per wait would have to be set and cancelled each time: on a virtual machine that cost a core with one client a
 /// fifth of its time. Each tick wakes an idle thread, and if all CPUs are busy, some request waits for it: with a tick of 10
@@ -37,7 +37,7 @@ const WAIT_BLOCKED: Duration = Duration::from_micros(50);
 
 impl Pump {
     /// Submits, waits if there is nothing to do, and collects the completions.
-    pub(super) async fn wait(&mut self, busy: bool) -> io::Result<()> {
+    pub(super) fn wait(&mut self, busy: bool) -> io::Result<()> {
         if self.core.context.arena.is_touch_due() {
             self.touch_ahead()?;
         }
@@ -62,7 +62,7 @@ impl Pump {
             } else if self.transfers.is_ticking {
                 self.enter(1, None)?;
             } else {
-                self.park().await?;
+                self.park()?;
             }
             self.core.context.mesh.own_state().awake();
         }
@@ -100,18 +100,13 @@ impl Pump {
         Ok(self.driver.has_completions() || self.core.await_lane())
     }
 
-    /// Sleeps until a completion, the doorbell, or the doorbell's one-second tick.
-    async fn park(&mut self) -> io::Result<()> {
+    /// Sleeps until a completion or the doorbell, for a second at most.
+    ///
+    /// The core does not sleep in glommio, because its io_uring would have to wake it through an eventfd. Linux may delay that signal
+    /// by an RCU grace period: the first request to an idle core then took 15 ms.
+    fn park(&mut self) -> io::Result<()> {
         self.core.publish_figures();
-        let Some(uring) = self.driver.uring() else { return self.driver.enter(1, Some(doorbell::TICK)) };
-        uring.signal_completions(true);
-        uring.enter(0, None)?;
-        if !uring.has_completions() && !self.core.has_inbound() {
-            self.doorbell.wait().await;
-            uring.enter(0, None)?;
-        }
-        uring.signal_completions(false);
-        Ok(())
+        self.enter(1, Some(doorbell::TICK))
     }
 
     /// Keeps one tick armed while the core waits in its driver.

@@ -8,7 +8,7 @@
 //! The submodules follow the life of a socket. `accept` and `dial` open it, `receive` and `burst` read it, `send` writes it,
 //! `blocked` retries it, `moves` hands it to another core, and `close` ends it. `idle` waits between turns, `scheduling` sets the
 //! thread's policy, and `drain` shuts the core down. `disk` and `flash` submit file I/O, and `tls` handles encrypted sockets. Only
-//! `driver`, and the parking in `idle`, differ between io_uring and epoll.
+//! `driver`, and the doorbell in `idle`, differ between io_uring and epoll.
 //!
 //! A new kind of I/O gets an `Op` for its [`Mark`], a method of `Driver`, an arm in `handle_completion`, and a file.
 //!
@@ -268,19 +268,15 @@ impl Pump {
 
     /// Runs the event loop until the drain has ended. Returns the core, with no disk job in flight in the io_uring.
     pub(in crate::runtime) async fn serve(&mut self) -> io::Result<&mut Core> {
-        // On epoll there is no executor, and so no other task.
-        let helpers = self.driver.uring().map(|_| self.doorbell.clone().start());
+        let has_executor = self.driver.uring().is_some();
         while !self.finished() {
             let busy = self.turn();
-            self.wait(busy).await?;
-            if helpers.is_some() {
+            self.wait(busy)?;
+            if has_executor {
                 glommio::executor().yield_if_needed().await;
             }
         }
         self.core.context.shard.engine.close_gate();
-        if let Some(helpers) = helpers {
-            helpers.end().await;
-        }
         self.finish_transfers()?;
         Ok(&mut self.core)
     }
@@ -323,7 +319,7 @@ impl Pump {
         self.attend_nodes();
         self.flush_connections();
         let more_pieces = self.attend_long_answers();
-        // A core whose engine others borrow does not park, because the engine of a parked core cannot be borrowed.
+        // A core whose engine others borrow keeps its tick, for the engine's upkeep and its figures.
         if self.core.has_changed() {
             self.idle_ticks = 0;
         }
