@@ -23,8 +23,9 @@ pub struct Clock {
     started: std::time::Instant,
     /// The same moment on the system's monotonic clock, in nanoseconds.
     started_ns: u64,
-    /// The wall clock's offset from `at`, in milliseconds. `compared_ms` is when it was measured.
-    ahead_ms: AtomicI64,
+    /// The wall clock's offset from `ns`. In whole milliseconds, it would leave the node up to one behind a client on its machine.
+    ahead_ns: AtomicI64,
+    /// When that offset was measured.
     compared_ms: AtomicU64,
     /// Milliseconds added to the system's time.
     offset_ms: AtomicI64,
@@ -37,7 +38,7 @@ const RUNNING: i64 = i64::MIN;
 /// The longest tick of a Linux kernel (CONFIG_HZ=100), in nanoseconds.
 pub(in crate::runtime) const TICK_NS_MAX: u64 = 10_000_000;
 
-/// Two clocks on one system time differ by up to this, because each rounds its `at` and its offset to milliseconds.
+/// Two clocks on one system time differ by up to this, because each measures its own offset, and rounds to milliseconds.
 const ROUNDING_MS: u64 = 2;
 
 /// How often the wall clock's offset is measured, in milliseconds.
@@ -48,12 +49,12 @@ impl Default for Clock {
         let clock = Self {
             started: std::time::Instant::now(),
             started_ns: sys::clock_ns(libc::CLOCK_MONOTONIC),
-            ahead_ms: AtomicI64::new(0),
+            ahead_ns: AtomicI64::new(0),
             compared_ms: AtomicU64::new(0),
             offset_ms: AtomicI64::new(0),
             paused_ms: AtomicI64::new(RUNNING),
         };
-        clock.compare(clock.at().ms());
+        clock.compare();
         clock
     }
 }
@@ -90,15 +91,15 @@ impl Clock {
     /// The wall clock, and the monotonic nanoseconds from which `at` is derived. About 25 ns.
     pub fn read_ns(&self) -> (Timestamp, u64) {
         let ns = self.ns();
-        (self.wall(ns / 1_000_000), ns)
+        (self.wall(ns), ns)
     }
 
-    /// The wall clock at this monotonic millisecond.
-    fn wall(&self, ms: u64) -> Timestamp {
-        if ms >= self.compared_ms.load(Ordering::Relaxed) + COMPARE_MS {
-            self.compare(ms);
+    /// The wall clock at this monotonic nanosecond.
+    fn wall(&self, ns: u64) -> Timestamp {
+        if ns / 1_000_000 >= self.compared_ms.load(Ordering::Relaxed) + COMPARE_MS {
+            self.compare();
         }
-        let system_ms = ms as i64 + self.ahead_ms.load(Ordering::Relaxed);
+        let system_ms = (ns as i64).saturating_add(self.ahead_ns.load(Ordering::Relaxed)) / 1_000_000;
         if !cfg!(feature = "debugtime") {
             return Timestamp { unix_ms: system_ms.max(0) as u64 };
         }
@@ -120,9 +121,11 @@ impl Clock {
     }
 
     #[cold]
-    fn compare(&self, ms: u64) {
-        self.ahead_ms.store(unix_ms() as i64 - ms as i64, Ordering::Relaxed);
-        self.compared_ms.store(ms, Ordering::Relaxed);
+    fn compare(&self) {
+        let ns = self.ns();
+        let unix_ns = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos());
+        self.ahead_ns.store(i64::try_from(unix_ns).unwrap_or(i64::MAX) - ns as i64, Ordering::Relaxed);
+        self.compared_ms.store(ns / 1_000_000, Ordering::Relaxed);
     }
 
     /// Moves the wall clock by `seconds`. Without effect unless built with `debugtime`.
@@ -159,6 +162,22 @@ mod tests {
         assert!(clock.is_behind(clock.now().plus_ms(60_000)));
     }
 
+    /// Symptom: after `PEXPIREAT` 10,000 ms ahead of the client's clock, `PTTL` answered 10,001. Cause: the offset was rounded to
+    /// milliseconds. Cure: it is kept in nanoseconds.
+    #[test]
+    fn the_wall_clock_is_never_behind_the_systems() {
+        for _ in 0..20 {
+            let (clock, start_ms) = (Clock::default(), unix_ms());
+            while let system_ms = unix_ms()
+                && system_ms < start_ms + 3
+            {
+                assert!(clock.now().unix_ms >= system_ms);
+            }
+            // The next clock begins elsewhere within a millisecond.
+            std::thread::sleep(std::time::Duration::from_micros(300));
+        }
+    }
+
     /// Symptom: a step of the wall clock closed every idle client, or kept a drain from ending. Cause: timeouts were measured
     /// by it. Cure: deadlines have a clock of their own.
     #[test]
@@ -166,7 +185,7 @@ mod tests {
         let clock = Clock::default();
         let (before, at) = clock.read();
         // As if the system's time had been set an hour ahead since it was last compared.
-        clock.ahead_ms.fetch_add(3_600_000, Ordering::Relaxed);
+        clock.ahead_ns.fetch_add(3_600_000_000_000, Ordering::Relaxed);
         let (after, later) = clock.read();
         assert!(after.unix_ms - before.unix_ms >= 3_600_000);
         assert!(later - at < 60_000, "{at:?} {later:?}");
