@@ -9,12 +9,10 @@
 //! ```
 //!
 //! Lives here: the lock, folders that are refused, removal of files that no longer count. Not here: the bytes of `state` (`state`).
-//! Unsafe lives here: `flock`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
 use std::path::{Path, PathBuf};
 
@@ -26,6 +24,7 @@ use crate::node::control::files::is_full;
 use crate::node::options::{Config, Options};
 use crate::node::ring::{self, members};
 use crate::runtime::os::clock::unix_ms;
+use crate::runtime::os::sys;
 
 /// A locked folder.
 pub(super) struct Folder {
@@ -198,9 +197,7 @@ pub(in crate::node) fn unwritable(path: &Path, error: &io::Error) -> String {
 
 pub(in crate::node) fn lock(path: &Path) -> io::Result<File> {
     let folder = File::open(path)?;
-    // SAFETY: the descriptor is open, and the call takes no pointer.
-    let result = unsafe { libc::flock(folder.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) };
-    if result == 0 { Ok(folder) } else { Err(io::Error::last_os_error()) }
+    sys::flock(&folder, libc::LOCK_EX).map(|()| folder)
 }
 
 /// `--adopt` on a folder that has no `state` to name its owner, as that of a node with only ordered databases.

@@ -3,7 +3,7 @@
 //! A new file gets its head before its space, so a crash leaves a file that is empty or can be recognised.
 //!
 //! Lives here: the system calls, and a sentence for each of their errors. Not here: the files as a set (`mod`).
-//! Unsafe lives here: `flock`, `fcntl` and `access`.
+//! Unsafe lives here: `fcntl` and `access`.
 
 use std::ffi::CString;
 use std::fs::{self, File, Metadata};
@@ -22,6 +22,7 @@ use crate::node::control::units;
 use crate::node::options::flash::FlashFile;
 use crate::node::start::process;
 use crate::runtime::os::disk_files;
+use crate::runtime::os::sys;
 use crate::runtime::os::sys::free_bytes;
 
 /// A file that this node has locked. It is unlocked when this is dropped, although the cores may still have it open.
@@ -117,7 +118,7 @@ impl Locked {
             let is_new = !path.exists();
             let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
             let file = file.map_err(|error| unusable(&error))?;
-            process::when_free(LOCK_WAIT, || flock(&file, libc::LOCK_EX)).map_err(|error| unlockable(&error))?;
+            process::when_free(LOCK_WAIT, || sys::flock(&file, libc::LOCK_EX)).map_err(|error| unlockable(&error))?;
             let metadata = file.metadata().map_err(|error| unusable(&error))?;
             check_kind(path, &metadata)?;
             let found = read_own_head(&file, option)?;
@@ -182,16 +183,7 @@ impl Locked {
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        _ = flock(&self.file, libc::LOCK_UN);
-    }
-}
-
-fn flock(file: &File, operation: libc::c_int) -> io::Result<()> {
-    // SAFETY: no pointers.
-    if unsafe { libc::flock(file.as_raw_fd(), operation | libc::LOCK_NB) } == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
+        _ = sys::flock(&self.file, libc::LOCK_UN);
     }
 }
 

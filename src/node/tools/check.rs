@@ -1,12 +1,10 @@
 //! `pbcache check DIR`: reads every file of a data folder with the readers of a start, and changes nothing.
 //!
 //! Lives here: the report and the verdict. Not here: the rules of reading (`crate::disk`, `node::disk`, `node::ordered`), the arguments (`backup`).
-//! Unsafe lives here: `flock`.
 
 use std::fmt::Write;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use crate::disk::{Reader, Recovered};
@@ -18,6 +16,7 @@ use crate::node::ordered;
 use crate::node::ring::members;
 use crate::runtime::os::clock::unix_ms;
 use crate::runtime::os::disk_files::Files;
+use crate::runtime::os::sys;
 
 /// A line for each part of the folder, and the verdict. An error if anything is damaged or missing.
 pub fn run(folder: &Path) -> Result<String, String> {
@@ -123,7 +122,5 @@ fn read_members(folder: &Path) -> Result<Option<String>, String> {
 /// Whether a node has the folder's lock. The check holds none while it reads: that would keep a node from starting.
 fn is_in_use(folder: &Path) -> bool {
     let Ok(folder) = File::open(folder) else { return false };
-    // SAFETY: the descriptor is open, and the call takes no pointer.
-    let result = unsafe { libc::flock(folder.as_raw_fd(), libc::LOCK_SH | libc::LOCK_NB) };
-    result != 0 && io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock
+    sys::flock(&folder, libc::LOCK_SH).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }

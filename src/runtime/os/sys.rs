@@ -43,6 +43,13 @@ pub fn ring_doorbell(fd: RawFd) {
     let _ = unsafe { libc::write(fd, (&raw const one).cast(), 8) };
 }
 
+/// Takes or releases the advisory lock of a file or folder. Fails with `WouldBlock` if another process holds it.
+pub(crate) fn flock(file: &std::fs::File, operation: libc::c_int) -> io::Result<()> {
+    // SAFETY: the descriptor is open, and the call takes no pointer.
+    let result = unsafe { libc::flock(file.as_raw_fd(), operation | libc::LOCK_NB) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Creates a timerfd that is not running.
 pub(super) fn new_timer() -> io::Result<OwnedFd> {
     // SAFETY: no pointers; the descriptor is ours alone.

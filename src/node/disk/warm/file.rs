@@ -21,6 +21,7 @@ use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::node::start::process;
+use crate::runtime::os::sys;
 
 /// An open memory file.
 pub(super) struct StripedFile(File);
@@ -62,15 +63,9 @@ impl StripedFile {
 
     /// Keeps other nodes out until the file is closed.
     pub fn lock(&self) -> Result<(), String> {
-        // SAFETY: no pointers.
-        if unsafe { libc::flock(self.0.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } == 0 {
-            return Ok(());
-        }
-        Err(match io::Error::last_os_error() {
-            error if error.kind() == ErrorKind::WouldBlock => {
-                "is in use by another node; stop that node, or choose another path".into()
-            }
-            error => format!("cannot be locked: {error}; choose another file system"),
+        sys::flock(&self.0, libc::LOCK_EX).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock => "is in use by another node; stop that node, or choose another path".into(),
+            _ => format!("cannot be locked: {error}; choose another file system"),
         })
     }
 
