@@ -168,8 +168,7 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName, mut kind: Option<Ki
         let target = moved.values().copied().find(|&core| core != transactions.core_of(key));
         match transactions.execute(&command.narrowed(key), &[], None, Precedence::Waiter { target }) {
             Ran::Answered(answer) if ends_wait(transactions, &command, key, &answer) => {
-                deliver(transactions, client, &command, answer);
-                remove(transactions, turn);
+                finish(transactions, turn, |transactions| deliver(transactions, client, &command, answer));
                 if !transactions.is_ring() {
                     targets.extend(moved.into_keys().filter(|target| target != key && transactions.waiters.awaits(target)));
                 }
@@ -242,9 +241,15 @@ pub(super) fn swap_databases(transactions: &mut Transactions, places: (u8, u8)) 
 }
 
 pub(super) fn remove(transactions: &mut Transactions, turn: Turn) -> Option<Waiter> {
+    finish(transactions, turn, |_| {})
+}
+
+/// Removes a waiter. `reply` runs when `INFO` no longer counts it, and before the cores stop awaiting its keys.
+fn finish(transactions: &mut Transactions, turn: Turn, reply: impl FnOnce(&mut Transactions)) -> Option<Waiter> {
     let (waiter, keys) = transactions.waiters.remove(turn)?;
     transactions.active_keys.remove(&keys);
     publish_counts(transactions);
+    reply(transactions);
     tell_engines(transactions, &keys, Engine::stop_awaiting);
     Some(waiter)
 }

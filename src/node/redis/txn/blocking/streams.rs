@@ -13,7 +13,7 @@
 //! (`blocking`).
 
 use super::table::Turn;
-use super::{LOOKS_MAX, deliver, is_there, kind_of, remove};
+use super::{LOOKS_MAX, deliver, finish, is_there, kind_of, remove};
 use crate::call::batch::Batch;
 use crate::call::words::split_first;
 use crate::call::{Answer, Kind, Protocol};
@@ -118,12 +118,13 @@ fn serve_key(transactions: &mut Transactions, key: &KeyName) {
             continue;
         };
         if is_group {
-            deliver(transactions, client, &command, answer);
+            finish(transactions, turn, |transactions| deliver(transactions, client, &command, answer));
         } else {
             shared = (!command.is_tracked()).then(|| (command.batch, answer.clone()));
-            transactions.tell(client.core.0.into(), move |core| _ = blocking::deliver(core, client.ticket, answer));
+            finish(transactions, turn, |transactions| {
+                transactions.tell(client.core.0.into(), move |core| _ = blocking::deliver(core, client.ticket, answer));
+            });
         }
-        remove(transactions, turn);
     }
 }
 
