@@ -68,6 +68,8 @@ fn run(
     let mut watch = Watch::new(&interpreter.scripts.runs, host.core());
     watch.patience_ms = host.patience_ms();
     let function = watch.during(|| interpreter.function(registry, request.source))?;
+    // Only from here on: a script whose compilation is stopped counts as broken.
+    watch.holds_all_cores = host.holds_all_cores();
     let flags = function.flags;
     if flags.is_declared && !flags.is_read_only {
         if request.is_read_only {

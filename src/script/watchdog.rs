@@ -27,6 +27,8 @@ pub(super) struct Watch<'r> {
     started_ms: Cell<Option<u64>>,
     /// The host's timeout: see `Host::patience_ms`.
     pub patience_ms: Option<u64>,
+    /// See `Host::holds_all_cores`.
+    pub holds_all_cores: bool,
     /// The time of the last check, and the part of the timeout that is used up.
     spent: Cell<(Option<u64>, u64)>,
     /// The thread's CPU time at the first check, if the host has a timeout.
@@ -48,8 +50,9 @@ pub(super) enum Stop {
 
 impl<'r> Watch<'r> {
     pub fn new(runs: &'r Runs, core: Option<u16>) -> Self {
-        let (started_ms, patience_ms, spent, first_cpu_ms, has_written, stop, run) = Default::default();
-        Self { runs, core, started_ms, patience_ms, spent, first_cpu_ms, credit: Cell::new(CREDIT), has_written, stop, run }
+        let (started_ms, patience_ms, holds_all_cores, spent, first_cpu_ms, has_written, stop, run) = Default::default();
+        let credit = Cell::new(CREDIT);
+        Self { runs, core, started_ms, patience_ms, holds_all_cores, spent, first_cpu_ms, credit, has_written, stop, run }
     }
 
     /// Watches the Lua code that `work` runs. `work` must catch Lua's errors.
@@ -94,6 +97,9 @@ impl<'r> Watch<'r> {
         let now_ms = self.runs.now_ms();
         let started_ms = self.started_ms.get().unwrap_or(now_ms);
         self.started_ms.set(Some(started_ms));
+        if self.holds_all_cores && !self.has_written() && now_ms - started_ms > ALL_CORES_MS_MAX {
+            return self.end(Stop::ByHost);
+        }
         if let Some(ending) = self.runs.look(&mut self.run.borrow_mut(), self.core, self.has_written(), now_ms - started_ms) {
             self.end(Stop::Ended(ending));
         }
@@ -175,6 +181,8 @@ thread_local!(static CURRENT: Cell<*const Watch<'static>> = const { Cell::new(st
 /// The most clock time between two checks that counts against a host's timeout, in milliseconds. So a pause of the process
 /// aborts no script.
 const GAP_MS_MAX: u64 = 25;
+/// The longest time for which a script that has not written may hold all cores, in milliseconds.
+const ALL_CORES_MS_MAX: u64 = 1;
 /// Steps between two checks.
 const CREDIT: usize = 4096;
 /// Bytes of a string that count as one step.

@@ -25,6 +25,11 @@ pub trait Host {
         None
     }
 
+    /// Whether the script holds up the whole node. If it takes long before its first write, it fails with [`Fault::Busy`].
+    fn holds_all_cores(&self) -> bool {
+        false
+    }
+
     /// Has a command on keys executed elsewhere, and writes its answer, which may be an error. False leaves it to `execute`.
     ///
     /// # Errors

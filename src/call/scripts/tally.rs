@@ -19,8 +19,10 @@ use crate::call::definition::Count;
 /// The calls of all scripts of a node. Cores write to different rows, so they share no cache line.
 pub(crate) struct Tally {
     rows: [OnceLock<Box<[Counters]>>; ROWS],
-    /// Calls of scripts on the transaction thread that have needed no copies.
+    /// Calls of scripts on several cores that have needed no copies.
     pub in_place_count: AtomicU64,
+    /// Scripts that their client's core has run on all engines.
+    pub on_all_cores_count: AtomicU64,
 }
 
 /// The calls of one script, by the number of the command.
@@ -38,7 +40,11 @@ struct Counters {
 
 impl Default for Tally {
     fn default() -> Self {
-        Self { rows: [const { OnceLock::new() }; ROWS], in_place_count: AtomicU64::new(0) }
+        Self {
+            rows: [const { OnceLock::new() }; ROWS],
+            in_place_count: AtomicU64::new(0),
+            on_all_cores_count: AtomicU64::new(0),
+        }
     }
 }
 
@@ -66,6 +72,7 @@ impl Tally {
 
     pub fn clear(&self) {
         self.in_place_count.store(0, Relaxed);
+        self.on_all_cores_count.store(0, Relaxed);
         for counters in self.rows.iter().filter_map(OnceLock::get).flatten() {
             counters.calls.store(0, Relaxed);
             counters.failed.store(0, Relaxed);

@@ -395,13 +395,22 @@ impl Engine {
         if self.credit_bytes.is_some() {
             return work(self);
         }
-        self.credit_bytes = Some(0);
+        self.begin_overdraft();
         let result = work(self);
+        self.end_overdraft();
+        result
+    }
+
+    /// Treats all writes as `overdraw` does, until `end_overdraft`.
+    pub(in crate::engine) fn begin_overdraft(&mut self) {
+        self.credit_bytes = Some(0);
+    }
+
+    pub(in crate::engine) fn end_overdraft(&mut self) {
         if let Some(bytes @ 1..) = self.credit_bytes.take() {
             self.arena.note_credit(bytes, 0);
             self.note_kept();
         }
-        result
     }
 
     /// Whether to refuse a command that may add data to a database or node that is above its bound and cannot evict. The check is

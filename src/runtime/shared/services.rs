@@ -139,6 +139,8 @@ pub struct Services {
     pub(crate) awaited_keys_count: AtomicUsize,
     /// The number of those keys that are the stream of a blocked consumer.
     pub(crate) consumed_keys_count: AtomicUsize,
+    /// The second of the cores' clock until which memcached or HTTP clients count as active.
+    pub(crate) other_protocols_until_s: AtomicU32,
     /// The number of clients that are blocked in `BLMOVE` or `BRPOPLPUSH`.
     pub(crate) blocked_moves_count: AtomicUsize,
     /// The number of blocked clients that have gone, and whose withdrawal the transaction thread has not handled yet.
@@ -218,6 +220,7 @@ impl Services {
             users,
             awaited_keys_count: AtomicUsize::new(0),
             consumed_keys_count: AtomicUsize::new(0),
+            other_protocols_until_s: AtomicU32::new(0),
             blocked_moves_count: AtomicUsize::new(0),
             withdrawals_count: AtomicUsize::new(0),
             idle_timeout_s: AtomicU32::new(AS_STARTED),

@@ -9,16 +9,18 @@
 //! bounded: a transaction that writes far more than its arguments suggest (`COPY`, `SETRANGE`) gets an error for each growing
 //! command beyond the bound.
 //!
-//! Lives here: transactions of one core. Not here: the admission check and the bound (`eviction::reclaim`), transactions on
+//! Lives here: transactions of one core, and the bounds of values and replies. Not here: the admission check and the bound (`eviction::reclaim`), transactions on
 //! several cores (`node::redis::txn`).
 
 use super::Here;
+use crate::arena::deferred;
 use crate::call::batch::{self, Runner};
 use crate::call::images::{self, Bounds};
 use crate::call::{Answer, Done, Event, Fault, Kind, Protocol};
 use crate::command::{Call, Value};
-use crate::engine::Engine;
+use crate::engine::{Confinement, Engine};
 use crate::key::Key;
+use crate::limits;
 use crate::time::Timestamp;
 
 impl Engine {
@@ -35,6 +37,21 @@ impl Engine {
             is_tight: spare_bytes < 2 * self.overdraft_bytes_max()
                 || self.arena.excess_bytes() > 0
                 || self.may_write().is_err(),
+        }
+    }
+
+    /// See `Keys::value_bytes_max`.
+    pub(super) fn value_bytes_max(&self) -> usize {
+        (self.options.item_bytes_max as usize).saturating_sub(limits::item_total_bytes(limits::KEY_BYTES_MAX, 0))
+    }
+
+    /// See `Keys::answer_bytes_max`.
+    #[inline]
+    pub(super) fn answer_bytes_max(&self) -> usize {
+        match self.confinement {
+            // Above the bound of the request, so that the request is rolled back as a whole.
+            Some(_) => Confinement::ANSWER_BYTES_MAX / 2 * 3,
+            None => deferred::answer_bytes_max(self.arena.limit_bytes(), self.options.item_bytes_max as usize),
         }
     }
 

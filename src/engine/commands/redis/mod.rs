@@ -7,6 +7,7 @@
 //! ```
 //!
 //! Submodules: `located` finds items, `admission` runs transactions, `scripts` hosts scripts, and `script_keys` records their keys.
+//! `across` runs a script's command on several engines, and `all_engines` a whole script.
 //! `key_locks` locks keys, `blocking` reports keys to blocked clients, `ordered` bounds the requests of ordered databases,
 //! `jobs` supports job threads, and `losers` reaches the losers of conflicts.
 //!
@@ -30,7 +31,9 @@ use crate::key::{Key, KeyBuffer, NAME_REFUSED};
 use crate::limits;
 use crate::time::{Expiry, Timestamp};
 
+mod across;
 mod admission;
+mod all_engines;
 mod blocking;
 mod jobs;
 mod key_locks;
@@ -40,6 +43,8 @@ pub(crate) mod ordered;
 pub(crate) mod script_keys;
 mod scripts;
 
+pub(crate) use self::across::{OWNERS_MAX, Owners};
+pub(crate) use self::all_engines::{AllEngines, Ran};
 pub(in crate::engine) use self::key_locks::Lent;
 pub(in crate::engine) use located::Located;
 
@@ -810,7 +815,7 @@ impl Keys for Here<'_> {
     }
 
     fn value_bytes_max(&self) -> usize {
-        (self.engine.options.item_bytes_max as usize).saturating_sub(limits::item_total_bytes(limits::KEY_BYTES_MAX, 0))
+        self.engine.value_bytes_max()
     }
 
     fn collection_bytes_max(&self, kind: Kind) -> usize {
@@ -864,11 +869,7 @@ impl Keys for Here<'_> {
 
     #[inline]
     fn answer_bytes_max(&self) -> usize {
-        match self.engine.confinement {
-            // Above the bound of the request, so that the request is rolled back as a whole.
-            Some(_) => ordered::Confinement::ANSWER_BYTES_MAX / 2 * 3,
-            None => deferred::answer_bytes_max(self.engine.arena.limit_bytes(), self.engine.options.item_bytes_max as usize),
-        }
+        self.engine.answer_bytes_max()
     }
 
     fn refuses_field_expiry(&self) -> bool {

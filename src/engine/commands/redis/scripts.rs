@@ -26,13 +26,13 @@ impl Engine {
 
     /// Whether a script on another thread may run its commands here one by one, while the core takes turns between them. It may
     /// not if such a turn could write a part of the script to the disk log, or evict a key that the script has read.
-    pub(crate) fn takes_steps(&self, database: u8) -> bool {
+    pub(super) fn takes_steps(&self, database: u8) -> bool {
         let has_room = self.arena.used_bytes() + self.overdraft_bytes_max() <= self.arena.limit_bytes();
         has_room && !self.has_journal() && !self.bounds(database).is_tight
     }
 
-    /// Executes one such command for the client whose descriptor is `writer`. The caller has locked its keys with `reserve`.
-    pub(crate) fn run_step(
+    /// Executes one such command for the client whose descriptor is `writer`.
+    pub(super) fn run_step(
         &mut self,
         step: &Step<'_>,
         database: u8,

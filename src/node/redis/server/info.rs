@@ -301,6 +301,7 @@ fn stats(figures: &Figures<'_>) -> Lines {
             "script_calls_without_copies",
             figures.node.cores.shared.services.scripts.tally.in_place_count.load(Relaxed).to_string(),
         ),
+        ("scripts_on_all_cores", figures.node.cores.shared.services.scripts.tally.on_all_cores_count.load(Relaxed).to_string()),
         ("cross_node_commands", cross_node.executed.load(Ordering::Relaxed).to_string()),
         ("cross_node_commands_in_part", cross_node.in_part.load(Ordering::Relaxed).to_string()),
     ])

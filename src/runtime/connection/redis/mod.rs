@@ -13,6 +13,7 @@
 //! | `long_request` | the memory for the copies of a long request |
 //! | `pipeline_order` | the order of a client's requests on different keys |
 //! | `txn`, `scripts`, `blocking` | `MULTI` and `EXEC`; where a script runs; `BLPOP` and its relatives |
+//! | `all_cores` | a quick script on the engines of all cores |
 //! | `pubsub`, `tracking`, `monitor` | subscriptions; `CLIENT TRACKING`; `MONITOR` |
 //! | `pushes` | the memory bound for their unrequested output |
 //! | `identity` | `HELLO`, and a client's name and attributes |
@@ -22,6 +23,7 @@
 //! Lives here: dispatching these commands, and writing pushes. Not here: the transaction's queue (`txn`), the subscriptions
 //! (`pubsub`).
 
+pub(super) mod all_cores;
 pub(crate) mod blocking;
 pub(super) mod fast_path;
 pub(crate) mod identity;

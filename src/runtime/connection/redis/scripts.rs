@@ -6,6 +6,8 @@
 //! | standalone | the core of its keys, if they share one | the core of its database, if that has one | the thread |
 //! | ring | its key's coordinator, if it has one key | the thread | the thread |
 //!
+//! On a quiet standalone node, `all_cores` takes a quick script in place of the thread.
+//!
 //! Lives here: this choice for one command. Not here: the choice for a transaction (`redis::txn`), the transaction thread,
 //! which the table calls "the thread" (`node::redis::txn`).
 
@@ -15,11 +17,11 @@ use crate::call::scripts::{BUSY, Reach};
 use crate::call::words::with_words;
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
 use crate::key::Key;
-use crate::protocol::Framing;
+use crate::protocol::{Framing, Head};
 use crate::routing::Place;
 use crate::runtime::connection::client::{ClientState, Requester};
 use crate::runtime::connection::dispatch::{self, Outcome};
-use crate::runtime::connection::redis::txn;
+use crate::runtime::connection::redis::{all_cores, txn};
 use crate::runtime::context::Context;
 
 /// The place where a command runs.
@@ -65,6 +67,16 @@ pub(in crate::runtime::connection) fn execute(
         return Some(refuse_as_busy(client, command, framing, context, output));
     }
     if client.replies.is_empty() {
+        if matches!(framing.head, Head::Resp(_))
+            && let Some(reply) = all_cores::execute(call, words, requester.descriptor, context)
+        {
+            let reply = Reply::Encoded(&reply);
+            let has_failed = super::count_error(&reply, framing, &mut context.commands);
+            client.answer(framing, b"", &reply, output);
+            context.commands.count(call.number.into(), has_failed);
+            context.note_heavy(command.value, call.is_line, requester.descriptor);
+            return Some(Outcome::Done);
+        }
         context.commands.count(call.number.into(), false);
     }
     Some(dispatch::ask_control(client, requester, &Control::Together(Together::Call { call, words }), framing, context))

@@ -10,17 +10,24 @@ use support::redis::{Redis, until};
 use super::{connect, start};
 use crate::disk::folder::Site;
 
-/// Runs each of its arguments as a command, whose words have commas between them.
+/// Runs each of its arguments as a command, whose words have commas between them. `many` stands for enough words to make a
+/// collection large.
 const RUN_ALL: &str = "local answers = {} for _, command in ipairs(ARGV) do local words = {} \
-                       for word in command:gmatch('[^,]+') do words[#words + 1] = word end \
+                       for word in command:gmatch('[^,]+') do \
+                       if word == 'many' then for n = 1, 600 do words[#words + 1] = n .. '.0000001' end \
+                       else words[#words + 1] = word end end \
                        answers[#answers + 1] = redis.pcall(unpack(words)) end return answers";
 
-fn calls_in_place(client: &mut Redis) -> u64 {
+pub(super) fn statistic(client: &mut Redis, name: &str) -> u64 {
     let info = client.ask("INFO stats");
-    info.lines().find_map(|line| line.strip_prefix("script_calls_without_copies:")).unwrap().parse().unwrap()
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().parse().unwrap()
 }
 
-fn draw_command(random: &mut Random, keys_count: u64) -> String {
+fn calls_in_place(client: &mut Redis) -> u64 {
+    statistic(client, "script_calls_without_copies")
+}
+
+pub(super) fn draw_command(random: &mut Random, keys_count: u64) -> String {
     let forms = "set,A,1 incr,A get,A del,A del,A,B rename,A,B copy,A,B rpush,A,x,y lpop,A rpoplpush,A,B lrange,A,0,-1 hset,A,f,1 \
                  hgetall,A zadd,A,1,m zunionstore,A,2,A,B pexpireat,A,4000000000000 pexpiretime,A pexpireat,A,1 exists,A,B type,A \
                  dbsize publish,A,x sort,A,by,nosort,get,k1 select,1 select,0";
@@ -44,6 +51,49 @@ fn a_script_answers_alike_in_place_on_copies_and_on_one_core() {
     }
     // A log must get a script as a whole.
     assert_eq!(clients.each_mut().map(|client| calls_in_place(client) > 0), [false, true, false]);
+}
+
+/// A command that fills a key, or one on several keys.
+pub(super) fn draw_wide_command(random: &mut Random) -> String {
+    let forms = "rpush,lA,x,y rpush,lA,many lmove,lA,lB,left,right rpoplpush,lA,lB rpoplpush,lA,sB lmpop,2,lA,lB,left,count,300 \
+                 sort,lA,alpha,limit,0,9,store,lB lrange,lA,-3,-1 copy,lA,lB,replace del,lA,sB,zC unlink,kA,pB,xC \
+                 sadd,sA,B,C sadd,sA,many smove,sA,sB,C smove,sA,sB,7.0000001 sunionstore,sA,sB,sC sdiffstore,sA,sB,sC \
+                 sintercard,2,sA,sB zadd,zA,many zadd,zA,B,C zunionstore,zA,2,zB,sC zinterstore,zA,2,zB,zC zmpop,2,zA,zB,min \
+                 zrangestore,zA,zB,0,200 zrange,zA,0,3,withscores mset,kA,B,kB,C msetnx,kA,xy,kB,yz mget,kA,kB,lC lcs,kA,kB \
+                 msetex,2,kA,a,kB,b,pxat,4000000000000 pexpiretime,kA bitop,xor,kA,kB,kC pfadd,pA,many,B pfmerge,pA,pB,pC \
+                 pfcount,pA,pB xadd,xA,B-*,f,v xread,count,2,streams,xA,xB,0,0 exists,lA,sB,zC touch,kA,kB";
+    let form = random.pick(&forms.split(' ').collect::<Vec<_>>()).to_string();
+    ['A', 'B', 'C'].iter().fold(form, |form, letter| form.replace(*letter, &(1 + random.below(4)).to_string()))
+}
+
+#[test]
+fn commands_on_the_keys_of_several_cores_run_in_place_and_answer_as_on_one_core() {
+    let servers = ["--cores 1", "--cores 4"].map(start);
+    let mut clients = servers.each_ref().map(connect);
+    let (mut whole_count, commands_count) = (0, 15);
+    for seed in 0..400 {
+        let (mut random, before) = (Random(seed), calls_in_place(&mut clients[1]));
+        let commands: Vec<String> = (0..commands_count).map(|_| draw_wide_command(&mut random)).collect();
+        let words: Vec<&str> = ["EVAL", RUN_ALL, "0"].into_iter().chain(commands.iter().map(String::as_str)).collect();
+        let [alone, spread] = clients.each_mut().map(|client| client.call(&words));
+        assert_eq!(spread, alone, "seed {seed}: {commands:?}");
+        whole_count += u64::from(calls_in_place(&mut clients[1]) == before + commands_count);
+    }
+    assert!(whole_count > 0);
+}
+
+/// Symptom: the first request after 200 ms of silence took 15 ms for each core that it needed. Cause: an idle core slept in glommio,
+/// where its engine was out of reach, and Linux delayed the signal that woke it. Cure: it sleeps in its own io_uring.
+#[test]
+fn a_script_needs_no_message_to_cores_that_have_long_been_idle() {
+    let server = start("--cores 4");
+    let mut client = connect(&server);
+    until(|| {
+        let before = calls_in_place(&mut client);
+        std::thread::sleep(Duration::from_millis(500));
+        assert_eq!(client.call(&["EVAL", "for n = 1, 20 do redis.call('get', 'k' .. n) end return 1", "0"]), "1");
+        calls_in_place(&mut client) == before + 20
+    });
 }
 
 #[test]

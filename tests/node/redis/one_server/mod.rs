@@ -16,6 +16,7 @@ use crate::disk::folder::{ALWAYS, Site, array};
 use crate::disk::snapshots::tool;
 use crate::server::{Client, Server};
 
+mod all_cores;
 mod histories;
 mod in_place;
 mod messages;

@@ -31,6 +31,7 @@ use crate::limits;
 use crate::node::redis::txn::local::{self, Demand, Lent, Notes};
 use crate::node::redis::txn::tracking::TrackedReads;
 use crate::resp::errors::STORED_IN_PART_REPLY;
+use crate::runtime::shared::Shared;
 use crate::time::Timestamp;
 
 /// The keys that the cores have lent.
@@ -117,7 +118,10 @@ pub fn execute(
     let is_broken = watches::is_broken(transactions, &copies.images, watched);
     let refusal = if is_broken { Some(aborted(transaction)) } else { transactions.refusal_of_unknown(&copies.images, batch) };
     let (random, mut events) = (Random(transactions.random.number()), Vec::new());
-    let (start, start_ms) = (transactions.cores.shared.clock.now(), &transactions.cores.shared.services.script_start_ms);
+    let Shared { clock, services, .. } = &*transactions.cores.shared;
+    let script = batch::calls(&batch.bytes).next().filter(|_| transaction.is_none() && refusal.is_none());
+    let script = script.and_then(|(call, words)| services.scripts.of_call(transactions.registry, call, words));
+    let ((start, start_ns), start_ms) = (clock.read_ns(), &services.script_start_ms);
     start_ms.store(start.unix_ms, Relaxed);
     let (allowance, reads) = (Allowance::new(), is_tracked.then(TrackedReads::default));
     let reservations = Reservations::new(begins_in_place);
@@ -125,6 +129,7 @@ pub fn execute(
     let mut stage = Stage { now: start, ..Stage::new(loans, copies) };
     let answer = refusal.unwrap_or_else(|| stage.run(batch, transaction, random, &mut events));
     start_ms.store(0, Relaxed);
+    script.iter().for_each(|script| script.note_run(clock.ns() - start_ns));
     let Stage { source: Loans { keys, lesson, reads, reservations, .. }, copies, .. } = stage;
     let notes = Notes { tracked: reads.unwrap_or_default(), ..Notes::default() };
     transactions.events.append(&mut events);
