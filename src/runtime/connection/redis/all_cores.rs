@@ -31,16 +31,17 @@ pub(super) fn execute(call: Call, words: &[u8], writer: i32, context: &mut Conte
     if !is_possible(call, context) {
         return None;
     }
-    let Context { mesh, shard, protocol, .. } = context;
-    let (shared, scripts) = (&*mesh.shared, &mesh.shared.services.scripts);
+    let shared = context.mesh.shared.clone();
+    let (Context { mesh, shard, protocol, .. }, scripts) = (&mut *context, &shared.services.scripts);
     let cores = (0..shared.cores.len() as u16).map(ShardId);
-    let others = cores.clone().filter(|core| *core != shard.id);
+    let own = usize::from(shard.id.0);
+    let others = cores.clone().filter(|core| usize::from(core.0) != own);
     let sleeps = |core: ShardId| shared.cores[usize::from(core.0)].sleep.load(Relaxed) == WAITING;
     let script = others.clone().all(sleeps).then(|| scripts.of_call(protocol.registry, call, words))??;
     if script.reach == Reach::Node || !script.is_quick() {
         return None;
     }
-    let ((now, start_ns), own, offers) = (shared.clock.read_ns(), usize::from(shard.id.0), shared.services.offers.get()?);
+    let ((now, start_ns), offers) = (shared.clock.read_ns(), shared.services.offers.get()?);
     // A core that is in the kernel for another reason could fall asleep after the script, and miss its doorbell.
     let visit = |core| offers.visit(core, now).filter(|_| sleeps(core));
     let mut visits: ArrayVec<Visit<'_>, OWNERS_MAX> = others.clone().map(visit).collect::<Option<_>>()?;
@@ -52,19 +53,22 @@ pub(super) fn execute(call: Call, words: &[u8], writer: i32, context: &mut Conte
     engines.insert(own, &mut shard.engine);
     let core_of = |name: &[u8]| Key::named(name, call.database).map_or(own, |key| shard.routes.core_of(key.hash).0.into());
     let ran = AllEngines { engines, own, core_of: &core_of, call, writer, now }.run(words);
+    script.note_run(shared.clock.ns() - start_ns);
+    let reply = ran.map(|Ran { reply, events }| {
+        // Once the engines are back, a later script could send its messages first.
+        if !events.is_empty() {
+            context.tell_news();
+            context.tell_events(events);
+        }
+        scripts.tally.on_all_cores_count.fetch_add(1, Relaxed);
+        reply
+    });
     for (core, visit) in others.zip(visits) {
         if visit.end() {
             shared.cores[usize::from(core.0)].ring_doorbell();
         }
     }
-    script.note_run(shared.clock.ns() - start_ns);
-    let Ran { reply, events } = ran?;
-    scripts.tally.on_all_cores_count.fetch_add(1, Relaxed);
-    if !events.is_empty() {
-        context.tell_news();
-        context.tell_events(events);
-    }
-    Some(reply)
+    reply
 }
 
 /// Whether this node and this request allow it, whatever the script and the other cores do.

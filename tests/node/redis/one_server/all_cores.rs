@@ -130,6 +130,22 @@ fn a_script_on_all_cores_neither_sees_nor_shows_a_part_of_a_command() {
     assert!(on_all_cores(&mut operator) > 0);
 }
 
+/// Symptom: the message of a later script came first. Cause: the engines were given back before the messages were sent, and a core
+/// that had waited for its engine ran the next script at once. Cure: the messages go first.
+#[test]
+fn messages_keep_the_order_of_scripts_on_all_cores_and_on_the_thread() {
+    let server = start("--cores 4");
+    let (mut listener, mut clients) = (connect(&server), [(); 8].map(|()| connect(&server)));
+    let script = Script::load(&mut listener, "return redis.call('publish', 'news', redis.call('incr', 'k' .. 0))");
+    script.warm_up(&mut listener);
+    listener.ask("SUBSCRIBE news");
+    for first in (1..20_000).step_by(clients.len()) {
+        clients.iter_mut().for_each(|client| client.send_words(&script.words(&["go"])));
+        clients.iter_mut().for_each(|client| assert_eq!(client.answer(), "1"));
+        (first..first + clients.len()).for_each(|number| assert_eq!(listener.answer(), format!("message news {number}")));
+    }
+}
+
 #[test]
 fn a_script_on_all_cores_serves_blocked_clients_and_subscribers() {
     let server = start("--cores 4");
