@@ -9,8 +9,8 @@
 //! bounded: a transaction that writes far more than its arguments suggest (`COPY`, `SETRANGE`) gets an error for each growing
 //! command beyond the bound.
 //!
-//! Lives here: transactions of one core, and the bounds of values and replies. Not here: the admission check and the bound (`eviction::reclaim`), transactions on
-//! several cores (`node::redis::txn`).
+//! Lives here: transactions of one core, and the bounds of values and replies. Not here: the admission check and the bound
+//! (`eviction::reclaim`), transactions on several cores (`node::redis::txn`).
 
 use super::Here;
 use crate::arena::deferred;
