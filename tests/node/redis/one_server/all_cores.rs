@@ -104,9 +104,13 @@ fn a_script_on_all_cores_neither_sees_nor_shows_a_part_of_a_command() {
         let (mut client, mut random) = (connect(&server), Random(seed));
         while !is_over.load(Relaxed) {
             let value = random.below(1_000_000).to_string();
-            match random.below(3) {
-                0 => assert_eq!(script.call(&mut client, &[&value]), "whole"),
-                1 => assert_eq!(client.ask(&mset(&value)), "OK"),
+            match random.below(12) {
+                0..6 => assert_eq!(script.call(&mut client, &[&value]), "whole"),
+                6..9 => assert_eq!(client.ask(&mset(&value)), "OK"),
+                // The cores sleep at the global lock while the control plane answers.
+                9 => {
+                    client.ask(&format!("MULTI; SET k3 -1; {} {}; EXEC", "CONFIG GET *; ".repeat(3).trim_end(), mset(&value)));
+                }
                 _ => {
                     let answer = client.ask("MGET k0 k1 k2 k3 k4 k5 k6 k7");
                     let values: BTreeSet<&str> = answer.split(' ').collect();
