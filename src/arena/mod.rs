@@ -278,6 +278,15 @@ impl Arena {
         self.reserved.running_bytes.load(Ordering::Relaxed)
     }
 
+    /// Whether the node has a disk log, for whose copies a reservation must make room too.
+    pub(crate) fn has_log(&self) -> bool {
+        self.reserved.has_log.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_has_log(&self, has_log: bool) {
+        self.reserved.has_log.store(has_log, Ordering::Relaxed);
+    }
+
     /// Used bytes that live outside the units.
     pub(crate) fn charged_bytes(&self) -> usize {
         self.charged_bytes.load(Ordering::Relaxed)

@@ -9,8 +9,8 @@
 //! Lives here: the counts and their bounds. Not here: the number of copies (`runtime::connection::redis::long_request`, `peer::stream`).
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use super::Arena;
 
@@ -30,6 +30,8 @@ pub(super) struct Reserved {
     pub charged_bytes: AtomicUsize,
     /// The reservations whose copies may exist now.
     pub running_bytes: AtomicUsize,
+    /// The node has a disk log, which copies stored values again.
+    pub has_log: AtomicBool,
 }
 
 /// The reason why a reservation cannot grow now.
@@ -57,14 +59,19 @@ impl Reservation {
     /// # Errors
     /// The memory is not free. The reservation keeps the bytes that it had.
     pub fn grow(&mut self, bytes: usize) -> Result<(), Shortage> {
+        self.grow_within(bytes, Self::charged_bytes_max(&self.arena))
+    }
+
+    /// Works like `grow`, but is charged at most `charged_bytes_max`.
+    pub fn grow_within(&mut self, bytes: usize, charged_bytes_max: usize) -> Result<(), Shortage> {
         let Self { arena, uncharged_bytes, charged_bytes, .. } = self;
-        let (reserved, charged_bytes_max) = (&arena.reserved, Self::charged_bytes_max(arena));
+        let reserved = &arena.reserved;
         let missing_bytes = bytes.saturating_sub(*uncharged_bytes + *charged_bytes);
         let with_missing = |total: usize| (total + missing_bytes).min(UNCHARGED_BYTES_MAX);
         let (Ok(before) | Err(before)) = reserved.uncharged_bytes.fetch_update(Relaxed, Relaxed, |all| Some(with_missing(all)));
         let taken_bytes = with_missing(before) - before;
         let more_bytes = (missing_bytes - taken_bytes).min(charged_bytes_max.saturating_sub(*charged_bytes));
-        if let Err(shortage) = charge(arena, more_bytes, charged_bytes_max) {
+        if let Err(shortage) = charge(arena, more_bytes, Self::charged_bytes_max(arena)) {
             reserved.uncharged_bytes.fetch_sub(taken_bytes, Relaxed);
             return Err(shortage);
         }

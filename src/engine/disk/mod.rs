@@ -289,6 +289,7 @@ impl Engine {
     pub(crate) fn open_journal(&mut self, mut entries: Entries) {
         self.journal.chains = entries.chains.take().map(|chains| *chains).unwrap_or_default();
         (self.journal.is_on, self.journal.entries) = (true, entries);
+        self.arena.set_has_log(true);
         self.journal.review();
         // The first turn of a log saves the clock, before any client sees a version above the old clock.
         self.note_planned_flush();
@@ -297,6 +298,7 @@ impl Engine {
     /// Stops journaling, and releases all waiting replies.
     pub(crate) fn close_journal(&mut self) {
         self.set_durable(self.journal.position);
+        self.arena.set_has_log(false);
         let journal = &mut self.journal;
         (journal.is_on, journal.holds_answers, journal.wants_sync) = (false, false, false);
         (journal.gate, journal.entries) = (Gate::Open, Entries::default());
