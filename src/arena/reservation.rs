@@ -44,6 +44,9 @@ pub(crate) enum Shortage {
 }
 
 impl Reservation {
+    /// Copies of a long element on its way to the disk log: the part that holds it, and the log's frame.
+    pub const LOG_COPIES_COUNT: usize = 2;
+
     pub fn new(arena: &Arc<Arena>) -> Self {
         Self { arena: arena.clone(), uncharged_bytes: 0, charged_bytes: 0, running_bytes: 0 }
     }

@@ -219,7 +219,8 @@ impl Large {
         // The frame may be the replica of a request that came through this node, and whose reservation covers it.
         let running_bytes = arena.running_bytes();
         let uncovered = |count: usize| (count * head.value_bytes).saturating_sub(running_bytes);
-        let log_bytes = if arena.has_log() { uncovered(copies_count + LOG_COPIES_COUNT) - uncovered(copies_count) } else { 0 };
+        let log_count = if arena.has_log() { Reservation::LOG_COPIES_COUNT } else { 0 };
+        let log_bytes = uncovered(copies_count + log_count) - uncovered(copies_count);
         let bytes_max = Reservation::charged_bytes_max(arena).saturating_sub(head.value_bytes);
         let bytes = uncovered(copies_count).min(bytes_max) + log_bytes;
         match (body, copies.as_mut().map(|copies| copies.grow_within(bytes, bytes_max))) {
@@ -344,8 +345,6 @@ impl Decoder {
 const COMMAND_COPIES_COUNT: usize = 4;
 /// Copies of a long element of a collection beside its frame: its bytes in one piece, and the stored element.
 const PART_COPIES_COUNT: usize = 2;
-/// Copies of a long element on its way to the disk log: the part that holds it, and the log's frame.
-const LOG_COPIES_COUNT: usize = 2;
 
 #[cfg(test)]
 mod tests {

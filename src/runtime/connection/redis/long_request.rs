@@ -176,14 +176,12 @@ fn queued_bytes(client: &ClientState) -> usize {
 
 /// The most copies of a request that exist at one time, as measured by resident memory.
 fn copies_count(context: &Context) -> usize {
-    let log_count = if context.shard.engine.has_journal() { LOG_COPIES_COUNT } else { 0 };
+    let log_count = if context.shard.engine.has_journal() { Reservation::LOG_COPIES_COUNT } else { 0 };
     COPIES_COUNT + log_count + if context.shard.cluster.is_some() { RING_COPIES_COUNT } else { 0 }
 }
 
 /// The request, the handler's working copy, and the stored value.
 const COPIES_COUNT: usize = 3;
-/// The frames that wait for the disk.
-const LOG_COPIES_COUNT: usize = 1;
 /// The command that is kept for a retry, and the frame for another node.
 const RING_COPIES_COUNT: usize = 2;
 const NO_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory': a long request needs several times its length; \
