@@ -274,6 +274,24 @@ pub struct Get {
     pub recache_before: bool,
 }
 
+impl Get {
+    /// Whether this is the default. Unlike `==`, it folds away where the options are constant.
+    #[inline(always)]
+    pub(crate) fn is_plain(&self) -> bool {
+        let Self { touch, vivify, recache, cas_new, meta, peek, remaining_before, recache_before } = *self;
+        let has_times = touch.is_some() | vivify.is_some() | recache.is_some();
+        !(has_times | cas_new.is_some() | meta | peek | remaining_before | recache_before)
+    }
+}
+
+impl<'a> Command<'a> {
+    /// A get without options.
+    #[inline(always)]
+    pub(crate) fn plain_get(key: Key<'a>) -> Self {
+        Self { key, verb: Verb::Get(Get::default()), value: Value::EMPTY }
+    }
+}
+
 /// Which present state a store wants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreMode {

@@ -206,11 +206,13 @@ impl<'a> Key<'a> {
     }
 
     /// Hash of the whole key, decoded: tells keys apart that a hash tag gives the same `hash`.
-    #[inline]
+    #[inline(always)]
     pub fn whole_hash(&self) -> u64 {
-        if !self.has_hash_tag {
-            return self.hash;
-        }
+        if self.has_hash_tag { self.hash_with_tag() } else { self.hash }
+    }
+
+    #[inline(never)]
+    fn hash_with_tag(&self) -> u64 {
         let mut buffer = KeyBuffer::new();
         self.decode(&mut buffer).map_or(self.hash, |key| xxh3_64_with_seed(key.bytes, ROUTING_SEED))
     }

@@ -129,7 +129,7 @@ impl Counters {
     }
 
     #[inline]
-    fn record_get(&mut self, get: &Get, hit: bool) {
+    pub(crate) fn record_get(&mut self, get: &Get, hit: bool) {
         if get.touch.is_some() && (hit || !get.meta) {
             return self.record_touch(hit);
         }

@@ -343,7 +343,7 @@ impl Cluster {
     }
 
     /// Whether a new request may do without an operation.
-    #[inline]
+    #[inline(always)]
     fn takes_plain(&self, key_hash: u64, command: &Command<'_>, words: &[u8]) -> bool {
         !mistakes::planted!(self.options, NothingPlain) && self.operations.takes_plain(key_hash, command, words)
     }

@@ -573,7 +573,7 @@ impl Turn<'_> {
     }
 
     /// Whether requests for this hash may go to a node. Connects in the background where that is due.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reach(&mut self, node: PeerId, hash: u64) -> Reach {
         self.cluster.links.reach(node, hash, self.buckets(), self.at)
     }

@@ -53,6 +53,15 @@ impl OwnersCache {
         &self.last_owners
     }
 
+    /// The first of the owners that `recall` gives. In a small ring of equal nodes, it takes a third of the instructions.
+    #[inline(always)]
+    pub(crate) fn first_of(&mut self, ring: &Ring, bucket: u32) -> Option<NodeIndex> {
+        match ring.members().len() <= COMPUTED_MEMBERS_MAX && ring.is_ranked_by_score() {
+            true => Some(ring.best_score(bucket)),
+            false => self.recall(ring, bucket).first().copied(),
+        }
+    }
+
     #[inline(never)]
     fn remember(&mut self, ring: &Ring, bucket: u32) {
         self.last = Some((ring.view(), bucket));
@@ -126,6 +135,7 @@ mod tests {
         for first in 0..19 {
             for ring in &rings {
                 for bucket in [first, first + 1, first + 1, first] {
+                    assert_eq!(cache.first_of(ring, bucket).as_ref(), ring.owners_of(bucket).first());
                     assert_eq!(*cache.recall(ring, bucket), ring.owners_of(bucket));
                 }
             }

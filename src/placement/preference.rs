@@ -96,7 +96,7 @@ impl Ring {
     /// As `owners_of`. The usual rings write in place: a copy of owners just written stalls on their small fields.
     #[inline]
     pub(super) fn write_owners(&self, bucket: u32, owners: &mut Owners) {
-        let is_usual = self.equal && self.exceptions.is_empty() && self.zones_count == 1;
+        let is_usual = self.is_ranked_by_score() && self.zones_count == 1;
         match self.owners_count {
             1 if is_usual => *owners = self.owners_unzoned::<Equal, 1>(stride(bucket)),
             2 if is_usual => *owners = self.owners_unzoned::<Equal, 2>(stride(bucket)),
@@ -104,17 +104,27 @@ impl Ring {
         }
     }
 
+    /// Whether the best score alone makes a bucket's first owner: no weight, pin or assignment has a say.
+    #[inline(always)]
+    pub(super) fn is_ranked_by_score(&self) -> bool {
+        self.equal && self.exceptions.is_empty()
+    }
+
+    #[inline(always)]
+    pub(super) fn best_score(&self, bucket: u32) -> NodeIndex {
+        self.best_by::<Equal>(stride(bucket))
+    }
+
+    #[inline(always)]
+    fn best_by<K: Key>(&self, stride: u64) -> NodeIndex {
+        self.nodes.iter().fold(K::FLOOR, |best, node| best.max(K::of(node, stride))).node()
+    }
+
     #[inline(always)]
     fn owners_by<K: Key>(&self, bucket: u32) -> Owners {
         let stride = stride(bucket);
         match (self.owners_count, self.zones_count > 1) {
-            (1, _) => {
-                let mut best = K::FLOOR;
-                self.nodes.iter().for_each(|node| _ = best.exchange(K::of(node, stride)));
-                let mut owners = Owners::of(&[]);
-                owners.push(best.node());
-                owners
-            }
+            (1, _) => Owners::of(&[self.best_by::<K>(stride)]),
             (2, false) => self.owners_unzoned::<K, 2>(stride),
             (3, false) => self.owners_unzoned::<K, 3>(stride),
             (_, false) => self.owners_unzoned::<K, REDUNDANCY_MAX>(stride),

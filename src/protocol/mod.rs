@@ -30,7 +30,7 @@ use crate::arena::Body;
 use crate::buffer::Buffer;
 use crate::call::databases::Databases;
 use crate::call::{Protocol, Registry};
-use crate::command::{Command, Control, Reply, Value};
+use crate::command::{Command, Control, Item, Reply, Value};
 use crate::key::Key;
 use crate::latency;
 use crate::resp::errors::{ErrorCode, ErrorKind};
@@ -285,6 +285,7 @@ impl Head {
     }
 
     /// The head as another node of this version reads it: its protocol, then what that protocol keeps.
+    #[inline(always)]
     pub fn to_bytes(self) -> [u8; HEAD_BYTES] {
         let mut bytes = [0; HEAD_BYTES];
         let (protocol, rest) = match self {
@@ -353,7 +354,7 @@ impl Head {
     }
 
     /// The head that another node sent; `None` if it is none.
-    #[inline]
+    #[inline(always)]
     pub fn from_bytes(bytes: &[u8; HEAD_BYTES]) -> Option<Self> {
         let rest = [bytes[1], bytes[2], bytes[3], bytes[4], bytes[5], bytes[6]];
         match bytes[0] {
@@ -682,6 +683,16 @@ pub fn encode(framing: &Framing<'_>, key: &[u8], reply: &Reply<'_>, output: &mut
         Head::Binary(head) => binary::encode(head, key, reply, output),
         Head::Http(head) => http::encode(head, framing.words, reply, output),
         Head::Resp(head) => resp::encode(head, framing.words, reply, output),
+    }
+}
+
+/// As `encode`, for the result of a plain get. The hits of text and Redis clients are inlined.
+#[inline(always)]
+pub(crate) fn encode_read(framing: &Framing<'_>, key: &[u8], found: Option<&Item<'_>>, output: &mut Buffer) {
+    match (framing.head, found) {
+        (Head::Text(head), Some(item)) => text::encode(head, key, &Reply::Item(*item), output),
+        (Head::Resp(head), Some(item)) => resp::encode(head, framing.words, &Reply::Item(*item), output),
+        _ => encode(framing, key, &found.map_or(Reply::NotFound, |item| Reply::Item(*item)), output),
     }
 }
 

@@ -590,7 +590,7 @@ fn is_http(line: &[u8]) -> bool {
 }
 
 /// Writes the reply of one text command.
-#[inline]
+#[inline(always)]
 pub(super) fn encode(head: Head, key: &[u8], reply: &Reply<'_>, output: &mut Buffer) {
     if head.noreply {
         return;

@@ -92,7 +92,7 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, id: OperationId, link: LinkI
 
 /// Forwards a command of this node's client as a plain request, which `Operations` must accept. False if `send` would not send
 /// the command at once and unchanged.
-#[inline]
+#[inline(always)]
 pub(super) fn send_plain(
     turn: &mut Turn<'_>,
     origin: Origin,

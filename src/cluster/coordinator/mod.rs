@@ -12,6 +12,7 @@
 //!   cross_core   routes keys of other cores               fast_path      coordinates a set as a plain request
 //!   reads        chooses the peers to read; read repair   false_misses   stops writes that would build on a false miss
 //!   records      deletes of records                       pins           requests at a node that a pin excludes
+//!   plain_gets   the same steps, inlined for a plain get
 //! ```
 //!
 //! A request is forwarded at most twice: from the client's node to the node that it considers the coordinator, and from there to
@@ -31,6 +32,7 @@ pub(super) mod false_misses;
 pub(super) mod fast_path;
 pub(super) mod forward;
 mod pins;
+pub(crate) mod plain_gets;
 pub(super) mod reads;
 pub(super) mod records;
 
@@ -52,7 +54,7 @@ use super::upstream::{loads, replies};
 use super::view::PeerId;
 use super::{Cluster, Mistake, Origin, Turn, conflicts, flash, replication};
 use crate::call::databases::records::Record;
-use crate::command::{Command, Effect, Error, Get, Reply, Verb};
+use crate::command::{Command, Effect, Error, Reply, Verb};
 use crate::engine::flash::{Fetch, SLOW, Urgency};
 use crate::key::Encoding;
 use crate::limits;
@@ -126,7 +128,7 @@ pub(super) fn place(turn: &mut Turn<'_>, command: &Command<'_>) -> Option<Place>
 /// Whether a verb is a get without options.
 #[inline(always)]
 pub(super) fn is_plain_get(verb: &Verb) -> bool {
-    matches!(verb, Verb::Get(get) if *get == Get::default())
+    matches!(verb, Verb::Get(get) if get.is_plain())
 }
 
 /// Accepts a request of any origin. False if too many requests are in progress.
@@ -349,17 +351,28 @@ fn leads_over(turn: &mut Turn<'_>, hash: u64, link: LinkId) -> bool {
 }
 
 #[inline(always)]
+fn first_owner(turn: &mut Turn<'_>, hash: u64) -> Option<PeerId> {
+    let bucket = turn.bucket_of(hash);
+    let Cluster { cache, view, .. } = &mut *turn.cluster;
+    cache.recall(&view.ring, bucket).first().map(|&index| view.peer(index))
+}
+
+#[inline(always)]
 fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
+    let first = first_owner(turn, hash);
+    direct_to(turn, hash, first, hops)
+}
+
+/// As `direct`, for a key whose first owner is known.
+#[inline(always)]
+fn direct_to(turn: &mut Turn<'_>, hash: u64, first: Option<PeerId>, hops: u8) -> Direction {
     if hops >= HOPS_MAX && turn.cluster.view.me_index.is_some() && !pins::forwards_anyway(turn, hash) {
         return Direction::Me;
     }
-    let (bucket, buckets, at) = (turn.bucket_of(hash), turn.buckets(), turn.at);
-    // Most of the time the first owner is another node, and reachable.
-    let Cluster { cache, view, links, .. } = &mut *turn.cluster;
-    let first = cache.recall(&view.ring, bucket).first().map(|&index| view.peer(index));
-    // Also for a key that others keep for this node: the first owner gets no lease before it knows of a newer version.
-    if let Some(first) = first.filter(|&first| first != view.me)
-        && let Reach::There(link) = links.reach(first, hash, buckets, at)
+    // Most of the time the first owner is another node, and reachable. That holds also for a key that others keep for this node:
+    // the first owner gets no lease before it knows of a newer version.
+    if let Some(first) = first.filter(|&first| first != turn.me())
+        && let Reach::There(link) = turn.reach(first, hash)
     {
         return Direction::Node(link);
     }
@@ -369,8 +382,15 @@ fn direct(turn: &mut Turn<'_>, hash: u64, hops: u8) -> Direction {
 /// Finds the node that handles a request next, also on a core that does not have the key. `Me` then means the key's core.
 #[inline(always)]
 fn direct_anywhere(turn: &mut Turn<'_>, hash: u64, hops: u8, is_shareable: bool) -> Direction {
+    let first = first_owner(turn, hash);
+    direct_anywhere_to(turn, hash, first, hops, is_shareable)
+}
+
+/// As `direct_anywhere`, for a key whose first owner is known.
+#[inline(always)]
+fn direct_anywhere_to(turn: &mut Turn<'_>, hash: u64, first: Option<PeerId>, hops: u8, is_shareable: bool) -> Direction {
     if turn.routes.core_of(hash) == turn.core {
-        return direct(turn, hash, hops);
+        return direct_to(turn, hash, first, hops);
     }
     let bucket = turn.bucket_of(hash);
     // The key's core is best informed to route a peer's read. Also, an earlier request of the same connection may still be in
@@ -378,10 +398,8 @@ fn direct_anywhere(turn: &mut Turn<'_>, hash: u64, hops: u8, is_shareable: bool)
     if hops > 0 || turn.cluster.progress.was_first(bucket) {
         return Direction::Me;
     }
-    let Cluster { cache, view, .. } = &mut *turn.cluster;
-    let first = cache.recall(&view.ring, bucket).first().map(|&index| view.peer(index));
     match first.map_or(Way::Direct, |first| cross_core::choose(turn, hash, is_shareable, first)) {
-        Way::Direct => direct(turn, hash, 0),
+        Way::Direct => direct_to(turn, hash, first, 0),
         Way::Shared(link) => Direction::Node(link),
         Way::Hop => Direction::Me,
     }

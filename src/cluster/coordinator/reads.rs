@@ -33,7 +33,8 @@ pub(super) fn is_local(turn: &mut Turn<'_>, command: &Command<'_>) -> bool {
 }
 
 /// Whether a local miss is a miss on every node: this core holds leases from all peers, and has evicted and purged nothing.
-fn has_lost_nothing(turn: &Turn<'_>) -> bool {
+#[inline]
+pub(super) fn has_lost_nothing(turn: &Turn<'_>) -> bool {
     turn.engine.evicted_count() == 0 && !turn.cluster.handoffs.has_purged() && turn.cluster.leases.has_all(turn.at)
 }
 

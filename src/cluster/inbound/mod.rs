@@ -21,6 +21,7 @@ use std::borrow::Cow;
 use arrayvec::ArrayVec;
 
 use super::coordinator::cross_core::{self, OtherCores};
+use super::coordinator::plain_gets::{self, FirstOwner};
 use super::coordinator::{self, reads, records};
 use super::drain::Drain;
 use super::handoff::{self, purge, transfer};
@@ -79,24 +80,24 @@ impl ReplyWriter<'_> {
     }
 
     /// Writes the reply to a plain get. A short one is encoded straight into its frame.
-    #[inline]
-    fn put_read(&mut self, served: PeerCommand<'_>, stamp: Stamp, reply: &Reply<'_>, scratch: &mut Buffer) {
+    #[inline(always)]
+    fn put_read(&mut self, served: PeerCommand<'_>, stamp: Stamp, found: Option<&Item<'_>>, scratch: &mut Buffer) {
         let PeerCommand { id, command: Command { key, .. }, framing } = served;
-        let encode = |output: &mut Buffer| protocol::encode(framing, key.bytes, reply, output);
-        let value_bytes = match reply {
-            Reply::Item(Item { value: Value::Bytes(value), .. }) => Some(value.len()),
-            Reply::NotFound => Some(0),
-            _ => None,
+        let value_bytes = match found {
+            Some(Item { value: Value::Bytes(value), .. }) => Some(value.len()),
+            Some(_) => None,
+            None => Some(0),
         };
-        let is_written =
-            value_bytes.filter(|_| framing.head.shows_little()).zip(self.open.as_mut()).is_some_and(|(bytes, open)| {
-                let bytes_max = READ_FRAMING_BYTES_MAX + key.bytes.len() + framing.words.len() + bytes;
-                open.push_with(self.output, id, stamp, bytes_max, encode)
-            });
-        if !is_written {
-            encode(scratch);
-            self.put(id, stamp, scratch);
+        if let (Some(value_bytes), Some(open), true) = (value_bytes, &mut self.open, framing.head.shows_little()) {
+            let bytes_max = READ_FRAMING_BYTES_MAX + key.bytes.len() + framing.words.len() + value_bytes;
+            if open
+                .push_with(self.output, id, stamp, bytes_max, |output| protocol::encode_read(framing, key.bytes, found, output))
+            {
+                return;
+            }
         }
+        protocol::encode(framing, key.bytes, &found.map_or(Reply::NotFound, |item| Reply::Item(*item)), scratch);
+        self.put(id, stamp, scratch);
     }
 }
 
@@ -212,6 +213,7 @@ fn serve_missing(turn: &mut Turn<'_>, from: PeerRequest, frame: &Frame<'_>, outp
 }
 
 /// Serves a batch of commands in groups, and prefetches the items of a group before it executes the first command.
+#[inline(never)]
 fn serve_batch(
     turn: &mut Turn<'_>,
     from: PeerRequest,
@@ -230,8 +232,11 @@ fn serve_batch(
             prefetch(turn, &some, responder.others);
         }
         for &Element { id, follows, ref execute } in &some {
-            let passage = Passage { follows, ..passage };
-            serve_command(turn, PeerRequest { id, ..from }, passage, execute, responder)?;
+            let (from, passage) = (PeerRequest { id, ..from }, Passage { follows, ..passage });
+            match coordinator::is_plain_get(&execute.command.verb) {
+                true => serve_execute::<true>(turn, from, passage, execute, responder)?,
+                false => serve_command(turn, from, passage, execute, responder)?,
+            }
         }
     }
     Err(FrameError("a batch beyond its bounds"))
@@ -259,7 +264,7 @@ fn passage_of(turn: &Turn<'_>, from: PeerRequest, frame: &Frame<'_>) -> Passage 
 }
 
 /// Serves one command of another node.
-#[inline]
+#[inline(never)]
 fn serve_command(
     turn: &mut Turn<'_>,
     from: PeerRequest,
@@ -269,7 +274,7 @@ fn serve_command(
 ) -> Result<(), FrameError> {
     match execute.command.verb {
         Verb::Call(call) => serve_call(turn, from, passage, (execute, call), responder),
-        _ => serve_execute(turn, from, passage, execute, responder),
+        _ => serve_any(turn, from, passage, execute, responder),
     }
 }
 
@@ -301,7 +306,7 @@ fn serve_call(
     };
     let value = renumbered.as_deref().map_or(value, Value::Bytes);
     let command = Command { key, verb: Verb::Call(Call { number, ..call }), value };
-    serve_execute(turn, from, passage, &Execute { command, ..*execute }, responder)
+    serve_any(turn, from, passage, &Execute { command, ..*execute }, responder)
 }
 
 /// Answers a command with an error, without executing it.
@@ -320,7 +325,20 @@ fn fail(
     Ok(())
 }
 
-fn serve_execute(
+#[inline(never)]
+fn serve_any(
+    turn: &mut Turn<'_>,
+    from: PeerRequest,
+    passage: Passage,
+    execute: &Execute<'_>,
+    responder: &mut Responder<'_>,
+) -> Result<(), FrameError> {
+    serve_execute::<false>(turn, from, passage, execute, responder)
+}
+
+/// Executes a command, or begins its operation. `IS_PLAIN_GET` promises that verb, and only saves the tests for other verbs.
+#[inline(always)]
+fn serve_execute<const IS_PLAIN_GET: bool>(
     turn: &mut Turn<'_>,
     from: PeerRequest,
     passage: Passage,
@@ -330,10 +348,10 @@ fn serve_execute(
     let head = Head::from_bytes(&execute.framing).ok_or(FrameError("a framing of no protocol"))?;
     let command = &execute.command;
     // After the deadline the sender has given the command up, and may have had it executed elsewhere.
-    let is_pure = command.verb.effect() == Effect::Pure;
+    let is_pure = IS_PLAIN_GET || command.verb.effect() == Effect::Pure;
     let too_late = !is_pure && turn.at >= from.deadline;
     let core = turn.routes.core_of(command.key.hash);
-    let is_for_any_core = || is_pure && !passage.has_other_view && !Claim::is_in(&command.verb);
+    let is_for_any_core = || is_pure && !passage.has_other_view && (IS_PLAIN_GET || !Claim::is_in(&command.verb));
     if too_late
         || (passage.has_other_view && !is_pure && is_early(turn, passage, command.key.hash))
         || turn.cluster.drain != Drain::No
@@ -346,14 +364,21 @@ fn serve_execute(
     turn.cluster.figures.served += 1;
     let framing = Framing { head, words: execute.words };
     let served = PeerCommand { id: from.id, command, framing: &framing };
-    let is_answered = passage.repeated_since.is_none()
-        && match coordinator::place(turn, command) {
-            Some(Place::Here) => {
-                get_plain(turn, served, &mut responder.replies) || execute_here(turn, served, &mut responder.replies)
-            }
-            Some(Place::Core(core)) => read_directly(turn, core, served, responder),
-            None => false,
-        };
+    let place = match IS_PLAIN_GET {
+        _ if passage.repeated_since.is_some() => None,
+        true if FirstOwner::of(turn.cluster, command.key.hash) != FirstOwner::Me => None,
+        true => plain_gets::place(turn, &command.key),
+        false => coordinator::place(turn, command),
+    };
+    let is_plain_get = (IS_PLAIN_GET || coordinator::is_plain_get(&command.verb)) && !turn.observer.is_on();
+    let is_answered = match place {
+        Some(Place::Here) => {
+            (is_plain_get && get_plain(turn, served, &mut responder.replies))
+                || execute_here(turn, served, &mut responder.replies)
+        }
+        Some(Place::Core(core)) => is_plain_get && read_directly(turn, core, served, responder),
+        None => false,
+    };
     if is_answered {
         return Ok(());
     }
@@ -393,28 +418,26 @@ fn execute_here(turn: &mut Turn<'_>, served: PeerCommand<'_>, replies: &mut Repl
 /// Answers a plain get of a plain item by the engine's fast path. Returns false, without any effect, for everything else.
 #[inline(always)]
 fn get_plain(turn: &mut Turn<'_>, served: PeerCommand<'_>, replies: &mut ReplyWriter<'_>) -> bool {
-    if !served.framing.head.shows_little() || !coordinator::is_plain_get(&served.command.verb) || turn.observer.is_on() {
+    if !served.framing.head.shows_little() {
         return false;
     }
     let stamp = turn.stamp();
     let Ok(item) = turn.engine.get_plain(&served.command.key, turn.now) else { return false };
-    let reply = item.map_or(Reply::NotFound, Reply::Item);
-    turn.counters.record(&Verb::Get(Get::default()), &reply);
-    replies.put_read(served, stamp, &reply, &mut turn.cluster.scratch);
+    turn.counters.record_get(&Get::default(), item.is_some());
+    replies.put_read(served, stamp, item.as_ref(), &mut turn.cluster.scratch);
     true
 }
 
 /// Answers a plain get by a direct read of another core's memory. False if that is not possible.
 #[inline]
 fn read_directly(turn: &mut Turn<'_>, core: ShardId, served: PeerCommand<'_>, responder: &mut Responder<'_>) -> bool {
-    let Command { key, verb, .. } = served.command;
-    if !coordinator::is_plain_get(verb) || key.encoding != Encoding::Plain || turn.observer.is_on() {
+    let key = &served.command.key;
+    if key.encoding != Encoding::Plain {
         return false;
     }
     let Some(item) = responder.others.read(core, key) else { return false };
-    let reply = item.map_or(Reply::NotFound, Reply::Item);
-    turn.counters.record(&Verb::Get(Get::default()), &reply);
-    responder.replies.put_read(served, turn.stamp(), &reply, &mut turn.cluster.scratch);
+    turn.counters.record_get(&Get::default(), item.is_some());
+    responder.replies.put_read(served, turn.stamp(), item.as_ref(), &mut turn.cluster.scratch);
     true
 }
 

@@ -409,11 +409,19 @@ impl Links {
     }
 
     /// Whether requests for this hash may go to a node. Retries a link that is down in the background, if its backoff is over.
-    #[inline]
+    #[inline(always)]
     pub(super) fn reach(&mut self, node: PeerId, hash: u64, buckets: u32, at: Monotonic) -> Reach {
         let link = self.link_of(node, hash, buckets);
         match self.link(link).state {
             LinkState::Up | LinkState::Connecting(_) | LinkState::Idle if self.node(node).cores.is_some() => Reach::There(link),
+            _ => self.reach_unready(link, at),
+        }
+    }
+
+    /// `reach` for a link that is away, or whose node has not told its cores yet.
+    #[cold]
+    fn reach_unready(&mut self, link: LinkId, at: Monotonic) -> Reach {
+        match self.link(link).state {
             LinkState::Idle => {
                 self.connect(link, at);
                 Reach::Unknown
@@ -568,7 +576,7 @@ impl Links {
     }
 
     /// Counts one more request on a link, and connects the link if it is idle. Returns the buffer to write the request to.
-    #[inline]
+    #[inline(always)]
     pub(super) fn expect(&mut self, link: LinkId, at: Monotonic) -> &mut SendBuffer {
         self.need(link, at);
         let target = &mut self.links[link.0 as usize];

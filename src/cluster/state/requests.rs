@@ -280,7 +280,7 @@ impl Requests {
     }
 
     /// Sends a command, in one frame with the commands just before it that take the same route.
-    #[inline]
+    #[inline(always)]
     pub(in crate::cluster) fn execute(
         &mut self,
         links: &mut Links,
@@ -308,20 +308,7 @@ impl Requests {
                 };
                 batch.push(output, (id, follows), stamp, meta, value);
             }
-            _ => {
-                let flags = ExecuteFlags::FOLLOWS.when(follows).with_transfer(transfer_ms)
-                    | ExecuteFlags::REPEATED.when(repeated_since.is_some())
-                    | ExecuteFlags::PASSED_ON.when(passed_on.is_some());
-                frame::write(target.in_order(), (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
-                    if repeated_since.is_some() {
-                        frame::write_version(repeated_since, output);
-                    }
-                    if let Some(node) = passed_on {
-                        output.extend_from_slice(&node.to_le_bytes());
-                    }
-                    output.extend_from_slice(meta);
-                });
-            }
+            _ => write_alone(target, id, stamp, Forward { meta, value, ..command }),
         }
         let bytes = target.frames.bytes.len() + target.commands.bytes.len() - before;
         links.allow_transfer(link, transfer_ms, moment.at);
@@ -386,6 +373,24 @@ impl Requests {
     pub(in crate::cluster) fn count_of(&self, link: LinkId) -> u32 {
         self.in_flight.iter().filter(|(_, in_flight)| in_flight.link == link).count() as u32
     }
+}
+
+/// Writes a command in a frame of its own.
+#[inline(never)]
+fn write_alone(target: &mut SendBuffer, id: u32, stamp: Stamp, command: Forward<'_>) {
+    let Forward { hops, follows, transfer_ms, repeated_since, passed_on, meta, value, .. } = command;
+    let flags = ExecuteFlags::FOLLOWS.when(follows).with_transfer(transfer_ms)
+        | ExecuteFlags::REPEATED.when(repeated_since.is_some())
+        | ExecuteFlags::PASSED_ON.when(passed_on.is_some());
+    frame::write(target.in_order(), (Kind::Execute, flags.bits(), hops, id), stamp, value, |output| {
+        if repeated_since.is_some() {
+            frame::write_version(repeated_since, output);
+        }
+        if let Some(node) = passed_on {
+            output.extend_from_slice(&node.to_le_bytes());
+        }
+        output.extend_from_slice(meta);
+    });
 }
 
 /// Translates the meta and arguments of a Redis command to another node's command numbers; `mixed_versions::admit` has checked

@@ -13,11 +13,11 @@
 
 use arrayvec::ArrayVec;
 
-use super::commands::{VERB_PLAIN_GET, read_behind_verb};
+use super::commands::read_plain_get;
 use super::copies::{COPIES_COUNT_MAX, write_copy};
 use super::{Along, Execute, FrameError, HEAD_BYTES, Kind, PutsFlags, Reader, Stamp, read_execute, write};
 use crate::buffer::Buffer;
-use crate::command::{Get, Replica, Value, Verb};
+use crate::command::{Replica, Value};
 use crate::limits::INLINE_VALUE_BYTES_MAX;
 
 /// Bytes in front of each command of a batch.
@@ -96,7 +96,7 @@ impl OpenBatch {
     }
 
     /// Adds a command: the meta of its `Execute`, and its value.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, output: &mut Buffer, (id, follows): (u32, bool), stamp: Stamp, meta: &[u8], value: &[u8]) {
         let bytes = &mut output.bytes;
         let mark = if follows { ELEMENT_FOLLOWS } else { 0 };
@@ -104,7 +104,6 @@ impl OpenBatch {
         head[..4].copy_from_slice(&id.to_le_bytes());
         head[4..6].copy_from_slice(&(meta.len() as u16).to_le_bytes());
         head[6..].copy_from_slice(&(value.len() as u16 | mark).to_le_bytes());
-        bytes.reserve(element_bytes(meta, value));
         bytes.extend_from_slice(&head);
         bytes.extend_from_slice(meta);
         if !value.is_empty() {
@@ -177,8 +176,10 @@ pub(crate) fn read_elements<'a, const COUNT: usize>(
         let (meta, value) = (reader.take(meta_bytes)?, Value::Bytes(reader.take(value_bytes)?));
         *batch = reader.0;
         // A get is made in its place: a copy of a verb just written stalls on its many small fields.
-        if let [VERB_PLAIN_GET, rest @ ..] = meta {
-            elements.push(Element { id, follows, execute: read_behind_verb(Verb::Get(Get::default()), Reader(rest), value)? });
+        if value_bytes == 0
+            && let Some(execute) = read_plain_get(meta)
+        {
+            elements.push(Element { id, follows, execute });
         } else {
             elements.push(Element { id, follows, execute: read_execute(meta, value)? });
         }

@@ -17,8 +17,10 @@ use crate::time::Exptime;
 
 /// Bytes of a framing that travels: see `protocol::Head::to_bytes`.
 pub const FRAMING_BYTES: usize = 8;
+/// Bytes between the verb and the key: framing 8, length of a dropped value 8, encoding 1, length of the key 2.
+const FIXED_BYTES: usize = 19;
 /// All of a `Verb::Get` without options.
-pub(super) const VERB_PLAIN_GET: u8 = 0;
+const VERB_PLAIN_GET: u8 = 0;
 /// First byte of a `Verb::Call`.
 const VERB_CALL: u8 = 7;
 
@@ -34,17 +36,19 @@ pub struct Execute<'a> {
 }
 
 /// Writes the meta of an `Execute`.
-#[inline]
+#[inline(always)]
 pub fn write_execute(command: &Command<'_>, framing: [u8; FRAMING_BYTES], words: &[u8], output: &mut Vec<u8>) {
     match &command.verb {
-        Verb::Get(get) if *get == Get::default() => output.push(VERB_PLAIN_GET),
+        Verb::Get(get) if get.is_plain() => output.push(VERB_PLAIN_GET),
         verb => write_verb(verb, output),
     }
-    output.extend_from_slice(&framing);
     let dropped = if let Value::Dropped { bytes } = command.value { bytes as u64 + 1 } else { 0 };
-    output.extend_from_slice(&dropped.to_le_bytes());
-    let [low, high] = (command.key.bytes.len() as u16).to_le_bytes();
-    output.extend_from_slice(&[command.key.encoding.to_byte(), low, high]);
+    let mut fixed = [0; FIXED_BYTES];
+    fixed[..8].copy_from_slice(&framing);
+    fixed[8..16].copy_from_slice(&dropped.to_le_bytes());
+    fixed[16] = command.key.encoding.to_byte();
+    fixed[17..].copy_from_slice(&(command.key.bytes.len() as u16).to_le_bytes());
+    output.extend_from_slice(&fixed);
     output.extend_from_slice(command.key.bytes);
     output.extend_from_slice(&(words.len() as u16).to_le_bytes());
     if !words.is_empty() {
@@ -56,12 +60,6 @@ pub fn write_execute(command: &Command<'_>, framing: [u8; FRAMING_BYTES], words:
 pub fn read_execute<'a>(meta: &'a [u8], value: Value<'a>) -> Result<Execute<'a>, FrameError> {
     let mut reader = Reader(meta);
     let verb = read_verb(&mut reader)?;
-    read_behind_verb(verb, reader, value)
-}
-
-/// Reads the rest of the meta of an `Execute`.
-#[inline(always)]
-pub(super) fn read_behind_verb<'a>(verb: Verb, mut reader: Reader<'a>, value: Value<'a>) -> Result<Execute<'a>, FrameError> {
     let mut framing = [0; FRAMING_BYTES];
     framing.copy_from_slice(reader.take(FRAMING_BYTES)?);
     let dropped = reader.u64()?;
@@ -83,6 +81,18 @@ pub(super) fn read_behind_verb<'a>(verb: Verb, mut reader: Reader<'a>, value: Va
         bytes => Value::Dropped { bytes: usize::try_from(bytes - 1).unwrap_or(usize::MAX) },
     };
     Ok(Execute { command: Command { key, verb, value }, framing, words })
+}
+
+/// As `read_execute`, for the usual meta: a plain get of a plain key, without words. `None` for any other.
+#[inline(always)]
+pub(super) fn read_plain_get(meta: &[u8]) -> Option<Execute<'_>> {
+    let (fixed, rest) = meta.strip_prefix(&[VERB_PLAIN_GET])?.split_first_chunk::<FIXED_BYTES>()?;
+    let (key, words_bytes) = rest.split_last_chunk::<2>()?;
+    let key_bytes = usize::from(u16::from_le_bytes([fixed[17], fixed[18]]));
+    if fixed[8..17] != [0; 9] || key_bytes != key.len() || key_bytes > ITEM_KEY_BYTES_MAX || *words_bytes != [0; 2] {
+        return None;
+    }
+    Some(Execute { command: Command::plain_get(Key::from_client_inline(key)), framing: *fixed.first_chunk()?, words: &[] })
 }
 
 /// The call in the meta of an `Execute`, if its verb is one.

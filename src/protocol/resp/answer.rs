@@ -259,7 +259,7 @@ impl Head {
 }
 
 /// Writes the reply of one command, or of one key of it.
-#[inline]
+#[inline(always)]
 pub(in crate::protocol) fn encode(head: Head, words: &[u8], reply: &Reply<'_>, output: &mut Buffer) {
     match (head.form, reply) {
         _ if head.is_quiet() => {}

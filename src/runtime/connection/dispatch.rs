@@ -13,10 +13,12 @@
 use std::ops::ControlFlow;
 
 use super::client::{ClientState, Requester};
+use super::prefetch::Target;
 use super::redis::txn::postponed;
 use super::redis::{self, blocking, pipeline_order, scripts};
 use super::{direct, flash, ordered, pins, upstream};
 use crate::buffer::Buffer;
+use crate::cluster::coordinator::plain_gets::{self, FirstOwner};
 use crate::cluster::txn::mset_sender::{self, Taken};
 use crate::cluster::{Origin, Turn};
 use crate::command::{Call, Command, Control, Error, Reply, Together, Value, Verb};
@@ -297,6 +299,51 @@ pub(super) fn place_in_ring(
     framing: &Framing<'_>,
     context: &mut Context,
 ) -> ControlFlow<Outcome, Place> {
+    keep_order_in_ring(client, requester, command, framing, context)?;
+    match context.place(command) {
+        Some(place) => ControlFlow::Continue(place),
+        None => ControlFlow::Break(submit(client, requester, command, framing, context)),
+    }
+}
+
+/// As `place_in_ring`, for a plain get whose key's first owner is known.
+#[inline(never)]
+pub(super) fn place_get_in_ring(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    target: &Target<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> ControlFlow<Outcome, Place> {
+    let (key, get) = (&target.key, || Command::plain_get(target.key));
+    keep_order_in_ring(client, requester, &get(), framing, context)?;
+    let Some(mut turn) = context.turn() else { return ControlFlow::Break(Outcome::Blocked) };
+    match target.first_owner {
+        FirstOwner::Me => {
+            if let Some(place) = plain_gets::place(&mut turn, key) {
+                return ControlFlow::Continue(place);
+            }
+        }
+        FirstOwner::Other(owner) => {
+            let ticket = client.next_ticket(requester);
+            if !must_queue(client, &turn, &get()) && plain_gets::forward(&mut turn, ticket, key, framing, owner) {
+                return ControlFlow::Break(await_ring(client, &get(), framing, context));
+            }
+        }
+        FirstOwner::Nobody => {}
+    }
+    ControlFlow::Break(submit(client, requester, &get(), framing, context))
+}
+
+/// Breaks for a command that must wait for earlier requests, and for a pair of an `MSET`, which is handed over with the others.
+#[inline(always)]
+fn keep_order_in_ring(
+    client: &mut ClientState,
+    requester: &Requester<'_>,
+    command: &Command<'_>,
+    framing: &Framing<'_>,
+    context: &mut Context,
+) -> ControlFlow<Outcome> {
     if pipeline_order::waits_in_ring(client, command, &framing.head, context)
         || blocking::gives_way(client, requester, command, context)
     {
@@ -308,10 +355,7 @@ pub(super) fn place_in_ring(
     {
         return ControlFlow::Break(outcome);
     }
-    match context.place(command) {
-        Some(place) => ControlFlow::Continue(place),
-        None => ControlFlow::Break(submit(client, requester, command, framing, context)),
-    }
+    ControlFlow::Continue(())
 }
 
 /// Lets a command on a key of this core wait for an upstream. `None` if it is to be executed now.

@@ -159,7 +159,11 @@ fn take<const HAS_ONE_CORE: bool, const IS_RESP: bool>(
 ) -> Outcome {
     let (key, mut place, mut lookup) = (&target.key, target.place, target.lookup.as_ref());
     if context.shard.cluster.is_some() {
-        match dispatch::place_in_ring(client, requester, &request.command(*key), &request.framing, context) {
+        let placed = match request.set.is_none() && !request.framing.head.is_meta() {
+            true => dispatch::place_get_in_ring(client, requester, target, &request.framing, context),
+            false => dispatch::place_in_ring(client, requester, &request.command(*key), &request.framing, context),
+        };
+        match placed {
             ControlFlow::Continue(in_ring) => (place, lookup) = (in_ring, lookup.filter(|_| in_ring == place)),
             ControlFlow::Break(outcome) => return outcome,
         }

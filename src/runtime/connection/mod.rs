@@ -481,7 +481,7 @@ impl Connection {
 
     /// Puts a reply from elsewhere into its slot. `flush` moves it on.
     /// Tells which request it answers, unless the control plane was asked.
-    #[inline]
+    #[inline(always)]
     pub fn fill(&mut self, slot: u32, reply: ReplyBytes<'_>) -> Option<Sent> {
         self.client_mut()?.replies.fill(slot, reply)
     }

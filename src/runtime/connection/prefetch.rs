@@ -13,6 +13,7 @@
 
 use arrayvec::ArrayVec;
 
+use crate::cluster::coordinator::plain_gets::FirstOwner;
 use crate::engine::Prefetch;
 use crate::engine::direct::Lookup;
 use crate::key::Key;
@@ -32,6 +33,8 @@ pub(super) struct Targets<'a> {
 pub(super) struct Target<'a> {
     pub key: Key<'a>,
     pub place: Place,
+    /// `Me` on a standalone node.
+    pub first_owner: FirstOwner,
     probe: Option<Probe>,
     /// The key's lookup in the owner's index, if the owner is another core.
     pub lookup: Option<Lookup>,
@@ -39,27 +42,37 @@ pub(super) struct Target<'a> {
 
 impl<'a> Targets<'a> {
     /// Hashes and routes the keys. Each key's index line loads while the next keys are hashed.
+    #[inline(always)]
+    pub fn prepare(&mut self, context: &mut Context, batch: &Batch<'a>, prefetches: bool) {
+        match context.shard.cluster.is_some() {
+            true => self.prepare_in::<true>(context, batch, prefetches),
+            false => self.prepare_in::<false>(context, batch, prefetches),
+        }
+    }
+
     #[inline(never)]
-    pub fn prepare(&mut self, context: &Context, batch: &Batch<'a>, prefetches: bool) {
-        let (shard, access, mut prefetch) = (&context.shard, &context.mesh.access, Prefetch::default());
+    fn prepare_in<const IS_RING: bool>(&mut self, context: &mut Context, batch: &Batch<'a>, prefetches: bool) {
+        let (shard, access, mut prefetch) = (&mut context.shard, &context.mesh.access, Prefetch::default());
         let (prefetches_own, mut has_probes) = (prefetches && batch.len() > 1, false);
         for request in batch {
             let key = Key::from_client_inline(request.name);
             let (place, mut probe) = (shard.route(key.hash), None);
+            let first_owner = shard.cluster.as_deref_mut().filter(|_| IS_RING).map_or(FirstOwner::Me, |cluster| {
+                cluster.prefetch_key(&key);
+                FirstOwner::of(cluster, key.hash)
+            });
             match place {
+                _ if first_owner != FirstOwner::Me => {}
                 Place::Here if prefetches_own => shard.engine.prefetch_line(&key, &mut prefetch),
                 Place::Core(core) if prefetches => (probe, has_probes) = (access.prefetch_line(core, &key), true),
                 _ => {}
             }
-            self.all.push(Target { key, place, probe, lookup: None });
+            self.all.push(Target { key, place, first_owner, probe, lookup: None });
         }
         if has_probes {
             self.all.iter_mut().take(LOOKUPS_AHEAD).for_each(|target| target.look_up(access));
         }
         shard.engine.prefetch_items(&mut prefetch);
-        if let Some(cluster) = &shard.cluster {
-            self.all.iter().for_each(|target| cluster.prefetch_key(&target.key));
-        }
     }
 
     /// Returns the target of a request, and prefetches for a later one. Call it once for each request, in order.

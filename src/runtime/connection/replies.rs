@@ -334,15 +334,10 @@ impl Replies {
 
     /// Moves the leading ready replies to the output, even if their group is incomplete.
     pub fn flush_ready(&mut self, output: &mut Buffer) {
-        while let Some(slot) = self.slots.front_mut() {
+        let mut ready_count = 0;
+        for slot in &mut self.slots {
             match slot {
-                Slot::Waiting(..) => {
-                    if self.group_waiting == 0 {
-                        self.open_group();
-                        self.forget_answered();
-                    }
-                    return;
-                }
+                Slot::Waiting(..) => break,
                 &mut Slot::Ready { start, end, part: None } => output.put(&self.stash.bytes[start..end]),
                 &mut Slot::Ready { start, end, part: Some(part) } => {
                     self.gathered.add(&self.stash.bytes[start..end]);
@@ -350,9 +345,18 @@ impl Replies {
                 }
                 Slot::Carried(buffer) => output.append(buffer),
             }
-            self.slots.pop_front();
-            self.first = self.first.wrapping_add(1);
+            ready_count += 1;
         }
+        self.first = self.first.wrapping_add(ready_count as u32);
+        if ready_count < self.slots.len() {
+            self.slots.drain(..ready_count);
+            if self.group_waiting == 0 {
+                self.open_group();
+                self.forget_answered();
+            }
+            return;
+        }
+        self.slots.clear();
         self.is_barred = false;
         // A command on many keys has had a slot for each.
         self.slots.shrink_to(2 * limits::REPLIES_WAITING_MAX);

@@ -175,7 +175,7 @@ struct Way(u32);
 
 impl PlainRequests {
     /// Whether `insert` accepts this request: its command is short, its set has room, and no plain request has its key.
-    #[inline]
+    #[inline(always)]
     pub fn takes(&self, key_hash: u64, command: &Command<'_>, words: &[u8]) -> bool {
         free_ways(&self.sets[set_of(key_hash)]) != 0 && self.find(key_hash).is_none() && self.spool.takes(command, words)
     }
@@ -207,7 +207,7 @@ impl PlainRequests {
     }
 
     /// Removes a request and releases its command.
-    #[inline]
+    #[inline(always)]
     pub fn remove(&mut self, id: OperationId) -> Option<Removed> {
         let slot = self.entries.get_mut(id.index as usize)?;
         let &Entry { request: PlainRequest { origin, key_hash, .. }, span, way_index, .. } =

@@ -139,7 +139,7 @@ impl Operations {
     }
 
     /// Whether this key has an unanswered request.
-    #[inline]
+    #[inline(always)]
     pub fn has(&self, key: &Key<'_>) -> bool {
         self.ops.len() > 0 && {
             let key_hash = key.whole_hash();
@@ -228,7 +228,9 @@ impl Operations {
     /// Prefetches the memory that `has` and `insert` read first, for a key without a hash tag.
     #[inline]
     pub fn prefetch_key(&self, key: &Key<'_>) {
-        self.chains.prefetch_bucket(key.hash);
+        if !self.chains.is_empty() {
+            self.chains.prefetch_bucket(key.hash);
+        }
         self.plain.prefetch_set(key.hash);
     }
 
@@ -710,7 +712,7 @@ impl Operations {
 /// Plain requests.
 impl Operations {
     /// Whether a new request may be a plain one.
-    #[inline]
+    #[inline(always)]
     pub fn takes_plain(&self, key_hash: u64, command: &Command<'_>, words: &[u8]) -> bool {
         !self.is_full() && !self.has_chain(key_hash) && self.plain.takes(key_hash, command, words)
     }
@@ -733,7 +735,7 @@ impl Operations {
     }
 
     /// Ends a request if it is plain, and returns the origin that gets its reply.
-    #[inline]
+    #[inline(always)]
     pub fn end_plain(&mut self, id: OperationId) -> Option<Origin> {
         let Removed { origin, command_bytes } = id.began_plain().then(|| self.plain.remove(id))??;
         self.usage.remove(origin, command_bytes);

@@ -45,7 +45,7 @@ pub(in crate::cluster) struct EncodedCommand<'a> {
 
 impl Spool {
     /// Whether `push` accepts this command.
-    #[inline]
+    #[inline(always)]
     pub fn takes(&self, command: &Command<'_>, words: &[u8]) -> bool {
         matches!(command.value, Value::Bytes(value) if value.len() <= frame::SMALL_VALUE_BYTES_MAX)
             && command.key.bytes.len() + words.len() <= NAMES_BYTES_MAX
@@ -58,7 +58,7 @@ impl Spool {
     }
 
     /// Stores a command that `takes` has accepted.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, command: &Command<'_>, framing: Head, words: &[u8]) -> Span {
         if !self.has_room() {
             self.open_chunk();

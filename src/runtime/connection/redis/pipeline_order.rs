@@ -291,7 +291,7 @@ pub(in crate::runtime::connection) fn drop_cut_command(client: &mut ClientState)
 }
 
 /// Whether a command in a ring must wait for the earlier replies. Requests for one key keep their order without waiting.
-#[inline]
+#[inline(always)]
 pub(in crate::runtime::connection) fn waits_in_ring(
     client: &mut ClientState,
     command: &Command<'_>,
