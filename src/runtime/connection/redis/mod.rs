@@ -383,19 +383,26 @@ pub(super) fn execute_transaction(
             return Outcome::Done;
         }
         None if client.replies.is_empty() => {
-            let request = OwnedTogether::Exec { batch: batch.clone(), is_resp3, watches };
-            dispatch::await_control(client, requester, OwnedControl::Together(request), framing, context)
+            note_executed(&transaction, requester, context);
+            // A long queue is moved: a copy would be one more than `long_request` has reserved.
+            let request = OwnedTogether::Exec { batch: transaction.into_batch(count), is_resp3, watches };
+            return dispatch::await_control(client, requester, OwnedControl::Together(request), framing, context);
         }
         None => Outcome::Blocked,
     };
-    if matches!(outcome, Outcome::Done) && crate::call::monitor::is_on() {
-        monitor::show_queued(&transaction, requester, context);
-    }
     match outcome {
         Outcome::Blocked => client.transaction = Some(transaction),
-        Outcome::Done => transaction.calls().for_each(|(call, _)| context.commands.count(call.number.into(), false)),
+        Outcome::Done => note_executed(&transaction, requester, context),
     }
     outcome
+}
+
+/// Counts the commands of a transaction, and shows them to monitors.
+fn note_executed(transaction: &txn::Transaction, requester: &Requester<'_>, context: &mut Context) {
+    if crate::call::monitor::is_on() {
+        monitor::show_queued(transaction, requester, context);
+    }
+    transaction.calls().for_each(|(call, _)| context.commands.count(call.number.into(), false));
 }
 
 /// Counts a client's subscriptions to channels, patterns and shard channels.

@@ -119,6 +119,11 @@ impl Transaction {
         const NOTHING: &Batch = &Batch { bytes: Vec::new() };
         if count == 0 { Some(NOTHING) } else { (self.count == count && !self.is_refused).then_some(&self.batch) }
     }
+
+    /// As `batch`, for a `count` that it has accepted.
+    pub(super) fn into_batch(self, count: u32) -> Batch {
+        if count == 0 { Batch::default() } else { self.batch }
+    }
 }
 
 /// Returns one key of these commands, if one core of this node owns all their keys.
