@@ -16,6 +16,8 @@ pub mod units;
 pub(super) mod upstream_stats;
 pub(super) mod upstream_writes;
 
+use std::any::Any;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +58,13 @@ impl Cores {
 
     /// Runs `question` on every core and returns the answers in the order of the cores.
     pub fn ask<T: Send + 'static>(&self, question: impl Fn(&mut Core) -> T + Send + Clone + 'static) -> Vec<T> {
-        let answers: Vec<_> = (0..self.inboxes.len()).map(|core| self.start(core, question.clone())).collect();
+        let answers = self.ask_boxed(0..self.inboxes.len(), &mut || boxed(question.clone()));
+        answers.into_iter().map(unboxed).collect()
+    }
+
+    /// Not generic, because a channel for each type of answer would add 16 KiB to the program.
+    fn ask_boxed(&self, cores: Range<usize>, question: &mut dyn FnMut() -> BoxedQuestion) -> Vec<BoxedAnswer> {
+        let answers: Vec<_> = cores.map(|core| self.start(core, question())).collect();
         answers.iter().filter_map(patiently).collect()
     }
 
@@ -73,7 +81,7 @@ impl Cores {
 
     /// Runs `question` on one core.
     pub fn ask_one<T: Send + 'static>(&self, core: usize, question: impl FnOnce(&mut Core) -> T + Send + 'static) -> Option<T> {
-        patiently(&self.start(core, question))
+        patiently(&self.start(core, boxed(question))).map(unboxed)
     }
 
     /// Runs `question` on one core; the answer comes later.
@@ -87,6 +95,20 @@ impl Cores {
         self.send(core, ToCore::Run(Box::new(task)));
         receiver
     }
+}
+
+type BoxedQuestion = Box<dyn FnOnce(&mut Core) -> BoxedAnswer + Send>;
+/// An answer of any type.
+pub(in crate::node) type BoxedAnswer = Box<dyn Any + Send>;
+
+fn boxed<T: Send + 'static>(question: impl FnOnce(&mut Core) -> T + Send + 'static) -> BoxedQuestion {
+    Box::new(|core| Box::new(question(core)))
+}
+
+/// # Panics
+/// The answer was not made from a `T`.
+pub(in crate::node) fn unboxed<T: 'static>(answer: BoxedAnswer) -> T {
+    *answer.downcast().expect("an answer has the type of its question")
 }
 
 /// The answer, once it comes; `None` if it does not in `ANSWER_WAIT`. Waited for in pieces: where the whole process stands still for

@@ -38,6 +38,8 @@ impl StartError {
 
 /// Starts a thread that ends by itself, at the latest with the cores.
 pub(super) fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), StartError> {
+    // Boxed, so that the start of a thread is compiled once.
+    let run: Box<dyn FnOnce() + Send> = Box::new(run);
     std::thread::Builder::new().name(name.into()).spawn(run).map(drop).map_err(StartError::no_thread)
 }
 

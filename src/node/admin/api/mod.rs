@@ -39,6 +39,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{App, problem, typed};
+use crate::node::control::{BoxedAnswer, unboxed};
 use crate::node::options::Options;
 use crate::node::ring::{dirty_partitions, whereabouts};
 use crate::node::statistics::overview;
@@ -140,7 +141,9 @@ pub fn silent() -> Response {
 
 /// Runs a function that waits for a core, on a thread for blocking work.
 pub async fn asked<T: Send + 'static>(question: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(question).await.ok()
+    // Boxed, because tokio compiles a task and the start of a thread for each type of function.
+    let question: Box<dyn FnOnce() -> BoxedAnswer + Send> = Box::new(|| Box::new(question()));
+    tokio::task::spawn_blocking(question).await.ok().map(unboxed)
 }
 
 /// Returns the decoded parameter `key` of a query.
