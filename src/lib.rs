@@ -38,15 +38,10 @@ macro_rules! old_paths {
     };
 }
 
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod arena;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod buffer;
+mod base;
 pub mod call;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod cluster;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod command;
 #[cfg(not(test))]
 mod compat;
 // Unit tests have no old paths. Public there, it still keeps the items that only programs use from counting as dead code.
@@ -57,21 +52,11 @@ mod embed;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod engine;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod key;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod latency;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod limits;
-mod logging;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod membership;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod metrics;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod node;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod observe;
-mod resp;
 mod script;
 mod txn;
 // Only the simulator sees it, so it may change with any release.
@@ -86,29 +71,22 @@ pub mod placement;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod protocol;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod routing;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod runtime;
 #[cfg_attr(not(feature = "internals"), doc(hidden))]
 pub mod shard;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod sync;
 #[cfg(feature = "planted_faults")]
 #[doc(hidden)]
 pub mod testing;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod time;
 pub mod types;
 pub mod upstream;
 pub(crate) mod users;
-mod value;
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
-pub mod version;
 
+#[cfg(test)]
+use self::base::random;
+#[cfg_attr(not(feature = "internals"), doc(hidden))]
+pub use self::base::{arena, buffer, command, key, latency, limits, metrics, routing, sync, time, version};
+use self::base::{logging, resp, value};
 pub use self::embed::*;
 pub use self::upstream::Upstream;
 
 old_paths!();
-
-#[cfg(test)]
-mod random;

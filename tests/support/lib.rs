@@ -21,7 +21,7 @@ pub mod ports;
 pub mod process;
 pub mod protocol;
 #[allow(clippy::should_implement_trait)] // `next` never ends
-#[path = "../../src/random.rs"]
+#[path = "../../src/base/random.rs"]
 pub mod random;
 pub mod redis;
 pub mod redis_data;

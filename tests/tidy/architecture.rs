@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{product, sources};
 
 const PAGE: &str = include_str!("../../docs/architecture.md");
-/// Modules and subfolders of one folder below `src` or `tests`. `src` itself has the layers, which the page lists.
+/// Modules and subfolders of one folder of `src` or `tests`.
 const ENTRIES_MAX: usize = 25;
 
 /// The cells of the table under a heading, without its head.
@@ -25,7 +25,8 @@ pub fn quoted(text: &str) -> impl Iterator<Item = &str> {
 fn the_layers_name_only_modules_that_exist() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     for name in table("Layers").iter().flat_map(|row| quoted(row[1])) {
-        assert!(source.join(name).exists() || source.join(name).with_extension("rs").exists(), "there is no module {name}");
+        let mut paths = [source.join(name), source.join("base").join(name)].into_iter();
+        assert!(paths.any(|path| path.exists() || path.with_extension("rs").exists()), "there is no module {name}");
     }
 }
 
@@ -57,7 +58,7 @@ fn no_folder_of_the_source_or_of_a_test_program_is_long() {
     let sources: Vec<_> = ["src", "tests"].into_iter().flat_map(sources).collect();
     let mut folders: BTreeMap<&Path, BTreeSet<&Path>> = BTreeMap::new();
     for entry in sources.iter().flat_map(|source| Path::new(&source.path).ancestors()) {
-        if let Some(folder) = entry.parent().filter(|folder| folder.components().count() > 1) {
+        if let Some(folder) = entry.parent().filter(|folder| folder.components().count() > 0) {
             folders.entry(folder).or_default().insert(entry);
         }
     }

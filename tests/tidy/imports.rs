@@ -8,10 +8,10 @@ pub struct Import {
     pub path: Vec<String>,
 }
 
-/// The path of a file's module from its crate's root.
+/// The path of a file's module from its crate's root, as other files write it: without `base`.
 pub fn module_of(source: &Source) -> Vec<String> {
     let (_, path) = source.path.split_once("src/").unwrap_or(("", &source.path));
-    let names = path.trim_end_matches(".rs").split('/');
+    let names = path.trim_start_matches("base/").trim_end_matches(".rs").split('/');
     names.filter(|name| !["mod", "lib", "main"].contains(name)).map(String::from).collect()
 }
 
