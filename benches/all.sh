@@ -5,7 +5,7 @@
 #
 # Programs come from PATH: pbcache, loadgen, memcached, valkey-server, valkey-benchmark, redis-server, memcaslap, nutcracker and etcd.
 # `jobs` needs the frameworks that `tests/run clients` installs, and `misses` needs TRACES, a folder with cache2k's traces.
-# A part that fails is named at the end, and the others go on. All parts take about 40 minutes, and need 20 GB below /var/tmp.
+# A part that fails is named at the end, and the others go on. All parts take about an hour, and need 20 GB below /var/tmp.
 set -uo pipefail
 here=$(dirname "$0")
 parts=(cores hot_keys crossing one_core first_request several_keys jobs other_clients collections misses flash epoll modes ring ring_size disk
@@ -15,7 +15,7 @@ address='-p {port} -m 1024 -l 127.0.0.1'
 
 at() { command -v "$1" || echo "$1"; }
 table() { loadgen table --pbcache "$(at pbcache)" --memcached "$(at memcached)" --out "$folder/$part" "${short[@]}" "$@"; }
-compare() { loadgen compare "${short[@]}" --over depth=1,16,100 --server_cpus "0-$(($(nproc) - 1))" "$@"; }
+compare() { loadgen compare "${short[@]}" --over depth=1,16,100 --server_cpus "$(seq --separator , 0 $(($(nproc) - 1)))" "$@"; }
 
 cores() { table --sections threads,latency --rounds 5; }
 hot_keys() { table --sections skew,long_gets --cores 8; }
@@ -33,7 +33,7 @@ jobs() { "$here/jobs.py" pbcache redis-server --rounds 3 && "$here/jobs.py" pbca
 other_clients() { "$here/other_clients.py" --rounds 3 && "$here/other_clients.py" --rounds 3 --cores 8; }
 collections() { "$here/collection_memory.py" --pbcache pbcache --elements 1000000 && "$here/footprint.py" --pbcache pbcache; }
 misses() {
-    loadgen misses --trace="${TRACES:?name the folder of the traces}"/{orm-busy,orm-night,web07}.trace.xz --memory 128 --shares 3,10,30 -- \
+    loadgen misses --trace="${TRACES:?name the folder of the traces}"/{orm-busy,orm-night,web07}.trace.xz --limit 500000 --shares 3,10,30 -- \
         'pbcache -t 1 -l 127.0.0.1 -p {port} --admin_port 0 -I 2m -m {mib}' 'memcached -t 1 -l 127.0.0.1 -p {port} -u nobody -I 2m -m {mib}'
 }
 flash() { "$here/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1; }
