@@ -10,7 +10,7 @@ other way round. What would change our mind: a median of the p99 that differs by
 
 Each page is a stream of events, read as it comes; a scrape is one GET of /metrics a second, over a connection of its own. At the end it
 prints how many events and scrapes there were, and what the longest scrape took, so that it can be seen that somebody looked.
-The question that it serves: does the p99 of data change? Its answer is in docs/performance.md.
+The question that it serves: does the p99 of data change?
 """
 
 import argparse
