@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::ring::RingMap;
-use crate::shards::ShardMap;
+use crate::servers::ring::RingMap;
+use crate::servers::shards::ShardMap;
 use crate::work::Work;
 use crate::work::mix::{Kind, Subject};
 

@@ -6,15 +6,13 @@
 //!                           worker -> pump                 bytes in and out by io_uring
 //!                           lane   -> doors, verify, tally protocols, truth, counts
 //!           -> report                                      what is read
-//!   compare: starts servers itself (server, usage), several sessions in alternating rounds
+//!   compare: starts servers itself (servers), several sessions in alternating rounds
 //!   table: the rounds of compare for every row of pbcache's performance page
 //!   misses: as compare, with one plain client (lookaside), for miss ratios of recorded traces
 //! ```
 //!
 //! It shares no code with the server that lives beside it: an opponent must not inherit the mistakes that it looks for.
 
-mod access;
-mod arrivals;
 mod compare;
 mod crossing;
 mod doors;
@@ -29,18 +27,13 @@ mod presets;
 mod pump;
 mod puts;
 mod report;
-mod ring;
 mod run;
-mod server;
+mod servers;
 mod session;
-mod shards;
-mod stats;
 mod sweep;
 mod table;
 mod tally;
-mod target;
 mod topics;
-mod usage;
 mod verify;
 mod work;
 mod worker;

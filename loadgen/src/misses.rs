@@ -15,7 +15,7 @@ use crate::lookaside::{Client, Counts};
 use crate::options::MissesOptions;
 use crate::report::curves::{Curve, CurvePoint, CurveServer, Curves};
 use crate::report::{self, Context};
-use crate::server::Server;
+use crate::servers::server::Server;
 use crate::work::lru::Lru;
 use crate::work::mix::Kind;
 use crate::work::trace::{Trace, trace_name};

@@ -10,18 +10,18 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::access::{Access, Link};
-use crate::arrivals::Arrival;
 use crate::crossing::{Crossing, Owners, Placement};
 use crate::doors::{Door, Protocol, raw::Raw};
 use crate::lane::Setup;
-use crate::ring::RingMap;
-use crate::shards;
-use crate::stats::{self, Stats};
+use crate::servers::access::{Access, Link};
+use crate::servers::ring::RingMap;
+use crate::servers::shards;
+use crate::servers::stats::{self, Stats};
+use crate::servers::target::Target;
 use crate::tally::{Interval, Tally, merge_interval};
-use crate::target::Target;
 use crate::verify::Ledger;
 use crate::work::Work;
+use crate::work::arrivals::Arrival;
 use crate::worker::{self, Line, Message, Order, Plan};
 
 /// How the client reaches the server, apart from what it asks.

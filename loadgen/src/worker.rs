@@ -14,12 +14,12 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use crate::access::Link;
-use crate::arrivals::{Arrival, Arrivals};
 use crate::interrupt;
 use crate::lane::{Connection, Lane, Setup, Times};
 use crate::pump::{Event, Pump};
+use crate::servers::access::Link;
 use crate::tally::{Interval, Tally};
+use crate::work::arrivals::{Arrival, Arrivals};
 
 /// What a thread is told to do.
 pub enum Order {

@@ -17,12 +17,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use fastrand::Rng;
 
-use crate::access::{Access, Tls};
 use crate::crossing::{Crossing, Debt, Owners, Side};
 use crate::doors::{Door, Protocol};
 use crate::pump::Token;
+use crate::servers::access::{Access, Tls};
+use crate::servers::target::Target;
 use crate::tally::{Interval, Tally};
-use crate::target::Target;
 use crate::verify::{Expectation, Ledger};
 use crate::work::Work;
 use crate::work::keys::KeyPicker;

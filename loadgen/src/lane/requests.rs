@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Flight, FollowUp, Lane, Times, Wanted};
-use crate::arrivals::Arrivals;
 use crate::crossing::Side;
 use crate::doors::collections::{self, Call};
 use crate::doors::{Get, Store, queues, resp};
 use crate::verify::Expectation;
+use crate::work::arrivals::Arrivals;
 use crate::work::keys::{COLLECTIONS_MAX, Distribution};
 use crate::work::mix::{Kind, Subject};
 use crate::work::values::{self, Label};

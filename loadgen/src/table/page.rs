@@ -11,7 +11,7 @@ use crate::machine::Machine;
 use crate::options::{SectionName, TableOptions};
 use crate::report::comparison::Figure;
 use crate::report::plot::grouped;
-use crate::server::quoted;
+use crate::servers::server::quoted;
 
 /// Title, method, machine, versions and command.
 pub fn head(options: &TableOptions, programs: &Programs, machine: &Machine) -> String {

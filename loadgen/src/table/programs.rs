@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::secrets::Secrets;
 use crate::options::TableOptions;
-use crate::server::quoted;
+use crate::servers::server::quoted;
 
 /// The part that a program plays.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use crate::server::quoted;
+use crate::servers::server::quoted;
 
 /// A folder that only its owner can read. Removed when dropped.
 pub struct Secrets(PathBuf);

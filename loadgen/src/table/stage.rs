@@ -11,21 +11,22 @@ use std::time::{Duration, Instant};
 use super::programs::{Guard, Role};
 use super::rows::{Cell, Cost, Row, Setup};
 use super::secrets::Secrets;
-use crate::access::Access;
-use crate::arrivals::Arrival;
 use crate::doors::Protocol;
 use crate::options::TableOptions;
 use crate::report::comparison::Sample;
-use crate::server::{Server, free_ports};
+use crate::servers::access::Access;
+use crate::servers::server::{Server, free_ports};
+use crate::servers::stats;
+use crate::servers::target::Target;
 use crate::session::{Client, Pace, Session};
 use crate::tally::{INVALID_SHARE, Tally};
-use crate::target::Target;
 use crate::verify::{Ledger, writer_name};
 use crate::work::Work;
+use crate::work::arrivals::Arrival;
 use crate::work::keys::KeySpace;
 use crate::work::mix::Mix;
 use crate::work::values::Sizes;
-use crate::{compare, interrupt, stats};
+use crate::{compare, interrupt};
 
 /// Ends its servers when dropped.
 pub struct Stage<'a> {

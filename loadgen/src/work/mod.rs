@@ -1,5 +1,6 @@
 //! What is asked of the server: which key, which value, which command. No I/O, no clock; seeded.
 
+pub mod arrivals;
 pub mod keys;
 pub mod lru;
 pub mod mix;

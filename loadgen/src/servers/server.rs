@@ -174,7 +174,7 @@ const PAGE_BYTES: u64 = 4096;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::usage::Usage;
+    use crate::servers::usage::Usage;
 
     #[test]
     fn quotes_keep_words_together() {

@@ -20,7 +20,7 @@ use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureSch
 use socket2::Socket;
 
 use crate::doors::{Protocol, resp};
-use crate::target::Target;
+use crate::servers::target::Target;
 
 /// How to get into a server. By default, as into an open one.
 #[derive(Clone, Default)]

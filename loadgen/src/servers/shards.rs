@@ -10,8 +10,8 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::stats::Stats;
-use crate::target::Target;
+use crate::servers::stats::Stats;
+use crate::servers::target::Target;
 
 /// The map of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

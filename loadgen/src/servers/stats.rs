@@ -6,9 +6,9 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use crate::access::{Access, Link};
 use crate::doors::Protocol;
-use crate::target::Target;
+use crate::servers::access::{Access, Link};
+use crate::servers::target::Target;
 
 /// Names and values of a `stats` answer.
 pub type Stats = BTreeMap<String, String>;

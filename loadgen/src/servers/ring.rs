@@ -5,9 +5,9 @@
 //!
 //! Lives here: the scores, and the questions. Not here: the bucket of a key (`shards`), the choice of a key (`crossing`).
 
-use crate::shards::bucket_of;
-use crate::stats::Stats;
-use crate::target::Target;
+use crate::servers::shards::bucket_of;
+use crate::servers::stats::Stats;
+use crate::servers::target::Target;
 
 /// The nodes of a ring, in the order of the targets.
 #[derive(Clone, Debug)]
