@@ -17,7 +17,6 @@ pub(super) mod upstream_stats;
 pub(super) mod upstream_writes;
 
 use std::any::Any;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,13 +57,13 @@ impl Cores {
 
     /// Runs `question` on every core and returns the answers in the order of the cores.
     pub fn ask<T: Send + 'static>(&self, question: impl Fn(&mut Core) -> T + Send + Clone + 'static) -> Vec<T> {
-        let answers = self.ask_boxed(0..self.inboxes.len(), &mut || boxed(question.clone()));
+        let answers = self.ask_boxed(&mut || boxed(question.clone()));
         answers.into_iter().map(unboxed).collect()
     }
 
     /// Not generic, because a channel for each type of answer would add 16 KiB to the program.
-    fn ask_boxed(&self, cores: Range<usize>, question: &mut dyn FnMut() -> BoxedQuestion) -> Vec<BoxedAnswer> {
-        let answers: Vec<_> = cores.map(|core| self.start(core, question())).collect();
+    fn ask_boxed(&self, question: &mut dyn FnMut() -> BoxedQuestion) -> Vec<BoxedAnswer> {
+        let answers: Vec<_> = (0..self.inboxes.len()).map(|core| self.start(core, question())).collect();
         answers.iter().filter_map(patiently).collect()
     }
 
