@@ -53,7 +53,7 @@ impl OwnersCache {
         &self.last_owners
     }
 
-    /// The first of the owners that `recall` gives. In a small ring of equal nodes, it takes a third of the instructions.
+    /// The first of the owners that `recall` gives. In a small ring of equal nodes, the others are not ranked.
     #[inline(always)]
     pub(crate) fn first_of(&mut self, ring: &Ring, bucket: u32) -> Option<NodeIndex> {
         match ring.members().len() <= COMPUTED_MEMBERS_MAX && ring.is_ranked_by_score() {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Most requests of a ring are such gets. The steps are those of any command, but inlined for one verb, so that the compiler drops
-//! the conditions that concern other verbs. That halves their instructions.
+//! the conditions that concern other verbs.
 //!
 //! Lives here: these two entry points. Not here: the rules themselves (`coordinator`, `forward`), the reply (`inbound`).
 

@@ -348,4 +348,22 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn the_short_reader_of_plain_gets_agrees_with_the_general_one_or_declines() {
+        let agrees = |meta: &[u8]| {
+            let general = format!("{:?}", read_execute(meta, Value::EMPTY).ok());
+            read_plain_get(meta).is_none_or(|short| format!("{:?}", Some(short)) == general)
+        };
+        for name in [&b""[..], b"key", b"{tag}key", b"\0\x01escaped", &[b'k'; ITEM_KEY_BYTES_MAX + 1]] {
+            let mut meta = Vec::new();
+            write_execute(&Command::plain_get(Key::new(name)), [1, 2, 3, 4, 5, 6, 7, 8], b"", &mut meta);
+            assert_eq!(read_plain_get(&meta).is_some(), name.len() <= ITEM_KEY_BYTES_MAX);
+            for at in (0..meta.len()).filter(|&at| at < 40 || at + 2 >= meta.len()) {
+                let mut damaged = meta.clone();
+                damaged[at] ^= 1;
+                assert!(agrees(&meta) && agrees(&meta[..at]) && agrees(&damaged), "{} bytes, at {at}", name.len());
+            }
+        }
+    }
 }
