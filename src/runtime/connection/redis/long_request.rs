@@ -27,13 +27,20 @@ pub(in crate::runtime::connection) struct LongRequest {
     bytes: usize,
     /// The next bytes from the socket belong to it.
     is_arriving: bool,
+    is_transaction: bool,
     /// The bytes that the cores were asked to free for it.
     wanted_bytes: usize,
 }
 
 impl LongRequest {
     fn new(context: &Context) -> Box<Self> {
-        Box::new(Self { reservation: Reservation::new(&context.arena), bytes: 0, is_arriving: false, wanted_bytes: 0 })
+        Box::new(Self {
+            reservation: Reservation::new(&context.arena),
+            bytes: 0,
+            is_arriving: false,
+            is_transaction: false,
+            wanted_bytes: 0,
+        })
     }
 
     /// Whether the client's input is counted by the reservation.
@@ -43,7 +50,7 @@ impl LongRequest {
 
     /// Grows the reservation, and frees memory for it. [`Fault::Busy`]: a retry may succeed.
     fn grow(&mut self, context: &mut Context) -> Result<(), Fault> {
-        let bytes = copies_count(context) * self.bytes;
+        let bytes = copies_count(context, self.is_transaction) * self.bytes;
         let mut grown = self.reservation.grow(bytes);
         if let Err(Shortage::Memory(missing_bytes)) = grown {
             if context.shard.engine.make_body_room(missing_bytes, context.now) == Err(Fault::Full) {
@@ -141,7 +148,7 @@ fn reserve(client: &mut ClientState, bytes: usize, context: &mut Context) -> Res
         return Err(Fault::Busy);
     }
     let request = client.long_request.get_or_insert_with(|| LongRequest::new(context));
-    request.bytes = bytes;
+    (request.bytes, request.is_transaction) = (bytes, client.session.is_queueing());
     let reserved = request.grow(context);
     if reserved == Err(Fault::Busy) && !client.input.starved_too_long(context.at) {
         return reserved;
@@ -175,8 +182,10 @@ fn queued_bytes(client: &ClientState) -> usize {
 }
 
 /// The most copies of a request that exist at one time, as measured by resident memory.
-fn copies_count(context: &Context) -> usize {
-    let log_count = if context.shard.engine.has_journal() { Reservation::LOG_COPIES_COUNT } else { 0 };
+fn copies_count(context: &Context, is_transaction: bool) -> usize {
+    // The transaction thread may still hold its copy of the key while the log copies the stored value.
+    let thread_count = usize::from(is_transaction && context.shard.routes.cores_count() > 1);
+    let log_count = if context.shard.engine.has_journal() { Reservation::LOG_COPIES_COUNT + thread_count } else { 0 };
     COPIES_COUNT + log_count + if context.shard.cluster.is_some() { RING_COPIES_COUNT } else { 0 }
 }
 
