@@ -252,7 +252,7 @@ pub fn read_reply<'a>(replies: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Command;
+    use crate::command::{Command, Get, Verb};
     use crate::key::Key;
     use crate::peer::frame::{FRAMING_BYTES, Head, Horizon, write_execute};
     use crate::version::Version;
