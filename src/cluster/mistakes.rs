@@ -239,6 +239,9 @@ pub enum Mistake {
     /// The next owners get no replica that has reached an owner by read repair, or with the mark of an unsaved write.
     #[cfg(feature = "planted_faults")]
     RepairsNotPassedOn,
+    /// A stand-in executes the requests that it has begun, though the key's coordinator has returned.
+    #[cfg(feature = "planted_faults")]
+    StandInFinishes,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

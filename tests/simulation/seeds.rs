@@ -12,7 +12,7 @@
 /// Seeds that once broke a law. A seed that fails is added here with its cure.
 const FAILED_ONCE: &[u64] = &[
     183, 970, 1863, 2837, 100_044, 6_289_152, 12_813_296, 12_813_316, 31_014_066, 31_022_131, 31_028_115, 34_008_156,
-    36_042_080, 36_044_013, 38_006_137, 38_012_054, 38_012_159,
+    36_042_080, 36_044_013, 38_006_137, 38_012_054, 38_012_159, 38_213_602,
 ];
 /// Seeds of the largest test in a whole run.
 pub const WHOLE_COUNT: usize = 1000;

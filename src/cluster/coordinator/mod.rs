@@ -41,11 +41,12 @@ use self::records::Obstacle;
 use super::drain::Drain;
 use super::flash::commands::Verdict;
 use super::links::{LinkId, Reach};
+use super::mistakes::planted;
 use super::near_cache::invalidation;
 use super::replication::fetch::{self, Fetched};
 use super::reply::{self, reject, with_command, with_plain_key};
 use super::state::operations::{
-    Ahead, Attempt, NewOperation, OpState, OperationId, Passage, PlainRequest, READ_PEERS_MAX, ReadScope, Stage,
+    Ahead, Attempt, NewOperation, OpState, Operation, OperationId, Passage, PlainRequest, READ_PEERS_MAX, ReadScope, Stage,
 };
 use super::state::requests::Purpose;
 use super::txn::mset_ranks::{self, RankedSet};
@@ -291,7 +292,7 @@ pub(super) fn try_again(turn: &mut Turn<'_>, id: OperationId) {
             turn.cluster.operations.enter(id, OpState::Waiting);
             advance(turn, id);
         }
-        Some(OpState::Queued) => coordinate(turn, id),
+        Some(OpState::Queued) => coordinate_or_yield(turn, id),
         Some(OpState::Refetching { node }) => replication::refetch(turn, id, node),
         Some(OpState::Writing { .. }) => replication::copy_again(turn, id),
         _ => {}
@@ -461,6 +462,14 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
     }
 }
 
+/// Continues a request that reads its peers once more. The key's coordinator may have returned meanwhile, and would build on the
+/// same version as its stand-in. So the stand-in routes the request again, with the later ones, which must not overtake it.
+fn coordinate_or_yield(turn: &mut Turn<'_>, id: OperationId) {
+    let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return };
+    let has_moved = !matches!(direct(turn, hash, hops), Direction::Me) && !planted!(turn.cluster.options, StandInFinishes);
+    if has_moved && turn.cluster.operations.withdraw_from(id) { advance(turn, id) } else { coordinate(turn, id) }
+}
+
 /// Fetches the key from the peers that may have a newer version, or an item that is absent here. True if there are none.
 fn read_others(turn: &mut Turn<'_>, id: OperationId) -> bool {
     let needs_none = with_command(turn, id, |turn, execute| {
@@ -542,7 +551,7 @@ fn try_when_ready(turn: &mut Turn<'_>, id: OperationId) {
 fn read_answered(turn: &mut Turn<'_>, id: OperationId) {
     match turn.op(id).map(|op| op.scope) {
         Some(ReadScope::All) => run_in_turn(turn, id),
-        Some(ReadScope::One) => coordinate(turn, id),
+        Some(ReadScope::One) => coordinate_or_yield(turn, id),
         Some(ReadScope::Nobody) => {
             // There was no memory for a peer's newer version: fetch it again later.
             try_at_next_tick(turn, id);

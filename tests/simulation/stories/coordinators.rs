@@ -117,6 +117,37 @@ fn who_stands_in_for_a_node_waits_until_its_lease_has_ended() {
     assert!(tell(Some(Mistake::LeaseNotAwaited)).contains("old"));
 }
 
+/// `counts-linear`: the owner returns while its stand-in reads a slow node for two increments, and soon gets a third one.
+#[test]
+fn a_stand_in_leaves_its_waiting_writes_to_the_returned_owner() {
+    let tell = |mistake, third_after_ms| {
+        let mut story = Story::begin(1, mistake);
+        let owner = story.world.owners_of("k")[0];
+        story.world.crash(owner);
+        story.pause(3000);
+        story.ask((owner + 1) % 3, "set k 0 0 1\r\n0\r\n");
+        let stand_in = Story::begin(2, None).world.owners_of("k")[1];
+        let slow = Way::Answers(3 - owner - stand_in, (stand_in, 0));
+        story.pause(3000);
+        story.world.delay_all(slow, 100);
+        (1..=2).for_each(|number| story.send(stand_in, number, "incr k 1\r\n"));
+        story.world.restart(owner);
+        // A read makes the owner dial the others.
+        story.send(owner, 0, "get k\r\n");
+        let mut told = story.answers(98);
+        story.world.delay_all(slow, 60);
+        told.extend(story.answers(third_after_ms));
+        story.send(owner, 3, "incr k 1\r\n");
+        told.extend(story.answers(3000));
+        let mut counts: Vec<_> = told.into_values().skip(1).collect();
+        counts.sort();
+        counts
+    };
+    let endings = |mistake| (0..20).map(|step| tell(mistake, step * 5)).collect::<Vec<_>>();
+    endings(None).iter().for_each(|counts| assert_eq!(*counts, ["1", "2", "3"]));
+    assert!(endings(Some(Mistake::StandInFinishes)).iter().any(|counts| counts[0] == counts[1] || counts[1] == counts[2]));
+}
+
 /// `owners-agree`: a coordinator dies when one of two other owners has its copy. Among random seeds, fewer than one in a thousand has that.
 #[test]
 fn an_owner_passes_on_a_copy_that_nobody_has_settled() {

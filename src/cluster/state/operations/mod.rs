@@ -676,6 +676,24 @@ impl Operations {
         indexes.into_iter().for_each(|index| self.ops[index].known_until = Monotonic::LONG_AGO);
     }
 
+    /// Makes a request and the later ones that this core coordinates on its key wait for a new route. Returns false, without any
+    /// effect, if a later one has been executed already.
+    pub fn withdraw_from(&mut self, id: OperationId) -> bool {
+        let is_executed = |op: &Operation| {
+            matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. } | OpState::Dependent { .. })
+        };
+        let chain = || walk(&self.ops, id.index, |op| op.next);
+        if chain().any(|(_, op)| is_executed(op)) {
+            return false;
+        }
+        let pending = chain().filter(|(_, op)| op.state.class() == Class::Pending);
+        for id in pending.map(|(index, _)| self.key_of(index)).collect::<Vec<_>>() {
+            self.get(id).into_iter().for_each(|op| (op.scope, op.known_until) = (ReadScope::Nobody, Monotonic::NEVER));
+            self.enter(id, OpState::Waiting);
+        }
+        true
+    }
+
     /// Whether this core coordinates any request.
     pub fn coordinates_any(&self) -> bool {
         self.ops.iter().any(|(_, op)| is_coordinated(op))
