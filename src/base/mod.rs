@@ -16,6 +16,7 @@ pub mod metrics;
 pub(crate) mod random;
 pub(crate) mod resp;
 pub mod routing;
+pub(crate) mod statistic;
 pub mod sync;
 pub mod time;
 pub(crate) mod value;

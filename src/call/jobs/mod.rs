@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use self::job::Outcome;
 use super::Fault;
+use crate::statistic::{self, Statistic};
 
 pub(crate) mod apart;
 pub(crate) mod commands;
@@ -204,16 +205,16 @@ impl Jobs {
 }
 
 impl Counts {
-    /// Names, meanings and values of those that only rise.
-    pub fn counters(&self) -> [(&'static str, &'static str, u64); 5] {
+    /// The statistics of one job.
+    pub fn rows(&self) -> [Statistic; 5] {
+        let counter = |name, help, count: &AtomicU64| statistic::counter(name, help, count.load(Relaxed));
         [
-            ("runs", "Calls of the function of a job", &self.runs),
-            ("failures", "Runs of a job that returned an error", &self.failed),
-            ("panics", "Runs of a job that panicked", &self.panicked),
-            ("slow_runs", "Runs of a job that held a core for more than 1 ms", &self.slow),
-            ("overtaken_runs", "Runs of a job apart that wrote nothing because the key had changed", &self.overtaken),
+            counter("runs", "Calls of the function of a job", &self.runs),
+            counter("failures", "Runs of a job that returned an error", &self.failed),
+            counter("panics", "Runs of a job that panicked", &self.panicked),
+            counter("slow_runs", "Runs of a job that held a core for more than 1 ms", &self.slow),
+            counter("overtaken_runs", "Runs of a job apart that wrote nothing because the key had changed", &self.overtaken),
         ]
-        .map(|(name, help, count)| (name, help, count.load(Relaxed)))
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::key::database_of;
+use crate::statistic::{self, Statistic};
 
 /// The conflicts of one node.
 #[doc(hidden)]
@@ -123,26 +124,24 @@ impl Conflicts {
         self.latest().into_iter().map(|conflict| conflict.name).collect()
     }
 
-    /// Names, meanings and values of the counts.
-    pub(crate) fn counts(&self) -> [(&'static str, &'static str, u64); 6] {
+    /// The statistics of conflicts.
+    pub(crate) fn rows(&self) -> [Statistic; 7] {
+        let counter = |name, help, count: &AtomicU64| statistic::counter(name, help, count.load(Relaxed));
+        let unchecked = "Writes during an outage that were not checked for conflicts, for lack of memory";
+        let unresolved = "Keys whose losing versions this node holds, replicas included";
         [
-            ("conflicts_found", "Keys that were written on both sides of a split", &self.found),
-            ("conflicts_reloaded", "Deletes of such keys that were sent, with --conflicts reload", &self.reloaded),
-            ("conflicts_not_reloaded", "Deletes of such keys that were left out because too many waited", &self.not_reloaded),
-            (
-                "conflicts_unchecked",
-                "Writes during an outage that were not checked for conflicts, for lack of memory",
-                &self.unchecked,
+            counter("conflicts_found", "Keys that were written on both sides of a split", &self.found),
+            counter("conflicts_reloaded", "Deletes of such keys that were sent, with --conflicts reload", &self.reloaded),
+            counter(
+                "conflicts_not_reloaded",
+                "Deletes of such keys that were left out because too many waited",
+                &self.not_reloaded,
             ),
-            ("conflicts_kept", "Losing versions that were stored for clients, with --conflicts keep", &self.kept),
-            ("conflicts_not_kept", "Losing versions that were lost in spite of --conflicts keep", &self.not_kept),
+            counter("conflicts_unchecked", unchecked, &self.unchecked),
+            counter("conflicts_kept", "Losing versions that were stored for clients, with --conflicts keep", &self.kept),
+            counter("conflicts_not_kept", "Losing versions that were lost in spite of --conflicts keep", &self.not_kept),
+            statistic::gauge("conflicts_unresolved", unresolved, self.unresolved.load(Relaxed)),
         ]
-        .map(|(name, help, count)| (name, help, count.load(Relaxed)))
-    }
-
-    /// Name, meaning and value of the gauge.
-    pub(crate) fn unresolved(&self) -> (&'static str, &'static str, u64) {
-        ("conflicts_unresolved", "Keys whose losing versions this node holds, replicas included", self.unresolved.load(Relaxed))
     }
 
     /// The newest first.

@@ -11,7 +11,6 @@ pub(super) mod jobs;
 pub mod resolver;
 pub(crate) mod rpc;
 pub mod sockets;
-pub(super) mod statistic;
 pub mod units;
 pub(super) mod upstream_stats;
 pub(super) mod upstream_writes;

@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use super::figures::Lines;
-use super::statistic::{Statistic, counter, gauge};
 use crate::runtime::upstream::{Report, Upstreams};
+use crate::statistic::{Statistic, counter, gauge};
 
 /// The statistics of one upstream.
 pub(crate) fn rows(report: &Report) -> [Statistic; 22] {

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use super::Cores;
 use super::figures::Lines;
-use super::statistic::{Statistic, counter, gauge};
 use crate::call::images::{Images, Outline};
 use crate::engine::{Account, Decision, Receipt, Verdict};
 use crate::runtime::core::upstream_writes::{RefusedWrite, account, kept_count, printable, refused};
 use crate::runtime::core::{Core, ToCore};
 use crate::runtime::shared::Shared;
+use crate::statistic::{Statistic, counter, gauge};
 use crate::upstream::{Accepts, WriteMode};
 
 /// The reply to a flush while this node has unsaved writes.

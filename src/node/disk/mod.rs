@@ -21,6 +21,7 @@ mod shares;
 mod snapshots;
 mod stage;
 pub mod state;
+pub(super) mod statistics;
 mod status;
 mod tier;
 pub(super) mod voter;

@@ -11,9 +11,9 @@ use serde_json::{Map, Value};
 
 use crate::engine::flash::{Errno, Statistics};
 use crate::node::control::figures::Lines;
-use crate::node::control::statistic::{Statistic, counter, gauge};
 use crate::runtime::os::flash_files::Tier;
 use crate::runtime::shared::Shared;
+use crate::statistic::{Statistic, counter, gauge};
 
 /// The statistics of a node's tier at one moment.
 pub(in crate::node) struct FlashFigures {

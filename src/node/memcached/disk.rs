@@ -1,44 +1,32 @@
 //! Formats `stats storage`, and the disk's lines in `stats settings`.
 //!
-//! Lives here: the names, which the admin API shares. Not here: the statistics (`node::disk`).
+//! Lives here: the texts and flags, which the admin API shares. Not here: the numbers (`node::disk::statistics`).
 
 use std::path::Path;
 
 use serde_json::Value;
 
 use crate::node::control::figures::Lines;
-use crate::node::disk::{Settings, Status};
+use crate::node::disk::{Settings, Status, statistics};
 
 /// The disk's statistics, in output order. A statistic without a value is null.
 pub(in crate::node) fn figures(status: &Status) -> Vec<(&'static str, Value)> {
     let Status { settings, recovery, snapshots, log, .. } = status;
-    vec![
+    let mut figures = vec![
         ("durability", settings.durability.name().into()),
         ("data_dir", settings.data_dir.as_deref().map(Path::to_string_lossy).into()),
         ("memory_file", settings.memory_file.as_deref().map(Path::to_string_lossy).into()),
         ("log_state", log_state(status).into()),
         ("log_error", log.error.as_deref().into()),
-        ("log_bytes", log.bytes.into()),
-        ("log_limit_bytes", settings.size_bytes.into()),
-        ("written_bytes", log.written_bytes.into()),
-        ("unsynced_bytes", log.unsynced_bytes.into()),
-        ("syncs", log.syncs.into()),
-        ("delayed_syncs", log.delayed_syncs.into()),
         ("sync_age_ms", log.sync_age_ms.into()),
-        ("disk_errors", log.errors.into()),
-        ("refused_writes", log.refused_writes.into()),
-        ("snapshots", snapshots.count.into()),
         ("snapshot_running", snapshots.is_running.into()),
-        ("snapshot_unix_s", snapshots.last_unix_s.into()),
         ("snapshot_ms", snapshots.last_duration_ms.into()),
         ("snapshot_error", snapshots.last_error.as_deref().into()),
-        ("changes_since_snapshot", snapshots.changes_since.into()),
-        ("recovered_items", recovery.items.into()),
         ("recovered_bytes", recovery.bytes.into()),
-        ("recovery_ms", recovery.duration_ms.into()),
-        ("damaged_bytes", recovery.damaged_bytes.into()),
         ("cold_start", recovery.cold_reason.as_deref().into()),
-    ]
+    ];
+    figures.extend(statistics::rows(status).map(|row| (row.name, row.value.into())));
+    figures
 }
 
 fn log_state(Status { settings, log, .. }: &Status) -> &'static str {

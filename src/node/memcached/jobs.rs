@@ -14,7 +14,7 @@ use crate::runtime::shared::Shared;
 pub(super) fn stats(jobs: &Jobs) -> Lines {
     let mut lines = vec![("jobs".into(), jobs.list().count().to_string())];
     for (job, counts) in jobs.list() {
-        lines.extend(counts.counters().map(|(name, _, count)| (format!("{job}:{name}"), count.to_string())));
+        lines.extend(counts.rows().map(|row| row.line(&format!("{job}:"))));
         lines.push((format!("{job}:longest_us"), counts.longest_us.load(Relaxed).to_string()));
     }
     lines
@@ -22,8 +22,7 @@ pub(super) fn stats(jobs: &Jobs) -> Lines {
 
 /// Completes `stats handoff`.
 pub(super) fn with_conflicts(mut lines: Lines, conflicts: &Conflicts) -> Lines {
-    let figures = conflicts.counts().into_iter().chain([conflicts.unresolved()]);
-    lines.extend(figures.map(|(name, _, count)| (name.into(), count.to_string())));
+    lines.extend(conflicts.rows().map(|row| row.line("")));
     lines
 }
 

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use crate::node::control::figures::Lines;
-use crate::node::control::statistic::{Statistic, counter, gauge};
 use crate::node::ring::members::RingState;
 use crate::node::ring::ordered::roll::Names;
 use crate::ordered::{GroupStatus, Status};
 use crate::runtime::shared::Shared;
+use crate::statistic::{Statistic, counter, gauge};
 
 /// The statistics of this node's groups.
 pub(in crate::node) fn rows(status: &Status) -> [Statistic; 14] {

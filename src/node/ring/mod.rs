@@ -27,6 +27,7 @@ mod room;
 pub mod secret;
 pub mod settle_waiters;
 pub(super) mod settling;
+pub(super) mod statistics;
 pub mod status;
 pub mod survey;
 pub(super) mod upstream_rules;

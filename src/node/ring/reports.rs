@@ -2,8 +2,8 @@
 //!
 //! Lives here: sums over the cores, and their lines. Not here: figures of other nodes (`survey`, `status`).
 
+use super::statistics;
 use super::survey::{dirty_count, link_state};
-use crate::cluster::Figures;
 use crate::cluster::handoff::hints::Account;
 use crate::cluster::links::LinkState;
 use crate::cluster::view::{PeerId, View};
@@ -13,6 +13,7 @@ use crate::node::control::figures::Lines;
 use crate::node::options::Options;
 use crate::placement::OwnersCache;
 use crate::runtime::core::Core;
+use crate::runtime::shared::stats::RingFigures;
 
 /// `stats ring`: the member table.
 pub fn stats_ring(view: &View, options: &Options) -> Lines {
@@ -60,19 +61,7 @@ pub fn stats_peers(view: &View, cores: &Cores) -> Lines {
         put("protocol", agreed.map_or("unknown".into(), |(_, protocol)| protocol.to_string()));
         put("copies_too_long", cores.iter().map(|core| core.copies_too_long).sum::<u64>().to_string());
     }
-    let mut sum =
-        |name: &str, part: fn(&Snapshot) -> u64| lines.push((name.into(), snapshots.iter().map(part).sum::<u64>().to_string()));
-    sum("commands_forwarded", |core| core.figures.forwarded);
-    sum("commands_served", |core| core.figures.served);
-    sum("copies_sent", |core| core.figures.copies_sent);
-    sum("copies_taken", |core| core.figures.copies_taken);
-    sum("keys_consulted", |core| core.figures.consulted);
-    sum("copies_repaired", |core| core.figures.repaired);
-    sum("conflicts", |core| core.figures.conflicts);
-    sum("commands_failed", |core| core.figures.failed);
-    sum("requests_sent", |core| core.sent);
-    sum("links_lost", |core| core.lost);
-    sum("operations", |core| core.operations as u64);
+    lines.extend(statistics::traffic_rows(&totals(&snapshots)).map(|row| row.line("")));
     lines
 }
 
@@ -87,25 +76,12 @@ pub fn stats_handoff(view: &View, cores: &Cores) -> Lines {
         let mut put = |name: &str, value: String| lines.push((format!("{index}:{name}"), value));
         put("id", node.entry.id.as_str().into());
         put("pending", account.pending.to_string());
-        put("created", account.created.to_string());
-        put("replayed", account.replayed.to_string());
-        put("superseded", account.superseded.to_string());
-        put("expired", account.expired.to_string());
-        put("degraded", account.degraded.to_string());
-        put("rerouted", account.rerouted.to_string());
+        statistics::hint_rows(&account).iter().for_each(|row| put(row.name, row.value.to_string()));
         put("dirty_partitions", dirty_count(cores.iter().map(|core| core.dirty.into())).to_string());
         put("oldest_ms", cores.iter().map(|core| core.oldest_ms).max().unwrap_or(0).to_string());
     }
-    lines.push(("hint_bytes".into(), snapshots.iter().map(|core| core.hint_bytes).sum::<usize>().to_string()));
-    let mut sum = |name: &str, part: fn(&Figures) -> u64| {
-        lines.push((name.into(), snapshots.iter().map(|core| part(&core.figures)).sum::<u64>().to_string()));
-    };
-    sum("repair_rounds", |figures| figures.repair_rounds);
-    sum("repair_stale_found", |figures| figures.repair_stale_found);
-    sum("repair_restored", |figures| figures.repair_restored);
-    lines.push(("items_streamed".into(), snapshots.iter().map(|core| core.figures.streamed).sum::<u64>().to_string()));
-    lines.push(("listed_by_others".into(), snapshots.iter().map(|core| core.missing).sum::<usize>().to_string()));
-    lines.push(("synced".into(), if snapshots.iter().all(|core| core.all_leases) { "yes" } else { "no" }.into()));
+    lines.extend(statistics::handoff_rows(&totals(&snapshots)).map(|row| row.line("")));
+    lines.push(("synced".into(), if snapshots.iter().all(|core| core.totals.synced == 1) { "yes" } else { "no" }.into()));
     lines
 }
 
@@ -188,14 +164,8 @@ pub fn stats_where(view: &View, cores: &Cores, options: &Options, key: &[u8]) ->
 
 /// What one core knows of the ring.
 struct Snapshot {
-    hint_bytes: usize,
-    all_leases: bool,
-    missing: usize,
-    figures: Figures,
+    totals: RingFigures,
     nodes: Vec<NodeSnapshot>,
-    operations: usize,
-    sent: u64,
-    lost: u64,
 }
 
 impl Snapshot {
@@ -252,14 +222,9 @@ fn snapshot(core: &mut Core) -> Option<Snapshot> {
         node.away += u32::from(link.state.is_away());
         node.waiting += link.outstanding;
     }
-    Some(Snapshot {
-        hint_bytes: cluster.hints.bytes(),
-        all_leases: cluster.leases.has_all(at),
-        missing: cluster.leases.missing_count(),
-        figures: cluster.figures,
-        nodes,
-        operations: cluster.operations(),
-        sent: cluster.requests.sent,
-        lost: cluster.links.lost,
-    })
+    Some(Snapshot { totals: RingFigures::of(cluster, at), nodes })
+}
+
+fn totals(snapshots: &[Snapshot]) -> Vec<RingFigures> {
+    snapshots.iter().map(|core| core.totals).collect()
 }

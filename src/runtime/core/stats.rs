@@ -57,15 +57,7 @@ fn take(snapshot: &mut Snapshot, context: &Context) {
 }
 
 fn take_ring(snapshot: &mut Snapshot, cluster: &Cluster, context: &Context) {
-    snapshot.ring = RingFigures {
-        figures: cluster.figures,
-        requests_sent: cluster.requests.sent,
-        links_lost: cluster.links.lost,
-        operations: cluster.operations() as u64,
-        hint_bytes: cluster.hints.bytes() as u64,
-        missing: cluster.leases.missing_count() as u64,
-        synced: u64::from(cluster.leases.has_all(context.at)),
-    };
+    snapshot.ring = RingFigures::of(cluster, context.at);
     let members = cluster.view.peers_count().min(snapshot.peers.len());
     for (index, peer) in snapshot.peers.iter_mut().enumerate().take(members) {
         let (id, target) = (PeerId(index as u16), cluster.hints.target(PeerId(index as u16)));

@@ -18,11 +18,12 @@ use std::sync::atomic::{AtomicU64, fence};
 
 use super::disk_watermarks::Watermarks;
 use crate::cluster::handoff::hints::Account;
-use crate::cluster::{Figures, TransferFigures};
+use crate::cluster::{Cluster, Figures, TransferFigures};
 use crate::engine::{Statistics, flash};
 use crate::latency::{Histogram, KINDS};
 use crate::limits;
 use crate::metrics::Counters;
+use crate::time::Monotonic;
 
 /// One core's statistics about another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,6 +67,20 @@ pub struct RingFigures {
     pub missing: u64,
     /// 1 while every other node has reported that it holds nothing for this one.
     pub synced: u64,
+}
+
+impl RingFigures {
+    pub(crate) fn of(cluster: &Cluster, at: Monotonic) -> Self {
+        Self {
+            figures: cluster.figures,
+            requests_sent: cluster.requests.sent,
+            links_lost: cluster.links.lost,
+            operations: cluster.operations() as u64,
+            hint_bytes: cluster.hints.bytes() as u64,
+            missing: cluster.leases.missing_count() as u64,
+            synced: u64::from(cluster.leases.has_all(at)),
+        }
+    }
 }
 
 /// The contents of a board.

@@ -18,7 +18,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use crate::latency::{self, Histogram};
-use crate::node::control::statistic::Statistic;
+use crate::statistic::Statistic;
 
 /// Labels of a sample.
 pub type Labels = Vec<(&'static str, String)>;
@@ -89,14 +89,16 @@ impl Families {
         self.0.push(Family { name: name.into(), kind, help, samples: vec![(labels, value)] });
     }
 
-    /// Adds a sample for each row, with `prefix` before its name. Prometheus wants times in seconds, so microseconds are converted.
+    /// Adds a sample for each row, with `prefix` before its name. Prometheus wants times in seconds, so other units are converted.
     pub(in crate::node) fn put_rows(&mut self, prefix: &str, labels: &Labels, rows: &[Statistic]) {
-        for &Statistic { name, is_counter, help, value } in rows {
+        for &Statistic { metric, is_counter, help, value, .. } in rows {
             let kind = if is_counter { Kind::Counter } else { Kind::Gauge };
-            match name.strip_suffix("_us") {
-                Some(name) => self.put(&format!("{prefix}{name}_seconds"), kind, help, labels.clone(), value as f64 / 1e6),
-                None => self.put(&format!("{prefix}{name}"), kind, help, labels.clone(), value),
-            }
+            let (name, value) = match metric.rsplit_once('_') {
+                Some((stem, "us")) => (format!("{prefix}{stem}_seconds"), Value::Real(value as f64 / 1e6)),
+                Some((stem, "ms")) => (format!("{prefix}{stem}_seconds"), Value::Real(value as f64 / 1e3)),
+                _ => (format!("{prefix}{metric}"), Value::Count(value)),
+            };
+            self.put(&name, kind, help, labels.clone(), value);
         }
     }
 

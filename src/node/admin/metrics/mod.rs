@@ -18,6 +18,7 @@ use crate::latency;
 use crate::metrics::ROWS;
 use crate::node::control::figures;
 use crate::node::flash::statistics::FlashFigures;
+use crate::node::ring::statistics as ring;
 use crate::node::start::host;
 use crate::node::statistics::{Facts, peer_total};
 use crate::node::users::figures::Counts;
@@ -153,40 +154,13 @@ fn put_latencies(families: &mut Families, snapshots: &[Snapshot]) {
 }
 
 fn put_ring(families: &mut Families, view: &View, snapshots: &[Snapshot]) {
-    let sum = |part: fn(&Snapshot) -> u64| snapshots.iter().map(part).sum::<u64>();
-    let mut counter = |name: &str, help: &str, labels: Labels, value: u64| families.put(name, Counter, help, labels, value);
-    let direction = |word: &str| vec![("direction", word.to_string())];
-    counter("pbcache_forwarded", "Commands sent on to another node", vec![], sum(|core| core.ring.figures.forwarded));
-    counter("pbcache_served", "Commands of other nodes executed here", vec![], sum(|core| core.ring.figures.served));
-    let copies = "Replicas of items sent to other nodes and received from them";
-    counter("pbcache_copies", copies, direction("sent"), sum(|core| core.ring.figures.copies_sent));
-    counter("pbcache_copies", copies, direction("taken"), sum(|core| core.ring.figures.copies_taken));
-    counter("pbcache_consulted", "Keys asked of other nodes before a command", vec![], sum(|core| core.ring.figures.consulted));
-    counter(
-        "pbcache_repairs",
-        "Replicas renewed because a read found them old",
-        vec![],
-        sum(|core| core.ring.figures.repaired),
-    );
-    let conflicts = "Writes that met something newer elsewhere and started again";
-    counter("pbcache_conflicts", conflicts, vec![], sum(|core| core.ring.figures.conflicts));
-    let failed = "Commands answered with an error because no node could be reached";
-    counter("pbcache_unreachable", failed, vec![], sum(|core| core.ring.figures.failed));
-    let repair = "Times that a core began to compare its items with the other owners";
-    counter("pbcache_repair_rounds", repair, vec![], sum(|core| core.ring.figures.repair_rounds));
-    let stale = "Items that an owner had in an older version though nobody knew: any is a fault of pbcache";
-    counter("pbcache_repair_stale_found", stale, vec![], sum(|core| core.ring.figures.repair_stale_found));
-    let restored = "Items that one of two owners did not have, and got again";
-    counter("pbcache_repair_restored", restored, vec![], sum(|core| core.ring.figures.repair_restored));
-    let streamed = "Items of dirty partitions sent";
-    counter("pbcache_items_streamed", streamed, vec![], sum(|core| core.ring.figures.streamed));
-    counter("pbcache_peer_requests", "Requests sent to other nodes", vec![], sum(|core| core.ring.requests_sent));
-    counter("pbcache_links_lost", "Links to other nodes that were lost", vec![], sum(|core| core.ring.links_lost));
-    let mut gauge = |name: &str, help: &str, value: u64| families.put(name, Gauge, help, vec![], value);
-    gauge("pbcache_operations", "Commands under way in which other nodes have a part", sum(|core| core.ring.operations));
-    gauge("pbcache_hint_bytes", "Bytes of hints for other nodes", sum(|core| core.ring.hint_bytes));
-    gauge("pbcache_missing", "Keys that other nodes have announced as missing here", sum(|core| core.ring.missing));
-    gauge("pbcache_ring_nodes", "Nodes of the ring as this one knows it", view.nodes.len() as u64);
+    let cores: Vec<_> = snapshots.iter().map(|core| core.ring).collect();
+    for row in [&ring::traffic_rows(&cores)[..], &ring::handoff_rows(&cores)].concat() {
+        // Both directions of replicas share one metric.
+        let direction = row.name.strip_prefix("copies_").filter(|_| row.metric == "copies");
+        families.put_rows("pbcache_", &direction.map(|word| ("direction", word.into())).into_iter().collect(), &[row]);
+    }
+    families.put("pbcache_ring_nodes", Gauge, "Nodes of the ring as this one knows it", vec![], view.nodes.len() as u64);
 }
 
 fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[Snapshot]) {
@@ -209,18 +183,8 @@ fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[S
         gauge("pbcache_dirty_partitions", dirty, total.dirty.into());
         let differs = facts.shares_view(view, &total) == Some(false);
         gauge("pbcache_peer_view_differs", "1 while this node has another member list", u64::from(differs).into());
-        let events = [
-            ("created", total.hints.created),
-            ("replayed", total.hints.replayed),
-            ("superseded", total.hints.superseded),
-            ("expired", total.hints.expired),
-            ("degraded", total.hints.degraded),
-            ("rerouted", total.hints.rerouted),
-        ];
-        for (event, count) in events {
-            let mut labels = labels();
-            labels.push(("event", event.into()));
-            families.put("pbcache_hints", Counter, "What became of hints for this node", labels, count);
+        for row in ring::hint_rows(&total.hints) {
+            families.put_rows("pbcache_", &[labels(), vec![("event", row.name.into())]].concat(), &[row]);
         }
     }
 }
@@ -259,15 +223,9 @@ fn put_scripts(families: &mut Families, scripts: &Scripts) {
 
 fn put_jobs(families: &mut Families, services: &crate::runtime::shared::services::Services) {
     for (job, counts) in services.jobs.list() {
-        for (name, help, count) in counts.counters() {
-            families.put(&format!("pbcache_job_{name}"), Counter, help, vec![("job", job.to_string())], count);
-        }
+        families.put_rows("pbcache_job_", &vec![("job", job.to_string())], &counts.rows());
     }
-    for (name, help, count) in services.conflicts.counts() {
-        families.put(&format!("pbcache_{name}"), Counter, help, vec![], count);
-    }
-    let (name, help, count) = services.conflicts.unresolved();
-    families.put(&format!("pbcache_{name}"), Gauge, help, vec![], count);
+    families.put_rows("pbcache_", &vec![], &services.conflicts.rows());
 }
 
 fn put_users(families: &mut Families, counts: Counts) {
