@@ -24,19 +24,19 @@ one_core() {
     table --valkey "$(at valkey-server)" --redis "$(at redis-server)" \
         --sections small,protocols,commands,large,keys,connections,memory,scripts,tls,rights
 }
-first_request() { "$here/first_request.py" pbcache redis-server --rounds 9; }
+first_request() { "$here/parts/first_request.py" pbcache redis-server --rounds 9; }
 several_keys() {
     compare --protocol resp -- "pbcache -t 2 $address" "redis-server --port {port} --bind 127.0.0.1 --save ''" &&
-        "$here/several_keys.py" pbcache redis-server --rounds 3
+        "$here/parts/several_keys.py" pbcache redis-server --rounds 3
 }
-jobs() { "$here/jobs.py" pbcache redis-server --rounds 3 && "$here/jobs.py" pbcache redis-server --rounds 5 --cores 4 --only BullMQ; }
-other_clients() { "$here/other_clients.py" --rounds 3 && "$here/other_clients.py" --rounds 3 --cores 8; }
-collections() { "$here/collection_memory.py" --pbcache pbcache --elements 1000000 && "$here/footprint.py" --pbcache pbcache; }
+jobs() { "$here/parts/jobs.py" pbcache redis-server --rounds 3 && "$here/parts/jobs.py" pbcache redis-server --rounds 5 --cores 4 --only BullMQ; }
+other_clients() { "$here/parts/other_clients.py" --rounds 3 && "$here/parts/other_clients.py" --rounds 3 --cores 8; }
+collections() { "$here/collection_memory.py" --pbcache pbcache --elements 1000000 && "$here/parts/footprint.py" --pbcache pbcache; }
 misses() {
     loadgen misses --trace="${TRACES:?name the folder of the traces}"/{orm-busy,orm-night,web07}.trace.xz --limit 500000 --shares 3,10,30 -- \
         'pbcache -t 1 -l 127.0.0.1 -p {port} --admin_port 0 -I 2m -m {mib}' 'memcached -t 1 -l 127.0.0.1 -p {port} -u nobody -I 2m -m {mib}'
 }
-flash() { "$here/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1; }
+flash() { "$here/parts/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1; }
 epoll() {
     compare -- "pbcache -t 2 $address --io epoll" "pbcache -t 2 $address --io io_uring" "memcached -t 2 $address -U 0 -u nobody"
 }
@@ -45,14 +45,14 @@ modes() {
         "pbcache -t 8 $address --durability everysec --data_dir $scratch/{port}"
 }
 ring() {
-    "$here/ring_cost.py" pbcache loadgen --twemproxy nutcracker --clients &&
-        "$here/ring_cost.py" pbcache loadgen --twemproxy nutcracker --cores 8 --rounds 3
+    "$here/parts/ring_cost.py" pbcache loadgen --twemproxy nutcracker --clients &&
+        "$here/parts/ring_cost.py" pbcache loadgen --twemproxy nutcracker --cores 8 --rounds 3
 }
-ring_size() { "$here/ring_size.py" pbcache; }
-disk() { "$here/durability.py" "$(at pbcache)" "$(at loadgen)" "$(at redis-server)" --rounds 5 --seconds 1; }
-ordered() { "$here/ordered.py" "$(at pbcache)" "$(at loadgen)" "$(at etcd)" "$(at redis-server)" --rounds 3; }
-long_answers() { "$here/long_answers.py" "$(at pbcache)"; }
-transfer() { "$here/transfer.py" "$(at pbcache)" "$(at redis-server)" --rounds 3; }
+ring_size() { "$here/parts/ring_size.py" pbcache; }
+disk() { "$here/parts/durability.py" "$(at pbcache)" "$(at loadgen)" "$(at redis-server)" --rounds 5 --seconds 1; }
+ordered() { "$here/parts/ordered.py" "$(at pbcache)" "$(at loadgen)" "$(at etcd)" "$(at redis-server)" --rounds 3; }
+long_answers() { "$here/parts/long_answers.py" "$(at pbcache)"; }
+transfer() { "$here/parts/transfer.py" "$(at pbcache)" "$(at redis-server)" --rounds 3; }
 
 if [[ $# == 0 || $1 == -* ]]; then
     sed --quiet '2,/^set /s/^# \?//p' "$0"

@@ -65,7 +65,7 @@ pub enum Action {
     /// Serve as the floor: a bare io_uring server that answers bytes with bytes
     #[command(hide = true)]
     Echo(Echo),
-    /// Write to an ordered database, to Redis with WAIT or to etcd, for benches/ordered.py
+    /// Write to an ordered database, to Redis with WAIT or to etcd, for benches/parts/ordered.py
     #[command(hide = true)]
     Puts(crate::puts::Puts),
 }

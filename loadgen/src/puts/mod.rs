@@ -2,7 +2,7 @@
 //!
 //! One thread, and a connection for each client. Keys have 16 bytes and values 100. A refused write ends the run with an error.
 //!
-//! Lives here: the loop, RESP, and the line of JSON for `benches/ordered.py`. Not here: etcd's protocol (`grpc`), servers and their CPU time.
+//! Lives here: the loop, RESP, and the line of JSON for `benches/parts/ordered.py`. Not here: etcd's protocol (`grpc`), servers and their CPU time.
 
 mod grpc;
 

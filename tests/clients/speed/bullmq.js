@@ -1,4 +1,4 @@
-// BullMQ's part in `benches/jobs.py`: queues JOBS numbers, and prints the seconds from the first job to the last, and their sum.
+// BullMQ's part in `benches/parts/jobs.py`: queues JOBS numbers, and prints the seconds from the first job to the last, and their sum.
 const { Queue, Worker } = require("bullmq");
 
 const count = Number(process.env.JOBS);

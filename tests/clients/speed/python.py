@@ -1,4 +1,4 @@
-"""The part of Celery or rq in `benches/jobs.py`: queues JOBS numbers, and prints the seconds from the first job to the last, and their sum.
+"""The part of Celery or rq in `benches/parts/jobs.py`: queues JOBS numbers, and prints the seconds from the first job to the last, and their sum.
 
 Neither worker forks, so that the server has the largest share in a job's time.
 """

@@ -1,4 +1,4 @@
-# Sidekiq's part in `benches/jobs.py`, loaded by its worker: queues JOBS numbers, and prints the seconds from the first job to the last,
+# Sidekiq's part in `benches/parts/jobs.py`, loaded by its worker: queues JOBS numbers, and prints the seconds from the first job to the last,
 # and their sum.
 JOBS = ENV["JOBS"].to_i
 Redis.silence_deprecations = true

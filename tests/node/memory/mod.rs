@@ -234,7 +234,7 @@ fn status_kib(server: &Server, name: &str) -> usize {
     status.split_once(&format!("{name}:")).unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// Bounds of several times what `benches/footprint.py` prints. Code is left out: its size depends on the build.
+/// Bounds of several times what `benches/parts/footprint.py` prints. Code is left out: its size depends on the build.
 #[test]
 fn an_idle_node_its_cores_and_its_connections_take_little_memory() {
     // Where huge pages are `always` on, stacks and heaps may get them.

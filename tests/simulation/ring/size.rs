@@ -8,7 +8,7 @@
 //!
 //! Time and memory grow with cores times the square of the nodes. With `--nocapture`, each step prints a line.
 //!
-//! Lives here: this run. Not here: small rings under random faults (`ring`), real nodes (`benches/ring_size.py`).
+//! Lives here: this run. Not here: small rings under random faults (`ring`), real nodes (`benches/parts/ring_size.py`).
 
 use std::time::Instant;
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What does the flash tier keep and cost, beside memcached with extstore and the same memory?
 
-    benches/flash.py PBCACHE LOADGEN MEMCACHED [--folder DIR] [--only kept,cold,hot,latency,writes,kill]
+    benches/parts/flash.py PBCACHE LOADGEN MEMCACHED [--folder DIR] [--only kept,cold,hot,latency,writes,kill]
 
 Servers run on the first CPU with one worker, and the load has the last CPU. Keys have 16 bytes and values 4 KiB, over the text protocol.
 Servers take turns; a ratio is the median of the rounds' ratios. CPU time is that of all threads of the process.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Where is the resident memory of a node, and how many items does it hold for it, beside memcached?
 
-    benches/footprint.py --pbcache target/release/pbcache [--memcached memcached]
+    benches/parts/footprint.py --pbcache target/release/pbcache [--memcached memcached]
 
 KiB by /proc/PID/smaps, with one core and `-m 100`: idle, with 100,000 items, and full; keys have 16 bytes. Then the growth for each further
 core and for each idle connection, without the kernel's sockets. Pages of the program and of libraries are the page cache's, and shared.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """How fast do import and export move keys, how far does `--follow` lag, and how long does its switch pause the writers?
 
-    benches/transfer.py PBCACHE REDIS_SERVER [--keys 1000000] [--rate 50000] [--rounds 5] [--cores 1]
+    benches/parts/transfer.py PBCACHE REDIS_SERVER [--keys 1000000] [--rate 50000] [--rounds 5] [--cores 1]
 
 The source has strings of 100 bytes, every second one with a deadline. Each round times Redis loading its own file, then an import of that
 file and an export, while another client pings the node. The lag is the time from a SET at the source until a GET at the node sees it.

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from other_clients import CPUS, Layout, program_path, serve
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = ROOT / "tests/clients/speed"
 
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What does a write in strict order cost, beside etcd and beside Redis with WAIT?
 
-    benches/ordered.py PBCACHE LOADGEN ETCD REDIS_SERVER [--folder DIR] [--only etcd,redis,thread]
+    benches/parts/ordered.py PBCACHE LOADGEN ETCD REDIS_SERVER [--folder DIR] [--only etcd,redis,thread]
 
 Each system has three nodes on this machine, which share its CPUs with the client. Keys have 16 bytes and values 100.
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What do eight readers of a hash of 50 MB cost a ring of two nodes, and another client?
 
-    benches/long_answers.py PROGRAM
+    benches/parts/long_answers.py PROGRAM
 
 Tells the answers that were whole, the rise of each node's peak resident memory, and the misses and latencies of a client that reads a short
 value of the same core meanwhile. Would change our mind: a wrong answer, a miss, or more than a few MB.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """What does the disk cost, beside a node without one and beside redis-server on the same disk?
 
-    benches/durability.py PBCACHE LOADGEN REDIS_SERVER [--before OLDER_PBCACHE] [--folder DIR] [--only cpu,always,space,restart]
+    benches/parts/durability.py PBCACHE LOADGEN REDIS_SERVER [--before OLDER_PBCACHE] [--folder DIR] [--only cpu,always,space,restart]
 
 Servers have one core on the first CPU, and the load has the last CPU. Keys have 16 bytes and values 100, over RESP and 50 connections.
 Servers take turns; a ratio is the median of the rounds' ratios. CPU time is that of all threads of the process, the io_uring's workers
