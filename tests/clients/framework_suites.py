@@ -94,6 +94,7 @@ class Suite(NamedTuple):
                 certificates.issue(folder, "first")
             with arrangement(command, options.replace("FOLDER", folder)) as worker_port:
                 extra = {"SERVER": server, "APP_PORT": PORTS[0], "WORKER_PORT": worker_port, "FOLDER": folder, "NODE_PATH": NODE_PATH}
+                extra["PYTHONPATH"] = HERE
                 return lines(run([INTERPRETERS[script.suffix], str(script)], extra={name: str(value) for name, value in extra.items()}))
 
 
@@ -103,21 +104,21 @@ SUITES = {
     "node web": Suite("node/web.js"),
     "celery": Suite("celery_jobs.py"),
     "rq": Suite("rq_jobs.py", ALL | TOGETHER),
-    "python queues": Suite("python_queues.py"),
-    "python caches": Suite("python_caches.py"),
-    "python web": Suite("python_web.py"),
+    "python queues": Suite("python/python_queues.py"),
+    "python caches": Suite("python/python_caches.py"),
+    "python web": Suite("python/python_web.py"),
     "cluster": Suite(
-        "cluster_clients.py", {"a ring": ring}, redis_cluster,
+        "python/cluster_clients.py", {"a ring": ring}, redis_cluster,
         "--redis_cluster even", "--cluster-enabled yes --cluster-config-file FOLDER/{port}.conf",
     ),
     # A failover of Redis may lose acknowledged writes.
     "sentinel": Suite(
-        "sentinel_clients.py", {"a ring": partial(ring, redundancy=3)}, None,
+        "python/sentinel_clients.py", {"a ring": partial(ring, redundancy=3)}, None,
         "--redis_sentinel mymaster --redis_sentinel_port 2{port} --drain_delay 120",
     ),
-    "passwords": Suite("password_clients.py", options="--users_file FOLDER/users.acl", redis_options="--aclfile FOLDER/users.acl"),
+    "passwords": Suite("python/password_clients.py", options="--users_file FOLDER/users.acl", redis_options="--aclfile FOLDER/users.acl"),
     "tls": Suite(
-        "tls_clients.py", LONE, lone, "--tls only --tls_cert FOLDER/server.pem --tls_key FOLDER/server.key",
+        "python/tls_clients.py", LONE, lone, "--tls only --tls_cert FOLDER/server.pem --tls_key FOLDER/server.key",
         "--port 0 --tls-port {port} --tls-auth-clients no --tls-cert-file FOLDER/server.pem --tls-key-file FOLDER/server.key",
     ),
 }

@@ -4,7 +4,7 @@
     NODE_PATH=target/clients/npm/node_modules target/clients/venv/bin/python tests/clients/locks.py PBCACHE [--seconds N]
 
 The libraries are redis-py's Lock, redlock, and node-redisson, a port of Redisson's RLock with its scripts. All run at once, each with
-locks of its own. Their holders (`lock_holders.py`, `node/lock-holders.js`) print a line for each tenure, by the machine's monotonic clock:
+locks of its own. Their holders (`python/lock_holders.py`, `node/lock-holders.js`) print a line for each tenure, by the machine's monotonic clock:
 
     asked ...... granted |======= tenure =======| about to release, or the end of the lease, counted from `asked`
 
@@ -31,7 +31,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 HOLDERS = {
-    "redis-py": [sys.executable, HERE / "lock_holders.py"],
+    "redis-py": [sys.executable, HERE / "python" / "lock_holders.py"],
     "redlock": ["node", HERE / "node" / "lock-holders.js", "redlock"],
     "node-redisson": ["node", HERE / "node" / "lock-holders.js", "redisson"],
 }

@@ -78,7 +78,7 @@ SUITES = {
     "django": django,
     "django-redis": django_redis,
     "arq": earlier("arq_jobs.py"),
-    "rq restarts": lambda: python("rq_restarts.py", REDIS_PORT),
+    "rq restarts": lambda: python("python/rq_restarts.py", REDIS_PORT, extra={"PYTHONPATH": str(HERE)}),
     "node-redis": lambda: node("redis.js", REDIS_PORT),
     "ioredis": lambda: node("ioredis.js", REDIS_PORT),
     "connect-redis": lambda: node("connect-redis.js", REDIS_PORT),

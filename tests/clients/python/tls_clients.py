@@ -104,7 +104,7 @@ def no_request_fails_while_certificates_change():
         before = dict(sums)
         becomes(lambda: faults or [key for key in sums if sums[key] < before[key] + 2], [])
 
-    words = ["node", Path(__file__).parent / "node/tls.js", AUTHORITY]
+    words = ["node", Path(__file__).parents[1] / "node/tls.js", AUTHORITY]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as ioredis:
         clients, faults, is_over = counters(ioredis), [], threading.Event()
         sums = dict.fromkeys(clients, 0)

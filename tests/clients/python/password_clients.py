@@ -59,7 +59,7 @@ def redis_cli_logs_in():
 
 @case
 def bullmq_and_node_redis_log_in():
-    same(output("node", Path(__file__).parent / "node/password.js", PASSWORD=PASSWORDS["jobs"]).split(), ["42", "jobs"])
+    same(output("node", Path(__file__).parents[1] / "node/password.js", PASSWORD=PASSWORDS["jobs"]).split(), ["42", "jobs"])
 
 
 if IS_PBCACHE:

@@ -17,7 +17,7 @@ import redis.sentinel
 from application import APP_PORT, WORKER_PORT, becomes
 from cases import case, run, same
 
-HERE = Path(__file__).resolve().parent
+CLIENTS = Path(__file__).resolve().parents[1]
 PASSWORD = "a-password-for-the-data"
 NODES = {port: redis.Redis("127.0.0.1", port, password=PASSWORD, decode_responses=True) for port in range(APP_PORT, WORKER_PORT + 1)}
 SENTINELS = [("127.0.0.1", int(f"2{port}")) for port in NODES]
@@ -40,7 +40,7 @@ def write_in_python(protocol):
 
 
 def write_in_node(name):
-    words = ["node", HERE / "node" / "sentinel.js", name, PASSWORD, *(str(port) for _, port in SENTINELS)]
+    words = ["node", CLIENTS / "node" / "sentinel.js", name, PASSWORD, *(str(port) for _, port in SENTINELS)]
     child = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
     CHILDREN.append(child)
     for line in child.stdout:
@@ -72,7 +72,7 @@ def take_master():
 
 @case
 def clients_find_the_master_without_a_password():
-    rules = re.search(r"^user sentinel (.*)$", (HERE.parents[1] / "docs" / "sentinel.md").read_text(), re.MULTILINE)[1]
+    rules = re.search(r"^user sentinel (.*)$", (CLIENTS.parents[1] / "docs" / "sentinel.md").read_text(), re.MULTILINE)[1]
     first = redis.Redis("127.0.0.1", APP_PORT)
     first.execute_command("ACL", "SETUSER", "sentinel", *rules.split())
     first.config_set("requirepass", PASSWORD)

@@ -36,7 +36,7 @@ def spreading():
 
 def foreign(interpreter, script, name):
     with spreading():
-        words = [interpreter, Path(__file__).parent / script, name, str(KEYS)]
+        words = [interpreter, Path(__file__).parents[1] / script, name, str(KEYS)]
         text = subprocess.run(words, stdout=subprocess.PIPE, text=True, timeout=2 * PATIENCE_S, check=True).stdout
         same(text.split(), [f"{number}/{number + 1}" for number in range(KEYS)])
 
