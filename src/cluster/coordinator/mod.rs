@@ -41,7 +41,6 @@ use self::records::Obstacle;
 use super::drain::Drain;
 use super::flash::commands::Verdict;
 use super::links::{LinkId, Reach};
-use super::mistakes::planted;
 use super::near_cache::invalidation;
 use super::replication::fetch::{self, Fetched};
 use super::reply::{self, reject, with_command, with_plain_key};
@@ -466,8 +465,8 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
 /// same version as its stand-in. So the stand-in routes the request again, with the later ones, which must not overtake it.
 fn coordinate_or_yield(turn: &mut Turn<'_>, id: OperationId) {
     let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return };
-    let has_moved = !matches!(direct(turn, hash, hops), Direction::Me) && !planted!(turn.cluster.options, StandInFinishes);
-    if has_moved && turn.cluster.operations.withdraw_from(id) { advance(turn, id) } else { coordinate(turn, id) }
+    let has_moved = !matches!(direct(turn, hash, hops), Direction::Me);
+    if has_moved && reads::abandon(turn, id) { advance(turn, id) } else { coordinate(turn, id) }
 }
 
 /// Fetches the key from the peers that may have a newer version, or an item that is absent here. True if there are none.

@@ -1,4 +1,4 @@
-//! Places or forwards a plain get, whose key's first owner was looked up for its whole batch.
+//! Places or forwards a plain get, whose key's first owner the caller has looked up.
 //!
 //! ```text
 //!   first owner:  this node     --> place: this core, another core, or an operation

@@ -96,7 +96,7 @@ impl ReplyWriter<'_> {
                 return;
             }
         }
-        protocol::encode(framing, key.bytes, &found.map_or(Reply::NotFound, |item| Reply::Item(*item)), scratch);
+        protocol::encode_read(framing, key.bytes, found, scratch);
         self.put(id, stamp, scratch);
     }
 }
