@@ -14,6 +14,7 @@ use slab::Slab;
 
 use super::Pump;
 use super::driver::Delay;
+use super::flash::ReadPolling;
 use crate::disk::{Action, Fault};
 use crate::engine::flash;
 use crate::runtime::core::disk::TICK;
@@ -30,6 +31,7 @@ pub(super) struct Transfers {
     jobs: Slab<Job>,
     /// The requests of the flash tier.
     pub asks: Slab<flash::Ask>,
+    pub polling: ReadPolling,
     /// Those that an injected fault keeps from the kernel.
     #[cfg(feature = "planted_faults")]
     pub held_asks: Vec<usize>,

@@ -1,6 +1,7 @@
 //! Submits the reads and writes of the flash tier, in the same `enter` as the turn's sends. On epoll, worker threads do them.
 //!
-//! Lives here: their submissions and completions. Not here: the requests (`engine::flash`), the workers (`core::flash`).
+//! Lives here: their submissions and completions, and the polling for a single read. Not here: the requests
+//! (`engine::flash`), the workers (`core::flash`).
 //! Unsafe lives here: submissions point into the blocks of requests, which `Transfers` keeps until their completions.
 
 use std::os::fd::AsRawFd;
@@ -12,6 +13,37 @@ use crate::engine::flash::{Action, Ask, Errno};
 use crate::runtime::os::flash_files::FlashFiles;
 use crate::runtime::os::uring::{Mark, Op};
 
+/// Decides whether a core polls for a read instead of sleeping.
+///
+/// On a virtual machine, a wake-up takes more than half as long as a fast disk's read. The core polls only for a read that is
+/// alone: with several in flight it has other work, and their wake-ups overlap.
+#[derive(Default)]
+pub(super) struct ReadPolling {
+    /// The start of the read that is the only request in flight.
+    since_ns: Option<u64>,
+    /// The last such read took less than `POLL_NS_MAX`. Polling for a slower disk would only waste CPU time.
+    is_disk_quick: bool,
+}
+
+impl ReadPolling {
+    fn on_submitted(&mut self, is_single_read: bool, ns: u64) {
+        self.since_ns = is_single_read.then_some(ns);
+    }
+
+    fn on_completed(&mut self, ns: u64) {
+        if let Some(since_ns) = self.since_ns.take() {
+            self.is_disk_quick = ns < since_ns + POLL_NS_MAX;
+        }
+    }
+
+    fn is_due(&self, ns: u64) -> bool {
+        self.is_disk_quick && self.since_ns.is_some_and(|since_ns| ns < since_ns + POLL_NS_MAX)
+    }
+}
+
+/// The longest polling for one read.
+const POLL_NS_MAX: u64 = 200_000;
+
 impl Pump {
     /// Submits the requests of this turn. Returns whether there is more to do at once.
     pub(super) fn submit_flash(&mut self) -> bool {
@@ -21,6 +53,8 @@ impl Pump {
         }
         while let Some(ask) = self.core.context.shard.engine.poll_flash() {
             if self.driver.uring().is_some() {
+                let is_single_read = self.transfers.asks.is_empty() && matches!(ask.action, Action::Read { .. });
+                self.transfers.polling.on_submitted(is_single_read && self.scheduling.has_own_cpu(), self.core.context.ns);
                 let index = self.transfers.asks.insert(ask);
                 self.push_flash(index);
             } else {
@@ -30,7 +64,7 @@ impl Pump {
         if self.core.context.shard.engine.has_flash_work() {
             self.arm_disk_tick();
         }
-        self.core.has_news_of_flash()
+        self.core.has_news_of_flash() || self.transfers.polling.is_due(self.core.context.ns)
     }
 
     fn push_flash(&mut self, index: usize) {
@@ -49,6 +83,7 @@ impl Pump {
 
     pub(super) fn handle_flash(&mut self, mark: Mark, result: i32) {
         let Some(ask) = self.transfers.asks.try_remove(mark.index() as usize) else { return };
+        self.transfers.polling.on_completed(self.core.context.ns);
         match -result {
             // These errors are not the disk's: see `handle_disk`.
             libc::EAGAIN | libc::EINTR | libc::ECANCELED => self.core.delegate_flash(ask),
@@ -65,5 +100,28 @@ fn submission(files: &FlashFiles, ask: &mut Ask) -> squeue::Entry {
             let write = opcode::Write::new(fd, blocks.as_ptr(), blocks.len() as u32);
             write.offset(offset).rw_flags(if *is_synced { libc::RWF_DSYNC } else { 0 }).build()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_core_polls_briefly_for_a_single_read_of_a_quick_disk() {
+        let mut polling = ReadPolling::default();
+        let mut read = |is_single: bool, duration_ns: u64| {
+            polling.on_submitted(is_single, 0);
+            let polls = polling.is_due(0);
+            assert!(!polling.is_due(POLL_NS_MAX));
+            polling.on_completed(duration_ns);
+            assert!(!polling.is_due(0));
+            polls
+        };
+        assert!(!read(true, 1), "the disk is unknown");
+        assert!(!read(false, POLL_NS_MAX), "a read among others is not polled, and says nothing of the disk");
+        assert!(read(true, POLL_NS_MAX));
+        assert!(!read(true, 1), "the last read was slow");
+        assert!(read(true, 1));
     }
 }

@@ -46,6 +46,11 @@ impl Scheduling {
         }
     }
 
+    /// Whether no other core of the node needs this core's CPU.
+    pub fn has_own_cpu(&self) -> bool {
+        self.share_percent == 100
+    }
+
     /// Adapts the policy once per `PERIOD_NS`. Called in each turn; all other calls cost one comparison.
     #[inline]
     pub fn review(&mut self, ns: u64) {
