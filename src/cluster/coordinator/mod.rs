@@ -12,7 +12,7 @@
 //!   cross_core   routes keys of other cores               fast_path      coordinates a set as a plain request
 //!   reads        chooses the peers to read; read repair   false_misses   stops writes that would build on a false miss
 //!   records      deletes of records                       pins           requests at a node that a pin excludes
-//!   plain_gets   the same steps, inlined for a plain get
+//!   plain_gets   these steps, inlined for a plain get     stand_in       leaves requests to an owner that has returned
 //! ```
 //!
 //! A request is forwarded at most twice: from the client's node to the node that it considers the coordinator, and from there to
@@ -35,6 +35,7 @@ mod pins;
 pub(crate) mod plain_gets;
 pub(super) mod reads;
 pub(super) mod records;
+mod stand_in;
 
 use self::cross_core::Way;
 use self::records::Obstacle;
@@ -461,12 +462,11 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
     }
 }
 
-/// Continues a request that reads its peers once more. The key's coordinator may have returned meanwhile, and would build on the
-/// same version as its stand-in. So the stand-in routes the request again, with the later ones, which must not overtake it.
+/// Continues a request that must read its peers once more. If its key has another coordinator by now, routes it again.
 fn coordinate_or_yield(turn: &mut Turn<'_>, id: OperationId) {
     let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return };
     let has_moved = !matches!(direct(turn, hash, hops), Direction::Me);
-    if has_moved && reads::abandon(turn, id) { advance(turn, id) } else { coordinate(turn, id) }
+    if has_moved && stand_in::withdraw(turn, id) { advance(turn, id) } else { coordinate(turn, id) }
 }
 
 /// Fetches the key from the peers that may have a newer version, or an item that is absent here. True if there are none.

@@ -13,7 +13,6 @@ use arrayvec::ArrayVec;
 
 use super::cross_core;
 use crate::cluster::links::{LinkId, Reach};
-use crate::cluster::mistakes::planted;
 use crate::cluster::replication::commit;
 use crate::cluster::replication::send::{self, Destination};
 use crate::cluster::reply::with_plain_key;
@@ -142,11 +141,6 @@ pub(super) fn choose_peers(
         links.push((owner, link));
     }
     Some(links)
-}
-
-/// Abandons the reads of a request and of the later ones on its key, which then wait for a new route. False if that is too late.
-pub(super) fn abandon(turn: &mut Turn<'_>, id: OperationId) -> bool {
-    !planted!(turn.cluster.options, StandInFinishes) && turn.cluster.operations.withdraw_from(id)
 }
 
 /// Read repair: sends the local replica to the owners that were read and had an older version. Not needed if the command has just
