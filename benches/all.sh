@@ -36,7 +36,7 @@ misses() {
     loadgen misses --trace="${TRACES:?name the folder of the traces}"/{orm-busy,orm-night,web07}.trace.xz --limit 500000 --shares 3,10,30 -- \
         'pbcache -t 1 -l 127.0.0.1 -p {port} --admin_port 0 -I 2m -m {mib}' 'memcached -t 1 -l 127.0.0.1 -p {port} -u nobody -I 2m -m {mib}'
 }
-flash() { "$here/parts/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1; }
+flash() { "$here/parts/flash.py" "$(at pbcache)" "$(at loadgen)" "$(at memcached)" --seconds 1 --rounds 9; }
 epoll() {
     compare -- "pbcache -t 2 $address --io epoll" "pbcache -t 2 $address --io io_uring" "memcached -t 2 $address -U 0 -u nobody"
 }

@@ -6,7 +6,7 @@
 Servers run on the first CPU with one worker, and the load has the last CPU. Keys have 16 bytes and values 4 KiB, over the text protocol.
 Servers take turns; a ratio is the median of the rounds' ratios. CPU time is that of all threads of the process.
 extstore reads through the page cache, which lends it memory. So it is also measured while its file's pages are dropped every 20 ms;
-the dropping is not charged to it. Takes under six minutes on a disk that writes 200 MB/s, and 18 GB of disk for `kill`.
+the dropping is not charged to it. Takes about six minutes on a disk that writes 200 MB/s, and 18 GB of disk for `kill`.
 Would change our mind: a figure beyond the goal beside it.
 """
 
@@ -202,11 +202,15 @@ def cold(bench: Bench) -> None:
 
 
 def hot(bench: Bench) -> None:
-    """The node with a tier has cold values too, as it would in use. The hot keys are others, and their values have 100 bytes."""
+    """The node with a tier has cold values too, as it would in use. The hot keys are others, and their values have 100 bytes.
+
+    The other node gets as many keys, with short values: a smaller index would fit the processor's caches better.
+    """
     servers, keys = {"flash": bench.node(bench.options.file_mb), "none": bench.node(0)}, bench.options.items // 10
     short = "--key_size 20 --value_size 100"
+    servers["flash"].fill(bench.options.items)
+    servers["none"].fill(bench.options.items, "--value_size 20")
     for server in servers.values():
-        server.fill(bench.options.items)
         server.fill(keys, short)
 
     def measure(depth: int) -> None:
@@ -247,9 +251,9 @@ def latency(bench: Bench) -> None:
         "device": direct_read_us(probe, bench),
     })
     print("median of a cold get, us:", ", ".join(f"{name} {middle(rounds, name):.0f}" for name in [*servers, DROPPED]))
-    beyond = median(figures["pbcache"] - figures["device"] for figures in rounds)
-    print(f"the device's own read: {middle(rounds, 'device'):.0f} us; pbcache takes {beyond:.0f} us more (goal 30),",
-          f"and a get from memory takes {middle(rounds, 'memory'):.0f} us")
+    beyond = median(figures["pbcache"] - figures["memory"] - figures["device"] for figures in rounds)
+    print(f"the device's own read: {middle(rounds, 'device'):.0f} us; a get from memory: {middle(rounds, 'memory'):.0f} us;",
+          f"a cold get takes {beyond:.0f} us more than both together; goal at most 30")
     print_shares(servers)
 
 
