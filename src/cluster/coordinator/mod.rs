@@ -39,6 +39,7 @@ mod stand_in;
 
 use self::cross_core::Way;
 use self::records::Obstacle;
+use self::stand_in::Next;
 use super::drain::Drain;
 use super::flash::commands::Verdict;
 use super::links::{LinkId, Reach};
@@ -466,7 +467,11 @@ fn coordinate(turn: &mut Turn<'_>, id: OperationId) {
 fn coordinate_or_yield(turn: &mut Turn<'_>, id: OperationId) {
     let Some(&mut Operation { hash, hops, .. }) = turn.op(id) else { return };
     let has_moved = !matches!(direct(turn, hash, hops), Direction::Me);
-    if has_moved && stand_in::withdraw(turn, id) { advance(turn, id) } else { coordinate(turn, id) }
+    match stand_in::decide(turn, id, has_moved) {
+        Next::Coordinate => coordinate(turn, id),
+        Next::Route => advance(turn, id),
+        Next::Wait => try_at_next_tick(turn, id),
+    }
 }
 
 /// Fetches the key from the peers that may have a newer version, or an item that is absent here. True if there are none.
