@@ -6,12 +6,16 @@
 //!
 //! Lives here: rings of both programs. Not here: starting them (`nodes`).
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+
 use pbcache::call::batch::NOT_SHARED;
 
 use super::nodes::{CURRENT, Membership, Nodes};
 use super::options::{RAISED, TOO_LARGE, expect_long, set_long};
 use crate::redis::collections::ask;
-use crate::ring::value_of;
+use crate::ring::{Client, value_of};
 
 /// Keys of each type; the first two collections are long enough to travel in parts.
 const KEYS_COUNT: usize = 6;
@@ -122,6 +126,63 @@ fn upgrade_of_a_list_in_any_order_loses_nothing() {
 #[ignore = "needs PBCACHE_PREVIOUS"]
 fn upgrade_of_a_member_table_in_any_order_loses_nothing() {
     [[0, 2, 1], [1, 0, 2], [2, 1, 0]].into_iter().for_each(|order| upgrade(Membership::Table, order));
+}
+
+/// Sets new keys and counts them in the ring, until `is_done`. Returns the keys.
+fn load(mut client: Client, counter: &str, is_done: &AtomicBool) -> Vec<String> {
+    let mut keys = Vec::new();
+    assert_eq!(client.line(&format!("set {counter} 0 0 1\r\n0\r\n")), "STORED");
+    while !is_done.load(Relaxed) {
+        let batch = keys.len()..keys.len() + 16;
+        for key in batch.clone().map(|number| format!("{counter}:{number}")) {
+            client.send(
+                format!("set {key} 0 0 {}\r\n{}\r\nincr {counter} 1\r\n", value_of(&key).len(), value_of(&key)).as_bytes(),
+            );
+            keys.push(key);
+        }
+        batch.for_each(|number| {
+            assert_eq!([client.read_line(), client.read_line()], ["STORED".into(), (number + 1).to_string()])
+        });
+    }
+    keys
+}
+
+#[test]
+#[ignore = "needs PBCACHE_PREVIOUS"]
+fn upgrade_of_folders_under_load_loses_nothing() {
+    const LOGGED: &[&str] = &["--durability", "everysec", "--memory_size", "512"];
+    let mut nodes = Nodes::start(Membership::Table, &[(previous().as_str(), LOGGED); 3]);
+    (0..3).for_each(|node| write(&nodes, node, node));
+    let mut keys = Vec::new();
+    for replaced in 0..3 {
+        let is_done = &AtomicBool::new(false);
+        thread::scope(|scope| {
+            let loads = [1, 2].map(|step| {
+                let (client, counter) =
+                    (nodes.connect((replaced + step) % 3), nodes.key_of(replaced, &format!("count{step}-")));
+                scope.spawn(move || load(client, &counter, is_done))
+            });
+            // A failed replacement must end the load too.
+            let replacement = scope.spawn(|| nodes.replace(replaced, CURRENT, LOGGED)).join();
+            is_done.store(true, Relaxed);
+            loads.into_iter().for_each(|load| keys.extend(load.join().unwrap()));
+            replacement.unwrap();
+        });
+        let mut client = nodes.connect(replaced);
+        let recovered_count: usize = client.stat("storage", "recovered_items").parse().unwrap();
+        assert!(recovered_count > ITEMS_COUNT, "node {replaced} has loaded {recovered_count} items from its folder");
+        assert_eq!(client.stat("storage", "damaged_bytes"), "0");
+    }
+    println!("{} keys were written during the upgrade", keys.len());
+    for node in 0..3 {
+        expect(&nodes, node, 3);
+        let mut client = nodes.connect(node);
+        for keys in keys.chunks(ITEMS_COUNT) {
+            let expected: Vec<_> = keys.iter().map(|key| (key.clone(), value_of(key))).collect();
+            assert!(client.get_many(keys) == expected, "node {node} lacks some keys from {} on", keys[0]);
+        }
+    }
+    nodes.expect_all_frames_read();
 }
 
 #[test]
