@@ -125,7 +125,8 @@ fn ordered_keys_are_read_and_deleted_on_a_full_disk_also_after_a_restart() {
     };
     let (mut run, value, ballast) = (start(), "v".repeat(20_000), site.data.with_file_name("ballast"));
     (0..100).for_each(|key| until(|| run.say(&format!("SET {key} {value}")) == "+OK"));
-    until(|| site.data.join("ordered/reserve").exists());
+    // The file is empty until its space is allocated, and the ballast must not take that space first.
+    until(|| std::fs::metadata(site.data.join("ordered/reserve")).is_ok_and(|reserve| reserve.len() > 0));
     assert!(std::fs::write(&ballast, vec![0; 96 << 20]).is_err());
     assert!((100..2000).any(|key| run.say(&format!("SET {key} {value}")).starts_with("-MISCONF")));
     for keys in [0..50, 50..99] {
