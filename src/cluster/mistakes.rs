@@ -242,6 +242,9 @@ pub enum Mistake {
     /// A stand-in executes the requests that it has begun, though the key's coordinator has returned.
     #[cfg(feature = "planted_faults")]
     StandInFinishes,
+    /// A stand-in executes a write again after a conflict, though the key's coordinator has returned.
+    #[cfg(feature = "planted_faults")]
+    StandInRepeats,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

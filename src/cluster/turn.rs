@@ -642,7 +642,7 @@ impl Turn<'_> {
     #[cold]
     fn on_return(&mut self) {
         self.cluster.leases.suspend();
-        self.cluster.operations.outdate_reads();
+        self.cluster.operations.outdate_reads(planted!(self.cluster.options, StandInRepeats));
     }
 
     /// What a node says of itself. Only its cores tell of its disk.

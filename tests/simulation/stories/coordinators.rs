@@ -148,6 +148,42 @@ fn a_stand_in_leaves_its_waiting_writes_to_the_returned_owner() {
     assert!(endings(Some(Mistake::StandInFinishes)).iter().any(|counts| counts[0] == counts[1] || counts[1] == counts[2]));
 }
 
+/// `counts-linear`: both owners return while their stand-in fetches a version that its increment has lost to. They get another one.
+#[test]
+fn a_stand_in_leaves_a_repeated_write_to_the_returned_owner() {
+    let [first, second, stand_in, slow] = Story::of_nodes(4, 4, None).world.owners_of("k")[..] else { panic!("four owners") };
+    let tell = |mistake, second_after_ms| {
+        let mut story = Story::of_nodes(4, 2, mistake);
+        [first, second].into_iter().for_each(|owner| story.world.crash(owner));
+        story.pause(3000);
+        story.ask(stand_in, "set k 0 0 1\r\n0\r\n");
+        story.pause(3000);
+        // The slow node answers three times: the read, the replica, and the fetch of its newer version.
+        let answers = Way::Answers(slow, (stand_in, 0));
+        story.world.delay_all(answers, 20);
+        story.send(stand_in, 1, "incr k 1\r\n");
+        story.pause(19);
+        story.plant(slow, "k", "10");
+        story.world.delay_all(answers, 20);
+        story.pause(19);
+        story.world.delay_all(answers, 200);
+        for (number, owner) in [(3, first), (4, second)] {
+            story.world.restart(owner);
+            // A read makes the owner dial the others.
+            story.send(owner, number, "get other\r\n");
+        }
+        let mut told = story.answers(second_after_ms);
+        story.send(first, 2, "incr k 1\r\n");
+        told.extend(story.answers(3000));
+        let mut counts: Vec<_> = told.into_values().take(2).collect();
+        counts.sort();
+        counts
+    };
+    let endings = |mistake| (1..10).map(|step| tell(mistake, step * 20)).collect::<Vec<_>>();
+    endings(None).iter().for_each(|counts| assert_eq!(*counts, ["11", "12"]));
+    assert!(endings(Some(Mistake::StandInRepeats)).iter().any(|counts| counts[0] == counts[1]));
+}
+
 /// `owners-agree`: a coordinator dies when one of two other owners has its copy. Among random seeds, fewer than one in a thousand has that.
 #[test]
 fn an_owner_passes_on_a_copy_that_nobody_has_settled() {

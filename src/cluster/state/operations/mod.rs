@@ -554,8 +554,7 @@ impl Operations {
     /// version.
     pub fn executed(&mut self, hash: u64) -> Vec<OperationId> {
         self.promote_written(hash);
-        let wanted = |op: &Operation| matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. });
-        self.of_chain(hash, |chain| chain.writing + chain.pending, wanted)
+        self.of_chain(hash, |chain| chain.writing + chain.pending, |op| op.state.has_written())
     }
 
     fn of_chain(&self, hash: u64, count: impl Fn(&Chain) -> u32, wanted: impl Fn(&Operation) -> bool) -> Vec<OperationId> {
@@ -669,9 +668,11 @@ impl Operations {
         self.ops.iter().filter(|(_, op)| is_coordinated(op)).map(|(index, _)| self.key_of(index as u32)).collect()
     }
 
-    /// Makes the requests that have not been executed yet check again whether a peer has a newer version. O(requests).
-    pub fn outdate_reads(&mut self) {
-        let has_read = |op: &Operation| matches!(op.state, OpState::Reading { .. } | OpState::Queued);
+    /// Makes the requests that this core coordinates check again, before their next execution, whether a peer has a newer
+    /// version. That includes the executed ones, which a conflict may repeat, unless `spares_executed` plants that mistake.
+    /// O(requests).
+    pub fn outdate_reads(&mut self, spares_executed: bool) {
+        let has_read = |op: &Operation| if op.state.is_executed() { !spares_executed } else { is_coordinated(op) };
         let indexes: Vec<usize> = self.ops.iter().filter(|(_, op)| has_read(op)).map(|(index, _)| index).collect();
         indexes.into_iter().for_each(|index| self.ops[index].known_until = Monotonic::LONG_AGO);
     }
@@ -679,11 +680,8 @@ impl Operations {
     /// Makes a request and the later ones that this core coordinates on its key wait for a new route. Returns false, without any
     /// effect, if a later one has been executed already.
     pub fn withdraw_from(&mut self, id: OperationId) -> bool {
-        let is_executed = |op: &Operation| {
-            matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. } | OpState::Dependent { .. })
-        };
         let chain = || walk(&self.ops, id.index, |op| op.next);
-        if chain().any(|(_, op)| is_executed(op)) {
+        if chain().any(|(_, op)| op.state.is_executed()) {
             return false;
         }
         let pending = chain().filter(|(_, op)| op.state.class() == Class::Pending);
@@ -709,8 +707,7 @@ impl Operations {
 
     /// The lowest version whose replicas are in flight; `Version::MAX` for none. O(requests).
     pub fn oldest_write(&self) -> Version {
-        let executed =
-            self.ops.iter().filter(|(_, op)| matches!(op.state, OpState::Writing { .. } | OpState::Refetching { .. }));
+        let executed = self.ops.iter().filter(|(_, op)| op.state.has_written());
         let plain = self.plain.iter().filter_map(|(_, request)| request.written_version());
         executed.filter_map(|(_, op)| Some(op.write_state.as_ref()?.version)).chain(plain).min().unwrap_or(Version::MAX)
     }

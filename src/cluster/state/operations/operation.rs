@@ -251,6 +251,16 @@ impl OpState {
     pub(super) fn is_idle(self) -> bool {
         matches!(self, Self::Waiting | Self::Queued)
     }
+
+    /// Whether the request has written a version here that is not replicated yet.
+    pub(super) fn has_written(self) -> bool {
+        matches!(self, Self::Writing { .. } | Self::Refetching { .. })
+    }
+
+    /// Whether the request has been executed here, with or without a change.
+    pub(super) fn is_executed(self) -> bool {
+        self.has_written() || matches!(self, Self::Dependent { .. })
+    }
 }
 
 /// The classes of states that determine the order within a chain.
