@@ -9,8 +9,9 @@
 //!
 //! Lives here: these ways to a value. Not here: the keys of Redis commands (`calls`), replies after the read (`deferred`).
 
+use super::ask::Urgency;
 use super::mistakes::FlashMistake;
-use super::reads::{Read, Sequel, Urgency};
+use super::reads::{Read, Sequel};
 use super::stub::{Address, Stub};
 use super::{Finished, Flash, UNREADABLE};
 use crate::command::{Error, Replica, Value};
@@ -144,7 +145,7 @@ impl Engine {
         }
         if !flash.reads.begin(stub, buffered, Urgency::Client, self.now).has_ended() {
             flash.statistics.blocking_reads_count += 1;
-            let Some(Finished { ask, result }) = flash.device.run_in_time(flash.reads.ask(stub)) else {
+            let Some(Finished { ask, result }) = flash.device.run_in_time(flash.reads.ask(stub, Urgency::Client)) else {
                 return false;
             };
             self.handle_flash(ask, result);

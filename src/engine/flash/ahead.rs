@@ -6,8 +6,9 @@
 //! Lives here: these reads, and questions about cold keys. Not here: the read at a command's turn (`calls`, `access`).
 
 use super::access::{ColdItem, Fetch};
+use super::ask::Urgency;
 use super::calls::{Wanted, needs_values, with_bytes};
-use super::reads::{self, Urgency};
+use super::reads;
 use crate::call::scripts::Step;
 use crate::command::{Command, Store, StoreMode, Verb};
 use crate::engine::Engine;

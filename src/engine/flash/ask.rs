@@ -20,9 +20,16 @@ pub(crate) struct Ask {
 #[derive(Debug)]
 pub(crate) enum Action {
     /// Fills all of `blocks`, in which the value at the address `value` lies.
-    Read { value: Address, blocks: Blocks },
+    Read { value: Address, blocks: Blocks, urgency: Urgency },
     /// Writes all of `blocks`. With `is_synced`, they are durable when the write ends.
     Write { blocks: Arc<Blocks>, is_synced: bool },
+}
+
+/// Clients' reads go first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    Client,
+    Background,
 }
 
 /// The operating system's number of an error.

@@ -9,7 +9,8 @@
 
 use super::UNREADABLE;
 use super::access::{ColdItem, Fetch};
-use super::reads::{self, Urgency};
+use super::ask::Urgency;
+use super::reads;
 use crate::call::scripts::Step;
 use crate::call::words::with_words;
 use crate::call::{Fault, Spec, batch};

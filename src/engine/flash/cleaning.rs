@@ -12,7 +12,8 @@
 
 use std::collections::HashMap;
 
-use super::reads::{Sequel, Urgency};
+use super::ask::Urgency;
+use super::reads::Sequel;
 use super::regions::{Lane, Victim};
 use super::spill::Hindrance;
 use super::stub::{Address, Stub};

@@ -11,7 +11,8 @@
 //! Lives here: which reads may be deferred, and their replies. Not here: encoding and delivery (`shard::flash`).
 
 use super::access::ColdItem;
-use super::reads::{Read, Urgency};
+use super::ask::Urgency;
+use super::reads::Read;
 use super::stub::Stub;
 use super::{SLOW, UNREADABLE};
 use crate::call::batch::Runner;

@@ -58,7 +58,7 @@ mod writes;
 
 pub(crate) use self::access::Fetch;
 pub(super) use self::access::value_of;
-pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished};
+pub(crate) use self::ask::{Action, Ask, Device, Errno, Finished, Urgency};
 pub(crate) use self::calls::needs_copies;
 use self::cleaning::Scan;
 use self::deferred::Deferral;
@@ -66,7 +66,6 @@ pub(crate) use self::deferred::Shown;
 use self::holdings::Holdings;
 use self::mistakes::FlashMistake;
 use self::reads::Reads;
-pub(crate) use self::reads::Urgency;
 pub(crate) use self::regions::Regions;
 pub(crate) use self::replication::Presence;
 pub(super) use self::spill::{Hindrance, Readiness};
@@ -187,7 +186,7 @@ impl Engine {
         let Some(flash) = self.flash.as_deref_mut() else { return };
         let result = ask.judge(result);
         match ask.action {
-            Action::Read { value, blocks } => flash.reads.handle(value, blocks, result, &mut flash.statistics),
+            Action::Read { value, blocks, .. } => flash.reads.handle(value, blocks, result, &mut flash.statistics),
             Action::Write { blocks, .. } => {
                 drop(blocks);
                 flash.writes.handle(ask.address, result, self.now, &mut flash.statistics);

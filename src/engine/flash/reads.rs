@@ -13,7 +13,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 
 use super::HUNG_MS;
-use super::ask::{Action, Ask, Errno};
+use super::ask::{Action, Ask, Errno, Urgency};
 use super::deferred::ColdRead;
 use super::mistakes::FlashMistake;
 use super::statistics::Statistics;
@@ -76,13 +76,6 @@ pub(super) enum Sequel {
     Promote(u64),
     /// It is copied to another region.
     Move(u64),
-}
-
-/// Clients' reads go first.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Urgency {
-    Client,
-    Background,
 }
 
 impl Read {
@@ -286,22 +279,26 @@ impl Reads {
 
     pub fn poll(&mut self) -> Option<Ask> {
         while self.asked_count < ASKED_MAX {
-            let address = self.queues.iter_mut().find_map(VecDeque::pop_front)?;
+            let urgency = if self.queues[Urgency::Client as usize].is_empty() { Urgency::Background } else { Urgency::Client };
+            let address = self.queues[urgency as usize].pop_front()?;
             // The entry may have been cancelled, or read by a blocking call.
             if let Some(read) = self.table.get(&address).filter(|read| matches!(read.state, State::Queued)) {
-                return Some(self.ask(read.stub));
+                return Some(self.ask(read.stub, urgency));
             }
         }
         None
     }
 
     /// Makes the request for the value of an entry that has not ended. A blocking call may overtake an earlier request.
-    pub fn ask(&mut self, stub: Stub) -> Ask {
+    pub fn ask(&mut self, stub: Stub, urgency: Urgency) -> Ask {
         self.table.entry(stub.address).and_modify(|read| (read.state, read.asked_count) = (State::Asked, read.asked_count + 1));
         self.asked_count += 1;
         let span = span_of(&stub);
         let blocks = blocks_of(&mut self.spare, (span.end - span.start) as usize);
-        Ask { address: Address::new(stub.address.file(), span.start), action: Action::Read { value: stub.address, blocks } }
+        Ask {
+            address: Address::new(stub.address.file(), span.start),
+            action: Action::Read { value: stub.address, blocks, urgency },
+        }
     }
 
     /// Takes the result of the read of the value at this address.

@@ -3,7 +3,8 @@
 //! Lives here: the ring's questions to the tier. Not here: the requests that wait for these reads (`cluster::flash`).
 
 use super::access::Fetch;
-use super::reads::{Read, Urgency};
+use super::ask::Urgency;
+use super::reads::Read;
 use crate::call::Kind;
 use crate::command::Replica;
 use crate::engine::Engine;

@@ -9,14 +9,14 @@ use std::os::fd::AsRawFd;
 use io_uring::{opcode, squeue, types};
 
 use super::Pump;
-use crate::engine::flash::{Action, Ask, Errno};
+use crate::engine::flash::{Action, Ask, Errno, Urgency};
 use crate::runtime::os::flash_files::FlashFiles;
 use crate::runtime::os::uring::{Mark, Op};
 
 /// Decides whether a core polls for a read instead of sleeping.
 ///
-/// On a virtual machine, a wake-up takes more than half as long as a fast disk's read. The core polls only for a read that is
-/// alone: with several in flight it has other work, and their wake-ups overlap.
+/// On a virtual machine, a wake-up takes more than half as long as a fast disk's read. The core polls only for a client's read
+/// that is alone: with several in flight it has other work, and their wake-ups overlap.
 #[derive(Default)]
 pub(super) struct ReadPolling {
     /// The start of the read that is the only request in flight.
@@ -53,7 +53,8 @@ impl Pump {
         }
         while let Some(ask) = self.core.context.shard.engine.poll_flash() {
             if self.driver.uring().is_some() {
-                let is_single_read = self.transfers.asks.is_empty() && matches!(ask.action, Action::Read { .. });
+                let is_single_read =
+                    self.transfers.asks.is_empty() && matches!(ask.action, Action::Read { urgency: Urgency::Client, .. });
                 self.transfers.polling.on_submitted(is_single_read && self.scheduling.has_own_cpu(), self.core.context.ns);
                 let index = self.transfers.asks.insert(ask);
                 self.push_flash(index);

@@ -36,11 +36,7 @@ impl Scheduling {
         let cpus_count = || std::thread::available_parallelism().map_or(1, usize::from);
         let is_pinned = cpu.flatten().is_some();
         Self {
-            share_percent: if is_pinned || !is_ours {
-                100
-            } else {
-                (100 * cpus_count() / shared.cores.len()).clamp(1, 100) as u64
-            },
+            share_percent: if is_pinned { 100 } else { (100 * cpus_count() / shared.cores.len()).clamp(1, 100) as u64 },
             is_batch: false,
             last: is_ours.then(|| Reading { ns: shared.clock.ns(), cpu_ns: sys::thread_cpu_ns() }),
         }
