@@ -10,10 +10,19 @@ pub(crate) struct Statistic {
     pub name: &'static str,
     /// The name in `/metrics`, without its prefix.
     pub metric: &'static str,
+    /// The label that tells this row from others of the same metric.
+    pub label: Option<Label>,
     /// The value only rises.
     pub is_counter: bool,
     pub help: &'static str,
     pub value: u64,
+}
+
+/// A label of a sample in `/metrics`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Label {
+    pub name: &'static str,
+    pub value: &'static str,
 }
 
 impl Statistic {
@@ -26,10 +35,15 @@ impl Statistic {
     pub fn exported_as(self, metric: &'static str) -> Self {
         Self { metric, ..self }
     }
+
+    /// Gives the row a label in `/metrics`, so that it can share its metric with other rows.
+    pub fn labelled(self, name: &'static str, value: &'static str) -> Self {
+        Self { label: Some(Label { name, value }), ..self }
+    }
 }
 
 pub(crate) fn gauge(name: &'static str, help: &'static str, value: u64) -> Statistic {
-    Statistic { name, metric: name, is_counter: false, help, value }
+    Statistic { name, metric: name, label: None, is_counter: false, help, value }
 }
 
 pub(crate) fn counter(name: &'static str, help: &'static str, value: u64) -> Statistic {

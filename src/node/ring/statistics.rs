@@ -10,15 +10,16 @@ use crate::statistic::{Statistic, counter, gauge};
 /// The totals of `stats peers`.
 pub(in crate::node) fn traffic_rows(cores: &[RingFigures]) -> [Statistic; 11] {
     let sum = |part: fn(&RingFigures) -> u64| cores.iter().map(part).sum();
-    let copies = "Replicas of items sent to other nodes and received from them";
+    let help = "Replicas of items sent to other nodes and received from them";
+    let copies = |name, direction, count| counter(name, help, count).exported_as("copies").labelled("direction", direction);
     let failed = "Commands answered with an error because no node could be reached";
     [
         counter("commands_forwarded", "Commands sent on to another node", sum(|core| core.figures.forwarded))
             .exported_as("forwarded"),
         counter("commands_served", "Commands of other nodes executed here", sum(|core| core.figures.served))
             .exported_as("served"),
-        counter("copies_sent", copies, sum(|core| core.figures.copies_sent)).exported_as("copies"),
-        counter("copies_taken", copies, sum(|core| core.figures.copies_taken)).exported_as("copies"),
+        copies("copies_sent", "sent", sum(|core| core.figures.copies_sent)),
+        copies("copies_taken", "taken", sum(|core| core.figures.copies_taken)),
         counter("keys_consulted", "Keys asked of other nodes before a command", sum(|core| core.figures.consulted))
             .exported_as("consulted"),
         counter("copies_repaired", "Replicas renewed because a read found them old", sum(|core| core.figures.repaired))
@@ -48,9 +49,10 @@ pub(in crate::node) fn handoff_rows(cores: &[RingFigures]) -> [Statistic; 6] {
     ]
 }
 
-/// The hints for one member, by event. They share one metric, in which the name is a label.
+/// The hints for one member, by event.
 pub(in crate::node) fn hint_rows(hints: &Account) -> [Statistic; 6] {
-    let event = |name, count| counter(name, "What became of hints for this node", count).exported_as("hints");
+    let event =
+        |name, count| counter(name, "What became of hints for this node", count).exported_as("hints").labelled("event", name);
     [
         event("created", hints.created),
         event("replayed", hints.replayed),

@@ -91,14 +91,15 @@ impl Families {
 
     /// Adds a sample for each row, with `prefix` before its name. Prometheus wants times in seconds, so other units are converted.
     pub(in crate::node) fn put_rows(&mut self, prefix: &str, labels: &Labels, rows: &[Statistic]) {
-        for &Statistic { metric, is_counter, help, value, .. } in rows {
+        for &Statistic { metric, label, is_counter, help, value, .. } in rows {
             let kind = if is_counter { Kind::Counter } else { Kind::Gauge };
             let (name, value) = match metric.rsplit_once('_') {
                 Some((stem, "us")) => (format!("{prefix}{stem}_seconds"), Value::Real(value as f64 / 1e6)),
                 Some((stem, "ms")) => (format!("{prefix}{stem}_seconds"), Value::Real(value as f64 / 1e3)),
                 _ => (format!("{prefix}{metric}"), Value::Count(value)),
             };
-            self.put(&name, kind, help, labels.clone(), value);
+            let own_label = label.map(|label| (label.name, label.value.into()));
+            self.put(&name, kind, help, labels.iter().cloned().chain(own_label).collect(), value);
         }
     }
 

@@ -155,11 +155,8 @@ fn put_latencies(families: &mut Families, snapshots: &[Snapshot]) {
 
 fn put_ring(families: &mut Families, view: &View, snapshots: &[Snapshot]) {
     let cores: Vec<_> = snapshots.iter().map(|core| core.ring).collect();
-    for row in [&ring::traffic_rows(&cores)[..], &ring::handoff_rows(&cores)].concat() {
-        // Both directions of replicas share one metric.
-        let direction = row.name.strip_prefix("copies_").filter(|_| row.metric == "copies");
-        families.put_rows("pbcache_", &direction.map(|word| ("direction", word.into())).into_iter().collect(), &[row]);
-    }
+    families.put_rows("pbcache_", &vec![], &ring::traffic_rows(&cores));
+    families.put_rows("pbcache_", &vec![], &ring::handoff_rows(&cores));
     families.put("pbcache_ring_nodes", Gauge, "Nodes of the ring as this one knows it", vec![], view.nodes.len() as u64);
 }
 
@@ -183,9 +180,7 @@ fn put_peers(families: &mut Families, facts: &Facts, view: &View, snapshots: &[S
         gauge("pbcache_dirty_partitions", dirty, total.dirty.into());
         let differs = facts.shares_view(view, &total) == Some(false);
         gauge("pbcache_peer_view_differs", "1 while this node has another member list", u64::from(differs).into());
-        for row in ring::hint_rows(&total.hints) {
-            families.put_rows("pbcache_", &[labels(), vec![("event", row.name.into())]].concat(), &[row]);
-        }
+        families.put_rows("pbcache_", &labels(), &ring::hint_rows(&total.hints));
     }
 }
 
