@@ -253,14 +253,16 @@ impl Engine {
     }
 
     /// Begins to receive a structure of about `bytes` in parts. `None` if this node does not know its type, if that type is not
-    /// sent in parts, or if the structure exceeds this node's limit.
+    /// sent in parts, or if the structure exceeds this node's memory.
+    ///
+    /// `collection_bytes_max` is no bound here: a transaction may exceed it, and refusing its replica would lose acknowledged writes.
     pub fn begin_arrival(&self, kind: Kind, bytes: usize) -> Option<Arrival> {
-        let begin = self.registry.type_of(kind)?.begin.filter(|_| bytes <= self.collection_bytes_max(kind))?;
+        let begin = self.registry.type_of(kind)?.begin.filter(|_| bytes <= self.arena.limit_bytes())?;
         Some(Arrival { large: Some(begin()), bytes: 0, arena: self.arena.clone() })
     }
 
     /// Adds a part to an arriving structure, or applies changes to its earlier parts.
-    pub fn add_part(&mut self, arrival: &mut Arrival, kind: Kind, part: Value<'_>, now: Timestamp) -> Added {
+    pub fn add_part(&mut self, arrival: &mut Arrival, _kind: Kind, part: Value<'_>, now: Timestamp) -> Added {
         let Some(large) = &mut arrival.large else { return Added::Garbled };
         let is_right = match part {
             Value::Bytes(part) => large.change(part, true),
@@ -270,7 +272,7 @@ impl Engine {
             return Added::Garbled;
         }
         let (bytes, packed_bytes) = (large.footprint_bytes(), large.packed_bytes());
-        if packed_bytes > self.collection_bytes_max(kind) {
+        if bytes.max(packed_bytes) > self.arena.limit_bytes() {
             return Added::Full;
         }
         match bytes.checked_sub(arrival.bytes) {
