@@ -20,6 +20,9 @@ use super::{Content, Deadline, Done, Fault, Kind, Large, New, Stored, Work};
 /// Runs a command on its keys: with its words, the name first.
 pub type Handler = fn(&mut Work<'_>, &[&[u8]]) -> Result<Done, Fault>;
 
+/// Returns the bytes that a command adds to a structure, if it can tell them better than the length of its words does.
+pub(crate) type AddedBytes = fn(command: &str, structure: &Content<'_>, words: &[&[u8]]) -> Option<usize>;
+
 /// One command.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
@@ -216,6 +219,7 @@ pub struct Registry {
     /// Those that `find_quick` finds, by the hash of their codes. Empty places have code 0.
     quick: Vec<(u128, u16)>,
     field_expiry: Option<FieldExpiry>,
+    added_bytes: Option<AddedBytes>,
 }
 
 impl Registry {
@@ -330,6 +334,21 @@ impl Registry {
     /// All types.
     pub fn types(&self) -> &[Type] {
         &self.types
+    }
+
+    pub(crate) fn set_added_bytes(&mut self, added_bytes: AddedBytes) {
+        self.added_bytes = Some(added_bytes);
+    }
+
+    /// Whether a command may lengthen a structure beyond `bytes_max`. One that only overwrites elements does not.
+    pub(crate) fn outgrows(&self, spec: &Spec, words: &[&[u8]], large: &dyn Large, bytes_max: usize) -> bool {
+        let exceeds = |added_bytes: usize| added_bytes > 0 && large.packed_bytes() + added_bytes > bytes_max;
+        spec.flags & flag::DENYOOM != 0
+            && exceeds(words.iter().map(|word| word.len()).sum())
+            && self
+                .added_bytes
+                .and_then(|added_bytes| added_bytes(spec.name, &Content::Large(large), words))
+                .is_none_or(exceeds)
     }
 
     pub(crate) fn set_field_expiry(&mut self, expiry: FieldExpiry) {

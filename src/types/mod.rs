@@ -24,6 +24,7 @@ mod conflict;
 pub mod counts;
 mod geo;
 pub mod glob;
+mod growth;
 pub mod hash;
 pub mod keys;
 pub mod list;
@@ -53,6 +54,7 @@ pub fn registry() -> Registry {
         registry.add(*of, &commands.iter().map(|command| command.spec).collect::<Vec<_>>());
     }
     registry.set_field_expiry(hash::expiring::FIELD_EXPIRY);
+    registry.set_added_bytes(growth::added_bytes);
     registry
 }
 

@@ -213,7 +213,7 @@ fn linsert(work: &mut Work<'_>, words: &[&[u8]]) -> Result<Done, Fault> {
 }
 
 /// The number of an element, of which negative ones count from the end. `None` if there is none.
-fn place(index: i64, count: usize) -> Option<usize> {
+pub(super) fn place(index: i64, count: usize) -> Option<usize> {
     let index = if index < 0 { index + count as i64 } else { index };
     usize::try_from(index).ok().filter(|&index| index < count)
 }

@@ -89,8 +89,10 @@ fn write_to_full_ring(options_of: impl Fn(u16) -> String) {
             .find(|key| client.ask(&format!("JOB HOME {key}")).contains(&format!(":{port} ")));
         let key = key.unwrap();
         fill(&mut client, MEMORY_MB);
-        // A loaded machine may exceed the time for a write.
-        until(|| client.call(&["HSET", &key, "f", &long]).parse::<u8>().is_ok());
+        // A loaded machine may exceed the time for a write. The second one replaces the field, as a retry may.
+        for _ in 0..2 {
+            until(|| client.call(&["HSET", &key, "f", &long]).parse::<u8>().is_ok());
+        }
         assert_eq!(client.ask(&format!("HSTRLEN {key} f; DEL {key}")), format!("{LONG_BYTES}; 1"));
     }
     servers.iter().for_each(check_peak);

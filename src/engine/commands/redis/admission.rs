@@ -16,12 +16,20 @@ use super::Here;
 use crate::arena::deferred;
 use crate::call::batch::{self, Runner};
 use crate::call::images::{self, Bounds};
-use crate::call::{Answer, Done, Event, Fault, Kind, Protocol};
+use crate::call::scripts::Step;
+use crate::call::words::with_words;
+use crate::call::{Answer, Done, Event, Fault, Kind, Large, Protocol};
 use crate::command::{Call, Value};
 use crate::engine::{Confinement, Engine};
-use crate::key::Key;
+use crate::key::{Key, KeyBuffer};
 use crate::limits;
 use crate::time::Timestamp;
+
+/// A stored structure, and the limit of its type.
+struct Bounded<'a> {
+    large: &'a dyn Large,
+    bytes_max: usize,
+}
 
 impl Engine {
     /// The size bounds for copies of keys in the database with this id. Within them, `take_back` cannot fail.
@@ -37,6 +45,39 @@ impl Engine {
             is_tight: spare_bytes < 2 * self.overdraft_bytes_max()
                 || self.arena.excess_bytes() > 0
                 || self.may_write().is_err(),
+        }
+    }
+
+    /// Whether a command may lengthen its key's structure beyond `collection_bytes_max`.
+    #[cold]
+    pub(super) fn is_too_long(&mut self, key: &Key<'_>, call: Call, words: Value<'_>, now: Timestamp) -> bool {
+        let registry = self.registry;
+        let (Some(spec), Some(bounded)) = (registry.spec(call.number), self.bounded_structure(key, now)) else { return false };
+        let Bounded { large, bytes_max } = bounded;
+        let outgrows = |bytes: &[u8]| with_words(bytes, call.is_line, |words| registry.outgrows(spec, words, large, bytes_max));
+        // Most requests fit even as a whole, and need not be split.
+        large.packed_bytes() + words.len() > bytes_max
+            && match words {
+                Value::Bytes(bytes) => outgrows(bytes),
+                pieces => outgrows(&pieces.to_vec()),
+            }
+    }
+
+    /// The same for a command of a script.
+    #[cold]
+    pub(super) fn is_step_too_long(&mut self, step: &Step<'_>, database: u8, now: Timestamp) -> bool {
+        let (registry, mut buffer) = (self.registry, KeyBuffer::new());
+        let Some(key) = step.first_key().and_then(|name| Key::in_database(name, database, &mut buffer)) else { return false };
+        self.bounded_structure(&key, now)
+            .is_some_and(|Bounded { large, bytes_max }| registry.outgrows(step.spec, step.words, large, bytes_max))
+    }
+
+    fn bounded_structure(&mut self, key: &Key<'_>, now: Timestamp) -> Option<Bounded<'_>> {
+        let found = self.find(self.index.hash(key), key.bytes, now.seconds())?;
+        let record = self.log.record(found.location);
+        match self.log.value(record) {
+            Value::Large(large) => Some(Bounded { large, bytes_max: self.collection_bytes_max(record.typing().kind) }),
+            _ => None,
         }
     }
 

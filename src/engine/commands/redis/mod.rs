@@ -21,7 +21,7 @@ use crate::call::batch::Runner;
 use crate::call::databases::records::{self, Record};
 use crate::call::field_expiry::FIELD_EXPIRY_NOT_SHARED;
 use crate::call::scripts::{Host, is_script};
-use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored, flag};
+use crate::call::{Content, Deadline, Done, Event, Facts, Fault, Keys, Kind, Large, New, Part, Put, Splice, Stored};
 use crate::command::{Call, Error, Reply, Typing, Value, Wait};
 use crate::engine::Engine;
 use crate::engine::flash::{self, Fetch};
@@ -124,7 +124,7 @@ impl Engine {
     /// Executes a command of the registry.
     #[inline(never)]
     pub(in crate::engine) fn call<'e>(&'e mut self, key: &Key<'_>, call: Call, value: Value<'_>, now: Timestamp) -> Reply<'e> {
-        if self.has_long && call.writes && self.is_too_long(key, call, value.len(), now) {
+        if self.has_long && call.writes && self.is_too_long(key, call, value, now) {
             return Reply::Error(Error::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
         if self.is_too_full_for(call, now) {
@@ -253,19 +253,6 @@ impl Engine {
         let limit_bytes = self.arena.limit_bytes();
         let share_bytes = self.collection_percent.map_or(limit_bytes / 8, |percent| limit_bytes / 100 * usize::from(percent));
         if goes_whole { item_bytes_max } else { share_bytes.max(item_bytes_max) }
-    }
-
-    /// Whether a command that may add `more` bytes would make the key's structure exceed `collection_bytes_max`.
-    #[cold]
-    fn is_too_long(&mut self, key: &Key<'_>, call: Call, more: usize, now: Timestamp) -> bool {
-        let grows = self.registry.spec(call.number).is_some_and(|spec| spec.flags & flag::DENYOOM != 0);
-        let hash = self.index.hash(key);
-        let Some(found) = self.find(hash, key.bytes, now.seconds()).filter(|_| grows) else { return false };
-        let record = self.log.record(found.location);
-        match self.log.value(record) {
-            Value::Large(large) => large.packed_bytes() + more > self.collection_bytes_max(record.typing().kind),
-            _ => false,
-        }
     }
 
     /// The version of a key's item; 0 if the key is absent.

@@ -15,7 +15,6 @@ use crate::call::scripts::{Host, Scripts, Step};
 use crate::call::{Answer, Done, Fault, Keys, flag, upstream};
 use crate::command::Call;
 use crate::engine::{Confinement, Engine, Room};
-use crate::key::{Key, KeyBuffer};
 use crate::time::Timestamp;
 
 impl Engine {
@@ -101,7 +100,7 @@ impl Host for Here<'_> {
         }
         let grows = step.spec.flags & flag::DENYOOM != 0;
         let call = Call { number: step.number, database, ..Call::default() };
-        if self.engine.has_long && would_be_too_long(self.engine, step, call, now) {
+        if self.engine.has_long && self.engine.is_step_too_long(step, database, now) {
             return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
         }
         let is_refused = self.engine.may_refuse && self.engine.keeps_no_more(call, now);
@@ -125,11 +124,4 @@ impl Host for Here<'_> {
             false => Ok(()),
         }
     }
-}
-
-#[cold]
-fn would_be_too_long(engine: &mut Engine, step: &Step<'_>, call: Call, now: Timestamp) -> bool {
-    let (mut buffer, more) = (KeyBuffer::new(), step.words.iter().map(|word| word.len()).sum());
-    let key = step.first_key().and_then(|name| Key::in_database(name, call.database, &mut buffer));
-    key.is_some_and(|key| engine.is_too_long(&key, call, more, now))
 }

@@ -63,6 +63,11 @@ impl Layout for Triples {
     }
 }
 
+/// The fields and values of a valid `HSETEX`.
+pub(in crate::types) fn pairs_of_hsetex<'a>(words: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
+    arguments::Access::parse(words, arguments::Verb::Set, 0).ok().map(|access| access.fields)
+}
+
 /// The deadline of an element of either kind of hash.
 #[inline]
 pub(in crate::types) fn deadline_of(element: &[u8]) -> Deadline {

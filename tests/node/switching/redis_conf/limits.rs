@@ -118,6 +118,58 @@ fn a_full_collection_names_its_option() {
     ])));
 }
 
+/// Symptom: the old and the new element counted together, so a long field could not be written twice.
+#[test]
+fn a_full_collection_takes_writes_that_add_nothing() {
+    // Two such elements fit into an eighth of the memory, and three do not.
+    let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(900_000));
+    let script = "redis.call('SET', KEYS[2], 1); return redis.call('HSET', KEYS[1], ARGV[1], ARGV[2])";
+    let steps = "HSET h 1 A = 1; HSET h 2 B = 1; HSET h 1 C = 0; HSET h 1 A 1 A 3 C = full; HSTRLEN h 3 = 0; \
+         EVAL SCRIPT 2 h x 2 C = 0; EVAL SCRIPT 2 h x 3 C = full; \
+         HSETEX e EX 99 FIELDS 1 1 A = 1; HSET e 2 B 3 short = 2; HSETEX e EX 99 FIELDS 1 1 C = 1; HSET e 3 C = full; \
+         RPUSH l A = 1; RPUSH l B short = 3; LSET l -2 C = OK; LSET l 2 C = full; \
+         SADD s A = 1; SADD s B = 1; SADD s A = 0; SADD s A C = full; \
+         ZADD z 1 A = 1; ZADD z 2 B = 1; ZADD z XX CH 3 A = 1; ZINCRBY z 2 B = 4; ZADD z 5 C = full";
+    for cores in [1, 4] {
+        let site = Site::new();
+        let _server = site.start(&format!("--memory_size 16 --cores {cores}"));
+        let mut client = site.connect();
+        for step in steps.split("; ") {
+            let (command, expected) = step.split_once(" = ").unwrap();
+            let words = command.split(' ').map(|word| match word {
+                "A" => a.as_str(),
+                "B" => &b,
+                "C" => &c,
+                "SCRIPT" => script,
+                word => word,
+            });
+            let answer = client.call(&words.collect::<Vec<_>>());
+            let answer = if answer.contains("size of one collection") { "full" } else { &answer };
+            assert_eq!(answer, expected, "{command} with {cores} cores");
+        }
+    }
+}
+
+/// Symptom: a restarted node refused a queue that transactions had made longer than `--collection_memory`, so a rolling restart lost it.
+#[test]
+fn a_queue_that_transactions_made_too_long_survives_a_rolling_restart() {
+    let sites = [Site::new(), Site::new()];
+    let members = format!("127.0.0.1:{},127.0.0.1:{}", sites[0].port, sites[1].port);
+    let line = format!("--memory_size 32 --cores 2 --redundancy 2 --ringnode {members} --failure_timeout 2000");
+    let mut servers: Vec<_> = sites.iter().map(|site| site.start(&line)).collect();
+    let (mut client, job) = (sites[0].connect(), "j".repeat(100_000));
+    for count in 1..=80 {
+        assert_eq!([client.ask("MULTI"), client.call(&["RPUSH", "queue", &job])], ["OK", "QUEUED"]);
+        assert_eq!(client.ask("EXEC"), count.to_string());
+    }
+    for site in &sites {
+        drop(servers.remove(0));
+        servers.push(site.start(&line));
+        // Only the items that a node holds itself count here.
+        until(|| site.connect().ask("INFO keyspace").contains("keys=1,") && site.connect().ask("LLEN queue") == "80");
+    }
+}
+
 /// Symptom: a Redis client got memcached's `ERROR Too many open connections`.
 #[test]
 fn a_client_too_many_is_told_in_its_protocol() {

@@ -233,8 +233,11 @@ impl Source for Loans<'_> {
         let (Some(images), Some(name)) = (copies.images.get_mut(&database), step.first_key()) else { return Ok(()) };
         let bytes: usize = step.words.iter().map(|word| word.len()).sum();
         let grows = step.spec.flags & flag::DENYOOM != 0;
-        let packed_bytes = match images.peek(name).map(|stored| stored.value) {
-            Some(Content::Large(large)) if grows => Some(large.packed_bytes()),
+        let Some(bytes_max) = images.bounds.map(|bounds| bounds.collection_bytes_max) else { return Ok(()) };
+        let is_too_long = match images.peek(name).map(|stored| stored.value) {
+            Some(Content::Large(large)) if grows => {
+                Some(self.transactions.registry.outgrows(step.spec, step.words, large, bytes_max))
+            }
             _ => None,
         };
         let Some(bounds) = &mut images.bounds else { return Ok(()) };
@@ -244,11 +247,9 @@ impl Source for Loans<'_> {
             ask_for_room(self.transactions, core, database, (grows && !step.must_go_on).then_some(bytes))?;
         }
         // The copies count only values that are replaced; a large structure grows in place.
-        match packed_bytes {
-            Some(packed_bytes) if packed_bytes + bytes > bounds.collection_bytes_max => {
-                return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE));
-            }
-            Some(_) => bounds.spare_bytes = bounds.spare_bytes.checked_sub(bytes).ok_or(Fault::Full)?,
+        match is_too_long {
+            Some(true) => return Err(Fault::Line(crate::resp::errors::COLLECTION_TOO_LARGE)),
+            Some(false) => bounds.spare_bytes = bounds.spare_bytes.checked_sub(bytes).ok_or(Fault::Full)?,
             None => {}
         }
         Ok(())
