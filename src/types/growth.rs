@@ -1,7 +1,7 @@
 //! Estimates the growth of a collection by a command that may overwrite its elements.
 //!
-//! The length of a request is a cheap bound of that growth. Near `--collection_memory`, that bound would refuse even a write that
-//! adds nothing, so the engine then asks here.
+//! Near `--collection_memory`, a request's length is too coarse a bound: it would refuse even a write that adds nothing.
+//! Lives here: the comparison with the stored elements. Not here: the limit and the refusal (`engine::commands::redis`).
 
 use super::collection::keyed::Keyed as _;
 use super::collection::run::{Members, second};

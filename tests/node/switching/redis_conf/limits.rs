@@ -165,8 +165,9 @@ fn a_queue_that_transactions_made_too_long_survives_a_rolling_restart() {
     for site in &sites {
         drop(servers.remove(0));
         servers.push(site.start(&line));
-        // Only the items that a node holds itself count here.
-        until(|| site.connect().ask("INFO keyspace").contains("keys=1,") && site.connect().ask("LLEN queue") == "80");
+        // The first request for a key starts the refill.
+        until(|| site.connect().ask("LLEN queue") == "80");
+        until(|| servers[1].connect().stat("", "curr_items") == "1");
     }
 }
 
