@@ -227,7 +227,8 @@ fn run(mut node: Node, kept: Sizes, others: Sizes, seed: u64) {
         if random.one_in(2000) {
             node.now = node.now.plus_ms(700);
         }
-        if random.one_in(40_000) {
+        // A check reads every kept item, so its period grows with the memory.
+        if random.one_in(40_000 * memory_bytes.div_ceil(8 << 20) as u64) {
             node.check(&name);
         }
     }
