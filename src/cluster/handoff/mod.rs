@@ -596,6 +596,8 @@ pub(super) fn on_replayed(
     let SentItem { node, ref key, version, .. } = *sent;
     let done = PutDone::of(frame, turn.horizon())?;
     answered(turn, sent, sent_at, !matches!(done, PutDone::Busy | PutDone::Lacks));
+    let pending_count = turn.cluster.hints.target(node).pending();
+    turn.cluster.handoffs[node].refusals.on_hint_answered(frame::is_full(frame), pending_count, turn.at);
     if frame::is_full(frame) {
         transfer::on_refused(turn, node, obstacle_in(turn, node, frame), true);
     }

@@ -3,11 +3,12 @@
 //! ```text
 //!   walk, with such a refusal --> its partitions stay dirty, so a change of the ring is held --> pause --> walk --> ..
 //!   walk without one          --> the obstacle has gone
+//!   every hint refused        --> pause --> a few hints --> pause --> ..       until one is taken
 //! ```
 //!
 //! Other refused items count as evicted there: see `filling`.
 //!
-//! Lives here: the obstacle, and the pause between walks. Not here: the walks (`transfer`), the operator's sentences (`node::ring`).
+//! Lives here: the obstacle, and the pauses between walks and hints. Not here: the walks (`transfer`), the operator's sentences (`node::ring`).
 
 use crate::time::Monotonic;
 
@@ -34,6 +35,9 @@ pub(super) struct Refusals {
     /// Walks in a row with a refusal.
     walks_count: u32,
     paused_until: Monotonic,
+    /// Hints in a row that found the node full.
+    hints_count: usize,
+    hints_paused_until: Monotonic,
 }
 
 impl Refusals {
@@ -54,6 +58,16 @@ impl Refusals {
         }
     }
 
+    /// A hint was answered. Once all `pending_count` hints have found the node full, sending them again would only load both nodes.
+    pub(super) fn on_hint_answered(&mut self, is_full: bool, pending_count: usize, at: Monotonic) {
+        self.hints_count = if is_full { self.hints_count + 1 } else { 0 };
+        self.hints_paused_until = if is_full && self.hints_count >= pending_count { at + PAUSE_MS } else { at };
+    }
+
+    pub(super) fn are_hints_paused(&self, at: Monotonic) -> bool {
+        at < self.hints_paused_until
+    }
+
     /// Whether the last walk has met a refusal.
     pub(super) fn is_held(&self) -> bool {
         self.walks_count > 0
@@ -72,7 +86,7 @@ impl Refusals {
 
 /// Walks with refusals that may only mean a busy moment there.
 const PASSING_WALKS_MAX: u32 = 3;
-/// The pause grows by so many milliseconds with each walk.
+/// The pause between hints, in milliseconds. The pause between walks grows by as much with each walk.
 const PAUSE_MS: u64 = 250;
 /// A held change goes on at most so many milliseconds after its obstacle has gone.
 const PAUSE_MS_MAX: u64 = 5000;

@@ -71,7 +71,8 @@ pub(in crate::cluster) fn send(turn: &mut Turn<'_>, node: PeerId) {
         return;
     }
     let buckets = turn.buckets();
-    while turn.cluster.handoffs[node].window.has_room() {
+    let is_paused = turn.cluster.handoffs[node].refusals.are_hints_paused(turn.at);
+    while !is_paused && turn.cluster.handoffs[node].window.has_room() {
         let Some((key, hint)) = turn.cluster.hints.next(node, turn.now, |key| partition_of_hash(routing_hash(key), buckets))
         else {
             break;
