@@ -484,6 +484,12 @@ pub const REPLAY_WINDOW_MAX: u32 = 128;
 /// See [`REPLAY_WINDOW_MAX`].
 pub const REPLAY_WINDOW_MIN: u32 = 4;
 
+/// An owner that may not evict exceeds its memory by at most one part in this many, for replicas that it has missed. That is less than
+/// the overdraft of transactions, whose rest keeps pops and deletes working.
+pub(crate) const REPLAY_OVERDRAFT_PART: usize = 10;
+/// A node that may not evict receives a long response unless it exceeds its memory by one part in this many already.
+pub(crate) const RESPONSE_OVERDRAFT_PART: usize = 4;
+
 /// Time that a replayed item may take to be taken before the window is halved, in milliseconds.
 pub const REPLAY_SLOW_MS: u64 = 20;
 

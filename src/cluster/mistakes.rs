@@ -245,6 +245,9 @@ pub enum Mistake {
     /// A stand-in executes a write again after a conflict, though the key's coordinator has returned.
     #[cfg(feature = "planted_faults")]
     StandInRepeats,
+    /// A full owner takes no overdraft for the replicas that it has missed.
+    #[cfg(feature = "planted_faults")]
+    ReplayWithoutOverdraft,
     /// No mistake, but the twin that plain requests are compared with: every request is an operation.
     #[cfg(feature = "planted_faults")]
     NothingPlain,

@@ -184,6 +184,8 @@ pub struct Engine {
     waiting_since: Timestamp,
     /// Within `Engine::overdraw`: by how many bytes the limit may be exceeded so far.
     credit_bytes: Option<usize>,
+    /// After `Engine::begin_replay`: by how many bytes the replica may exceed the limit. Otherwise 0.
+    replay_overdraft_bytes: usize,
     /// Free memory that this shard claims while it is below its share.
     claimed_bytes: usize,
     laps: eviction::rebalance::Laps,
@@ -374,6 +376,7 @@ impl Engine {
             hand: None,
             waiting_since: Timestamp::default(),
             credit_bytes: None,
+            replay_overdraft_bytes: 0,
             claimed_bytes: 0,
             laps: eviction::rebalance::Laps::default(),
             walked: None,

@@ -10,7 +10,8 @@
 //!
 //! While there is no memory for a large value, or the handler takes no more, the stream is blocked and keeps what has come.
 //! A command or a copy that is longer than this side takes is handled with a `Value::Dropped`, and its bytes are passed over: a node of
-//! protocol 6 does not know our bound. So is one for which no memory will come (`drop_awaited`).
+//! protocol 6 does not know our bound. So is one for which no memory will come (`end_wait`). Responses and replayed replicas take an
+//! overdraft then: a full node must still serve reads, and get its items back after a restart.
 //!
 //! Lives here: where a handshake ends, where a frame begins and ends. Not here: what is in them (`handshake`, `frame`), what they mean
 //! (`cluster`), sockets (`runtime`). The simulator moves its bytes through the same streams.
@@ -114,11 +115,11 @@ impl Stream {
             || self.decoder.dropped_bytes > 0
     }
 
-    /// Gives up the value of the command or copy that waits for memory, if `is_hopeless` says so of its length. True if `frames` can go on.
-    pub(crate) fn drop_awaited(&mut self, is_hopeless: impl FnOnce(usize) -> bool) -> bool {
-        let Some((bytes, is_given_up)) = &mut self.decoder.awaited else { return false };
-        *is_given_up = is_hopeless(*bytes);
-        *is_given_up
+    /// Ends a frame's wait for memory, if `is_hopeless` says that none will come. True if `frames` should be called again.
+    pub(crate) fn end_wait(&mut self, is_hopeless: impl FnOnce(Awaited) -> bool) -> bool {
+        let Some(awaited) = &mut self.decoder.awaited else { return false };
+        awaited.is_hopeless = is_hopeless(*awaited);
+        awaited.is_hopeless
     }
 
     /// What has come behind the handshake, for a connection that carries no frames.
@@ -188,8 +189,17 @@ struct Decoder {
     drops_values: bool,
     /// Bytes of such a value that are still to come.
     dropped_bytes: usize,
-    /// Length of the command or copy that waits for memory, and whether it has been given up.
-    awaited: Option<(usize, bool)>,
+    awaited: Option<Awaited>,
+}
+
+/// A frame whose large value waits for memory.
+#[derive(Clone, Copy)]
+pub(crate) struct Awaited {
+    /// The bytes that must be free.
+    pub bytes: usize,
+    /// The frame can be rejected without its value.
+    pub may_drop: bool,
+    is_hopeless: bool,
 }
 
 /// A frame whose large value is on its way.
@@ -229,6 +239,26 @@ impl Large {
             // A link never waits for other requests, which may wait for it.
             (Some(body), _) => Ok(Self { head, meta: meta.to_vec(), body, copies, filled: 0 }),
         }
+    }
+
+    /// Takes the memory for a frame beyond the limit. `None` for a new write, and if the overdraft is used up.
+    #[cold]
+    fn overdraw(arena: &Arc<Arena>, head: Head, meta: &[u8], awaited: Awaited) -> Option<Self> {
+        let (bytes, limit_bytes) = (awaited.bytes + arena.segment_bytes(), arena.limit_bytes());
+        let may_overdraw = match awaited.may_drop {
+            true => {
+                head.kind != Kind::Execute
+                    && head.is_replayed()
+                    && arena.used_bytes() + bytes <= limit_bytes + limit_bytes / limits::REPLAY_OVERDRAFT_PART
+            }
+            false => arena.excess_bytes() < limit_bytes / limits::RESPONSE_OVERDRAFT_PART,
+        };
+        if !may_overdraw {
+            return None;
+        }
+        let mut large = arena.with_credit(bytes, || Self::lease(arena, head, meta)).ok()?;
+        large.body.is_overdraft = true;
+        Some(large)
     }
 }
 
@@ -299,33 +329,21 @@ impl Decoder {
             let Some(head) = input.first_chunk::<HEAD_BYTES>() else { return Ok((length - input.len(), false)) };
             let head = Head::read(head, self.value_bytes_max.max(frame::VALUE_BYTES_MAX), horizon)?;
             let may_drop = self.drops_values && matches!(head.kind, Kind::Execute | Kind::Put | Kind::Change | Kind::Part);
-            let awaited = self.awaited.take();
-            let is_dropped = matches!(awaited, Some((_, true))) || head.value_bytes > self.value_bytes_max;
-            if is_dropped && !may_drop {
+            let is_too_long = head.value_bytes > self.value_bytes_max;
+            if is_too_long && !may_drop {
                 return Err(FrameError("a frame beyond its bounds"));
             }
             let Some(meta) = input.get(HEAD_BYTES..HEAD_BYTES + head.meta_bytes) else {
                 return Ok((length - input.len(), false));
             };
-            if is_dropped {
-                if !handle(&Frame { head, meta, value: Value::Dropped { bytes: head.value_bytes } })? {
-                    return Ok((length - input.len(), true));
-                }
-                (input, self.dropped_bytes) = (&input[HEAD_BYTES + head.meta_bytes..], head.value_bytes);
-                continue;
-            }
-            if head.value_bytes > limits::INLINE_VALUE_BYTES_MAX {
-                match Large::lease(arena, head, meta) {
-                    Ok(large) => {
-                        // Each retry has renewed the whole request, so the cores would evict as much again.
-                        awaited.filter(|_| large.copies.is_some()).iter().for_each(|(bytes, _)| arena.satisfy(*bytes));
-                        self.large = Some(large);
-                    }
-                    Err(bytes) => {
-                        arena.want(bytes + arena.segment_bytes());
-                        self.awaited = may_drop.then_some((bytes, false));
+            if is_too_long || head.value_bytes > limits::INLINE_VALUE_BYTES_MAX {
+                self.large = if is_too_long { None } else { self.lease(arena, head, meta, may_drop) };
+                if self.large.is_none() {
+                    let waits = self.awaited.is_some() || !may_drop;
+                    if waits || !handle(&Frame { head, meta, value: Value::Dropped { bytes: head.value_bytes } })? {
                         return Ok((length - input.len(), true));
                     }
+                    self.dropped_bytes = head.value_bytes;
                 }
                 input = &input[HEAD_BYTES + head.meta_bytes..];
                 continue;
@@ -337,6 +355,26 @@ impl Decoder {
                 return Ok((length - input.len(), true));
             }
             input = &input[head.frame_bytes()..];
+        }
+    }
+
+    /// Takes the memory for a large value. Without it, the frame is `awaited`, unless its wait has ended.
+    fn lease(&mut self, arena: &Arc<Arena>, head: Head, meta: &[u8], may_drop: bool) -> Option<Large> {
+        let awaited = self.awaited.take();
+        if let Some(awaited) = awaited.filter(|awaited| awaited.is_hopeless) {
+            return Large::overdraw(arena, head, meta, awaited);
+        }
+        match Large::lease(arena, head, meta) {
+            Ok(large) => {
+                // Each retry has renewed the whole request, so the cores would evict as much again.
+                awaited.filter(|_| large.copies.is_some()).iter().for_each(|awaited| arena.satisfy(awaited.bytes));
+                Some(large)
+            }
+            Err(bytes) => {
+                arena.want(bytes + arena.segment_bytes());
+                self.awaited = Some(Awaited { bytes, may_drop, is_hopeless: false });
+                None
+            }
         }
     }
 }

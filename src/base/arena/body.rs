@@ -30,6 +30,8 @@ pub struct Body {
     deferred: Option<Box<Mutex<Option<Deferred>>>>,
     /// The memory for the copies of a long command, which are needed for as long as the command is.
     copies: Option<Box<Reservation>>,
+    /// It was leased beyond the limit, so an engine may not simply keep it.
+    pub(crate) is_overdraft: bool,
 }
 
 impl Body {
@@ -50,6 +52,7 @@ impl Body {
             length,
             deferred: None,
             copies: None,
+            is_overdraft: false,
         };
         let whole = (0..chunks).all(|_| arena.take(&arena.chunks).map(|index| body.chunks.push(index)).is_some())
             && (0..pages).all(|_| arena.take(&arena.pages).map(|index| body.pages.push(index)).is_some());
@@ -70,7 +73,15 @@ impl Body {
     pub(crate) fn defer(arena: &Arc<Arena>, source: Box<dyn Source>) -> Arc<Self> {
         let length = source.expected_bytes();
         let deferred = Some(Box::new(Mutex::new(Some(Deferred::new(arena, Some(source))))));
-        Arc::new(Self { chunks: Vec::new(), pages: Vec::new(), arena: arena.clone(), length, deferred, copies: None })
+        Arc::new(Self {
+            chunks: Vec::new(),
+            pages: Vec::new(),
+            arena: arena.clone(),
+            length,
+            deferred,
+            copies: None,
+            is_overdraft: false,
+        })
     }
 
     /// Whether it stands for such an answer, and has no slices.

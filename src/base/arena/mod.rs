@@ -396,6 +396,15 @@ impl Arena {
         self.credit_bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
     }
 
+    /// Runs leases that may take `bytes` more, also beyond the limit.
+    pub(crate) fn with_credit<T>(&self, bytes: usize, lease: impl FnOnce() -> T) -> T {
+        let credit_bytes = self.excess_bytes() + bytes;
+        self.note_credit(0, credit_bytes);
+        let leased = lease();
+        self.note_credit(credit_bytes, 0);
+        leased
+    }
+
     /// Whether every segment is leased, whatever the limit allows: see [`SEGMENTS_BYTES_MAX`].
     pub(crate) fn is_out_of_segments(&self) -> bool {
         self.segments.is_exhausted()

@@ -46,7 +46,8 @@ pub(in crate::cluster) fn take_over(turn: &mut Turn<'_>, node: PeerId, frame: &F
         let is_here = turn.engine.header_of(&key, turn.now).is_some_and(|here| here.version >= version);
         return Ok(if is_here { Fetched::Here(version) } else { Fetched::Busy });
     }
-    let taken = merge_marked(turn, &put.replica, false, frame::is_marked(frame.meta));
+    let taken =
+        with_overdraft(turn, &put.replica, true, |turn| merge_marked(turn, &put.replica, false, frame::is_marked(frame.meta)));
     if taken == Merge::Busy {
         return Ok(Fetched::Busy);
     }
@@ -70,6 +71,29 @@ pub(in crate::cluster) fn fetch(turn: &mut Turn<'_>, link: LinkId, command: &Com
     with_plain_key(command, |key| {
         turn.cluster.send(Request::new(link, Kind::Fetch, purpose), moment, |output| frame::write_key(key, output));
     });
+}
+
+/// Runs a merge, which may exceed the memory if this node owns the key and has missed the replica (`is_missed`), or for a delete.
+/// A future owner gets no overdraft: its change is held instead.
+#[inline]
+pub(super) fn with_overdraft<T>(
+    turn: &mut Turn<'_>,
+    replica: &Replica<'_>,
+    is_missed: bool,
+    merge: impl FnOnce(&mut Turn<'_>) -> T,
+) -> T {
+    let may_overdraw = (is_missed || replica.tombstone)
+        && turn.engine.has_precious()
+        && turn.owns(turn.me(), replica.key.hash)
+        && !planted!(turn.cluster.options, ReplayWithoutOverdraft);
+    if may_overdraw {
+        turn.engine.begin_replay(replica);
+    }
+    let merged = merge(turn);
+    if may_overdraw {
+        turn.engine.end_replay();
+    }
+    merged
 }
 
 /// Merges another node's replica, unless a newer version was here, is gone, and still has hints for other nodes.

@@ -11,7 +11,7 @@
 
 use arrayvec::ArrayVec;
 
-use super::fetch::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked};
+use super::fetch::{hint_node_hashes, hint_owners, hint_pending, merge_arrival, merge_marked, with_overdraft};
 use crate::buffer::Buffer;
 use crate::cluster::disk::sync_acks;
 use crate::cluster::flash::requests::{postpone_part, postpone_replica};
@@ -229,7 +229,7 @@ fn take_copy(
         return PutDone::Busy;
     }
     note_copy(turn, from, &put);
-    let done = match merge(turn, &put) {
+    let done = match with_overdraft(turn, &put.replica, head.is_replayed(), |turn| merge(turn, &put)) {
         None => return PutDone::Lacks,
         Some(Merge::Taken) => PutDone::Taken,
         Some(Merge::Kept { version }) => PutDone::Kept(version),
@@ -324,7 +324,11 @@ fn take_part(
         return Ok(Came::Answer(PutDone::Busy));
     }
     arriving[place].since = turn.at;
-    match turn.engine.add_part(&mut arriving[place].arrival, replica.typing.kind, frame.value, turn.now) {
+    let added = with_overdraft(turn, replica, frame.head.is_replayed(), |turn| {
+        turn.engine.add_part(&mut turn.cluster.arrivals.0[place].arrival, replica.typing.kind, frame.value, turn.now)
+    });
+    let arriving = &mut turn.cluster.arrivals.0;
+    match added {
         Added::Taken if flags.contains(PartFlags::LAST) => Ok(Came::Whole(arriving.swap_remove(place).arrival)),
         Added::Taken => Ok(Came::Answer(PutDone::Taken)),
         Added::Full => {

@@ -19,7 +19,7 @@
 //! far less than it does (`rebalance`).
 //!
 //! The writes of a transaction or multi-key command check for memory first (`ensure_room`), and then cannot fail (`overdraw`), as
-//! in Redis.
+//! in Redis. A replica that this owner has missed takes an overdraft if it must (`begin_replay`).
 //!
 //! Lives here: how much to free, shares, overdrafts, refusals. Not here: the choice of victims (`eviction`), the order of work in
 //! a tick (`maintenance`).
@@ -30,7 +30,7 @@ use super::noeviction::SPILLING;
 use super::{Reason, Supply};
 use crate::arena::PAGE_BYTES;
 use crate::call::{Fault, flag};
-use crate::command::{Call, Error};
+use crate::command::{Call, Error, Replica, Value};
 use crate::engine::Engine;
 use crate::engine::commands::memcached::Refusal;
 use crate::engine::store::put::Form;
@@ -168,6 +168,9 @@ impl Engine {
     /// Frees memory. If that fails, takes an overdraft, asks the other cores, or counts a refusal.
     fn provide(&mut self, demand: Demand<'_>, now: Timestamp) -> Result<(), Refusal> {
         let mut gathered = self.gather(demand, now);
+        if gathered.is_err_and(|refusal| self.replay_overdraws(demand, refusal)) {
+            self.credit_bytes.get_or_insert(0);
+        }
         if let (Err(_), Some(before)) = (gathered, self.credit_bytes) {
             let after = before + self.arena.excess_bytes() + self.bytes_of(demand) + CREDIT_SEGMENTS * self.log.segment_bytes();
             self.arena.note_credit(before, after);
@@ -350,14 +353,7 @@ impl Engine {
 
     /// Leases a segment for stubs, if necessary beyond the limit: without it, no spill could free memory.
     pub(in crate::engine) fn lease_beyond_limit(&mut self) -> bool {
-        if self.lease_for_drain() {
-            return true;
-        }
-        let bytes = self.arena.excess_bytes() + self.log.segment_bytes();
-        self.arena.note_credit(0, bytes);
-        let is_leased = self.lease();
-        self.arena.note_credit(bytes, 0);
-        is_leased
+        self.lease_for_drain() || self.arena.clone().with_credit(self.log.segment_bytes(), || self.lease())
     }
 
     fn lease(&mut self) -> bool {
@@ -444,6 +440,43 @@ impl Engine {
 
     pub(in crate::engine) fn overdraft_bytes_max(&self) -> usize {
         self.arena.limit_bytes() / OVERDRAFT_PART
+    }
+}
+
+/// Memory for a replica that another node has acknowledged. The same items need more memory on the way than where they lie, so without
+/// an overdraft a full node could not get them all back.
+impl Engine {
+    /// Lets the merge of a replica or of one part take an overdraft until `end_replay`, if its item may not be evicted.
+    pub(crate) fn begin_replay(&mut self, replica: &Replica<'_>) {
+        self.replay_overdraft_bytes = match self.is_precious(&replica.key) {
+            false => 0,
+            // A delete must get through where nothing else does, because it frees memory.
+            true if replica.tombstone => self.overdraft_bytes_max(),
+            true => self.arena.limit_bytes() / limits::REPLAY_OVERDRAFT_PART,
+        };
+    }
+
+    pub(crate) fn end_replay(&mut self) {
+        self.replay_overdraft_bytes = 0;
+        self.end_overdraft();
+    }
+
+    /// Whether a replica's value was received with an overdraft that its item may not take.
+    pub(in crate::engine) fn is_beyond_overdraft(&self, value: Value<'_>) -> bool {
+        matches!(value, Value::Body(body) if body.is_overdraft) && self.arena.excess_bytes() > self.replay_overdraft_bytes
+    }
+
+    fn replay_overdraws(&self, demand: Demand<'_>, refusal: Refusal) -> bool {
+        let (arena, overdraft_bytes) = (&self.arena, self.replay_overdraft_bytes);
+        let kept_bytes = match demand {
+            Demand::Record(need) => need.more_bytes,
+            Demand::Bytes { bytes, .. } => bytes,
+        };
+        // With a flash tier, the replica waits for a spill instead.
+        overdraft_bytes > 0
+            && (refusal == FULL || !self.has_flash())
+            && arena.used_bytes() + self.bytes_of(demand) <= arena.limit_bytes() + overdraft_bytes
+            && (!self.keeps || arena.kept_bytes() + kept_bytes <= arena.kept_bytes_max() + overdraft_bytes)
     }
 }
 

@@ -96,6 +96,10 @@ impl Engine {
                 self.observe(incoming.version);
                 return Merge::Taken;
             }
+            if self.is_beyond_overdraft(incoming.value) {
+                self.statistics.out_of_memory += 1;
+                return Merge::Busy;
+            }
             let write = Write::new(incoming.key.bytes, hash, found, Source::New(incoming.value)).like(incoming);
             match self.put(&write, now) {
                 Ok(_) => return Merge::Taken,
@@ -548,7 +552,12 @@ impl Engine {
         self.remove(found, hash);
         let mut write = Write::new(key, hash, None, Source::New(Value::EMPTY));
         (write.tombstone, write.expiry) = (true, self.tombstone_expiry(now));
-        if self.put_absent(&write, now).is_err() {
+        // In a full store, a fence would also refuse the hints that wait for the memory which this delete frees.
+        let may_overdraw =
+            |engine: &Self| engine.options.eviction_disabled && engine.arena.excess_bytes() < engine.overdraft_bytes_max();
+        if self.put_absent(&write, now).is_err()
+            && !(may_overdraw(self) && self.overdraw(|engine| engine.put_absent(&write, now)).is_ok())
+        {
             // No memory for a tombstone: the fence also refuses the item's replicas, and some others.
             let (version, partition) = (self.next_version(now), self.partition_of(&Key::new(key)));
             self.raise_partition_fence(partition, version);

@@ -33,7 +33,7 @@ use crate::peer::agreement::{Feature, Offer};
 use crate::peer::frame::{self, Frame, FrameError, Horizon, Kind, MemberVerb, Stamp, ToldCode};
 use crate::peer::handshake::{Identity, Local, NONCE_BYTES};
 use crate::peer::relay::{self, Relay};
-use crate::peer::stream::Stream;
+use crate::peer::stream::{Awaited, Stream};
 use crate::placement::NodeId;
 use crate::routing::ShardId;
 use crate::runtime::context::Context;
@@ -329,12 +329,15 @@ impl Peer {
             }
             Side::Inbound { .. } | Side::Outbound(_) => loop {
                 let is_blocked = self.frames(at, std::mem::take(&mut fresh), context, clients)?;
-                // A full node that may not evict reports an error. If it waited, it would count as unreachable.
+                // A full node that may not evict must not wait, or it would count as unreachable. A cache's ticks make room for responses.
                 let (engine, now) = (&mut context.shard.engine, context.now);
-                let is_hopeless = |bytes| {
-                    engine.make_body_room(bytes, now).is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
+                let is_hopeless = |Awaited { bytes, may_drop, .. }| {
+                    (may_drop || engine.has_precious())
+                        && engine
+                            .make_body_room(bytes, now)
+                            .is_err_and(|fault| fault == Fault::Full || engine.are_spills_stalled())
                 };
-                if !(is_blocked && self.stream.drop_awaited(is_hopeless)) {
+                if !(is_blocked && self.stream.end_wait(is_hopeless)) {
                     return Ok(is_blocked);
                 }
             },

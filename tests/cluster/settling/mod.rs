@@ -3,6 +3,7 @@
 //! Lives here: these stories. Not here: how nodes are started (`ring`), start and end of a process (`life`), nodes that have gone (`departures`).
 
 mod departures;
+mod full;
 mod life;
 mod log;
 mod room;

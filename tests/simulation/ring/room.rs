@@ -137,6 +137,33 @@ fn a_refused_transfer_that_counts_as_delivered_is_caught() {
     seeds::first_that_breaks("kept-stays", 0, |seed| !run_change(seed, Some(Mistake::RefusalsForgotten)).is_empty());
 }
 
+/// Fills a ring of two, restarts one node with a twentieth less memory, and crashes the other; the broken law.
+fn refill_of_a_full_owner(mistake: Option<Mistake>) -> Option<String> {
+    let mut plan = plan_of(vec![2; 2], 2, mistake);
+    plan.memory_bytes = 8 << 20;
+    let mut world = World::new(plan, 1);
+    keep_all(&mut world);
+    let (mut story, value) = (Story::of_world(world), "v".repeat(VALUE_BYTES));
+    let keys = (0..).map(|number| format!("key{number}"));
+    let keys: Vec<String> =
+        keys.take_while(|key| story.ask(0, &format!("set {key} 0 0 {VALUE_BYTES}\r\n{value}\r\n")) == "STORED").collect();
+    story.world.crash(1);
+    story.world.plan.memory_bytes -= story.world.plan.memory_bytes / 20;
+    story.world.restart(1);
+    story.ask(1, "get key0\r\n");
+    story.pause(5000);
+    story.world.crash(0);
+    lost_keys(&mut story, 1, &keys, "after the refill")
+}
+
+/// Symptom: a restarted node of a full ring never got its last items. Cause: they needed a little more memory than on their sender.
+/// Cure: an owner takes an overdraft for replicas that it has missed.
+#[test]
+fn a_full_owner_gets_all_its_items_back() {
+    assert_eq!(refill_of_a_full_owner(None), None);
+    assert!(refill_of_a_full_owner(Some(Mistake::ReplayWithoutOverdraft)).is_some());
+}
+
 /// Symptom: one RPUSH while the owner restarted replaced a whole durable list. Cause: a stand-in executed it on its miss, and the later write won.
 /// Cure: such a command needs a witness.
 #[test]
