@@ -38,6 +38,8 @@ struct Node {
     refused: u64,
     /// Least bytes that were there when a store was refused, with keys.
     refused_at_bytes: usize,
+    /// The refusal at which these bytes are measured again.
+    measured_next: u64,
     number: u64,
 }
 
@@ -60,6 +62,7 @@ impl Node {
             kept: BTreeMap::new(),
             refused: 0,
             refused_at_bytes: usize::MAX,
+            measured_next: 0,
             number: 0,
         }
     }
@@ -158,9 +161,11 @@ impl Node {
 
     fn refuse(&mut self) {
         self.refused += 1;
-        if self.refused % 64 != 1 {
+        if self.refused < self.measured_next {
             return;
         }
+        // Measuring reads every kept item, so it is rarer where they are many.
+        self.measured_next = self.refused + (self.kept.len() as u64 / 256).max(64);
         self.kept.retain(|_, (.., end)| end.is_none_or(|end| end > self.now));
         let bytes = self.kept.values().map(|(length, ..)| length + 40).sum();
         self.refused_at_bytes = self.refused_at_bytes.min(bytes);
